@@ -113,12 +113,6 @@ fn servers_that_reach_clients_and_not_each_other_say_so() {
     let cluster = cluster();
     cluster.kvctl(&["set", "a", "1"]).expect_code(0);
     cluster.cut_off(&["s1", "s2", "s3"]);
-    let told = eventually("the servers to miss each other", LIMIT, || {
-        let run = cluster.kvctl(&["get", "a", "--timeout", "2s"]);
-        run.stderr.contains("hears nothing").then(|| run.expect_code(7).stderr)
-    });
-    let head = "kvctl: no leader: 3 of 3 servers reachable, but none of them was elected\n";
-    assert!(told.starts_with(head), "{told}");
     let address = |id: &str| cluster.server(id).proxy().address();
     let reason = format!(
         "s1: it has no leader and hears nothing from s2 at {}, s3 at {}; servers must reach each \
@@ -126,7 +120,13 @@ fn servers_that_reach_clients_and_not_each_other_say_so() {
         address("s2"),
         address("s3")
     );
-    assert!(told.contains(&reason), "{told}");
+    // Each server notices the silence of each other one at a time of its own.
+    let told = eventually("s1 to miss both others", LIMIT, || {
+        let run = cluster.kvctl(&["get", "a", "--timeout", "2s"]);
+        run.stderr.contains(&reason).then(|| run.expect_code(7).stderr)
+    });
+    let head = "kvctl: no leader: 3 of 3 servers reachable, but none of them was elected\n";
+    assert!(told.starts_with(head), "{told}");
 }
 
 #[test]
