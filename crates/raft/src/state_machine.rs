@@ -82,6 +82,9 @@ pub trait StateMachine: Sized + Send + 'static {
     /// another thread.
     type Image: Send + 'static;
 
+    /// The highest [`state_version`](Self::state_version) that [`restore`](Self::restore) reads.
+    const STATE_VERSION_MAX: u16 = 0;
+
     /// Applies a committed command. A command that the machine does not like is a reply; an error
     /// says that this program cannot know what the command means.
     ///
@@ -124,6 +127,13 @@ pub trait StateMachine: Sized + Send + 'static {
     /// # Errors
     /// Those of `out`.
     fn write(image: Self::Image, out: &mut dyn Write) -> io::Result<()>;
+
+    /// The version of what [`write`](Self::write) makes of this state. It stands in the header of a
+    /// snapshot, so that an older program refuses to start, and does not take the file for damaged.
+    fn state_version(image: &Self::Image) -> u16 {
+        let _ = image;
+        0
+    }
 
     /// An upper bound, in bytes, of what [`write`](Self::write) would write of the present state.
     /// It is asked for all the time, so it must not take longer for a larger state. With `None` the

@@ -4,7 +4,8 @@
 //!
 //! ```text
 //! header, one sector of 512 bytes, little endian:
-//!   0  magic "KVCTLSNP"      8  version u16       10  zero u16       12  configuration bytes u32
+//!   0  magic "KVCTLSNP"      8  version u16       10  state version u16
+//!  12  configuration bytes u32
 //!  16  index u64            24  term u64          32  file bytes u64
 //!  40  state bytes u64      48  hash [u8; 16]     64  block bytes u32   68  zeros
 //! 508  crc32 of the 508 before it
@@ -30,7 +31,9 @@ use crate::node::{Configuration, Index, Position, SnapshotId, Term};
 
 const MAGIC: &[u8; 8] = b"KVCTLSNP";
 /// Raised when the layout or the hash changes.
-const VERSION: u16 = 2;
+const VERSION: u16 = 3;
+/// The same layout with state version 0. Such states are written in it: the first release reads it.
+const UNVERSIONED_STATE: u16 = 2;
 pub(super) const SECTOR: u64 = 512;
 /// The sizes that a block may have, with its checksum.
 const BLOCK_BYTES: RangeInclusive<u32> = 64..=1 << 20;
@@ -58,13 +61,13 @@ pub enum SnapshotError {
     },
     /// Another version of the program wrote it.
     #[error(
-        "{path}: the snapshot has version {version}, this program knows version {VERSION}; \
+        "{path}: the snapshot has version {version}, which this program does not know; \
          use the one that wrote it"
     )]
     Version {
         /// The file.
         path: String,
-        /// Its version.
+        /// The version of the file, or of the state in it.
         version: u16,
     },
     /// It could not be written. Nothing rests on it.
@@ -111,6 +114,7 @@ pub(crate) struct SnapshotHeader {
     pub(crate) configuration: Configuration,
     pub(super) state_bytes: u64,
     pub(super) block_bytes: u32,
+    pub(super) state_version: u16,
 }
 
 impl SnapshotHeader {
@@ -125,8 +129,9 @@ impl SnapshotHeader {
         let SnapshotId { position, bytes, hash } = self.id;
         let mut header = Vec::with_capacity(to_size(SECTOR));
         header.extend_from_slice(MAGIC);
-        header.extend_from_slice(&VERSION.to_le_bytes());
-        header.extend_from_slice(&0_u16.to_le_bytes());
+        let version = if self.state_version == 0 { UNVERSIONED_STATE } else { VERSION };
+        header.extend_from_slice(&version.to_le_bytes());
+        header.extend_from_slice(&self.state_version.to_le_bytes());
         header.extend_from_slice(&configuration_bytes.to_le_bytes());
         for number in [position.index.0, position.term.0, bytes, self.state_bytes] {
             header.extend_from_slice(&number.to_le_bytes());
@@ -188,7 +193,7 @@ impl SnapshotHeader {
         let mut header = [0; 512];
         read_exact_at(file, &mut header, place).map_err(|error| error.to_string())?;
         let raw = decode_header(&header).ok_or("its header is damaged")?;
-        if raw.version != VERSION {
+        if ![UNVERSIONED_STATE, VERSION].contains(&raw.version) {
             return Ok(HeaderStatus::Version(raw.version));
         }
         if raw.id.bytes != bytes {
@@ -212,8 +217,8 @@ impl SnapshotHeader {
         }
         let encoded = body.get(..to_size(raw.configuration_bytes.into())).unwrap_or_default();
         let configuration = Configuration::decode(encoded).map_err(|error| error.to_string())?;
-        let RawHeader { id, state_bytes, block_bytes, .. } = raw;
-        let header = Self { id, configuration, state_bytes, block_bytes };
+        let RawHeader { id, state_bytes, block_bytes, state_version, .. } = raw;
+        let header = Self { id, configuration, state_bytes, block_bytes, state_version };
         match header.file_bytes() == Some(bytes) {
             true => Ok(HeaderStatus::Whole(header)),
             false => Err("its lengths contradict each other".into()),
@@ -228,6 +233,7 @@ pub(super) enum HeaderStatus {
 
 struct RawHeader {
     version: u16,
+    state_version: u16,
     configuration_bytes: u32,
     id: SnapshotId,
     state_bytes: u64,
@@ -245,6 +251,7 @@ fn decode_header(header: &[u8; 512]) -> Option<RawHeader> {
     let position = Position { index: Index(number(16)?), term: Term(number(24)?) };
     Some(RawHeader {
         version: u16::from_le_bytes(body.get(8..10)?.try_into().ok()?),
+        state_version: u16::from_le_bytes(body.get(10..12)?.try_into().ok()?),
         configuration_bytes: u32::from_le_bytes(body.get(12..16)?.try_into().ok()?),
         id: SnapshotId { position, bytes: number(32)?, hash: body.get(48..64)?.try_into().ok()? },
         state_bytes: number(40)?,
@@ -326,6 +333,10 @@ pub(super) struct StateWriter {
 }
 
 impl StateWriter {
+    pub(super) fn set_state_version(&mut self, version: u16) {
+        self.header.state_version = version;
+    }
+
     pub(super) fn new(
         file: Box<dyn File>,
         position: Position,
@@ -335,7 +346,8 @@ impl StateWriter {
     ) -> Self {
         let id = SnapshotId { position, bytes: 0, hash: [0; 16] };
         let block_bytes = sizes.block_bytes.clamp(*BLOCK_BYTES.start(), *BLOCK_BYTES.end());
-        let header = SnapshotHeader { id, configuration, state_bytes: 0, block_bytes };
+        let header =
+            SnapshotHeader { id, configuration, state_bytes: 0, block_bytes, state_version: 0 };
         Self {
             file,
             stop,
@@ -426,6 +438,10 @@ pub(super) struct StateReader<'a> {
 }
 
 impl<'a> StateReader<'a> {
+    pub(super) fn state_version(&self) -> u16 {
+        self.header.state_version
+    }
+
     /// Begins to read the file at `path`, from the medium and not from the cache.
     pub(super) fn open(
         file: &'a dyn File,

@@ -205,6 +205,7 @@ impl SnapshotStore {
         let sizes = PieceSizes { block_bytes, piece_bytes_max };
         let stop = self.stop.clone();
         let mut out = StateWriter::new(file, position, configuration, sizes, stop);
+        out.set_state_version(M::state_version(&image));
         M::write(image, &mut out)?;
         out.finish()
     }
@@ -239,9 +240,14 @@ impl SnapshotStore {
         stored: Stored,
     ) -> Result<(SnapshotHeader, M), SnapshotError> {
         let (header, machine) = self.read(stored, |mut reader| {
+            let version = reader.state_version();
+            if version > M::STATE_VERSION_MAX {
+                let path = self.disk.path(&stored.name());
+                return Ok(Err(SnapshotError::Version { path, version }));
+            }
             let machine = M::restore(&mut reader)?;
-            Ok((reader.finish()?, machine))
-        })?;
+            Ok(Ok((reader.finish()?, machine)))
+        })??;
         if header.id.position != stored.position || machine.applied() != stored.position.index {
             let what = format!("it is of {}, not of {}", header.id.position, stored.position);
             return Err(self.damaged(stored, what));
