@@ -3,7 +3,9 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use postcard::ser_flavors::Flavor;
-use serde::{Deserialize, Serialize};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::fmt;
 
 /// Why the body of a frame is not a message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -108,6 +110,33 @@ pub(crate) fn exact<'a, T: Deserialize<'a>>(
     }
 }
 
+/// Reads a list of at most `MAX` elements. A longer one is refused before it takes memory.
+pub(crate) fn at_most<'de, const MAX: usize, T: Deserialize<'de>, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    struct List<const MAX: usize, T>(Vec<T>);
+
+    impl<'de, const MAX: usize, T: Deserialize<'de>> Visitor<'de> for List<MAX, T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(formatter, "at most {MAX} elements")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(mut self, mut elements: A) -> Result<Vec<T>, A::Error> {
+            while let Some(element) = elements.next_element()? {
+                if self.0.len() == MAX {
+                    return Err(serde::de::Error::invalid_length(MAX + 1, &self));
+                }
+                self.0.push(element);
+            }
+            Ok(self.0)
+        }
+    }
+
+    deserializer.deserialize_seq(List::<MAX, T>(Vec::new()))
+}
+
 /// A byte string that is written in one piece and read without a copy.
 ///
 /// A plain slice is written byte by byte, as serde takes it for a sequence of numbers. The encoding
@@ -129,7 +158,7 @@ impl Serialize for Raw<'_> {
 }
 
 impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Raw<'a>, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Raw<'a>, D::Error> {
         <&'a [u8]>::deserialize(deserializer).map(Raw)
     }
 }

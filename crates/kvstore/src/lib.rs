@@ -59,6 +59,9 @@ pub mod config;
 #[cfg(feature = "server")]
 mod machine;
 #[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod maintenance;
+#[cfg(feature = "server")]
 pub mod peer_identity;
 #[cfg(feature = "server")]
 pub mod server;
@@ -72,11 +75,14 @@ pub mod wire;
 pub use api::Cluster;
 #[cfg(feature = "client")]
 pub use api::{
-    AtRevision, Client, ClientBuilder, Count, Delete, DeletePrefix, Deleted, Error, ErrorKind, Get,
-    IntoBytes, IntoRange, KeyValue, List, ListStream, Page, Set, Written, blocking,
+    AtRevision, Change, ChangeKind, Client, ClientBuilder, Compact, Compare, Count, Cursor, Delete,
+    DeletePrefix, Deleted, Error, ErrorKind, Get, GetOp, History, HistoryStream, IntoBytes,
+    IntoRange, KeyValue, List, ListStream, Op, OpResult, Page, Set, Txn, TxnResponse, Written,
+    blocking,
 };
 #[cfg(feature = "client")]
 pub use client::{Endpoint, RequestId};
 #[cfg(feature = "server")]
 pub use machine::read_summary;
-pub use store::Revision;
+pub use store::txn::Relation;
+pub use store::{Keys, Revision};

@@ -8,20 +8,22 @@ use bytes::Bytes;
 use raft::node::Index;
 use raft::{StateMachine, Undecodable};
 
-use crate::store::command::{Command, Operation};
+use crate::store::command::{Body, Operation};
 use crate::store::{
-    Decoded, PREFETCHED_MAX, RECORD_BYTES_MAX, Reply, RestoreError, SnapshotCounter,
-    SnapshotLoader, SnapshotSummary, Store,
+    Action, Applied, Decoded, FeatureLevel, PREFETCHED_MAX, RECORD_BYTES_MAX, RestoreError,
+    SnapshotCounter, SnapshotLoader, SnapshotSummary, Store,
 };
 
 /// Records are small, and what they are written to or read from is not fast with small pieces.
 const BUFFER_BYTES: usize = 64 << 10;
 
 impl StateMachine for Store {
-    type Reply = Reply;
+    type Reply = Applied;
     type Image = Store;
 
-    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Reply, Undecodable> {
+    const STATE_VERSION_MAX: u16 = FeatureLevel::SUPPORTED.0;
+
+    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Applied, Undecodable> {
         Store::apply(self, index.0, command).map_err(|error| undecodable(index, &error))
     }
 
@@ -29,7 +31,7 @@ impl StateMachine for Store {
     fn apply_all<'a>(
         &mut self,
         mut commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        mut answer: impl FnMut(Reply),
+        mut answer: impl FnMut(Applied),
     ) -> Result<(), Undecodable> {
         loop {
             let portion = commands.by_ref().take(PREFETCHED_MAX);
@@ -71,15 +73,25 @@ impl StateMachine for Store {
         out.flush()
     }
 
+    fn state_version(image: &Store) -> u16 {
+        image.level().0
+    }
+
     fn state_bytes_max(&self) -> Option<u64> {
         Some(self.records_bytes_max())
     }
 
     /// Deletes, whatever their condition. A set that makes a value smaller is none: it may as well
-    /// make the state larger, if the key is gone by then.
+    /// make the state larger, if the key is gone by then. What deletes leave in the history goes with
+    /// a compaction, so that counts too, as do the few bytes of what else a leader proposes.
     fn gives_space_back(command: &Bytes) -> bool {
-        let operation = Command::decode(command).map(|command| command.operation);
-        matches!(operation, Ok(Operation::Delete { .. } | Operation::DeletePrefix { .. }))
+        Decoded::from_bytes(command).is_ok_and(|decoded| match decoded.body {
+            Body::Operation(operation) => !matches!(operation, Operation::Set { .. }),
+            Body::Action(action) => match &*action {
+                Action::Txn(txn) => txn.only_deletes(),
+                _ => true,
+            },
+        })
     }
 
     fn restore(input: &mut dyn Read) -> io::Result<Store> {

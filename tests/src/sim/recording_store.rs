@@ -42,6 +42,7 @@ impl StateMachine for RecordingStore {
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<Reply, Undecodable> {
         let reply = StateMachine::apply(&mut self.store, index, command)?;
+        let reply = reply.reply().expect("a set or a delete");
         let applied = Applied { index, command: command.clone(), reply };
         self.applied_log.get_mut().expect("nobody panics with it").push(applied);
         Ok(reply)
@@ -56,6 +57,7 @@ impl StateMachine for RecordingStore {
         let commands: Vec<(Index, &Bytes)> = commands.collect();
         let mut answered = commands.iter();
         self.store.apply_all(commands.iter().copied(), |reply| {
+            let reply = reply.reply().expect("a set or a delete");
             let (index, command) = answered.next().expect("each command is answered once");
             applied_log.push(Applied { index: *index, command: Bytes::clone(command), reply });
             answer(reply);

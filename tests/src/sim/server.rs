@@ -569,6 +569,7 @@ impl<'a> Settings<'a> {
             initial_servers,
             join_targets,
             timing: TIMING,
+            level: Default::default(),
             is_reported_rolled_back: false,
         }
     }

@@ -285,7 +285,7 @@ impl World {
         let end = (scan.next + SCANNED_AT_ONCE).min(scan.to);
         let bytes = |key| Bytes::from(key_bytes(key));
         let range = KeyRange::between(bytes(scan.next), Some(bytes(end)));
-        for found in scan.view.range(&range) {
+        for found in scan.view.range(&range, kvstore::wire::request::Order::Ascending) {
             scan.values[place(key_of(found.key))] = Some(value_of(found.value));
         }
         scan.next = end;

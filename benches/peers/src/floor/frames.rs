@@ -153,6 +153,7 @@ pub(crate) fn hello() -> Result<BytesMut> {
 pub(crate) fn welcome() -> Result<BytesMut> {
     let welcome = Welcome {
         version: VersionRange::OURS.max,
+        level: kvstore::store::FeatureLevel::BASE,
         node: "floor".into(),
         cluster: "floor".into(),
         cluster_id: None,

@@ -3,6 +3,7 @@
 use super::Error;
 use crate::client::{self, ClusterStatus, Endpoint, ServerCondition};
 use crate::wire::admin::{Changed, MemberChange, Transferred};
+use crate::wire::query::FeatureReport;
 use crate::wire::response::{LogEntries, StatusReport};
 
 /// A cluster as its operators see it: [`Client::cluster`](crate::Client::cluster).
@@ -52,6 +53,14 @@ impl Cluster {
     /// Why it does not answer.
     pub async fn status_of(&self, server: &Endpoint) -> Result<StatusReport, ServerCondition> {
         self.inner.status(server).await
+    }
+
+    /// Asks one server about feature levels and its history.
+    ///
+    /// # Errors
+    /// Why it does not answer.
+    pub async fn features_of(&self, server: &Endpoint) -> Result<FeatureReport, ServerCondition> {
+        self.inner.features(server).await
     }
 
     /// Reads at most `limit` entries of one server's log from the index `from` on, in words.

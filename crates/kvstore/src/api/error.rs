@@ -1,7 +1,8 @@
 //! How a call fails, for programs and for people.
 
-use crate::client::{ClientError, RequestId};
-use crate::store::{Refusal, Revision};
+use crate::client::{ClientError, RequestId, ScanError};
+use crate::store::command::Invalid;
+use crate::store::{Refusal, Rejection, Revision};
 use crate::wire::ErrorCode;
 use std::fmt;
 
@@ -36,6 +37,9 @@ struct ErrorData {
     http_status: u16,
     request: Option<RequestId>,
     found_revision: Option<Revision>,
+    oldest_revision: Option<Revision>,
+    /// The error is about the results of a transaction that was carried out.
+    is_after_txn: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +54,7 @@ enum Retryable {
 /// |---|---|---|
 /// | `Usage` | the call or the client's options make no sense; nothing | 500 |
 /// | `ConditionFailed` | the condition of a write does not hold; nothing | 412 |
+/// | `Compacted` | the history does not reach back to the revision; nothing | 410 |
 /// | `Refused` | a server refused; nothing | 503, or as below |
 /// | `Unreachable` | no server could be reached; nothing | 503 |
 /// | `NoLeader` | servers answered, but none leads; nothing | 503 |
@@ -58,7 +63,10 @@ enum Retryable {
 /// | `Unexpected` | something that has no kind of its own; nothing | 500 |
 ///
 /// A refusal fits 429 if the server has too much to do, 413 if the value is too large, and 400 if
-/// the key is empty. [`Error::http_status`] knows.
+/// the key is empty or the revision in the future. [`Error::http_status`] knows.
+///
+/// An error of [`TxnResponse::results`](crate::TxnResponse::results) has one of these kinds too, but
+/// its transaction was carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
@@ -78,6 +86,8 @@ pub enum ErrorKind {
     Unknown,
     /// A read was not answered in time.
     TimedOut,
+    /// The history does not reach back to the revision.
+    Compacted,
 }
 
 impl ErrorKind {
@@ -93,6 +103,7 @@ impl ErrorKind {
             ErrorKind::NoLeader => "no_leader",
             ErrorKind::Unknown => "unknown",
             ErrorKind::TimedOut => "timed_out",
+            ErrorKind::Compacted => "compacted",
         }
     }
 
@@ -100,6 +111,7 @@ impl ErrorKind {
         match self {
             ErrorKind::Unexpected | ErrorKind::Usage => 500,
             ErrorKind::ConditionFailed => 412,
+            ErrorKind::Compacted => 410,
             ErrorKind::Refused | ErrorKind::Unreachable | ErrorKind::NoLeader => 503,
             ErrorKind::Unknown | ErrorKind::TimedOut => 504,
         }
@@ -126,6 +138,8 @@ impl Error {
             http_status: kind.http_status(),
             request: None,
             found_revision: None,
+            oldest_revision: None,
+            is_after_txn: false,
         };
         Error { data: Box::new(data) }
     }
@@ -152,6 +166,34 @@ impl Error {
         error
     }
 
+    /// No server would take the request, so it is refused as a server would, and not sent.
+    pub(super) fn invalid(invalid: Invalid) -> Error {
+        let mut error = Error::new(ErrorKind::Refused, invalid.to_string());
+        error.data.http_status =
+            if matches!(invalid, Invalid::TooLarge { .. }) { 413 } else { 400 };
+        error
+    }
+
+    pub(super) fn wrong_answer() -> Error {
+        Error::unexpected("the server's answer does not fit the request")
+    }
+
+    pub(super) fn wrong_answer_to_write() -> Error {
+        Error::new(ErrorKind::Unknown, "the server's answer does not fit the write")
+    }
+
+    /// The same cause has kept the results of a transaction from being read.
+    pub(super) fn after_txn(mut self, revision: Revision) -> Error {
+        let data = &mut self.data;
+        let results = match data.kind {
+            ErrorKind::Compacted => "its reads are compacted".to_owned(),
+            _ => format!("its reads could not be fetched: {}", data.text),
+        };
+        data.text = format!("the transaction is done at revision {revision}; {results}");
+        (data.is_after_txn, data.retryable) = (true, Retryable::No);
+        self
+    }
+
     /// What kind of error it is.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
@@ -167,7 +209,7 @@ impl Error {
     /// Whether it is certain that the call had no effect and will have none.
     #[must_use]
     pub fn nothing_happened(&self) -> bool {
-        self.kind() != ErrorKind::Unknown
+        self.kind() != ErrorKind::Unknown && !self.data.is_after_txn
     }
 
     /// Whether the same call can be made again as it is: nothing happened, and the cause may pass.
@@ -191,10 +233,39 @@ impl Error {
         self.data.found_revision
     }
 
+    /// The oldest revision for which the call would be answered, if the error is of the kind
+    /// [`Compacted`](ErrorKind::Compacted).
+    #[must_use]
+    pub fn oldest_revision(&self) -> Option<Revision> {
+        self.data.oldest_revision
+    }
+
     /// What is known beside the one line: how each server was found, for example.
     #[must_use]
     pub fn details(&self) -> &[String] {
         &self.data.details
+    }
+}
+
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Error {
+        let Rejection::Compacted { oldest, .. } = rejection else {
+            let mut error = Error::new(ErrorKind::Refused, rejection.to_string());
+            error.data.http_status = 400;
+            return error;
+        };
+        let mut error = Error::new(ErrorKind::Compacted, rejection.to_string());
+        error.data.oldest_revision = Some(oldest);
+        error
+    }
+}
+
+impl From<ScanError> for Error {
+    fn from(error: ScanError) -> Error {
+        match error {
+            ScanError::Client(error) => error.into(),
+            ScanError::Rejected(rejection) => rejection.into(),
+        }
     }
 }
 

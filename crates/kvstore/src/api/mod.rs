@@ -5,7 +5,7 @@
 //! later is one more method, and breaks no program.
 //!
 //! - `builder.rs`: how a client is set up.
-//! - `read.rs`, `write.rs`: the calls.
+//! - `read.rs`, `write.rs`, `txn/`, `history.rs`: the calls; `cursor.rs`: where a list goes on.
 //! - `error.rs`: what went wrong, and whether anything can have happened.
 //! - `blocking.rs`: the same calls without a runtime.
 //! - `cluster.rs`: what operators ask.
@@ -14,18 +14,25 @@ pub mod blocking;
 mod builder;
 mod bytes;
 mod cluster;
+mod cursor;
 mod error;
+mod history;
 mod read;
+mod txn;
 mod write;
 
 pub use self::builder::ClientBuilder;
 pub use self::bytes::{IntoBytes, IntoRange};
 pub use self::cluster::Cluster;
+pub use self::cursor::Cursor;
 pub use self::error::{Error, ErrorKind};
+pub use self::history::{Change, ChangeKind, Compact, History, HistoryStream};
 pub use self::read::{AtRevision, Count, Get, KeyValue, List, ListStream, Page};
+pub use self::txn::{Compare, GetOp, Op, OpResult, Txn, TxnResponse};
 pub use self::write::{Delete, DeletePrefix, Deleted, Set, Written};
 
 use crate::client::{self, RequestId};
+use crate::store::{Keys, Revision};
 use std::pin::Pin;
 
 /// The future of a call.
@@ -101,6 +108,16 @@ impl Client {
         List::range(self, keys)
     }
 
+    /// Reads the next page of a list, at the revision of its first one.
+    pub fn list_from(&self, cursor: &Cursor) -> List {
+        List::from_cursor(self, cursor)
+    }
+
+    /// Reads the changes of a key, or of [many](Keys), as far back as the cluster keeps them.
+    pub fn history(&self, keys: impl Into<Keys>) -> History {
+        History::new(self, keys.into())
+    }
+
     /// Counts the keys that begin with a prefix.
     pub fn count(&self, prefix: impl IntoBytes) -> Count {
         self.list(prefix).count()
@@ -120,6 +137,17 @@ impl Client {
     /// Deletes all keys that begin with a prefix. An empty prefix stands for all keys.
     pub fn delete_prefix(&self, prefix: impl IntoBytes) -> DeletePrefix {
         DeletePrefix::new(self, prefix.into_bytes())
+    }
+
+    /// Compares, reads and writes several keys at once.
+    pub fn txn(&self) -> Txn {
+        Txn::new(self)
+    }
+
+    /// Discards the history below a revision. A cluster does that by itself, by age and size. A
+    /// revision that is compacted already is no error.
+    pub fn compact(&self, revision: Revision) -> Compact {
+        Compact::new(self, revision)
     }
 
     /// A name for a write that is not sent yet. A web server whose caller hangs up drops the future

@@ -1,11 +1,13 @@
 //! Calls that read.
 
-use super::{Client, Error, IntoBytes, IntoRange, Pending};
+use super::history::store_answer;
+use super::{Client, Cursor, Error, IntoBytes, IntoRange, Pending};
 use crate::client::{self, Rest, Scan, ScanResult, ScanStream};
-use crate::store::{KeyState, Revision};
-use crate::wire::Consistency;
+use crate::store::{KeyState, KeyVersion, Revision};
+use crate::wire::query::{PinnedRevision, QuerySubject};
 use crate::wire::request::{Content, Order, Selection};
 use crate::wire::response;
+use crate::wire::{Consistency, Response};
 use bytes::Bytes;
 use std::str::Utf8Error;
 use std::time::Duration;
@@ -58,12 +60,19 @@ impl From<response::Entry> for KeyValue {
     }
 }
 
+impl From<KeyVersion> for KeyValue {
+    fn from(version: KeyVersion) -> KeyValue {
+        KeyValue::new(version.key, version.value, version.state)
+    }
+}
+
 /// Reads a key: [`Client::get`]. Gives `None` if there is no such key.
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Get {
     client: client::Client,
     key: Bytes,
+    at: Option<Revision>,
     consistency: Consistency,
     timeout: Option<Duration>,
 }
@@ -71,7 +80,14 @@ pub struct Get {
 impl Get {
     pub(super) fn new(client: &Client, key: Bytes) -> Get {
         let consistency = Consistency::Linearizable;
-        Get { client: client.inner.clone(), key, consistency, timeout: None }
+        Get { client: client.inner.clone(), key, at: None, consistency, timeout: None }
+    }
+
+    /// Reads the key as it was at this revision. If the history does not reach back so far, the
+    /// error is of the kind [`Compacted`](crate::ErrorKind::Compacted).
+    pub fn at_revision(mut self, revision: Revision) -> Get {
+        self.at = Some(revision);
+        self
     }
 
     /// Reads the key as some server has it, which may be out of date. Needs no leader.
@@ -92,8 +108,18 @@ impl Get {
     /// # Errors
     /// Those of any read.
     pub async fn with_revision(self) -> Result<AtRevision<Option<KeyValue>>, Error> {
-        let Get { client, key, consistency, timeout } = self;
-        let read = client.read(key.clone(), consistency, timeout).await?;
+        let Get { client, key, at, consistency, timeout } = self;
+        let read = match at {
+            None => client.read(key.clone(), consistency, timeout).await?,
+            Some(revision) => {
+                let subject = QuerySubject::Key { key: key.clone(), revision };
+                // Boxed, so that the future of every other get stays small.
+                match Box::pin(client.query(subject, consistency, timeout)).await? {
+                    Response::Value(value) => value,
+                    other => return store_answer(other).and(Err(Error::wrong_answer())),
+                }
+            }
+        };
         let found = read.found.map(|found| KeyValue::new(key, found.value, found.state));
         Ok(AtRevision { found, revision: read.revision })
     }
@@ -108,8 +134,8 @@ impl IntoFuture for Get {
     }
 }
 
-/// Reads many keys: [`Client::list`] and [`Client::list_range`]. They are all of one revision, but
-/// another page is read later:
+/// Reads many keys: [`Client::list`] and [`Client::list_range`]. They are all of one revision, and
+/// so are the pages that a [`Cursor`] leads to:
 ///
 /// ```no_run
 /// # async fn example(kv: kvstore::Client) -> Result<(), kvstore::Error> {
@@ -118,12 +144,8 @@ impl IntoFuture for Get {
 ///     for flag in &page.entries {
 ///         println!("{:?} {:?}", flag.key, flag.value);
 ///     }
-///     match page.last_key() {
-///         Some(last) if page.has_more => {
-///             page = kv.list("flags/").limit(100).after(last).await?;
-///         }
-///         _ => break,
-///     }
+///     let Some(cursor) = &page.cursor else { break };
+///     page = kv.list_from(cursor).await?;
 /// }
 /// # Ok(())
 /// # }
@@ -133,6 +155,7 @@ impl IntoFuture for Get {
 pub struct List {
     client: client::Client,
     scan: Scan,
+    at: Option<PinnedRevision>,
     timeout: Option<Duration>,
 }
 
@@ -146,6 +169,8 @@ pub struct Page {
     pub revision: Revision,
     /// Whether there are more keys than the limit allowed.
     pub has_more: bool,
+    /// Where they begin: for [`Client::list_from`].
+    pub cursor: Option<Cursor>,
 }
 
 impl Page {
@@ -156,10 +181,13 @@ impl Page {
     }
 }
 
-impl From<ScanResult> for Page {
-    fn from(found: ScanResult) -> Page {
-        let entries = found.entries.into_iter().map(KeyValue::from).collect();
-        Page { entries, revision: found.revision, has_more: found.rest == Rest::Some }
+impl Page {
+    /// What a list has found from `start` on.
+    fn new(found: ScanResult, start: Cursor) -> Page {
+        let entries: Vec<_> = found.entries.into_iter().map(KeyValue::from).collect();
+        let has_more = found.rest == Rest::Some;
+        let cursor = has_more.then(|| start.after(entries.last().map(|last| &last.key)));
+        Page { entries, revision: found.revision, has_more, cursor }
     }
 }
 
@@ -174,13 +202,17 @@ impl IntoIterator for Page {
 
 impl List {
     pub(super) fn prefix(client: &Client, prefix: Bytes) -> List {
-        List { client: client.inner.clone(), scan: Scan::prefix(prefix), timeout: None }
+        List { client: client.inner.clone(), scan: Scan::prefix(prefix), at: None, timeout: None }
     }
 
     pub(super) fn range(client: &Client, range: impl IntoRange) -> List {
         let (from, to) = range.into_range();
         let scan = Scan::of(Selection::Range { from, to });
-        List { client: client.inner.clone(), scan, timeout: None }
+        List { client: client.inner.clone(), scan, at: None, timeout: None }
+    }
+
+    pub(super) fn from_cursor(client: &Client, Cursor { scan, at }: &Cursor) -> List {
+        List { client: client.inner.clone(), scan: scan.clone(), at: Some(*at), timeout: None }
     }
 
     /// At most so many keys.
@@ -204,6 +236,13 @@ impl List {
     /// Without values.
     pub fn keys_only(mut self) -> List {
         self.scan.content = Content::KeysOnly;
+        self
+    }
+
+    /// Reads the keys as they were at this revision. If the history does not reach back so far, the
+    /// error is of the kind [`Compacted`](crate::ErrorKind::Compacted).
+    pub fn at_revision(mut self, revision: Revision) -> List {
+        self.at = Some(PinnedRevision { revision, cluster: None });
         self
     }
 
@@ -231,7 +270,8 @@ impl List {
     /// # Errors
     /// No server could answer.
     pub async fn stream(self) -> Result<ListStream, Error> {
-        Ok(ListStream { inner: self.client.scan_within(self.scan, self.timeout).await? })
+        let inner = self.client.scan_within(self.scan.clone(), self.at, self.timeout).await?;
+        Ok(ListStream { rest: Cursor::new(self.scan, inner.pinned()), inner })
     }
 }
 
@@ -240,7 +280,11 @@ impl IntoFuture for List {
     type IntoFuture = Pending<Page>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { Ok(self.client.scan_all(self.scan, self.timeout).await?.into()) })
+        Box::pin(async move {
+            let (found, at) =
+                self.client.scan_all(self.scan.clone(), self.at, self.timeout).await?;
+            Ok(Page::new(found, Cursor::new(self.scan, at)))
+        })
     }
 }
 
@@ -248,6 +292,8 @@ impl IntoFuture for List {
 #[derive(Debug)]
 pub struct ListStream {
     inner: ScanStream,
+    /// The keys that have not been taken yet.
+    rest: Cursor,
 }
 
 impl ListStream {
@@ -256,7 +302,15 @@ impl ListStream {
     /// # Errors
     /// The rest will not come. What came is right, but not all.
     pub async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
-        Ok(self.inner.next().await?.map(KeyValue::from))
+        let Some(entry) = self.inner.next().await? else { return Ok(None) };
+        self.rest.scan.after = Some(entry.key.clone());
+        Ok(Some(entry.into()))
+    }
+
+    /// Where the list goes on after the keys that were taken: for the next page, or after an error.
+    #[must_use]
+    pub fn cursor(&self) -> Cursor {
+        self.rest.clone().after(self.rest.scan.after.as_ref())
     }
 
     /// The keys that have not been taken yet.
@@ -264,7 +318,7 @@ impl ListStream {
     /// # Errors
     /// They will not all come.
     pub async fn collect(self) -> Result<Page, Error> {
-        Ok(self.inner.collect().await?.into())
+        Ok(Page::new(self.inner.collect().await?, self.rest))
     }
 
     /// Whether there are more keys than the limit allowed. Known behind the last key.
@@ -288,6 +342,11 @@ pub struct Count {
 }
 
 impl Count {
+    /// Counts the keys that there were at this revision.
+    pub fn at_revision(self, revision: Revision) -> Count {
+        Count { list: self.list.at_revision(revision) }
+    }
+
     /// Counts the keys as some server has them, which may be out of date. Needs no leader.
     pub fn stale(self) -> Count {
         Count { list: self.list.stale() }
@@ -303,8 +362,8 @@ impl Count {
     /// # Errors
     /// Those of any read.
     pub async fn with_revision(self) -> Result<AtRevision<u64>, Error> {
-        let List { client, scan, timeout } = self.list;
-        let counted = client.scan_all(scan, timeout).await?;
+        let List { client, scan, at, timeout } = self.list;
+        let (counted, _) = client.scan_all(scan, at, timeout).await?;
         Ok(AtRevision { found: counted.count, revision: counted.revision })
     }
 }

@@ -9,8 +9,8 @@ use super::scan::StreamLink;
 use super::server_pool::{PooledConnection, ServerChoice, ServerIndex};
 use super::session::{OpenRequest, RequestId};
 use super::{Inner, diagnose};
-use crate::store::Operation;
 use crate::store::command::{Command, SessionTag};
+use crate::store::{Action, Operation};
 use crate::wire::frame::{Frame, FrameError};
 use crate::wire::request::{self, Request};
 use crate::wire::{Response, Route};
@@ -64,15 +64,22 @@ pub(super) enum CallKind<'a> {
     /// Something that changes nothing.
     Read(Request),
     /// A write, perhaps one that was tried before under this name.
-    Write(Operation<'a>, Option<RequestId>),
+    Write(WriteBody<'a>, Option<RequestId>),
     /// Something for the leader that no session makes safe to repeat.
     Admin(Request),
+}
+
+/// What a write does.
+#[derive(Clone, Copy)]
+pub(super) enum WriteBody<'a> {
+    Operation(Operation<'a>),
+    Action(&'a Action),
 }
 
 /// What an attempt sends. A write stays a command until it is encoded into the connection's buffer.
 enum Draft<'a> {
     Request(Request),
-    Write(Route, Command<'a>),
+    Write(Route, SessionTag, WriteBody<'a>),
 }
 
 impl Draft<'_> {
@@ -82,11 +89,20 @@ impl Draft<'_> {
                 request.set_timeout_ms(timeout_ms);
                 request.encode(out, id)
             }
-            Draft::Write(route, command) => {
-                request::encode_write(out, id, timeout_ms, *route, command)
+            Draft::Write(route, tag, body) => {
+                let session = Some(*tag);
+                request::encode_write(out, id, timeout_ms, *route, |out| match *body {
+                    WriteBody::Operation(operation) => Command { session, operation }.encode(out),
+                    WriteBody::Action(action) => action.encode(session, out),
+                })
             }
         }
     }
+}
+
+/// Whether the answer has many frames, and so comes on a connection of its own.
+fn is_streamed(request: &Request) -> bool {
+    matches!(request, Request::Scan(_) | Request::ScanAt(_) | Request::Snapshot(_))
 }
 
 /// Without a tokio runtime nothing can be sent.
@@ -240,9 +256,13 @@ impl<'a> Call<'a> {
             let reach = self.inner.pool.reach(self.server_choice(), avoid, retry_limit).await;
             let Ok(pooled) = reach else { return CallResult::Unreachable };
             asked = Some(pooled.index);
+            if !self.is_understood_by(&pooled) {
+                retry = self.skip_outdated(&pooled);
+                continue;
+            }
             retry = match self.prepare(&pooled).await {
                 Err(error) => Retry::Stop(CallResult::Failed(error)),
-                Ok(Draft::Request(request @ (Request::Scan(_) | Request::Snapshot(_)))) => {
+                Ok(Draft::Request(request)) if is_streamed(&request) => {
                     match self.open_stream(&pooled, request).await {
                         Ok(response) => self.classify(&pooled, response),
                         Err(retry) => retry,
@@ -259,7 +279,8 @@ impl<'a> Call<'a> {
     /// The request as the first attempt sends it, if it can be sent at once and like any other.
     fn prepare_at_once(&self, pooled: &PooledConnection) -> Option<Draft<'a>> {
         match &self.kind {
-            CallKind::Read(Request::Scan(_) | Request::Snapshot(_)) => None,
+            _ if !self.is_understood_by(pooled) => None,
+            CallKind::Read(request) if is_streamed(request) => None,
             CallKind::Read(request) | CallKind::Admin(request) => {
                 Some(Draft::Request(request.clone()))
             }
@@ -295,8 +316,8 @@ impl<'a> Call<'a> {
         attempts.open.as_ref().map_or_else(|| request.tag(), OpenRequest::tag)
     }
 
-    fn write(&self, operation: &Operation<'a>, tag: SessionTag) -> Draft<'a> {
-        Draft::Write(self.inner.route(), Command { session: Some(tag), operation: *operation })
+    fn write(&self, body: &WriteBody<'a>, tag: SessionTag) -> Draft<'a> {
+        Draft::Write(self.inner.route(), tag, *body)
     }
 
     /// The place of this write in the session. Waits while the session's window is full.

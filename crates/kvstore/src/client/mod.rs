@@ -47,6 +47,7 @@ mod error;
 mod options;
 mod other_leader;
 mod outcome;
+mod query;
 mod reserve;
 mod scan;
 mod server_pool;
@@ -60,6 +61,7 @@ mod tests;
 
 pub use error::{ClientError, ServerCondition, ServerReport};
 pub use options::{ClientOptions, Endpoint, Redirect, WriteOptions};
+pub(crate) use scan::ScanError;
 pub use scan::{Rest, Scan, ScanResult, ScanStream};
 pub(crate) use server_pool::RetryLimit;
 pub use session::{RequestId, RequestIdError};
@@ -72,7 +74,7 @@ use crate::wire::request::{Get, Log, Request};
 use crate::wire::response::{LogEntries, StatusReport, Value};
 use crate::wire::{Consistency, Response, Route};
 use bytes::Bytes;
-use call::{Call, CallKind};
+use call::{Call, CallKind, WriteBody};
 use diagnose::Diagnoses;
 use options::check_timeout;
 use server_pool::ServerPool;
@@ -180,7 +182,8 @@ impl Client {
         options: WriteOptions,
     ) -> Result<Reply, ClientError> {
         let timeout = self.inner.timeout(options.timeout)?;
-        let call = Call::new(&self.inner, CallKind::Write(operation, options.request), timeout);
+        let kind = CallKind::Write(WriteBody::Operation(operation), options.request);
+        let call = Call::new(&self.inner, kind, timeout);
         match call.run().await? {
             Response::Written(reply) => Ok(reply),
             other => Err(ClientError::Invalid(diagnose::unexpected(other).to_string())),

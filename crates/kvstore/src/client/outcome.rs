@@ -4,14 +4,14 @@
 //! that did not answer, no later refusal makes it certain that nothing happened. Only an answer to
 //! the write itself does, and the session makes sure that all attempts get the same one.
 
-use super::call::{Call, CallKind};
+use super::call::{Call, CallKind, WriteBody};
 use super::diagnose::Diagnosis;
 use super::error::{ClientError, ServerCondition, ServerReport};
 use super::options::Redirect;
 use super::scan::StreamLink;
 use super::server_pool::{HintResult, PooledConnection, ServerIndex, ServerPool};
 use super::session::{OpenRequest, RequestId};
-use crate::store::{Outcome, Refusal};
+use crate::store::{Outcome, Refusal, Reply};
 use crate::wire::request::Request;
 use crate::wire::response::ErrorReply;
 use crate::wire::{Consistency, ErrorCode, FrameError, LeaderHint, RequestOutcome, Response};
@@ -33,6 +33,8 @@ pub(super) struct Attempts {
     pub(super) why: String,
     /// What goes on delivering the answer to a scan.
     pub(super) stream_link: Option<Box<StreamLink>>,
+    /// How often a server was chosen whose program does not understand the request.
+    pub(super) outdated_met: usize,
     /// Servers that may have seen the request and did not answer it.
     unanswered: Vec<String>,
     /// Some server answered that it has no leader, or is none.
@@ -172,18 +174,33 @@ impl Call<'_> {
         let pool = &self.inner.pool;
         match (&self.kind, response) {
             (_, Response::Error(error)) => self.classify_error(pooled, error),
-            (CallKind::Write(_, given), Response::Written(reply)) => {
+            (
+                CallKind::Write(..),
+                Response::Written(Reply { outcome: Outcome::Refused(it), .. }),
+            ) => {
                 pool.note_leader(pooled.index);
-                if let Outcome::Refused(refusal) = reply.outcome {
-                    return self.classify_refusal(refusal);
-                }
+                self.classify_refusal(it)
+            }
+            (CallKind::Write(WriteBody::Operation(_), given), response @ Response::Written(_))
+            | (CallKind::Write(WriteBody::Action(_), given), response @ Response::Store(_)) => {
+                pool.note_leader(pooled.index);
                 if let Some(request) = given {
                     self.inner.sessions.resolved(request);
                 }
-                Retry::Stop(CallResult::Answered(Response::Written(reply)))
+                Retry::Stop(CallResult::Answered(response))
             }
-            (CallKind::Read(Request::Get(_)), response @ Response::Value(_))
-            | (CallKind::Read(Request::Scan(_)), response @ Response::ScanChunk(_))
+            (
+                CallKind::Read(Request::Get(_) | Request::Query(_)),
+                response @ Response::Value(_),
+            )
+            | (
+                CallKind::Read(Request::Scan(_) | Request::ScanAt(_)),
+                response @ Response::ScanChunk(_),
+            )
+            | (
+                CallKind::Read(Request::Query(_) | Request::ScanAt(_)),
+                response @ Response::Store(_),
+            )
             | (CallKind::Read(Request::Snapshot(_)), response @ Response::SnapshotPart(_)) => {
                 pool.note_answer(pooled.index);
                 Retry::Stop(CallResult::Answered(response))
@@ -283,6 +300,8 @@ impl Call<'_> {
         match &self.kind {
             CallKind::Read(Request::Get(get)) => get.consistency == Consistency::Stale,
             CallKind::Read(Request::Scan(scan)) => scan.consistency == Consistency::Stale,
+            CallKind::Read(Request::ScanAt(at)) => at.scan.consistency == Consistency::Stale,
+            CallKind::Read(Request::Query(query)) => query.consistency == Consistency::Stale,
             CallKind::Read(Request::Snapshot(save)) => save.consistency == Consistency::Stale,
             CallKind::Read(_) | CallKind::Write(..) | CallKind::Admin(_) => false,
         }

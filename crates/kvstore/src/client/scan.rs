@@ -7,8 +7,9 @@ use super::connection::{self, ANSWER_BYTES_MAX, ConnectError, Handshaken};
 use super::error::ClientError;
 use super::outcome::Retry;
 use super::server_pool::PooledConnection;
-use crate::store::Revision;
-use crate::wire::request::{self, Consistency, Content, Order, Request, Selection};
+use crate::store::{Rejection, Revision};
+use crate::wire::query::{PinnedRevision, ScanAt, StoreAnswer};
+use crate::wire::request::{self, Consistency, Content, Order, Request, Route, Selection};
 use crate::wire::response::{ChunkEnd, Entry, ScanChunk, ScanContent};
 use crate::wire::{Response, frame};
 use bytes::{Bytes, BytesMut};
@@ -73,6 +74,15 @@ pub enum Rest {
     Some,
 }
 
+/// Why a scan has failed.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub(crate) enum ScanError {
+    Client(#[from] ClientError),
+    /// Its revision cannot be read.
+    Rejected(#[from] Rejection),
+}
+
 /// The connection that delivers a scan, or a snapshot.
 #[derive(Debug)]
 pub(super) struct StreamLink {
@@ -110,6 +120,12 @@ impl Scan {
 }
 
 impl Scan {
+    pub(crate) fn into_request(self, route: Route) -> request::Scan {
+        let limit = self.asked_limit();
+        let Scan { selection, content, order, after, consistency, .. } = self;
+        request::Scan { timeout_ms: 0, consistency, route, order, content, limit, selection, after }
+    }
+
     /// The limit that the server is told. A server that counts up to a limit does not say whether
     /// there is more, so it is asked for one more.
     fn asked_limit(&self) -> Option<u64> {
@@ -123,26 +139,26 @@ impl Scan {
 impl Client {
     /// Reads many keys as of one revision. The stream holds a connection until it is dropped.
     pub async fn scan(&self, scan: Scan) -> Result<ScanStream, ClientError> {
-        self.scan_within(scan, None).await
+        self.scan_within(scan, None, None).await.map_err(|error| match error {
+            ScanError::Client(error) => error,
+            ScanError::Rejected(rejection) => ClientError::Invalid(rejection.to_string()),
+        })
     }
 
-    /// The same, with a limit of its own for the first part and for each that follows.
+    /// The same, perhaps at a revision, and with a limit of its own for the first part and for each
+    /// that follows.
     pub(crate) async fn scan_within(
         &self,
         scan: Scan,
+        at: Option<PinnedRevision>,
         timeout: Option<Duration>,
-    ) -> Result<ScanStream, ClientError> {
-        let timeout = self.inner.timeout(timeout)?;
-        let request = Request::Scan(request::Scan {
-            timeout_ms: 0,
-            consistency: scan.consistency,
-            route: self.inner.route(),
-            order: scan.order,
-            content: scan.content,
-            limit: scan.asked_limit(),
-            selection: scan.selection,
-            after: scan.after,
-        });
+    ) -> Result<ScanStream, ScanError> {
+        let (timeout, limit) = (self.inner.timeout(timeout)?, scan.limit);
+        let scan = scan.into_request(self.inner.route());
+        let request = match at {
+            None => Request::Scan(scan),
+            Some(at) => Request::ScanAt(ScanAt { at, scan: Box::new(scan) }),
+        };
         let call = Call::new(&self.inner, CallKind::Read(request), timeout);
         let response = call.run().await?;
         match (response, call.take_stream()) {
@@ -152,10 +168,14 @@ impl Client {
                     ScanContent::Entries { end, entries } => (end, entries.into(), None),
                     ScanContent::Count(count) => (ChunkEnd::Complete, VecDeque::new(), Some(count)),
                 };
-                let limit = scan.limit;
                 Ok(ScanStream { link, entries, revision, count, limit, end, timeout })
             }
-            (other, _) => Err(ClientError::Invalid(super::diagnose::unexpected(other).to_string())),
+            (Response::Store(answer), _) if let StoreAnswer::Rejected(rejection) = *answer => {
+                Err(rejection.into())
+            }
+            (other, _) => {
+                Err(ClientError::Invalid(super::diagnose::unexpected(other).to_string()).into())
+            }
         }
     }
 }
@@ -166,21 +186,23 @@ impl Client {
     pub(crate) async fn scan_all(
         &self,
         scan: Scan,
+        at: Option<PinnedRevision>,
         timeout: Option<Duration>,
-    ) -> Result<ScanResult, ClientError> {
+    ) -> Result<(ScanResult, PinnedRevision), ScanError> {
         let limit = self.inner.timeout(timeout)?.min(TIMEOUT_MAX);
         let deadline = Instant::now() + limit;
         loop {
             let left = deadline.saturating_duration_since(Instant::now()).max(AGAIN_AFTER);
-            let stream = self.scan_within(scan.clone(), Some(left)).await?;
+            let stream = self.scan_within(scan.clone(), at, Some(left)).await?;
+            let pinned = stream.pinned();
             let server = stream.link.link.welcome.node.clone();
             match timeout_at(deadline, stream.collect()).await {
-                Ok(Ok(found)) => return Ok(found),
+                Ok(Ok(found)) => return Ok((found, pinned)),
                 Ok(Err(_)) if Instant::now() + AGAIN_AFTER < deadline => sleep(AGAIN_AFTER).await,
-                Ok(Err(error)) => return Err(error),
+                Ok(Err(error)) => return Err(error.into()),
                 Err(_) => {
                     let why = "the rest of the scan did not come".to_owned();
-                    return Err(ClientError::ReadTimeout { server, timeout: limit, why });
+                    return Err(ClientError::ReadTimeout { server, timeout: limit, why }.into());
                 }
             }
         }
@@ -191,6 +213,12 @@ impl ScanStream {
     /// The revision of the store that is read.
     pub fn revision(&self) -> Revision {
         self.revision
+    }
+
+    /// What a later page must be read at.
+    pub(crate) fn pinned(&self) -> PinnedRevision {
+        let cluster = self.link.link.welcome.cluster_id.and_then(|id| id.first_chunk().copied());
+        PinnedRevision { revision: self.revision, cluster }
     }
 
     /// The next key; `None` behind the last one. After an error there is nothing more.

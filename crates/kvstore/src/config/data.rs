@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{ConfigError, ConfigLocation};
+use super::{ConfigError, ConfigLocation, HistoryConfig};
 
 /// The path of a data directory, in which `{id}` is replaced by the server's id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub struct DataTemplate {
     /// See [`Config::listen_address`](super::Config::listen_address), by the servers' ids. It is
     /// kept here for the same reason.
     pub(super) listen: BTreeMap<String, String>,
+    /// See [`Config::history`](super::Config::history); kept here for the same reason.
+    pub(super) history: HistoryConfig,
 }
 
 impl Default for DataTemplate {
@@ -29,6 +31,7 @@ impl Default for DataTemplate {
             place: None,
             cluster_exists: false,
             listen: BTreeMap::new(),
+            history: HistoryConfig::default(),
         }
     }
 }

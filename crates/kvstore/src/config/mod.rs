@@ -24,6 +24,10 @@
 //! segment = "64MiB"
 //! disk = "inline"
 //!
+//! [history]
+//! age = "7d"
+//! size = "256MiB"
+//!
 //! [limits]
 //! key = "4KiB"
 //! value = "1MiB"
@@ -36,6 +40,7 @@
 mod address;
 mod data;
 mod encoding;
+mod history;
 mod outdated;
 mod read;
 #[cfg(test)]
@@ -48,6 +53,7 @@ pub use address::{InvalidAddress, parse_address};
 pub use data::DataTemplate;
 #[cfg(feature = "server")]
 pub(crate) use data::check_directory;
+pub use history::HistoryConfig;
 #[doc(hidden)]
 pub use outdated::Outdated;
 pub use read::keys;
@@ -269,6 +275,12 @@ impl Config {
     #[must_use]
     pub fn listen_address(&self, id: &str) -> Option<&str> {
         self.data.listen.get(id).map(String::as_str)
+    }
+
+    /// How much of the past the cluster keeps while a server with this configuration leads.
+    #[must_use]
+    pub fn history(&self) -> HistoryConfig {
+        self.data.history
     }
 
     /// The server with this id.

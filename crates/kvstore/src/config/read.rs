@@ -5,8 +5,8 @@ use super::address::{InvalidAddress, parse_address};
 use super::encoding::find_copied;
 use super::units::{self, GIBIBYTE, KIBIBYTE, Size};
 use super::{
-    Config, ConfigError, ConfigLocation, DataTemplate, ELECTION_HEARTBEATS_MIN, Fsync, Limits,
-    RaftConfig, SERVERS_MAX, ServerEntry, Source, WalConfig, WalIo,
+    Config, ConfigError, ConfigLocation, DataTemplate, ELECTION_HEARTBEATS_MIN, Fsync,
+    HistoryConfig, Limits, RaftConfig, SERVERS_MAX, ServerEntry, Source, WalConfig, WalIo,
 };
 use crate::wire::handshake::{CLUSTER_NAME_BYTES_MAX, NODE_ID_BYTES_MAX};
 use std::collections::BTreeMap;
@@ -25,16 +25,18 @@ const HEARTBEATS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duratio
 /// The longest time that a server may wait for a leader before it campaigns.
 const ELECTION_MAX: Duration = Duration::from_secs(3600);
 // What stands in the file outside of tables, and in each of its tables.
-const ROOT_KEYS: [&str; 6] = ["cluster", "server", "node", "raft", "wal", "limits"];
+const ROOT_KEYS: [&str; 7] = ["cluster", "server", "node", "raft", "wal", "limits", "history"];
 const SERVER_KEYS: [&str; 3] = ["id", "addr", "listen"];
 const NODE_KEYS: [&str; 2] = ["data", "cluster_exists"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 2] = ["segment", "disk"];
+const HISTORY_KEYS: [&str; 3] = ["age", "size", "revisions"];
 const LIMITS_KEYS: [&str; 4] = ["key", "value", "request", "connections"];
 
 /// Every key that a configuration may hold, tables among them.
 pub fn keys() -> impl Iterator<Item = &'static str> {
-    let tables = [SERVER_KEYS.as_slice(), &NODE_KEYS, &RAFT_KEYS, &WAL_KEYS, &LIMITS_KEYS];
+    let tables =
+        [SERVER_KEYS.as_slice(), &NODE_KEYS, &RAFT_KEYS, &WAL_KEYS, &LIMITS_KEYS, &HISTORY_KEYS];
     ROOT_KEYS.into_iter().chain(tables.into_iter().flatten().copied())
 }
 
@@ -44,6 +46,9 @@ const SNAPSHOT_EVERY_BYTES: RangeInclusive<u64> = 64 * KIBIBYTE..=1024 * GIBIBYT
 const SNAPSHOT_RATE_BYTES: RangeInclusive<u64> = 64 * KIBIBYTE..=1024 * GIBIBYTE;
 /// The sizes that a segment can have.
 const SEGMENT_BYTES: RangeInclusive<u64> = 64 * KIBIBYTE..=GIBIBYTE;
+/// What the history may take. Pages and the results of transactions are read from it, so it cannot
+/// be switched off.
+const HISTORY_BYTES: RangeInclusive<u64> = 64 * KIBIBYTE..=1024 * GIBIBYTE;
 /// The most connections that a server can be allowed.
 const CONNECTIONS_MAX: u64 = 1_000_000;
 
@@ -87,6 +92,9 @@ pub(super) fn config(path: &Path, text: &str) -> Result<Config, ConfigError> {
         }
     };
     data.listen = listen;
+    if let Some(history) = root.table("history", &HISTORY_KEYS)? {
+        data.history = history_config(&history, data.history)?;
+    }
     let raft = match root.table("raft", &RAFT_KEYS)? {
         None => defaults.raft,
         Some(raft) => raft_config(&raft, defaults.raft)?,
@@ -240,6 +248,19 @@ fn wal_config(wal: &Table<'_>, defaults: WalConfig) -> Result<WalConfig, ConfigE
         }
     };
     Ok(WalConfig { segment_bytes, disk })
+}
+
+fn history_config(
+    history: &Table<'_>,
+    defaults: HistoryConfig,
+) -> Result<HistoryConfig, ConfigError> {
+    let age = |text: &str| units::age(text).filter(|age| age.as_secs() >= 1);
+    let remedy = "write a whole number with s, m, h or d, such as \"7d\", and at least \"1s\"";
+    Ok(HistoryConfig {
+        age_max: history.quantity("age", age, remedy)?.unwrap_or(defaults.age_max),
+        bytes_max: history.size("size", HISTORY_BYTES)?.unwrap_or(defaults.bytes_max),
+        revisions_max: history.number("revisions", 1..=u64::MAX)?,
+    })
 }
 
 /// Limits can only be made stricter: what one server accepts, all must be able to carry.

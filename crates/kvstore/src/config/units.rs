@@ -35,6 +35,11 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
     quantity(text, &DURATION_UNITS_MS).map(Duration::from_millis)
 }
 
+/// The same, with days too.
+pub(super) fn age(text: &str) -> Option<Duration> {
+    duration(text).or_else(|| quantity(text, &[("d", 24 * 60 * 60)]).map(Duration::from_secs))
+}
+
 /// Reads how long a call may take, as options and variables say it.
 ///
 /// # Errors

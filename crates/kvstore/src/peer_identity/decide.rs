@@ -41,6 +41,10 @@ impl LocalServer<'_> {
         if self.is_reported_rolled_back {
             return Ok(Decision::Ignore);
         }
+        if peer.level < self.level {
+            // The level has risen since it connected. The answer to its next hello says so.
+            return Ok(Decision::Reconnect);
+        }
         if !epochs.is_latest(peer.member, peer.epoch.boot_id) {
             // If that process still runs, the answer to its next hello says why it must stop.
             let was_verified = known_peers.is_verified(self.cluster_id, peer);

@@ -7,6 +7,7 @@ use raft::node::{Incarnation, InvalidNodeId, Member, NodeId};
 use raft::storage::{DirEpoch, EpochCheck, PeerEpochs};
 
 use super::LocalServer;
+use crate::store::FeatureLevel;
 use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::handshake::{
     Hello, PeerHello, Refused, RefusedReason, Role, VersionRange, Welcome,
@@ -22,6 +23,9 @@ pub struct PeerSession {
     pub epoch: DirEpoch,
     /// The cluster that it says it belongs to.
     pub cluster: Option<[u8; 16]>,
+    /// The highest feature level that it can apply. Only a welcome says it; of a peer that has
+    /// connected it is what its protocol version allows, and the dial that verifies it tells.
+    pub level: FeatureLevel,
     /// A dial of this server has reached the same start of it.
     pub(super) is_verified: Cell<bool>,
     /// It is durable here that this start has been a member.
@@ -36,7 +40,8 @@ impl PeerSession {
     pub fn new(member: Member, epoch: DirEpoch, cluster: Option<[u8; 16]>) -> Self {
         let (is_verified, is_recorded_as_member) = (Cell::new(false), Cell::new(false));
         let failed_address = RefCell::default();
-        Self { member, epoch, cluster, is_verified, is_recorded_as_member, failed_address }
+        let level = FeatureLevel::SUPPORTED;
+        Self { member, epoch, cluster, level, is_verified, is_recorded_as_member, failed_address }
     }
 
     /// The recipient that messages to it must name.
@@ -82,6 +87,17 @@ pub enum HandshakeError {
     /// The other one is called like this server.
     #[error("two servers are called {0}; each needs an id of its own")]
     SameId(NodeId),
+    /// The other one's program cannot apply the log.
+    #[error(
+        "{peer} runs a kvctl that is too old for this cluster, which is at feature level {level}; \
+         start {peer} with the newer program"
+    )]
+    Outdated {
+        /// The other server.
+        peer: NodeId,
+        /// The level of the cluster.
+        level: FeatureLevel,
+    },
     /// The other one's directory is an older copy of what it was.
     #[error(
         "{} was rolled back: {}; put its newest directory back, or empty it, then: kvctl member \
@@ -111,6 +127,7 @@ impl HandshakeError {
             HandshakeError::OtherName { .. } | HandshakeError::OtherCluster { .. } => {
                 RefusedReason::Cluster
             }
+            HandshakeError::Outdated { .. } => RefusedReason::Version,
             HandshakeError::RolledBack { seen, .. } => {
                 RefusedReason::RolledBack { seen: (*seen).into() }
             }
@@ -214,7 +231,23 @@ impl LocalServer<'_> {
             return Err(text.to_owned());
         }
         let member = Member { id, incarnation: Incarnation(welcome.incarnation) };
-        Ok(PeerSession::new(member, welcome.epoch.into(), welcome.cluster_id))
+        let session = PeerSession::new(member, welcome.epoch.into(), welcome.cluster_id);
+        self.check_level(session, welcome.level).map_err(|error| error.to_string())
+    }
+
+    /// Notes in a session which level its peer can apply.
+    ///
+    /// # Errors
+    /// The cluster has a higher one.
+    pub fn check_level(
+        &self,
+        session: PeerSession,
+        level: FeatureLevel,
+    ) -> Result<PeerSession, HandshakeError> {
+        match level < self.level {
+            true => Err(HandshakeError::Outdated { peer: session.member.id, level: self.level }),
+            false => Ok(PeerSession { level, ..session }),
+        }
     }
 
     /// A server that joins may not know the name of its cluster yet.

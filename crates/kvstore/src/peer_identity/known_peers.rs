@@ -6,10 +6,11 @@ use std::io;
 use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
-use raft::node::{COUNTER_MAX, Configuration, Member, NodeId, Term};
+use raft::node::{COUNTER_MAX, Configuration, Member, Node, NodeId, Term};
 use raft::storage::{BootId, DirEpoch, EpochCheck, PeerEpochs};
 
 use super::{LocalServer, PeerSession};
+use crate::store::FeatureLevel;
 
 /// With so many peers reached, [`KnownPeers`] forgets those that this server has in no list.
 const REACHED_MAX: usize = 128;
@@ -32,6 +33,8 @@ struct ReachedPeer {
     cluster: Option<[u8; 16]>,
     /// Where the dial went.
     address: String,
+    /// The highest feature level that its program can apply.
+    level: FeatureLevel,
 }
 
 /// What a process knows of its peers beside their epochs.
@@ -79,7 +82,8 @@ impl KnownPeers {
                 }
             }
             let (boot_id, address) = (epoch.boot_id, address.to_owned());
-            self.reached.insert(member, ReachedPeer { boot_id, cluster, address });
+            self.reached
+                .insert(member, ReachedPeer { boot_id, cluster, address, level: peer.level });
         }
         Ok(check)
     }
@@ -95,6 +99,18 @@ impl KnownPeers {
             peer.is_verified.set(is_ours && reached.boot_id == peer.epoch.boot_id);
         }
         peer.is_verified.get()
+    }
+
+    /// The other members that are not known to have a feature level, each with the level that it had
+    /// when a dial last reached it.
+    pub fn members_below(
+        &self,
+        node: &Node,
+        needed: FeatureLevel,
+    ) -> impl Iterator<Item = (Member, Option<FeatureLevel>)> {
+        let others = node.configuration().members().filter(|member| *member != node.me());
+        let levels = others.map(|member| (member, self.reached.get(&member).map(|it| it.level)));
+        levels.filter(move |(_, level)| *level < Some(needed))
     }
 
     /// A peer of this cluster speaks in a term. False if it does not count. One that was reached

@@ -4,7 +4,8 @@ use raft::bootstrap::{BootstrapStatus, ServerAddr};
 use raft::node::{Configuration, Member, Node};
 use raft::storage::DirEpoch;
 
-use crate::wire::handshake::{Epoch, PeerHello, Timing, Welcome};
+use crate::store::FeatureLevel;
+use crate::wire::handshake::{Epoch, PeerHello, Timing, Welcome, level_of_version};
 use crate::wire::peer::Recipient;
 
 /// This server, as others see it, and what it knows of its cluster.
@@ -26,6 +27,8 @@ pub struct LocalServer<'a> {
     pub join_targets: &'a [ServerAddr],
     /// Its heartbeat interval and election timeout.
     pub timing: Timing,
+    /// The feature level of its cluster, as far as it has applied the log.
+    pub level: FeatureLevel,
     /// Another server has reported that its data directory is an older copy. Then it accepts no
     /// message.
     pub is_reported_rolled_back: bool,
@@ -98,6 +101,7 @@ impl<'a> LocalServer<'a> {
             incarnation: self.me.incarnation.0,
             epoch: Epoch::from(self.epoch),
             commit: self.node.map_or(0, |node| node.commit().0),
+            level: level_of_version(version),
             timing: self.timing,
         }
     }

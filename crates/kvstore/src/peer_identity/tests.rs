@@ -50,6 +50,7 @@ fn local(node: Option<&Node>) -> LocalServer<'_> {
         initial_servers: &[],
         join_targets: &[],
         timing: TIMING,
+        level: crate::store::FeatureLevel::BASE,
         is_reported_rolled_back: false,
     }
 }

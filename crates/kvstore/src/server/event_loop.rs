@@ -8,7 +8,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use raft::driver::Input;
 use raft::node::{self, Node, NodeId, RoleName};
@@ -21,6 +21,7 @@ use super::events::Event;
 use super::failover::has_lost_quorum;
 use super::snapshot_jobs;
 use super::state::{Phase, Server, SharedServer};
+use crate::maintenance::{LeaderState, has_applied_own_term};
 
 /// The longest that a server that stops waits for another one to lead.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -80,6 +81,8 @@ impl Server {
                 deadline = Instant::now() + Duration::from_secs(1);
                 break;
             }
+            let (now, level) = (self.started.elapsed(), self.level());
+            self.propose_maintenance(now);
             let Phase::Running(running) = &mut self.phase else {
                 self.inbox.drain();
                 deadline = Instant::now() + Duration::from_secs(3600);
@@ -111,10 +114,17 @@ impl Server {
             }
             self.warn_of_disk_space();
             for completion in completions {
-                self.on_completion(completion);
+                if !self.maintenance.on_completion(&completion, now) {
+                    self.on_completion(completion);
+                }
+            }
+            if level != self.level() {
+                self.emit(&Event::LevelRaised { level: self.level() });
             }
             if before != after {
                 self.dispatch_waiting();
+                // A new cluster gets its level at once, not with the next heartbeat.
+                self.propose_maintenance(now);
             }
             if write_deferred {
                 // Clients that have an answer go on while this server writes.
@@ -127,6 +137,22 @@ impl Server {
         self.expire_overdue();
         self.clients.flush();
         Ok(self.requests.next_expiry().map_or(deadline, |expiry| deadline.min(expiry)))
+    }
+
+    /// Puts what a leader proposes by itself in front of what clients ask.
+    fn propose_maintenance(&mut self, now: Duration) {
+        let Phase::Running(running) = &self.phase else { return };
+        let Some(store) = running.replica().machine() else { return };
+        let minute = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / 60;
+        let proposals = self.maintenance.proposals(&LeaderState {
+            node: running.node(),
+            store,
+            peers: self.peers.known(),
+            inputs: self.inbox.inputs(),
+            now,
+            minute: u32::try_from(minute).unwrap_or(u32::MAX),
+        });
+        self.inbox.push_front(proposals);
     }
 
     fn emit_node_events(&mut self, events: Vec<node::Event>) {
@@ -166,8 +192,8 @@ impl Server {
 }
 
 /// What decides whether waiting requests can go on.
-fn leadership(node: &Node) -> (RoleName, Option<NodeId>, Option<NodeId>) {
-    (node.role(), node.leader(), node.transferring_to())
+fn leadership(node: &Node) -> (RoleName, Option<NodeId>, Option<NodeId>, bool) {
+    (node.role(), node.leader(), node.transferring_to(), has_applied_own_term(node))
 }
 
 /// A turn that begins so late was kept from it.

@@ -29,6 +29,15 @@ impl Inbox {
         self.wake.notify_one();
     }
 
+    pub(super) fn inputs(&self) -> &[Input] {
+        &self.inputs
+    }
+
+    /// Adds something in front of all that is there.
+    pub(super) fn push_front(&mut self, inputs: Vec<Input>) {
+        self.inputs.splice(..0, inputs);
+    }
+
     pub(super) fn drain(&mut self) -> Drain<'_, Input> {
         self.inputs.drain(..)
     }

@@ -15,6 +15,7 @@
 //! | `peers` | `peer/` | the other servers: connections, who they are, who wants to join |
 //! | `bootstrap` | `bootstrap/` | the way from an empty directory into a cluster |
 //! | `phase` | `replica.rs` | the replica and its data directory, once there is a cluster |
+//! | `maintenance` | `../maintenance.rs` | what a leader proposes: level, minutes, compactions |
 //! | `warnings` | `warnings/` | what `kvctl status` warns of |
 //!
 //! Read `state.rs` first, then `event_loop.rs`, then `request/mod.rs`, which is the way of a
@@ -27,6 +28,7 @@ mod event_loop;
 mod events;
 mod failover;
 mod inbox;
+mod level;
 mod net;
 mod options;
 mod peer;

@@ -11,7 +11,7 @@ use raft::storage::{DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions, 
 use tokio::sync::Notify;
 
 use super::error::ServeError;
-use crate::config::{Config, Fsync, RaftConfig, Source, WalIo, check_directory};
+use crate::config::{Config, Fsync, HistoryConfig, RaftConfig, Source, WalIo, check_directory};
 use crate::store::command::CommandLimits;
 use crate::wire::handshake::Timing;
 
@@ -69,6 +69,7 @@ pub(super) struct Settings {
     /// A snapshot is written when the log has grown by so much.
     pub(super) snapshot_every_bytes: u64,
     pub(super) limits: CommandLimits,
+    pub(super) history: HistoryConfig,
     pub(super) log: LogOptions,
     /// The cluster was founded before: with an empty directory this server founds none.
     pub(super) cluster_exists: bool,
@@ -139,6 +140,7 @@ impl Settings {
             election_ticks: (ticks(election_min), ticks(election_max)),
             snapshot_every_bytes: raft.snapshot_every_bytes,
             limits: config.limits.command,
+            history: config.history(),
             log: LogOptions {
                 wal,
                 recent_bytes_max: 16 << 20,

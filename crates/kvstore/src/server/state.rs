@@ -29,6 +29,7 @@ use super::peer::Peers;
 use super::replica::RunningReplica;
 use super::request::Requests;
 use super::warnings::Warnings;
+use crate::maintenance::Maintenance;
 use crate::store::Store;
 
 /// The server, as its tasks share it. No task keeps it borrowed over an await.
@@ -61,6 +62,7 @@ pub(super) struct Server {
     pub(super) requests: Requests,
     pub(super) warnings: Warnings,
     pub(super) failover: Failover,
+    pub(super) maintenance: Maintenance,
     pub(super) inbox: Inbox,
     /// Where the commands of clients and of leaders are kept.
     pub(super) command_buffer: CommandBuffer,
@@ -92,6 +94,7 @@ impl Server {
             requests: Requests::default(),
             warnings: Warnings::default(),
             failover: Failover::default(),
+            maintenance: Maintenance::new(settings.history),
             inbox: Inbox::new(wake),
             command_buffer: CommandBuffer::default(),
             settings,

@@ -5,15 +5,21 @@
 //! u8 version (1) | Option<SessionTag> | Operation          the last two in postcard
 //! ```
 //! The operation comes last, so that its bytes can be digested where they lie: a retry carries
-//! the same operation behind another tag.
+//! the same operation behind another tag. Version 2 has an [`Action`] in its place.
 
+use super::action::Action;
+use super::level::FeatureLevel;
+use super::txn::TXN_LIST_MAX;
 use crate::codec::{self, DecodeError};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Write as _};
 
-/// The version of the encoding that this build writes, and the only one that it reads.
+/// The version of commands with an [`Operation`]. Every attempt at a write must have the same bytes,
+/// so what this version can say is never said in another.
 pub const COMMAND_VERSION: u8 = 1;
+/// The version of commands with an [`Action`].
+pub const ACTION_VERSION: u8 = 2;
 /// A command in words is cut to about this many bytes.
 const DESCRIPTION_BYTES_MAX: usize = 200;
 
@@ -99,7 +105,7 @@ pub enum Undecodable {
     #[error("the command is empty")]
     Empty,
     /// Another encoding than this build knows.
-    #[error("the command has version {version}; this build knows version {COMMAND_VERSION}")]
+    #[error("the command has version {version}; this build knows up to version {ACTION_VERSION}")]
     Version {
         /// The version of the command.
         version: u8,
@@ -161,14 +167,53 @@ pub enum Invalid {
         /// The mark in the same command.
         lowest_unanswered: u64,
     },
+    /// A list of a transaction has too many entries.
+    #[error("`{list}` has {entries} entries, limit {TXN_LIST_MAX}; split the transaction")]
+    ListTooLong {
+        /// Which list.
+        list: &'static str,
+        /// How many it has.
+        entries: u64,
+    },
+    /// One branch of a transaction sets a key twice, or sets and deletes it.
+    #[error(
+        "the key `{key}` is written twice: a branch may set a key once, and not also delete it"
+    )]
+    WrittenTwice {
+        /// The key.
+        key: String,
+    },
+    /// A range ends before it begins.
+    #[error("the range from `{from}` to `{to}` is reversed; name the lower key first")]
+    RangeReversed {
+        /// Its beginning.
+        from: String,
+        /// Its end.
+        to: String,
+    },
+    /// A client has sent what only a leader proposes.
+    #[error("only a leader proposes this command")]
+    NotForClients,
 }
 
-/// A command and the bytes that its operation was decoded from.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Decoded<'a> {
-    pub(super) command: Command<'a>,
+/// A command of either version.
+#[derive(Clone, Debug)]
+pub struct Decoded<'a> {
+    /// Which request of which session it is.
+    pub session: Option<SessionTag>,
+    /// What is to be done.
+    pub body: Body<'a>,
     #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "sessions compare it"))]
-    pub(super) operation_bytes: &'a [u8],
+    pub(super) body_bytes: &'a [u8],
+}
+
+/// What a command of either version does.
+#[derive(Clone, Debug)]
+pub enum Body<'a> {
+    /// Version 1.
+    Operation(Operation<'a>),
+    /// Version 2.
+    Action(Box<Action>),
 }
 
 impl<'a> Command<'a> {
@@ -186,53 +231,96 @@ impl<'a> Command<'a> {
         out.freeze()
     }
 
-    /// Reads a command; its byte strings lie in `input`.
+    /// Reads a command of version 1; its byte strings lie in `input`.
     pub fn decode(input: &'a [u8]) -> Result<Command<'a>, Undecodable> {
-        Decoded::from_bytes(input).map(|decoded| decoded.command)
+        let Decoded { session, body, .. } = Decoded::from_bytes(input)?;
+        match body {
+            Body::Operation(operation) => Ok(Command { session, operation }),
+            Body::Action(_) => Err(DecodeError::malformed("a command", "it has version 2").into()),
+        }
     }
 }
 
 impl<'a> Decoded<'a> {
-    pub(crate) fn from_bytes(input: &'a [u8]) -> Result<Decoded<'a>, Undecodable> {
-        let (version, body) = input.split_first().ok_or(Undecodable::Empty)?;
-        if *version != COMMAND_VERSION {
-            return Err(Undecodable::Version { version: *version });
+    /// Reads a command that this program can apply.
+    pub fn from_bytes(input: &'a [u8]) -> Result<Decoded<'a>, Undecodable> {
+        let (&version, rest) = input.split_first().ok_or(Undecodable::Empty)?;
+        if version != COMMAND_VERSION && version != ACTION_VERSION {
+            return Err(Undecodable::Version { version });
         }
-        let (session, operation_bytes) = codec::take("a command", body)?;
-        let operation = codec::exact("a command", operation_bytes)?;
-        Ok(Decoded { command: Command { session, operation }, operation_bytes })
+        let (session, body_bytes) = codec::take("a command", rest)?;
+        let body = match version {
+            COMMAND_VERSION => Body::Operation(codec::exact("a command", body_bytes)?),
+            _ => Body::Action(decode_action(body_bytes)?),
+        };
+        Ok(Decoded { session, body, body_bytes })
     }
 }
 
-/// Checks a command whole, before it is proposed. What passes can be applied.
-pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
-    let check = |part, bytes: &[u8], bytes_max: u32| match bytes.len() as u64 {
-        bytes if bytes > u64::from(bytes_max) => Err(Invalid::TooLarge { part, bytes, bytes_max }),
+#[cold]
+fn decode_action(input: &[u8]) -> Result<Box<Action>, DecodeError> {
+    let action = codec::exact("a command", input)?;
+    let checked = match &action {
+        Action::RaiseLevel(level) if *level > FeatureLevel::SUPPORTED => {
+            Err(format!("this program does not have feature level {level}"))
+        }
+        Action::Txn(txn) => txn.check_written_once().map_err(|error| error.to_string()),
         _ => Ok(()),
     };
+    checked.map(|()| Box::new(action)).map_err(|why| DecodeError::malformed("a command", why))
+}
+
+/// The feature level that a client's command needs.
+pub fn level_of(input: &[u8]) -> FeatureLevel {
+    match input.first() {
+        Some(&ACTION_VERSION) => FeatureLevel::HISTORY,
+        _ => FeatureLevel::BASE,
+    }
+}
+
+pub(super) fn check_size(part: &'static str, bytes: &[u8], bytes_max: u32) -> Result<(), Invalid> {
+    match bytes.len() as u64 {
+        bytes if bytes > u64::from(bytes_max) => Err(Invalid::TooLarge { part, bytes, bytes_max }),
+        _ => Ok(()),
+    }
+}
+
+/// Checks a client's command whole, before it is proposed. What passes can be applied.
+pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
     let check_key = |key: &[u8]| match key.is_empty() {
         true => Err(Invalid::KeyEmpty),
-        false => check("key", key, limits.key_bytes_max),
+        false => check_size("key", key, limits.key_bytes_max),
     };
     let check_condition = |condition| match condition {
-        Condition::Value(value) => check("value to compare with", value, limits.value_bytes_max),
+        Condition::Value(value) => {
+            check_size("value to compare with", value, limits.value_bytes_max)
+        }
         Condition::None | Condition::Absent | Condition::ModRevision(_) => Ok(()),
     };
 
-    let command = Command::decode(input)?;
-    match command.operation {
-        Operation::Set { key, value, condition } => {
+    let command = Decoded::from_bytes(input)?;
+    match command.body {
+        Body::Operation(Operation::Set { key, value, condition }) => {
             check_key(key)?;
-            check("value", value, limits.value_bytes_max)?;
+            check_size("value", value, limits.value_bytes_max)?;
             check_condition(condition)?;
         }
-        Operation::Delete { key, condition } => {
+        Body::Operation(Operation::Delete { key, condition }) => {
             check_key(key)?;
             check_condition(condition)?;
         }
-        Operation::DeletePrefix { prefix } => check("prefix", prefix, limits.key_bytes_max)?,
+        Body::Operation(Operation::DeletePrefix { prefix }) => {
+            check_size("prefix", prefix, limits.key_bytes_max)?;
+        }
+        Body::Action(action) => match *action {
+            Action::Txn(txn) => txn.validate(limits)?,
+            Action::Compact(_) => {}
+            Action::RaiseLevel(_) | Action::CompactThrough(_) | Action::MarkMinute(_) => {
+                return Err(Invalid::NotForClients);
+            }
+        },
     }
-    check("request", input, limits.command_bytes_max)?;
+    check_size("request", input, limits.command_bytes_max)?;
     match command.session {
         Some(SessionTag { sequence, lowest_unanswered, .. }) if sequence < lowest_unanswered => {
             Err(Invalid::AckAboveSequence { sequence, lowest_unanswered })
@@ -260,8 +348,9 @@ impl Operation<'_> {
 
 /// A command in the words of the shell, as a log shows it: `set ana 4`.
 pub fn describe(input: &[u8]) -> String {
-    match Command::decode(input) {
-        Ok(command) => command.operation.to_string(),
+    match Decoded::from_bytes(input).map(|decoded| decoded.body) {
+        Ok(Body::Operation(operation)) => operation.to_string(),
+        Ok(Body::Action(action)) => action.to_string(),
         Err(error) => format!("undecodable: {error}"),
     }
 }
@@ -294,7 +383,7 @@ impl fmt::Display for Condition<'_> {
 }
 
 /// Bytes as a human reads them on one line: text as it is, anything else escaped, long ones cut.
-struct Words<'a>(&'a [u8]);
+pub(super) struct Words<'a>(pub(super) &'a [u8]);
 
 impl fmt::Display for Words<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

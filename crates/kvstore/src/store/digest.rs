@@ -1,7 +1,10 @@
 //! A 64-bit digest with a fixed definition, so that replicas of different builds agree on it. It
 //! guards against bugs and mix-ups, not against an adversary.
 
+use super::action::Applied;
 use super::reply::{KeyState, Outcome, Reply};
+use crate::codec;
+use bytes::BytesMut;
 
 /// Numbers with well spread bits: the fractions of the golden ratio and of pi.
 const STATE_SEED: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -52,6 +55,18 @@ impl Digest {
     pub(crate) fn finish(mut self) -> u64 {
         self.word(STATE_SEED);
         self.state
+    }
+}
+
+impl Applied {
+    /// Feeds a reply as the first release does, and anything else by its bytes, not its words.
+    pub(super) fn digest(&self, digest: &mut Digest) {
+        if let Applied::Reply(reply) = self {
+            return reply.digest(digest);
+        }
+        let mut encoded = BytesMut::new();
+        codec::append(&mut encoded, self);
+        digest.bytes(&encoded);
     }
 }
 

@@ -3,16 +3,18 @@
 
 use super::command::{Condition, Operation};
 use super::digest::Digest;
+use super::history::{History, HistoryStart};
 use super::range::KeyRange;
 use super::record::Record;
 use super::reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
 use super::tree::{Records, Tree, TreePath};
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// All keys of a store.
 ///
 /// Invariants:
-/// - `revision` grows by one with each operation that changes a key, and by nothing else;
+/// - `revision` grows by one with each command that changes keys;
 /// - no key has a `mod_revision` above `revision`;
 /// - `live_bytes` is the sum of the lengths of all keys and values.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +22,8 @@ pub(super) struct Keyspace {
     revision: Revision,
     records: Tree,
     live_bytes: u64,
+    /// `None` until the feature level is raised.
+    history: Option<Arc<History>>,
 }
 
 impl Keyspace {
@@ -31,6 +35,46 @@ impl Keyspace {
     /// The revision of the latest change.
     pub(super) fn revision(&self) -> Revision {
         self.revision
+    }
+
+    /// The revision of the changes that are being made, until [`end_revision`](Self::end_revision).
+    pub(super) fn next_revision(&self) -> Revision {
+        Revision(self.revision.0 + 1)
+    }
+
+    /// All changes of one command are made.
+    pub(super) fn end_revision(&mut self) {
+        self.revision = self.next_revision();
+    }
+
+    pub(super) fn records(&self) -> &Tree {
+        &self.records
+    }
+
+    pub(super) fn history(&self) -> Option<&History> {
+        self.history.as_deref()
+    }
+
+    pub(super) fn history_mut(&mut self) -> Option<&mut History> {
+        self.history.as_mut().map(Arc::make_mut)
+    }
+
+    /// Keeps a history from here on, in place of any that there is.
+    pub(super) fn begin_history(&mut self, start: HistoryStart) {
+        let first = self.history().map_or(1, History::next_change);
+        self.history = Some(Arc::new(History::new(start, first)));
+    }
+
+    /// The revisions from this one on are of this minute.
+    pub(super) fn mark_minute(&mut self, from: Revision, minute: u32) {
+        if let Some(history) = self.history_mut() {
+            history.mark_minute(from, minute);
+        }
+    }
+
+    /// Keeps no history any more. The keyspace is then only good for being written down.
+    pub(super) fn end_history(&mut self) {
+        self.history = None;
     }
 
     pub(super) fn len(&self) -> u64 {
@@ -118,39 +162,56 @@ impl Keyspace {
     fn deleted(&mut self, remove: impl FnOnce(&mut Keyspace) -> u64) -> Outcome {
         let keys = remove(self);
         if keys > 0 {
-            self.revision = Revision(self.revision.0 + 1);
+            self.end_revision();
         }
         Outcome::Deleted { keys }
     }
 
-    /// Gives `key` the value.
+    /// Gives `key` the value, in a revision of its own.
     fn set(&mut self, key: &[u8], value: &[u8], path: &TreePath) -> KeyState {
-        let revision = Revision(self.revision.0 + 1);
-        self.revision = revision;
-        let live_bytes = (key.len() + value.len()) as u64;
-        if let Some(record) = self.records.find_mut(key, path) {
-            let before = record.state();
-            let state = KeyState { mod_revision: revision, version: before.version + 1, ..before };
-            self.live_bytes -= record.live_bytes();
-            self.live_bytes += live_bytes;
-            record.change(value, state);
-            return state;
-        }
-        let state = KeyState { create_revision: revision, mod_revision: revision, version: 1 };
-        self.live_bytes += live_bytes;
-        self.records.insert(Record::new(key, value, state));
+        let state = self.put(key, value, path);
+        self.end_revision();
         state
     }
 
-    /// Removes `key` and says whether it was there.
+    /// Gives `key` the value, as one change of the next revision.
+    pub(super) fn put(&mut self, key: &[u8], value: &[u8], path: &TreePath) -> KeyState {
+        let revision = self.next_revision();
+        let history = self.history.as_mut().map(Arc::make_mut);
+        let change = history.as_ref().map_or(0, |history| history.next_change());
+        self.live_bytes += (key.len() + value.len()) as u64;
+        if let Some(record) = self.records.find_mut(key, path) {
+            let before = record.state();
+            let state = KeyState { mod_revision: revision, version: before.version + 1, ..before };
+            let replaced = std::mem::replace(record, Record::new(key, value, state, change));
+            self.live_bytes -= replaced.live_bytes();
+            if let Some(history) = history {
+                history.record(record.clone(), Some(replaced));
+            }
+            return state;
+        }
+        let state = KeyState { create_revision: revision, mod_revision: revision, version: 1 };
+        let record = Record::new(key, value, state, change);
+        if let Some(history) = history {
+            history.record_create(record.clone());
+        }
+        self.records.insert(record);
+        state
+    }
+
+    /// Removes `key`, as one change of the next revision, and says whether it was there.
     fn remove(&mut self, key: &[u8]) -> bool {
-        let removed = self.records.remove(key);
-        self.live_bytes -= removed.as_ref().map_or(0, Record::live_bytes);
-        removed.is_some()
+        let Some(removed) = self.records.remove(key) else { return false };
+        self.live_bytes -= removed.live_bytes();
+        let revision = self.next_revision();
+        if let Some(history) = self.history_mut() {
+            history.record_delete(removed, revision);
+        }
+        true
     }
 
     /// Removes all keys of a range and says how many there were.
-    fn remove_range(&mut self, range: &KeyRange) -> u64 {
+    pub(super) fn remove_range(&mut self, range: &KeyRange) -> u64 {
         let Some(bounds) = range.bounds() else { return 0 };
         let found: Vec<Record> = self.records.range(bounds).cloned().collect();
         found.iter().filter(|record| self.remove(record.key())).count() as u64
@@ -183,6 +244,9 @@ impl Keyspace {
             digest.bytes(entry.key);
             digest.bytes(entry.value);
             entry.state.digest(digest);
+        }
+        if let Some(history) = &self.history {
+            history.digest(digest);
         }
     }
 }

@@ -5,16 +5,23 @@
 //! limit that is enforced here is part of the state.
 //!
 //! Reading order: [`command`] is what comes in, [`Reply`] what comes out, and clients know no more
-//! than these. `keyspace` holds the keys, `session` makes retries safe, `snapshot` writes all of it
-//! down, and `state` ties them together.
+//! than these. [`Action`] and [`txn`] are the commands that need a [`FeatureLevel`]. `keyspace` holds
+//! the keys, `history` their past, `session` makes retries safe, `snapshot` writes all of it down,
+//! and `state` ties them together.
 
+mod action;
 pub mod command;
+mod level;
 mod limits;
 mod range;
 mod reply;
+pub mod txn;
+mod version;
 
 #[cfg(feature = "server")]
 mod digest;
+#[cfg(feature = "server")]
+mod history;
 #[cfg(feature = "server")]
 mod keyspace;
 #[cfg(feature = "server")]
@@ -30,19 +37,28 @@ mod state;
 mod tests;
 #[cfg(feature = "server")]
 mod tree;
+#[cfg(feature = "server")]
+mod view;
 
+pub use action::{Action, Applied, Rejection};
 pub use command::{Condition, Operation, SessionId, SessionTag, Undecodable};
+pub use level::FeatureLevel;
 pub use limits::{SessionLimits, StoreLimits};
-pub use range::KeyRange;
+pub use range::{KeyRange, Keys};
 pub use reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
+pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget};
 
 #[cfg(feature = "server")]
 pub(crate) use command::Decoded;
+#[cfg(feature = "server")]
+pub use history::HistorySize;
 #[cfg(feature = "server")]
 pub use snapshot::{
     RECORD_BYTES_MAX, RestoreError, SnapshotCounter, SnapshotLoader, SnapshotSummary,
 };
 #[cfg(feature = "server")]
-pub use state::{Store, StoreSize, View};
+pub use state::{Store, StoreSize};
 #[cfg(feature = "server")]
 pub(crate) use tree::PREFETCHED_MAX;
+#[cfg(feature = "server")]
+pub use view::View;

@@ -1,11 +1,82 @@
 //! Ranges of keys: what scans and prefix deletes are about. Keys are compared as byte strings.
 
+use super::command::{CommandLimits, Invalid, Words, check_size};
+use crate::wire::request::Order;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::fmt;
 use std::ops::Bound;
 
 /// The ends of a range as ordered maps take them.
 #[cfg(feature = "server")]
 pub(super) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+
+/// One key, or many: what a part of a transaction, or a history, is about. Text and bytes convert
+/// into one key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Keys {
+    /// This key.
+    Key(Bytes),
+    /// All keys that begin with these bytes.
+    Prefix(Bytes),
+    /// All keys from the first on, up to but without the second.
+    Range(Bytes, Option<Bytes>),
+}
+
+impl Keys {
+    /// Whether `key` is one of them.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        match self {
+            Keys::Key(own) => own == key,
+            Keys::Prefix(prefix) => key.starts_with(prefix),
+            Keys::Range(from, to) => key >= from && to.as_ref().is_none_or(|to| key < to),
+        }
+    }
+
+    /// The same keys as a range.
+    #[doc(hidden)]
+    pub fn to_range(&self) -> KeyRange {
+        match self.clone() {
+            Keys::Key(key) => {
+                KeyRange { from: Bound::Included(key.clone()), to: Bound::Included(key) }
+            }
+            Keys::Prefix(prefix) => KeyRange::prefix(prefix),
+            Keys::Range(from, to) => KeyRange::between(from, to),
+        }
+    }
+
+    /// Refuses an empty key, one that is too long, and a range with its ends the wrong way round.
+    #[doc(hidden)]
+    pub fn validate(&self, limits: &CommandLimits) -> Result<(), Invalid> {
+        match self {
+            Keys::Key(key) if key.is_empty() => Err(Invalid::KeyEmpty),
+            Keys::Key(key) => check_size("key", key, limits.key_bytes_max),
+            Keys::Prefix(prefix) => check_size("prefix", prefix, limits.key_bytes_max),
+            Keys::Range(from, Some(to)) if from > to => Err(Invalid::RangeReversed {
+                from: Words(from).to_string(),
+                to: Words(to).to_string(),
+            }),
+            // The first key behind the longest one has one byte more.
+            Keys::Range(from, to) => to.iter().chain([from]).try_for_each(|end| {
+                check_size("end of a range", end, limits.key_bytes_max.saturating_add(1))
+            }),
+        }
+    }
+}
+
+impl fmt::Display for Keys {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Keys::Key(key) => Words(key).fmt(formatter),
+            Keys::Prefix(prefix) => write!(formatter, "--prefix {}", Words(prefix)),
+            Keys::Range(from, None) => write!(formatter, "--range {} (no end)", Words(from)),
+            Keys::Range(from, Some(to)) => {
+                write!(formatter, "--range {} {}", Words(from), Words(to))
+            }
+        }
+    }
+}
 
 /// A range of keys. It may be empty, also by having its ends the wrong way round.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +129,14 @@ impl KeyRange {
         };
         let to = if lower { Bound::Excluded(key) } else { self.to };
         KeyRange { from: self.from, to }
+    }
+
+    /// The part of the range that a read in this order meets after `key`.
+    pub fn after(self, key: Bytes, order: Order) -> KeyRange {
+        match order {
+            Order::Ascending => self.above(key),
+            Order::Descending => self.below(key),
+        }
     }
 
     /// Whether `key` lies in the range.

@@ -1,5 +1,5 @@
 //! A key with all that the store keeps under it, in one piece of memory: a command that has found
-//! the key has the rest at hand, and a new value of the same length is written over the old one.
+//! the key has the rest at hand.
 
 use std::sync::Arc;
 
@@ -7,17 +7,18 @@ use super::reply::EntryRef;
 use super::reply::{KeyState, Revision};
 use super::tree::LINE_BYTES;
 
-/// The numbers that a piece begins with: create revision, mod revision, version, length of the key.
-const HEADER_WORDS: usize = 4;
+/// The numbers that a piece begins with: create revision, mod revision, version, length of the key,
+/// and the number of the change that wrote it.
+const HEADER_WORDS: usize = 5;
 const HEADER_BYTES: usize = HEADER_WORDS * size_of::<u64>();
 
-/// So many lines of the processor's cache are touched of each record.
-const TOUCHED_LINES: usize = 4;
+/// So many lines of the processor's cache are touched of each record: its numbers and its key.
+const TOUCHED_LINES: usize = 2;
 
-/// One key. It owns its bytes: a slice of the command would keep the whole network buffer alive
+/// One version of a key. It owns its bytes: a slice of the command would keep the whole network buffer alive
 /// that the command came in, for as long as the key lives.
 ///
-/// A clone shares the piece, and does not see later changes of the other.
+/// A clone shares the piece, which never changes.
 #[derive(Clone, Debug)]
 pub(super) struct Record {
     /// The numbers, little endian; the key; the value.
@@ -25,15 +26,30 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn new(key: &[u8], value: &[u8], state: KeyState) -> Record {
+    pub(super) fn new(key: &[u8], value: &[u8], state: KeyState, change: u64) -> Record {
         let mut piece: Arc<[u8]> =
             std::iter::repeat_n(0, HEADER_BYTES + key.len() + value.len()).collect();
         let (header, rest) = Arc::make_mut(&mut piece).split_at_mut(HEADER_BYTES);
-        write_header(header, state, key.len());
+        write_header(header, state, key.len(), change);
         let (key_place, value_place) = rest.split_at_mut(key.len());
         key_place.copy_from_slice(key);
         value_place.copy_from_slice(value);
         Record { piece }
+    }
+
+    /// What stands for a key that was deleted at `revision`.
+    pub(super) fn tombstone(key: &[u8], revision: Revision, change: u64) -> Record {
+        let state = KeyState { create_revision: Revision(0), mod_revision: revision, version: 0 };
+        Record::new(key, &[], state, change)
+    }
+
+    pub(super) fn is_tombstone(&self) -> bool {
+        self.state().version == 0
+    }
+
+    /// The entry, unless this is a tombstone.
+    pub(super) fn live_entry(&self) -> Option<EntryRef<'_>> {
+        (!self.is_tombstone()).then(|| self.entry())
     }
 
     pub(super) fn key(&self) -> &[u8] {
@@ -60,25 +76,15 @@ impl Record {
         (self.piece.len() - HEADER_BYTES) as u64
     }
 
-    /// Reads something of the first places in memory that a change writes to. What lies behind them
-    /// the processor expects by itself.
+    /// Reads something of the first places in memory that a change of the key reads.
     pub(super) fn touch(&self) -> u8 {
         let every_line = self.piece.iter().step_by(LINE_BYTES).take(TOUCHED_LINES);
         every_line.fold(0, |sum, byte| sum ^ byte)
     }
 
-    /// Gives the key another value.
-    pub(super) fn change(&mut self, value: &[u8], state: KeyState) {
-        let key_length = self.key_length();
-        let fits = self.piece.len() == HEADER_BYTES + key_length + value.len();
-        match Arc::get_mut(&mut self.piece).filter(|_| fits) {
-            Some(piece) => {
-                let (header, key_and_value) = piece.split_at_mut(HEADER_BYTES);
-                write_header(header, state, key_length);
-                key_and_value.split_at_mut(key_length).1.copy_from_slice(value);
-            }
-            None => *self = Record::new(self.key(), value, state),
-        }
+    /// The number of the change in the history that wrote this version; 0 if there is none.
+    pub(super) fn change(&self) -> u64 {
+        self.word(4)
     }
 
     fn key_length(&self) -> usize {
@@ -91,10 +97,10 @@ impl Record {
     }
 }
 
-fn write_header(header: &mut [u8], state: KeyState, key_length: usize) {
+fn write_header(header: &mut [u8], state: KeyState, key_length: usize, change: u64) {
     let KeyState { create_revision, mod_revision, version } = state;
     let words: [u64; HEADER_WORDS] =
-        [create_revision.0, mod_revision.0, version, key_length as u64];
+        [create_revision.0, mod_revision.0, version, key_length as u64, change];
     for (place, word) in header.as_chunks_mut().0.iter_mut().zip(words) {
         *place = word.to_le_bytes();
     }
@@ -112,32 +118,15 @@ impl KeyState {
 mod tests {
     use super::*;
 
-    fn state(revision: u64) -> KeyState {
-        let (create_revision, mod_revision) = (Revision(1), Revision(revision));
-        KeyState { create_revision, mod_revision, version: revision }
-    }
-
     #[test]
-    fn a_record_holds_what_it_was_given_and_a_clone_keeps_it() {
-        for (first, second) in [("4", "5"), ("", "longer"), ("longer", "")] {
-            let mut record = Record::new(b"ana", first.as_bytes(), state(1));
-            let before = record.clone();
-            for record in [&mut record, &mut before.clone()] {
-                record.change(second.as_bytes(), state(2));
-                let now = EntryRef { key: b"ana", value: second.as_bytes(), state: state(2) };
-                assert_eq!(record.entry(), now);
-                assert_eq!(record.live_bytes() as usize, "ana".len() + second.len());
-            }
-            let then = EntryRef { key: b"ana", value: first.as_bytes(), state: state(1) };
-            assert_eq!(before.entry(), then);
+    fn a_record_holds_what_it_was_given() {
+        let state =
+            KeyState { create_revision: Revision(1), mod_revision: Revision(3), version: 2 };
+        for value in [&b"4"[..], b""] {
+            let record = Record::new(b"ana", value, state, 7);
+            assert_eq!(record.live_entry(), Some(EntryRef { key: b"ana", value, state }));
+            assert_eq!((record.live_bytes() as usize, record.change()), (3 + value.len(), 7));
         }
-    }
-
-    #[test]
-    fn a_value_of_the_same_length_takes_the_place_of_the_old_one() {
-        let mut record = Record::new(b"ana", b"4", state(1));
-        let place = record.key().as_ptr();
-        record.change(b"5", state(2));
-        assert_eq!(record.key().as_ptr(), place);
+        assert_eq!(Record::tombstone(b"ana", Revision(4), 8).live_entry(), None);
     }
 }

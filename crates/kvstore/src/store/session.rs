@@ -11,10 +11,11 @@
 //! A start that is not below the entry's own index is refused too. Without that rule a session
 //! could claim any start, and one eviction would shut out every other new session.
 
+use super::action::Applied;
 use super::command::{SessionId, SessionTag};
 use super::digest::Digest;
 use super::limits::SessionLimits;
-use super::reply::{Refusal, Reply};
+use super::reply::Refusal;
 use imbl::OrdMap;
 use replies::{CachedReply, Replies};
 use std::sync::Arc;
@@ -65,7 +66,7 @@ pub(super) struct SessionRecord {
     pub(super) acked_below: u64,
     pub(super) last_used: u64,
     /// Sequence, digest of the request, reply; by ascending sequence.
-    pub(super) replies: Vec<(u64, u64, Reply)>,
+    pub(super) replies: Vec<(u64, u64, Applied)>,
 }
 
 impl Sessions {
@@ -97,8 +98,8 @@ impl Sessions {
         index: u64,
         tag: &SessionTag,
         digest: u64,
-        execute: impl FnOnce() -> Reply,
-    ) -> Result<Reply, Refusal> {
+        execute: impl FnOnce() -> Applied,
+    ) -> Result<Applied, Refusal> {
         let SessionTag { session: id, sequence, lowest_unanswered: acked_below } = *tag;
         if id.start >= index {
             return Err(Refusal::SessionStart { start: id.start, index });
@@ -153,11 +154,27 @@ impl Sessions {
                 self.by_use.insert(last_used, id);
                 continue;
             }
-            let Some(session) = self.by_id.remove(&id) else { break };
-            self.bytes -= SESSION_BYTES + session.replies.len() * REPLY_BYTES;
-            self.evicted_start_max = self.evicted_start_max.max(Some(id.start));
+            self.evict(id);
         }
         assert_eq!(self.by_id.len(), self.by_use.len(), "each session must be in both orders");
+    }
+
+    /// Forgets a session that `by_use` does not hold any more.
+    fn evict(&mut self, id: SessionId) {
+        let Some(session) = self.by_id.remove(&id) else { return };
+        self.bytes -= SESSION_BYTES + session.replies.len() * REPLY_BYTES;
+        self.evicted_start_max = self.evicted_start_max.max(Some(id.start));
+    }
+
+    /// Forgets the sessions that keep a reply which the first release does not know.
+    pub(super) fn evict_with_actions(&mut self) {
+        for (used, id) in self.by_use.clone() {
+            let replies = self.by_id.get(&id).map(|session| session.replies.in_order());
+            if replies.iter().flatten().any(|cached| cached.reply.reply().is_none()) {
+                self.by_use.remove(&used);
+                self.evict(id);
+            }
+        }
     }
 
     pub(super) fn evicted_start_max(&self) -> Option<u64> {

@@ -1,11 +1,15 @@
 //! The state machine itself: what ties keys and sessions together.
 
-use super::command::{Command, Decoded, Undecodable};
+use super::command::{Body, Decoded, Undecodable};
 use super::digest::Digest;
+use super::history::{History, HistorySize, HistoryStart};
 use super::keyspace::Keyspace;
 use super::session::Sessions;
 use super::tree::{PREFETCHED_MAX, TreePath};
-use super::{EntryRef, KeyRange, Operation, Outcome, Reply, Revision, StoreLimits};
+use super::{
+    Action, Applied, EntryRef, FeatureLevel, Operation, Outcome, Rejection, Revision, StoreLimits,
+    View,
+};
 use bytes::Bytes;
 
 /// The state machine.
@@ -16,16 +20,10 @@ use bytes::Bytes;
 #[derive(Clone, Debug)]
 pub struct Store {
     pub(super) limits: StoreLimits,
+    pub(super) level: FeatureLevel,
     pub(super) applied: u64,
     pub(super) keyspace: Keyspace,
     pub(super) sessions: Sessions,
-}
-
-/// The keys of a store as they were at one moment. Later writes do not show in it.
-#[derive(Clone, Debug)]
-pub struct View {
-    applied: u64,
-    keyspace: Keyspace,
 }
 
 /// What a store holds, in numbers.
@@ -46,6 +44,7 @@ impl Store {
     pub fn new(limits: StoreLimits) -> Store {
         Store {
             limits,
+            level: FeatureLevel::BASE,
             applied: 0,
             keyspace: Keyspace::default(),
             sessions: Sessions::new(limits.sessions),
@@ -60,11 +59,11 @@ impl Store {
         commands: impl Iterator<Item = Option<&'c Decoded<'c>>>,
     ) -> [TreePath; PREFETCHED_MAX] {
         let mut paths: [TreePath; PREFETCHED_MAX] = Default::default();
-        let keys = commands.zip(&mut paths).filter_map(|(decoded, path)| {
-            match decoded?.command.operation {
-                Operation::Set { key, .. } | Operation::Delete { key, .. } => Some((key, path)),
-                Operation::DeletePrefix { .. } => None,
+        let keys = commands.zip(&mut paths).filter_map(|(decoded, path)| match decoded?.body {
+            Body::Operation(Operation::Set { key, .. } | Operation::Delete { key, .. }) => {
+                Some((key, path))
             }
+            Body::Operation(Operation::DeletePrefix { .. }) | Body::Action(_) => None,
         });
         self.keyspace.prefetch(keys);
         paths
@@ -75,7 +74,7 @@ impl Store {
     ///
     /// Bytes that are not a command change nothing. They mean that this build cannot follow the
     /// log any further, and the server must stop.
-    pub fn apply(&mut self, index: u64, command: &Bytes) -> Result<Reply, Undecodable> {
+    pub fn apply(&mut self, index: u64, command: &Bytes) -> Result<Applied, Undecodable> {
         let decoded = Decoded::from_bytes(command)?;
         Ok(self.apply_decoded(index, &decoded, &TreePath::default()))
     }
@@ -86,15 +85,23 @@ impl Store {
         index: u64,
         decoded: &Decoded<'_>,
         path: &TreePath,
-    ) -> Reply {
+    ) -> Applied {
         self.advance(index);
-        let Decoded { command: Command { session, operation }, operation_bytes } = decoded;
+        let Decoded { session, body, body_bytes } = decoded;
         let live_bytes_max = self.limits.live_bytes_max;
-        let keyspace = &mut self.keyspace;
-        let mut execute = || keyspace.execute(operation, path, live_bytes_max);
+        let (keyspace, level) = (&mut self.keyspace, &mut self.level);
+        let is_action = matches!(body, Body::Action(_));
+        // Below the level, snapshots have no place for the replies to actions.
+        let session = session.as_ref().filter(|_| !is_action || *level >= FeatureLevel::HISTORY);
+        let mut execute = || match body {
+            Body::Operation(it) => Applied::Reply(keyspace.execute(it, path, live_bytes_max)),
+            Body::Action(action) => execute_action(keyspace, level, action, live_bytes_max),
+        };
         let Some(tag) = session else { return execute() };
-        let answer = self.sessions.answer(index, tag, Digest::of(operation_bytes), execute);
-        answer.unwrap_or_else(|refusal| self.keyspace.reply(Outcome::Refused(refusal)))
+        // The same bytes mean something else in the other version.
+        let digest = Digest::of(body_bytes) ^ u64::from(is_action);
+        let answer = self.sessions.answer(index, tag, digest, execute);
+        answer.unwrap_or_else(|it| Applied::Reply(self.keyspace.reply(Outcome::Refused(it))))
     }
 
     /// Notes that the log has gone on to `index`, where there is nothing for the store.
@@ -124,7 +131,35 @@ impl Store {
 
     /// The keys as they are now, for as long as the view is held. Takes constant time.
     pub fn view(&self) -> View {
-        View { applied: self.applied, keyspace: self.keyspace.clone() }
+        View { applied: self.applied, keyspace: self.keyspace.clone(), revision: self.revision() }
+    }
+
+    /// Which commands it has been allowed to apply.
+    pub fn level(&self) -> FeatureLevel {
+        self.level
+    }
+
+    /// How much its history holds; `None` below the level that has one.
+    pub fn history_size(&self) -> Option<HistorySize> {
+        self.keyspace.history().map(History::size)
+    }
+
+    /// The latest revision whose changes must go for the history to take at most `bytes_max`.
+    pub fn last_revision_beyond(&self, bytes_max: u64) -> Option<Revision> {
+        self.keyspace.history()?.last_revision_beyond(bytes_max)
+    }
+
+    /// What a backup holds, for a program that has this level. It has no history: a restored
+    /// cluster could not use it, and it would keep what was deleted.
+    pub(crate) fn into_backup(mut self, level: FeatureLevel) -> Store {
+        self.level = self.level.min(level);
+        if self.level >= FeatureLevel::HISTORY {
+            self.keyspace.begin_history(HistoryStart::after(self.revision()));
+        } else {
+            self.keyspace.end_history();
+            self.sessions.evict_with_actions();
+        }
+        self
     }
 
     /// How much the store holds.
@@ -144,48 +179,52 @@ impl Store {
         digest.word(self.limits.live_bytes_max);
         digest.word(self.applied);
         digest.word(self.revision().0);
+        if self.level > FeatureLevel::BASE {
+            digest.word(self.level.0.into());
+        }
         self.keyspace.digest(&mut digest);
         self.sessions.digest(&mut digest);
         digest.finish()
     }
 }
 
-impl View {
-    /// The index of the last entry that shows in the view.
-    pub fn applied(&self) -> u64 {
-        self.applied
+/// Carries out an action.
+fn execute_action(
+    keyspace: &mut Keyspace,
+    level: &mut FeatureLevel,
+    action: &Action,
+    live_bytes_max: u64,
+) -> Applied {
+    match action {
+        Action::RaiseLevel(raised) => {
+            if *level < FeatureLevel::HISTORY && *raised >= FeatureLevel::HISTORY {
+                // As in etcd, an empty store is at revision 1, and 0 is no revision.
+                if keyspace.revision() == Revision(0) {
+                    keyspace.end_revision();
+                }
+                // Servers that began from different snapshots know different parts of what was
+                // before this entry. So the history begins here, on all of them.
+                keyspace.begin_history(HistoryStart::after(keyspace.revision()));
+            }
+            *level = (*level).max(*raised);
+            Applied::Recorded
+        }
+        _ if *level < FeatureLevel::HISTORY => Applied::Rejected(Rejection::LevelTooLow),
+        Action::Txn(txn) => keyspace.transact(txn, live_bytes_max),
+        Action::Compact(revision) => compact(keyspace, HistoryStart::at(*revision)),
+        Action::CompactThrough(revision) => compact(keyspace, HistoryStart::after(*revision)),
+        Action::MarkMinute(minute) => {
+            keyspace.mark_minute(keyspace.next_revision(), *minute);
+            Applied::Recorded
+        }
     }
+}
 
-    /// The revision of the latest change that shows in the view.
-    pub fn revision(&self) -> Revision {
-        self.keyspace.revision()
-    }
-
-    /// The key with its value and numbers.
-    pub fn get(&self, key: &[u8]) -> Option<EntryRef<'_>> {
-        self.keyspace.get(key)
-    }
-
-    /// The keys of a range: ascending from the front of the iterator, descending from its back.
-    pub fn range(
-        &self,
-        range: &KeyRange,
-    ) -> impl DoubleEndedIterator<Item = EntryRef<'_>> + use<'_> {
-        self.keyspace.range(range)
-    }
-
-    /// How many keys lie in a range. Takes time in proportion to their number.
-    pub fn count(&self, range: &KeyRange) -> u64 {
-        self.range(range).count() as u64
-    }
-
-    /// How many keys there are altogether.
-    pub fn len(&self) -> u64 {
-        self.keyspace.len()
-    }
-
-    /// Whether there is no key at all.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
+fn compact(keyspace: &mut Keyspace, start: HistoryStart) -> Applied {
+    let compacted = keyspace.check_reached(start.compacted).and_then(|()| {
+        let history = keyspace.history_mut().ok_or(Rejection::LevelTooLow)?;
+        history.compact(start);
+        Ok(history.start().compacted)
+    });
+    compacted.map_or_else(Applied::Rejected, Applied::Compacted)
 }

@@ -57,6 +57,12 @@ impl Kind {
     pub const TRANSFER: Kind = Kind(0x16);
     /// Read the whole state, as a snapshot.
     pub const SNAPSHOT: Kind = Kind(0x17);
+    /// Read from the history. From version 4 on, like the next two.
+    pub const QUERY: Kind = Kind(0x18);
+    /// Read many keys at a revision.
+    pub const SCAN_AT: Kind = Kind(0x19);
+    /// Ask a server about feature levels and its history.
+    pub const FEATURES: Kind = Kind(0x1a);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);
@@ -74,6 +80,8 @@ impl Kind {
     pub const TRANSFERRED: Kind = Kind(0x26);
     /// One of the answers to `SNAPSHOT`.
     pub const SNAPSHOT_PART: Kind = Kind(0x27);
+    /// Answer to a request of version 4.
+    pub const STORE_ANSWER: Kind = Kind(0x28);
     /// Answer to any request that could not be served.
     pub const ERROR: Kind = Kind(0x2f);
 

@@ -4,8 +4,10 @@
 //! The first bytes of these three messages are the same in every version of the protocol, so that
 //! two builds that share no version can still tell each other so.
 
+use super::PROTOCOL_VERSION_LEVELS;
 use super::frame::{Kind, Message};
 use crate::codec::{self, DecodeError};
+use crate::store::FeatureLevel;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -151,6 +153,13 @@ pub struct Welcome {
     pub commit: u64,
     /// How it counts time.
     pub timing: Timing,
+    /// The highest level that its program can apply. Version 3 does not say, and means the base.
+    pub level: FeatureLevel,
+}
+
+/// The highest level that a program may have which speaks no later version than this.
+pub fn level_of_version(version: u16) -> FeatureLevel {
+    if version < PROTOCOL_VERSION_LEVELS { FeatureLevel::BASE } else { FeatureLevel::SUPPORTED }
 }
 
 /// The part of a [`Welcome`] behind magic and version.
@@ -289,6 +298,9 @@ impl Message for Welcome {
             timing: self.timing,
         };
         codec::append(out, &body);
+        if self.version >= PROTOCOL_VERSION_LEVELS {
+            codec::append(out, &self.level);
+        }
     }
 
     fn decode_body(body: &Bytes) -> Result<Welcome, DecodeError> {
@@ -296,7 +308,10 @@ impl Message for Welcome {
         take_magic(&mut rest)?;
         let version =
             rest.try_get_u16_le().map_err(|error| DecodeError::malformed("Welcome", error))?;
-        let body: WelcomeBody = codec::exact("Welcome", rest)?;
+        let (body, level): (WelcomeBody, _) = match version >= PROTOCOL_VERSION_LEVELS {
+            true => codec::exact("Welcome", rest)?,
+            false => (codec::exact("Welcome", rest)?, FeatureLevel::BASE),
+        };
         check_cluster_name("Welcome", &body.cluster)?;
         check_node_id("Welcome", &body.node)?;
         Ok(Welcome {
@@ -308,6 +323,7 @@ impl Message for Welcome {
             epoch: body.epoch,
             commit: body.commit,
             timing: body.timing,
+            level,
         })
     }
 }

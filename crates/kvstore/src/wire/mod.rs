@@ -8,7 +8,7 @@
 //! What holds for every decoder here, whatever bytes it is given:
 //! - it returns a typed error and never panics;
 //! - it allocates no more than a small multiple of the bytes that are already there;
-//! - keys, values and commands are slices of the frame, never copies;
+//! - keys, values and commands are slices of the frame, except in the messages of [`query`];
 //! - bytes left over after a message are an error, so that two implementations cannot disagree
 //!   about what was said.
 //!
@@ -19,6 +19,7 @@ pub mod frame;
 pub mod handshake;
 #[cfg(feature = "server")]
 pub mod peer;
+pub mod query;
 pub mod request;
 pub mod response;
 pub mod snapshot;
@@ -37,4 +38,6 @@ pub use response::{ErrorCode, LeaderHint, RequestOutcome, Response};
 /// The first version of the protocol that this build speaks.
 pub const PROTOCOL_VERSION_MIN: u16 = 3;
 /// The latest version of the protocol that this build speaks.
-pub const PROTOCOL_VERSION_MAX: u16 = 3;
+pub const PROTOCOL_VERSION_MAX: u16 = 4;
+/// The first version that has feature levels, and the messages of [`query`].
+pub const PROTOCOL_VERSION_LEVELS: u16 = 4;

@@ -3,10 +3,11 @@
 
 use super::admin::{Change, Transfer};
 use super::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind, Message};
+use super::query::{Features, Query, ScanAt};
 use super::snapshot::SnapshotRequest;
 use crate::codec::{self, DecodeError, Raw};
 use crate::store::KeyRange;
-use crate::store::command::{Command, KEY_BYTES_MAX};
+use crate::store::command::KEY_BYTES_MAX;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,12 @@ pub enum Request {
     Transfer(Transfer),
     /// Read the whole state, as a snapshot.
     Snapshot(SnapshotRequest),
+    /// Read from the history.
+    Query(Query),
+    /// Read many keys at a revision.
+    ScanAt(ScanAt),
+    /// Ask the server about feature levels and its history.
+    Features(Features),
 }
 
 impl Request {
@@ -43,6 +50,9 @@ impl Request {
             Kind::CHANGE => Change::decode_body(&frame.body).map(Request::Change),
             Kind::TRANSFER => Transfer::decode_body(&frame.body).map(Request::Transfer),
             Kind::SNAPSHOT => SnapshotRequest::decode_body(&frame.body).map(Request::Snapshot),
+            Kind::QUERY => Query::decode_body(&frame.body).map(Request::Query),
+            Kind::SCAN_AT => ScanAt::decode_body(&frame.body).map(Request::ScanAt),
+            Kind::FEATURES => Features::decode_body(&frame.body).map(Request::Features),
             Kind(kind) => Err(DecodeError::UnknownKind { kind }),
         }
     }
@@ -60,6 +70,9 @@ impl Request {
             Request::Log(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
             Request::Change(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
             Request::Transfer(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
+            Request::Query(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
+            Request::ScanAt(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
+            Request::Features(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
             Request::Snapshot(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
         }
     }
@@ -74,7 +87,10 @@ impl Request {
             | Request::Log(Log { timeout_ms, .. })
             | Request::Change(Change { timeout_ms, .. })
             | Request::Transfer(Transfer { timeout_ms, .. })
+            | Request::Query(Query { timeout_ms, .. })
+            | Request::Features(Features { timeout_ms })
             | Request::Snapshot(SnapshotRequest { timeout_ms, .. }) => *timeout_ms,
+            Request::ScanAt(request) => request.scan.timeout_ms,
         }
     }
 
@@ -88,7 +104,10 @@ impl Request {
             | Request::Log(Log { timeout_ms, .. })
             | Request::Change(Change { timeout_ms, .. })
             | Request::Transfer(Transfer { timeout_ms, .. })
+            | Request::Query(Query { timeout_ms, .. })
+            | Request::Features(Features { timeout_ms })
             | Request::Snapshot(SnapshotRequest { timeout_ms, .. }) => *timeout_ms = remaining_ms,
+            Request::ScanAt(request) => request.scan.timeout_ms = remaining_ms,
         }
     }
 }
@@ -164,7 +183,7 @@ pub struct Write {
     pub timeout_ms: u32,
     /// Who may propose it.
     pub route: Route,
-    /// An encoded [`Command`].
+    /// An encoded [command](crate::store::command).
     pub command: Bytes,
 }
 
@@ -199,11 +218,11 @@ pub(crate) fn encode_write(
     request_id: u64,
     timeout_ms: u32,
     route: Route,
-    command: &Command<'_>,
+    encode_command: impl FnOnce(&mut BytesMut),
 ) -> Result<(), FrameError> {
     frame::encode_with(out, Kind::WRITE, request_id, FRAME_BYTES_MAX, |out| {
         codec::append(out, &WriteHead { timeout_ms, route });
-        command.encode(out);
+        encode_command(out);
     })
 }
 
@@ -293,10 +312,9 @@ impl Scan {
             Selection::Prefix(prefix) => KeyRange::prefix(prefix.clone()),
             Selection::Range { from, to } => KeyRange::between(from.clone(), to.clone()),
         };
-        match (&self.after, self.order) {
-            (None, _) => range,
-            (Some(key), Order::Ascending) => range.above(key.clone()),
-            (Some(key), Order::Descending) => range.below(key.clone()),
+        match &self.after {
+            None => range,
+            Some(key) => range.after(key.clone(), self.order),
         }
     }
 }

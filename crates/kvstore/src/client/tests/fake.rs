@@ -72,6 +72,7 @@ impl Fake {
     pub(super) fn welcome(&self) -> Welcome {
         Welcome {
             version: crate::wire::PROTOCOL_VERSION_MAX,
+            level: crate::store::FeatureLevel::SUPPORTED,
             node: self.id.to_owned(),
             cluster: "demo".to_owned(),
             cluster_id: Some(self.cluster_id),

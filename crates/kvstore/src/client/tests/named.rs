@@ -32,7 +32,13 @@ impl Machine {
             return Response::Error(full);
         }
         self.index.set(self.index.get() + 1);
-        self.store.borrow_mut().apply(self.index.get(), &write.command).unwrap().into()
+        self.store
+            .borrow_mut()
+            .apply(self.index.get(), &write.command)
+            .unwrap()
+            .reply()
+            .unwrap()
+            .into()
     }
 }
 

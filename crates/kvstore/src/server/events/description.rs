@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft::node::{Index, NodeId, Term};
 
 /// The names of all events, for the help of `kvctl`, which explains them.
-pub const EVENT_NAMES: [&str; 52] = [
+pub const EVENT_NAMES: [&str; 53] = [
     "admitted",
     "answer",
     "asks",
@@ -18,6 +18,7 @@ pub const EVENT_NAMES: [&str; 52] = [
     "disk-has-room",
     "disk-in-time",
     "disk-slow",
+    "feature-level",
     "follower",
     "founded",
     "hands-over",

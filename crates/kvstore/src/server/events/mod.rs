@@ -22,6 +22,7 @@ use ::raft::replica::SnapshotEvent;
 
 use self::description::Description;
 pub use self::description::{EVENT_NAMES, Field};
+use crate::store::FeatureLevel;
 
 /// Where events go.
 pub(super) type EventSink = Arc<dyn Fn(&Event) + Send + Sync>;
@@ -109,6 +110,11 @@ pub enum Event {
         /// Where others reach it.
         to: String,
     },
+    /// This server has applied the entry that raises the cluster's feature level.
+    LevelRaised {
+        /// The new level.
+        level: FeatureLevel,
+    },
     /// Something that the Raft node did.
     Raft {
         /// What.
@@ -171,6 +177,7 @@ impl Event {
             Event::JoinRequested { server, address } => bootstrap::join_requested(*server, address),
             Event::Founded { cluster, members, data } => bootstrap::founded(cluster, members, data),
             Event::Relocated { from, to } => members::relocated(from, to),
+            Event::LevelRaised { level } => process::level_raised(*level),
             Event::PeerRefused { peer, reason } => bootstrap::peer_refused(*peer, reason),
             Event::WritesResumed { term, stopped } => election::writes_resumed(*term, *stopped),
             Event::Warning { text } => process::warning(text),

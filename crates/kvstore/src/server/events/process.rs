@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::description::{Description, event, milliseconds};
+use crate::store::FeatureLevel;
 
 pub(super) fn recovered(term: u64, entries: u64, snapshot: u64, took: Duration) -> Description {
     let ms = milliseconds(took);
@@ -39,6 +40,11 @@ pub(super) fn listening(address: &str, listens_on: &[SocketAddr], data: &str) ->
         .field("listen", listens_on.join(","))
         .field("data", data)
         .line("listening", format!("on {place}, data {data}"))
+}
+
+pub(super) fn level_raised(level: FeatureLevel) -> Description {
+    let text = format!("level {level}: history, transactions; an older kvctl cannot serve here");
+    event("feature-level").field("level", u64::from(level.0)).line("features", text)
 }
 
 pub(super) fn warning(text: &str) -> Description {

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use tokio::time::{Duration, Instant, timeout};
 
 use super::buffered_socket::{BufferedSocket, Reading};
+use crate::store::FeatureLevel;
 
 /// Answers that wait to be taken, in bytes, beyond which no more requests are read.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
@@ -25,12 +26,15 @@ const IN_FLIGHT_MAX: u64 = 16 << 10;
 #[derive(Debug)]
 pub(crate) struct ClientConnection {
     pub(crate) socket: BufferedSocket,
+    /// The feature level whose requests and answers its protocol version has.
+    pub(crate) level: FeatureLevel,
     /// Requests that have no answer yet.
     in_flight: Cell<u64>,
     /// Answers of many frames under way.
     streams: Cell<u32>,
     /// Reads that may be answered, by their keys in the table of pending requests, once the client
-    /// has taken enough of the answers before them: only then is what they read copied.
+    /// has taken enough of the answers before them: only then is what they read copied. Transactions
+    /// that were applied are among them.
     deferred_reads: RefCell<VecDeque<usize>>,
     /// When the client was first answered that there is no leader, since the last one was lost.
     told_no_leader: Cell<Option<Instant>>,
@@ -41,10 +45,11 @@ pub(crate) struct ClientConnection {
 }
 
 impl ClientConnection {
-    pub(crate) fn new(socket: BufferedSocket) -> Rc<Self> {
+    pub(crate) fn new(socket: BufferedSocket, level: FeatureLevel) -> Rc<Self> {
         let (paused, is_to_flush) = (Cell::new(false), Cell::new(false));
         Rc::new(Self {
             socket,
+            level,
             in_flight: Cell::new(0),
             streams: Cell::new(0),
             deferred_reads: RefCell::default(),

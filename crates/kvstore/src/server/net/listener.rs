@@ -21,8 +21,9 @@ use crate::peer_identity::{PeerSession, read_hello};
 use crate::server::peer;
 use crate::server::platform;
 use crate::server::state::SharedServer;
+use crate::store::FeatureLevel;
 use crate::wire::frame::{self, Frame, HANDSHAKE_FRAME_BYTES_MAX};
-use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role};
+use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role, level_of_version};
 
 /// How long a connection may take to say what it is.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -137,7 +138,7 @@ fn admit(
     accepted: &Accepted,
 ) -> Result<ConnectionPermit, Refused> {
     let kind = match accepted {
-        Accepted::Client => ConnectionKind::Client,
+        Accepted::Client(_) => ConnectionKind::Client,
         Accepted::Peer(peer) | Accepted::Snapshots(peer) => {
             match server.borrow().is_listed(peer.member.id) {
                 true => ConnectionKind::Member,
@@ -157,8 +158,8 @@ async fn serve(
     input: BytesMut,
 ) -> io::Result<()> {
     match accepted {
-        Accepted::Client => {
-            let client = ClientConnection::new(socket);
+        Accepted::Client(level) => {
+            let client = ClientConnection::new(socket, level);
             client_reader::serve(server, &client, input).await;
             Ok(())
         }
@@ -171,7 +172,8 @@ async fn serve(
 
 /// What a connection was accepted as.
 enum Accepted {
-    Client,
+    /// A client, with the feature level that its protocol version has.
+    Client(FeatureLevel),
     /// Another server.
     Peer(PeerSession),
     /// The same, on a connection that carries nothing but snapshots.
@@ -185,14 +187,15 @@ fn identify(server: &SharedServer, frame: &Frame) -> Result<(u16, Accepted), Ref
         let text = "this server is about to stop";
         return Err(Refused::new(RefusedReason::ShuttingDown, text));
     }
+    let level = level_of_version(version);
     let accepted = match role {
         Role::Client(claim) => {
             check_claim(&claim, &server.settings.cluster, server.cluster_id())?;
-            Accepted::Client
+            Accepted::Client(level)
         }
-        Role::Peer(hello) => Accepted::Peer(server.check_hello(&hello)?),
+        Role::Peer(hello) => Accepted::Peer(server.check_hello(&hello, level)?),
         Role::Snapshots(hello) => {
-            let session = server.check_hello(&hello)?;
+            let session = server.check_hello(&hello, level)?;
             server.peers.check_snapshot_connections()?;
             Accepted::Snapshots(session)
         }

@@ -20,6 +20,7 @@ use crate::server::events::Event;
 use crate::server::net::buffered_socket::{BufferedSocket, Reading};
 use crate::server::state::{Phase, Server, SharedServer};
 use crate::server::warnings::PeerWarning;
+use crate::store::FeatureLevel;
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::handshake::{PeerHello, Refused, RefusedReason};
 use crate::wire::peer::{self, PeerMessage};
@@ -162,12 +163,17 @@ async fn accept(
 
 impl Server {
     /// Checks the hello of another server. An event or a warning says what it did wrong.
-    pub(crate) fn check_hello(&mut self, hello: &PeerHello) -> Result<PeerSession, Refused> {
+    pub(crate) fn check_hello(
+        &mut self,
+        hello: &PeerHello,
+        level: FeatureLevel,
+    ) -> Result<PeerSession, Refused> {
         let Some((local, epochs, _)) = self.local_and_peers() else {
             let text = "this server has stopped";
             return Err(Refused::new(RefusedReason::ShuttingDown, text));
         };
-        let error = match local.check_hello(epochs, hello) {
+        let session = local.check_hello(epochs, hello);
+        let error = match session.and_then(|session| local.check_level(session, level)) {
             Ok(session) => return Ok(session),
             Err(error) => error,
         };

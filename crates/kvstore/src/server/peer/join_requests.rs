@@ -7,6 +7,7 @@ use raft::bootstrap::BootstrapStatus;
 use raft::node::{Configuration, Member, NodeId};
 
 use super::open_connection::OpenConnection;
+use crate::store::FeatureLevel;
 
 /// Servers that ask to be added, as many as are remembered.
 pub(super) const JOIN_REQUESTS_MAX: usize = 64;
@@ -25,6 +26,13 @@ pub(crate) struct JoinRequest {
     /// Where others reach it.
     pub(crate) address: String,
     connection: Rc<OpenConnection>,
+}
+
+impl JoinRequest {
+    /// The highest feature level that the server may have.
+    pub(crate) fn level(&self) -> FeatureLevel {
+        self.connection.session.level
+    }
 }
 
 impl JoinRequests {

@@ -10,6 +10,7 @@ use crate::peer_identity::{KnownPeers, LocalServer};
 use crate::server::bootstrap::BootstrapState;
 use crate::server::options::Settings;
 use crate::server::state::{Phase, Server};
+use crate::store::FeatureLevel;
 use crate::wire::response::LeaderHint;
 
 /// What a server says of itself that follows from several of its parts.
@@ -18,6 +19,7 @@ struct OwnState {
     me: Member,
     epoch: DirEpoch,
     cluster_id: Option<[u8; 16]>,
+    level: FeatureLevel,
     is_reported_rolled_back: bool,
 }
 
@@ -28,7 +30,7 @@ impl OwnState {
         bootstrap: &'a BootstrapState,
         node: Option<&'a Node>,
     ) -> LocalServer<'a> {
-        let OwnState { me, epoch, cluster_id, is_reported_rolled_back } = self;
+        let OwnState { me, epoch, cluster_id, level, is_reported_rolled_back } = self;
         LocalServer {
             me,
             epoch,
@@ -38,6 +40,7 @@ impl OwnState {
             initial_servers: &settings.initial_servers,
             join_targets: bootstrap.join_targets(),
             timing: settings.timing,
+            level,
             is_reported_rolled_back,
         }
     }
@@ -73,6 +76,7 @@ impl Server {
             me: self.me,
             epoch: self.epoch(),
             cluster_id: self.cluster_id(),
+            level: self.level(),
             is_reported_rolled_back: self.is_reported_rolled_back(),
         }
     }

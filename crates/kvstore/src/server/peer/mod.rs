@@ -77,6 +77,11 @@ impl Peers {
         self.members_changed.notify_one();
     }
 
+    /// What dials have found out about the peers.
+    pub(super) fn known(&self) -> &KnownPeers {
+        &self.known
+    }
+
     /// Makes every connection anew, at once.
     pub(super) fn reconnect(&self) {
         self.connections.reconnect();

@@ -20,11 +20,14 @@ use crate::server::events::Event;
 use crate::server::net::buffered_socket::BufferedSocket;
 use crate::server::options::{Exposure, ServeOptions, Settings};
 use crate::server::state::{Server, SharedServer};
+use crate::store::FeatureLevel;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{
     Epoch, PeerHello, Refused, RefusedReason, Timing, VersionRange, Welcome,
 };
 use crate::wire::peer::PeerMessage;
+
+const LEVEL: FeatureLevel = FeatureLevel::SUPPORTED;
 
 const FILE: &str = r#"
 cluster = "demo"
@@ -101,7 +104,7 @@ fn a_disk_that_fails_here_says_nothing_of_the_other_servers_directory() {
 fn a_server_that_was_turned_back_is_told_which_start_was_seen() {
     let (server, mut failed) = server(&SimDisk::new());
     assert_eq!(meet(&server, &hello(4)), Some(EpochCheck::Current));
-    let refused = server.borrow_mut().check_hello(&hello(3)).unwrap_err();
+    let refused = server.borrow_mut().check_hello(&hello(3), LEVEL).unwrap_err();
     assert_eq!(refused.reason, RefusedReason::RolledBack { seen: hello(4).epoch });
     assert!(failed.try_recv().is_err());
 }
@@ -111,9 +114,9 @@ fn a_copy_that_counts_to_the_same_start_is_another_directory() {
     let (server, _failed) = server(&SimDisk::new());
     assert_eq!(meet(&server, &hello(4)), Some(EpochCheck::Current));
     let again = Epoch { nonce: 7, ..hello(4).epoch };
-    let refused = server.borrow_mut().check_hello(&hello_of(again)).unwrap_err();
+    let refused = server.borrow_mut().check_hello(&hello_of(again), LEVEL).unwrap_err();
     assert_eq!(refused.reason, RefusedReason::RolledBack { seen: hello(4).epoch });
-    assert!(server.borrow_mut().check_hello(&hello(4)).is_ok());
+    assert!(server.borrow_mut().check_hello(&hello(4), LEVEL).is_ok());
 }
 
 #[test]
@@ -121,11 +124,11 @@ fn a_copy_that_does_not_know_a_term_in_which_its_server_was_heard_was_made_befor
     let (server, _failed) = server(&SimDisk::new());
     let epoch = |boot, term| Epoch { term, ..hello(boot).epoch };
     assert_eq!(meet(&server, &hello_of(epoch(4, 8))), Some(EpochCheck::Current));
-    let refused = server.borrow_mut().check_hello(&hello_of(epoch(5, 7))).unwrap_err();
+    let refused = server.borrow_mut().check_hello(&hello_of(epoch(5, 7)), LEVEL).unwrap_err();
     assert_eq!(refused.reason, RefusedReason::RolledBack { seen: epoch(4, 8) });
     // That start stays refused, whatever it hears meanwhile; another directory may come.
-    assert!(server.borrow_mut().check_hello(&hello_of(epoch(5, 8))).is_err());
-    assert!(server.borrow_mut().check_hello(&hello_of(epoch(6, 8))).is_ok());
+    assert!(server.borrow_mut().check_hello(&hello_of(epoch(5, 8)), LEVEL).is_err());
+    assert!(server.borrow_mut().check_hello(&hello_of(epoch(6, 8)), LEVEL).is_ok());
 }
 
 #[test]
@@ -133,9 +136,12 @@ fn who_only_introduces_itself_leaves_no_trace() {
     let (server, _failed) = server(&SimDisk::new());
     assert_eq!(meet(&server, &hello(4)), Some(EpochCheck::Current));
     assert!(
-        server.borrow_mut().check_hello(&hello_of(Epoch { term: 9, ..hello(2_000).epoch })).is_ok()
+        server
+            .borrow_mut()
+            .check_hello(&hello_of(Epoch { term: 9, ..hello(2_000).epoch }), LEVEL)
+            .is_ok()
     );
-    assert!(server.borrow_mut().check_hello(&hello(4)).is_ok());
+    assert!(server.borrow_mut().check_hello(&hello(4), LEVEL).is_ok());
     assert_eq!(meet(&server, &hello(5)), Some(EpochCheck::Restarted));
     let leap = meet(&server, &hello(1 << 40));
     assert_eq!(
@@ -193,8 +199,17 @@ async fn a_start_that_is_over_is_dialled_once_and_gives_no_warning() {
         let (socket, _) = listener.accept().await.unwrap();
         let socket = BufferedSocket::new(socket);
         let (version, commit) = (VersionRange::OURS.max, 0);
-        let welcome =
-            Welcome { version, node, cluster, cluster_id, incarnation, epoch, commit, timing };
+        let welcome = Welcome {
+            version,
+            node,
+            cluster,
+            cluster_id,
+            incarnation,
+            epoch,
+            commit,
+            timing,
+            level: LEVEL,
+        };
         socket.append(|out| frame::encode(out, 0, &welcome, HANDSHAKE_FRAME_BYTES_MAX)).unwrap();
         socket.flush();
     };

@@ -93,6 +93,7 @@ impl Server {
         address: Option<&String>,
     ) -> Result<(Member, String), ErrorReply> {
         if let Some(request) = self.peers.join_request(id) {
+            self.check_level_of(id, request.level())?;
             if let Some(other) = address.filter(|address| **address != request.address) {
                 let text = format!(
                     "{id} says that it is reached at {}, not at {other}, where the others would \

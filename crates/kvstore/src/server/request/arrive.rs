@@ -7,10 +7,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::kind::{Properties, RequestKind};
-use super::{PENDING_BYTES_MAX, PENDING_OVERHEAD_BYTES, Pending, get, reply, write};
+use super::{PENDING_BYTES_MAX, PENDING_OVERHEAD_BYTES, Pending, get, query, reply, write};
 use crate::server::net::client_connection::ClientConnection;
 use crate::server::state::Server;
+use crate::store::FeatureLevel;
+use crate::wire::DecodeError;
 use crate::wire::frame::Frame;
+use crate::wire::query::StoreAnswer;
 use crate::wire::request::Request;
 use crate::wire::response::{ErrorCode, ErrorReply};
 
@@ -38,6 +41,14 @@ impl Server {
         client.on_request();
         let id = frame.request_id;
         let kind = match Request::decode(frame) {
+            Ok(Request::Query(_) | Request::ScanAt(_) | Request::Features(_))
+                if client.level < FeatureLevel::HISTORY =>
+            {
+                Err(reply::undecodable(&DecodeError::UnknownKind { kind: frame.kind.0 }))
+            }
+            Ok(Request::Features(_)) => {
+                return self.answer(client, id, &StoreAnswer::Features(self.feature_report()));
+            }
             Ok(Request::Status(_)) => return self.answer(client, id, &self.status_report()),
             Ok(Request::Log(log)) => match self.log_entries(&log) {
                 Ok(entries) => return self.answer(client, id, &entries),
@@ -45,11 +56,15 @@ impl Server {
             },
             Ok(Request::Get(request)) => get::check(&request).map(|()| RequestKind::Get(request)),
             Ok(Request::Scan(request)) => Ok(RequestKind::Scan(request)),
+            Ok(Request::ScanAt(request)) => Ok(RequestKind::ScanAt(request)),
+            Ok(Request::Query(request)) => {
+                query::check(&request).map(|()| RequestKind::Query(request))
+            }
             Ok(Request::Change(request)) => Ok(RequestKind::Change(request)),
             Ok(Request::Transfer(request)) => Ok(RequestKind::Transfer(request)),
             Ok(Request::Snapshot(request)) => Ok(RequestKind::Snapshot(request)),
             Ok(Request::Write(mut request)) => {
-                write::check(&request, &self.settings.limits).map(|()| {
+                write::check(&request, client.level, &self.settings.limits).map(|()| {
                     request.command = self.command_buffer.keep(&frame.body, &request.command);
                     RequestKind::Write(request)
                 })

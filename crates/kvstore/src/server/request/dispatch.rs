@@ -11,9 +11,10 @@ use super::admin::change_error_code;
 use super::kind::{Access, Properties, RequestKind};
 use super::reply::STATE_MISSING;
 use super::{Pending, TIMEOUT_SCAN_INTERVAL, write};
+use crate::maintenance::has_applied_own_term;
 use crate::server::net::client_connection::ClientConnection;
 use crate::server::state::{Phase, Server};
-use crate::store::{Reply, Store};
+use crate::store::{Applied, FeatureLevel, Store};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, Message};
 use crate::wire::request::Route;
 use crate::wire::response::{ErrorCode, ErrorReply};
@@ -57,14 +58,26 @@ impl Server {
         if node.leader().is_none() {
             return self.wait_for_leader(key);
         }
+        if access == Access::Write && self.level() < FeatureLevel::SUPPORTED {
+            // A new leader first learns the level, and in a new cluster raises it before any write.
+            if !has_applied_own_term(node) {
+                return self.wait_for_leader(key);
+            }
+            if pending.kind.level() > self.level() {
+                return self.respond(key, &self.level_refusal(pending.kind.level()));
+            }
+        }
         let token = Token(key as u64);
         let input = match &pending.kind {
             RequestKind::Write(request) => Ok(write::input(request, token)),
             RequestKind::Change(request) => self.change_input(request, token),
             RequestKind::Transfer(request) => super::admin::transfer_input(request, token),
-            RequestKind::Get(_) | RequestKind::Scan(_) | RequestKind::Snapshot(_) => {
-                Ok(Input::Read(ReadId(key as u64)))
-            }
+            RequestKind::AppliedTxn(..) => return self.answer_read(key),
+            RequestKind::Get(_)
+            | RequestKind::Scan(_)
+            | RequestKind::ScanAt(_)
+            | RequestKind::Query(_)
+            | RequestKind::Snapshot(_) => Ok(Input::Read(ReadId(key as u64))),
         };
         match input {
             Ok(input) => self.inbox.push(input),
@@ -73,9 +86,9 @@ impl Server {
     }
 
     /// The replica has ended something.
-    pub(crate) fn on_completion(&mut self, completion: Completion<Reply>) {
+    pub(crate) fn on_completion(&mut self, completion: Completion<Applied>) {
         match completion {
-            Completion::Applied(token, _, reply) => self.respond(key_of(token.0), &reply),
+            Completion::Applied(token, _, applied) => self.on_applied(key_of(token.0), applied),
             Completion::Refused(token, error) => self.on_refused(key_of(token.0), &error),
             Completion::Unknown(token) => {
                 let text = "this server stopped leading before the write was committed; it may or \
@@ -128,7 +141,10 @@ impl Server {
     pub(super) fn answer_read(&mut self, key: usize) {
         let Phase::Running(running) = &self.phase else { return };
         let Some(store) = running.replica().machine() else {
-            let refusal = ErrorReply::nothing_happened(ErrorCode::NotReady, STATE_MISSING);
+            let refusal = match self.requests.pending.get(key).map(|it| it.kind.access()) {
+                Some(Access::Write) => ErrorReply::unknown(ErrorCode::NotReady, STATE_MISSING),
+                _ => ErrorReply::nothing_happened(ErrorCode::NotReady, STATE_MISSING),
+            };
             return self.respond(key, &refusal);
         };
         if let Some(Pending { client: Some(client), kind, .. }) = self.requests.pending.get_mut(key)
@@ -137,14 +153,22 @@ impl Server {
             kind.detach_from_frame();
             return client.push_deferred_read(key);
         }
-        let view = store.view();
+        let (view, level) = (store.view(), store.level());
         let Some(Pending { client: Some(client), request_id: id, kind, .. }) =
             self.requests.take(key)
         else {
             return;
         };
         match kind {
-            RequestKind::Get(request) => self.answer_get(&client, id, &request, &view),
+            _ if kind.level() > level => {
+                self.answer(&client, id, &self.level_refusal(kind.level()))
+            }
+            RequestKind::Get(request) => self.answer_get(&client, id, &request.key, &view),
+            RequestKind::ScanAt(request) => self.answer_scan_at(client, id, request, view),
+            RequestKind::Query(request) => self.answer_query(&client, id, *request.subject, view),
+            RequestKind::AppliedTxn(request, outcome) => {
+                self.answer_txn(&client, id, &request, outcome, &view)
+            }
             RequestKind::Scan(request) => self.answer_scan(client, id, request, view),
             RequestKind::Snapshot(_) => self.send_snapshot(&client, id),
             // These are answered by what the replica makes of them.

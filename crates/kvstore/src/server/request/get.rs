@@ -47,11 +47,11 @@ impl Server {
         &mut self,
         client: &Rc<ClientConnection>,
         request_id: u64,
-        request: &Get,
+        key: &[u8],
         view: &View,
     ) {
         self.clients.respond(client, |out| {
-            let found = view.get(&request.key).map(|entry| (entry.state, entry.value));
+            let found = view.get(key).map(|entry| (entry.state, entry.value));
             encode_value(out, request_id, view.revision(), found)
         });
     }

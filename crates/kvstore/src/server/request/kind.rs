@@ -1,7 +1,10 @@
 //! What every kind of request that needs the replica has to say of itself. The files of the kinds
 //! implement it.
 
+use crate::store::FeatureLevel;
+use crate::store::txn::TxnOutcome;
 use crate::wire::admin::{Change, Transfer};
+use crate::wire::query::{Query, ScanAt};
 use crate::wire::request::{Consistency, Get, Route, Scan, Write};
 use crate::wire::snapshot::SnapshotRequest;
 
@@ -10,7 +13,11 @@ use crate::wire::snapshot::SnapshotRequest;
 pub(super) enum RequestKind {
     Get(Get),
     Scan(Scan),
+    ScanAt(ScanAt),
+    Query(Query),
     Write(Write),
+    /// A transaction that was applied, and whose results are still to be read.
+    AppliedTxn(Write, TxnOutcome),
     Change(Change),
     Transfer(Transfer),
     Snapshot(SnapshotRequest),
@@ -41,6 +48,11 @@ pub(super) trait Properties {
     /// What it needs.
     fn access(&self) -> Access;
 
+    /// The feature level that the cluster must have.
+    fn level(&self) -> FeatureLevel {
+        FeatureLevel::BASE
+    }
+
     /// Which servers may answer.
     fn route(&self) -> Route {
         Route::Any
@@ -63,7 +75,9 @@ macro_rules! properties_of {
         match $kind {
             RequestKind::Get($request) => $call,
             RequestKind::Scan($request) => $call,
-            RequestKind::Write($request) => $call,
+            RequestKind::ScanAt($request) => $call,
+            RequestKind::Query($request) => $call,
+            RequestKind::Write($request) | RequestKind::AppliedTxn($request, _) => $call,
             RequestKind::Change($request) => $call,
             RequestKind::Transfer($request) => $call,
             RequestKind::Snapshot($request) => $call,
@@ -74,6 +88,10 @@ macro_rules! properties_of {
 impl Properties for RequestKind {
     fn access(&self) -> Access {
         properties_of!(self, request => request.access())
+    }
+
+    fn level(&self) -> FeatureLevel {
+        properties_of!(self, request => request.level())
     }
 
     fn route(&self) -> Route {

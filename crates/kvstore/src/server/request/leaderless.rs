@@ -28,7 +28,7 @@ impl Server {
     /// How long a request waits for a leader.
     fn waits_until(&self, pending: &Pending) -> Instant {
         if self.node().is_some_and(|node| node.leader().is_some()) {
-            // Leadership is being transferred, which has an end of its own.
+            // A transfer of leadership, or a leader's first commit, has an end of its own.
             return pending.deadline;
         }
         let lost = self.requests.leaderless_since;

@@ -3,8 +3,8 @@
 //! A request is checked whole before it goes anywhere (`arrive.rs`). One that needs the replica is
 //! kept in [`Requests`] and given to the replica, to another server, or to the wait for a leader
 //! (`dispatch.rs`, `leaderless.rs`). Each kind of request has a file of its own, with what is
-//! special about it: `get`, `scan`, `write`, `admin`, `snapshot`, and `status` and `log`, which are
-//! answered at once.
+//! special about it: `get`, `scan`, `query`, `write`, `admin`, `snapshot`, and `status` and `log`,
+//! which are answered at once.
 
 mod admin;
 mod arrive;
@@ -14,6 +14,7 @@ mod kind;
 mod leaderless;
 mod log;
 mod permits;
+mod query;
 mod reply;
 mod scan;
 mod snapshot;

@@ -9,11 +9,12 @@ use tokio::task::{spawn_local, yield_now};
 use super::kind::{Access, Properties};
 use crate::server::net::client_connection::ClientConnection;
 use crate::server::state::Server;
-use crate::store::{EntryRef, View};
+use crate::store::{EntryRef, FeatureLevel, View};
 use crate::wire::frame::FrameError;
+use crate::wire::query::{ScanAt, StoreAnswer};
 use crate::wire::request::{Content, Order, Route, Scan};
 use crate::wire::response::{
-    ChunkEnd, ErrorCode, ErrorReply, encode_scan_chunk, encode_scan_count,
+    ChunkEnd, ErrorCode, ErrorReply, encode_scan_count, encode_scan_steps,
 };
 
 /// Keys that are counted before others get their turn.
@@ -41,7 +42,52 @@ impl Properties for Scan {
     }
 }
 
+impl Properties for ScanAt {
+    fn access(&self) -> Access {
+        self.scan.access()
+    }
+
+    fn level(&self) -> FeatureLevel {
+        FeatureLevel::HISTORY
+    }
+
+    fn route(&self) -> Route {
+        self.scan.route
+    }
+
+    fn timeout_ms(&self) -> u32 {
+        self.scan.timeout_ms
+    }
+
+    fn bytes(&self) -> usize {
+        self.scan.bytes()
+    }
+
+    fn detach_from_frame(&mut self) {
+        self.scan.detach_from_frame();
+    }
+}
+
 impl Server {
+    pub(super) fn answer_scan_at(
+        &mut self,
+        client: Rc<ClientConnection>,
+        request_id: u64,
+        ScanAt { at, scan }: ScanAt,
+        view: View,
+    ) {
+        if at.cluster.zip(self.cluster_id()).is_some_and(|(tag, id)| !id.starts_with(&tag)) {
+            let text = "the cursor is of another cluster, or from before a restore; begin the list \
+                        again without it";
+            let refusal = ErrorReply::nothing_happened(ErrorCode::Invalid, text);
+            return self.answer(&client, request_id, &refusal);
+        }
+        match view.at(at.revision) {
+            Ok(view) => self.answer_scan(client, request_id, *scan, view),
+            Err(rejection) => self.answer(&client, request_id, &StoreAnswer::Rejected(rejection)),
+        }
+    }
+
     pub(super) fn answer_scan(
         &mut self,
         client: Rc<ClientConnection>,
@@ -81,18 +127,9 @@ async fn stream_scan(client: Rc<ClientConnection>, request_id: u64, scan: Scan, 
             break;
         }
         let step = client.socket.append(|out| -> Result<_, FrameError> {
-            let visible = |entry| visible(entry, scan.content);
-            let revision = view.revision();
-            let entries = view.range(&range);
-            let chunk = match scan.order {
-                Order::Ascending => {
-                    encode_scan_chunk(out, request_id, revision, entries.map(visible), left)?
-                }
-                Order::Descending => {
-                    let entries = entries.rev().map(visible);
-                    encode_scan_chunk(out, request_id, revision, entries, left)?
-                }
-            };
+            let steps = view.scan(&range, scan.order);
+            let steps = steps.map(|(key, entry)| (key, entry.map(|it| visible(it, scan.content))));
+            let chunk = encode_scan_steps(out, request_id, view.revision(), steps, left)?;
             let last_key = chunk.last_key.map(Bytes::copy_from_slice);
             Ok((chunk.end, chunk.entries, last_key))
         });
@@ -100,10 +137,7 @@ async fn stream_scan(client: Rc<ClientConnection>, request_id: u64, scan: Scan, 
         match step {
             Ok((ChunkEnd::Continues, sent, Some(last_key))) => {
                 left = left.map(|left| left.saturating_sub(sent));
-                range = match scan.order {
-                    Order::Ascending => range.above(last_key),
-                    Order::Descending => range.below(last_key),
-                };
+                range = range.after(last_key, scan.order);
             }
             Ok(_) => break,
             Err(_) => {
@@ -123,15 +157,15 @@ async fn count_keys(client: Rc<ClientConnection>, request_id: u64, scan: Scan, v
     let mut range = scan.range();
     let mut counted = 0;
     while counted < limit && !client.socket.is_closed() {
-        let portion = (limit - counted).min(COUNT_PORTION);
-        let mut last = None;
-        let mut found = 0;
-        for entry in view.range(&range).take(portion) {
-            found += 1;
-            last = Some(entry.key);
+        let (mut last, mut steps) = (None, 0);
+        for (key, entry) in view.scan(&range, Order::Ascending).take(COUNT_PORTION) {
+            counted += usize::from(entry.is_some());
+            (last, steps) = (Some(key), steps + 1);
+            if counted == limit {
+                break;
+            }
         }
-        counted += found;
-        match last.filter(|_| found == portion) {
+        match last.filter(|_| steps == COUNT_PORTION) {
             Some(key) => range = range.above(Bytes::copy_from_slice(key)),
             None => break,
         }

@@ -75,7 +75,8 @@ async fn send(client: &ClientConnection, request_id: u64, point: SnapshotPoint, 
     };
     // Its writer waits for room, so no more than two parts wait for the client.
     let (sender, mut parts) = mpsc::channel(1);
-    spawn_blocking(move || write(&point, image, sender));
+    let level = client.level;
+    spawn_blocking(move || write(&point, image.into_backup(level), sender));
     let mut next = Some(Ok(begin));
     while let Some(part) = next {
         let is_last = !matches!(part, Ok(SnapshotPart::Begin { .. } | SnapshotPart::State(_)));

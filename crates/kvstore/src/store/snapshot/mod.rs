@@ -8,20 +8,36 @@
 //!   2 session   id, acked below, last used, cached replies                         by ascending id
 //!   3 end       number of keys, number of sessions, digest of the whole store
 //! ```
+//!
+//! That is version 1, which a store writes until its feature level is raised. Version 2 adds:
+//!
+//! ```text
+//!   0 head       ..., oldest readable revision, oldest revision whose changes are kept
+//!   1 key        ..., the place in the history of the change that wrote it: from 1, 0 if compacted
+//!   4 tombstone  like a key, with version 0                        after all keys, by ascending key
+//!   5 older      value, the three numbers, place: the version before that of the last record
+//!   6 minute     first revision, minute since 1970
+//!   2 session    its replies are `Applied`, not `Reply`
+//! ```
+
+mod history;
+mod load;
 
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
-use super::keyspace::Keyspace;
-use super::reply::{EntryRef, KeyState, Reply, Revision};
+pub use self::load::{SnapshotCounter, SnapshotLoader, SnapshotSummary};
+use super::history::History;
+use super::record::Record;
+use super::reply::{EntryRef, KeyState, Revision};
 use super::session::SessionRecord;
-use super::tree::Records;
 use super::{SessionLimits, Store, StoreLimits};
 use crate::codec::{self, DecodeError};
 use crate::store::command::SessionId;
 
-/// The version of the records that this build writes, and the only one that it reads.
-const VERSION: u16 = 1;
+// The version of the records follows from the feature level.
+const BASE_VERSION: u16 = 1;
+const HISTORY_VERSION: u16 = 2;
 
 /// No record is longer: the largest value there may be, or a session with all its replies.
 pub const RECORD_BYTES_MAX: u32 = 16 << 20;
@@ -30,6 +46,9 @@ const HEAD: u8 = 0;
 const KEY: u8 = 1;
 const SESSION: u8 = 2;
 const END: u8 = 3;
+const TOMBSTONE: u8 = 4;
+const OLDER: u8 = 5;
+const MINUTE: u8 = 6;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -53,12 +72,20 @@ struct Key<'a> {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Session {
+struct Older<'a> {
+    #[serde(borrow, with = "codec::raw")]
+    value: &'a [u8],
+    state: KeyState,
+    change: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Session<R> {
     id: SessionId,
     acked_below: u64,
     last_used: u64,
     /// Sequence, digest of the request, reply.
-    replies: Vec<(u64, u64, Reply)>,
+    replies: Vec<(u64, u64, R)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -84,18 +111,39 @@ pub enum RestoreError {
 
 impl Store {
     /// Hands over every record, in order, each in one piece.
-    pub fn records<E>(&self, mut sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        let mut record = BytesMut::new();
-        let mut give = |kind: u8, fill: &dyn Fn(&mut BytesMut)| {
-            record.clear();
-            record.extend_from_slice(&[kind]);
-            fill(&mut record);
-            sink(&record)
-        };
+    pub fn records<E>(&self, sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        let mut out = RecordWriter { record: BytesMut::new(), sink };
+        let history = self.keyspace.history();
+        if let Some(history) = history {
+            out.write(HEAD, &(self.head(HISTORY_VERSION), history.start()))?;
+            self.keyspace.records().iter().try_for_each(|it| out.versions(KEY, it, history))?;
+            history.tombstones().try_for_each(|it| out.versions(TOMBSTONE, it, history))?;
+            history.minutes().try_for_each(|minute| out.write(MINUTE, &minute))?;
+        } else {
+            out.write(HEAD, &self.head(BASE_VERSION))?;
+            for EntryRef { key, value, state } in self.keyspace.iter() {
+                out.write(KEY, &Key { key, value, state })?;
+            }
+        }
+        for SessionRecord { id, acked_below, last_used, replies } in self.sessions.records() {
+            if history.is_some() {
+                out.write(SESSION, &Session { id, acked_below, last_used, replies })?;
+                continue;
+            }
+            let released = replies.iter().filter_map(|it| Some((it.0, it.1, it.2.reply()?)));
+            let released: Vec<_> = released.collect();
+            assert_eq!(released.len(), replies.len(), "replies to actions need the feature level");
+            out.write(SESSION, &Session { id, acked_below, last_used, replies: released })?;
+        }
+        let (keys, sessions) = (self.keyspace.len(), self.sessions.len());
+        out.write(END, &End { keys, sessions, digest: self.hash() })
+    }
+
+    fn head(&self, version: u16) -> Head {
         let StoreLimits { live_bytes_max, sessions } = self.limits;
         let SessionLimits { session_window_max, sessions_max, session_bytes_max } = sessions;
-        let head = Head {
-            version: VERSION,
+        Head {
+            version,
             live_bytes_max,
             session_window_max,
             sessions_max,
@@ -103,18 +151,34 @@ impl Store {
             applied: self.applied,
             revision: self.revision(),
             evicted_start_max: self.sessions.evicted_start_max(),
-        };
-        give(HEAD, &|out| codec::append(out, &head))?;
-        for EntryRef { key, value, state } in self.keyspace.iter() {
-            give(KEY, &|out| codec::append(out, &Key { key, value, state }))?;
         }
-        for SessionRecord { id, acked_below, last_used, replies } in self.sessions.records() {
-            let session = Session { id, acked_below, last_used, replies };
-            give(SESSION, &|out| codec::append(out, &session))?;
+    }
+}
+
+/// Encodes records, and hands them to a sink.
+struct RecordWriter<S> {
+    record: BytesMut,
+    sink: S,
+}
+
+impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
+    fn write(&mut self, kind: u8, body: &impl Serialize) -> Result<(), E> {
+        self.record.clear();
+        codec::append(&mut self.record, &(kind, body));
+        (self.sink)(&self.record)
+    }
+
+    /// Writes all versions of a key, the newest first.
+    fn versions(&mut self, kind: u8, newest: &Record, history: &History) -> Result<(), E> {
+        let EntryRef { key, value, state } = newest.entry();
+        self.write(kind, &(Key { key, value, state }, history.place_of(newest)))?;
+        let mut version = newest;
+        while let Some(older) = history.version_before(version) {
+            let EntryRef { value, state, .. } = older.entry();
+            self.write(OLDER, &Older { value, state, change: history.place_of(older) })?;
+            version = older;
         }
-        let (keys, sessions) = (self.keyspace.len(), self.sessions.len());
-        let end = End { keys, sessions, digest: self.hash() };
-        give(END, &|out| codec::append(out, &end))
+        Ok(())
     }
 }
 
@@ -126,182 +190,19 @@ impl Store {
         let revision_bytes = u64::from((64 - self.revision().0.leading_zeros()) / 7 + 1);
         let key_bytes = 4 + 1 + 2 + 4 + 3 * revision_bytes;
         let keys = self.keyspace.len().saturating_mul(key_bytes);
-        // Sessions take less than they are taken to cost.
-        [keys, self.size().live_bytes, self.sessions.bytes()]
+        // Sessions and changes take less than in memory. With a history, a key has one byte more.
+        let history = self.keyspace.history().map_or(0, |history| {
+            let minutes = history.minutes().len() as u64 * MINUTE_BYTES_MAX;
+            history.size().bytes + minutes + self.keyspace.len()
+        });
+        [keys, history, self.size().live_bytes, self.sessions.bytes()]
             .into_iter()
             .fold(HEAD_AND_END_BYTES_MAX, u64::saturating_add)
     }
 }
 
+/// What the record of a minute takes, with its length.
+const MINUTE_BYTES_MAX: u64 = 20;
+
 /// What the first and the last record take, with their lengths.
 const HEAD_AND_END_BYTES_MAX: u64 = 256;
-
-/// What a snapshot of a store has in it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SnapshotSummary {
-    /// The last entry that the store has applied.
-    pub applied: u64,
-    /// The revision of the store.
-    pub revision: Revision,
-    /// How many keys it has.
-    pub keys: u64,
-    /// How many sessions it remembers.
-    pub sessions: u64,
-}
-
-/// A record that stands where it may.
-enum Record<'a> {
-    Head(Store),
-    Key(Key<'a>),
-    Session(Session),
-    End(End),
-}
-
-/// Goes through records and counts them: their order and their numbers must be right. It keeps
-/// nothing of what they say.
-#[derive(Debug, Default)]
-pub struct SnapshotCounter {
-    summary: Option<SnapshotSummary>,
-    last_key: Vec<u8>,
-    is_complete: bool,
-}
-
-impl SnapshotCounter {
-    /// Takes the next record.
-    pub fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
-        self.read(record).map(|_| ())
-    }
-
-    fn read<'r>(&mut self, record: &'r [u8]) -> Result<Record<'r>, RestoreError> {
-        let contradiction = |what| Err(RestoreError::Contradiction(what));
-        let Some((&kind, body)) = record.split_first() else {
-            return contradiction("a record without a kind");
-        };
-        if self.is_complete {
-            return contradiction("something behind the end");
-        }
-        match (kind, &mut self.summary) {
-            (HEAD, summary @ None) => {
-                let store = from_head(body)?;
-                let (applied, revision) = (store.applied, store.revision());
-                *summary = Some(SnapshotSummary { applied, revision, keys: 0, sessions: 0 });
-                Ok(Record::Head(store))
-            }
-            (KEY, Some(summary)) => {
-                let key: Key<'_> = codec::exact("a key", body)?;
-                if key.state.mod_revision > summary.revision || summary.sessions > 0 {
-                    return contradiction("a key out of order, or of a later revision");
-                }
-                if !key.state.is_possible() {
-                    return contradiction("a key was changed more often than there were changes");
-                }
-                if summary.keys > 0 && key.key <= &self.last_key[..] {
-                    return contradiction("keys do not ascend");
-                }
-                summary.keys += 1;
-                self.last_key.clear();
-                self.last_key.extend_from_slice(key.key);
-                Ok(Record::Key(key))
-            }
-            (SESSION, Some(summary)) => {
-                let session: Session = codec::exact("a session", body)?;
-                if session.last_used > summary.applied {
-                    return contradiction("a session was used in the future");
-                }
-                summary.sessions += 1;
-                Ok(Record::Session(session))
-            }
-            (END, Some(summary)) => {
-                let end: End = codec::exact("the end", body)?;
-                if (end.keys, end.sessions) != (summary.keys, summary.sessions) {
-                    return contradiction("keys or sessions are missing");
-                }
-                self.is_complete = true;
-                Ok(Record::End(end))
-            }
-            _ => contradiction("a record of another kind was expected"),
-        }
-    }
-
-    /// What there is, once the last record was taken.
-    pub fn finish(self) -> Result<SnapshotSummary, RestoreError> {
-        let summary = self.summary.filter(|_| self.is_complete);
-        summary.ok_or(RestoreError::Contradiction("the end is missing"))
-    }
-}
-
-/// A store in the making, out of records.
-#[derive(Debug, Default)]
-pub struct SnapshotLoader {
-    counter: SnapshotCounter,
-    /// None before the first record, and after one that was refused.
-    store: Option<Store>,
-    /// Keys that the store has not got yet. It takes as many at a time as one of its leaves holds.
-    keys: Records,
-}
-
-impl SnapshotLoader {
-    /// Takes the next record. After one that was refused there is no store to be had.
-    pub fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
-        let contradiction = |what| Err(RestoreError::Contradiction(what));
-        let store = self.store.take();
-        let store = match (self.counter.read(record)?, store) {
-            (Record::Head(store), None) => store,
-            (Record::Key(Key { key, value, state }), Some(mut store)) => {
-                self.keys.push(super::record::Record::new(key, value, state));
-                if self.keys.is_full() {
-                    store.keyspace.restore(std::mem::take(&mut self.keys));
-                }
-                store
-            }
-            (Record::Session(session), Some(mut store)) => {
-                let Session { id, acked_below, last_used, replies } = session;
-                if !store.sessions.restore(SessionRecord { id, acked_below, last_used, replies }) {
-                    return contradiction("a session stands twice");
-                }
-                store
-            }
-            (Record::End(end), Some(mut store)) => {
-                store.keyspace.restore(std::mem::take(&mut self.keys));
-                if end.digest != store.hash() {
-                    return contradiction("the digest is another one");
-                }
-                store
-            }
-            _ => return contradiction("a record before it was refused"),
-        };
-        self.store = Some(store);
-        Ok(())
-    }
-
-    /// The store, once its last record was taken.
-    pub fn finish(self) -> Result<Store, RestoreError> {
-        self.counter.finish()?;
-        self.store.ok_or(RestoreError::Contradiction("a record was refused"))
-    }
-}
-
-fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
-    let (version, _) = codec::take::<u16>("the head", body)?;
-    if version != VERSION {
-        return Err(RestoreError::Version(version));
-    }
-    let head: Head = codec::exact("the head", body)?;
-    // An entry makes one change at most, and a session starts below its first entry.
-    if head.revision.0 > head.applied || head.evicted_start_max > Some(head.applied) {
-        return Err(RestoreError::Contradiction("numbers above that of the last entry"));
-    }
-    let limits = StoreLimits {
-        live_bytes_max: head.live_bytes_max,
-        sessions: SessionLimits {
-            session_window_max: head.session_window_max,
-            sessions_max: head.sessions_max,
-            session_bytes_max: head.session_bytes_max,
-        },
-    };
-    let mut store = Store::new(limits);
-    store.applied = head.applied;
-    store.keyspace = Keyspace::empty(head.revision);
-    store.sessions.restore_evicted(head.evicted_start_max);
-    Ok(store)
-}

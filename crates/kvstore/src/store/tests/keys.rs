@@ -73,10 +73,15 @@ fn a_view_stays_as_it_was() {
     }
     assert_eq!(view.revision(), Revision(1000));
     assert_eq!(view.applied(), 1000);
-    assert_eq!(view.len(), 1000);
-    assert!(view.range(&KeyRange::all()).all(|entry| entry.value == b"before"));
+    assert_eq!(view.count(&KeyRange::all()), 1000);
+    assert!(view.range(&KeyRange::all(), Order::Ascending).all(|entry| entry.value == b"before"));
     assert_eq!(view.count(&KeyRange::prefix(Bytes::from_static(b"key-05"))), 100);
-    assert!(log.store.view().range(&KeyRange::all()).all(|entry| entry.value == b"after"));
+    assert!(
+        log.store
+            .view()
+            .range(&KeyRange::all(), Order::Ascending)
+            .all(|entry| entry.value == b"after")
+    );
 }
 
 #[test]
@@ -87,12 +92,12 @@ fn a_range_is_walked_from_either_end() {
     }
     let view = log.store.view();
     let range = KeyRange::between(Bytes::from_static(b"ab"), Some(Bytes::from_static(b"d")));
-    let up: Vec<&[u8]> = view.range(&range).map(|entry| entry.key).collect();
+    let up: Vec<&[u8]> = view.range(&range, Order::Ascending).map(|entry| entry.key).collect();
     assert_eq!(up, [&b"ab"[..], b"b", b"c"]);
-    let down: Vec<&[u8]> = view.range(&range).rev().map(|entry| entry.key).collect();
+    let down: Vec<&[u8]> = view.range(&range, Order::Descending).map(|entry| entry.key).collect();
     assert_eq!(down, [&b"c"[..], b"b", b"ab"]);
     let wrong = KeyRange::between(Bytes::from_static(b"d"), Some(Bytes::from_static(b"a")));
-    assert_eq!(view.range(&wrong).count(), 0);
+    assert_eq!(view.range(&wrong, Order::Ascending).count(), 0);
 }
 
 #[test]

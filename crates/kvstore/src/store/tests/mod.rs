@@ -7,6 +7,7 @@ mod sessions;
 
 use super::command::Command;
 use super::*;
+use crate::wire::request::Order;
 use bytes::Bytes;
 
 /// A store and the index of the next entry for it.
@@ -24,7 +25,11 @@ impl Log {
     fn apply(&mut self, session: Option<SessionTag>, operation: Operation<'_>) -> Reply {
         let index = self.next;
         self.next += 1;
-        self.store.apply(index, &Command { session, operation }.to_bytes()).unwrap()
+        self.store
+            .apply(index, &Command { session, operation }.to_bytes())
+            .unwrap()
+            .reply()
+            .unwrap()
     }
 
     fn set(&mut self, key: &str, value: &str) -> Reply {

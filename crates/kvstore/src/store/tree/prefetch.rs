@@ -134,7 +134,7 @@ mod tests {
         let state =
             KeyState { create_revision: Revision(1), mod_revision: Revision(1), version: 1 };
         let mut tree = Tree::default();
-        keys.iter().for_each(|key| tree.insert(Record::new(key.as_bytes(), b"4", state)));
+        keys.iter().for_each(|key| tree.insert(Record::new(key.as_bytes(), b"4", state, 0)));
         tree
     }
 

@@ -14,12 +14,12 @@ const STATE: KeyState =
 type Model = BTreeMap<Vec<u8>, u8>;
 
 fn record(key: &[u8], value: u8) -> Record {
-    Record::new(key, &[value], STATE)
+    Record::new(key, &[value], STATE, 0)
 }
 
 fn set(tree: &mut Tree, key: &[u8], value: u8) {
     match tree.find_mut(key, &TreePath::default()) {
-        Some(found) => found.change(&[value], STATE),
+        Some(found) => *found = record(key, value),
         None => tree.insert(record(key, value)),
     }
 }

@@ -3,6 +3,7 @@
 
 use super::report::ServerRole;
 use crate::codec::{self, DecodeError};
+use crate::store::FeatureLevel;
 use crate::wire::frame::{Kind, Message};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -48,7 +49,7 @@ pub enum ErrorCode {
     NoSpace,
     /// The server is up but not yet a working member of a cluster.
     NotReady,
-    /// The server does not know this kind of request.
+    /// The server does not know this kind of request, or another member does not.
     UnknownKind,
     /// Something went wrong inside the server.
     Internal,
@@ -106,6 +107,16 @@ impl ErrorReply {
     pub fn unknown(code: ErrorCode, text: impl Into<String>) -> ErrorReply {
         let outcome = RequestOutcome::Unknown;
         ErrorReply { code, outcome, server: None, leader: None, text: text.into() }
+    }
+
+    /// The refusal of a request that needs a feature level. `cause` names the members that lack it.
+    pub fn level_too_low(needed: FeatureLevel, cause: &str) -> ErrorReply {
+        let text = format!(
+            "history and transactions need feature level {needed} on every member: {cause}\n\
+             start each with this kvctl, or remove it; the level then rises by itself\n\
+             more: kvctl help upgrade"
+        );
+        ErrorReply::nothing_happened(ErrorCode::UnknownKind, text)
     }
 
     /// The refusal of a server that does not lead.

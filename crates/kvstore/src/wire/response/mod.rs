@@ -8,7 +8,7 @@ mod report;
 pub use error::{ErrorCode, ErrorReply, LeaderHint, RequestOutcome, ServerState};
 pub use read::{
     ChunkEnd, ChunkProgress, Entry, Found, SCAN_CHUNK_BYTES_MAX, ScanChunk, ScanContent, Value,
-    encode_scan_chunk, encode_scan_count, encode_value,
+    encode_scan_chunk, encode_scan_count, encode_scan_steps, encode_value,
 };
 pub use report::{
     EntryKind, Feed, LogEntries, LogEntry, Member, MemberKind, Receiving, ServerRole,
@@ -17,6 +17,7 @@ pub use report::{
 
 use super::admin::{Changed, Transferred};
 use super::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind, Message};
+use super::query::StoreAnswer;
 use super::snapshot::SnapshotPart;
 use crate::codec::{self, DecodeError};
 use crate::store::Reply;
@@ -41,6 +42,8 @@ pub enum Response {
     Transferred(Transferred),
     /// A part of the answer to a request for the whole state.
     SnapshotPart(SnapshotPart),
+    /// Answer to a request of version 4.
+    Store(Box<StoreAnswer>),
     /// The request could not be served.
     Error(ErrorReply),
 }
@@ -60,6 +63,7 @@ impl Response {
             Kind::CHANGED => Changed::decode_body(body).map(Response::Changed),
             Kind::TRANSFERRED => Transferred::decode_body(body).map(Response::Transferred),
             Kind::SNAPSHOT_PART => SnapshotPart::decode_body(body).map(Response::SnapshotPart),
+            Kind::STORE_ANSWER => StoreAnswer::decode_body(body).map(Box::new).map(Response::Store),
             Kind::ERROR => ErrorReply::decode_body(body).map(Response::Error),
             Kind(kind) => Err(DecodeError::UnknownKind { kind }),
         }
@@ -78,6 +82,7 @@ impl Response {
             Response::Changed(_) => Kind::CHANGED,
             Response::Transferred(_) => Kind::TRANSFERRED,
             Response::SnapshotPart(_) => Kind::SNAPSHOT_PART,
+            Response::Store(_) => Kind::STORE_ANSWER,
             Response::Error(_) => Kind::ERROR,
         }
     }
@@ -104,6 +109,7 @@ impl Response {
                 frame::encode(out, request_id, message, FRAME_BYTES_MAX)
             }
             Response::SnapshotPart(message) => message.encode(out, request_id),
+            Response::Store(message) => frame::encode(out, request_id, &**message, FRAME_BYTES_MAX),
             Response::Error(message) => frame::encode(out, request_id, message, FRAME_BYTES_MAX),
         }
     }

@@ -2,7 +2,7 @@
 //! forms that clients decode.
 
 use crate::codec::{self, DecodeError, Raw};
-use crate::store::{EntryRef, KeyState, Revision};
+use crate::store::{EntryRef, KeyState, PageBudget, Revision};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError, Kind, Message};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -145,7 +145,7 @@ pub struct ChunkProgress<'a> {
     pub end: ChunkEnd,
     /// How many entries it holds.
     pub entries: u64,
-    /// The last key in it, behind which the next chunk begins.
+    /// The last key that it covers, behind which the next chunk begins.
     pub last_key: Option<&'a [u8]>,
 }
 
@@ -159,12 +159,33 @@ pub fn encode_scan_chunk<'e>(
     entries: impl Iterator<Item = EntryRef<'e>>,
     limit: Option<u64>,
 ) -> Result<ChunkProgress<'e>, FrameError> {
+    encode_scan_steps(out, request_id, revision, entries.map(|it| (it.key, Some(it))), limit)
+}
+
+/// The same for a scan that also meets keys which were not there at its revision. After many of
+/// those the chunk ends, even if it is empty, so that other requests do not wait.
+pub fn encode_scan_steps<'e>(
+    out: &mut BytesMut,
+    request_id: u64,
+    revision: Revision,
+    steps: impl Iterator<Item = (&'e [u8], Option<EntryRef<'e>>)>,
+    limit: Option<u64>,
+) -> Result<ChunkProgress<'e>, FrameError> {
+    let mut skips_left = PageBudget::default().steps;
     let mut progress = ChunkProgress { end: ChunkEnd::Complete, entries: 0, last_key: None };
     let limit = limit.unwrap_or(u64::MAX);
     frame::encode_with(out, Kind::SCAN_CHUNK, request_id, FRAME_BYTES_MAX, |out| {
         let start = out.len();
         codec::append(out, &ChunkHead { end: ChunkEnd::Complete, revision, count: None });
-        for EntryRef { key, value, state } in entries {
+        for (key, entry) in steps {
+            let Some(EntryRef { value, state, .. }) = entry else {
+                (progress.last_key, skips_left) = (Some(key), skips_left - 1);
+                if skips_left > 0 {
+                    continue;
+                }
+                progress.end = ChunkEnd::Continues;
+                break;
+            };
             let entry_bytes = key.len() + value.len() + ENTRY_OVERHEAD_BYTES_MAX;
             let chunk_bytes = frame::HEADER_BYTES + out.len() - start;
             if progress.entries == limit {

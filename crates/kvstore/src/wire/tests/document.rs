@@ -66,6 +66,7 @@ fn handshakes() -> Vec<(&'static str, BytesMut)> {
     };
     let welcome = Welcome {
         version: PROTOCOL_VERSION_MAX,
+        level: crate::store::FeatureLevel::HISTORY,
         node: "s1".to_owned(),
         cluster: "demo".to_owned(),
         cluster_id: Some(*b"0123456789abcdef"),

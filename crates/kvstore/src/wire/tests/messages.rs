@@ -208,7 +208,7 @@ proptest! {
         let operation = Operation::Set { key: &key, value: &value, condition: Condition::None };
         let command = Command { session: None, operation };
         let mut in_place = BytesMut::new();
-        request::encode_write(&mut in_place, 7, timeout_ms, Route::Any, &command).unwrap();
+        request::encode_write(&mut in_place, 7, timeout_ms, Route::Any, |out| command.encode(out)).unwrap();
         let write = request::Write { timeout_ms, route: Route::Any, command: command.to_bytes() };
         let mut before = BytesMut::new();
         Request::Write(write).encode(&mut before, 7).unwrap();
@@ -280,6 +280,7 @@ fn the_largest_handshake_fits_into_its_frame() {
     let hello = Hello { versions: VersionRange::OURS, role: Role::Peer(peer.clone()) };
     let welcome = Welcome {
         version: u16::MAX,
+        level: crate::store::FeatureLevel(u16::MAX),
         node: peer.node,
         cluster: peer.cluster,
         cluster_id: peer.cluster_id,

@@ -28,6 +28,7 @@ fn peer(cluster_id: Option<[u8; 16]>, to_incarnation: Option<u64>) -> PeerHello 
 fn welcome(cluster_id: Option<[u8; 16]>) -> Welcome {
     Welcome {
         version: 3,
+        level: crate::store::FeatureLevel::BASE,
         node: "s1".to_owned(),
         cluster: "demo".to_owned(),
         cluster_id,

@@ -6,6 +6,7 @@
 //! `ADD_BYTES=1 cargo test -p kvstore --lib golden`; no line that is there is ever changed.
 
 mod handshakes;
+mod history;
 mod peers;
 mod requests;
 mod responses;
@@ -112,5 +113,6 @@ fn every_message_has_the_bytes_that_were_released() {
     responses::add(&mut golden);
     peers::add(&mut golden);
     state::add(&mut golden);
+    history::add(&mut golden);
     golden.check();
 }

@@ -4,6 +4,7 @@ use super::{Golden, every, units};
 use crate::store::command::Command;
 use crate::store::{Condition, Operation};
 use crate::wire::admin::{Change, MemberChange, Transfer};
+use crate::wire::query::{Features, PinnedRevision, ScanAt};
 use crate::wire::request::{
     Consistency, Content, Get, Log, Order, Request, Route, Scan, Selection, Status, Write,
 };
@@ -55,6 +56,12 @@ fn of_every_kind() -> Vec<(&'static str, Request)> {
         "change" Request::Change(_) => change(MemberChange::Remove { id: "s3".into() }),
         "transfer" Request::Transfer(_) => Request::Transfer(Transfer { timeout_ms: 5, to: None }),
         "save" Request::Snapshot(_) => Request::Snapshot(save()),
+        "query" Request::Query(_) => Request::Query(super::history::query()),
+        "scan-at" Request::ScanAt(_) => Request::ScanAt(ScanAt {
+            at: PinnedRevision { revision: crate::Revision(300), cluster: Some(*b"01234567") },
+            scan: Box::new(scan()),
+        }),
+        "features" Request::Features(_) => Request::Features(Features { timeout_ms: 5000 }),
     })
 }
 

@@ -4,6 +4,7 @@ use super::handshakes::TIMING;
 use super::{Golden, every, units};
 use crate::store::{KeyState, Outcome, Refusal, Reply, Revision};
 use crate::wire::admin::{Changed, Transferred};
+use crate::wire::query::StoreAnswer;
 use crate::wire::response::{
     ChunkEnd, Entry, EntryKind, ErrorCode, ErrorReply, Feed, Found, LeaderHint, LogEntries,
     LogEntry, Member, MemberKind, Receiving, RequestOutcome, Response, ScanChunk, ScanContent,
@@ -246,6 +247,7 @@ fn of_every_kind() -> Vec<(&'static str, Response)> {
         "transferred" Response::Transferred(_) =>
             Response::Transferred(Transferred { to: "s2".to_owned() }),
         "saved" Response::SnapshotPart(_) => Response::SnapshotPart(end),
+        "store" Response::Store(_) => Response::Store(StoreAnswer::Compacted(Revision(7)).into()),
         "error" Response::Error(_) => Response::Error(error()),
     })
 }

@@ -69,7 +69,7 @@ fn store() -> Store {
     ];
     for ((session, operation), index) in kept.into_iter().zip(3..) {
         let command = Command { session: Some(session), operation }.to_bytes();
-        let reply = store.apply(index, &command).unwrap();
+        let reply = store.apply(index, &command).unwrap().reply().unwrap();
         let is_full = matches!(reply.outcome, Outcome::Refused(Refusal::Full { .. }));
         assert_eq!(is_full, session.sequence == 4, "{reply:?}");
     }

@@ -1,0 +1,209 @@
+//! Calls that read the history, and the one that discards it.
+
+use super::{Client, Error, KeyValue, Pending};
+use crate::client::{self, WriteOptions};
+use crate::store::command::CommandLimits;
+use crate::store::{Action, HistoryPage, HistoryPosition, KeyVersion, Keys, Revision};
+use crate::wire::query::{QuerySubject, StoreAnswer};
+use crate::wire::{Consistency, Response};
+use std::time::{Duration, SystemTime};
+
+/// One change of one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Change {
+    /// Whether the key was written or deleted.
+    pub kind: ChangeKind,
+    /// The key afterwards; its `mod_revision` is the revision of the change. After a delete the
+    /// value is empty, and version and create revision are 0.
+    pub entry: KeyValue,
+    /// The beginning of the minute in which the change was made, by the leader's clock.
+    pub time: Option<SystemTime>,
+}
+
+/// What a [`Change`] did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ChangeKind {
+    /// The key got a value.
+    Put,
+    /// The key was deleted.
+    Delete,
+}
+
+impl Change {
+    fn new((version, minute): (KeyVersion, Option<u32>)) -> Change {
+        let kind = if version.state.version == 0 { ChangeKind::Delete } else { ChangeKind::Put };
+        let since = minute.map(|minute| Duration::from_mins(minute.into()));
+        let time = since.and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since));
+        Change { kind, entry: version.into(), time }
+    }
+}
+
+/// Reads the changes of some keys, oldest first: [`Client::history`].
+#[derive(Clone, Debug)]
+#[must_use = "a call does nothing until it is awaited"]
+pub struct History {
+    client: client::Client,
+    keys: Keys,
+    from: Option<Revision>,
+    limit: u64,
+    consistency: Consistency,
+    timeout: Option<Duration>,
+}
+
+impl History {
+    pub(super) fn new(client: &Client, keys: Keys) -> History {
+        let (client, consistency) = (client.inner.clone(), Consistency::Linearizable);
+        History { client, keys, from: None, limit: u64::MAX, consistency, timeout: None }
+    }
+
+    /// Only changes at this revision and later. If some of them are gone, the error is of the kind
+    /// [`Compacted`](crate::ErrorKind::Compacted).
+    pub fn since(mut self, revision: Revision) -> History {
+        self.from = Some(revision);
+        self
+    }
+
+    /// At most so many changes: the oldest.
+    pub fn limit(mut self, changes: u64) -> History {
+        self.limit = changes;
+        self
+    }
+
+    /// Reads the history as some server has it, which may lack the latest changes. Needs no leader.
+    pub fn stale(mut self) -> History {
+        self.consistency = Consistency::Stale;
+        self
+    }
+
+    /// How long each request may take. A long history takes many.
+    pub fn timeout(mut self, timeout: Duration) -> History {
+        self.timeout = Some(timeout);
+        self
+    }
+
+    /// Gives the changes one by one, for more than fit into memory.
+    ///
+    /// # Errors
+    /// No server could answer, or the revision is compacted or in the future.
+    pub async fn stream(self) -> Result<HistoryStream, Error> {
+        self.keys.validate(&CommandLimits::default()).map_err(Error::invalid)?;
+        let from = self.from.map(|revision| HistoryPosition { revision, offset: 0 });
+        let HistoryPage { oldest, through, changes, next } = self.page(from, None).await?;
+        Ok(HistoryStream { call: self, oldest, through, changes: changes.into_iter(), next })
+    }
+
+    async fn page(
+        &self,
+        from: Option<HistoryPosition>,
+        through: Option<Revision>,
+    ) -> Result<HistoryPage, Error> {
+        let subject = QuerySubject::Changes { keys: self.keys.clone(), from, through };
+        match store_answer(self.client.query(subject, self.consistency, self.timeout).await?)? {
+            StoreAnswer::Changes(page) => Ok(page),
+            _ => Err(Error::wrong_answer()),
+        }
+    }
+}
+
+impl IntoFuture for History {
+    type Output = Result<Vec<Change>, Error>;
+    type IntoFuture = Pending<Vec<Change>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let (mut stream, mut changes) = (self.stream().await?, Vec::new());
+            while let Some(change) = stream.next().await? {
+                changes.push(change);
+            }
+            Ok(changes)
+        })
+    }
+}
+
+/// Changes as they arrive: [`History::stream`]. It ends at the revision at which it was opened.
+#[derive(Debug)]
+pub struct HistoryStream {
+    call: History,
+    oldest: Revision,
+    through: Revision,
+    changes: std::vec::IntoIter<(KeyVersion, Option<u32>)>,
+    next: Option<HistoryPosition>,
+}
+
+impl HistoryStream {
+    /// The next change; `None` after the last one.
+    ///
+    /// # Errors
+    /// No server could answer, or a compaction has overtaken the stream. What came is right.
+    pub async fn next(&mut self) -> Result<Option<Change>, Error> {
+        while self.call.limit > 0 {
+            if let Some(change) = self.changes.next() {
+                self.call.limit -= 1;
+                return Ok(Some(Change::new(change)));
+            }
+            let Some(from) = self.next else { break };
+            let page = self.call.page(Some(from), Some(self.through)).await?;
+            (self.changes, self.next) = (page.changes.into_iter(), page.next);
+        }
+        Ok(None)
+    }
+
+    /// The first revision whose changes the cluster had when the stream was opened.
+    #[must_use]
+    pub fn oldest_revision(&self) -> Revision {
+        self.oldest
+    }
+
+    /// The revision of the whole store when the stream was opened.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.through
+    }
+}
+
+/// Discards history: [`Client::compact`]. Gives the oldest revision that can be read afterwards.
+#[derive(Clone, Debug)]
+#[must_use = "a call does nothing until it is awaited"]
+pub struct Compact {
+    client: client::Client,
+    revision: Revision,
+    options: WriteOptions,
+}
+
+impl Compact {
+    pub(super) fn new(client: &Client, revision: Revision) -> Compact {
+        Compact { client: client.inner.clone(), revision, options: WriteOptions::default() }
+    }
+
+    /// How long this call may take.
+    pub fn timeout(mut self, timeout: Duration) -> Compact {
+        self.options.timeout = Some(timeout);
+        self
+    }
+}
+
+impl IntoFuture for Compact {
+    type Output = Result<Revision, Error>;
+    type IntoFuture = Pending<Revision>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let action = Action::Compact(self.revision);
+            match store_answer(self.client.act(&action, self.options).await?)? {
+                StoreAnswer::Compacted(revision) => Ok(revision),
+                _ => Err(Error::wrong_answer_to_write()),
+            }
+        })
+    }
+}
+
+/// What the store has answered, unless it has rejected the request.
+pub(super) fn store_answer(response: Response) -> Result<StoreAnswer, Error> {
+    let Response::Store(answer) = response else { return Err(Error::wrong_answer()) };
+    match *answer {
+        StoreAnswer::Rejected(rejection) => Err(rejection.into()),
+        answer => Ok(answer),
+    }
+}

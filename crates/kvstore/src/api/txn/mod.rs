@@ -1,0 +1,195 @@
+//! The call that compares, reads and writes several keys at once.
+
+mod parts;
+
+pub use self::parts::{Compare, GetOp, Op};
+
+use super::history::store_answer;
+use super::{Client, Deleted, Error, KeyValue, Page, Pending, Written};
+use crate::client::{self, RequestId, WriteOptions};
+use crate::store::command::CommandLimits;
+use crate::store::txn::{
+    Branch, OperationResult, ResultsPage, Transaction, TxnOperation, TxnOutcome,
+};
+use crate::store::{Action, KeyState, Keys, Revision};
+use crate::wire::Consistency;
+use crate::wire::query::{QuerySubject, StoreAnswer};
+use crate::wire::request::Content;
+use std::time::Duration;
+
+/// A transaction: [`Client::txn`]. If all comparisons hold, the operations of [`then`](Txn::then)
+/// run, else those of [`otherwise`](Txn::otherwise): atomically, at one revision. Each of the three
+/// lists has at most 128 entries.
+///
+/// ```no_run
+/// use kvstore::{Compare, Op, OpResult, Relation};
+///
+/// # async fn example(kv: kvstore::Client) -> Result<(), kvstore::Error> {
+/// let done = kv
+///     .txn()
+///     .when(Compare::value("app/lock", Relation::Equal, "free"))
+///     .then(Op::set("app/lock", "taken"))
+///     .then(Op::set("app/port", "8081"))
+///     .otherwise(Op::get("app/lock"))
+///     .await?;
+/// if done.succeeded {
+///     println!("taken at revision {}", done.revision);
+/// } else if let [OpResult::Get(Some(lock))] = done.results()? {
+///     println!("the lock is {:?}", lock.value);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+#[must_use = "a call does nothing until it is awaited"]
+pub struct Txn {
+    client: client::Client,
+    txn: Transaction,
+    options: WriteOptions,
+}
+
+/// What a [`Txn`] did. Comparisons that do not hold are no error.
+#[derive(Clone, Debug)]
+#[must_use = "`succeeded` says whether the comparisons held"]
+pub struct TxnResponse {
+    /// Whether all comparisons held, so that `then` ran.
+    pub succeeded: bool,
+    /// The revision of the whole store afterwards: that of all its changes, if it made any.
+    pub revision: Revision,
+    results: Result<Vec<OpResult>, Error>,
+}
+
+/// What one operation of a transaction gave: the same as the single call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OpResult {
+    /// A get of one key.
+    Get(Option<KeyValue>),
+    /// A get of many keys. The page has no cursor.
+    List(Page),
+    /// A get that counts.
+    Count(u64),
+    /// A set.
+    Set(Written),
+    /// A delete.
+    Delete(Deleted),
+}
+
+impl TxnResponse {
+    /// One result for each operation that ran.
+    ///
+    /// # Errors
+    /// The transaction is done, but its results cannot be had: it was repeated after they were
+    /// compacted, or they are large and no server gave the rest.
+    pub fn results(&self) -> Result<&[OpResult], Error> {
+        self.results.as_deref().map_err(Error::clone)
+    }
+}
+
+impl Txn {
+    pub(super) fn new(client: &Client) -> Txn {
+        let (txn, options) = Default::default();
+        Txn { client: client.inner.clone(), txn, options }
+    }
+
+    /// Adds a comparison.
+    pub fn when(mut self, comparison: Compare) -> Txn {
+        self.txn.comparisons.push(comparison.0);
+        self
+    }
+
+    /// Adds an operation that runs if all comparisons hold.
+    pub fn then(mut self, operation: impl Into<Op>) -> Txn {
+        self.txn.then.push(operation.into().0);
+        self
+    }
+
+    /// Adds an operation that runs if one does not.
+    pub fn otherwise(mut self, operation: impl Into<Op>) -> Txn {
+        self.txn.otherwise.push(operation.into().0);
+        self
+    }
+
+    /// The name of this write, as for [`Set::request_id`](crate::Set::request_id). A repetition
+    /// gives what the first attempt has read.
+    pub fn request_id(mut self, id: RequestId) -> Txn {
+        self.options.request = Some(id);
+        self
+    }
+
+    /// How long this call may take; results beyond 256 KiB come in pages that may each take as long.
+    pub fn timeout(mut self, timeout: Duration) -> Txn {
+        self.options.timeout = Some(timeout);
+        self
+    }
+
+    async fn run(self) -> Result<TxnResponse, Error> {
+        self.txn.validate(&CommandLimits::default()).map_err(Error::invalid)?;
+        let answer = self.client.act(&Action::Txn(self.txn.clone()), self.options).await?;
+        let StoreAnswer::Txn(outcome, first) = store_answer(answer)? else {
+            return Err(Error::wrong_answer_to_write());
+        };
+        let results = match first {
+            Ok(first) => self.read_results(outcome, first).await,
+            Err(rejection) => Err(rejection.into()),
+        };
+        let TxnOutcome { revision, branch, .. } = outcome;
+        let results = results.map_err(|error| error.after_txn(revision));
+        Ok(TxnResponse { succeeded: branch == Branch::Then, revision, results })
+    }
+
+    /// Fetches the pages after the first, if there are any.
+    async fn read_results(
+        &self,
+        outcome: TxnOutcome,
+        mut all: ResultsPage,
+    ) -> Result<Vec<OpResult>, Error> {
+        while let Some(from) = all.next.take() {
+            let subject = QuerySubject::TxnResults { txn: self.txn.for_results(), outcome, from };
+            let answer =
+                self.client.query(subject, Consistency::Linearizable, self.options.timeout);
+            match store_answer(answer.await?)? {
+                StoreAnswer::TxnResults(page) => all.append(page),
+                _ => return Err(Error::wrong_answer()),
+            }
+        }
+        let operations = self.txn.operations(outcome.branch);
+        if operations.len() != all.results.len() {
+            return Err(Error::wrong_answer());
+        }
+        let results = operations.iter().zip(all.results);
+        Ok(results.map(|(operation, it)| OpResult::new(operation, it, outcome.revision)).collect())
+    }
+}
+
+impl IntoFuture for Txn {
+    type Output = Result<TxnResponse, Error>;
+    type IntoFuture = Pending<TxnResponse>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.run())
+    }
+}
+
+impl OpResult {
+    fn new(operation: &TxnOperation, result: OperationResult, revision: Revision) -> OpResult {
+        let (entries, count, has_more) = match result {
+            OperationResult::Set(KeyState { create_revision, version, .. }) => {
+                return OpResult::Set(Written { revision, create_revision, version });
+            }
+            OperationResult::Keys { entries, count, has_more } => (entries, count, has_more),
+        };
+        let mut entries = entries.into_iter().map(KeyValue::from);
+        match operation {
+            TxnOperation::Get { content: Content::CountOnly, .. } => OpResult::Count(count),
+            TxnOperation::Get { keys: Keys::Key(_), .. } => OpResult::Get(entries.next()),
+            TxnOperation::Get { .. } => OpResult::List(Page {
+                entries: entries.collect(),
+                revision,
+                has_more,
+                cursor: None,
+            }),
+            _ => OpResult::Delete(Deleted { keys: count, revision }),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The calls of protocol version 4. Only [`kvstore::Client`](crate::Client) offers them.
+
+use super::call::{Call, CallKind, WriteBody};
+use super::outcome::{CallResult, Retry};
+use super::server_pool::{PooledConnection, RetryLimit, ServerChoice};
+use super::{Client, ClientError, Endpoint, ServerCondition, WriteOptions, diagnose};
+use crate::store::{Action, FeatureLevel};
+use crate::wire::query::{FeatureReport, Features, Query, QuerySubject, StoreAnswer};
+use crate::wire::response::ErrorReply;
+use crate::wire::{Consistency, Request, Response};
+use std::time::Duration;
+
+impl Client {
+    /// Has an action carried out, at most once.
+    pub(crate) async fn act(
+        &self,
+        action: &Action,
+        options: WriteOptions,
+    ) -> Result<Response, ClientError> {
+        let kind = CallKind::Write(WriteBody::Action(action), options.request);
+        Call::new(&self.inner, kind, self.inner.timeout(options.timeout)?).run().await
+    }
+
+    /// Reads from the history.
+    pub(crate) async fn query(
+        &self,
+        subject: QuerySubject,
+        consistency: Consistency,
+        timeout: Option<Duration>,
+    ) -> Result<Response, ClientError> {
+        let (route, subject) = (self.inner.route(), Box::new(subject));
+        let query = Request::Query(Query { timeout_ms: 0, consistency, route, subject });
+        let call = Call::new(&self.inner, CallKind::Read(query), self.inner.timeout(timeout)?);
+        Ok(match call.run().await? {
+            Response::Value(value) => Response::Value(super::detach(value)),
+            other => other,
+        })
+    }
+
+    /// Asks one server about feature levels and its history.
+    pub(crate) async fn features(
+        &self,
+        server: &Endpoint,
+    ) -> Result<FeatureReport, ServerCondition> {
+        let index = self.inner.find(server)?;
+        let patience = diagnose::STATUS_TIMEOUT.min(self.inner.options.timeout);
+        let reach = self.inner.pool.reach(ServerChoice::Only(index), None, RetryLimit::OneAttempt);
+        if let Ok(Ok(pooled)) = tokio::time::timeout(patience, reach).await
+            && pooled.connection.welcome.level == FeatureLevel::BASE
+        {
+            return Ok(FeatureReport::default());
+        }
+        let request = Request::Features(Features { timeout_ms: 0 });
+        match diagnose::ask(&self.inner, index, request, patience).await? {
+            Response::Store(answer) if let StoreAnswer::Features(report) = *answer => Ok(report),
+            other => Err(diagnose::unexpected(other)),
+        }
+    }
+}
+
+impl Call<'_> {
+    /// Whether this server's program understands the call.
+    pub(super) fn is_understood_by(&self, pooled: &PooledConnection) -> bool {
+        match self.kind {
+            CallKind::Write(WriteBody::Action(_), _)
+            | CallKind::Read(Request::Query(_) | Request::ScanAt(_)) => {
+                pooled.connection.welcome.level >= FeatureLevel::HISTORY
+            }
+            _ => true,
+        }
+    }
+
+    /// The call is not sent to a server that would not understand it. Its cluster may have gone on
+    /// without that server, so the others are asked before the call is refused.
+    pub(super) fn skip_outdated(&self, pooled: &PooledConnection) -> Retry {
+        let server = pooled.server();
+        let cause = format!("{server} runs an older kvctl");
+        let ErrorReply { code, text, .. } =
+            ErrorReply::level_too_low(FeatureLevel::HISTORY, &cause);
+        let mut attempts = self.attempts();
+        attempts.outdated_met += 1;
+        if attempts.outdated_met > pooled.others {
+            let refused = ClientError::Refused { code, text, server, leader: None };
+            return Retry::Stop(CallResult::Failed(refused));
+        }
+        self.inner.pool.forget_leader(pooled.index);
+        self.inner.pool.note_late(pooled.index);
+        Retry::OtherServer
+    }
+}

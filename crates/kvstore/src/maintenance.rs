@@ -1,0 +1,182 @@
+//! What a leader proposes by itself: a higher feature level, the minute in which clients write, and
+//! compactions of the history. This is how time enters the store. Nothing here reads a clock, so the
+//! simulator runs the same code as a server.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raft::driver::Input;
+use raft::node::{Node, Payload, RoleName, Term};
+use raft::replica::{Completion, Token};
+
+use crate::config::HistoryConfig;
+use crate::peer_identity::KnownPeers;
+use crate::store::{Action, Applied, FeatureLevel, HistorySize, Revision, Store};
+
+// No request has these tokens.
+const LEVEL: Token = Token(u64::MAX - 1);
+const MINUTE: Token = Token(u64::MAX - 2);
+const COMPACTION: Token = Token(u64::MAX - 3);
+
+/// After a refusal, a level or a compaction is not proposed again for so long.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// A compaction goes this fraction of a limit further than it must, so that it is rarely needed.
+const SLACK_DIVISOR: u64 = 64;
+
+/// The leader remembers the revision at so many moments within the age limit.
+const AGE_SAMPLES: u32 = 1024;
+
+/// What the leader decides by, before a turn.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaderState<'a> {
+    /// The Raft node, which may not lead.
+    pub node: &'a Node,
+    /// The store.
+    pub store: &'a Store,
+    /// Which level each peer has announced.
+    pub peers: &'a KnownPeers,
+    /// What the turn will hand to the replica.
+    pub inputs: &'a [Input],
+    /// The monotonic clock.
+    pub now: Duration,
+    /// The wall clock, in minutes since 1970.
+    pub minute: u32,
+}
+
+/// What a leader remembers of its own proposals, for one term.
+#[derive(Debug, Default)]
+pub struct Maintenance {
+    config: HistoryConfig,
+    term: Term,
+    is_raising_level: bool,
+    is_compacting: bool,
+    retry_at: Duration,
+    marked_minute: Option<u32>,
+    /// When the store was at which revision, oldest first.
+    samples: VecDeque<(Duration, Revision)>,
+    /// The store was at this revision longer ago than the age limit.
+    aged_out: Revision,
+}
+
+/// Whether a server has applied an entry of its present term. Only then does a leader know the
+/// feature level of its cluster.
+#[must_use]
+pub fn has_applied_own_term(node: &Node) -> bool {
+    node.term_at(node.applied()) == Some(node.term())
+}
+
+impl Maintenance {
+    /// For a server with these limits of the history.
+    #[must_use]
+    pub fn new(config: HistoryConfig) -> Maintenance {
+        Maintenance { config, ..Maintenance::default() }
+    }
+
+    /// What is to be proposed in front of the inputs of the next turn.
+    pub fn proposals(&mut self, state: &LeaderState<'_>) -> Vec<Input> {
+        let mut proposals = Vec::new();
+        if state.node.role() != RoleName::Leader {
+            return proposals;
+        }
+        if self.term != state.node.term() {
+            *self = Maintenance { term: state.node.term(), ..Maintenance::new(self.config) };
+        }
+        let mut propose = |token, action: Action| {
+            proposals.push(Input::Propose(token, Payload::new(action.to_bytes(None))));
+        };
+        let is_ready = state.now >= self.retry_at && has_applied_own_term(state.node);
+        if is_ready && !self.is_raising_level && can_raise_level(state) {
+            self.is_raising_level = true;
+            propose(LEVEL, Action::RaiseLevel(FeatureLevel::SUPPORTED));
+        }
+        if self.required_level(state.store) >= FeatureLevel::HISTORY
+            && self.marked_minute != Some(state.minute)
+            && state.inputs.iter().any(|input| matches!(input, Input::Propose(..)))
+        {
+            self.marked_minute = Some(state.minute);
+            propose(MINUTE, Action::MarkMinute(state.minute));
+        }
+        if is_ready
+            && !self.is_compacting
+            && let Some(action) = self.compaction(state)
+        {
+            self.is_compacting = true;
+            propose(COMPACTION, action);
+        }
+        proposals
+    }
+
+    /// The level that every member must have: that of the store, or one that is proposed.
+    #[must_use]
+    pub fn required_level(&self, store: &Store) -> FeatureLevel {
+        if self.is_raising_level { FeatureLevel::SUPPORTED } else { store.level() }
+    }
+
+    /// Takes the end of one of these proposals. False if it is the end of something else.
+    pub fn on_completion(&mut self, completion: &Completion<Applied>, now: Duration) -> bool {
+        let (token, has_failed) = match completion {
+            Completion::Applied(token, ..) => (*token, false),
+            Completion::Refused(token, _) | Completion::Unknown(token) => (*token, true),
+            _ => return false,
+        };
+        match token {
+            LEVEL => self.is_raising_level = false,
+            COMPACTION => self.is_compacting = false,
+            MINUTE => {}
+            _ => return false,
+        }
+        if has_failed {
+            (self.retry_at, self.marked_minute) = (now + RETRY_AFTER, None);
+        }
+        true
+    }
+
+    /// The compaction that is due, if any is.
+    fn compaction(&mut self, state: &LeaderState<'_>) -> Option<Action> {
+        let HistorySize { compacted, bytes, unfreed, .. } = state.store.history_size()?;
+        let current = state.store.revision();
+        // On a full disk deletes must make the next snapshot smaller, so the history gives way.
+        let bytes_max = if state.node.lacks_space() { 0 } else { self.config.bytes_max };
+        // It begins below the limit, since writes go on until the compaction is applied.
+        let slack = bytes_max / SLACK_DIVISOR;
+        if bytes > bytes_max - slack {
+            let last = state.store.last_revision_beyond(bytes_max - 2 * slack)?;
+            return Some(match last < current {
+                true => Action::Compact(Revision(last.0 + 1)),
+                false => Action::CompactThrough(current),
+            });
+        }
+        let by_count = self.config.revisions_max.and_then(|count| {
+            let oldest = current.0.checked_sub(count)?;
+            (oldest > compacted.0 + count / SLACK_DIVISOR).then_some(Revision(oldest))
+        });
+        let due = self.sample_age(state.now, current).max(by_count.unwrap_or_default());
+        (due > compacted || unfreed > 0).then_some(Action::Compact(due.max(compacted)))
+    }
+
+    /// Remembers the present revision, and returns the latest one that is older than the age limit.
+    fn sample_age(&mut self, now: Duration, current: Revision) -> Revision {
+        let age_max = self.config.age_max;
+        let interval = (age_max / AGE_SAMPLES).max(age_max.min(Duration::from_secs(4)) / 4);
+        let (last_at, last) = self.samples.back().copied().unwrap_or((now, self.aged_out));
+        if current > last && (self.samples.is_empty() || now.saturating_sub(last_at) >= interval) {
+            self.samples.push_back((now, current));
+        }
+        let is_old = |(at, _): &mut (Duration, Revision)| now.saturating_sub(*at) >= age_max;
+        while let Some((_, revision)) = self.samples.pop_front_if(is_old) {
+            self.aged_out = revision;
+        }
+        self.aged_out
+    }
+}
+
+/// Whether every member, learners included, can apply a higher level than the cluster has. While
+/// the members change it is not known who they will be.
+fn can_raise_level(state: &LeaderState<'_>) -> bool {
+    let LeaderState { node, store, peers, inputs, .. } = state;
+    store.level() < FeatureLevel::SUPPORTED
+        && peers.members_below(node, FeatureLevel::SUPPORTED).next().is_none()
+        && node.configuration_index() <= node.commit()
+        && !inputs.iter().any(|input| matches!(input, Input::Change(..)))
+}

@@ -1,0 +1,113 @@
+//! The commands that need a feature level, and what applying any command gives. Released programs
+//! match on [`Operation`](super::Operation) and [`Reply`], so these have types of their own.
+//!
+//! ```text
+//! u8 version (2) | Option<SessionTag> | Action          the last two in postcard
+//! ```
+
+use super::command::{ACTION_VERSION, SessionTag};
+use super::level::FeatureLevel;
+use super::reply::{Reply, Revision};
+use super::txn::{COMPARED_KEYS_MAX, Transaction, TxnOutcome};
+use crate::codec;
+use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// What a command of version 2 does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    /// Raises the feature level. Only a leader proposes it.
+    RaiseLevel(FeatureLevel),
+    /// Carries out a transaction.
+    Txn(Transaction),
+    /// Discards the history below this revision. Reads at it, and its own changes, stay.
+    Compact(Revision),
+    /// The same, and discards the changes of this revision too, which hold what it has deleted.
+    /// Only a leader proposes it, where less does not free enough.
+    CompactThrough(Revision),
+    /// The changes that follow were proposed in this minute since 1970, by the leader's clock.
+    MarkMinute(u32),
+}
+
+/// What applying a command gives. Sessions keep it for retries, so it has a fixed size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Applied {
+    /// The reply to a set or a delete, or the refusal of any command by its session or a full store.
+    Reply(Reply),
+    /// A transaction was carried out.
+    Txn(TxnOutcome),
+    /// The history is compacted at this revision, which may be later than the one asked for.
+    Compacted(Revision),
+    /// A level or a minute was recorded.
+    Recorded,
+    /// An action changed nothing.
+    Rejected(Rejection),
+}
+
+/// Why the store does not carry out an action, or does not answer a read of the past.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Rejection {
+    /// The history does not reach back so far.
+    #[error("revision {revision} is compacted: the history begins at revision {oldest}")]
+    Compacted {
+        /// The revision that was asked for.
+        revision: Revision,
+        /// The oldest one for which the same request is answered.
+        oldest: Revision,
+    },
+    /// The store has not come so far.
+    #[error("revision {revision} is in the future: the store is at revision {current}")]
+    Future {
+        /// The revision that was asked for.
+        revision: Revision,
+        /// The revision of the store.
+        current: Revision,
+    },
+    /// The comparisons of a transaction would keep every server busy for too long.
+    #[error("the comparisons cover more than {COMPARED_KEYS_MAX} keys; compare smaller ranges")]
+    TooManyKeysCompared,
+    /// The level was not raised before this entry.
+    #[error("the cluster's feature level is too low for this; see: kvctl help upgrade")]
+    LevelTooLow,
+}
+
+impl Action {
+    /// Appends the command that carries it to `out`.
+    pub fn encode(&self, session: Option<SessionTag>, out: &mut BytesMut) {
+        out.put_u8(ACTION_VERSION);
+        codec::append(out, &session);
+        codec::append(out, self);
+    }
+
+    /// The command that carries it.
+    pub fn to_bytes(&self, session: Option<SessionTag>) -> Bytes {
+        let mut out = BytesMut::new();
+        self.encode(session, &mut out);
+        out.freeze()
+    }
+}
+
+impl Applied {
+    /// The reply, if it is one that the first release knows.
+    pub fn reply(self) -> Option<Reply> {
+        match self {
+            Applied::Reply(reply) => Some(reply),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Action::RaiseLevel(level) => write!(formatter, "feature level {level}"),
+            Action::Txn(transaction) => write!(formatter, "txn{transaction}"),
+            Action::Compact(revision) => write!(formatter, "compact {revision}"),
+            Action::CompactThrough(revision) => write!(formatter, "compact through {revision}"),
+            Action::MarkMinute(minute) => {
+                write!(formatter, "time {:02}:{:02} UTC", minute / 60 % 24, minute % 60)
+            }
+        }
+    }
+}

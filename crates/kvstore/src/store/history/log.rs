@@ -1,0 +1,137 @@
+//! All changes of keys, in the order in which they were made. They lie in shared chunks, so a clone
+//! of the log copies one pointer for each chunk.
+
+use crate::store::record::Record;
+use crate::store::reply::Revision;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Changes in a chunk.
+const CHUNK_CHANGES: u64 = 512;
+
+/// What a record takes in memory beside key and value: counts, numbers, and the allocator's share.
+const RECORD_OVERHEAD_BYTES: u64 = 72;
+
+/// What a key takes in the nodes of a tree.
+const TREE_BYTES: u64 = 48;
+
+/// One write or delete of one key. Changes are numbered from 1; 0 stands for none.
+#[derive(Clone, Debug)]
+pub(in crate::store) struct Change {
+    /// The key afterwards: a tombstone if it was deleted.
+    pub(in crate::store) after: Record,
+    /// The key before, or its tombstone.
+    pub(in crate::store) before: Option<Record>,
+    /// The latest change of the same key in an earlier chunk. With it a read of the past takes one
+    /// step for each chunk, however often the key was written.
+    pub(super) skip_to: u64,
+    /// What all changes before this one have taken in memory.
+    pub(super) bytes_before: u64,
+}
+
+/// Invariant: the changes `start..end` are there, change `n` in chunk `n / CHUNK_CHANGES`, counted
+/// from the chunk of `start`; no chunk is empty.
+#[derive(Clone, Debug)]
+pub(super) struct ChangeLog {
+    chunks: VecDeque<Arc<VecDeque<Change>>>,
+    start: u64,
+    end: u64,
+    /// What all changes have taken in memory, removed ones too.
+    total_bytes: u64,
+}
+
+impl Change {
+    pub(in crate::store) fn revision(&self) -> Revision {
+        self.after.state().mod_revision
+    }
+
+    /// The memory that is freed when the change is compacted.
+    fn bytes(&self) -> u64 {
+        let replaced = self.before.as_ref().filter(|before| !before.is_tombstone());
+        let replaced = replaced.map_or(0, |before| RECORD_OVERHEAD_BYTES + before.live_bytes());
+        let tombstone = match self.after.is_tombstone() {
+            true => RECORD_OVERHEAD_BYTES + TREE_BYTES + self.after.live_bytes(),
+            false => 0,
+        };
+        size_of::<Change>() as u64 + replaced + tombstone
+    }
+}
+
+impl ChangeLog {
+    /// An empty log whose first change gets this number.
+    pub(super) fn starting_at(start: u64) -> ChangeLog {
+        ChangeLog { chunks: VecDeque::new(), start, end: start, total_bytes: 0 }
+    }
+
+    /// The number of the oldest change.
+    pub(super) fn start(&self) -> u64 {
+        self.start
+    }
+
+    /// The number of the next change.
+    pub(super) fn end(&self) -> u64 {
+        self.end
+    }
+
+    pub(super) fn total_bytes(&self) -> u64 {
+        self.total_bytes
+    }
+
+    pub(super) fn get(&self, number: u64) -> Option<&Change> {
+        let from_start = number.checked_sub(self.start)?;
+        let chunk = number / CHUNK_CHANGES - self.start / CHUNK_CHANGES;
+        let place = if chunk == 0 { from_start } else { number % CHUNK_CHANGES };
+        self.chunks.get(chunk as usize)?.get(place as usize)
+    }
+
+    pub(super) fn push(&mut self, after: Record, before: Option<Record>) {
+        assert_eq!(after.change(), self.end, "a record must name the change that wrote it");
+        let previous = before.as_ref().map_or(0, Record::change);
+        let skip_to = match previous / CHUNK_CHANGES == self.end / CHUNK_CHANGES {
+            true => self.get(previous).map_or(0, |change| change.skip_to),
+            false => previous,
+        };
+        let change = Change { after, before, skip_to, bytes_before: self.total_bytes };
+        self.total_bytes += change.bytes();
+        let used = self.end % CHUNK_CHANGES;
+        if used == 0 || self.chunks.is_empty() {
+            self.chunks.push_back(Arc::default());
+        }
+        if let Some(chunk) = self.chunks.back_mut().map(Arc::make_mut) {
+            // A new chunk has no spare capacity, and neither has the copy of a shared one.
+            if chunk.len() == chunk.capacity() {
+                chunk.reserve_exact((CHUNK_CHANGES - used) as usize);
+            }
+            chunk.push_back(change);
+        }
+        self.end += 1;
+    }
+
+    /// Removes the changes below `number`, and shows each to `removed`.
+    pub(super) fn remove_below(&mut self, number: u64, mut removed: impl FnMut(&Change)) {
+        while self.start < number
+            && let Some(chunk) = self.chunks.front_mut()
+        {
+            let count = chunk.len().min((number - self.start) as usize);
+            chunk.iter().take(count).for_each(&mut removed);
+            match count == chunk.len() {
+                true => drop(self.chunks.pop_front()),
+                false => drop(Arc::make_mut(chunk).drain(..count)),
+            }
+            self.start += count as u64;
+        }
+    }
+
+    /// The number of the first change of which `is_before` is false; it must be so of all later ones.
+    pub(super) fn partition_point(&self, is_before: impl Fn(&Change) -> bool) -> u64 {
+        let (mut low, mut high) = (self.start, self.end);
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.get(middle).is_some_and(&is_before) {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        low
+    }
+}

@@ -1,0 +1,206 @@
+//! The past of the keys. The tree of the keyspace holds only the newest version of each key, so the
+//! present is read as fast as without a history. Each version names the change that wrote it, and
+//! that change holds the version before: a read of the past follows this chain.
+//!
+//! ```text
+//!   keys         a=3 ------------------------+         tombstones    b ---+
+//!                                            v                            v
+//!   changes    1: a, none -> 1    2: b, none -> 7    3: a, 1 -> 3    4: b, 7 -> deleted
+//! ```
+
+mod log;
+mod read;
+
+use self::log::{Change, ChangeLog};
+use super::digest::Digest;
+use super::record::Record;
+use super::reply::Revision;
+use super::tree::Tree;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+/// Compacted changes whose memory one command frees, in about a millisecond.
+const FREED_AT_ONCE_MAX: u64 = 16 * 1024;
+
+/// Invariants:
+/// - from `first_kept` on, the log has every change of the revisions from `start.changes_from` on;
+/// - a key that is deleted by its latest kept change has a tombstone, and no live key has one.
+///
+/// Changes below `first_kept`, and their tombstones, only wait to be freed. They are no part of the
+/// replicated state, and neither are the numbers of changes: no answer depends on them.
+#[derive(Clone, Debug)]
+pub(super) struct History {
+    start: HistoryStart,
+    first_kept: u64,
+    log: ChangeLog,
+    tombstones: Tree,
+    /// Minutes since 1970, by the first revision that was proposed in each.
+    minutes: OrdMap<Revision, u32>,
+}
+
+/// How far back a history reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct HistoryStart {
+    /// The oldest revision that can be read.
+    pub(super) compacted: Revision,
+    /// The oldest revision whose changes are kept: `compacted` or the one after it.
+    pub(super) changes_from: Revision,
+}
+
+/// What a history holds, in numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistorySize {
+    /// The oldest revision that can be read.
+    pub compacted: Revision,
+    /// How many changes it keeps.
+    pub changes: u64,
+    /// What they take in memory.
+    pub bytes: u64,
+    /// Compacted changes that this server still has in memory. Each compaction frees some.
+    pub unfreed: u64,
+}
+
+impl HistoryStart {
+    /// With the changes of this revision.
+    pub(super) fn at(revision: Revision) -> HistoryStart {
+        HistoryStart { compacted: revision, changes_from: revision }
+    }
+
+    /// With the state that this revision has left, but not its changes.
+    pub(super) fn after(revision: Revision) -> HistoryStart {
+        HistoryStart { compacted: revision, changes_from: Revision(revision.0.saturating_add(1)) }
+    }
+}
+
+impl History {
+    /// Without a change. The first one gets the number `first`, which no record may name yet.
+    pub(super) fn new(start: HistoryStart, first: u64) -> History {
+        let (tombstones, minutes) = Default::default();
+        let log = ChangeLog::starting_at(first);
+        History { start, first_kept: first, log, tombstones, minutes }
+    }
+
+    pub(super) fn start(&self) -> HistoryStart {
+        self.start
+    }
+
+    /// The number of the next change.
+    pub(super) fn next_change(&self) -> u64 {
+        self.log.end()
+    }
+
+    /// A live key was written, or a change is restored from a snapshot.
+    pub(super) fn record(&mut self, after: Record, before: Option<Record>) {
+        self.log.push(after, before);
+    }
+
+    /// A key was created.
+    pub(super) fn record_create(&mut self, created: Record) {
+        let tombstone = self.tombstones.remove(created.key());
+        self.log.push(created, tombstone);
+    }
+
+    /// A key was deleted.
+    pub(super) fn record_delete(&mut self, deleted: Record, revision: Revision) {
+        let tombstone = Record::tombstone(deleted.key(), revision, self.next_change());
+        self.tombstones.insert(tombstone.clone());
+        self.log.push(tombstone, Some(deleted));
+    }
+
+    /// Adds a tombstone from a snapshot.
+    pub(super) fn restore_tombstone(&mut self, tombstone: Record) {
+        self.tombstones.insert(tombstone);
+    }
+
+    /// The revisions from this one on are of this minute.
+    pub(super) fn mark_minute(&mut self, from: Revision, minute: u32) {
+        self.minutes.insert(from, minute);
+    }
+
+    /// Lets the history begin no earlier than `start`. That takes no time; memory is freed in
+    /// portions, one with each call.
+    pub(super) fn compact(&mut self, start: HistoryStart) {
+        let changes_from = self.start.changes_from.max(start.changes_from);
+        let compacted = self.start.compacted.max(start.compacted);
+        self.start = HistoryStart { compacted, changes_from };
+        self.first_kept = self.first_change_of(changes_from);
+        while let Some((oldest, _)) = self.minutes.get_min().copied()
+            && self.minutes.get_prev(&changes_from).is_some_and(|(needed, _)| oldest < *needed)
+        {
+            self.minutes.remove(&oldest);
+        }
+        let end = self.first_kept.min(self.log.start() + FREED_AT_ONCE_MAX);
+        self.log.remove_below(end, |Change { after, .. }| {
+            // The key may have been created and deleted again since.
+            let is_newest = |tombstone: &Record| tombstone.change() == after.change();
+            if after.is_tombstone() && self.tombstones.get(after.key()).is_some_and(is_newest) {
+                self.tombstones.remove(after.key());
+            }
+        });
+    }
+
+    /// The number of the first change of this revision, or of a later one.
+    fn first_change_of(&self, revision: Revision) -> u64 {
+        self.log.partition_point(|change| change.revision() < revision)
+    }
+
+    pub(super) fn size(&self) -> HistorySize {
+        let first = self.log.get(self.first_kept);
+        HistorySize {
+            compacted: self.start.compacted,
+            changes: self.log.end() - self.first_kept,
+            bytes: first.map_or(0, |first| self.log.total_bytes() - first.bytes_before),
+            unfreed: self.first_kept - self.log.start(),
+        }
+    }
+
+    /// The latest revision whose changes must go for the rest to take at most `bytes_max`.
+    pub(super) fn last_revision_beyond(&self, bytes_max: u64) -> Option<Revision> {
+        let total_bytes = self.log.total_bytes();
+        let fitting = self.log.partition_point(|it| total_bytes - it.bytes_before > bytes_max);
+        self.kept(fitting - 1).map(Change::revision)
+    }
+
+    fn kept(&self, number: u64) -> Option<&Change> {
+        self.log.get(number).filter(|_| number >= self.first_kept)
+    }
+
+    /// The place of a version's change among those that are kept, from 1; 0 if it is compacted.
+    pub(super) fn place_of(&self, version: &Record) -> u64 {
+        (version.change() + 1).saturating_sub(self.first_kept)
+    }
+
+    /// The version of the same key before this one, if the history has it.
+    pub(super) fn version_before(&self, version: &Record) -> Option<&Record> {
+        let before = self.kept(version.change())?.before.as_ref();
+        before.filter(|before| !before.is_tombstone() || self.place_of(before) > 0)
+    }
+
+    /// The keys whose latest change is a delete that is kept, ascending.
+    pub(super) fn tombstones(&self) -> impl Iterator<Item = &Record> {
+        self.tombstones.iter().filter(|tombstone| self.place_of(tombstone) > 0)
+    }
+
+    pub(super) fn minutes(&self) -> impl ExactSizeIterator<Item = (Revision, u32)> {
+        self.minutes.iter().map(|(from, minute)| (*from, *minute))
+    }
+
+    /// Feeds all that is replicated. A value is fed where it is replaced, or with the live keys.
+    pub(super) fn digest(&self, digest: &mut Digest) {
+        digest.word(self.start.compacted.0);
+        digest.word(self.start.changes_from.0);
+        digest.word(self.size().changes);
+        for change in (self.first_kept..).map_while(|number| self.log.get(number)) {
+            digest.bytes(change.after.key());
+            change.after.state().digest(digest);
+            if let Some(before) = change.before.as_ref().and_then(Record::live_entry) {
+                digest.bytes(before.value);
+                before.state.digest(digest);
+            }
+        }
+        for (from, minute) in self.minutes() {
+            digest.word(from.0);
+            digest.word(minute.into());
+        }
+    }
+}

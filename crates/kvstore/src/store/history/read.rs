@@ -1,0 +1,138 @@
+//! Reads of the past: keys as they were at a revision, and the changes between two.
+
+use super::{History, HistoryStart};
+use crate::store::action::Rejection;
+use crate::store::keyspace::Keyspace;
+use crate::store::range::{KeyRange, Keys};
+use crate::store::record::Record;
+use crate::store::reply::{EntryRef, Revision};
+use crate::store::tree::Tree;
+use crate::store::version::{HistoryPage, HistoryPosition, PageBudget};
+use crate::wire::request::Order;
+
+impl Keyspace {
+    /// Without a history only the present can be read.
+    fn history_start(&self) -> HistoryStart {
+        self.history().map_or(HistoryStart::after(self.revision()), History::start)
+    }
+
+    pub(in crate::store) fn check_reached(&self, revision: Revision) -> Result<(), Rejection> {
+        let current = self.revision();
+        if revision > current { Err(Rejection::Future { revision, current }) } else { Ok(()) }
+    }
+
+    pub(in crate::store) fn check_readable(&self, revision: Revision) -> Result<(), Rejection> {
+        self.check_reached(revision)?;
+        let oldest = self.history_start().compacted;
+        if revision < oldest { Err(Rejection::Compacted { revision, oldest }) } else { Ok(()) }
+    }
+
+    /// Whether the changes from this revision on are kept, and so the state before it.
+    pub(in crate::store) fn check_changes_kept(&self, revision: Revision) -> Result<(), Rejection> {
+        let oldest = self.history_start().changes_from;
+        if revision < oldest { Err(Rejection::Compacted { revision, oldest }) } else { Ok(()) }
+    }
+
+    /// A key as it was at a revision after which all changes are kept.
+    pub(in crate::store) fn get_at(&self, key: &[u8], revision: Revision) -> Option<EntryRef<'_>> {
+        let newest = self.records().get(key).or_else(|| self.history()?.tombstones.get(key))?;
+        self.version_at(newest, revision)
+    }
+
+    /// The same, from the newest version of the key.
+    pub(in crate::store) fn version_at<'a>(
+        &'a self,
+        mut version: &'a Record,
+        revision: Revision,
+    ) -> Option<EntryRef<'a>> {
+        while version.state().mod_revision > revision {
+            let kept = |number| self.history()?.kept(number);
+            let change = kept(version.change());
+            assert!(change.is_some(), "all changes after a readable revision must be kept");
+            version = match kept(change?.skip_to).filter(|earlier| earlier.revision() > revision) {
+                Some(earlier) => &earlier.after,
+                None => change?.before.as_ref()?,
+            };
+        }
+        version.live_entry()
+    }
+
+    /// The newest version of every key of a range that is there, or was within the history.
+    pub(in crate::store) fn newest_versions<'a>(
+        &'a self,
+        range: &KeyRange,
+        order: Order,
+    ) -> impl Iterator<Item = &'a Record> + use<'a> {
+        merge(self.records(), self.history().map(|history| &history.tombstones), range, order)
+    }
+
+    /// The keys of a range, each as it was at a revision: `None` if it was not there.
+    pub(in crate::store) fn scan_at<'a>(
+        &'a self,
+        range: &KeyRange,
+        order: Order,
+        revision: Revision,
+    ) -> impl Iterator<Item = (&'a [u8], Option<EntryRef<'a>>)> + use<'a> {
+        let past = self.history().filter(|_| revision < self.revision());
+        merge(self.records(), past.map(|history| &history.tombstones), range, order)
+            .map(move |newest| (newest.key(), self.version_at(newest, revision)))
+    }
+
+    /// The changes of some keys from a position on, or from the oldest, up to a revision.
+    pub(in crate::store) fn changes(
+        &self,
+        keys: &Keys,
+        from: Option<HistoryPosition>,
+        through: Revision,
+        mut budget: PageBudget,
+    ) -> Result<HistoryPage, Rejection> {
+        let history = self.history().ok_or(Rejection::LevelTooLow)?;
+        let oldest = history.start.changes_from;
+        let from = from.unwrap_or(HistoryPosition { revision: oldest, offset: 0 });
+        self.check_changes_kept(from.revision)?;
+        // A reader that has seen everything asks for the next revision.
+        if from.revision != self.next_revision() {
+            self.check_reached(from.revision)?;
+        }
+        let mut page = HistoryPage { oldest, through, changes: Vec::new(), next: None };
+        let mut number = history.first_change_of(from.revision).saturating_add(from.offset);
+        while let Some(change) = history.kept(number).filter(|it| it.revision() <= through) {
+            let revision = change.revision();
+            let found = Some(change.after.entry()).filter(|entry| keys.contains(entry.key));
+            if !budget.take(found) {
+                let offset = number - history.first_change_of(revision);
+                page.next = Some(HistoryPosition { revision, offset });
+                break;
+            }
+            if let Some(entry) = found {
+                let minute = history.minutes.get_prev(&revision).map(|(_, minute)| *minute);
+                page.changes.push((entry.into(), minute));
+            }
+            number += 1;
+        }
+        Ok(page)
+    }
+}
+
+/// The records of a range from two trees that share no key.
+fn merge<'a>(
+    live: &'a Tree,
+    tombstones: Option<&'a Tree>,
+    range: &KeyRange,
+    order: Order,
+) -> impl Iterator<Item = &'a Record> + use<'a> {
+    let [mut live, mut tombstones] = [Some(live), tombstones].map(|tree| {
+        let mut records = tree.zip(range.bounds()).map(|(tree, bounds)| tree.range(bounds));
+        let next = move || match order {
+            Order::Ascending => records.as_mut()?.next(),
+            Order::Descending => records.as_mut()?.next_back(),
+        };
+        std::iter::from_fn(next).peekable()
+    });
+    std::iter::from_fn(move || {
+        let comes_first = |tombstone: &&Record| {
+            live.peek().is_none_or(|it| (tombstone.key() < it.key()) == (order == Order::Ascending))
+        };
+        tombstones.next_if(comes_first).or_else(|| live.next())
+    })
+}

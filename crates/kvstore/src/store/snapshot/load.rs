@@ -1,0 +1,259 @@
+//! Reads the records of a snapshot: to count them, or to make a store of them.
+
+use serde::de::DeserializeOwned;
+
+use super::history::HistoryLoader;
+use super::{
+    BASE_VERSION, END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, MINUTE, OLDER, Older,
+    RestoreError, SESSION, Session, TOMBSTONE,
+};
+use crate::codec::{self, DecodeError};
+use crate::store::history::{History, HistoryStart};
+use crate::store::keyspace::Keyspace;
+use crate::store::record::Record;
+use crate::store::session::SessionRecord;
+use crate::store::tree::Records;
+use crate::store::{Applied, FeatureLevel, KeyState, Revision, SessionLimits, Store, StoreLimits};
+
+/// What a snapshot of a store has in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SnapshotSummary {
+    /// The last entry that the store has applied.
+    pub applied: u64,
+    /// The revision of the store.
+    pub revision: Revision,
+    /// How many keys it has.
+    pub keys: u64,
+    /// How many sessions it remembers.
+    pub sessions: u64,
+    /// The feature level that a program needs to read it.
+    pub level: FeatureLevel,
+}
+
+/// A record that stands where it may.
+enum Parsed<'a> {
+    Head(Store),
+    /// A live key or a tombstone, and the change that wrote it.
+    Key(Key<'a>, u64),
+    Older(Older<'a>),
+    Minute(Revision, u32),
+    Session(SessionRecord),
+    End(End),
+}
+
+/// Goes through records and counts them: their order and their numbers must be right. It keeps
+/// nothing of what they say.
+#[derive(Debug, Default)]
+pub struct SnapshotCounter {
+    summary: Option<SnapshotSummary>,
+    /// The kind of the last key, live or tombstone, and the key.
+    last_key: (u8, Vec<u8>),
+    is_complete: bool,
+}
+
+fn contradiction<T>(what: &'static str) -> Result<T, RestoreError> {
+    Err(RestoreError::Contradiction(what))
+}
+
+impl SnapshotCounter {
+    /// Takes the next record.
+    pub fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
+        self.read(record).map(|_| ())
+    }
+
+    fn read<'r>(&mut self, record: &'r [u8]) -> Result<Parsed<'r>, RestoreError> {
+        let Some((&kind, body)) = record.split_first() else {
+            return contradiction("a record without a kind");
+        };
+        if self.is_complete {
+            return contradiction("something behind the end");
+        }
+        let has_history = self.summary.is_some_and(|it| it.level >= FeatureLevel::HISTORY);
+        match (kind, &mut self.summary) {
+            (HEAD, summary @ None) => {
+                let store = from_head(body)?;
+                let (applied, revision, level) = (store.applied, store.revision(), store.level);
+                *summary = Some(SnapshotSummary { applied, revision, keys: 0, sessions: 0, level });
+                Ok(Parsed::Head(store))
+            }
+            (KEY | TOMBSTONE, Some(summary)) if kind == KEY || has_history => {
+                let (key, change): (Key<'_>, u64) = match has_history {
+                    true => codec::exact("a key", body)?,
+                    false => (codec::exact("a key", body)?, 0),
+                };
+                if key.state.mod_revision > summary.revision || summary.sessions > 0 {
+                    return contradiction("a key out of order, or of a later revision");
+                }
+                check_version(kind, key.state, key.value)?;
+                let (last_kind, last_key) = &mut self.last_key;
+                if (kind, key.key) <= (*last_kind, last_key) {
+                    return contradiction("keys do not ascend");
+                }
+                summary.keys += u64::from(kind == KEY);
+                *last_kind = kind;
+                key.key.clone_into(last_key);
+                Ok(Parsed::Key(key, change))
+            }
+            (OLDER, Some(_)) if has_history => {
+                let older: Older<'_> = codec::exact("an older version", body)?;
+                check_version(kind, older.state, older.value)?;
+                Ok(Parsed::Older(older))
+            }
+            (MINUTE, Some(_)) if has_history => {
+                let (from, minute) = codec::exact("a minute", body)?;
+                Ok(Parsed::Minute(from, minute))
+            }
+            (SESSION, Some(summary)) => {
+                let session = match has_history {
+                    true => read_session(body, |applied| applied)?,
+                    false => read_session(body, Applied::Reply)?,
+                };
+                if session.last_used > summary.applied {
+                    return contradiction("a session was used in the future");
+                }
+                summary.sessions += 1;
+                Ok(Parsed::Session(session))
+            }
+            (END, Some(summary)) => {
+                let end: End = codec::exact("the end", body)?;
+                if (end.keys, end.sessions) != (summary.keys, summary.sessions) {
+                    return contradiction("keys or sessions are missing");
+                }
+                self.is_complete = true;
+                Ok(Parsed::End(end))
+            }
+            _ => contradiction("a record of another kind was expected"),
+        }
+    }
+
+    /// What there is, once the last record was taken.
+    pub fn finish(self) -> Result<SnapshotSummary, RestoreError> {
+        let summary = self.summary.filter(|_| self.is_complete);
+        summary.ok_or(RestoreError::Contradiction("the end is missing"))
+    }
+}
+
+/// Whether a record of this kind can have these numbers.
+fn check_version(kind: u8, state: KeyState, value: &[u8]) -> Result<(), RestoreError> {
+    let is_tombstone = (state.create_revision.0, state.version, value.len()) == (0, 0, 0);
+    match kind != TOMBSTONE && state.is_possible() || kind != KEY && is_tombstone {
+        true => Ok(()),
+        false => contradiction("a key was changed more often than there were changes"),
+    }
+}
+
+fn read_session<R: DeserializeOwned>(
+    body: &[u8],
+    applied: fn(R) -> Applied,
+) -> Result<SessionRecord, DecodeError> {
+    let Session { id, acked_below, last_used, replies } = codec::exact("a session", body)?;
+    let replies = replies.into_iter().map(|(sequence, digest, it)| (sequence, digest, applied(it)));
+    Ok(SessionRecord { id, acked_below, last_used, replies: replies.collect() })
+}
+
+/// A store in the making, out of records.
+#[derive(Debug, Default)]
+pub struct SnapshotLoader {
+    counter: SnapshotCounter,
+    /// None before the first record, and after one that was refused.
+    store: Option<Store>,
+    /// Keys that the store has not got yet. It takes as many at a time as one of its leaves holds.
+    keys: Records,
+    history: HistoryLoader,
+}
+
+impl SnapshotLoader {
+    /// Takes the next record. After one that was refused there is no store to be had.
+    pub fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
+        let taken = self.counter.read(record).and_then(|parsed| self.add(parsed));
+        taken.inspect_err(|_| self.store = None)
+    }
+
+    fn add(&mut self, parsed: Parsed<'_>) -> Result<(), RestoreError> {
+        let Some(store) = &mut self.store else {
+            let Parsed::Head(store) = parsed else {
+                return contradiction("a record before it was refused");
+            };
+            self.store = Some(store);
+            return Ok(());
+        };
+        let keyspace = &mut store.keyspace;
+        match (parsed, keyspace.history().map(History::start)) {
+            (Parsed::Key(Key { key, value, state }, change), start) => {
+                let record = Record::new(key, value, state, change);
+                start.map_or(Ok(()), |start| self.history.take(&record, start))?;
+                if self.keys.is_full() || record.is_tombstone() {
+                    keyspace.restore(std::mem::take(&mut self.keys));
+                }
+                if !record.is_tombstone() {
+                    self.keys.push(record);
+                } else if keyspace.get(key).is_some() {
+                    return contradiction("a key is there, and deleted");
+                } else if let Some(history) = keyspace.history_mut() {
+                    history.restore_tombstone(record);
+                }
+            }
+            (Parsed::Older(Older { value, state, change }), Some(start)) => {
+                self.history.take_older(value, state, change, start)?;
+            }
+            (Parsed::Minute(from, minute), _) => keyspace.mark_minute(from, minute),
+            (Parsed::Session(session), _) => {
+                if !store.sessions.restore(session) {
+                    return contradiction("a session stands twice");
+                }
+            }
+            (Parsed::End(end), _) => {
+                keyspace.restore(std::mem::take(&mut self.keys));
+                if let Some(history) = keyspace.history_mut() {
+                    std::mem::take(&mut self.history).finish(history)?;
+                }
+                if end.digest != store.hash() {
+                    return contradiction("the digest is another one");
+                }
+            }
+            (Parsed::Head(_), _) | (Parsed::Older(_), None) => {
+                return contradiction("a record of another kind was expected");
+            }
+        }
+        Ok(())
+    }
+
+    /// The store, once its last record was taken.
+    pub fn finish(self) -> Result<Store, RestoreError> {
+        self.counter.finish()?;
+        self.store.ok_or(RestoreError::Contradiction("a record was refused"))
+    }
+}
+
+fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
+    let (head, start): (Head, Option<HistoryStart>) = match codec::take("the head", body)?.0 {
+        BASE_VERSION => (codec::exact("the head", body)?, None),
+        HISTORY_VERSION => codec::exact("the head", body).map(|(head, it)| (head, Some(it)))?,
+        version => return Err(RestoreError::Version(version)),
+    };
+    // An entry raises the revision by one at most, and a session starts below its first entry.
+    if head.revision.0 > head.applied || head.evicted_start_max > Some(head.applied) {
+        return contradiction("numbers above that of the last entry");
+    }
+    let limits = StoreLimits {
+        live_bytes_max: head.live_bytes_max,
+        sessions: SessionLimits {
+            session_window_max: head.session_window_max,
+            sessions_max: head.sessions_max,
+            session_bytes_max: head.session_bytes_max,
+        },
+    };
+    let mut store = Store::new(limits);
+    store.applied = head.applied;
+    store.keyspace = Keyspace::empty(head.revision);
+    store.sessions.restore_evicted(head.evicted_start_max);
+    if let Some(start @ HistoryStart { compacted, .. }) = start {
+        let possible = [HistoryStart::at(compacted), HistoryStart::after(compacted)];
+        if compacted > head.revision || !possible.contains(&start) {
+            return contradiction("the history begins where it cannot");
+        }
+        store.level = FeatureLevel::HISTORY;
+        store.keyspace.begin_history(start);
+    }
+    Ok(store)
+}

@@ -1,0 +1,96 @@
+//! What a transaction does to the keys. Its reads are not made here: only the server that answers
+//! needs them, and takes them from the history.
+
+use super::{
+    Branch, COMPARED_KEYS_MAX, Comparison, Operand, Relation, Transaction, TxnOperation, TxnOutcome,
+};
+use crate::store::action::{Applied, Rejection};
+use crate::store::keyspace::Keyspace;
+use crate::store::reply::{EntryRef, KeyState, Outcome, Refusal, Revision};
+use crate::store::tree::TreePath;
+
+impl Keyspace {
+    /// Carries out a transaction, all of it or nothing.
+    pub(in crate::store) fn transact(&mut self, txn: &Transaction, live_bytes_max: u64) -> Applied {
+        let branch = match self.choose_branch(&txn.comparisons) {
+            Ok(branch) => branch,
+            Err(rejection) => return Applied::Rejected(rejection),
+        };
+        let operations = txn.operations(branch);
+        let sets = operations.iter().filter_map(TxnOperation::as_set);
+        let set_bytes: u64 = sets.map(|(key, value)| (key.len() + value.len()) as u64).sum();
+        let live_bytes = self.live_bytes();
+        // Near the limit it depends on what the transaction replaces and deletes, so it is tried.
+        let undo = (live_bytes + set_bytes > live_bytes_max).then(|| self.clone());
+        let wrote = self.write_all(operations);
+        if let Some(before) = undo
+            && self.live_bytes() > live_bytes_max.max(live_bytes)
+        {
+            *self = before;
+            let full = Refusal::Full { live_bytes, live_bytes_max };
+            return Applied::Reply(self.reply(Outcome::Refused(full)));
+        }
+        Applied::Txn(TxnOutcome { revision: self.revision(), branch, wrote })
+    }
+
+    fn choose_branch(&self, comparisons: &[Comparison]) -> Result<Branch, Rejection> {
+        let mut compared = 0;
+        for comparison in comparisons {
+            let mut entries = self.range(&comparison.keys.to_range()).peekable();
+            if entries.peek().is_none() && !comparison.holds_of(None) {
+                return Ok(Branch::Else);
+            }
+            for entry in entries {
+                compared += 1;
+                if compared > COMPARED_KEYS_MAX {
+                    return Err(Rejection::TooManyKeysCompared);
+                }
+                if !comparison.holds_of(Some(entry)) {
+                    return Ok(Branch::Else);
+                }
+            }
+        }
+        Ok(Branch::Then)
+    }
+
+    /// Makes the changes of one revision, and says whether there were any.
+    fn write_all(&mut self, operations: &[TxnOperation]) -> bool {
+        let mut wrote = false;
+        for operation in operations {
+            match operation {
+                TxnOperation::Get { .. } => {}
+                TxnOperation::Set { key, value } => {
+                    self.put(key, value, &TreePath::default());
+                    wrote = true;
+                }
+                TxnOperation::Delete(keys) => wrote |= self.remove_range(&keys.to_range()) > 0,
+            }
+        }
+        if wrote {
+            self.end_revision();
+        }
+        wrote
+    }
+}
+
+impl Comparison {
+    fn holds_of(&self, entry: Option<EntryRef<'_>>) -> bool {
+        let missing =
+            KeyState { create_revision: Revision(0), mod_revision: Revision(0), version: 0 };
+        let state = entry.map_or(missing, |entry| entry.state);
+        let ordering = match (&self.operand, entry) {
+            (Operand::Value(_), None) => return false,
+            (Operand::Value(value), Some(entry)) => entry.value.cmp(value),
+            (Operand::Version(version), _) => state.version.cmp(version),
+            (Operand::CreateRevision(revision), _) => state.create_revision.cmp(revision),
+            (Operand::ModRevision(revision), _) => state.mod_revision.cmp(revision),
+            (Operand::Lease(lease), _) => 0.cmp(lease),
+        };
+        match self.relation {
+            Relation::Equal => ordering.is_eq(),
+            Relation::NotEqual => ordering.is_ne(),
+            Relation::Less => ordering.is_lt(),
+            Relation::Greater => ordering.is_gt(),
+        }
+    }
+}

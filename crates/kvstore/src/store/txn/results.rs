@@ -1,0 +1,110 @@
+//! What the operations of a transaction gave, read from the history after it was applied. The first
+//! attempt, a retry and a later page all go this way, on any server, so they agree.
+//!
+//! A transaction at revision R changes each key at most once. So an operation sees a key as it is at
+//! R if an earlier operation writes it, and else as it was before the transaction.
+
+use super::{OperationResult, ResultsPage, ResultsPosition, Transaction, TxnOperation, TxnOutcome};
+use crate::store::action::Rejection;
+use crate::store::keyspace::Keyspace;
+use crate::store::reply::{EntryRef, Revision};
+use crate::store::version::{KeyVersion, PageBudget};
+use crate::store::view::View;
+use crate::wire::request::{Content, Order};
+use bytes::Bytes;
+
+impl View {
+    /// The results of a transaction that has ended with `outcome`, from a position on.
+    ///
+    /// # Errors
+    /// The state before the transaction is compacted, or this store has not applied it.
+    pub fn txn_results(
+        &self,
+        txn: &Transaction,
+        outcome: TxnOutcome,
+        mut position: ResultsPosition,
+        mut budget: PageBudget,
+    ) -> Result<ResultsPage, Rejection> {
+        let TxnOutcome { revision, branch, wrote } = outcome;
+        let keyspace = &self.keyspace;
+        keyspace.check_readable(revision)?;
+        if wrote {
+            keyspace.check_changes_kept(revision)?;
+        }
+        let before = Revision(revision.0.saturating_sub(wrote.into()));
+        let mut results = Vec::new();
+        while let Some((earlier, [operation, ..])) =
+            txn.operations(branch).split_at_checked(position.operation as usize)
+        {
+            let reader = Reader { keyspace, earlier, before, after: revision };
+            let (result, is_complete) = reader.read(operation, &mut position, &mut budget);
+            results.push(result);
+            if !is_complete {
+                return Ok(ResultsPage { results, next: Some(position) });
+            }
+            position = ResultsPosition { operation: position.operation + 1, after: None, count: 0 };
+        }
+        Ok(ResultsPage { results, next: None })
+    }
+}
+
+/// The keys as one operation of a transaction saw them.
+struct Reader<'a> {
+    keyspace: &'a Keyspace,
+    /// The operations before it.
+    earlier: &'a [TxnOperation],
+    before: Revision,
+    after: Revision,
+}
+
+impl Reader<'_> {
+    /// Reads as much of a result as the budget allows, and says whether that was all.
+    fn read(
+        &self,
+        operation: &TxnOperation,
+        position: &mut ResultsPosition,
+        budget: &mut PageBudget,
+    ) -> (OperationResult, bool) {
+        if let TxnOperation::Set { key, .. } = operation
+            && let Some(entry) = self.keyspace.get_at(key, self.after)
+        {
+            return (OperationResult::Set(entry.state), true);
+        }
+        let (order, content, limit) = match operation {
+            TxnOperation::Get { order, content, limit, .. } => (*order, *content, *limit),
+            // A delete has removed the keys that a read in its place finds.
+            _ => (Order::Ascending, Content::CountOnly, None),
+        };
+        let mut range = operation.keys().to_range();
+        if let Some(key) = position.after.clone() {
+            range = range.after(key, order);
+        }
+        let (mut entries, mut last_key) = (Vec::new(), None);
+        let (mut has_more, mut is_complete) = (false, true);
+        for newest in self.keyspace.newest_versions(&range, order) {
+            let is_written = self.earlier.iter().any(|earlier| earlier.writes(newest.key()));
+            let revision = if is_written { self.after } else { self.before };
+            let found = self.keyspace.version_at(newest, revision);
+            if found.is_some() && position.count >= limit.unwrap_or(u64::MAX) {
+                has_more = true;
+                break;
+            }
+            let shown = found.and_then(|entry| match content {
+                Content::KeysAndValues => Some(entry),
+                Content::KeysOnly => Some(EntryRef { value: &[], ..entry }),
+                Content::CountOnly => None,
+            });
+            if !budget.take(shown) {
+                is_complete = false;
+                break;
+            }
+            entries.extend(shown.map(KeyVersion::from));
+            position.count += u64::from(found.is_some());
+            last_key = Some(newest.key());
+        }
+        if let Some(key) = last_key {
+            position.after = Some(Bytes::copy_from_slice(key));
+        }
+        (OperationResult::Keys { entries, count: position.count, has_more }, is_complete)
+    }
+}

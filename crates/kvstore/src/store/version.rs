@@ -1,0 +1,75 @@
+//! Versions of keys as they leave the store: owned, and in pages of a bounded size.
+
+use super::reply::{EntryRef, KeyState, Revision};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A key as one write has left it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyVersion {
+    /// Its numbers. After a delete, version and create revision are 0.
+    pub state: KeyState,
+    /// The key.
+    pub key: Bytes,
+    /// The value; empty after a delete, or if it was not asked for.
+    pub value: Bytes,
+}
+
+impl From<EntryRef<'_>> for KeyVersion {
+    fn from(EntryRef { key, value, state }: EntryRef<'_>) -> KeyVersion {
+        KeyVersion { state, key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) }
+    }
+}
+
+/// A place in the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryPosition {
+    /// The revision.
+    pub revision: Revision,
+    /// So many changes of that revision lie before it.
+    pub offset: u64,
+}
+
+/// Changes of some keys, oldest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryPage {
+    /// The first revision whose changes the store has.
+    pub oldest: Revision,
+    /// The revision up to which this page and those after it go.
+    pub through: Revision,
+    /// Each change, with its minute since 1970 if a leader has marked one.
+    pub changes: Vec<(KeyVersion, Option<u32>)>,
+    /// Where the next page begins; `None` if this is the last.
+    pub next: Option<HistoryPosition>,
+}
+
+/// What is left for one page. It bounds the size of an answer, and how long other requests wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageBudget {
+    /// Keys or changes that may be looked at.
+    pub steps: u64,
+    /// Bytes that may be returned. The last entry of a page may exceed them.
+    pub bytes: u64,
+}
+
+impl Default for PageBudget {
+    fn default() -> PageBudget {
+        PageBudget { steps: 10_000, bytes: 256 << 10 }
+    }
+}
+
+impl PageBudget {
+    /// Pays for one step, which returns this entry or none. False if the page is full.
+    #[cfg(feature = "server")]
+    pub(super) fn take(&mut self, entry: Option<EntryRef<'_>>) -> bool {
+        /// Three numbers, two lengths and a minute.
+        const ENTRY_OVERHEAD_BYTES_MAX: usize = 48;
+        if self.steps == 0 || self.bytes == 0 {
+            return false;
+        }
+        let bytes = entry.map_or(0, |it| it.key.len() + it.value.len() + ENTRY_OVERHEAD_BYTES_MAX);
+        self.steps -= 1;
+        self.bytes = self.bytes.saturating_sub(bytes as u64);
+        true
+    }
+}

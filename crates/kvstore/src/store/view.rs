@@ -1,0 +1,80 @@
+//! What reads see: the keys of a store at one revision.
+
+use super::action::Rejection;
+use super::keyspace::Keyspace;
+use super::range::{KeyRange, Keys};
+use super::reply::{EntryRef, Revision};
+use super::version::{HistoryPage, HistoryPosition, PageBudget};
+use crate::wire::request::Order;
+
+/// The keys of a store as they were at one revision. Later writes and compactions do not show in it.
+#[derive(Clone, Debug)]
+pub struct View {
+    pub(super) applied: u64,
+    pub(super) keyspace: Keyspace,
+    /// The revision that is read: that of the keyspace, or one within its history.
+    pub(super) revision: Revision,
+}
+
+impl View {
+    /// The index of the last entry that the store had applied.
+    pub fn applied(&self) -> u64 {
+        self.applied
+    }
+
+    /// The revision of the latest change that shows in the view.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// The keys as they were at another revision.
+    ///
+    /// # Errors
+    /// It is compacted, or in the future.
+    pub fn at(self, revision: Revision) -> Result<View, Rejection> {
+        self.keyspace.check_readable(revision)?;
+        Ok(View { revision, ..self })
+    }
+
+    /// The key with its value and numbers.
+    pub fn get(&self, key: &[u8]) -> Option<EntryRef<'_>> {
+        self.keyspace.get_at(key, self.revision)
+    }
+
+    /// The entries of a range.
+    pub fn range(
+        &self,
+        range: &KeyRange,
+        order: Order,
+    ) -> impl Iterator<Item = EntryRef<'_>> + use<'_> {
+        self.scan(range, order).filter_map(|(_, entry)| entry)
+    }
+
+    /// Every key that a read of the range looks at, with its entry if it was there at this revision.
+    /// In the past any number of keys may not have been, so a server bounds its work by these steps.
+    pub fn scan(
+        &self,
+        range: &KeyRange,
+        order: Order,
+    ) -> impl Iterator<Item = (&[u8], Option<EntryRef<'_>>)> + use<'_> {
+        self.keyspace.scan_at(range, order, self.revision)
+    }
+
+    /// How many keys lie in a range. Takes time in proportion to their number.
+    pub fn count(&self, range: &KeyRange) -> u64 {
+        self.range(range, Order::Ascending).count() as u64
+    }
+
+    /// The changes of some keys up to the revision of the view: from a position on, or all.
+    ///
+    /// # Errors
+    /// The position is compacted, or in the future.
+    pub fn changes(
+        &self,
+        keys: &Keys,
+        from: Option<HistoryPosition>,
+        budget: PageBudget,
+    ) -> Result<HistoryPage, Rejection> {
+        self.keyspace.changes(keys, from, self.revision, budget)
+    }
+}

@@ -1,0 +1,147 @@
+//! The reads of protocol version 4, and the answers that version 3 does not have.
+
+use super::frame::{Kind, Message};
+use super::request::{Consistency, Route, Scan};
+use crate::codec::{self, DecodeError};
+use crate::store::txn::{ResultsPage, ResultsPosition, Transaction, TxnOutcome};
+use crate::store::{FeatureLevel, HistoryPage, HistoryPosition, Keys, Rejection, Revision};
+use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+
+/// A read of the history whose answer is one frame.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Query {
+    /// How much longer the client waits, in milliseconds.
+    pub timeout_ms: u32,
+    /// How fresh the history must be.
+    pub consistency: Consistency,
+    /// Who may answer.
+    pub route: Route,
+    /// What is read.
+    pub subject: Box<QuerySubject>,
+}
+
+/// What a [`Query`] reads.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QuerySubject {
+    /// A key as it was; the answer is that to a get.
+    Key {
+        /// The key.
+        key: Bytes,
+        /// At which revision.
+        revision: Revision,
+    },
+    /// A page of changes.
+    Changes {
+        /// Of which keys.
+        keys: Keys,
+        /// From where on; `None` for the oldest change that is kept.
+        from: Option<HistoryPosition>,
+        /// Up to which revision; `None` for the present one.
+        through: Option<Revision>,
+    },
+    /// A later page of the results of a transaction.
+    TxnResults {
+        /// The transaction.
+        txn: Transaction,
+        /// What it did.
+        outcome: TxnOutcome,
+        /// Where the page begins.
+        from: ResultsPosition,
+    },
+}
+
+/// The first bytes of the id of a cluster: enough to notice a mix-up.
+pub type ClusterTag = [u8; 8];
+
+/// The revision that a scan reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PinnedRevision {
+    /// The revision.
+    pub revision: Revision,
+    /// The cluster whose revision it is, if it comes from a cursor.
+    pub cluster: Option<ClusterTag>,
+}
+
+/// A scan at a revision. It is answered like any scan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScanAt {
+    /// The revision.
+    pub at: PinnedRevision,
+    /// The scan.
+    pub scan: Box<Scan>,
+}
+
+/// Asks a server about feature levels and its history. It answers with or without a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Features {
+    /// How much longer the client waits, in milliseconds.
+    pub timeout_ms: u32,
+}
+
+/// The answer to [`Features`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeatureReport {
+    /// The highest level that the server's program can apply.
+    pub supported: FeatureLevel,
+    /// The level of the cluster, as far as the server has applied the log.
+    pub level: FeatureLevel,
+    /// The oldest revision that can be read; `None` without a history.
+    pub compacted: Option<Revision>,
+    /// How many changes the history keeps.
+    pub history_changes: u64,
+    /// What they take in memory.
+    pub history_bytes: u64,
+}
+
+/// An answer that needs protocol version 4.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StoreAnswer {
+    /// Nothing was read or changed.
+    Rejected(Rejection),
+    /// A transaction was carried out. Its results may be compacted, if this is a late retry.
+    Txn(TxnOutcome, Result<ResultsPage, Rejection>),
+    /// A later page of the results of a transaction.
+    TxnResults(ResultsPage),
+    /// The history is compacted at this revision.
+    Compacted(Revision),
+    /// A page of changes.
+    Changes(HistoryPage),
+    /// Feature levels and the size of the history.
+    Features(FeatureReport),
+}
+
+/// A message whose body is the type itself in postcard.
+macro_rules! postcard_message {
+    ($message:ident, $kind:expr) => {
+        impl Message for $message {
+            const KIND: Kind = $kind;
+
+            fn encode_body(&self, out: &mut BytesMut) {
+                codec::append(out, self);
+            }
+
+            fn decode_body(body: &Bytes) -> Result<$message, DecodeError> {
+                codec::exact(stringify!($message), body)
+            }
+        }
+    };
+}
+
+postcard_message!(Query, Kind::QUERY);
+postcard_message!(Features, Kind::FEATURES);
+postcard_message!(StoreAnswer, Kind::STORE_ANSWER);
+
+impl Message for ScanAt {
+    const KIND: Kind = Kind::SCAN_AT;
+
+    fn encode_body(&self, out: &mut BytesMut) {
+        codec::append(out, &self.at);
+        self.scan.encode_body(out);
+    }
+
+    fn decode_body(body: &Bytes) -> Result<ScanAt, DecodeError> {
+        let (at, rest) = codec::take("ScanAt", body)?;
+        Ok(ScanAt { at, scan: Box::new(Scan::decode_body(&body.slice_ref(rest))?) })
+    }
+}

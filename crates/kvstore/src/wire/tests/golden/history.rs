@@ -1,0 +1,178 @@
+//! What protocol version 4 and feature level 1 add.
+
+use super::{Golden, every, units};
+use crate::codec;
+use crate::store::txn::*;
+use crate::store::*;
+use crate::wire::query::*;
+use crate::wire::request::{Consistency, Content, Order, Route};
+use bytes::BytesMut;
+use raft::StateMachine;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+const STATE: KeyState =
+    KeyState { create_revision: Revision(3), mod_revision: Revision(300), version: 2 };
+const OUTCOME: TxnOutcome =
+    TxnOutcome { revision: Revision(300), branch: Branch::Then, wrote: true };
+const POSITION: HistoryPosition = HistoryPosition { revision: Revision(7), offset: 1 };
+
+pub(super) fn query() -> Query {
+    let subject = Box::new(QuerySubject::Key { key: "ana".into(), revision: Revision(7) });
+    Query { timeout_ms: 5000, consistency: Consistency::Stale, route: Route::Any, subject }
+}
+
+fn key(key: &'static str) -> Keys {
+    Keys::Key(key.into())
+}
+
+fn set(key: &'static str, value: &'static str) -> TxnOperation {
+    TxnOperation::Set { key: key.into(), value: value.into() }
+}
+
+fn txn() -> Transaction {
+    let (relation, operand) = (Relation::Equal, Operand::Version(0));
+    Transaction {
+        comparisons: vec![Comparison { keys: key("a"), relation, operand }],
+        then: vec![set("a", "1"), set("b", "2")],
+        otherwise: vec![TxnOperation::Delete(key("a"))],
+    }
+}
+
+fn version() -> KeyVersion {
+    KeyVersion { state: STATE, key: "ana".into(), value: "4".into() }
+}
+
+/// Adds parts of messages, each of which must be read as what it was written from.
+fn add_all<T>(golden: &mut Golden, group: &str, examples: Vec<(&str, T)>)
+where
+    T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
+{
+    for (name, example) in examples {
+        let mut bytes = BytesMut::new();
+        codec::append(&mut bytes, &example);
+        assert_eq!(codec::exact("an example", &bytes), Ok(example));
+        golden.add(format!("level-1/{group}/{name}"), &bytes);
+    }
+}
+
+fn transactions(golden: &mut Golden) {
+    let keys = every!(Keys {
+        "key" Keys::Key(_) => key("a"),
+        "prefix" Keys::Prefix(_) => Keys::Prefix("a".into()),
+        "range" Keys::Range(..) => Keys::Range("a".into(), Some("b".into())),
+    });
+    add_all(golden, "keys", keys);
+    let relations = units!(Relation { "eq" Equal, "ne" NotEqual, "lt" Less, "gt" Greater, });
+    add_all(golden, "relation", relations);
+    add_all(golden, "branch", units!(Branch { "then" Then, "else" Else, }));
+    let operands = every!(Operand {
+        "value" Operand::Value(_) => Operand::Value("4".into()),
+        "version" Operand::Version(_) => Operand::Version(300),
+        "create" Operand::CreateRevision(_) => Operand::CreateRevision(Revision(300)),
+        "mod" Operand::ModRevision(_) => Operand::ModRevision(Revision(300)),
+        "lease" Operand::Lease(_) => Operand::Lease(300),
+    });
+    add_all(golden, "operand", operands);
+    let (order, content) = (Order::Descending, Content::CountOnly);
+    let operations = every!(TxnOperation {
+        "get" TxnOperation::Get { .. } =>
+            TxnOperation::Get { keys: key("a"), order, content, limit: Some(9) },
+        "set" TxnOperation::Set { .. } => set("a", "1"),
+        "delete" TxnOperation::Delete(_) => TxnOperation::Delete(key("a")),
+    });
+    add_all(golden, "operation", operations);
+    let results = every!(OperationResult {
+        "set" OperationResult::Set(_) => OperationResult::Set(STATE),
+        "keys" OperationResult::Keys { .. } =>
+            OperationResult::Keys { entries: vec![version()], count: 5, has_more: true },
+    });
+    add_all(golden, "result", results);
+}
+
+fn commands(golden: &mut Golden) {
+    let actions = every!(Action {
+        "raise-level" Action::RaiseLevel(_) => Action::RaiseLevel(FeatureLevel::HISTORY),
+        "txn" Action::Txn(_) => Action::Txn(txn()),
+        "compact" Action::Compact(_) => Action::Compact(Revision(300)),
+        "compact-through" Action::CompactThrough(_) => Action::CompactThrough(Revision(300)),
+        "mark-minute" Action::MarkMinute(_) => Action::MarkMinute(30_000_000),
+    });
+    for (name, action) in actions {
+        golden.add(format!("level-1/command/{name}"), &action.to_bytes(None));
+    }
+    let revision = Revision(7);
+    let rejections = every!(Rejection {
+        "compacted" Rejection::Compacted { .. } =>
+            Rejection::Compacted { revision, oldest: Revision(9) },
+        "future" Rejection::Future { .. } => Rejection::Future { revision, current: Revision(5) },
+        "too-many-keys" Rejection::TooManyKeysCompared => Rejection::TooManyKeysCompared,
+        "level" Rejection::LevelTooLow => Rejection::LevelTooLow,
+    });
+    add_all(golden, "rejection", rejections);
+    let reply = Reply { revision, outcome: Outcome::Set(STATE) };
+    let applied = every!(Applied {
+        "reply" Applied::Reply(_) => Applied::Reply(reply),
+        "txn" Applied::Txn(_) => Applied::Txn(OUTCOME),
+        "compacted" Applied::Compacted(_) => Applied::Compacted(revision),
+        "recorded" Applied::Recorded => Applied::Recorded,
+        "rejected" Applied::Rejected(_) => Applied::Rejected(Rejection::LevelTooLow),
+    });
+    add_all(golden, "applied", applied);
+}
+
+fn queries(golden: &mut Golden) {
+    let from = ResultsPosition { operation: 2, after: Some("a".into()), count: 5 };
+    let page = ResultsPage { results: vec![OperationResult::Set(STATE)], next: Some(from.clone()) };
+    let (oldest, through) = (Revision(2), Revision(300));
+    let subjects = every!(QuerySubject {
+        "key" QuerySubject::Key { .. } => *query().subject,
+        "changes" QuerySubject::Changes { .. } =>
+            QuerySubject::Changes { keys: key("a"), from: Some(POSITION), through: Some(through) },
+        "txn-results" QuerySubject::TxnResults { .. } =>
+            QuerySubject::TxnResults { txn: txn(), outcome: OUTCOME, from },
+    });
+    add_all(golden, "query", subjects);
+    let changes = vec![(version(), Some(30_000_000))];
+    let report = FeatureReport {
+        supported: FeatureLevel(2),
+        level: FeatureLevel(1),
+        compacted: Some(Revision(7)),
+        history_changes: 3,
+        history_bytes: 400,
+    };
+    let answers = every!(StoreAnswer {
+        "rejected" StoreAnswer::Rejected(_) => StoreAnswer::Rejected(Rejection::LevelTooLow),
+        "txn" StoreAnswer::Txn(..) => StoreAnswer::Txn(OUTCOME, Ok(page.clone())),
+        "txn-results" StoreAnswer::TxnResults(_) => StoreAnswer::TxnResults(page),
+        "compacted" StoreAnswer::Compacted(_) => StoreAnswer::Compacted(through),
+        "changes" StoreAnswer::Changes(_) =>
+            StoreAnswer::Changes(HistoryPage { oldest, through, changes, next: Some(POSITION) }),
+        "features" StoreAnswer::Features(_) => StoreAnswer::Features(report),
+    });
+    add_all(golden, "answer", answers);
+}
+
+/// A snapshot with every kind of record.
+fn state(golden: &mut Golden) {
+    let mut store = Store::new(StoreLimits::default());
+    let mut actions = vec![Action::RaiseLevel(FeatureLevel::HISTORY), Action::MarkMinute(9)];
+    actions.extend(std::iter::repeat_n(Action::Txn(txn()), 4));
+    actions.push(Action::Compact(Revision(3)));
+    for (action, index) in actions.iter().zip(1..) {
+        let session = SessionId { start: 1, nonce: 2 };
+        let tag = SessionTag { session, sequence: index, lowest_unanswered: 3 };
+        store.apply(index, &action.to_bytes((index >= 3).then_some(tag))).unwrap();
+    }
+    let mut state = Vec::new();
+    <Store as StateMachine>::write(store.clone(), &mut state).unwrap();
+    assert_eq!(<Store as StateMachine>::restore(&mut &state[..]).unwrap().hash(), store.hash());
+    golden.add("level-1/snapshot", &state);
+}
+
+pub(super) fn add(golden: &mut Golden) {
+    transactions(golden);
+    commands(golden);
+    queries(golden);
+    state(golden);
+}
