@@ -65,6 +65,8 @@ pub mod maintenance;
 pub mod peer_identity;
 #[cfg(feature = "server")]
 pub mod server;
+#[cfg(feature = "server")]
+mod snapshot_keys;
 pub mod store;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -84,5 +86,8 @@ pub use api::{
 pub use client::{Endpoint, RequestId};
 #[cfg(feature = "server")]
 pub use machine::read_summary;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use snapshot_keys::read_keys;
 pub use store::txn::Relation;
 pub use store::{Keys, Revision};

@@ -10,8 +10,8 @@ use raft::{StateMachine, Undecodable};
 
 use crate::store::command::{Body, Operation};
 use crate::store::{
-    Action, Applied, Decoded, FeatureLevel, PREFETCHED_MAX, RECORD_BYTES_MAX, RestoreError,
-    SnapshotCounter, SnapshotLoader, SnapshotSummary, Store,
+    Action, Applied, Decoded, FeatureLevel, PREFETCHED_MAX, RECORD_BYTES_MAX, SnapshotCounter,
+    SnapshotLoader, SnapshotSummary, Store,
 };
 
 /// Records are small, and what they are written to or read from is not fast with small pieces.
@@ -116,9 +116,9 @@ pub fn read_summary(input: &mut dyn Read) -> io::Result<SnapshotSummary> {
 }
 
 /// Hands over every record, in order.
-fn each_record(
+pub(crate) fn each_record<E: ToString>(
     input: &mut dyn Read,
-    mut take: impl FnMut(&[u8]) -> Result<(), RestoreError>,
+    mut take: impl FnMut(&[u8]) -> Result<(), E>,
 ) -> io::Result<()> {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
     let mut record = Vec::new();
@@ -148,7 +148,7 @@ fn is_at_end(input: &mut impl io::BufRead) -> io::Result<bool> {
 mod tests {
     use super::*;
     use crate::store::command::Command;
-    use crate::store::{Condition, Operation, Revision, StoreLimits};
+    use crate::store::{Condition, Operation, RestoreError, Revision, StoreLimits};
 
     /// A store with so many keys, by ascending numbers.
     fn store(keys: u64) -> Store {

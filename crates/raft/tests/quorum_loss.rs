@@ -3,6 +3,9 @@
 
 #![allow(clippy::expect_used, reason = "a broken harness should say so at once")]
 
+#[path = "quorum_loss/restore.rs"]
+mod restore;
+
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
@@ -12,7 +15,7 @@ use raft::node::{
     Payload, Term, Ticket, Voter,
 };
 use raft::storage::{
-    DataDir, DataDirError, DataDirReport, LogIo, LogOptions, Preallocation, QuorumLossError,
+    DataDir, DataDirError, DataDirReport, Gap, LogIo, LogOptions, Preallocation, QuorumLossError,
     QuorumLossRecovery, RecoveryOptions, RecoveryReport, SnapshotOptions, Stage,
     write_data_loss_marker,
 };
@@ -147,13 +150,17 @@ fn demo() -> RecoveryOptions {
     RecoveryOptions { cluster: Some("demo".to_string()), ..RecoveryOptions::default() }
 }
 
+fn gap(entries: u64) -> Gap<Chronicle> {
+    Gap { entries, skip: |machine, entries| machine.applied.0 += entries }
+}
+
 fn prepare(
     disk: &SimDisk,
     wanted: &RecoveryOptions,
     drawn: u64,
 ) -> Result<QuorumLossRecovery, QuorumLossError> {
     let draw = || Incarnation(drawn);
-    QuorumLossRecovery::prepare(disk.disk(), wanted, &options(), Chronicle::default, draw)
+    QuorumLossRecovery::prepare(disk.disk(), wanted, &options(), Chronicle::default, draw, gap(0))
 }
 
 fn rescue(disk: &SimDisk, drawn: u64) -> Result<RecoveryReport, QuorumLossError> {

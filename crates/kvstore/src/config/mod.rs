@@ -56,6 +56,8 @@ pub(crate) use data::check_directory;
 pub use history::HistoryConfig;
 #[doc(hidden)]
 pub use outdated::Outdated;
+#[doc(hidden)]
+pub use read::check_cluster_name;
 pub use read::keys;
 #[doc(hidden)]
 pub use units::parse_duration;

@@ -40,6 +40,25 @@ pub fn keys() -> impl Iterator<Item = &'static str> {
     ROOT_KEYS.into_iter().chain(tables.into_iter().flatten().copied())
 }
 
+/// Checks that a configuration could give a cluster this name.
+///
+/// # Errors
+/// What a name looks like.
+pub fn check_cluster_name(name: &str) -> Result<(), String> {
+    check_name(name, CLUSTER_NAME_BYTES_MAX)
+}
+
+fn check_name(name: &str, bytes_max: usize) -> Result<(), String> {
+    let allowed = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_' | '.');
+    let begins_well = name.starts_with(|it: char| it.is_ascii_alphanumeric());
+    if begins_well && name.len() <= bytes_max && name.chars().all(allowed) {
+        return Ok(());
+    }
+    Err(format!(
+        "use 1 to {bytes_max} letters, digits, '-', '_' and '.', and begin with a letter or digit"
+    ))
+}
+
 /// By how much the log may grow between two snapshots. A smaller one would be written all the time.
 const SNAPSHOT_EVERY_BYTES: RangeInclusive<u64> = 64 * KIBIBYTE..=1024 * GIBIBYTE;
 /// How much of snapshots may be sent in a second. With less a large one would never arrive.
@@ -342,16 +361,8 @@ impl<'a> Table<'a> {
     /// A name that fits on a line, into a path and into a shell.
     fn name(&self, key: &str, bytes_max: usize) -> Result<Option<String>, ConfigError> {
         let Some(name) = self.text(key)? else { return Ok(None) };
-        let allowed = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_' | '.');
-        let begins_well = name.starts_with(|it: char| it.is_ascii_alphanumeric());
-        if begins_well && name.len() <= bytes_max && name.chars().all(allowed) {
-            return Ok(Some(name.to_owned()));
-        }
+        let Err(remedy) = check_name(name, bytes_max) else { return Ok(Some(name.to_owned())) };
         let problem = format!("\"{name}\" cannot be the {key} of anything");
-        let remedy = format!(
-            "use 1 to {bytes_max} letters, digits, '-', '_' and '.', \
-             and begin with a letter or digit"
-        );
         Err(self.error(key, problem, remedy))
     }
 

@@ -59,6 +59,8 @@ pub use error::ServeError;
 pub use events::{EVENT_NAMES, Event, Field};
 pub use options::{Exposure, ServeOptions};
 pub use quorum_loss::{Recovery, prepare_recovery};
+#[doc(hidden)]
+pub use quorum_loss::{Restored, check_restore_directory, restore};
 
 use self::error::Failures;
 use self::event_loop::LoopTimer;

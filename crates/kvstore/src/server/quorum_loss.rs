@@ -1,20 +1,87 @@
-//! Recovering the directory of a server that does not run: with the settings that a start would
-//! use, and the store as the state machine.
+//! A new cluster out of the directory of a server that does not run, or out of a saved snapshot:
+//! with the settings that a start would use, and the store as the state machine.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use raft::bootstrap::ClusterId;
 use raft::node::Incarnation;
 use raft::storage::{
-    DataDirError, LogIo, LogOptions, Preallocation, QuorumLossError, QuorumLossRecovery,
-    RecoveryOptions, RecoveryReport, SnapshotOptions,
+    DataDirError, Gap, LogIo, LogOptions, Preallocation, QuorumLossError, QuorumLossRecovery,
+    RecoveryOptions, RecoveryReport, RestoreOptions, SnapshotFile, SnapshotOptions,
+    check_restore_target, restore_snapshot,
 };
 
 use super::error::ServeError;
 use super::options::log_options;
-use crate::config::Config;
+use crate::config::{Config, check_directory};
 use crate::store::{Store, StoreLimits};
+
+/// A new cluster skips at least so many log indexes and revisions, and fewer than twice as many.
+const GAP_MIN: u64 = 1_000_000_000;
+
+/// The gap is random, so that two clusters made of one snapshot do not use the same revisions.
+fn draw_gap() -> Result<Gap<Store>, ServeError> {
+    Ok(Gap { entries: GAP_MIN + getrandom::u64()? % GAP_MIN, skip: Store::skip_ahead })
+}
+
+fn offline_log_options(config: &Config) -> Result<LogOptions, ServeError> {
+    // Whatever a server of this configuration may risk, this is done once and for good.
+    let wal = wal::Options { fsync: wal::Fsync::Always, ..log_options(config)? };
+    Ok(LogOptions {
+        wal,
+        recent_bytes_max: 16 << 20,
+        preallocation: Preallocation::Inline,
+        snapshots: SnapshotOptions::default(),
+        log_io: LogIo::Inline,
+    })
+}
+
+/// The cluster that a restore has made.
+#[derive(Clone, Copy, Debug)]
+pub struct Restored {
+    /// Its id.
+    pub cluster_id: ClusterId,
+    /// How far its log index and its revision are above the saved ones.
+    pub gap: u64,
+}
+
+/// Checks that a snapshot can be restored into this directory, and changes nothing.
+///
+/// # Errors
+/// It is not empty or cannot be read, or a server would refuse its name.
+pub fn check_restore_directory(directory: &Path) -> Result<(), ServeError> {
+    check_directory(directory)?;
+    let name = |item: io::Result<fs::DirEntry>| Ok(item?.file_name().to_string_lossy().into());
+    let names: io::Result<Vec<String>> =
+        fs::read_dir(directory).and_then(|items| items.map(name).collect());
+    match names {
+        Ok(names) => Ok(check_restore_target(&directory.display().to_string(), &names)?),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(source) => Err(ServeError::Data { path: directory.to_path_buf(), source }),
+    }
+}
+
+/// Makes a cluster of one server out of a saved snapshot, in a directory that is empty or missing.
+///
+/// # Errors
+/// The directory is in use or not empty, the snapshot is damaged, or the disk failed.
+pub fn restore(
+    directory: &Path,
+    config: &Config,
+    snapshot: &SnapshotFile,
+    wanted: &RestoreOptions,
+) -> Result<Restored, ServeError> {
+    check_restore_directory(directory)?;
+    let options = offline_log_options(config)?;
+    let (incarnation, gap) = (Incarnation(getrandom::u64()?), draw_gap()?);
+    let failed = |source| ServeError::Data { path: directory.to_path_buf(), source };
+    let disk = wal::RealDisk::open(directory).map_err(failed)?;
+    let skipped = gap.entries;
+    let cluster_id = restore_snapshot(&disk, snapshot, wanted, &options, incarnation, gap)?;
+    Ok(Restored { cluster_id, gap: skipped })
+}
 
 /// A new cluster that was made out of a directory and does not count yet.
 #[derive(Debug)]
@@ -40,19 +107,17 @@ pub fn prepare_recovery(
         return Err(failed(io::ErrorKind::NotADirectory.into()));
     }
     let disk = wal::RealDisk::open(directory).map_err(failed)?;
-    // Whatever a server of this configuration may risk, this is done once and for good.
-    let wal = wal::Options { fsync: wal::Fsync::Always, ..log_options(config)? };
-    let options = LogOptions {
-        wal,
-        recent_bytes_max: 16 << 20,
-        preallocation: Preallocation::Inline,
-        snapshots: SnapshotOptions::default(),
-        log_io: LogIo::Inline,
-    };
+    let options = offline_log_options(config)?;
     let drawn = getrandom::u64()?;
     let empty = || Store::new(StoreLimits::default());
-    let recovery =
-        QuorumLossRecovery::prepare(disk, wanted, &options, empty, || Incarnation(drawn));
+    let recovery = QuorumLossRecovery::prepare(
+        disk,
+        wanted,
+        &options,
+        empty,
+        || Incarnation(drawn),
+        draw_gap()?,
+    );
     match recovery {
         Ok(recovery) => Ok(Recovery { recovery, directory: directory.to_path_buf() }),
         Err(error) => {

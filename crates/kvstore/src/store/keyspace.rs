@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// All keys of a store.
 ///
 /// Invariants:
-/// - `revision` grows by one with each command that changes keys;
+/// - `revision` grows by one with each command that changes keys, and never falls;
 /// - no key has a `mod_revision` above `revision`;
 /// - `live_bytes` is the sum of the lengths of all keys and values.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +45,14 @@ impl Keyspace {
     /// All changes of one command are made.
     pub(super) fn end_revision(&mut self) {
         self.revision = self.next_revision();
+    }
+
+    /// Raises the revision by `gap`. All revisions below count as compacted.
+    pub(super) fn skip_ahead(&mut self, gap: u64) {
+        self.revision.0 += gap;
+        if self.history.is_some() {
+            self.begin_history(HistoryStart::after(self.revision));
+        }
     }
 
     pub(super) fn records(&self) -> &Tree {

@@ -114,6 +114,13 @@ impl Store {
         self.applied = index;
     }
 
+    /// Raises the applied index and the revision by `gap`, for a new cluster that starts with this
+    /// state. Keys keep their revisions, and sessions their replies.
+    pub fn skip_ahead(&mut self, gap: u64) {
+        self.applied += gap;
+        self.keyspace.skip_ahead(gap);
+    }
+
     /// The index of the last entry that was applied.
     pub fn applied(&self) -> u64 {
         self.applied

@@ -30,6 +30,8 @@ pub(super) const INITIAL_CLUSTER: &str = "founding";
 pub(super) const REPLACED_IDENTITY_PREFIX: &str = "identity.before-";
 /// What the names of directories begin with that hold what counts since a recovery.
 pub(super) const RECOVERY_DIR_PREFIX: &str = "recovered-";
+/// Exists from the first step of a restore to the last, which renames it to the identity.
+pub(super) const RESTORE_MARKER: &str = "restoring";
 pub(super) const LOG: &str = "log";
 pub(super) const SNAPSHOTS: &str = "snapshots";
 
@@ -433,6 +435,15 @@ pub fn check_data_loss_marker(disk: &dyn Disk, log: Option<&dyn Disk>) -> Result
     Ok(())
 }
 
+/// Refuses the directory of a restore that did not come to its end.
+pub(super) fn check_no_unfinished_restore(disk: &dyn Disk) -> Result<(), DataDirError> {
+    let io = |source| DataDirError::Io { path: disk.path(""), source };
+    match disk.list().map_err(io)?.iter().any(|name| name == RESTORE_MARKER) {
+        true => Err(io(io::Error::other(error::UnfinishedRestore))),
+        false => Ok(()),
+    }
+}
+
 /// Who the server is whose directory this is; `None` if nothing in it says that it is anybody's.
 pub(super) fn find_identity(
     disk: &dyn Disk,
@@ -442,6 +453,7 @@ pub(super) fn find_identity(
     if IdentityFile::exists(disk).map_err(io)? {
         return Ok(Some(IdentityFile::open(disk)?));
     }
+    check_no_unfinished_restore(disk)?;
     let names = disk.list().map_err(io)?;
     let directories = disk.subdirectories().map_err(io)?;
     let has_file = |is_it: fn(&str) -> bool| names.iter().any(|name| is_it(name));

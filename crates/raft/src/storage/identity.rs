@@ -180,13 +180,16 @@ impl IdentityFile {
     pub(super) fn put(disk: &dyn Disk, identity: Identity) -> Result<Self, IdentityError> {
         let path = disk.path(NAME);
         let io = |source| IdentityError::Io { path: path.clone(), source };
-        let sectors = PLACES.into_iter().zip(1..);
-        let file = replace_file(disk, NAME, |file| {
-            let mut sectors = sectors.map(|(place, sequence)| (place, encode(sequence, &identity)));
-            sectors.try_for_each(|(place, sector)| wal::disk::write_all_at(file, &sector, place))
-        });
+        let file = replace_file(disk, NAME, |file| Self::write_new(file, &identity));
         let file = file.map_err(io)?;
         Ok(Self { file, path, sequence: 2, is_rotten: false, identity })
+    }
+
+    /// Writes both copies into a file that does not have its name yet.
+    pub(super) fn write_new(file: &dyn File, identity: &Identity) -> io::Result<()> {
+        PLACES.into_iter().zip(1..).try_for_each(|(place, sequence)| {
+            wal::disk::write_all_at(file, &encode(sequence, identity), place)
+        })
     }
 
     /// Reads the file and changes nothing in it.

@@ -13,6 +13,7 @@
 //! accused     only after another server took this directory for an older copy: who, and why
 //! suspect     only after a read of the log failed: segments that the next start reads in full
 //! lost-history    only after a lossy repair: the server must not start with what is left
+//! restoring   only while a snapshot is restored: no server starts; it becomes the identity
 //! snapshots/  the state machine at some indexes, each a file of its own
 //! ```
 //!
@@ -57,7 +58,10 @@ pub use inspect::DataDirReport;
 pub use log_io::{LogIo, Waker};
 pub use log_store::{LogError, LogFindings, LogOptions, LogStore, Preallocation, TornTail};
 pub use peer_epochs::{DirEpoch, EpochCheck, PeerEpochs};
-pub use quorum_loss::{QuorumLossError, QuorumLossRecovery, RecoveryOptions, RecoveryReport};
+pub use quorum_loss::{
+    Gap, QuorumLossError, QuorumLossRecovery, RecoveryOptions, RecoveryReport, RestoreOptions,
+    check_restore_target, restore_snapshot,
+};
 pub use rollback_reports::{RollbackReport, RollbackReports};
 pub use snapshot_export::{
     CORRUPT_RANGES_MAX, CorruptRange, SnapshotFile, SnapshotMetadata, SnapshotWriter,

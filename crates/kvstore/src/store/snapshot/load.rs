@@ -13,7 +13,9 @@ use crate::store::keyspace::Keyspace;
 use crate::store::record::Record;
 use crate::store::session::SessionRecord;
 use crate::store::tree::Records;
-use crate::store::{Applied, FeatureLevel, KeyState, Revision, SessionLimits, Store, StoreLimits};
+use crate::store::{
+    Applied, EntryRef, FeatureLevel, KeyState, Revision, SessionLimits, Store, StoreLimits,
+};
 
 /// What a snapshot of a store has in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +61,15 @@ impl SnapshotCounter {
     /// Takes the next record.
     pub fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
         self.read(record).map(|_| ())
+    }
+
+    /// Takes the next record, and returns its key if it is that of a live one.
+    pub(crate) fn take_key<'r>(
+        &mut self,
+        record: &'r [u8],
+    ) -> Result<Option<EntryRef<'r>>, RestoreError> {
+        let Parsed::Key(Key { key, value, state }, _) = self.read(record)? else { return Ok(None) };
+        Ok((state.version > 0).then_some(EntryRef { key, value, state }))
     }
 
     fn read<'r>(&mut self, record: &'r [u8]) -> Result<Parsed<'r>, RestoreError> {

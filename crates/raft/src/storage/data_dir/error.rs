@@ -136,7 +136,22 @@ pub(in super::super) fn other_log(found: LogId, expected: LogId) -> String {
     )
 }
 
+/// The cause in a [`DataDirError::Io`]: that enum is released, and gets no new variant.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "a restore into this directory did not finish, so it holds no cluster; run the same \
+     `kvctl snapshot restore` again, or empty the directory to do without the snapshot"
+)]
+pub(super) struct UnfinishedRestore;
+
 impl DataDirError {
+    /// Whether the directory is what an interrupted or failed restore has left.
+    #[must_use]
+    pub fn is_unfinished_restore(&self) -> bool {
+        let DataDirError::Io { source, .. } = self else { return false };
+        source.get_ref().is_some_and(|cause| cause.is::<UnfinishedRestore>())
+    }
+
     /// Whether this is damage to the data, rather than a mistake or a failure of the machine.
     #[must_use]
     pub fn is_damage(&self) -> bool {

@@ -23,120 +23,38 @@
 //! The state is what the newest whole snapshot and the log behind it give, all the log: which of
 //! its last entries were committed only the lost servers knew. It becomes a snapshot of the new
 //! cluster, whose log begins behind it. So no entry of the old cluster, and no configuration that
-//! lists its servers, is in the new one's log.
+//! lists its servers, is in the new one's log. Its indexes go on behind a [`Gap`].
+//!
+//! `restore` makes such a cluster out of a saved snapshot, in an empty directory.
 
+mod error;
+mod restore;
 mod surviving_state;
 mod target;
 
 use std::io;
 use std::sync::Arc;
 
-use wal::{BackupError, Disk};
+use wal::Disk;
 
 use super::atomic_file::lock_data_dir;
 use super::data_dir::{
     DataDirError, INITIAL_CLUSTER, LOCK, LOG, RECOVERY_DIR_PREFIX, REPLACED_IDENTITY_PREFIX,
-    find_active_dir, find_initial_cluster, read_initial_cluster, recovery_directory,
-    replaced_identity,
+    check_no_unfinished_restore, find_active_dir, find_initial_cluster, read_initial_cluster,
+    recovery_directory, replaced_identity,
 };
 use super::data_loss_marker::read_data_loss_marker;
 use super::identity::{Identity, IdentityError, IdentityFile, NAME, Stage};
-use super::log_store::{LogError, LogOptions};
-use super::snapshot_file::SnapshotError;
+use super::log_store::LogOptions;
 use crate::bootstrap::{ClusterId, InitialCluster};
-use crate::node::{
-    Boot, Configuration, ConfigurationError, Incarnation, Member, NodeId, Position, Term, Voter,
-};
-use crate::state_machine::{StateMachine, Undecodable};
+use crate::node::{Configuration, Incarnation, Member, NodeId, Position, Term};
+use crate::state_machine::StateMachine;
 use surviving_state::{RecoverySource, SurvivingState};
-use target::RecoveryTarget;
+use target::{InitialState, RecoveryTarget, cluster_of_one, first_identity};
 
-/// Why a directory was not recovered. Nothing that counts was changed.
-#[derive(Debug, thiserror::Error)]
-pub enum QuorumLossError {
-    /// It is no server's.
-    #[error("{path}: this is no server's data directory")]
-    NoServer {
-        /// The directory.
-        path: String,
-    },
-    /// It belongs to another cluster than was said.
-    #[error("{path}: this directory belongs to cluster {found:?}, not to {given:?}")]
-    OtherCluster {
-        /// The directory.
-        path: String,
-        /// Its cluster.
-        found: String,
-        /// The one that was named.
-        given: String,
-    },
-    /// Something that the new cluster needs cannot be read in it.
-    #[error("{path}: {what} cannot be read in it; say it: {option}")]
-    Unknown {
-        /// The directory.
-        path: String,
-        /// What it is.
-        what: &'static str,
-        /// How it is said.
-        option: &'static str,
-    },
-    /// It never had anything to serve.
-    #[error(
-        "{path}: {id} was not yet a working member of any cluster, so this directory holds nothing"
-    )]
-    NeverServed {
-        /// The directory.
-        path: String,
-        /// The server.
-        id: NodeId,
-    },
-    /// All that its cluster needs is in it.
-    #[error("{path}: {id} is the only voter of its cluster and its directory is whole")]
-    NotNeeded {
-        /// The directory.
-        path: String,
-        /// The server.
-        id: NodeId,
-    },
-    /// Nothing in it can be served.
-    #[error("{path}: nothing of it can be served: {why}")]
-    Nothing {
-        /// The directory.
-        path: String,
-        /// Why.
-        why: String,
-    },
-    /// It cannot be used or read.
-    #[error(transparent)]
-    DataDir(#[from] DataDirError),
-    /// An entry needs another version of this program.
-    #[error(transparent)]
-    Undecodable(#[from] Undecodable),
-    /// The server cannot be a cluster as it was described.
-    #[error("no cluster can be made of it: {0}")]
-    Members(#[from] ConfigurationError),
-    /// Its log cannot be copied to be worked on.
-    #[error("the log cannot be copied to be read: {0}")]
-    Copy(#[from] BackupError),
-}
-
-impl From<LogError> for QuorumLossError {
-    fn from(error: LogError) -> Self {
-        QuorumLossError::DataDir(error.into())
-    }
-}
-
-impl From<SnapshotError> for QuorumLossError {
-    fn from(error: SnapshotError) -> Self {
-        QuorumLossError::DataDir(error.into())
-    }
-}
-
-impl From<IdentityError> for QuorumLossError {
-    fn from(error: IdentityError) -> Self {
-        QuorumLossError::DataDir(error.into())
-    }
-}
+pub use error::QuorumLossError;
+pub use restore::{RestoreOptions, check_restore_target, restore_snapshot};
+pub use target::Gap;
 
 /// What the person who asks for a recovery says. What the directory says too must be the same.
 #[derive(Clone, Debug, Default)]
@@ -174,6 +92,8 @@ pub struct RecoveryReport {
     pub term: Term,
     /// The last entry of which the effect is kept.
     pub kept: Position,
+    /// How many indexes behind it the new cluster skips.
+    pub gap: u64,
     /// What of this directory is lost, and why, in words.
     pub losses: Vec<String>,
     /// Where what is replaced stays.
@@ -206,18 +126,20 @@ impl QuorumLossRecovery {
         options: &LogOptions,
         empty: impl FnOnce() -> M,
         draw: impl FnOnce() -> Incarnation,
+        gap: Gap<M>,
     ) -> Result<Self, QuorumLossError> {
         check_is_data_dir(disk.as_ref())?;
         let lock = Arc::new(lock_data_dir(disk.as_ref())?);
+        check_no_unfinished_restore(disk.as_ref())?;
         let old = OldServer::find(&disk, wanted)?;
-        let target = RecoveryTarget::open(&disk, old.recovery)?;
+        let (target, scratch) = RecoveryTarget::open(&disk, old.recovery)?;
         let source = RecoverySource {
             active_dir: Arc::clone(&old.active_dir),
-            scratch: &target.scratch,
+            scratch: &scratch,
             lock: &lock,
             options,
         };
-        let made = old.make_new(&source, &target, wanted, empty, draw);
+        let made = old.make_new(&source, &target, wanted, empty, draw, gap);
         match made {
             Ok((identity, report)) => {
                 Ok(Self { disk: Arc::clone(&disk), target, identity, report, _lock: lock })
@@ -369,6 +291,7 @@ impl OldServer {
         wanted: &RecoveryOptions,
         empty: impl FnOnce() -> M,
         draw: impl FnOnce() -> Incarnation,
+        gap: Gap<M>,
     ) -> Result<(Identity, RecoveryReport), QuorumLossError> {
         target.clear()?;
         let founders = self
@@ -389,16 +312,14 @@ impl OldServer {
         })?;
 
         let server = Member { id: self.id, incarnation: draw() };
-        let voters = vec![Voter { member: server, address: address.clone() }];
-        let configuration = Configuration::new(voters)?;
-        let initial_cluster = InitialCluster { name: self.cluster.clone(), configuration };
+        let initial_cluster = cluster_of_one(&self.cluster, server, &address)?;
         let new_cluster = initial_cluster.cluster_id();
         let SurvivingState { machine, position, snapshot, log, term, members, .. } = surviving;
-        let log_id = target.write(&initial_cluster, machine, position, term, source)?;
+        let skipped = gap.entries;
+        let state = InitialState { machine, position, term, gap };
+        let stage = target.write(&initial_cluster, state, source.lock, source.options)?;
 
-        let stage = Stage::Member { cluster: new_cluster, log: log_id };
-        let (boot, recovery) = (Boot(0), self.recovery);
-        let identity = Identity { member: server, boot, nonce: 0, stage, recovery, previous: None };
+        let identity = first_identity(server, stage, self.recovery);
         let report = RecoveryReport {
             before: self.member,
             server,
@@ -411,6 +332,7 @@ impl OldServer {
             log,
             term,
             kept: position,
+            gap: skipped,
             losses: self.losses,
             old_path: self.active_dir.path(""),
             new_path: target.path(),

@@ -12,7 +12,7 @@ use super::super::log_store::{LogError, LogOptions, LogStore, Preallocation, Sna
 use super::super::snapshot_file::SnapshotError;
 use super::super::snapshot_store::SnapshotStore;
 use super::super::unreadable_segments::UnreadableSegments;
-use super::QuorumLossError;
+use super::error::QuorumLossError;
 use crate::node::{
     Configuration, CorruptEntry, Entry, EntryKind, Fetch, FetchId, Index, Position, Term,
 };

@@ -1,47 +1,93 @@
-//! Where a recovery puts the new cluster: a directory of its own, in which nothing counts before
-//! the identity names it.
+//! Writes the new cluster of a recovery or a restore. Nothing of it counts before an identity names
+//! it.
 
 use std::io;
 use std::sync::Arc;
 
-use wal::{Disk, LogId};
+use wal::Disk;
 
 use super::super::data_dir::{
     DataDirError, LOG, SNAPSHOTS, recovery_directory, write_initial_cluster,
 };
+use super::super::identity::{Identity, Stage};
 use super::super::log_io::LogIo;
-use super::super::log_store::{LogError, LogStore, Preallocation, SnapshotBasis};
+use super::super::log_store::{LogError, LogOptions, LogStore, Preallocation, SnapshotBasis};
 use super::super::snapshot_store::SnapshotStore;
 use super::super::unreadable_segments::UnreadableSegments;
-use super::QuorumLossError;
-use super::surviving_state::RecoverySource;
+use super::error::QuorumLossError;
 use crate::bootstrap::InitialCluster;
-use crate::node::{Position, SnapshotPoint, Term};
+use crate::node::{Boot, Configuration, Index, Member, Position, SnapshotPoint, Term, Voter};
 use crate::state_machine::StateMachine;
 
 /// Where the log is copied to, to be worked on.
 const SCRATCH: &str = "scratch";
 
-/// The directory of a recovery.
+/// No cluster reaches a higher index or term, and counting on from one could overflow.
+const COUNTER_MAX: u64 = u64::MAX / 2;
+
+/// The log indexes that a new cluster skips. The old cluster may have gone on beyond the state that
+/// is kept, and a number that a client has from there must mean nothing in the new one.
+#[derive(Debug)]
+pub struct Gap<M> {
+    /// How many.
+    pub entries: u64,
+    /// Raises the machine's applied index by so many, and its own counters with it.
+    pub skip: fn(&mut M, u64),
+}
+
+/// What a new cluster starts with.
+pub(super) struct InitialState<M> {
+    pub(super) machine: M,
+    /// The last entry that the machine has applied.
+    pub(super) position: Position,
+    /// The highest term that is known.
+    pub(super) term: Term,
+    pub(super) gap: Gap<M>,
+}
+
+pub(super) fn cluster_of_one(
+    name: &str,
+    member: Member,
+    address: &str,
+) -> Result<InitialCluster, QuorumLossError> {
+    let configuration = Configuration::new(vec![Voter { member, address: address.to_owned() }])?;
+    Ok(InitialCluster { name: name.to_owned(), configuration })
+}
+
+/// The identity of a server that has not been started yet.
+pub(super) fn first_identity(member: Member, stage: Stage, recovery: u32) -> Identity {
+    Identity { member, boot: Boot(0), nonce: 0, stage, recovery, previous: None }
+}
+
+/// The directory of a new cluster.
 #[derive(Debug)]
 pub(super) struct RecoveryTarget {
     active_dir: Arc<dyn Disk>,
     log: Arc<dyn Disk>,
     snapshots: Arc<dyn Disk>,
-    pub(super) scratch: Arc<dyn Disk>,
+    scratch: Option<Arc<dyn Disk>>,
 }
 
 impl RecoveryTarget {
-    pub(super) fn open(disk: &Arc<dyn Disk>, recovery: u32) -> Result<Self, DataDirError> {
+    /// The directory of a recovery, and its scratch directory.
+    pub(super) fn open(
+        disk: &Arc<dyn Disk>,
+        recovery: u32,
+    ) -> Result<(Self, Arc<dyn Disk>), DataDirError> {
         let name = recovery_directory(recovery);
-        let open = || -> io::Result<Self> {
-            let active_dir = disk.subdirectory(&name)?;
-            let log = active_dir.subdirectory(LOG)?;
-            let snapshots = active_dir.subdirectory(SNAPSHOTS)?;
-            let scratch = active_dir.subdirectory(SCRATCH)?;
-            Ok(Self { active_dir, log, snapshots, scratch })
+        let open = || -> io::Result<_> {
+            let target = Self::at(disk.subdirectory(&name)?)?;
+            let scratch = target.active_dir.subdirectory(SCRATCH)?;
+            Ok((Self { scratch: Some(Arc::clone(&scratch)), ..target }, scratch))
         };
         open().map_err(|source| DataDirError::Io { path: disk.path(&name), source })
+    }
+
+    /// This very directory.
+    pub(super) fn at(active_dir: Arc<dyn Disk>) -> io::Result<Self> {
+        let log = active_dir.subdirectory(LOG)?;
+        let snapshots = active_dir.subdirectory(SNAPSHOTS)?;
+        Ok(Self { active_dir, log, snapshots, scratch: None })
     }
 
     pub(super) fn path(&self) -> String {
@@ -50,9 +96,13 @@ impl RecoveryTarget {
 
     /// Removes whatever is in it.
     pub(super) fn clear(&self) -> Result<(), DataDirError> {
-        [&self.active_dir, &self.log, &self.snapshots, &self.scratch]
-            .into_iter()
-            .try_for_each(empty)
+        empty(&self.active_dir)?;
+        self.clear_subdirectories()
+    }
+
+    /// Removes log and snapshots.
+    pub(super) fn clear_subdirectories(&self) -> Result<(), DataDirError> {
+        [&self.log, &self.snapshots].into_iter().chain(&self.scratch).try_for_each(empty)
     }
 
     /// Writes all that the new cluster starts with, and reads it back: a snapshot of the state, and
@@ -60,20 +110,29 @@ impl RecoveryTarget {
     pub(super) fn write<M: StateMachine>(
         &self,
         initial_cluster: &InitialCluster,
-        machine: M,
-        position: Position,
-        term: Term,
-        source: &RecoverySource<'_>,
-    ) -> Result<LogId, QuorumLossError> {
-        empty(&self.scratch)?;
+        state: InitialState<M>,
+        lock: &Arc<wal::Lock>,
+        options: &LogOptions,
+    ) -> Result<Stage, QuorumLossError> {
+        let InitialState { mut machine, mut position, term, gap } = state;
+        let index = position.index.0.saturating_add(gap.entries);
+        if index.max(term.0) > COUNTER_MAX {
+            let why = format!("no log can go on behind entry {position}");
+            return Err(QuorumLossError::Nothing { path: self.path(), why });
+        }
+        position.index = Index(index);
+        (gap.skip)(&mut machine, gap.entries);
+        assert_eq!(machine.applied(), position.index, "state and log must skip the same gap");
+
+        self.scratch.iter().try_for_each(empty)?;
         let disk = Arc::clone(&self.snapshots);
-        let store = SnapshotStore::new(disk, Arc::clone(source.lock), source.options.snapshots);
+        let store = SnapshotStore::new(disk, Arc::clone(lock), options.snapshots);
         let configuration = initial_cluster.configuration.clone();
         let image = machine.image();
         drop(machine);
         store.write::<M>(&SnapshotPoint { position, configuration }, image)?;
 
-        let mut options = source.options.clone();
+        let mut options = options.clone();
         (options.preallocation, options.log_io) = (Preallocation::Inline, LogIo::Inline);
         let log_id = LogStore::begin(Arc::clone(&self.log), &options, term, None)?;
         let none = UnreadableSegments::Segments(Vec::new());
@@ -89,7 +148,7 @@ impl RecoveryTarget {
         }
         log.close()?;
         write_initial_cluster(self.active_dir.as_ref(), initial_cluster)?;
-        Ok(log_id)
+        Ok(Stage::Member { cluster: initial_cluster.cluster_id(), log: log_id })
     }
 }
 

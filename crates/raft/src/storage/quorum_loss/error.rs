@@ -1,0 +1,105 @@
+//! Why no new cluster was made, of a directory or of a saved snapshot.
+
+use wal::BackupError;
+
+use super::super::data_dir::DataDirError;
+use super::super::identity::IdentityError;
+use super::super::log_store::LogError;
+use super::super::snapshot_file::SnapshotError;
+use crate::node::{ConfigurationError, NodeId};
+use crate::state_machine::Undecodable;
+
+/// Why a directory was not recovered or restored. Nothing that counts was changed.
+#[derive(Debug, thiserror::Error)]
+pub enum QuorumLossError {
+    /// It is no server's.
+    #[error("{path}: this is no server's data directory")]
+    NoServer {
+        /// The directory.
+        path: String,
+    },
+    /// It belongs to another cluster than was said.
+    #[error("{path}: this directory belongs to cluster {found:?}, not to {given:?}")]
+    OtherCluster {
+        /// The directory.
+        path: String,
+        /// Its cluster.
+        found: String,
+        /// The one that was named.
+        given: String,
+    },
+    /// Something that the new cluster needs cannot be read in it.
+    #[error("{path}: {what} cannot be read in it; say it: {option}")]
+    Unknown {
+        /// The directory.
+        path: String,
+        /// What it is.
+        what: &'static str,
+        /// How it is said.
+        option: &'static str,
+    },
+    /// It never had anything to serve.
+    #[error(
+        "{path}: {id} was not yet a working member of any cluster, so this directory holds nothing"
+    )]
+    NeverServed {
+        /// The directory.
+        path: String,
+        /// The server.
+        id: NodeId,
+    },
+    /// All that its cluster needs is in it.
+    #[error("{path}: {id} is the only voter of its cluster and its directory is whole")]
+    NotNeeded {
+        /// The directory.
+        path: String,
+        /// The server.
+        id: NodeId,
+    },
+    /// Nothing in it can be served.
+    #[error("{path}: nothing of it can be served: {why}")]
+    Nothing {
+        /// The directory.
+        path: String,
+        /// Why.
+        why: String,
+    },
+    /// A snapshot is restored only into an empty directory.
+    #[error("{path} is not empty: it contains {found:?}")]
+    NotEmpty {
+        /// The directory.
+        path: String,
+        /// One of its files or directories.
+        found: String,
+    },
+    /// It cannot be used or read.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// An entry needs another version of this program.
+    #[error(transparent)]
+    Undecodable(#[from] Undecodable),
+    /// The server cannot be a cluster as it was described.
+    #[error("no cluster can be made of it: {0}")]
+    Members(#[from] ConfigurationError),
+    /// Its log cannot be copied to be worked on.
+    #[error("the log cannot be copied to be read: {0}")]
+    Copy(#[from] BackupError),
+}
+
+impl From<LogError> for QuorumLossError {
+    fn from(error: LogError) -> Self {
+        QuorumLossError::DataDir(error.into())
+    }
+}
+
+impl From<SnapshotError> for QuorumLossError {
+    fn from(error: SnapshotError) -> Self {
+        QuorumLossError::DataDir(error.into())
+    }
+}
+
+impl From<IdentityError> for QuorumLossError {
+    fn from(error: IdentityError) -> Self {
+        QuorumLossError::DataDir(error.into())
+    }
+}

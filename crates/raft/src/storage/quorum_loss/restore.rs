@@ -1,0 +1,121 @@
+//! A cluster of one server out of a saved snapshot, in an empty directory.
+//!
+//! 1. The marker `restoring` is made durable. From here on no server starts on the directory.
+//! 2. Snapshot, log and `founding` are written, as a recovery writes them.
+//! 3. The identity is written into the marker, and the marker is renamed to `identity`.
+//!
+//! The last step is one rename, so marker and identity never exist together: what lies beside a
+//! marker was never served, and the next restore may remove it.
+
+use std::io;
+use std::sync::Arc;
+
+use wal::Disk;
+
+use super::super::atomic_file::lock_data_dir;
+use super::super::data_dir::{DataDirError, INITIAL_CLUSTER, LOCK, LOG, RESTORE_MARKER, SNAPSHOTS};
+use super::super::identity::{self, Identity, IdentityFile};
+use super::super::log_store::LogOptions;
+use super::super::snapshot_export::SnapshotFile;
+use super::error::QuorumLossError;
+use super::target::{Gap, InitialState, RecoveryTarget, cluster_of_one, first_identity};
+use crate::bootstrap::ClusterId;
+use crate::node::{Incarnation, Member, NodeId, Term};
+use crate::state_machine::StateMachine;
+
+/// What a new file system has at its root.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// The cluster that a restore makes.
+#[derive(Clone, Debug)]
+pub struct RestoreOptions {
+    /// Its name.
+    pub cluster: String,
+    /// Its only server.
+    pub id: NodeId,
+    /// Where others reach that server.
+    pub address: String,
+}
+
+/// Checks that a directory with these entries is empty, or is what an unfinished restore has left.
+///
+/// # Errors
+/// [`QuorumLossError::NotEmpty`].
+pub fn check_restore_target(path: &str, names: &[String]) -> Result<(), QuorumLossError> {
+    let is_marked = names.iter().any(|name| name == RESTORE_MARKER);
+    let is_foreign = |name: &&String| match name.as_str() {
+        LOCK | LOST_AND_FOUND | RESTORE_MARKER => false,
+        LOG | SNAPSHOTS | INITIAL_CLUSTER => !is_marked,
+        other => !is_marked || other.strip_suffix(".new") != Some(INITIAL_CLUSTER),
+    };
+    match names.iter().filter(is_foreign).min() {
+        Some(found) => Err(QuorumLossError::NotEmpty { path: path.into(), found: found.clone() }),
+        None => Ok(()),
+    }
+}
+
+/// Makes the data directory of a new cluster with the state of a snapshot, and returns the
+/// cluster's id.
+///
+/// # Errors
+/// The directory is in use or not empty, the snapshot is damaged, or the disk failed. Then the
+/// directory is as it was, or no server starts on it, or (if only the last sync failed) it is
+/// whole.
+pub fn restore_snapshot<M: StateMachine>(
+    disk: &Arc<dyn Disk>,
+    snapshot: &SnapshotFile,
+    wanted: &RestoreOptions,
+    options: &LogOptions,
+    incarnation: Incarnation,
+    gap: Gap<M>,
+) -> Result<ClusterId, QuorumLossError> {
+    let io = |source| DataDirError::Io { path: disk.path(""), source };
+    let server = Member { id: wanted.id, incarnation };
+    let initial_cluster = cluster_of_one(&wanted.cluster, server, &wanted.address)?;
+    let lock = Arc::new(lock_data_dir(disk.as_ref())?);
+    let names = [disk.list().map_err(io)?, disk.subdirectories().map_err(io)?].concat();
+    check_restore_target(&disk.path(""), &names)?;
+    mark(disk.as_ref(), &names).map_err(io)?;
+
+    let target = RecoveryTarget::at(Arc::clone(disk)).map_err(io)?;
+    target.clear_subdirectories()?;
+    let state = read_state(snapshot, gap)?;
+    let stage = target.write(&initial_cluster, state, &lock, options).inspect_err(|_| {
+        // A full disk gets its space back. If this fails too, the next restore clears it.
+        let _ = target.clear_subdirectories();
+    })?;
+    commit(disk.as_ref(), &first_identity(server, stage, 0)).map_err(io)?;
+    Ok(initial_cluster.cluster_id())
+}
+
+fn read_state<M: StateMachine>(
+    snapshot: &SnapshotFile,
+    gap: Gap<M>,
+) -> Result<InitialState<M>, QuorumLossError> {
+    let mut position = snapshot.metadata().position;
+    let machine = snapshot.read_state(|input| {
+        let machine = M::restore(input)?;
+        match machine.applied() == position.index {
+            true => Ok(machine),
+            false => Err(io::Error::other("its state is not of the entry that its header names")),
+        }
+    })?;
+    // A stale snapshot may be older than the first entry, and only index 0 has term 0.
+    position.term = position.term.max(Term(1));
+    Ok(InitialState { machine, position, term: position.term, gap })
+}
+
+fn mark(disk: &dyn Disk, names: &[String]) -> io::Result<()> {
+    if !names.iter().any(|name| name == RESTORE_MARKER) {
+        disk.create(RESTORE_MARKER)?.sync_all()?;
+    }
+    disk.sync()
+}
+
+fn commit(disk: &dyn Disk, identity: &Identity) -> io::Result<()> {
+    let marker = disk.open(RESTORE_MARKER)?;
+    IdentityFile::write_new(marker.as_ref(), identity)?;
+    marker.sync_all()?;
+    disk.rename(RESTORE_MARKER, identity::NAME)?;
+    disk.sync()
+}
