@@ -206,6 +206,11 @@ impl CommandContext {
         self.confirmation == Confirmation::AssumeYes
     }
 
+    /// Whether nothing but data and errors is to be printed.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.verbosity == Verbosity::Quiet
+    }
+
     /// How answers are printed.
     pub(crate) fn format(&self) -> Format {
         self.format

@@ -21,6 +21,8 @@ pub(crate) struct Failure {
     verbatim: Vec<String>,
     /// The id under which a write can be repeated.
     request: Option<String>,
+    /// The line from which an import can go on.
+    next_line: Option<u64>,
 }
 
 impl Failure {
@@ -32,6 +34,7 @@ impl Failure {
             details: Vec::new(),
             verbatim: Vec::new(),
             request: None,
+            next_line: None,
         }
     }
 
@@ -75,6 +78,12 @@ impl Failure {
     /// The same, with the id under which the write can be repeated.
     pub(crate) fn request(mut self, id: impl Into<String>) -> Failure {
         self.request = Some(id.into());
+        self
+    }
+
+    /// The same, with the line from which an import can go on.
+    pub(crate) fn next_line(mut self, line: u64) -> Failure {
+        self.next_line = Some(line);
         self
     }
 
@@ -148,6 +157,9 @@ impl Failure {
         });
         if let (Some(object), Some(request)) = (error.as_object_mut(), &self.request) {
             object.insert("request".to_owned(), Value::String(request.clone()));
+        }
+        if let (Some(object), Some(line)) = (error.as_object_mut(), self.next_line) {
+            object.insert("next_line".to_owned(), line.into());
         }
         json!({ "error": error })
     }

@@ -27,6 +27,7 @@ mod context;
 mod demo;
 mod exit;
 mod failure;
+mod file_kind;
 mod help;
 mod invocation;
 mod output;
@@ -37,6 +38,7 @@ mod runtime;
 mod shell;
 mod signals;
 mod snapshot;
+mod text_lines;
 mod wal;
 
 use std::io::Write;

@@ -322,7 +322,9 @@ impl<'c> CommandLine<'c> {
 
     /// `get app/ --prefix`, as other stores have it, is `get --prefix=app/`.
     fn give_prefix_its_value(&mut self) {
-        let [operand] = self.operands()[..] else { return };
+        let operands = self.operands();
+        let are_all = operands.len() == self.command.get_positionals().count();
+        let Some(&operand) = operands.last().filter(|_| are_all) else { return };
         let is_prefix =
             |(role, word): &(Role, OsString)| *role == Role::Option && word == "--prefix";
         let Some(at) = self.words.iter().position(is_prefix) else { return };

@@ -4,6 +4,7 @@
 mod cluster;
 mod command_line;
 mod commands;
+mod key_transfer;
 mod other_stores;
 mod recovery;
 mod target;
@@ -26,7 +27,11 @@ pub(crate) use commands::{
     BenchArgs, BenchOperation, BenchTarget, CasArgs, CompletionsArgs, DelArgs, DemoArgs, GetArgs,
     HelpArgs, LogArgs, ServeArgs, SetArgs, ShowArgs,
 };
-pub(crate) use recovery::{RecoverArgs, SaveArgs, SnapshotArgs, SnapshotCommand};
+pub(crate) use key_transfer::{ExportArgs, ImportArgs};
+pub(crate) use recovery::{
+    RecoverArgs, RestoreArgs, SaveArgs, SnapshotArgs, SnapshotCommand, SnapshotFileArgs,
+    SnapshotShowArgs,
+};
 pub(crate) use target::{Target, target_of};
 pub(crate) use values::ValueSource;
 pub(crate) use wal::{DumpArgs, LogLocationArgs, RepairArgs, WalArgs, WalCommand};
@@ -169,8 +174,12 @@ Examples:
     Member(MemberArgs),
     /// Show who leads, and hand leadership over
     Leader(LeaderArgs),
-    /// Save the state of the cluster to a file, and look at such files
+    /// Save the state of the cluster to a file, look at it, and restore it
     Snapshot(SnapshotArgs),
+    /// Print all keys, or those with a prefix, as JSON lines
+    Export(ExportArgs),
+    /// Write the keys of JSON lines into the cluster
+    Import(ImportArgs),
     /// Make a cluster of one out of the last server of a cluster that is lost
     Recover(RecoverArgs),
     /// Look at the log of a server that does not run, check it, or repair it
@@ -202,7 +211,7 @@ ends.")]
 pub(crate) const GROUPS: [(&str, &[&str]); 5] = [
     ("Data", &["get", "set", "del", "cas", "show"]),
     ("Cluster", &["status", "log", "serve", "member", "leader"]),
-    ("Repair kit", &["snapshot", "wal", "recover"]),
+    ("Repair kit", &["snapshot", "export", "import", "wal", "recover"]),
     ("Try it", &["demo", "shell", "bench"]),
     ("Help", &["help", "completions", "version"]),
 ];

@@ -20,8 +20,8 @@ const COMMANDS: [(&[&str], &str); 25] = [
     (&["expire", "ttl", "setex"], "keys do not expire here; delete them: kvctl del KEY"),
     (&["watch", "subscribe", "monitor"], "keys cannot be watched; read again: kvctl get KEY"),
     (&["move-leader", "step-down", "stepdown", "failover"], "kvctl leader transfer"),
-    (&["backup", "save", "bgsave", "export"], "kvctl snapshot save FILE"),
-    (&["restore", "import"], "no command makes a cluster of a snapshot; see kvctl help recovery"),
+    (&["backup", "save", "bgsave", "dump"], "kvctl snapshot save FILE"),
+    (&["restore", "load"], "kvctl snapshot restore FILE --id ID, or kvctl import FILE"),
     (&["compact", "compaction", "defrag", "alarm"], "nothing to do: servers shorten their logs"),
     (&["user", "role", "auth", "acl"], "there are no users: whoever reaches a server may do all"),
     (&["server", "start", "agent", "run"], "kvctl serve --id ID"),
@@ -34,7 +34,7 @@ const FIRST_COMER: &str =
     "there are no locks among clients; the first to come: kvctl set KEY NAME --if-absent";
 
 /// Options of other stores' tools, and what to type here.
-const OPTIONS: [(&[&str], &str); 10] = [
+const OPTIONS: [(&[&str], &str); 13] = [
     (&["--ttl", "--lease", "--expire", "-t"], "keys do not expire here"),
     (&["--value"], "the value follows the key: kvctl set KEY VALUE"),
     (&["--consistency", "--serializable"], "reads see every write, unless --stale is given"),
@@ -44,6 +44,9 @@ const OPTIONS: [(&[&str], &str); 10] = [
     (&["--recurse", "-recurse", "--recursive", "-r", "-R"], "here that is --prefix PREFIX"),
     (&["--from-key"], "here that is --range FROM TO"),
     (&["--host", "--http-addr", "-http-addr", "--server", "-p"], "here that is -e HOST:PORT"),
+    (&["--data-dir"], "here that is --data DIR"),
+    (&["--name"], "here that is --id ID"),
+    (&["--initial-cluster"], "the configuration file lists the servers: kvctl help config"),
     (&["--command-timeout", "--dial-timeout"], "here that is --timeout DURATION"),
 ];
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use super::key_transfer::PrefixArgs;
 use super::values;
 use super::wal::LogLocationArgs;
 
@@ -53,10 +54,11 @@ Examples:
   kvctl snapshot save monday.snapshot
   kvctl snapshot inspect monday.snapshot
   kvctl snapshot verify monday.snapshot
+  kvctl snapshot show monday.snapshot app/
+  kvctl snapshot restore monday.snapshot --data data/s1 --id s1
 
 A snapshot is the whole state at one moment. The file has the format of a server's own, so those in
-its directory can be looked at too. It is for keeping and for reading: no command makes a cluster of
-one."
+its directory can be looked at too. More: kvctl help backup."
 )]
 pub(crate) struct SnapshotArgs {
     #[command(subcommand)]
@@ -68,6 +70,10 @@ pub(crate) struct SnapshotArgs {
 pub(crate) enum SnapshotCommand {
     /// Save the state of the cluster to a file
     Save(SaveArgs),
+    /// Make a new cluster of one server out of a snapshot
+    Restore(RestoreArgs),
+    /// Print the keys in a snapshot as JSON lines
+    Show(SnapshotShowArgs),
     /// Show what a snapshot stands for and what is in it
     #[command(after_help = "\
 Examples:
@@ -114,6 +120,61 @@ pub(crate) struct SaveArgs {
     /// Take the state of any server as it is, even if it is behind
     #[arg(long)]
     pub(crate) stale: bool,
+}
+
+/// `snapshot restore`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  kvctl snapshot restore monday.snapshot --data data/s1 --id s1
+  kvctl snapshot restore monday.snapshot --data copy --id s1 --cluster copy --addr 127.0.0.1:11000
+  gunzip -c monday.snapshot.gz | kvctl snapshot restore - --data data/s1 --id s1
+
+Restore on one server only: the others start empty and join it, with the commands that this prints.
+The configured servers are asked first, and none may belong to a cluster of this name. If it is
+interrupted, run it again. More: kvctl help backup.")]
+pub(crate) struct RestoreArgs {
+    /// The snapshot; - is standard input
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// The data directory, which must be empty or missing [default: node.data of the configuration]
+    #[arg(long, value_name = "DIR", env = "KVCTL_DATA", hide_env_values = true)]
+    pub(crate) data: Option<PathBuf>,
+    /// The server that will run on it
+    #[arg(long, value_name = "ID")]
+    pub(crate) id: String,
+    /// The name of the new cluster [default: that of the configuration]
+    #[arg(long, value_name = "NAME", value_parser = cluster_name)]
+    pub(crate) cluster: Option<String>,
+    /// Where others reach the server [default: what the configuration says of it]
+    #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
+    pub(crate) addr: Option<String>,
+    /// Go on although a cluster of this name answers
+    #[arg(long)]
+    pub(crate) force: bool,
+}
+
+fn cluster_name(name: &str) -> Result<String, String> {
+    kvstore::config::check_cluster_name(name).map(|()| name.to_owned())
+}
+
+/// `snapshot show`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  kvctl snapshot show monday.snapshot
+  kvctl snapshot show monday.snapshot app/ -o table
+  kvctl snapshot show monday.snapshot app/ | kvctl import -
+
+The lines are those of export. The whole file is checked first: if its state is damaged, no key is
+printed, and this ends with 10.")]
+pub(crate) struct SnapshotShowArgs {
+    /// The snapshot; - is standard input
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// Which keys
+    #[command(flatten)]
+    pub(crate) keys: PrefixArgs,
 }
 
 /// A file to look at.

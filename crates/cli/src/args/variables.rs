@@ -34,7 +34,7 @@ fn counts(argument: &Arg, line: &CommandLine<'_>) -> bool {
         return false;
     }
     let asks_a_cluster = match line.path() {
-        ["snapshot", "inspect" | "verify"] => false,
+        ["snapshot", "inspect" | "verify" | "show" | "restore"] => false,
         // It has a cluster of its own, but waits for it like any other.
         ["demo"] => name != "KVCTL_ENDPOINTS",
         [command, ..] => matches!(target_of(command), Some(Target::Cluster | Target::Prompt)),

@@ -14,7 +14,7 @@ use crate::requests::Selection;
 
 /// What is shown of each key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shown {
+pub(crate) enum Shown {
     /// The key and its value.
     Value,
     /// The key.
@@ -73,7 +73,8 @@ async fn print_as_they_arrive(
     Ok(stream.has_more())
 }
 
-fn print_line(
+/// One key as one line.
+pub(crate) fn print_line(
     out: &mut impl Write,
     format: Format,
     entry: &KeyValue,
@@ -112,7 +113,7 @@ fn value_of(entry: &KeyValue, shown: Shown) -> Option<&[u8]> {
 }
 
 /// An empty table for such keys.
-pub(super) fn table(shown: Shown) -> Table {
+pub(crate) fn table(shown: Shown) -> Table {
     let table = match shown {
         Shown::Value => Table::new(&["key", "value", "version", "created", "changed"]),
         Shown::Key => Table::new(&["key", "version", "created", "changed"]),
@@ -121,7 +122,7 @@ pub(super) fn table(shown: Shown) -> Table {
 }
 
 /// A key as a row of that table.
-pub(super) fn row(entry: &KeyValue, shown: Shown) -> Vec<String> {
+pub(crate) fn row(entry: &KeyValue, shown: Shown) -> Vec<String> {
     let mut row = vec![output::visible_short(&entry.key)];
     row.extend(value_of(entry, shown).map(output::visible_short));
     row.extend([

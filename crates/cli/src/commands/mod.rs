@@ -1,9 +1,11 @@
 //! The commands that talk to a cluster, one file for each kind.
 
 mod event_writer;
+mod export;
 mod get;
+mod import;
 mod interrupted;
-mod keys;
+pub(crate) mod keys;
 mod leader;
 pub(crate) mod log;
 mod member;
@@ -44,6 +46,7 @@ pub(crate) async fn run_until(
     let undertaking = Undertaking::new(context, &command);
     let result = match command {
         Command::Bench(args) => bench::run(context, args, given_up).await,
+        Command::Import(args) => import::run(context, args, given_up).await,
         command => tokio::select! {
             result = run(context, command) => result,
             () = given_up => Err(undertaking.given_up(context)),
@@ -86,6 +89,8 @@ async fn run(context: &CommandContext, command: Command) -> Result<(), Failure> 
         Command::Leader(args) => leader::run(context, args).await,
         Command::Snapshot(args) => snapshot::run(context, args.command).await,
         Command::Bench(args) => bench::run(context, args, std::future::pending()).await,
+        Command::Export(args) => export::run(context, args).await,
+        Command::Import(args) => import::run(context, args, std::future::pending()).await,
         Command::Help(args) if args.topic.is_empty() && context.invocation().is_at_prompt() => {
             context.print(&help::at_prompt())
         }

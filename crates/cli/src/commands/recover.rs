@@ -228,6 +228,7 @@ fn lines(report: &RecoveryReport) -> Vec<String> {
         "becomes    a cluster of {} alone, at {address}, with the id {}",
         server.id, report.new_cluster
     ));
+    lines.push(format!("skips      {} log indexes and revisions", report.gap));
     lines.push(format!(
         "never      start the other servers with their old directories again: a majority of them \
          would be the old {cluster}, and serve what is there"
@@ -292,6 +293,7 @@ impl Answer for RecoveryResult {
             "log_last": report.log.map(|(_, last)| position(last)),
             "term": report.term.0,
             "kept": position(report.kept),
+            "gap": report.gap,
             "losses": report.losses,
             "backup": report.old_path,
             "new": report.new_path,

@@ -192,6 +192,7 @@ impl From<ServeError> for Failure {
     fn from(error: ServeError) -> Failure {
         let exit = match &error {
             damage if damage.is_damage() => Exit::Damaged,
+            ServeError::DataDir(error) if error.is_unfinished_restore() => Exit::Refused,
             ServeError::Config(_)
             | ServeError::Id(_)
             | ServeError::NoAddress { .. }

@@ -14,7 +14,7 @@ struct Topic {
 }
 
 /// The topics, in the order in which they are listed.
-const TOPICS: [Topic; 9] = [
+const TOPICS: [Topic; 10] = [
     Topic {
         name: "consistency",
         about: "what a read may return, and what an acknowledged write is worth",
@@ -50,6 +50,11 @@ const TOPICS: [Topic; 9] = [
         name: "events",
         about: "what servers tell while they run, word by word",
         text: || include_str!("events.txt").to_owned(),
+    },
+    Topic {
+        name: "backup",
+        about: "save and restore a cluster, export and import keys",
+        text: || include_str!("backup.txt").to_owned(),
     },
     Topic {
         name: "recovery",

@@ -7,13 +7,15 @@ use kvstore::read_summary;
 use kvstore::store::SnapshotSummary;
 use raft::storage::{CORRUPT_RANGES_MAX, CorruptRange, SnapshotError, SnapshotFile};
 use serde_json::{Value, json};
-use wal::ReadOnlyDisk;
+use wal::{Disk, ReadOnlyDisk};
 
 use super::unnamed::{self, Unnamed};
 use super::{Described, print};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::file_kind::FileKind;
 use crate::output::{Answer, Format};
+use crate::quote::quoted;
 
 /// The directory that a file is in, and its name there.
 pub(super) fn split(path: &Path) -> Result<(&Path, &str), Failure> {
@@ -23,23 +25,54 @@ pub(super) fn split(path: &Path) -> Result<(&Path, &str), Failure> {
     Ok((parent.unwrap_or(Path::new(".")), name))
 }
 
-fn open(path: &Path) -> Result<SnapshotFile, Failure> {
+/// `piped` is the command that was given the file, with `-` for it.
+fn open(path: &Path, piped: &str) -> Result<SnapshotFile, Failure> {
     if unnamed::is_meant(path) {
         let disk = Unnamed::of_stdin()?;
-        return SnapshotFile::open(&*disk, unnamed::NAME).map_err(|error| failure(&error));
+        return open_on(&*disk, unnamed::NAME, path, piped);
     }
     let (parent, name) = split(path)?;
     // What is no file, or cannot be read, is not damaged.
     let readable = std::fs::File::open(path).and_then(|file| file.metadata());
     let metadata = readable.map_err(|error| Failure::file("read", path, &error))?;
     if !metadata.is_file() {
-        return Err(Failure::new(Exit::Unexpected, format!("{} is no file", path.display())));
+        return Err(Failure::new(Exit::Unexpected, format!("{} is no file", path.display()))
+            .detail(format!("a pipe is read as standard input: {piped}")));
     }
     let disk = ReadOnlyDisk::open(parent).map_err(|error| Failure::file("read", path, &error))?;
-    SnapshotFile::open(&*disk, name).map_err(|error| failure(&error))
+    open_on(&*disk, name, path, piped)
 }
 
-fn failure(error: &SnapshotError) -> Failure {
+/// Opens a snapshot, or says what the file is instead.
+fn open_on(disk: &dyn Disk, name: &str, path: &Path, piped: &str) -> Result<SnapshotFile, Failure> {
+    SnapshotFile::open(disk, name).map_err(|error| {
+        let (failure, mut head) = (failure(&error), [0; 512]);
+        let read = disk.open(name).and_then(|file| file.read_at(&mut head, 0));
+        match FileKind::detect(&head) {
+            _ if failure.exit() != Exit::Damaged => failure,
+            Some(FileKind::Snapshot) => failure.detail(
+                "it was cut short or changed, as a copy in text mode does; take another copy",
+            ),
+            Some(kind) => kind.explain(path, piped).into_iter().fold(failure, Failure::detail),
+            None if matches!(read, Ok(0)) => failure.detail("it is empty"),
+            None => failure.detail("snapshots are made by: kvctl snapshot save FILE"),
+        }
+    })
+}
+
+/// Opens a snapshot and checks every byte of its state.
+pub(super) fn open_checked(
+    path: &Path,
+    piped: &str,
+) -> Result<(SnapshotFile, SnapshotSummary), Failure> {
+    let file = open(path, piped)?;
+    let summary = summary(&file, path).map_err(|failure| {
+        failure.detail(format!("all that is wrong with it: kvctl snapshot verify {}", quoted(path)))
+    })?;
+    Ok((file, summary))
+}
+
+pub(super) fn failure(error: &SnapshotError) -> Failure {
     let exit = match error {
         SnapshotError::Damaged { .. } => Exit::Damaged,
         SnapshotError::Exhausted { .. }
@@ -69,7 +102,7 @@ fn summary(file: &SnapshotFile, path: &Path) -> Result<SnapshotSummary, Failure>
 
 /// `kvctl snapshot inspect`.
 pub(super) fn inspect(format: Format, path: &Path) -> Result<(), Failure> {
-    let file = open(path)?;
+    let file = open(path, "kvctl snapshot inspect -")?;
     let read = summary(&file, path);
     let summary = read.as_ref().ok().copied();
     let described =
@@ -111,7 +144,7 @@ impl Answer for VerifyReport {
 
 /// `kvctl snapshot verify`.
 pub(super) fn verify(format: Format, path: &Path) -> Result<(), Failure> {
-    let file = open(path)?;
+    let file = open(path, "kvctl snapshot verify -")?;
     let corrupt_ranges = file.corrupt_ranges();
     let count = corrupt_ranges.len();
     let shown = path.display().to_string();

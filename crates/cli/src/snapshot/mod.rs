@@ -1,8 +1,11 @@
-//! `snapshot`: the state of a cluster as a file, and looking at such files. Only saving needs a
-//! server.
+//! `snapshot`: the state of a cluster as a file, looking at such files, and restoring one. Only
+//! saving needs a server.
 
 mod file;
+mod next_steps;
+mod restore;
 mod save;
+mod show;
 mod unnamed;
 
 use std::io::{self, Write};
@@ -11,7 +14,7 @@ use kvstore::store::SnapshotSummary;
 use raft::storage::SnapshotMetadata;
 use serde_json::{Map, Value, json};
 
-use crate::args::{Global, SnapshotCommand};
+use crate::args::{Global, SnapshotCommand, SnapshotFileArgs, SnapshotShowArgs};
 use crate::context::{CommandContext, Stdin};
 use crate::failure::Failure;
 use crate::output::{self, Answer, Format};
@@ -21,6 +24,8 @@ pub(crate) fn offline(global: &Global, command: SnapshotCommand) -> Result<(), F
     match command {
         SnapshotCommand::Inspect(args) => file::inspect(global.output, &args.file),
         SnapshotCommand::Verify(args) => file::verify(global.output, &args.file),
+        SnapshotCommand::Show(args) => show::show(global.output, args),
+        SnapshotCommand::Restore(args) => restore::run(global, args),
         SnapshotCommand::Save(_) => Err(Failure::usage("to save a snapshot takes a server")),
     }
 }
@@ -29,13 +34,19 @@ pub(crate) fn offline(global: &Global, command: SnapshotCommand) -> Result<(), F
 pub(crate) async fn run(context: &CommandContext, command: SnapshotCommand) -> Result<(), Failure> {
     match command {
         SnapshotCommand::Save(args) => save::save(context, args).await,
-        SnapshotCommand::Inspect(args) | SnapshotCommand::Verify(args)
-            if unnamed::is_meant(&args.file) && context.stdin() == Stdin::Taken =>
+        SnapshotCommand::Restore(_) => {
+            Err(Failure::usage("this works on the command line only, not in a shell of kvctl"))
+        }
+        SnapshotCommand::Inspect(SnapshotFileArgs { file })
+        | SnapshotCommand::Verify(SnapshotFileArgs { file })
+        | SnapshotCommand::Show(SnapshotShowArgs { file, .. })
+            if unnamed::is_meant(&file) && context.stdin() == Stdin::Taken =>
         {
             Err(Failure::usage("`-` is standard input, which the shell itself is reading"))
         }
         SnapshotCommand::Inspect(args) => file::inspect(context.format(), &args.file),
         SnapshotCommand::Verify(args) => file::verify(context.format(), &args.file),
+        SnapshotCommand::Show(args) => show::show(context.format(), args),
     }
 }
 

@@ -1,0 +1,93 @@
+//! `export`: the keys of one revision as JSON lines. A server ends a scan that its client stops
+//! reading, and no second scan has the same revision. So the scan never waits long for the reader
+//! of standard output: what a slow reader has not taken goes to a temporary file.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
+use std::time::{Duration, Instant};
+
+use kvstore::ListStream;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::timeout;
+
+use super::keys::{self, Shown};
+use crate::args::ExportArgs;
+use crate::context::CommandContext;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::Format;
+use crate::requests::Selection;
+
+const CHUNK_BYTES: usize = 1 << 20;
+/// A reader that takes longer for a chunk is slow. Servers wait 30 s.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// `kvctl export`.
+pub(super) async fn run(context: &CommandContext, args: ExportArgs) -> Result<(), Failure> {
+    let start = Instant::now();
+    let prefix = args.keys.into_prefix();
+    let list = context.client().list(&prefix);
+    let mut stream = context.stream(&Selection::Prefix(prefix), list).await?;
+    let printed = print_all(&mut stream, |stream| context.trace(stream.revision(), start)).await;
+    printed.map_err(|failure| failure.detail("the output is incomplete; run the export again"))
+}
+
+async fn print_all(
+    stream: &mut ListStream,
+    on_received: impl Fn(&ListStream),
+) -> Result<(), Failure> {
+    while let Some(chunk) = next_chunk(stream).await? {
+        let mut printing = print(chunk);
+        let Ok(printed) = timeout(CHUNK_TIMEOUT, &mut printing).await else {
+            let rest = spool(stream).await?;
+            on_received(stream);
+            printing.await.map_err(io::Error::other)??;
+            return print_spooled(rest).await;
+        };
+        printed.map_err(io::Error::other)??;
+    }
+    on_received(stream);
+    Ok(())
+}
+
+/// Whole lines; `None` behind the last one.
+async fn next_chunk(stream: &mut ListStream) -> Result<Option<Vec<u8>>, Failure> {
+    let mut chunk = Vec::new();
+    while chunk.len() < CHUNK_BYTES
+        && let Some(entry) = stream.next().await?
+    {
+        keys::print_line(&mut chunk, Format::Jsonl, &entry, Shown::Value)?;
+    }
+    Ok((!chunk.is_empty()).then_some(chunk))
+}
+
+/// On another thread, so that the scan and Ctrl-C do not wait for the reader.
+fn print(chunk: Vec<u8>) -> JoinHandle<io::Result<()>> {
+    spawn_blocking(move || io::stdout().write_all(&chunk).and_then(|()| io::stdout().flush()))
+}
+
+/// The rest of the scan, in a file without a name.
+async fn spool(stream: &mut ListStream) -> Result<File, Failure> {
+    let mut file = tempfile::tempfile().map_err(spool_failed)?;
+    while let Some(chunk) = next_chunk(stream).await? {
+        file.write_all(&chunk).map_err(spool_failed)?;
+    }
+    file.rewind().map_err(spool_failed)?;
+    Ok(file)
+}
+
+async fn print_spooled(file: File) -> Result<(), Failure> {
+    loop {
+        let mut chunk = Vec::new();
+        if (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk).map_err(spool_failed)? == 0 {
+            return Ok(());
+        }
+        print(chunk).await.map_err(io::Error::other)??;
+    }
+}
+
+fn spool_failed(error: io::Error) -> Failure {
+    let directory = std::env::temp_dir();
+    let what = format!("cannot keep lines for a slow reader in {}: {error}", directory.display());
+    Failure::new(Exit::Unexpected, what).detail("TMPDIR names another directory")
+}

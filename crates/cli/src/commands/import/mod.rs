@@ -1,0 +1,206 @@
+//! `import`: JSON lines into a running cluster. A regular file is read up to three times: to check
+//! it, to compare it with the cluster if a user is to be asked, and to write it. A stream is read
+//! once.
+
+mod pipeline;
+mod record;
+mod request;
+mod source;
+
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use serde_json::{Value, json};
+
+use crate::args::ImportArgs;
+use crate::context::{CommandContext, ask, can_ask};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::Answer;
+use pipeline::{Counts, Pipeline};
+use request::{Action, OwnRevisions};
+use source::Source;
+
+/// How long Ctrl-C waits for the writes in flight, so that their outcome is known.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+const NOTHING_WRITTEN: &str = "nothing was written";
+
+/// `kvctl import`.
+pub(super) async fn run(
+    context: &CommandContext,
+    args: ImportArgs,
+    interrupted: impl Future<Output = ()>,
+) -> Result<(), Failure> {
+    let action = match (args.dry_run, args.if_absent) {
+        (true, _) => Action::Compare,
+        (false, true) => Action::SetIfAbsent(OwnRevisions::default()),
+        (false, false) => Action::Set,
+    };
+    let mut pipeline = Pipeline::new(context.client(), action, args.from_line);
+    let result = tokio::select! {
+        // Ctrl-C also ends the program before a pipe, which looks like the end of the input.
+        biased;
+        () = interrupted => {
+            // What is not answered by then is reported as unknown.
+            let _ = tokio::time::timeout(DRAIN_TIMEOUT, pipeline.drain()).await;
+            Err(Failure::interrupted())
+        }
+        result = import(context, &args, &mut pipeline) => result,
+    };
+    result.map_err(|failure| stopped(context, &args, &pipeline, failure))?;
+    let mut counts = pipeline.counts;
+    if args.dry_run && args.if_absent {
+        counts.unchanged += std::mem::take(&mut counts.replaced);
+    }
+    let lines = pipeline.next_line - args.from_line;
+    if pipeline.next_line == 1 {
+        context.note("the input is empty; if an export wrote it, check that it ended with 0");
+    }
+    let summary = ImportSummary { counts, lines, is_dry_run: args.dry_run };
+    if args.dry_run { context.answer(&summary) } else { context.confirm(&summary) }
+}
+
+async fn import(
+    context: &CommandContext,
+    args: &ImportArgs,
+    pipeline: &mut Pipeline,
+) -> Result<(), Failure> {
+    let source = Source::open(context, args).await?;
+    let lines = if source.is_regular() { Some(check(context, &source).await?) } else { None };
+    if !args.dry_run && !args.if_absent && !context.assumes_yes() && can_ask() {
+        confirm(context, &source, args.from_line, lines).await?;
+    }
+    let step = if args.dry_run { "comparing" } else { "writing" };
+    pipeline.run(source.read()?, progress_bar(context, step, lines)).await
+}
+
+/// Parses all lines, and returns how many there are.
+async fn check(context: &CommandContext, source: &Source) -> Result<u64, Failure> {
+    let (mut input, mut lines) = (source.read()?, 0);
+    let bar = progress_bar(context, "checking", None);
+    while let Some(batch) = input.recv().await {
+        lines += batch?.len() as u64;
+        bar.set_position(lines);
+    }
+    Ok(lines)
+}
+
+/// Asks the user if existing keys would get other values.
+async fn confirm(
+    context: &CommandContext,
+    source: &Source,
+    from_line: u64,
+    lines: Option<u64>,
+) -> Result<(), Failure> {
+    if context.client().list("").limit(1).count().await? == 0 {
+        return Ok(());
+    }
+    let what = if source.is_regular() {
+        let mut comparison = Pipeline::new(context.client(), Action::Compare, from_line);
+        comparison.run(source.read()?, progress_bar(context, "comparing", lines)).await?;
+        match comparison.counts.replaced {
+            0 => return Ok(()),
+            replaced => format!("{} would change existing keys", line_count(replaced)),
+        }
+    } else {
+        "A pipe cannot be checked first, and may change existing keys".to_owned()
+    };
+    ask(&format!("{what}. Go on?"), "--if-absent leaves existing keys as they are").await
+}
+
+fn progress_bar(context: &CommandContext, step: &'static str, lines: Option<u64>) -> ProgressBar {
+    if context.is_quiet() || !io::stderr().is_terminal() {
+        return ProgressBar::hidden();
+    }
+    let (bar, template) = match lines {
+        Some(lines) => (ProgressBar::new(lines), "{msg} {bar:30} {pos}/{len} lines, {eta} left"),
+        None => (ProgressBar::no_length(), "{msg} {pos} lines"),
+    };
+    if let Ok(style) = ProgressStyle::with_template(template) {
+        bar.set_style(style);
+    }
+    bar.with_message(step).with_finish(ProgressFinish::AndClear)
+}
+
+/// The failure, with how far the import has come and how to go on.
+fn stopped(
+    context: &CommandContext,
+    args: &ImportArgs,
+    pipeline: &Pipeline,
+    failure: Failure,
+) -> Failure {
+    let Pipeline { next_line, counts, .. } = *pipeline;
+    if args.dry_run || (counts.created + counts.replaced == 0 && !pipeline.has_unanswered()) {
+        return failure.detail(NOTHING_WRITTEN).next_line(args.from_line);
+    }
+    // Most exit codes promise that nothing has happened.
+    let exit = match failure.exit() {
+        Exit::Interrupted => Exit::Interrupted,
+        _ if pipeline.has_unanswered() => Exit::Unknown,
+        _ => Exit::Unexpected,
+    };
+    let done = match next_line - 1 {
+        last if last < args.from_line => "no line is known to be written".to_owned(),
+        last => format!("lines {} to {last} are written", args.from_line),
+    };
+    let rest = match failure.exit() {
+        Exit::Usage if !pipeline.has_unanswered() => "no later line is",
+        _ => "some later lines may be, and can be written again",
+    };
+    let from_line = format!("--from-line {next_line}");
+    let options: Vec<&str> =
+        args.if_absent.then_some("--if-absent").into_iter().chain([&*from_line]).collect();
+    let (how, command) = match args.file == Path::new("-") {
+        true => {
+            let program = context.invocation().program_outside();
+            ("give it the whole input again", format!("{program} import - {}", options.join(" ")))
+        }
+        false => {
+            let file = args.file.as_os_str().as_bytes();
+            ("go on", context.invocation().command("import", &options, &[file]))
+        }
+    };
+    Failure::from_text(exit, &failure.to_string())
+        .detail(format!("{done}; {rest}"))
+        .verbatim(format!("{how}: {command}"))
+        .next_line(next_line)
+}
+
+fn line_count(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "line" } else { "lines" })
+}
+
+struct ImportSummary {
+    counts: Counts,
+    lines: u64,
+    is_dry_run: bool,
+}
+
+impl Answer for ImportSummary {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let Counts { created, replaced, unchanged, skipped_leases } = self.counts;
+        let verb = if self.is_dry_run { "dry run: would import" } else { "imported" };
+        let lines = line_count(created + replaced + unchanged + skipped_leases);
+        write!(out, "{verb} {lines}: {created} created, {replaced} replaced")?;
+        for (count, what) in [(unchanged, "unchanged"), (skipped_leases, "with a lease skipped")] {
+            if count > 0 {
+                write!(out, ", {count} {what}")?;
+            }
+        }
+        writeln!(out)
+    }
+
+    fn json(&self) -> Value {
+        json!({
+            "dry_run": self.is_dry_run,
+            "lines": self.lines,
+            "created": self.counts.created,
+            "replaced": self.counts.replaced,
+            "unchanged": self.counts.unchanged,
+            "skipped_leases": self.counts.skipped_leases,
+        })
+    }
+}

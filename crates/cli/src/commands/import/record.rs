@@ -1,0 +1,99 @@
+//! What one line of an import says.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use kvstore::store::command::CommandLimits;
+use serde_json::{Map, Value};
+
+use crate::output::visible_short;
+
+/// The cluster that a key is written to gives it these anew.
+const IGNORED_FIELDS: [&str; 4] = ["create_revision", "mod_revision", "version", "revision"];
+
+/// The content of a line.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Record {
+    /// A key to write.
+    Set { key: Bytes, value: Bytes },
+    /// A key with a lease. Without its owner it would never expire, so it is skipped.
+    Leased,
+    /// An empty line.
+    Blank,
+}
+
+/// Reads a line, or says what is wrong with it.
+pub(super) fn parse(line: &str, limits: &CommandLimits) -> Result<Record, String> {
+    if line.trim().is_empty() {
+        return Ok(Record::Blank);
+    }
+    let Value::Object(mut fields) = serde_json::from_str(line).map_err(syntax_error)? else {
+        return Err("it is no JSON object".to_owned());
+    };
+    let key = take_bytes(&mut fields, "key", "key_hex", from_hex)?;
+    let value = take_bytes(&mut fields, "value", "value_b64", |it| STANDARD.decode(it).ok())?;
+    if fields.remove("lease").is_some_and(|lease| is_lease(&lease)) {
+        return Ok(Record::Leased);
+    }
+    // Such a field may change what the others mean: Consul's `flags` come with values in base64.
+    if let Some(name) = fields.keys().find(|name| !IGNORED_FIELDS.contains(&name.as_str())) {
+        return Err(format!(
+            "the field `{}` is unknown; if a later version wrote it, import it with that \
+             version, else remove the field",
+            visible_short(name.as_bytes())
+        ));
+    }
+    if key.is_empty() {
+        return Err("the key is empty".to_owned());
+    }
+    let sizes =
+        [("key", key.len(), limits.key_bytes_max), ("value", value.len(), limits.value_bytes_max)];
+    match sizes.into_iter().find(|(_, bytes, max)| *bytes as u64 > u64::from(*max)) {
+        Some((name, bytes, max)) => {
+            Err(format!("the {name} has {bytes} bytes, more than {max} ({name}_bytes_max)"))
+        }
+        None => Ok(Record::Set { key, value }),
+    }
+}
+
+fn syntax_error(error: serde_json::Error) -> String {
+    if error.is_eof() {
+        return "its JSON does not end: the input is cut short, or an object has several lines \
+                (`jq -c .` joins them)"
+            .to_owned();
+    }
+    format!("it is not JSON: {}", error.to_string().replace(" line 1 column", " column"))
+}
+
+/// Null, zero and the empty string are what tools write for a key without a lease.
+fn is_lease(lease: &Value) -> bool {
+    match lease {
+        Value::String(id) => id.bytes().any(|digit| digit != b'0'),
+        other => !other.is_null() && *other != 0,
+    }
+}
+
+/// The bytes of the field `plain` or of the field `encoded`; exactly one must be there.
+fn take_bytes(
+    fields: &mut Map<String, Value>,
+    plain: &str,
+    encoded: &str,
+    decode: fn(&str) -> Option<Vec<u8>>,
+) -> Result<Bytes, String> {
+    let mut take = |name| fields.remove(name).filter(|value| !value.is_null());
+    match (take(plain), take(encoded)) {
+        (Some(Value::String(text)), None) => Ok(text.into()),
+        (Some(_), None) => Err(format!("`{plain}` is no string; put it in quotes")),
+        (None, Some(text)) => text.as_str().and_then(decode).map(Bytes::from).ok_or_else(|| {
+            format!("`{encoded}` cannot be decoded; plain text belongs in `{plain}`")
+        }),
+        (Some(_), Some(_)) => Err(format!("it has both `{plain}` and `{encoded}`; remove one")),
+        (None, None) => Err(format!("it has neither `{plain}` nor `{encoded}`")),
+    }
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
+    text.as_bytes().chunks(2).map(byte).collect()
+}

@@ -1,0 +1,55 @@
+//! `snapshot show`: the keys in a file. The file is read twice, since its hash is known to be right
+//! only at its end, and no key is printed before that.
+
+use std::io::{self, BufWriter, Write};
+
+use kvstore::{KeyValue, read_keys};
+
+use super::file;
+use crate::args::SnapshotShowArgs;
+use crate::commands::keys::{self, Shown};
+use crate::failure::Failure;
+use crate::output::Format;
+
+/// A table needs all its rows in memory, so more keys make several tables.
+const TABLE_ROWS_MAX: usize = 10_000;
+
+/// `kvctl snapshot show`.
+pub(super) fn show(format: Format, args: SnapshotShowArgs) -> Result<(), Failure> {
+    let (snapshot, _) = file::open_checked(&args.file, "kvctl snapshot show -")?;
+    let prefix = args.keys.into_prefix();
+    let (mut out, mut rows) = (BufWriter::new(io::stdout().lock()), Vec::new());
+    let mut print = |entry: &KeyValue| match format {
+        Format::Table => {
+            if rows.len() == TABLE_ROWS_MAX {
+                print_table(&mut out, &mut rows)?;
+            }
+            rows.push(keys::row(entry, Shown::Value));
+            Ok(())
+        }
+        Format::Value => keys::print_line(&mut out, format, entry, Shown::Value),
+        Format::Text | Format::Json | Format::Jsonl => {
+            keys::print_line(&mut out, Format::Jsonl, entry, Shown::Value)
+        }
+    };
+    // An error of the output is kept apart: it is no damage of the file.
+    let mut printed = Ok(());
+    let read = snapshot.read_state(|input| {
+        read_keys(input, &prefix, |entry| {
+            printed = print(&entry);
+            printed.as_ref().copied().map_err(|error| error.kind().into())
+        })
+    });
+    printed?;
+    read.map_err(|error| file::failure(&error))?;
+    if format == Format::Table {
+        print_table(&mut out, &mut rows)?;
+    }
+    Ok(out.flush()?)
+}
+
+fn print_table(out: &mut impl Write, rows: &mut Vec<Vec<String>>) -> io::Result<()> {
+    let mut table = keys::table(Shown::Value);
+    rows.drain(..).for_each(|row| table.row(row));
+    writeln!(out, "{table}")
+}
