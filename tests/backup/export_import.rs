@@ -1,0 +1,212 @@
+//! `export` and `import`.
+
+use std::io::{self, Write};
+use std::ops::Range;
+
+use serde_json::{Value, json};
+use verify::cluster::terminal;
+
+use super::*;
+
+fn line(key: &str, value: &str) -> String {
+    format!("{}\n", json!({ "key": key, "value": value }))
+}
+
+fn numbered(numbers: Range<u32>) -> String {
+    numbers.map(|number| line(&format!("k/{number:05}"), "1")).collect()
+}
+
+fn printed(cluster: &Cluster, line: &str) -> String {
+    sh(cluster, line).expect_code(0).stdout
+}
+
+fn count(cluster: &Cluster) -> u64 {
+    printed(cluster, "kvctl get k/ --prefix --count").trim().parse().unwrap()
+}
+
+#[test]
+fn what_is_exported_is_imported_byte_for_byte() {
+    let cluster = started(1);
+    let odd = r#"{"key_hex":"6b2fff00","value_b64":"AP8K"}"#;
+    write(&cluster, "in", [&numbered(0..1500), &line("other", ""), odd].concat());
+    let done = printed(&cluster, "kvctl import in");
+    assert_eq!(done, "imported 1502 lines: 1502 created, 0 replaced\n");
+    let shown = printed(&cluster, "kvctl show k/ -o jsonl");
+    assert!(shown.contains(odd.trim_end_matches('}')));
+    for selection in ["k/", "--prefix k/", "k/ --prefix", "k/ -o json"] {
+        assert_eq!(printed(&cluster, &format!("kvctl export {selection}")), shown);
+    }
+    let before = printed(&cluster, "kvctl get --prefix ''");
+    printed(&cluster, "kvctl export > out && kvctl del k/ --prefix");
+    let done = printed(&cluster, "cat out | kvctl import -");
+    assert_eq!(done, "imported 1502 lines: 1501 created, 1 replaced\n");
+    assert_eq!(printed(&cluster, "kvctl get --prefix ''"), before);
+    assert_fails(sh(&cluster, "kvctl export > /dev/full"), 1, "incomplete");
+}
+
+#[test]
+fn the_last_line_wins_leases_are_skipped_and_a_dry_run_writes_nothing() {
+    let cluster = started(1);
+    printed(&cluster, "kvctl set old 0");
+    let leased = r#"{"key":"lock","value":"me","lease":"1f"}"#;
+    write(&cluster, "in", [&line("a", "1"), &line("old", "1"), &line("a", "2"), leased].concat());
+    let plan = sh(&cluster, "kvctl import in --dry-run -o json").expect_code(0).json();
+    assert_eq!((&plan["replaced"], &plan["skipped_leases"]), (&json!(1), &json!(1)));
+    let all = || printed(&cluster, "kvctl get --prefix ''");
+    assert_eq!(all(), "old\t0\n");
+    let done = printed(&cluster, "kvctl import in --if-absent");
+    assert!(done.ends_with("1 unchanged, 1 with a lease skipped\n"), "{done}");
+    assert_eq!(all(), "a\t2\nold\t0\n");
+    printed(&cluster, "kvctl import in");
+    assert_eq!(all(), "a\t2\nold\t1\n");
+}
+
+#[test]
+fn files_from_windows_are_read() {
+    let cluster = started(1);
+    let text = format!("\u{feff}{}\n{}", line("k/ü", "🗝"), line("k/b", "2")).replace('\n', "\r\n");
+    let utf_16 = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect();
+    for content in [text.clone().into_bytes(), utf_16(u16::to_le_bytes), utf_16(u16::to_be_bytes)] {
+        write(&cluster, "in", content);
+        printed(&cluster, "kvctl del --prefix k/ && kvctl import in");
+        assert_eq!(printed(&cluster, "kvctl get --prefix k/"), "k/b\t2\nk/ü\t🗝\n");
+    }
+}
+
+#[test]
+fn a_file_with_a_bad_line_is_refused_before_anything_is_written() {
+    let cluster = started(1);
+    let large = line("a", &"x".repeat((1 << 20) + 1));
+    let lines: [(&[u8], &str); 10] = [
+        (br#"{"key":"a","val"#, "its JSON does not end"),
+        (b"a=1", "it is not JSON"),
+        (br#"{"key":"a"}"#, "it has neither `value`"),
+        (br#"{"key":"a","value":4}"#, "`value` is no string"),
+        (br#"{"key":"","value":""}"#, "the key is empty"),
+        (br#"{"key_hex":"abc","value":""}"#, "`key_hex` cannot be decoded"),
+        (br#"{"key":"a","value":"","value_b64":""}"#, "it has both"),
+        (br#"{"key":"a","value":"","zone":1}"#, "the field `zone` is unknown; if a later version"),
+        (b"{\"key\":\"f\xfcr\",\"value\":\"\"}", "it is not valid UTF-8"),
+        (large.as_bytes(), "the value has 1048577 bytes"),
+    ];
+    for (bad, words) in lines {
+        write(&cluster, "in", [numbered(0..2).as_bytes(), bad].concat());
+        assert_fails(sh(&cluster, "kvctl import in"), 2, &format!("in, line 3: {words}"));
+    }
+    assert_fails(sh(&cluster, "kvctl import - < in"), 2, "nothing was written");
+    assert_fails(sh(&cluster, "kvctl import in --from-line 9"), 2, "ends with line 3");
+    assert!(sh(&cluster, "kvctl import -").expect_code(0).stderr.contains("the input is empty"));
+    let document = printed(&cluster, "kvctl show -o json");
+    let foreign: [(&[u8], &str); 5] = [
+        (RELEASED, "kvctl snapshot show in | kvctl import -"),
+        (b"\x1f\x8b\x08\0", "gunzip -c in | kvctl import -"),
+        (document.as_bytes(), ".entries[]"),
+        (br#"{"header":{"revision":2},"kvs":[{"key":"YQ==","value":"MQ=="}]}"#, "etcdctl"),
+        (&[&[0; 16][..], b"\xed\xda\x0c\xed"].concat(), "a snapshot of etcd"),
+    ];
+    for (content, words) in foreign {
+        write(&cluster, "in", content);
+        assert_fails(sh(&cluster, "kvctl import in"), 2, words);
+    }
+    assert_eq!(count(&cluster), 0);
+}
+
+#[test]
+fn a_stream_that_breaks_names_the_written_lines_and_the_command_to_go_on() {
+    let cluster = started(1);
+    write(&cluster, "in", numbered(0..100));
+    let cut = format!("head -c {} in | kvctl import -", numbered(0..60).len() + 9);
+    let failed = assert_fails(sh(&cluster, &cut), 1, "lines 1 to 60 are written");
+    assert_eq!(count(&cluster), 60);
+    let (_, command) = failed.stderr.rsplit_once("again: ").unwrap();
+    let done = printed(&cluster, &format!("cat in | {command}"));
+    assert_eq!(done, "imported 40 lines: 40 created, 0 replaced\n");
+}
+
+fn feed(import: &mut Background, lines: &str) {
+    import.child.stdin.as_mut().unwrap().write_all(lines.as_bytes()).unwrap();
+}
+
+/// An import that waits for more input. Its line 11 has the key of line 10, so it was sent only
+/// after the answers to lines 1 to 10.
+fn import_under_way(cluster: &Cluster, options: &str) -> Background {
+    let mut import = Background::start(cluster.directory(), &format!("kvctl import - {options}"));
+    feed(&mut import, &(numbered(0..10) + &line("k/00009", "2")));
+    let is_written = || sh(cluster, "kvctl get k/00009").stdout == "2\n";
+    eventually("line 11 to be written", LIMIT, || is_written().then_some(()));
+    import
+}
+
+fn next_line(import: &Background) -> u64 {
+    let failure = import.stderr.wait_for("an error", LIMIT, Value::is_object);
+    failure["error"]["next_line"].as_u64().unwrap()
+}
+
+#[test]
+fn ctrl_c_names_the_line_to_go_on_from() {
+    let cluster = started(1);
+    let mut import = import_under_way(&cluster, "-o json");
+    import.signal(Signal::INT);
+    assert_eq!(import.wait(), Some(130));
+    assert!(matches!(next_line(&import), 11 | 12));
+}
+
+#[test]
+fn an_import_that_loses_its_cluster_does_not_claim_that_nothing_happened() {
+    let mut cluster = started(1);
+    let mut import = import_under_way(&cluster, "-o json --timeout 5s");
+    cluster.kill_all();
+    feed(&mut import, &numbered(10..20));
+    assert!(matches!(import.wait(), Some(1 | 8)), "{:?}", import.stderr.lines());
+    assert!(matches!(next_line(&import), 11 | 12));
+    let unreachable = sh(&cluster, "kvctl snapshot show released | kvctl import - --timeout 1s");
+    assert_fails(unreachable, 3, "nothing was written");
+}
+
+#[test]
+fn an_import_goes_on_under_a_new_leader() {
+    let mut cluster = started(3);
+    let mut import = import_under_way(&cluster, "");
+    let leader = cluster.leader();
+    cluster.server(&leader).pause();
+    feed(&mut import, &(numbered(0..1500) + &line("k/01499", "last")));
+    cluster.server_mut(&leader).kill();
+    drop(import.child.stdin.take());
+    assert_eq!(import.wait(), Some(0), "{:?}", import.stderr.lines());
+    assert_eq!(count(&cluster), 1500);
+    assert_eq!(printed(&cluster, "kvctl get k/01499"), "last\n");
+}
+
+#[test]
+fn on_a_terminal_it_asks_before_it_changes_keys_and_shows_progress() {
+    let cluster = started(1);
+    printed(&cluster, "kvctl set a old");
+    write(&cluster, "in", line("a", "new") + &line("b", "new"));
+    for (answer, code, words, value) in
+        [("n\n", 130, "1 line would change", "old\n"), ("y\n", 0, "writing", "new\n")]
+    {
+        let (mut ours, theirs) = terminal();
+        let mut command = shell_command(cluster.directory(), "exec kvctl import in");
+        command.env("TERM", "xterm").env_remove("NO_COLOR").stdin(theirs.try_clone().unwrap());
+        let child = command.stdout(theirs.try_clone().unwrap()).stderr(theirs).spawn().unwrap();
+        ours.write_all(answer.as_bytes()).unwrap();
+        let mut import = Background { child, stderr: EventStream::follow(ours) };
+        assert_eq!(import.wait(), Some(code));
+        import.wait_for_text(words);
+        assert_eq!(printed(&cluster, "kvctl get a"), value);
+    }
+}
+
+#[test]
+fn an_export_does_not_keep_the_server_waiting_for_a_slow_reader() {
+    let mut cluster = started(1);
+    let value = "x".repeat(200_000);
+    write(&cluster, "in", (0..20).map(|key| line(&key.to_string(), &value)).collect::<String>());
+    let all = printed(&cluster, "kvctl import -q in && kvctl show -o jsonl");
+    let mut export = Background::start(cluster.directory(), "kvctl export -v");
+    // The revision is named when the scan has ended.
+    export.wait_for_text("revision 20");
+    cluster.kill_all();
+    assert!(io::read_to_string(export.child.stdout.take().unwrap()).unwrap() == all);
+    assert_eq!(export.wait(), Some(0));
+}

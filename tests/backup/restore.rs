@@ -1,0 +1,164 @@
+//! `snapshot restore` of a whole file, and the gap that it shares with `recover`.
+
+use std::io::Write;
+
+use verify::cluster::free_addresses;
+use verify::load::{Load, found};
+
+use super::*;
+
+const RESTORE: &str = "kvctl snapshot restore released --data s1 --id s1";
+const GAP_MIN: u64 = 1_000_000_000;
+
+/// Types the commands that a restore has printed, and returns the servers that they start.
+fn follow(directory: &Path, printed: &str) -> Vec<Background> {
+    let mut servers = Vec::new();
+    for line in printed.lines().filter(|line| line.starts_with("  kvctl ")) {
+        if line.contains(" serve ") {
+            let server = Background::start(directory, line);
+            server.stderr.wait_for_event("listening", LIMIT);
+            servers.push(server);
+        } else {
+            sh_in(directory, line).expect_code(0);
+        }
+    }
+    assert_eq!(servers.len(), 3, "{printed}");
+    servers
+}
+
+fn number(cluster: &Cluster, line: &str, field: &str) -> u64 {
+    sh(cluster, &format!("{line} -o json")).expect_code(0).json()[field].as_u64().unwrap()
+}
+
+#[test]
+fn a_backup_under_load_is_restored_elsewhere_and_grows_by_the_printed_commands() {
+    let (old, new) = (started(3), stopped(3));
+    let addresses: Vec<_> = old.servers().iter().map(|server| server.address()).collect();
+    let load = Load::start(&addresses, 4, LIMIT);
+    // A linearizable read has every key that was acknowledged before it.
+    let before = eventually("keys", LIMIT, || Some(found(&old)).filter(|keys| keys.len() > 100));
+    let saved = number(&old, "kvctl snapshot save backup", "revision");
+    let account = load.stop();
+    fs::copy(old.directory().join("backup"), new.directory().join("backup")).unwrap();
+    drop(old);
+
+    let printed = sh(&new, "kvctl snapshot restore backup --id s1").expect_code(0).stdout;
+    let mut servers = follow(new.directory(), &printed);
+    assert!(number(&new, "kvctl set first 1", "revision") > saved + GAP_MIN);
+    drop(servers.remove(0));
+    let restored = found(&new);
+    assert_eq!(restored.len() as u64, saved, "each revision of the load is one key");
+    assert!(before.iter().all(|(key, value)| restored.get(key) == Some(value)));
+    assert!(restored.keys().all(|key| !account.refused.contains_key(key)));
+}
+
+#[test]
+fn the_printed_commands_work_without_a_configuration() {
+    let (directory, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3));
+    fs::write(directory.path().join("released"), RELEASED).unwrap();
+    let options = format!("--data 'my data' --id a --cluster copy --addr {}", addresses[0]);
+    let done =
+        sh_in(directory.path(), &format!("cat released | kvctl snapshot restore - {options}"));
+    let _servers = follow(directory.path(), &done.expect_code(0).stdout);
+    let read = sh_in(directory.path(), &format!("kvctl -e {} get ana", addresses[2]));
+    assert_eq!(read.expect_code(0).stdout, "6\n");
+}
+
+#[test]
+fn a_snapshot_of_the_first_release_is_restored_with_keys_and_sessions() {
+    let mut cluster = stopped(1);
+    fs::create_dir_all(cluster.directory().join("s1/lost+found")).unwrap();
+    let gap = number(&cluster, RESTORE, "gap");
+    assert!((GAP_MIN..2 * GAP_MIN).contains(&gap));
+    assert_ne!(gap, number(&cluster, &RESTORE.replace("data s1", "data twin"), "gap"));
+    cluster.start("s1");
+    cluster.leader();
+    let shown = sh(&cluster, "kvctl snapshot show released").expect_code(0).stdout;
+    assert_eq!(shown.lines().count(), 5);
+    assert_eq!(sh(&cluster, "kvctl show -o jsonl").stdout, shown);
+    let one = sh(&cluster, "kvctl snapshot show - an --prefix -o value < released");
+    assert_eq!(one.expect_code(0).stdout, "6\n");
+
+    let repeated = "kvctl set named 1 --request 00000000000000071:1";
+    assert_eq!(number(&cluster, repeated, "revision"), 6, "it is not applied again");
+    assert_eq!(number(&cluster, "kvctl set ana 7 --if-rev 3", "revision"), 19 + gap + 1);
+    assert_eq!(number(&cluster, "kvctl log s1", "first"), 22 + gap + 1);
+    assert!(sh(&cluster, "kvctl log s1").stdout.contains("set ana 7"));
+    sh(&cluster, "kvctl snapshot save again && kvctl snapshot verify again").expect_code(0);
+    cluster.server_mut("s1").stop();
+    for tool in ["verify", "stat", "dump"] {
+        sh(&cluster, &format!("kvctl wal {tool} --data s1")).expect_code(0);
+    }
+}
+
+#[test]
+fn a_recovery_skips_as_many_revisions_as_log_indexes() {
+    let mut cluster = started(2);
+    let before = number(&cluster, "kvctl set a 1", "revision");
+    cluster.wait_until_level(LIMIT);
+    cluster.kill_all();
+    let done =
+        sh(&cluster, "kvctl recover --id s1 --cluster test -y -o json").expect_code(0).json();
+    let (gap, kept) = (done["gap"].as_u64().unwrap(), done["kept"]["index"].as_u64().unwrap());
+    assert!(gap >= GAP_MIN);
+    cluster.start("s1");
+    cluster.server("s1").events().wait_for_event("listening", LIMIT);
+    assert_eq!(number(&cluster, "kvctl set a 2", "revision"), before + gap + 1);
+    assert_eq!(number(&cluster, "kvctl log s1", "first"), kept + gap + 1);
+}
+
+#[test]
+fn a_used_directory_a_running_cluster_and_wrong_names_are_refused() {
+    let cluster = started(1);
+    assert_fails(sh(&cluster, RESTORE), 6, "s1 is not empty");
+    assert_fails(sh(&cluster, &format!("{RESTORE} --force")), 6, "s1 is not empty");
+    let beside = "kvctl snapshot restore released --data copy --id s1";
+    assert_fails(sh(&cluster, beside), 6, "on one server only");
+    assert_fails(sh(&cluster, &format!("{beside} --cluster other")), 2, "names test");
+    assert_fails(sh(&cluster, &format!("{beside} --cluster 'a b'")), 2, "letters");
+    assert_fails(sh(&cluster, &beside.replace("s1", "s9")), 2, "--addr");
+    assert!(!cluster.directory().join("copy").exists());
+    sh(&cluster, &format!("{beside} --force")).expect_code(0);
+}
+
+#[test]
+fn after_a_disk_that_takes_no_more_no_server_starts_and_the_next_restore_works() {
+    let mut cluster = stopped(1);
+    // The snapshot fits, and the log does not.
+    assert_fails(sh(&cluster, &format!("ulimit -f 64; {RESTORE}")), 1, "run this command again");
+    assert_fails(sh(&cluster, "exec kvctl serve --id s1"), 6, "did not finish");
+    sh(&cluster, RESTORE).expect_code(0);
+    cluster.start("s1");
+    cluster.leader();
+    assert_eq!(sh(&cluster, "kvctl get ana").stdout, "6\n");
+}
+
+#[test]
+fn ctrl_c_while_the_snapshot_arrives_leaves_no_directory() {
+    let cluster = stopped(1);
+    let mut restore = Background::start(cluster.directory(), &RESTORE.replace("released", "-"));
+    // More than a pipe holds, so the command is reading when this returns.
+    restore.child.stdin.as_mut().unwrap().write_all(&vec![0; 2 << 20]).unwrap();
+    restore.signal(Signal::INT);
+    assert_eq!(restore.wait(), Some(130));
+    assert!(!cluster.server("s1").data().exists());
+}
+
+#[test]
+fn a_signal_while_the_directory_is_written_leaves_it_whole_or_refused() {
+    for signal in [Signal::INT, Signal::KILL] {
+        let mut cluster = stopped(1);
+        let data = cluster.server("s1").data().to_owned();
+        let mut restore = Background::start(cluster.directory(), RESTORE);
+        eventually("the restore to begin", LIMIT, || data.join("log").exists().then_some(()));
+        restore.signal(signal);
+        restore.wait();
+        if !data.join("identity").exists() {
+            assert_fails(sh(&cluster, "exec kvctl serve --id s1"), 6, "did not finish");
+            sh(&cluster, RESTORE).expect_code(0);
+        }
+        cluster.start("s1");
+        cluster.leader();
+        assert_eq!(sh(&cluster, "kvctl get ana").stdout, "6\n");
+    }
+}
