@@ -16,8 +16,8 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Upgrade a cluster of that version, one server after the other, and take it back again, while
-    /// clients of both versions write and read
+    /// Upgrade a cluster of that version, one server after the other: in part, back again, and
+    /// whole, while clients of both versions write and read
     Upgrade(Old),
     /// Have that version write data directories, and keep them in `tests/compat`
     Record {
@@ -49,7 +49,7 @@ fn run(command: &Command) -> Result<(), String> {
     match command {
         Command::Upgrade(old) => {
             let new = std::env::current_exe().map_err(|why| why.to_string())?;
-            upgrade::there_and_back(&old.program()?, &new)
+            upgrade::upgrade(&old.program()?, &new)
         }
         Command::Record { old, only } => {
             record::record(&old.program()?, &program::name_of(&old.commit)?, only.as_deref())

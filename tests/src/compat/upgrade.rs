@@ -5,6 +5,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::replay::EXTRA;
 use super::traffic::Traffic;
 use crate::cluster::{Cluster, Settings, clean_command, eventually, run};
@@ -14,23 +16,40 @@ const ANSWERS: u64 = 40;
 /// How long a server may take to catch up, or to become a member.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Upgrades a cluster of `old` servers to `new` ones, then back again. Tells each step on the
-/// standard error.
+/// Succeeds only if no earlier attempt has.
+const TXN: &[u8] = b"if version(txn/a) = 0\nthen set txn/a 1\nset txn/b 2\n";
+
+/// Upgrades all but one of a cluster of `old` servers, takes them back, and then upgrades all, which
+/// raises the feature level. Tells each step on the standard error.
 ///
 /// # Errors
 /// What clients were told cannot all be true, or a log is damaged.
 ///
 /// # Panics
 /// If a server does not start, or the cluster does not go on.
-pub fn there_and_back(old: &Path, new: &Path) -> Result<(), String> {
+pub fn upgrade(old: &Path, new: &Path) -> Result<(), String> {
     let settings = Settings { extra: EXTRA.to_owned(), ..Settings::default() };
     let mut cluster = Cluster::with(&old.to_string_lossy(), &settings);
     cluster.start_all();
     cluster.leader();
     let traffic = Traffic::start(&[old, new, old, new], cluster.config());
     traffic.wait_for(ANSWERS);
-    exchange_all(&mut cluster, new, "the new program", &traffic);
-    exchange_all(&mut cluster, old, "the old program again", &traffic);
+    exchange(&mut cluster, &["s1", "s2"], (new, "the new program"), &traffic);
+    for leader in ["s3", "s1"] {
+        eventually("a transfer of leadership", LIMIT, || {
+            cluster.kvctl(&["leader", "transfer", leader]);
+            (cluster.leader() == leader).then_some(())
+        });
+        let refused = cluster.kvctl_with_input(&["txn", "-"], TXN).expect_code(6).stderr;
+        assert!(refused.contains("s3 runs an older kvctl"), "{refused}");
+        eprint!("a transaction while {leader} leads: {refused}");
+    }
+    exchange(&mut cluster, &["s2", "s1"], (old, "the old program again"), &traffic);
+    exchange(&mut cluster, &["s3", "s2", "s1"], (new, "the new program"), &traffic);
+    cluster.server("s1").events().wait_for_event("feature-level", LIMIT);
+    let done = cluster.kvctl_with_input(&["txn", "-"], TXN).expect_code(0).stdout;
+    eprint!("the same transaction now:\n{done}");
+    keep_out(&mut cluster, old, new, &traffic);
     let (history, longest) = traffic.stop();
     let (operations, keys) = history.size();
     eprintln!("{operations} operations on {keys} keys; the longest took {longest:?}");
@@ -38,26 +57,48 @@ pub fn there_and_back(old: &Path, new: &Path) -> Result<(), String> {
     cluster.wait_until_level(LIMIT);
     cluster.kill_all();
     for server in cluster.servers() {
-        for program in [old, new] {
-            let data = server.data().to_string_lossy().into_owned();
-            let verify = ["wal", "verify", "--data", &data];
-            let verified = run(clean_command(&program.to_string_lossy()), &verify, b"");
-            // A last write that was cut short is no damage.
-            if !matches!(verified.code, Some(0 | 11)) {
-                return Err(format!("{} finds {data} damaged: {verified:?}", program.display()));
-            }
+        let data = server.data().to_string_lossy().into_owned();
+        let verify = ["wal", "verify", "--data", &data];
+        let verified = run(clean_command(&new.to_string_lossy()), &verify, b"");
+        // A last write that was cut short is no damage.
+        if !matches!(verified.code, Some(0 | 11)) {
+            return Err(format!("{data} is damaged: {verified:?}"));
         }
     }
     Ok(())
 }
 
-/// Lets every server run this program from now on, the leader last. When the first one does, a
-/// server of this program joins the others, and leaves them again.
-fn exchange_all(cluster: &mut Cluster, program: &Path, name: &str, traffic: &Traffic) {
-    let leader = cluster.leader();
-    let running = cluster.servers().iter().filter(|server| server.is_running());
-    let mut ids: Vec<String> = running.map(|it| it.id().to_owned()).collect();
-    ids.sort_by_key(|id| *id == leader);
+/// After the level has risen the old program is still a client, and no server any more: neither a
+/// new member, nor on the directory of one, which it leaves intact.
+fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
+    cluster.use_program(&old.to_string_lossy());
+    let backup = cluster.directory().join("backup").to_string_lossy().into_owned();
+    cluster.kvctl(&["snapshot", "save", &backup]).expect_code(0);
+    cluster.kvctl(&["snapshot", "verify", &backup]).expect_code(0);
+    let id = cluster.start_joining();
+    let is_refusal = |event: &Value| event.to_string().contains("too old for this cluster");
+    let refusal = cluster.server(&id).events().wait_for("a refusal", LIMIT, is_refusal);
+    eprintln!("{id}, with the old program: {}", refusal["story"]);
+    cluster.server_mut(&id).stop();
+    // By then every server has a snapshot of the new level.
+    traffic.wait_for(4 * ANSWERS);
+    cluster.server_mut("s2").stop();
+    let refused = cluster.kvctl(&["serve", "--id", "s2"]);
+    assert!(refused.code != Some(0) && refused.stderr.contains("version"), "{refused:?}");
+    eprint!("s2, with the old program: {}", refused.stderr);
+    cluster.use_program(&new.to_string_lossy());
+    cluster.start("s2");
+    wait_until_caught_up(cluster, "s2");
+}
+
+/// Lets these servers run a program from now on. When the first one does, a server of that program
+/// joins the others, and leaves them again.
+fn exchange(
+    cluster: &mut Cluster,
+    ids: &[&str],
+    (program, name): (&Path, &str),
+    traffic: &Traffic,
+) {
     cluster.use_program(&program.to_string_lossy());
     for (at, id) in ids.iter().enumerate() {
         // One of them is not asked to stop.

@@ -1,6 +1,7 @@
 //! The state machine, told as stories and checked against a naive model.
 
 mod commands;
+mod history;
 mod keys;
 mod model;
 mod sessions;
