@@ -5,6 +5,7 @@ mod export;
 mod get;
 mod import;
 mod interrupted;
+mod json_fields;
 pub(crate) mod keys;
 mod leader;
 pub(crate) mod log;

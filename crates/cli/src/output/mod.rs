@@ -2,6 +2,7 @@
 //! what was asked for; notes and errors go to stderr.
 
 mod bytes;
+mod size;
 mod table;
 mod wrap;
 
@@ -11,6 +12,7 @@ use clap::ValueEnum;
 use serde_json::Value;
 
 pub(crate) use self::bytes::{json_key, json_value, visible, visible_short};
+pub(crate) use self::size::size;
 pub(crate) use self::table::{Table, described, fitted};
 
 /// What `-o` chooses.

@@ -10,7 +10,7 @@ use super::format;
 use super::location::LogLocation;
 use crate::args::{DumpArgs, Global};
 use crate::failure::Failure;
-use crate::output::Format;
+use crate::output::{self, Format};
 
 /// `kvctl wal dump`.
 pub(super) fn run(global: &Global, args: &DumpArgs) -> Result<(), Failure> {
@@ -151,7 +151,7 @@ impl<W: Write> Printer<W> {
                 Ok(())
             }
             Item::Broken { offset, damage, bytes, .. } => {
-                let words = format!("BROKEN: {damage}; {} skipped", format::size(*bytes));
+                let words = format!("BROKEN: {damage}; {} skipped", output::size(*bytes));
                 let mut line = Line::new("broken", *offset, words);
                 line.bytes = Some(*bytes);
                 self.print(line.with("damage", json!(damage.to_string())))

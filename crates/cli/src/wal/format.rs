@@ -113,24 +113,11 @@ pub(super) fn lost_json(lost: &LostRange) -> Value {
     })
 }
 
-/// A size as people read it.
-pub(super) fn size(bytes: u64) -> String {
-    const UNITS: [(&str, u64); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
-    match UNITS.iter().find(|(_, unit)| bytes >= *unit) {
-        Some((name, unit)) if bytes.is_multiple_of(*unit) => format!("{} {name}", bytes / unit),
-        Some((name, unit)) => {
-            let tenths = bytes % unit * 10 / unit;
-            format!("{}.{tenths} {name}", bytes / unit)
-        }
-        None => format!("{bytes} bytes"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use wal::{LostRange, Position};
 
-    use super::{entries, lost, row, size};
+    use super::{entries, lost, row};
 
     #[test]
     fn ranges_are_told_as_people_say_them() {
@@ -156,15 +143,5 @@ mod tests {
                         place of entries up to 3, if anything";
         assert_eq!(lost(Some(3), Some(1)), replaced);
         assert_eq!(lost(Some(0), Some(1)), "no entry, but perhaps promises");
-    }
-
-    #[test]
-    fn sizes_have_the_unit_that_fits() {
-        let cases = [(0, "0 bytes"), (1023, "1023 bytes"), (1024, "1 KiB"), (1536, "1.5 KiB")];
-        for (bytes, text) in cases {
-            assert_eq!(size(bytes), text);
-        }
-        assert_eq!(size(64 << 20), "64 MiB");
-        assert_eq!(size(u64::MAX), "17179869183.9 GiB");
     }
 }

@@ -21,7 +21,7 @@ use crate::args::{Global, RepairArgs};
 use crate::context::{ask, can_ask};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::Answer;
+use crate::output::{self, Answer};
 use crate::runtime::block_on;
 
 /// `kvctl wal repair`.
@@ -202,7 +202,7 @@ impl RepairSession {
             self.inspector.mend().map_err(|error| self.failure(error))?;
         let mut steps: Vec<String> = Vec::new();
         if let Some(torn) = torn {
-            let size = format::size(torn.bytes);
+            let size = output::size(torn.bytes);
             steps.push(format!(
                 "removed a last write that was not whole: segment {}, offset {}, {size}",
                 torn.segment, torn.offset
@@ -297,7 +297,7 @@ impl RepairSession {
         synced().map_err(failed)?;
         let gaps = match copied.unreadable_bytes {
             0 => String::new(),
-            bytes => format!(", with zeros for {} that cannot be read", format::size(bytes)),
+            bytes => format!(", with zeros for {} that cannot be read", output::size(bytes)),
         };
         let step = format!("copied the log as it was to {}{gaps}", finished.display());
         Ok((finished, step))

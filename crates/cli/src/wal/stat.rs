@@ -10,7 +10,7 @@ use super::format;
 use super::location::LogLocation;
 use crate::args::{Global, LogLocationArgs};
 use crate::failure::Failure;
-use crate::output::{Answer, Table};
+use crate::output::{self, Answer, Table};
 
 /// `kvctl wal stat`.
 pub(super) fn run(global: &Global, args: &LogLocationArgs) -> Result<(), Failure> {
@@ -117,7 +117,7 @@ impl Answer for Stat {
         let more = if more > 0 { format!("{more} earlier ones, ") } else { String::new() };
         writeln!(out, "terms      {more}{}", shown.join(", "))?;
         let bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
-        writeln!(out, "segments   {}, {}", segments.len(), format::size(bytes))?;
+        writeln!(out, "segments   {}, {}", segments.len(), output::size(bytes))?;
         let typed = self.location.typed();
         writeln!(
             out,

@@ -12,7 +12,7 @@ use super::progress;
 use crate::args::{Global, LogLocationArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::Answer;
+use crate::output::{self, Answer};
 
 /// `kvctl wal verify`.
 pub(super) fn run(global: &Global, args: &LogLocationArgs) -> Result<(), Failure> {
@@ -228,7 +228,7 @@ fn torn_problem(location: &LogLocation, torn: &TornTail) -> Problem {
     let words = format!(
         "segment {segment}, offset {offset}: the last write is not whole ({}); it may have held \
          entries from {first} on",
-        format::size(bytes)
+        output::size(bytes)
     );
     let json = json!({
         "kind": "torn",
@@ -306,7 +306,7 @@ impl Answer for Verified {
         }
         if let Some(Summary { start, last, segments, .. }) = &self.log {
             let bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
-            let (count, bytes) = (segments.len(), format::size(bytes));
+            let (count, bytes) = (segments.len(), output::size(bytes));
             writeln!(out, "entries    {}", format::entries(*start, *last))?;
             writeln!(out, "segments   {count}, {bytes}")?;
         }

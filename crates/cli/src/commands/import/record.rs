@@ -1,11 +1,10 @@
 //! What one line of an import says.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kvstore::store::command::CommandLimits;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
+use crate::commands::json_fields::{take_key, take_value};
 use crate::output::visible_short;
 
 /// The cluster that a key is written to gives it these anew.
@@ -30,8 +29,8 @@ pub(super) fn parse(line: &str, limits: &CommandLimits) -> Result<Record, String
     let Value::Object(mut fields) = serde_json::from_str(line).map_err(syntax_error)? else {
         return Err("it is no JSON object".to_owned());
     };
-    let key = take_bytes(&mut fields, "key", "key_hex", from_hex)?;
-    let value = take_bytes(&mut fields, "value", "value_b64", |it| STANDARD.decode(it).ok())?;
+    let key = take_key(&mut fields, "key")?;
+    let value = take_value(&mut fields)?;
     if fields.remove("lease").is_some_and(|lease| is_lease(&lease)) {
         return Ok(Record::Leased);
     }
@@ -71,29 +70,4 @@ fn is_lease(lease: &Value) -> bool {
         Value::String(id) => id.bytes().any(|digit| digit != b'0'),
         other => !other.is_null() && *other != 0,
     }
-}
-
-/// The bytes of the field `plain` or of the field `encoded`; exactly one must be there.
-fn take_bytes(
-    fields: &mut Map<String, Value>,
-    plain: &str,
-    encoded: &str,
-    decode: fn(&str) -> Option<Vec<u8>>,
-) -> Result<Bytes, String> {
-    let mut take = |name| fields.remove(name).filter(|value| !value.is_null());
-    match (take(plain), take(encoded)) {
-        (Some(Value::String(text)), None) => Ok(text.into()),
-        (Some(_), None) => Err(format!("`{plain}` is no string; put it in quotes")),
-        (None, Some(text)) => text.as_str().and_then(decode).map(Bytes::from).ok_or_else(|| {
-            format!("`{encoded}` cannot be decoded; plain text belongs in `{plain}`")
-        }),
-        (Some(_), Some(_)) => Err(format!("it has both `{plain}` and `{encoded}`; remove one")),
-        (None, None) => Err(format!("it has neither `{plain}` nor `{encoded}`")),
-    }
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
-    text.as_bytes().chunks(2).map(byte).collect()
 }

@@ -1,0 +1,41 @@
+//! Keys and values in JSON input, in the fields that JSON output has for them.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Map, Value};
+
+/// Takes the field `name`, or the same with `_hex`.
+pub(super) fn take_key(fields: &mut Map<String, Value>, name: &str) -> Result<Bytes, String> {
+    take_bytes(fields, name, &format!("{name}_hex"), from_hex)
+}
+
+/// Takes `value` or `value_b64`.
+pub(super) fn take_value(fields: &mut Map<String, Value>) -> Result<Bytes, String> {
+    take_bytes(fields, "value", "value_b64", |text| STANDARD.decode(text).ok())
+}
+
+/// The bytes of the field `plain` or of the field `encoded`; exactly one must be there.
+fn take_bytes(
+    fields: &mut Map<String, Value>,
+    plain: &str,
+    encoded: &str,
+    decode: fn(&str) -> Option<Vec<u8>>,
+) -> Result<Bytes, String> {
+    let mut take = |name| fields.remove(name).filter(|value| !value.is_null());
+    match (take(plain), take(encoded)) {
+        (Some(Value::String(text)), None) => Ok(text.into()),
+        (Some(_), None) => Err(format!("`{plain}` is no string; put it in quotes")),
+        (None, Some(text)) => text.as_str().and_then(decode).map(Bytes::from).ok_or_else(|| {
+            format!("`{encoded}` cannot be decoded; plain text belongs in `{plain}`")
+        }),
+        (Some(_), Some(_)) => Err(format!("it has both `{plain}` and `{encoded}`; remove one")),
+        (None, None) => Err(format!("it has neither `{plain}` nor `{encoded}`")),
+    }
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
+    text.as_bytes().chunks(2).map(byte).collect()
+}
