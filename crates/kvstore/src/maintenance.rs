@@ -86,13 +86,16 @@ impl Maintenance {
             proposals.push(Input::Propose(token, Payload::new(action.to_bytes(None))));
         };
         let is_ready = state.now >= self.retry_at && has_applied_own_term(state.node);
-        if is_ready && !self.is_raising_level && can_raise_level(state) {
+        let raises_level = is_ready && !self.is_raising_level && can_raise_level(state);
+        if raises_level {
             self.is_raising_level = true;
             propose(LEVEL, Action::RaiseLevel(FeatureLevel::SUPPORTED));
         }
         if self.required_level(state.store) >= FeatureLevel::HISTORY
             && self.marked_minute != Some(state.minute)
-            && state.inputs.iter().any(|input| matches!(input, Input::Propose(..)))
+            && (raises_level || state.inputs.iter().any(|it| matches!(it, Input::Propose(..))))
+            // In front of a level that is still among the inputs, the store would reject the mark.
+            && !state.inputs.iter().any(|it| matches!(it, Input::Propose(LEVEL, _)))
         {
             self.marked_minute = Some(state.minute);
             propose(MINUTE, Action::MarkMinute(state.minute));
