@@ -10,6 +10,7 @@ use kvstore::client::Redirect;
 use kvstore::config::{Config, Source, parse_address};
 use kvstore::{Client, Endpoint, Revision};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use serde_json::Value;
 
 use crate::args::{Global, variables};
 use crate::exit::Exit;
@@ -259,6 +260,16 @@ impl CommandContext {
             // If stderr is gone, the user cannot be told.
             let _ = writeln!(anstream::stderr(), "kvctl: {}", self.invocation.typed(text));
         }
+    }
+
+    /// Says on stderr what a script must learn too: also with `-q`, and as JSON if errors are.
+    /// Commands in the text are not rewritten.
+    pub(crate) fn notice(&self, text: &str, json: &Value) {
+        // If stderr is gone, the user cannot be told.
+        let _ = match self.format.is_json() {
+            true => writeln!(anstream::stderr(), "{json}"),
+            false => writeln!(anstream::stderr(), "kvctl: {text}"),
+        };
     }
 
     /// Says at which revision an answer holds and how long it took.

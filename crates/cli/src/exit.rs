@@ -25,10 +25,14 @@ pub(crate) enum Exit {
     NoLeader,
     /// A write was sent and its answer never came: it may have been applied, or may yet be.
     Unknown,
+    /// The conditions of a transaction did not hold, and its `else` ran.
+    ElseRan,
     /// Data on disk is damaged.
     Damaged,
     /// A log ends with a write that is not whole, and is whole otherwise.
     Torn,
+    /// The history does not reach back to the revision.
+    Compacted,
     /// The time given was not enough; nothing was changed.
     TimedOut,
     /// Ended by Ctrl-C, or by the end of its terminal.
@@ -37,7 +41,7 @@ pub(crate) enum Exit {
 
 impl Exit {
     /// Every code, in the order of its number.
-    pub(crate) const ALL: [Exit; 13] = [
+    pub(crate) const ALL: [Exit; 15] = [
         Exit::Ok,
         Exit::Unexpected,
         Exit::Usage,
@@ -47,8 +51,10 @@ impl Exit {
         Exit::Refused,
         Exit::NoLeader,
         Exit::Unknown,
+        Exit::ElseRan,
         Exit::Damaged,
         Exit::Torn,
+        Exit::Compacted,
         Exit::TimedOut,
         Exit::Interrupted,
     ];
@@ -66,8 +72,10 @@ impl Exit {
             Exit::Refused => 6,
             Exit::NoLeader => 7,
             Exit::Unknown => 8,
+            Exit::ElseRan => 9,
             Exit::Damaged => 10,
             Exit::Torn => 11,
+            Exit::Compacted => 13,
             Exit::TimedOut => 124,
             Exit::Interrupted => 130,
         }
@@ -86,8 +94,10 @@ impl Exit {
             Exit::Refused => "refused",
             Exit::NoLeader => "no_leader",
             Exit::Unknown => "unknown",
+            Exit::ElseRan => "else_ran",
             Exit::Damaged => "damaged",
             Exit::Torn => "torn",
+            Exit::Compacted => "compacted",
             Exit::TimedOut => "timed_out",
             Exit::Interrupted => "interrupted",
         }
@@ -106,8 +116,10 @@ impl Exit {
             Exit::Refused => "a server refused; nothing happened",
             Exit::NoLeader => "servers answered, but no leader was found among them",
             Exit::Unknown => "a write was sent and not answered",
+            Exit::ElseRan => "the conditions did not hold, and `else` ran (txn)",
             Exit::Damaged => "data on disk is damaged",
             Exit::Torn => "a log ends with a write that is not whole (wal verify)",
+            Exit::Compacted => "the history does not reach back to the revision",
             Exit::TimedOut => "the time given was not enough for a read",
             Exit::Interrupted => "ended by Ctrl-C, or by the end of its terminal",
         }
@@ -139,8 +151,10 @@ mod tests {
                 (6, "refused"),
                 (7, "no_leader"),
                 (8, "unknown"),
+                (9, "else_ran"),
                 (10, "damaged"),
                 (11, "torn"),
+                (13, "compacted"),
                 (124, "timed_out"),
                 (130, "interrupted"),
             ]

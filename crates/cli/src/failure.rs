@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::exit::Exit;
 use crate::invocation::Invocation;
@@ -21,8 +21,8 @@ pub(crate) struct Failure {
     verbatim: Vec<String>,
     /// The id under which a write can be repeated.
     request: Option<String>,
-    /// The line from which an import can go on.
-    next_line: Option<u64>,
+    /// Further fields of the JSON form. Boxed, since every result has room for a failure.
+    fields: Box<Map<String, Value>>,
 }
 
 impl Failure {
@@ -34,7 +34,7 @@ impl Failure {
             details: Vec::new(),
             verbatim: Vec::new(),
             request: None,
-            next_line: None,
+            fields: Box::default(),
         }
     }
 
@@ -81,9 +81,9 @@ impl Failure {
         self
     }
 
-    /// The same, with the line from which an import can go on.
-    pub(crate) fn next_line(mut self, line: u64) -> Failure {
-        self.next_line = Some(line);
+    /// The same, with one more field in its JSON form.
+    pub(crate) fn field(mut self, name: &str, value: impl Into<Value>) -> Failure {
+        self.fields.insert(name.to_owned(), value.into());
         self
     }
 
@@ -158,8 +158,8 @@ impl Failure {
         if let (Some(object), Some(request)) = (error.as_object_mut(), &self.request) {
             object.insert("request".to_owned(), Value::String(request.clone()));
         }
-        if let (Some(object), Some(line)) = (error.as_object_mut(), self.next_line) {
-            object.insert("next_line".to_owned(), line.into());
+        if let Some(object) = error.as_object_mut() {
+            object.extend(Map::clone(&self.fields));
         }
         json!({ "error": error })
     }

@@ -23,8 +23,10 @@ pub(crate) enum Selection {
     Key(Bytes),
     /// All that begin with this.
     Prefix(Bytes),
-    /// Those between two keys.
-    Range,
+    /// The rest of an earlier list.
+    Cursor,
+    /// Those between two keys, or keys of the past.
+    Other,
 }
 
 impl CommandContext {
@@ -32,13 +34,18 @@ impl CommandContext {
     pub(crate) async fn get(
         &self,
         key: &Bytes,
+        at: Option<Revision>,
         is_stale: bool,
     ) -> Result<AtRevision<Option<KeyValue>>, Failure> {
         let start = Instant::now();
         let get = self.client().get(key);
         let get = if is_stale { get.stale() } else { get };
+        let (get, selection) = match at {
+            Some(revision) => (get.at_revision(revision), Selection::Other),
+            None => (get, Selection::Key(key.clone())),
+        };
         let read = get.with_revision().await;
-        let read = read.map_err(|error| self.read_failed(&Selection::Key(key.clone()), error))?;
+        let read = read.map_err(|error| self.read_failed(&selection, error))?;
         self.trace(read.revision, start);
         Ok(read)
     }
@@ -73,9 +80,17 @@ impl CommandContext {
         Ok(counted)
     }
 
-    /// A failed read, with a way to read all the same if what is missing is a leader.
-    fn read_failed(&self, selection: &Selection, error: Error) -> Failure {
-        let failure = Failure::from(error);
+    /// A failed read, with a way to read all the same if a leader or the history is missing.
+    pub(crate) fn read_failed(&self, selection: &Selection, error: Error) -> Failure {
+        let (oldest, failure) = (error.oldest_revision(), Failure::from(error));
+        if let Some(oldest) = oldest {
+            let next = match selection {
+                Selection::Cursor => "begin the list again, without --cursor".to_owned(),
+                _ => format!("repeat the command with --rev {oldest} or later, or without --rev"),
+            };
+            let more = "how much is kept: kvctl help history";
+            return failure.field("oldest_revision", oldest.0).detail(next).detail(more);
+        }
         if failure.exit() != Exit::NoLeader {
             return failure;
         }
@@ -91,7 +106,7 @@ impl CommandContext {
                 let prefix = format!("--prefix={}", quoted(OsStr::from_bytes(prefix)));
                 self.invocation().command("get", &[&prefix, "--stale"], &[])
             }
-            Selection::Range => "the same command with --stale".to_owned(),
+            Selection::Cursor | Selection::Other => "the same command with --stale".to_owned(),
         }
     }
 
@@ -176,6 +191,7 @@ impl From<Error> for Failure {
             ErrorKind::NoLeader => Exit::NoLeader,
             ErrorKind::Unknown => Exit::Unknown,
             ErrorKind::TimedOut => Exit::TimedOut,
+            ErrorKind::Compacted => Exit::Compacted,
             _ => Exit::Unexpected,
         };
         let failure = Failure::new(exit, error.to_string());

@@ -239,6 +239,9 @@ impl<'c> CommandLine<'c> {
 
     /// What to say if more words follow a key than its value.
     pub(super) fn tip_on_surplus(&self) -> Option<String> {
+        if self.path == ["txn"] {
+            return Some("name one file, or write: kvctl txn --text 'set a 1; set b 2'".to_owned());
+        }
         let operands = self.operands();
         let [_, value, surplus @ ..] = &operands[..] else { return None };
         if self.path != ["set"] {

@@ -6,8 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use clap_complete::engine::ArgValueCompleter;
+use kvstore::Cursor;
 use kvstore::client::RequestId;
 
+use super::history::RevisionArgs;
 use super::values::{self, ValueSource};
 use crate::completion;
 
@@ -17,19 +19,23 @@ use crate::completion;
 Examples:
   kvctl get ana
   kvctl get ana --stale                 answered by any server, perhaps from the past
+  kvctl get ana --rev 17                as it was at revision 17
   kvctl get --prefix app/ --keys-only
   kvctl get --range a b --limit 10      from a, up to but without b
   kvctl get --prefix app/ --count
   kvctl get logo -o value > logo.png    exactly the value: without -o a new line follows
 
 A read is linearizable unless --stale is given: it sees every write that was acknowledged before
-the read began. A key that does not exist ends with 4.")]
+the read began. A key that does not exist ends with 4, a compacted revision with 13.
+
+If there are more keys than --limit allows, stderr names a cursor, and get --cursor reads the next
+page through any server. All pages are of the revision of the first, until that is compacted.")]
 pub(crate) struct GetArgs {
     /// The key
     #[arg(
         value_parser = values::raw(),
         add = ArgValueCompleter::new(completion::keys),
-        required_unless_present_any = ["prefix", "range"],
+        required_unless_present_any = ["prefix", "range", "cursor"],
         conflicts_with_all = ["prefix", "range", "limit", "keys_only", "count", "reverse"]
     )]
     pub(crate) key: Option<Bytes>,
@@ -51,6 +57,12 @@ pub(crate) struct GetArgs {
     /// From the last key to the first
     #[arg(long)]
     pub(crate) reverse: bool,
+    /// When
+    #[command(flatten)]
+    pub(crate) at: RevisionArgs,
+    /// The next page of an earlier get with --limit
+    #[arg(long, conflicts_with_all = ["key", "prefix", "range", "count", "reverse", "rev"])]
+    pub(crate) cursor: Option<Cursor>,
     /// Take the answer of any server as it is, even if it is behind
     #[arg(long)]
     pub(crate) stale: bool,
@@ -151,17 +163,36 @@ pub(crate) struct CasArgs {
     pub(crate) request: Option<RequestId>,
 }
 
+/// `txn`.
+#[derive(Args, Debug)]
+#[command(after_help = include_str!("../help/txn.txt"))]
+pub(crate) struct TxnArgs {
+    /// The transaction, as text or JSON; - or nothing is standard input
+    #[arg(value_name = "FILE")]
+    pub(crate) file: Option<PathBuf>,
+    /// The transaction itself, in the place of a file
+    #[arg(long, conflicts_with = "file")]
+    pub(crate) text: Option<String>,
+    /// Repeat the request of this id, as an error named it
+    #[arg(long, value_name = "ID")]
+    pub(crate) request: Option<RequestId>,
+}
+
 /// `show`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   kvctl show
   kvctl show app/
+  kvctl show app/ --rev 17
   kvctl show -o jsonl > keys.jsonl")]
 pub(crate) struct ShowArgs {
     /// Only keys that begin with this
     #[arg(value_parser = values::raw(), add = ArgValueCompleter::new(completion::keys))]
     pub(crate) prefix: Option<Bytes>,
+    /// When
+    #[command(flatten)]
+    pub(crate) at: RevisionArgs,
 }
 
 /// `log`.

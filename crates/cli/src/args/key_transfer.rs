@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::Args;
 
+use super::history::RevisionArgs;
 use super::values;
 
 /// A prefix, as an operand or behind `--prefix`.
@@ -31,6 +32,7 @@ impl PrefixArgs {
 Examples:
   kvctl export > keys.jsonl
   kvctl export app/ | gzip > app.jsonl.gz
+  kvctl export app/ --rev 17            as they were at revision 17
 
 One JSON object a line, whatever -o says. All keys are of one revision; -v names it. --timeout is
 about each part of the answer, not about all. If the reader is slow, the rest waits for it in a
@@ -40,6 +42,9 @@ pub(crate) struct ExportArgs {
     /// Which keys
     #[command(flatten)]
     pub(crate) keys: PrefixArgs,
+    /// When
+    #[command(flatten)]
+    pub(crate) at: RevisionArgs,
 }
 
 /// `import`.

@@ -4,6 +4,7 @@
 mod cluster;
 mod command_line;
 mod commands;
+mod history;
 mod key_transfer;
 mod other_stores;
 mod recovery;
@@ -25,8 +26,9 @@ pub(crate) use cluster::{
 };
 pub(crate) use commands::{
     BenchArgs, BenchOperation, BenchTarget, CasArgs, CompletionsArgs, DelArgs, DemoArgs, GetArgs,
-    HelpArgs, LogArgs, ServeArgs, SetArgs, ShowArgs,
+    HelpArgs, LogArgs, ServeArgs, SetArgs, ShowArgs, TxnArgs,
 };
+pub(crate) use history::{CompactArgs, HistoryArgs};
 pub(crate) use key_transfer::{ExportArgs, ImportArgs};
 pub(crate) use recovery::{
     RecoverArgs, RestoreArgs, SaveArgs, SnapshotArgs, SnapshotCommand, SnapshotFileArgs,
@@ -156,9 +158,16 @@ pub(crate) enum Command {
     Del(DelArgs),
     /// Replace a value, but only if it is the one expected
     Cas(CasArgs),
+    /// Compare, read and write several keys at once
+    Txn(TxnArgs),
     /// Show all keys, or those with a prefix, as a table
     #[command(visible_aliases = ["ls", "list"])]
     Show(ShowArgs),
+    /// Show how a key has changed, or a range of keys
+    History(HistoryArgs),
+    /// Discard the history before a revision
+    #[command(visible_alias = "compaction")]
+    Compact(CompactArgs),
     /// Show the members of the cluster and how far each one is
     #[command(after_help = "\
 Examples:
@@ -209,7 +218,7 @@ ends.")]
 
 /// The groups of the overview, in the order in which a newcomer meets them.
 pub(crate) const GROUPS: [(&str, &[&str]); 5] = [
-    ("Data", &["get", "set", "del", "cas", "show"]),
+    ("Data", &["get", "set", "del", "cas", "txn", "show", "history", "compact"]),
     ("Cluster", &["status", "log", "serve", "member", "leader"]),
     ("Repair kit", &["snapshot", "export", "import", "wal", "recover"]),
     ("Try it", &["demo", "shell", "bench"]),
@@ -255,7 +264,7 @@ fn matches(parser: clap::Command, line: &CommandLine<'_>) -> Result<ArgMatches, 
     };
     let parser = parser.mut_subcommands(|part| match part.get_name() {
         // Both bounds have been looked at: neither is an option.
-        "get" if line.has_dashed_bound() => {
+        "get" | "history" if line.has_dashed_bound() => {
             part.mut_arg("range", |range| range.allow_hyphen_values(true))
         }
         _ => part,
@@ -296,6 +305,9 @@ fn explained(error: clap::Error, line: &CommandLine<'_>) -> clap::Error {
                 None if word.starts_with('-') => line.tip_on_unknown(),
                 None => line.tip_on_surplus(),
             }
+        }
+        ErrorKind::ArgumentConflict if line.has_option("cursor") => {
+            Some("a cursor knows its keys, order and revision: kvctl get --cursor C".to_owned())
         }
         ErrorKind::MissingRequiredArgument
         | ErrorKind::InvalidValue

@@ -2,11 +2,12 @@
 //! word means there: one that goes by likeness of letters answers `elect` with `delete`.
 
 /// Words of other stores' tools, and what to do here.
-const COMMANDS: [(&[&str], &str); 25] = [
+const COMMANDS: [(&[&str], &str); 26] = [
     (&["create", "mk", "mkdir", "setnx", "add"], "kvctl set KEY VALUE --if-absent"),
-    (&["update", "write", "store", "setdir", "mset"], "kvctl set KEY VALUE"),
-    (&["incr", "decr", "incrby", "append"], "kvctl cas KEY OLD NEW"),
-    (&["txn", "multi", "exec", "transaction", "testandset"], "kvctl cas KEY OLD NEW"),
+    (&["update", "write", "store", "setdir"], "kvctl set KEY VALUE"),
+    (&["incr", "decr", "incrby", "append", "testandset"], "kvctl cas KEY OLD NEW"),
+    (&["multi", "exec", "transaction", "mset"], "kvctl txn --text 'set a 1; set b 2'"),
+    (&["versions", "revisions", "changes"], "kvctl history KEY"),
     (&["read", "cat", "mget"], "kvctl get KEY"),
     (&["stat", "type", "object"], "kvctl get KEY -o json"),
     (&["keys", "scan", "dir", "tree", "range", "find"], "kvctl get --prefix PREFIX --keys-only"),
@@ -18,11 +19,14 @@ const COMMANDS: [(&[&str], &str); 25] = [
     (&["elect", "election", "campaign"], FIRST_COMER),
     (&["lock", "mutex", "lease", "session"], FIRST_COMER),
     (&["expire", "ttl", "setex"], "keys do not expire here; delete them: kvctl del KEY"),
-    (&["watch", "subscribe", "monitor"], "keys cannot be watched; read again: kvctl get KEY"),
+    (
+        &["watch", "subscribe", "monitor"],
+        "keys cannot be watched; their changes: kvctl history KEY",
+    ),
     (&["move-leader", "step-down", "stepdown", "failover"], "kvctl leader transfer"),
     (&["backup", "save", "bgsave", "dump"], "kvctl snapshot save FILE"),
     (&["restore", "load"], "kvctl snapshot restore FILE --id ID, or kvctl import FILE"),
-    (&["compact", "compaction", "defrag", "alarm"], "nothing to do: servers shorten their logs"),
+    (&["defrag", "alarm"], "nothing to do: servers shorten their logs"),
     (&["user", "role", "auth", "acl"], "there are no users: whoever reaches a server may do all"),
     (&["server", "start", "agent", "run"], "kvctl serve --id ID"),
     (&["cli", "connect", "repl", "console"], "kvctl shell"),
@@ -34,10 +38,12 @@ const FIRST_COMER: &str =
     "there are no locks among clients; the first to come: kvctl set KEY NAME --if-absent";
 
 /// Options of other stores' tools, and what to type here.
-const OPTIONS: [(&[&str], &str); 13] = [
+const OPTIONS: [(&[&str], &str); 15] = [
     (&["--ttl", "--lease", "--expire", "-t"], "keys do not expire here"),
     (&["--value"], "the value follows the key: kvctl set KEY VALUE"),
     (&["--consistency", "--serializable"], "reads see every write, unless --stale is given"),
+    (&["--revision"], "here that is --rev N"),
+    (&["--interactive", "--physical"], "it is not needed here; leave it out"),
     (&["--count-only"], "here that is --count"),
     (&["--write-out", "-w", "--format"], "here that is -o FORMAT"),
     (&["--print-value-only"], "here that is -o value"),

@@ -18,7 +18,9 @@ pub(crate) enum Target {
 pub(crate) fn target_of(command: &str) -> Option<Target> {
     Some(match command {
         "get" | "set" | "del" | "cas" | "show" | "status" | "log" | "member" | "leader"
-        | "bench" | "snapshot" | "export" | "import" => Target::Cluster,
+        | "bench" | "snapshot" | "export" | "import" | "txn" | "history" | "compact" => {
+            Target::Cluster
+        }
         "serve" | "recover" | "wal" => Target::Configuration,
         "shell" | "demo" => Target::Prompt,
         "help" | "version" | "completions" => Target::Nothing,

@@ -89,8 +89,16 @@ fn every_example_is_a_command_that_works() {
     let parts = command.get_subcommands().flat_map(clap::Command::get_subcommands);
     let helps = command.get_subcommands().chain(parts).filter_map(clap::Command::get_after_help);
     let helps = helps.map(ToString::to_string);
-    let topics =
-        ["retries", "output", "consistency", "membership", "recovery", "config", "service"];
+    let topics = [
+        "retries",
+        "output",
+        "consistency",
+        "membership",
+        "recovery",
+        "config",
+        "service",
+        "upgrade",
+    ];
     let topics = topics.map(|name| crate::help::explain(&[name]).unwrap());
     let all: Vec<Vec<String>> = helps.chain(topics).flat_map(|text| examples(&text)).collect();
     assert!(all.len() > 80, "{} examples are too few", all.len());

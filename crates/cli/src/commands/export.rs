@@ -1,5 +1,5 @@
 //! `export`: the keys of one revision as JSON lines. A server ends a scan that its client stops
-//! reading, and no second scan has the same revision. So the scan never waits long for the reader
+//! reading, and its revision may be compacted by then. So the scan never waits long for the reader
 //! of standard output: what a slow reader has not taken goes to a temporary file.
 
 use std::fs::File;
@@ -26,7 +26,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn run(context: &CommandContext, args: ExportArgs) -> Result<(), Failure> {
     let start = Instant::now();
     let prefix = args.keys.into_prefix();
-    let list = context.client().list(&prefix);
+    let list = args.at.apply(context.client().list(&prefix));
     let mut stream = context.stream(&Selection::Prefix(prefix), list).await?;
     let printed = print_all(&mut stream, |stream| context.trace(stream.revision(), start)).await;
     printed.map_err(|failure| failure.detail("the output is incomplete; run the export again"))

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use kvstore::{KeyValue, Revision};
+use kvstore::{Cursor, KeyValue, Revision};
 use serde_json::{Value, json};
 
 use crate::args::{GetArgs, ShowArgs};
@@ -14,9 +14,9 @@ use crate::output::{self, Answer, Format};
 use crate::requests::Selection;
 
 /// One key.
-struct FoundKey {
-    revision: Revision,
-    entry: KeyValue,
+pub(super) struct FoundKey {
+    pub(super) revision: Revision,
+    pub(super) entry: KeyValue,
 }
 
 impl Answer for FoundKey {
@@ -43,9 +43,9 @@ impl Answer for FoundKey {
 }
 
 /// How many keys there are.
-struct Count {
-    revision: Revision,
-    count: u64,
+pub(super) struct Count {
+    pub(super) revision: Revision,
+    pub(super) count: u64,
 }
 
 impl Answer for Count {
@@ -63,20 +63,29 @@ pub(crate) async fn get(context: &CommandContext, args: GetArgs) -> Result<(), F
     let client = context.client();
     let (selection, mut list) = match (args.key, args.prefix, args.range.as_deref()) {
         (Some(key), _, _) => {
-            let read = context.get(&key, args.stale).await?;
+            let at = args.at.revision();
+            let read = context.get(&key, at, args.stale).await?;
             let entry = read.found.ok_or_else(|| {
-                let text = format!("there is no key `{}`", output::visible_short(&key));
+                let when = at.map(|at| format!(" at revision {at}")).unwrap_or_default();
+                let text = format!("there is no key `{}`{when}", output::visible_short(&key));
                 Failure::new(Exit::NotFound, text)
             })?;
             return context.answer(&FoundKey { revision: read.revision, entry });
         }
         (None, Some(prefix), _) => {
             let list = client.list(&prefix);
-            (Selection::Prefix(prefix), list)
+            (args.at.revision().map_or(Selection::Prefix(prefix), |_| Selection::Other), list)
         }
-        (None, None, Some([from, to])) => (Selection::Range, client.list_range(from..to)),
+        (None, None, Some([from, to])) => {
+            if from > to {
+                context.note("the range is reversed, so it has no key; name the lower key first");
+            }
+            (Selection::Other, client.list_range(from..to))
+        }
+        _ if let Some(cursor) = &args.cursor => (Selection::Cursor, client.list_from(cursor)),
         (None, None, _) => return Err(Failure::usage("get needs a key, --prefix or --range")),
     };
+    list = args.at.apply(list);
     if args.reverse {
         list = list.descending();
     }
@@ -90,7 +99,8 @@ pub(crate) async fn get(context: &CommandContext, args: GetArgs) -> Result<(), F
         let counted = context.count(&selection, list).await?;
         return context.answer(&Count { revision: counted.revision, count: counted.found });
     }
-    let shown = if args.keys_only { Shown::Key } else { Shown::Value };
+    let is_keys_only = args.keys_only || args.cursor.as_ref().is_some_and(Cursor::is_keys_only);
+    let shown = if is_keys_only { Shown::Key } else { Shown::Value };
     keys::print(context, &selection, list, shown, context.format()).await
 }
 
@@ -101,6 +111,6 @@ pub(crate) async fn show(context: &CommandContext, args: ShowArgs) -> Result<(),
         other => other,
     };
     let prefix = args.prefix.unwrap_or_default();
-    let list = context.client().list(&prefix);
+    let list = args.at.apply(context.client().list(&prefix));
     keys::print(context, &Selection::Prefix(prefix), list, Shown::Value, format).await
 }

@@ -4,12 +4,12 @@
 use std::io::{self, BufWriter, Write};
 use std::time::Instant;
 
-use kvstore::{KeyValue, List, Page};
-use serde_json::{Map, Value};
+use kvstore::{Cursor, KeyValue, List, Page};
+use serde_json::{Map, Value, json};
 
 use crate::context::CommandContext;
 use crate::failure::Failure;
-use crate::output::{self, Format, Table};
+use crate::output::{self, Answer, Format, Table};
 use crate::requests::Selection;
 
 /// What is shown of each key.
@@ -30,38 +30,35 @@ pub(super) async fn print(
     format: Format,
 ) -> Result<(), Failure> {
     let list = if shown == Shown::Key { list.keys_only() } else { list };
-    let has_more = match format {
+    let cursor = match format {
         Format::Text | Format::Jsonl | Format::Value => {
             print_as_they_arrive(context, selection, list, shown, format).await?
         }
-        Format::Table => {
-            let found = context.page(selection, list).await?;
-            let mut table = table(shown);
-            found.entries.iter().for_each(|entry| table.row(row(entry, shown)));
-            context.print(&format!("{table}\n"))?;
-            found.has_more
-        }
-        Format::Json => {
-            let found = context.page(selection, list).await?;
-            context.print(&format!("{:#}\n", document(&found, shown)))?;
-            found.has_more
+        Format::Table | Format::Json => {
+            let page = context.page(selection, list).await?;
+            let mut out = BufWriter::new(io::stdout());
+            output::print(&KeyPage { page: &page, shown }, format, &mut out)?;
+            // The document has the cursor in a field.
+            page.cursor.filter(|_| format == Format::Table)
         }
     };
-    if has_more {
-        context.note("there are more keys than --limit allowed");
+    if let Some(cursor) = cursor.map(|cursor| cursor.to_string()) {
+        let next = context.invocation().command("get", &["--cursor", &cursor], &[]);
+        let text = format!("there are more keys than --limit allowed; the next page: {next}");
+        context.notice(&text, &json!({ "cursor": cursor }));
     }
     Ok(())
 }
 
 /// One line for each key. If the answer breaks off, the lines that were printed are right, and the
-/// failure says that they are not all. Returns whether there are more keys than the limit allowed.
+/// failure says that they are not all. Returns where the keys beyond the limit begin.
 async fn print_as_they_arrive(
     context: &CommandContext,
     selection: &Selection,
     list: List,
     shown: Shown,
     format: Format,
-) -> Result<bool, Failure> {
+) -> Result<Option<Cursor>, Failure> {
     let start = Instant::now();
     let mut stream = context.stream(selection, list).await?;
     let mut out = BufWriter::new(io::stdout());
@@ -70,7 +67,7 @@ async fn print_as_they_arrive(
     }
     out.flush()?;
     context.trace(stream.revision(), start);
-    Ok(stream.has_more())
+    Ok(stream.has_more().then(|| stream.cursor()))
 }
 
 /// One key as one line.
@@ -100,12 +97,46 @@ pub(crate) fn print_line(
     }
 }
 
-fn document(found: &Page, shown: Shown) -> Value {
-    serde_json::json!({
-        "revision": found.revision.0,
-        "more": found.has_more,
-        "entries": found.entries.iter().map(|entry| json(entry, shown)).collect::<Vec<_>>(),
-    })
+/// Keys that have all arrived.
+pub(super) struct KeyPage<'a> {
+    pub(super) page: &'a Page,
+    pub(super) shown: Shown,
+}
+
+impl KeyPage<'_> {
+    fn lines(&self, mut out: &mut dyn Write, format: Format) -> io::Result<()> {
+        self.page.entries.iter().try_for_each(|it| print_line(&mut out, format, it, self.shown))
+    }
+}
+
+impl Answer for KeyPage<'_> {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.lines(out, Format::Text)
+    }
+
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut table = table(self.shown);
+        self.page.entries.iter().for_each(|entry| table.row(row(entry, self.shown)));
+        writeln!(out, "{table}")
+    }
+
+    fn json(&self) -> Value {
+        let Page { revision, has_more, cursor, .. } = self.page;
+        let mut object = Map::new();
+        object.insert("revision".to_owned(), json!(revision.0));
+        object.insert("more".to_owned(), json!(has_more));
+        object.extend(cursor.iter().map(|it| ("cursor".to_owned(), json!(it.to_string()))));
+        object.insert("entries".to_owned(), self.json_lines().into());
+        Value::Object(object)
+    }
+
+    fn json_lines(&self) -> Vec<Value> {
+        self.page.entries.iter().map(|entry| json(entry, self.shown).into()).collect()
+    }
+
+    fn value(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.lines(out, Format::Value)
+    }
 }
 
 fn value_of(entry: &KeyValue, shown: Shown) -> Option<&[u8]> {
@@ -140,8 +171,8 @@ pub(super) fn json(entry: &KeyValue, shown: Shown) -> Map<String, Value> {
     if let Some(value) = value_of(entry, shown) {
         output::json_value(&mut object, value);
     }
-    object.insert("create_revision".to_owned(), serde_json::json!(entry.create_revision.0));
-    object.insert("mod_revision".to_owned(), serde_json::json!(entry.mod_revision.0));
-    object.insert("version".to_owned(), serde_json::json!(entry.version));
+    object.insert("create_revision".to_owned(), json!(entry.create_revision.0));
+    object.insert("mod_revision".to_owned(), json!(entry.mod_revision.0));
+    object.insert("version".to_owned(), json!(entry.version));
     object
 }

@@ -2,7 +2,9 @@
 
 mod event_writer;
 mod export;
+mod features;
 mod get;
+mod history;
 mod import;
 mod interrupted;
 mod json_fields;
@@ -14,6 +16,7 @@ pub(crate) mod recover;
 pub(crate) mod serve;
 mod service_manager;
 pub(crate) mod status;
+mod txn;
 mod typed_command;
 mod write;
 
@@ -37,7 +40,7 @@ pub(crate) async fn run_until(
     mut command: Command,
     line: &TypedCommand,
 ) -> Result<(), Failure> {
-    // Only these take `--request`, so only they can be repeated.
+    // Only these and `txn`, which names its own repetition, take `--request`.
     let is_one_write = matches!(command, Command::Set(_) | Command::Cas(_) | Command::Del(_));
     let mut given_up = pin!(given_up);
     let input = tokio::select! {
@@ -48,8 +51,9 @@ pub(crate) async fn run_until(
     let result = match command {
         Command::Bench(args) => bench::run(context, args, given_up).await,
         Command::Import(args) => import::run(context, args, given_up).await,
+        Command::Txn(args) => txn::run(context, args, line, given_up).await,
         command => tokio::select! {
-            result = run(context, command) => result,
+            result = run(context, command, line) => result,
             () = given_up => Err(undertaking.given_up(context)),
         },
     };
@@ -77,13 +81,20 @@ fn why_no_leader(context: &CommandContext, failure: Failure) -> Failure {
 
 /// Carries out a command of one session that may be left at any moment. Those that make a session
 /// of their own, or need none to begin with, are carried out before there is one.
-async fn run(context: &CommandContext, command: Command) -> Result<(), Failure> {
+async fn run(
+    context: &CommandContext,
+    command: Command,
+    line: &TypedCommand,
+) -> Result<(), Failure> {
     match command {
         Command::Get(args) => get::get(context, args).await,
         Command::Set(args) => write::set(context, args).await,
         Command::Del(args) => write::del(context, args).await,
         Command::Cas(args) => write::cas(context, args).await,
         Command::Show(args) => get::show(context, args).await,
+        Command::Txn(args) => txn::run(context, args, line, std::future::pending()).await,
+        Command::History(args) => history::history(context, args).await,
+        Command::Compact(args) => history::compact(context, args).await,
         Command::Status => status::run(context).await,
         Command::Log(args) => log::run(context, args).await,
         Command::Member(args) => member::run(context, args).await,
@@ -114,5 +125,6 @@ async fn run(context: &CommandContext, command: Command) -> Result<(), Failure> 
 /// What `kvctl version` prints.
 pub(crate) fn version() -> String {
     let protocol = kvstore::wire::handshake::VersionRange::OURS;
-    format!("kvctl {}\nprotocol {protocol}\n", env!("CARGO_PKG_VERSION"))
+    let level = kvstore::store::FeatureLevel::SUPPORTED;
+    format!("kvctl {}\nprotocol {protocol}\nfeature level {level}\n", env!("CARGO_PKG_VERSION"))
 }

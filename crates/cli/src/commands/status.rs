@@ -6,25 +6,38 @@ use std::path::Path;
 
 use kvstore::client::{ClusterStatus, Endpoint, ServerStatus};
 use kvstore::config::Outdated;
+use kvstore::wire::query::FeatureReport;
 use kvstore::wire::response::{Member, MemberKind, Receiving};
 use serde_json::{Value, json};
 
+use super::features::Features;
 use super::member::progress_json;
 use crate::context::CommandContext;
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::output::{self, Answer, Table};
 
-impl Answer for ClusterStatus {
+struct StatusAnswer<'a> {
+    status: &'a ClusterStatus,
+    features: Features,
+    invocation: &'a Invocation,
+}
+
+impl Answer for StatusAnswer<'_> {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let leader = self.leader_id().unwrap_or("none");
+        let leader = self.status.leader_id().unwrap_or("none");
         let head = format!(
             "cluster {}   leader {leader}   term {}   revision {}",
-            self.cluster().unwrap_or("unknown"),
-            self.term(),
-            self.revision().0
+            self.status.cluster().unwrap_or("unknown"),
+            self.status.term(),
+            self.status.revision().0
         );
         writeln!(out, "{}", output::fitted(&head))?;
-        self.table(out)
+        self.table(out)?;
+        for line in self.features.lines() {
+            writeln!(out, "{}", output::fitted(&self.invocation.typed(&line)))?;
+        }
+        Ok(())
     }
 
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -41,8 +54,8 @@ impl Answer for ClusterStatus {
             "reachable",
         ])
         .first_to_go(&["snapshot", "durable", "last", "term", "applied", "commit"]);
-        let leader = self.leader_id();
-        for server in &self.servers {
+        let leader = self.status.leader_id();
+        for server in &self.status.servers {
             let id = server.endpoint.id.clone().unwrap_or_else(|| "?".to_owned());
             let mut row = vec![id.clone()];
             match &server.report {
@@ -77,20 +90,23 @@ impl Answer for ClusterStatus {
 
     fn json(&self) -> Value {
         json!({
-            "cluster": self.cluster(),
-            "leader": self.leader_id(),
-            "term": self.term(),
-            "revision": self.revision().0,
+            "cluster": self.status.cluster(),
+            "leader": self.status.leader_id(),
+            "term": self.status.term(),
+            "revision": self.status.revision().0,
+            "feature_level": self.features.level(),
+            "held_back_by": self.features.held_back_by(),
+            "history": self.features.history_json(),
             "members": self.json_lines(),
         })
     }
 
     fn json_lines(&self) -> Vec<Value> {
-        self.servers.iter().map(server_json).collect()
+        self.status.servers.iter().zip(&self.features.servers).map(server_json).collect()
     }
 }
 
-fn server_json(server: &ServerStatus) -> Value {
+fn server_json((server, features): (&ServerStatus, &Option<FeatureReport>)) -> Value {
     let report = server.report.as_deref().ok();
     let mut object = json!({
         "id": server.endpoint.id,
@@ -103,6 +119,7 @@ fn server_json(server: &ServerStatus) -> Value {
         "last": report.map(|report| report.last),
         "snapshot": report.map(|report| report.snapshot),
         "reachable": report.is_some(),
+        "feature_level_max": features.map(|features| features.supported.0),
     });
     // Only while there is something to tell.
     if let Some(receiving) = report.and_then(|report| report.receiving.as_ref())
@@ -120,7 +137,12 @@ fn receiving_json(receiving: &Receiving) -> Value {
 /// `kvctl status`.
 pub(crate) async fn run(context: &CommandContext) -> Result<(), Failure> {
     let status = context.client().cluster().status().await;
-    context.answer(&status)?;
+    let features = Features::ask(context.client(), &status).await;
+    context.answer(&StatusAnswer {
+        status: &status,
+        features,
+        invocation: context.invocation(),
+    })?;
     for warning in warnings(&status) {
         context.note(&warning);
     }

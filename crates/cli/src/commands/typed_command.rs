@@ -12,6 +12,7 @@ use crate::quote::{quoted, quoted_at_prompt};
 const VALUE_BYTES_MAX: usize = 1000;
 
 /// The words of a command, without the program's name.
+#[derive(Clone)]
 pub(crate) struct TypedCommand {
     words: Vec<OsString>,
     /// What stands before them.
@@ -44,6 +45,15 @@ impl TypedCommand {
                 [self.program.clone()].into_iter().chain(self.words.iter().map(quoted)).collect()
             }
         }
+    }
+
+    /// The same command with these words in the place of its operands.
+    pub(super) fn with_operands(&self, others: &[impl AsRef<OsStr>]) -> TypedCommand {
+        let operands = args::operands(&self.words);
+        let words = self.words.iter().enumerate();
+        let kept = words.filter(|(at, word)| !operands.contains(at) && *word != "--");
+        let words = kept.map(|(_, word)| word.clone()).chain(others.iter().map(OsString::from));
+        TypedCommand { words: words.collect(), ..self.clone() }
     }
 
     /// The same command, typed on a command line that gives it its value on standard input; `None`

@@ -17,7 +17,7 @@ use crate::output::{self, Answer};
 use crate::requests::Selection;
 
 /// What a write did, in one line.
-struct WriteAnswer {
+pub(super) struct WriteAnswer {
     sentence: String,
     key: Option<Bytes>,
     result: WriteResult,
@@ -35,6 +35,23 @@ impl WriteResult {
             WriteResult::Written(written) => written.revision,
             WriteResult::Deleted(deleted) => deleted.revision,
         }
+    }
+}
+
+impl WriteAnswer {
+    pub(super) fn set(key: Bytes, value: &[u8], written: Written) -> WriteAnswer {
+        let sentence = format!("{} set to {}", output::visible(&key), output::visible_short(value));
+        WriteAnswer { sentence, key: Some(key), result: WriteResult::Written(written) }
+    }
+
+    pub(super) fn deleted_key(key: Bytes, deleted: Deleted) -> WriteAnswer {
+        let sentence = format!("{} deleted", output::visible(&key));
+        WriteAnswer { sentence, key: Some(key), result: WriteResult::Deleted(deleted) }
+    }
+
+    pub(super) fn deleted_keys(deleted: Deleted) -> WriteAnswer {
+        let sentence = format!("{} deleted", keys_in_words(deleted.keys));
+        WriteAnswer { sentence, key: None, result: WriteResult::Deleted(deleted) }
     }
 }
 
@@ -97,12 +114,7 @@ async fn put(
     let set = if let Some(request) = request { set.request_id(request) } else { set };
     let selection = Selection::Key(key.clone());
     let written = context.write(&selection, set, |written| written.revision).await?;
-    let sentence = format!("{} set to {}", output::visible(&key), output::visible_short(value));
-    context.confirm(&WriteAnswer {
-        sentence,
-        key: Some(key),
-        result: WriteResult::Written(written),
-    })
+    context.confirm(&WriteAnswer::set(key, value, written))
 }
 
 /// `kvctl del`.
@@ -133,12 +145,7 @@ async fn del_key(
         let sentence = format!("there is no key `{}`", output::visible_short(&key));
         return Err(Failure::new(Exit::NotFound, sentence).detail("nothing was deleted"));
     }
-    let sentence = format!("{} deleted", output::visible(&key));
-    context.confirm(&WriteAnswer {
-        sentence,
-        key: Some(key),
-        result: WriteResult::Deleted(deleted),
-    })
+    context.confirm(&WriteAnswer::deleted_key(key, deleted))
 }
 
 async fn del_prefix(
@@ -165,8 +172,7 @@ async fn del_prefix(
         delete = delete.request_id(request);
     }
     let deleted = context.write(&selection, delete, |deleted| deleted.revision).await?;
-    let sentence = format!("{} deleted", keys_in_words(deleted.keys));
-    context.confirm(&WriteAnswer { sentence, key: None, result: WriteResult::Deleted(deleted) })
+    context.confirm(&WriteAnswer::deleted_keys(deleted))
 }
 
 fn keys_in_words(keys: u64) -> String {
@@ -237,7 +243,7 @@ async fn blocking(read: impl FnOnce() -> io::Result<Bytes> + Send + 'static) -> 
 }
 
 /// Everything there is, unless that is more than any command can carry.
-fn read_all(from: impl Read) -> io::Result<Bytes> {
+pub(super) fn read_all(from: impl Read) -> io::Result<Bytes> {
     let bytes_max = u64::from(CommandLimits::default().command_bytes_max);
     let mut value = Vec::new();
     from.take(bytes_max + 1).read_to_end(&mut value)?;

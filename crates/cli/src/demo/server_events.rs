@@ -35,7 +35,8 @@ impl ServerEvents {
     pub(crate) fn follow(&self, id: &str, stream: impl Read + Send + 'static) {
         let (server_events, id) = (self.clone(), id.to_owned());
         thread::spawn(move || {
-            for line in BufReader::new(stream).lines().map_while(Result::ok) {
+            let lines = BufReader::new(stream).lines().map_while(Result::ok);
+            for line in lines.filter(|line| !is_about_upgrades(line)) {
                 server_events.tell(&for_people(&id, &line, server_events.begun_ms));
             }
         });
@@ -49,6 +50,12 @@ impl ServerEvents {
             None => drop(writeln!(anstream::stderr(), "{line}")),
         }
     }
+}
+
+/// All servers of a demo run one program, so its feature level is no news.
+fn is_about_upgrades(line: &str) -> bool {
+    let event: Value = serde_json::from_str(line).unwrap_or_default();
+    event.get("event").is_some_and(|name| name == "feature-level")
 }
 
 /// A line of a server's story as people read it. Anything else that a server prints, such as the

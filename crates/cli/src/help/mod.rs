@@ -14,7 +14,7 @@ struct Topic {
 }
 
 /// The topics, in the order in which they are listed.
-const TOPICS: [Topic; 10] = [
+const TOPICS: [Topic; 11] = [
     Topic {
         name: "consistency",
         about: "what a read may return, and what an acknowledged write is worth",
@@ -47,6 +47,11 @@ const TOPICS: [Topic; 10] = [
         text: || include_str!("membership.txt").to_owned(),
     },
     Topic {
+        name: "upgrade",
+        about: "a new kvctl on a cluster that runs, and when there is no way back",
+        text: || include_str!("upgrade.txt").to_owned(),
+    },
+    Topic {
         name: "events",
         about: "what servers tell while they run, word by word",
         text: || include_str!("events.txt").to_owned(),
@@ -61,6 +66,12 @@ const TOPICS: [Topic; 10] = [
         about: "starting, stopping, damage, and what to do when a majority is lost",
         text: || include_str!("recovery.txt").to_owned(),
     },
+];
+
+/// Commands whose help is also the topic of their name.
+const COMMAND_TOPICS: [(&str, &str); 2] = [
+    ("history", "old revisions, how long they are kept, and compaction"),
+    ("txn", "transactions, as text and as JSON"),
 ];
 
 /// The names of all topics and commands, for completion.
@@ -105,6 +116,9 @@ fn list() -> String {
     for topic in &TOPICS {
         text.push_str(&described(&format!("  {:<12} ", topic.name), topic.about));
     }
+    for (command, about) in COMMAND_TOPICS {
+        text.push_str(&described(&format!("  {command:<12} "), about));
+    }
     text.push_str("\nRead one with: kvctl help TOPIC\n");
     text
 }
@@ -117,7 +131,8 @@ fn exit_codes() -> String {
     }
     text.push_str(
         "\nThe name is what `-o json` prints as error.kind. 3, 6 and 7 are definite:\n\
-         nothing has happened and nothing will. 8 is not: see kvctl help retries.\n",
+         nothing has happened and nothing will. 8 is not: see kvctl help retries.\n\
+         After 9 the writes of `else` are applied: see kvctl help txn.\n",
     );
     text
 }

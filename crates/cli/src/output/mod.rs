@@ -4,6 +4,7 @@
 mod bytes;
 mod size;
 mod table;
+mod time;
 mod wrap;
 
 use std::io::{self, Write};
@@ -14,6 +15,7 @@ use serde_json::Value;
 pub(crate) use self::bytes::{json_key, json_value, visible, visible_short};
 pub(crate) use self::size::size;
 pub(crate) use self::table::{Table, described, fitted};
+pub(crate) use self::time::utc_minute;
 
 /// What `-o` chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -34,6 +34,8 @@ impl Completer {
         match before {
             [] => self.commands(begun),
             ["help"] => matching(crate::help::names(), begun),
+            ["txn"] => matching(["if", "get", "set", "del"], begun),
+            ["compact"] => Vec::new(),
             [command] if *command == "log" || command.starts_with('.') => {
                 let mut servers = self.context.server_ids();
                 if command.starts_with('.') {

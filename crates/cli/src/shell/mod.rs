@@ -140,13 +140,24 @@ pub(crate) async fn run(
     }
 }
 
+/// What follows `txn`, with its quotes, if that is a transaction and not the name of a file.
+fn inline_transaction(line: &str) -> Option<&str> {
+    let text = line.trim_start().strip_prefix("txn ")?.trim_start();
+    let first = text.split_whitespace().next()?.to_ascii_lowercase();
+    let keywords = ["if", "then", "get", "set", "put", "del", "delete"];
+    (keywords.contains(&first.as_str()) || first.starts_with('{')).then_some(text)
+}
+
 async fn carry_out(
     context: &CommandContext,
     line: &str,
     dot_commands: &mut impl DotCommands,
     given_up: impl Future<Output = ()>,
 ) -> Result<Flow, Failure> {
-    let words = words::words(line).map_err(|error| Failure::usage(error.to_string()))?;
+    let words = match inline_transaction(line) {
+        Some(text) => ["txn", "--text", text].map(str::to_owned).into(),
+        None => words::words(line).map_err(|error| Failure::usage(error.to_string()))?,
+    };
     let Some(first) = words.first() else {
         return Ok(Flow::GoOn);
     };

@@ -94,6 +94,7 @@ impl Described {
             ("revision", json!(self.summary.map(|summary| summary.revision.0))),
             ("keys", json!(self.summary.map(|summary| summary.keys))),
             ("sessions", json!(self.summary.map(|summary| summary.sessions))),
+            ("feature_level", json!(self.summary.map(|summary| summary.level.0))),
             ("members", members.collect()),
             ("bytes", json!(bytes)),
             ("state_bytes", json!(state_bytes)),
@@ -111,10 +112,11 @@ impl Answer for Described {
         writeln!(out, "file      {}", self.path)?;
         writeln!(out, "entry     {}, term {}", position.index, position.term)?;
         match &self.summary {
-            Some(SnapshotSummary { revision, keys, sessions, .. }) => {
+            Some(SnapshotSummary { revision, keys, sessions, level, .. }) => {
                 writeln!(out, "revision  {revision}")?;
                 writeln!(out, "keys      {keys}")?;
                 writeln!(out, "sessions  {sessions}")?;
+                writeln!(out, "features  level {level}")?;
             }
             None => writeln!(out, "contents  cannot be read")?,
         }

@@ -134,7 +134,7 @@ fn stopped(
 ) -> Failure {
     let Pipeline { next_line, counts, .. } = *pipeline;
     if args.dry_run || (counts.created + counts.replaced == 0 && !pipeline.has_unanswered()) {
-        return failure.detail(NOTHING_WRITTEN).next_line(args.from_line);
+        return failure.detail(NOTHING_WRITTEN).field("next_line", args.from_line);
     }
     // Most exit codes promise that nothing has happened.
     let exit = match failure.exit() {
@@ -166,7 +166,7 @@ fn stopped(
     Failure::from_text(exit, &failure.to_string())
         .detail(format!("{done}; {rest}"))
         .verbatim(format!("{how}: {command}"))
-        .next_line(next_line)
+        .field("next_line", next_line)
 }
 
 fn line_count(count: u64) -> String {

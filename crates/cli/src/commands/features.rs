@@ -1,0 +1,103 @@
+//! The part of `status` about the feature level and the history.
+
+use kvstore::Client;
+use kvstore::client::ClusterStatus;
+use kvstore::store::FeatureLevel;
+use kvstore::wire::query::FeatureReport;
+use kvstore::wire::response::MemberKind;
+use serde_json::{Value, json};
+
+use crate::output;
+
+/// What the servers say about feature levels.
+pub(super) struct Features {
+    /// One for each server of the status, in its order.
+    pub(super) servers: Vec<Option<FeatureReport>>,
+    /// That of the server which has applied most; `None` if no server has a cluster.
+    latest: Option<FeatureReport>,
+    /// The members that keep the level from rising, each with the reason.
+    held_back_by: Vec<(String, &'static str)>,
+}
+
+impl Features {
+    /// Asks only the servers that have just answered, so that none is waited for a second time.
+    pub(super) async fn ask(client: &Client, status: &ClusterStatus) -> Features {
+        let asked = status.servers.iter().map(|server| {
+            let cluster = client.cluster();
+            let endpoint = server.report.is_ok().then(|| server.endpoint.clone());
+            tokio::spawn(async move { cluster.features_of(&endpoint?).await.ok() })
+        });
+        let mut servers = Vec::new();
+        for task in asked.collect::<Vec<_>>() {
+            servers.push(task.await.ok().flatten());
+        }
+        Features::new(status, servers)
+    }
+
+    fn new(status: &ClusterStatus, servers: Vec<Option<FeatureReport>>) -> Features {
+        let answers = status.servers.iter().zip(&servers);
+        let answers = answers.filter_map(|(server, it)| server.report.as_deref().ok().zip(*it));
+        let founded = answers.clone().filter(|(report, _)| report.cluster_id.is_some());
+        let latest = founded.max_by_key(|(report, features)| (features.level, report.applied));
+        let below = latest.filter(|(_, features)| features.level < FeatureLevel::SUPPORTED);
+        let members = below.into_iter().flat_map(|(report, _)| &report.members);
+        let members = members.filter(|member| member.kind != MemberKind::Joining);
+        let held_back_by = members.filter_map(|member| {
+            let reason = match answers.clone().find(|(report, _)| report.node == member.id) {
+                Some((_, features)) if features.supported >= FeatureLevel::SUPPORTED => {
+                    return None;
+                }
+                Some(_) => "older kvctl",
+                None => "no answer",
+            };
+            Some((member.id.clone(), reason))
+        });
+        Features { held_back_by: held_back_by.collect(), latest: latest.map(|it| it.1), servers }
+    }
+
+    /// The lines below the table.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let Some(FeatureReport { level, compacted, history_changes, history_bytes, .. }) =
+            self.latest
+        else {
+            return Vec::new();
+        };
+        let next = FeatureLevel::SUPPORTED;
+        let holders = self.held_back_by.iter().map(|(id, reason)| format!("{id} ({reason})"));
+        let holders = holders.collect::<Vec<_>>().join(", ");
+        let mut lines = vec![match holders.is_empty() {
+            _ if level >= next => {
+                format!("feature level {level}: servers cannot go back to a kvctl without it")
+            }
+            true => format!("feature level {level}: the leader will raise it to {next}"),
+            false => format!("feature level {level}: held back by {holders}"),
+        }];
+        if level < next {
+            lines.push(format!(
+                "once it has risen to {next}, an older kvctl cannot come back: kvctl help upgrade"
+            ));
+        }
+        lines.extend(compacted.map(|oldest| {
+            let size = output::size(history_bytes);
+            format!("history {size}   changes {history_changes}   oldest revision {oldest}")
+        }));
+        lines
+    }
+
+    pub(super) fn level(&self) -> Option<u16> {
+        self.latest.map(|latest| latest.level.0)
+    }
+
+    pub(super) fn held_back_by(&self) -> Vec<&str> {
+        self.held_back_by.iter().map(|(id, _)| id.as_str()).collect()
+    }
+
+    pub(super) fn history_json(&self) -> Option<Value> {
+        let latest = self.latest?;
+        Some(json!({
+            "oldest_revision": latest.compacted?.0,
+            "changes": latest.history_changes,
+            "bytes": latest.history_bytes,
+        }))
+    }
+}

@@ -1,0 +1,150 @@
+//! `history` and `compact`: the changes of keys, and the command that discards them.
+
+use std::io::{self, BufWriter, Write};
+use std::time::Instant;
+
+use kvstore::store::command::CommandLimits;
+use kvstore::{Change, ChangeKind, HistoryStream, Keys, Revision};
+use serde_json::{Map, Value, json};
+
+use super::keys::{self, Shown};
+use crate::args::{CompactArgs, HistoryArgs};
+use crate::context::{self, CommandContext};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::{self, Answer, Format, Table};
+use crate::requests::Selection;
+
+/// The revision of the first write to a new cluster. A history that begins here is complete.
+const FIRST_WRITE: Revision = Revision(2);
+
+/// `kvctl history`. Lines are printed as they arrive; a table or a document waits for the last.
+pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Result<(), Failure> {
+    let start = Instant::now();
+    let mut stream = open(context, &args).await?;
+    let oldest = stream.oldest_revision();
+    if args.rev == 0 && oldest > FIRST_WRITE {
+        context.note(&format!(
+            "the history begins at revision {oldest}; earlier changes are compacted"
+        ));
+    }
+    let mut out = BufWriter::new(io::stdout());
+    let (mut kept, mut count, mut last) = (Vec::new(), 0, None);
+    let next = loop {
+        let read = stream.next().await;
+        let change = match read.map_err(|error| context.read_failed(&Selection::Other, error))? {
+            Some(change) if Some(count) != args.limit => change,
+            beyond => break beyond.map(|change| change.entry.mod_revision),
+        };
+        (count, last) = (count + 1, Some(change.entry.mod_revision));
+        match context.format() {
+            Format::Text => writeln!(out, "{}", columns(&change, output::visible).join("\t"))?,
+            Format::Jsonl => writeln!(out, "{}", change_json(&change))?,
+            Format::Value => {
+                keys::print_line(&mut out, Format::Value, &change.entry, Shown::Value)?
+            }
+            Format::Table | Format::Json => kept.push(change),
+        }
+    };
+    if context.format() == Format::Table {
+        let mut table =
+            Table::new(&["type", "revision", "key", "value", "time"]).data(&["key", "value"]);
+        kept.iter().for_each(|change| table.row(columns(change, output::visible_short)));
+        writeln!(out, "{table}")?;
+    } else if context.format() == Format::Json {
+        let document = json!({
+            "revision": stream.revision().0,
+            "oldest_revision": oldest.0,
+            "more": next.is_some(),
+            "changes": kept.iter().map(change_json).collect::<Value>(),
+        });
+        writeln!(out, "{document:#}")?;
+    }
+    out.flush()?;
+    context.trace(stream.revision(), start);
+    let more = "there are more changes than --limit allowed";
+    match next {
+        Some(next) if Some(next) == last => {
+            context.note(&format!("{more}, also of revision {next}"))
+        }
+        Some(next) => context.note(&format!("{more}; go on with --rev {next}")),
+        None if count == 0 => context.note("no change was found"),
+        None => {}
+    }
+    Ok(())
+}
+
+async fn open(context: &CommandContext, args: &HistoryArgs) -> Result<HistoryStream, Failure> {
+    let keys = match (&args.key, &args.prefix, args.range.as_deref()) {
+        (Some(key), _, _) => Keys::from(key),
+        (_, Some(prefix), _) => Keys::prefix(prefix),
+        (_, _, Some([from, to])) => Keys::range(from..to),
+        _ => return Err(Failure::usage("history needs a key, --prefix or --range")),
+    };
+    keys.validate(&CommandLimits::default()).map_err(|why| Failure::usage(why.to_string()))?;
+    let mut call = context.client().history(keys);
+    if args.rev > 0 {
+        call = call.since(Revision(args.rev).max(FIRST_WRITE));
+    }
+    if args.stale {
+        call = call.stale();
+    }
+    call.stream().await.map_err(|error| context.read_failed(&Selection::Other, error))
+}
+
+fn type_name(change: &Change) -> &'static str {
+    if change.kind == ChangeKind::Delete { "delete" } else { "put" }
+}
+
+fn columns(change: &Change, escape: fn(&[u8]) -> String) -> Vec<String> {
+    vec![
+        type_name(change).to_owned(),
+        change.entry.mod_revision.to_string(),
+        escape(&change.entry.key),
+        escape(&change.entry.value),
+        change.time.map_or("-".to_owned(), |time| output::utc_minute(time) + "Z"),
+    ]
+}
+
+fn change_json(change: &Change) -> Value {
+    let shown = if change.kind == ChangeKind::Delete { Shown::Key } else { Shown::Value };
+    let mut object = Map::from_iter([("type".to_owned(), json!(type_name(change)))]);
+    object.extend(keys::json(&change.entry, shown));
+    // RFC 3339 wants the seconds.
+    let time = change.time.map(|time| output::utc_minute(time) + ":00Z");
+    object.insert("time".to_owned(), json!(time));
+    Value::Object(object)
+}
+
+/// The oldest revision that can be read after a compaction.
+struct Compacted(Revision);
+
+impl Answer for Compacted {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "compacted: the history begins at revision {}", self.0)
+    }
+
+    fn json(&self) -> Value {
+        json!({ "oldest_revision": self.0.0 })
+    }
+
+    fn value(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "{}", self.0)
+    }
+}
+
+/// `kvctl compact`.
+pub(super) async fn compact(context: &CommandContext, args: CompactArgs) -> Result<(), Failure> {
+    let revision = Revision(args.revision);
+    if context.asks_before_deleting() {
+        let question = format!("discard the history of all keys before revision {revision}?");
+        context::ask(&question, "nothing was compacted").await?;
+    }
+    match context.client().compact(revision).await.map_err(Failure::from) {
+        Ok(oldest) => context.confirm(&Compacted(oldest)),
+        Err(failure) if failure.exit() == Exit::Unknown => {
+            Err(failure.detail(format!("it is safe to repeat: kvctl compact {revision}")))
+        }
+        Err(failure) => Err(failure),
+    }
+}

@@ -1,0 +1,143 @@
+//! `txn`: reads a transaction whole, sends it, and ends with the code of the branch that ran.
+//!
+//! - `source.rs`: the input, and how a place in it is named.
+//! - `text.rs` with `scanner.rs` and `operation.rs`, and `json.rs`: its two forms.
+//! - `builder.rs`: the checks that both forms share.
+//! - `results.rs`: what is printed.
+
+mod builder;
+mod json;
+mod operation;
+mod results;
+mod scanner;
+mod source;
+mod text;
+
+use std::pin::pin;
+use std::time::Instant;
+
+use kvstore::store::txn::{Comparison, Operand, Transaction, TxnOperation};
+use kvstore::wire::request::{Content, Order};
+use kvstore::{Client, Compare, ErrorKind, Op, RequestId, Txn, TxnResponse};
+use serde_json::json;
+
+use super::TypedCommand;
+use crate::args::TxnArgs;
+use crate::context::CommandContext;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use source::Source;
+
+/// `kvctl txn`.
+pub(super) async fn run(
+    context: &CommandContext,
+    args: TxnArgs,
+    line: &TypedCommand,
+    given_up: impl Future<Output = ()>,
+) -> Result<(), Failure> {
+    let mut given_up = pin!(given_up);
+    let (source, txn, request) = tokio::select! {
+        prepared = prepare(context, args) => prepared?,
+        () = &mut given_up => return Err(Failure::interrupted()),
+    };
+    let start = Instant::now();
+    let call = call(context.client(), txn.clone()).request_id(request);
+    let done = tokio::select! {
+        done = call => done.map_err(Failure::from),
+        () = given_up => {
+            let text = "interrupted: the transaction was under way, its outcome is unknown";
+            Err(Failure::new(Exit::Interrupted, text).request(request.to_string()))
+        }
+    };
+    let done = done.map_err(|failure| match failure.exit() {
+        Exit::NoLeader => failure.detail("nothing was written"),
+        _ => source.with_repetition(failure, line),
+    })?;
+    context.trace(done.revision, start);
+    if let Err(error) = done.results() {
+        let text = match error.kind() {
+            ErrorKind::Compacted => error.to_string(),
+            _ => {
+                let failure = Failure::from(error).request(request.to_string());
+                source.with_repetition(failure, line).to_string()
+            }
+        };
+        context.notice(&text, &json!({ "warning": text, "request": request.to_string() }));
+    }
+    conclude(context, &txn, &done)
+}
+
+/// The request gets its id before it is sent: Ctrl-C may come while large results are fetched, when
+/// the client no longer counts the write as unknown.
+async fn prepare(
+    context: &CommandContext,
+    args: TxnArgs,
+) -> Result<(Source, Transaction, RequestId), Failure> {
+    let (request, own) = (args.request, context.clone());
+    // On another thread, so that Ctrl-C is heard meanwhile.
+    let reading = tokio::task::spawn_blocking(move || {
+        let source = Source::read(&own, args)?;
+        source.parse(&own).map(|txn| (source, txn))
+    });
+    let (source, txn) =
+        reading.await.map_err(|error| Failure::new(Exit::Unexpected, error.to_string()))??;
+    let request = match request {
+        Some(request) => request,
+        None => context.client().request_id().await?,
+    };
+    Ok((source, txn, request))
+}
+
+/// Prints the results. A failure to print never hides that the conditions did not hold.
+fn conclude(
+    context: &CommandContext,
+    txn: &Transaction,
+    done: &TxnResponse,
+) -> Result<(), Failure> {
+    let revision = done.revision;
+    if done.succeeded {
+        return results::print(context, &txn.then, done)
+            .map_err(|failure| failure.detail(format!("`then` ran, at revision {revision}")));
+    }
+    let (exit, effect) = match txn.otherwise.is_empty() {
+        true => (Exit::ConditionFailed, "nothing was written"),
+        false => (Exit::ElseRan, "`else` ran"),
+    };
+    let failure = Failure::new(exit, format!("the conditions do not hold: {effect}"));
+    Err(match results::print(context, &txn.otherwise, done) {
+        Err(unprinted) if unprinted.exit() != Exit::Ok => failure.detail(unprinted.to_string()),
+        _ => failure,
+    })
+}
+
+fn call(client: &Client, Transaction { comparisons, then, otherwise }: Transaction) -> Txn {
+    let call = comparisons.into_iter().map(compare).fold(client.txn(), Txn::when);
+    let call = then.into_iter().map(op).fold(call, Txn::then);
+    otherwise.into_iter().map(op).fold(call, Txn::otherwise)
+}
+
+fn compare(Comparison { keys, relation, operand }: Comparison) -> Compare {
+    match operand {
+        Operand::Value(value) => Compare::value(keys, relation, value),
+        Operand::Version(version) => Compare::version(keys, relation, version),
+        Operand::CreateRevision(revision) => Compare::create_revision(keys, relation, revision),
+        Operand::ModRevision(revision) => Compare::mod_revision(keys, relation, revision),
+        Operand::Lease(lease) => Compare::lease(keys, relation, lease),
+    }
+}
+
+fn op(operation: TxnOperation) -> Op {
+    match operation {
+        TxnOperation::Set { key, value } => Op::set(key, value),
+        TxnOperation::Delete(keys) => Op::delete(keys),
+        TxnOperation::Get { keys, order, content, limit } => {
+            let get = match content {
+                Content::KeysAndValues => Op::get(keys),
+                Content::KeysOnly => Op::get(keys).keys_only(),
+                Content::CountOnly => Op::get(keys).count(),
+            };
+            let get = if order == Order::Descending { get.descending() } else { get };
+            if let Some(limit) = limit { get.limit(limit).into() } else { get.into() }
+        }
+    }
+}

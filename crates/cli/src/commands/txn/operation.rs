@@ -1,0 +1,181 @@
+//! One operation of the text form: `get`, `set` or `del`, with the arguments of the single command.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::{self, File};
+use std::io;
+
+use bytes::Bytes;
+use kvstore::Keys;
+use kvstore::store::txn::TxnOperation;
+
+use super::builder::{GetOptions, Mistake};
+use super::scanner::{Scanner, Word};
+use crate::commands::write::read_all;
+
+/// Options, each with the number of its values.
+type Options = &'static [(&'static str, usize)];
+
+pub(super) const SELECTION: Options = &[("--prefix", 1), ("--range", 2)];
+const SET: Options = &[("--literal", 0)];
+const GET: Options = &[
+    ("--prefix", 1),
+    ("--range", 2),
+    ("--limit", 1),
+    ("--keys-only", 0),
+    ("--count", 0),
+    ("--reverse", 0),
+];
+
+/// Reads the operation whose name the scanner has just passed.
+pub(super) fn parse(name: &Word<'_>, scanner: &mut Scanner<'_>) -> Result<TxnOperation, Mistake> {
+    let mut arguments = |known| {
+        let mut words = Vec::new();
+        while { *scanner }.keyword(&["else"]).is_none()
+            && let Some(word) = scanner.word("")?
+        {
+            words.push(word);
+        }
+        Arguments::read(words, known)
+    };
+    Err(name.mistake(match name.typed.to_ascii_lowercase().as_str() {
+        "get" => return get(name, arguments(GET)?),
+        "set" | "put" => return set(name, arguments(SET)?),
+        "del" | "delete" => return arguments(SELECTION)?.take_keys(name).map(TxnOperation::Delete),
+        "if" | "then" | "else" | "elif" => {
+            "is out of place: a transaction has one `if`, one `then` and one `else`, in this order"
+        }
+        "fi" | "end" | "endif" | "begin" | "commit" | "kvctl" => "is not needed; remove it",
+        other if other.starts_with("```") || other.starts_with("//") || other.starts_with("/*") => {
+            "is no operation; remove the line: comments begin with #, and JSON has none"
+        }
+        "cas" => "is no operation; write: if value(KEY) = OLD then set KEY NEW",
+        _ => "is no operation; write get, set or del, and quote a value that contains ;",
+    }))
+}
+
+fn get(name: &Word<'_>, mut arguments: Arguments<'_>) -> Result<TxnOperation, Mistake> {
+    let keys = arguments.take_keys(name)?;
+    let limit = arguments.options.get("--limit").and_then(|values| values.first());
+    let options = GetOptions {
+        limit: limit.map(Word::number).transpose()?,
+        keys_only: arguments.options.contains_key("--keys-only"),
+        count: arguments.options.contains_key("--count"),
+        reverse: arguments.options.contains_key("--reverse"),
+    };
+    options.into_operation(keys).map_err(|text| Mistake::new(name.offset, text))
+}
+
+fn set(name: &Word<'_>, mut arguments: Arguments<'_>) -> Result<TxnOperation, Mistake> {
+    let (key, value) = (arguments.operands.pop_front(), arguments.operands.pop_front());
+    let Some((key, value)) = key.zip(value) else {
+        return Err(name.mistake(
+            "needs a key and a value in its line; quote one that is empty, is `else` or begins \
+             with #",
+        ));
+    };
+    arguments.refuse_surplus()?;
+    let value = match arguments.options.contains_key("--literal") {
+        true => value.into_bytes(),
+        false => read_value(value)?,
+    };
+    Ok(TxnOperation::Set { key: key.into_bytes(), value })
+}
+
+/// `@FILE` and `-` mean what they mean to `kvctl set`, or are refused. A quoted `@` reads no file:
+/// a script that quotes foreign data must not send the files of its machine.
+fn read_value(word: Word<'_>) -> Result<Bytes, Mistake> {
+    let problem = match word.text.strip_prefix('@').filter(|path| !path.is_empty()) {
+        None if word.text != "-" => return Ok(word.into_bytes()),
+        None => "cannot read standard input in a transaction; use @FILE".to_owned(),
+        Some(_) if !word.typed.starts_with('@') => {
+            "may be a file or a value; for a file, put the @ before the quote".to_owned()
+        }
+        Some(path) => match read_file(path) {
+            Ok(value) => return Ok(value),
+            Err(error) => format!("names a file that cannot be read: {error}"),
+        },
+    };
+    Err(word.mistake(&format!("{problem}; to store it as it is, add --literal")))
+}
+
+/// A repetition of the transaction reads the file again, which a pipe does not allow.
+fn read_file(path: &str) -> io::Result<Bytes> {
+    match fs::metadata(path)?.is_file() {
+        true => read_all(File::open(path)?),
+        false => Err(io::Error::other("it is no regular file")),
+    }
+}
+
+/// The words of an operation, or those between the parentheses of a comparison.
+#[derive(Default)]
+pub(super) struct Arguments<'a> {
+    operands: VecDeque<Word<'a>>,
+    options: BTreeMap<&'static str, Vec<Word<'a>>>,
+}
+
+impl<'a> Arguments<'a> {
+    pub(super) fn read(words: Vec<Word<'a>>, known: Options) -> Result<Self, Mistake> {
+        let (mut words, mut arguments) = (words.into_iter().peekable(), Arguments::default());
+        while let Some(word) = words.next().filter(|word| word.typed != "--") {
+            if !word.is_option() {
+                arguments.operands.push_back(word);
+                continue;
+            }
+            let attached = word.text.split_once('=');
+            let name = attached.map_or(word.text.as_str(), |(name, _)| name);
+            let found = known.iter().find(|(known, _)| *known == name);
+            let &(name, count) = found.ok_or_else(|| unknown_option(&word, name, known))?;
+            let attached = attached.map(|(_, value)| Word { text: value.to_owned(), ..word });
+            let mut values = Vec::from_iter(attached);
+            let following = std::iter::from_fn(|| words.next_if(|next| !next.is_option()));
+            values.extend(following.take(count.saturating_sub(values.len())));
+            // `get app/ --prefix`, as in etcdctl.
+            if name == "--prefix" && values.is_empty() {
+                values.extend(arguments.operands.pop_back());
+            }
+            if values.len() != count {
+                return Err(word.mistake(match count {
+                    0 => "takes no value",
+                    1 => "needs a value behind it",
+                    _ => "needs two keys behind it: FROM TO",
+                }));
+            }
+            if arguments.options.insert(name, values).is_some() {
+                return Err(word.mistake("is given twice; remove one"));
+            }
+        }
+        arguments.operands.extend(words);
+        Ok(arguments)
+    }
+
+    /// The keys that the operation or comparison of this name is about.
+    pub(super) fn take_keys(&mut self, name: &Word<'_>) -> Result<Keys, Mistake> {
+        let key = self.operands.pop_front();
+        self.refuse_surplus()?;
+        let values = |option: &str| self.options.get(option).map(Vec::as_slice);
+        match (key, values("--prefix"), values("--range")) {
+            (Some(key), None, None) => Ok(Keys::Key(key.into_bytes())),
+            (None, Some([prefix]), None) => Ok(Keys::prefix(&prefix.text)),
+            (None, None, Some([from, to])) => Ok(Keys::range(&from.text..&to.text)),
+            _ => Err(name.mistake("needs exactly one of KEY, --prefix P and --range FROM TO")),
+        }
+    }
+
+    fn refuse_surplus(&self) -> Result<(), Mistake> {
+        let text = "is one word too many; quote a key or value with blanks, and put ; or a line \
+                    break between operations";
+        self.operands.front().map_or(Ok(()), |word| Err(word.mistake(text)))
+    }
+}
+
+fn unknown_option(word: &Word<'_>, name: &str, known: Options) -> Mistake {
+    let known: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
+    let remedy = match name {
+        "--if-absent" => "write: if version(KEY) = 0 then ...",
+        "--if-rev" => "write: if mod_revision(KEY) = N then ...",
+        "--if-value" => "write: if value(KEY) = VALUE then ...",
+        "--rev" | "--stale" | "--cursor" => "a transaction reads the present; use kvctl get",
+        _ => &format!("quote it if it is data; options: {}", known.join(" ")),
+    };
+    word.mistake(&format!("is no option here; {remedy}"))
+}
