@@ -1,0 +1,261 @@
+//! `kvctl txn` with real servers: both forms, their mistakes, exit codes and repetitions.
+
+use std::fs;
+use std::process::Stdio;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use verify::cluster::{Cluster, Run, Settings, clean_command, eventually, run};
+
+const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
+const LIMIT: Duration = Duration::from_secs(60);
+
+fn txn(cluster: &Cluster, options: &[&str], input: impl AsRef<[u8]>) -> Run {
+    cluster.kvctl_with_input(&[&["txn", "--timeout=30s"], options].concat(), input.as_ref())
+}
+
+#[track_caller]
+fn printed(cluster: &Cluster, line: &str) -> String {
+    cluster.kvctl(&line.split(' ').collect::<Vec<_>>()).expect_code(0).stdout
+}
+
+/// One server, which has applied this transaction.
+fn holding(keys: &str) -> Cluster {
+    let cluster = Cluster::started(KVCTL, 1);
+    txn(&cluster, &[], keys).expect_code(0);
+    cluster
+}
+
+#[test]
+fn both_examples_of_the_help_work_in_every_encoding() {
+    let cluster = holding("set app/port 80; set app/host db1");
+    let help = printed(&cluster, "help txn");
+    for beginning in ["  if value(", "  {\"if\""] {
+        let text = help.split("\n\n").find(|part| part.starts_with(beginning)).unwrap();
+        let windows = format!("\u{feff}{}\r\n", text.replace('\n', "\r\n"));
+        let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for input in [text.as_bytes().to_vec(), windows.into_bytes(), utf16] {
+            printed(&cluster, "set app/lock free");
+            let first = txn(&cluster, &[], &input).expect_code(0);
+            assert_eq!(first.stdout, "app/lock set to taken\napp/port set to 8081\ndb1\n");
+            assert_eq!(txn(&cluster, &["-"], &input).expect_code(9).stdout, "taken\n");
+        }
+    }
+}
+
+#[test]
+fn comparisons_decide_the_exit_code() {
+    let cluster = holding("set a/1 x; set a/2 x; set 'b (c)' then");
+    for (code, conditions) in [
+        (0, "value(a/1)==x"),
+        (0, "val(\"a/1\") != \"y\" && ver(a/1)<2;"),
+        (0, "\n create(a/1) = 2 # it's new\n and\n mod ( a/1 )\n > 1\n"),
+        (0, "VALUE('b (c)') = 'then' AND lease(a/1) = 0"),
+        (0, "value(--prefix a/) = x and mod_revision(--range a z) < 3"),
+        (0, "create_revision(none) = 0 and version(z --prefix) = 0"),
+        (5, "value(--range a z) = x"),
+        (5, "value(none) != x"),
+        (5, "value(a/1) = x and lease(a/1) = 1f"),
+    ] {
+        let run = txn(&cluster, &[], format!("if {conditions} then get a/1"));
+        assert_eq!(run.code, Some(code), "{conditions}: {}", run.stderr);
+    }
+    let text = "if version(c) > 0 then del c else put c 1";
+    let run = txn(&cluster, &["-o", "json"], text).expect_code(9);
+    assert_eq!((&run.json()["succeeded"], &run.json()["revision"]), (&json!(false), &json!(3)));
+    assert!(run.stderr.contains(r#""kind":"else_ran""#), "{}", run.stderr);
+}
+
+#[test]
+fn reads_are_printed_as_the_single_commands_print_them() {
+    let cluster = holding("set a/1 'x\ty'; set a/2 -5; set b ''");
+    let reads = [
+        "get a/1",
+        "get a/ --prefix",
+        "get --range a c --reverse --keys-only --limit=3",
+        "get --prefix a --count",
+    ];
+    for format in ["text", "table", "value", "jsonl", "json"] {
+        let single = reads.map(|read| printed(&cluster, &format!("{read} -o {format}")));
+        let run = txn(&cluster, &["-o", format], reads.join("\n")).expect_code(0);
+        if format == "json" {
+            let single = single.map(|text| serde_json::from_str::<Value>(&text).unwrap());
+            assert_eq!(run.json()["results"], json!(single));
+        } else {
+            assert_eq!(run.stdout, single.concat());
+        }
+    }
+    let run = txn(&cluster, &[], "del b; get b; del b; delete --prefix a/").expect_code(0);
+    assert_eq!(run.stdout, "b deleted\n2 keys deleted\n");
+    assert_eq!(run.stderr, "kvctl: there is no key `b`\n".repeat(2));
+    assert_eq!(txn(&cluster, &["-o", "json"], "get b").json()["results"][0]["missing"], true);
+}
+
+#[test]
+fn values_are_quoted_as_in_a_shell_or_come_from_files() {
+    let cluster = holding("set k old");
+    fs::write(cluster.directory().join("my file"), "content").unwrap();
+    for (typed, value) in [
+        (r#"'it'\''s'" \"a\" \$b; #c""#, r#"it's "a" $b; #c"#),
+        ("\\\n a#b(c)=d # a comment", "a#b(c)=d"),
+        ("'two\n“lines”'", "two\n“lines”"),
+        ("'else'", "else"),
+        ("-- --count", "--count"),
+        ("@'my file'", "content"),
+        ("@daily --literal", "@daily"),
+    ] {
+        let run = txn(&cluster, &["-q"], format!("set k {typed}\nget k")).expect_code(0);
+        assert_eq!(run.stdout, format!("{value}\n"));
+    }
+    let bytes = json!({ "then": [
+        { "op": "set", "key_hex": "ff00", "value_b64": "/wA=" },
+        { "op": "get", "prefix_hex": "ff", "limit": 1 },
+    ]});
+    let run = txn(&cluster, &["-o", "json"], bytes.to_string()).expect_code(0);
+    assert_eq!(run.json()["results"][1]["entries"][0]["value_b64"], "/wA=");
+    assert_eq!(txn(&cluster, &["--yes"], "del --prefix ''").stdout, "2 keys deleted\n");
+}
+
+#[test]
+fn a_mistake_names_its_place_and_the_way_before_any_server_is_asked() {
+    let stopped = Cluster::new(KVCTL, 1);
+    let too_many = "get a\n".repeat(129);
+    for (input, line, column, way) in [
+        ("", 1, 1, "is empty"),
+        ("# nothing\n", 1, 1, "is empty"),
+        ("if version(a) >= 1 then get a", 1, 15, "write `> 4`"),
+        ("if ver(a) = 1 or ver(b) = 1 then get a", 1, 15, "two transactions"),
+        ("if version(a) = one then get a", 1, 17, "no whole number"),
+        ("if value(a) =\nthen get a", 1, 14, "nothing to compare with"),
+        ("if value(a) = 1\nset a 2", 2, 1, "`and` or `then`"),
+        ("if value(a = 1 then get a", 1, 4, "lacks its `)`"),
+        ("if exists(a) then get a", 1, 4, "version(KEY) > 0"),
+        ("mod(\"a\") > \"0\"\n\nput a 1\n\nput b 1\n\n", 1, 1, "etcdctl"),
+        ("\nput a 1\n\nput b 1\n\n", 2, 1, "etcdctl"),
+        ("set a 1\n  set a 2", 2, 3, "written twice"),
+        ("set ä 1; del --prefix ä", 1, 10, "written twice"),
+        (&too_many, 129, 1, "more than 128"),
+        ("get --range b a", 1, 1, "lower key first"),
+        ("set a “b c”", 1, 7, "curly quote"),
+        ("set a 'b\nget a", 1, 7, "not closed"),
+        ("set a b c", 1, 9, "one word too many"),
+        ("set colour #fff", 1, 1, "begins with #"),
+        ("set a -", 1, 7, "--literal"),
+        ("set a @daily", 1, 7, "--literal"),
+        ("set a '@kv.toml'", 1, 7, "--literal"),
+        ("set a 1 --if-absent", 1, 9, "version(KEY) = 0"),
+        ("get a --rev 2", 1, 7, "reads the present"),
+        ("del --prefix ''", 1, 1, "--yes"),
+        ("get a else get b", 1, 12, "can never run"),
+        ("{}", 1, 1, "is empty"),
+        ("[]", 1, 1, "one object"),
+        (r#"{"when":[]}"#, 1, 7, "unknown field `when`"),
+        (r#"{"if":[],}"#, 1, 10, "no comma"),
+        (r#"{"if":[{"key":"a","key":"b"}]}"#, 1, 28, "duplicate field `key`"),
+        (r#"{"if":[{"key":"a","value":"1","version":1}]}"#, 1, 8, "exactly one of"),
+        ("{\"then\":[\n {\"op\":\"del\",\"key\":\"a\",\"ttl\":1}]}", 2, 2, "unknown field `ttl`"),
+        (r#"{"then":[{"op":"set","key":"a","value":1}]}"#, 1, 10, "in quotes"),
+    ] {
+        let told = txn(&stopped, &[], input).expect_code(2).stderr;
+        let place = format!("line {line}, column {column}: ");
+        assert!(told.contains(&place) && told.contains(way), "{input}\n{told}");
+    }
+    assert!(txn(&stopped, &[], b"set a f\xfcr").expect_code(2).stderr.contains("as UTF-8"));
+}
+
+#[test]
+fn a_closed_pipe_does_not_hide_the_branch() {
+    let cluster = holding("set a 1");
+    let failing = "if value(a) = 2 then get a";
+    for (code, text) in [(0, "get a"), (5, failing), (9, &format!("{failing} else get a"))] {
+        let (_, closed) = std::io::pipe().unwrap();
+        let mut command = clean_command(KVCTL);
+        command.env("KVCTL_CONFIG", cluster.config()).args(["txn", "-o", "json", "--text", text]);
+        assert_eq!(command.stdout(closed).output().unwrap().status.code(), Some(code));
+    }
+}
+
+#[test]
+fn results_may_be_larger_than_a_frame() {
+    let cluster = holding("set z last");
+    let value = "x".repeat(900_000);
+    let mut expected = String::new();
+    for number in 0..6 {
+        let key = format!("big/{number}");
+        cluster.kvctl_with_input(&["set", &key, "-"], value.as_bytes()).expect_code(0);
+        expected += &format!("{key}\t{value}\n");
+    }
+    let run = txn(&cluster, &[], "get --prefix big/; del --prefix big/; get z").expect_code(0);
+    assert!(run.stdout == expected + "6 keys deleted\nlast\n", "{}", run.stderr);
+}
+
+#[test]
+fn the_shell_takes_a_file_or_one_line() {
+    let cluster = holding("set a 1");
+    fs::write(cluster.directory().join("f.txn"), "set b 2").unwrap();
+    let lines = b"txn f.txn\ntxn if value(a) = 1 then set a 'x; y'; get b\ntxn\n";
+    let run = cluster.kvctl_with_input(&["shell"], lines).expect_code(2);
+    assert_eq!(run.stdout, "b set to 2\na set to x; y\n2\n");
+    assert!(run.stderr.contains("name a file"), "{}", run.stderr);
+}
+
+/// Runs the repetition that an error names, through a shell.
+fn repeat(cluster: &Cluster, told: &str) -> Run {
+    let (_, line) = told.split_once("cannot be applied twice:  ").expect(told);
+    let mut shell = clean_command("sh");
+    shell.env("KVCTL_CONFIG", cluster.config()).env("KVCTL_TIMEOUT", "30s");
+    run(shell, &["-c", &format!("kvctl() {{ '{KVCTL}' \"$@\"; }}\n{line}")], b"")
+}
+
+/// How a transaction ends that a leader cannot commit: by Ctrl-C (130), or by its timeout (8).
+fn unanswered(cluster: &Cluster, input: &str, code: i32) -> String {
+    let path = cluster.directory().join("input");
+    fs::write(&path, input).unwrap();
+    // A leader that steps down first refuses it; then there is another attempt.
+    eventually("a transaction without an answer", LIMIT, || {
+        let leader = cluster.leader();
+        let address = cluster.server(&leader).address();
+        let logged = || cluster.kvctl_at(address, &["log"]).stdout.matches("counter").count();
+        let before = logged();
+        cluster.cut_off(&[&leader]);
+        let mut command = clean_command(KVCTL);
+        command.args(["txn", "-"]).env("KVCTL_ENDPOINTS", address.to_string());
+        command.env("TMPDIR", cluster.directory()).env("KVCTL_TIMEOUT", "1s");
+        command.stdin(fs::File::open(&path).unwrap()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        eventually("its entry or its end", LIMIT, || match child.try_wait().unwrap() {
+            Some(_) => Some(()),
+            None => (code == 130 && logged() > before)
+                .then(|| kill_process(Pid::from_child(&child), Signal::INT).unwrap()),
+        });
+        let ended = child.wait_with_output().unwrap();
+        cluster.cut_off(&[]);
+        let told = String::from_utf8(ended.stderr).unwrap();
+        if ended.status.code() == Some(8) && code != 8 {
+            repeat(cluster, &told);
+        }
+        (ended.status.code() == Some(code)).then_some(told)
+    })
+}
+
+#[test]
+fn a_repetition_works_as_printed_and_gives_the_first_reads() {
+    // Two servers, so that no other leader can answer.
+    let cluster = Cluster::behind_proxies(KVCTL, &Settings { servers: 2, ..Settings::default() });
+    let short = "if version(counter) = 0 then get a\nelse get a; set counter \"it's $5\"\n";
+    let long = format!("# {}\n{short}", "x".repeat(2000));
+    for (input, code) in [(short, 8), (&long, 130)] {
+        txn(&cluster, &[], "set a first; set counter 0").expect_code(0);
+        let told = unanswered(&cluster, input, code);
+        let expected = "first\ncounter set to it's $5\n";
+        assert_eq!(repeat(&cluster, &told).expect_code(9).stdout, expected);
+
+        let later = txn(&cluster, &["-o", "json"], "set a second; del counter").expect_code(0);
+        assert_eq!(repeat(&cluster, &told).expect_code(9).stdout, expected);
+        printed(&cluster, &format!("compact {}", later.json()["revision"]));
+        let late = repeat(&cluster, &told).expect_code(9);
+        assert!(late.stdout.is_empty() && late.stderr.contains("reads are compacted"), "{late:?}");
+        cluster.kvctl(&["get", "counter"]).expect_code(4);
+    }
+}
