@@ -133,11 +133,12 @@ impl<M: StateMachine> Replica<M> {
         self.snapshots.space.seen
     }
 
-    /// What the next snapshot may take, in bytes.
+    /// What the next snapshot may take, in bytes. A state can grow by more than its commands take
+    /// in the log, so the log is asked only if the state machine does not know.
     pub(super) fn next_snapshot_bytes(&self) -> u64 {
         let logged = self.node.next_snapshot_bytes();
         let state = self.machine.as_ref().and_then(StateMachine::state_bytes_max);
-        state.map_or(logged, |bytes| self.snapshots.store.file_bytes_max(bytes).min(logged))
+        state.map_or(logged, |bytes| self.snapshots.store.file_bytes_max(bytes))
     }
 
     /// Looks at the disk now and then.
