@@ -55,8 +55,8 @@ fn the_last_line_wins_leases_are_skipped_and_a_dry_run_writes_nothing() {
     let all = || printed(&cluster, "kvctl get --prefix ''");
     assert_eq!(all(), "old\t0\n");
     let done = printed(&cluster, "kvctl import in --if-absent");
-    assert!(done.ends_with("1 unchanged, 1 with a lease skipped\n"), "{done}");
-    assert_eq!(all(), "a\t2\nold\t0\n");
+    assert!(done.ends_with("2 unchanged, 1 with a lease skipped\n"), "{done}");
+    assert_eq!(all(), "a\t1\nold\t0\n");
     printed(&cluster, "kvctl import in");
     assert_eq!(all(), "a\t2\nold\t1\n");
 }
@@ -205,7 +205,7 @@ fn an_export_does_not_keep_the_server_waiting_for_a_slow_reader() {
     let all = printed(&cluster, "kvctl import -q in && kvctl show -o jsonl");
     let mut export = Background::start(cluster.directory(), "kvctl export -v");
     // The revision is named when the scan has ended.
-    export.wait_for_text("revision 20");
+    export.wait_for_text("revision 21");
     cluster.kill_all();
     assert!(io::read_to_string(export.child.stdout.take().unwrap()).unwrap() == all);
     assert_eq!(export.wait(), Some(0));

@@ -56,8 +56,8 @@ Examples:
   kvctl import defaults.jsonl --if-absent
   gunzip -c app.jsonl.gz | kvctl import -
 
-A line is {\"key\":\"ana\",\"value\":\"4\"}, as export prints it. Of several lines of one key the
-last wins. Lines with a lease are skipped. A file is checked whole before anything is written; a
+A line is {\"key\":\"ana\",\"value\":\"4\"}, as export prints it. The lines of one key are written
+in order. Lines with a lease are skipped. A file is checked whole before anything is written; a
 pipe is written as it arrives. If standard input is a terminal, this asks before it changes
 existing keys.
 

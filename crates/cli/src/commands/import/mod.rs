@@ -21,7 +21,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Answer;
 use pipeline::{Counts, Pipeline};
-use request::{Action, OwnRevisions};
+use request::Action;
 use source::Source;
 
 /// How long Ctrl-C waits for the writes in flight, so that their outcome is known.
@@ -36,7 +36,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let action = match (args.dry_run, args.if_absent) {
         (true, _) => Action::Compare,
-        (false, true) => Action::SetIfAbsent(OwnRevisions::default()),
+        (false, true) => Action::SetIfAbsent,
         (false, false) => Action::Set,
     };
     let mut pipeline = Pipeline::new(context.client(), action, args.from_line);

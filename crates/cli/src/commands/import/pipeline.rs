@@ -115,7 +115,7 @@ impl Pipeline {
     async fn send(&mut self, record: Record) -> Result<(), Failure> {
         let pending_max = match self.action {
             Action::Compare => READS_IN_FLIGHT_MAX,
-            Action::Set | Action::SetIfAbsent(_) => WRITES_IN_FLIGHT_MAX,
+            Action::Set | Action::SetIfAbsent => WRITES_IN_FLIGHT_MAX,
         };
         while self.pending.len() >= pending_max || self.bytes_in_flight >= IN_FLIGHT_BYTES_MAX {
             self.complete_oldest().await?;
@@ -129,7 +129,7 @@ impl Pipeline {
                 }
                 let bytes = key.len() + value.len();
                 self.bytes_in_flight += bytes;
-                let request = self.action.clone().run(self.client.clone(), key.clone(), value);
+                let request = self.action.run(self.client.clone(), key.clone(), value);
                 PendingLine::Sent { key, bytes, answer: tokio::spawn(request) }
             }
         };
