@@ -85,6 +85,9 @@ pub use api::{
 #[cfg(feature = "client")]
 pub use client::{Endpoint, RequestId};
 #[cfg(feature = "server")]
+#[doc(hidden)]
+pub use machine::read_state_version;
+#[cfg(feature = "server")]
 pub use machine::read_summary;
 #[cfg(feature = "server")]
 #[doc(hidden)]

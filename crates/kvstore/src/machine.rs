@@ -82,8 +82,8 @@ impl StateMachine for Store {
     }
 
     /// Deletes, whatever their condition. A set that makes a value smaller is none: it may as well
-    /// make the state larger, if the key is gone by then. What deletes leave in the history goes with
-    /// a compaction, so that counts too, as do the few bytes of what else a leader proposes.
+    /// make the state larger, if the key is gone by then. What deletes leave in the history goes
+    /// with a compaction, so that counts too, as do the few bytes of what else a leader proposes.
     fn gives_space_back(command: &Bytes) -> bool {
         Decoded::from_bytes(command).is_ok_and(|decoded| match decoded.body {
             Body::Operation(operation) => !matches!(operation, Operation::Set { .. }),
@@ -113,6 +113,15 @@ pub fn read_summary(input: &mut dyn Read) -> io::Result<SnapshotSummary> {
     let mut counter = SnapshotCounter::default();
     each_record(input, |record| counter.take(record))?;
     counter.finish().map_err(malformed)
+}
+
+/// The [version](StateMachine::state_version) of the state that begins with these bytes.
+#[must_use]
+pub fn read_state_version(beginning: &[u8]) -> u16 {
+    let mut counter = SnapshotCounter::default();
+    // The first record says it, so that the others are cut short does not matter.
+    let _ = each_record(&mut &*beginning, |record| counter.take(record));
+    counter.level().0
 }
 
 /// Hands over every record, in order.

@@ -1,12 +1,12 @@
 //! What a leader proposes by itself: a higher feature level, the minute in which clients write, and
-//! compactions of the history. This is how time enters the store. Nothing here reads a clock, so the
-//! simulator runs the same code as a server.
+//! compactions of the history. This is how time enters the store. Nothing here reads a clock, so
+//! the simulator runs the same code as a server.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use raft::driver::Input;
-use raft::node::{Node, Payload, RoleName, Term};
+use raft::node::{Index, Member, Node, Payload, ProgressState, RoleName, Term};
 use raft::replica::{Completion, Token};
 
 use crate::config::HistoryConfig;
@@ -53,6 +53,8 @@ pub struct Maintenance {
     is_compacting: bool,
     retry_at: Duration,
     marked_minute: Option<u32>,
+    /// How many keys the store had when a compaction was last considered.
+    keys_seen: u64,
     /// When the store was at which revision, oldest first.
     samples: VecDeque<(Duration, Revision)>,
     /// The store was at this revision longer ago than the age limit.
@@ -64,6 +66,14 @@ pub struct Maintenance {
 #[must_use]
 pub fn has_applied_own_term(node: &Node) -> bool {
     node.term_at(node.applied()) == Some(node.term())
+}
+
+/// The members that do not answer this leader. They may come back with another program.
+pub fn silent_members(node: &Node) -> impl Iterator<Item = Member> {
+    node.followers()
+        .filter(|it| it.state == ProgressState::Inactive || it.matched == Index(0))
+        .map(|it| it.member)
+        .filter(|member| node.configuration().contains(*member))
 }
 
 impl Maintenance {
@@ -140,7 +150,10 @@ impl Maintenance {
         let HistorySize { compacted, bytes, unfreed, .. } = state.store.history_size()?;
         let current = state.store.revision();
         // On a full disk deletes must make the next snapshot smaller, so the history gives way.
-        let bytes_max = if state.node.lacks_space() { 0 } else { self.config.bytes_max };
+        let keys = state.store.size().keys;
+        let has_deleted = keys < std::mem::replace(&mut self.keys_seen, keys);
+        let needs_space = state.node.lacks_space() || state.node.is_nearly_full() && has_deleted;
+        let bytes_max = if needs_space { 0 } else { self.config.bytes_max };
         // It begins below the limit, since writes go on until the compaction is applied.
         let slack = bytes_max / SLACK_DIVISOR;
         if bytes > bytes_max - slack {
@@ -180,6 +193,8 @@ fn can_raise_level(state: &LeaderState<'_>) -> bool {
     let LeaderState { node, store, peers, inputs, .. } = state;
     store.level() < FeatureLevel::SUPPORTED
         && peers.members_below(node, FeatureLevel::SUPPORTED).next().is_none()
+        // The servers of a new cluster have only just met, and one may fail before the first write.
+        && (store.revision() == Revision(0) || silent_members(node).next().is_none())
         && node.configuration_index() <= node.commit()
         && !inputs.iter().any(|input| matches!(input, Input::Change(..)))
 }

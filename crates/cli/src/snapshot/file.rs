@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use kvstore::read_summary;
-use kvstore::store::SnapshotSummary;
+use kvstore::store::{SnapshotSummary, Store};
 use raft::storage::{CORRUPT_RANGES_MAX, CorruptRange, SnapshotError, SnapshotFile};
 use serde_json::{Value, json};
 use wal::{Disk, ReadOnlyDisk};
@@ -45,7 +45,7 @@ fn open(path: &Path, piped: &str) -> Result<SnapshotFile, Failure> {
 
 /// Opens a snapshot, or says what the file is instead.
 fn open_on(disk: &dyn Disk, name: &str, path: &Path, piped: &str) -> Result<SnapshotFile, Failure> {
-    SnapshotFile::open(disk, name).map_err(|error| {
+    SnapshotFile::open(disk, name).and_then(SnapshotFile::readable_by::<Store>).map_err(|error| {
         let (failure, mut head) = (failure(&error), [0; 512]);
         let read = disk.open(name).and_then(|file| file.read_at(&mut head, 0));
         match FileKind::detect(&head) {

@@ -69,6 +69,9 @@ async fn receive(
     let mut told = 0;
     let mut bytes: u64 = 0;
     while let Some(state) = stream.next().await? {
+        if bytes == 0 {
+            writer.set_state_version(kvstore::read_state_version(&state));
+        }
         writer.write(&state).map_err(|error| failure(path, error))?;
         bytes += state.len() as u64;
         if bytes >> 28 > told {

@@ -65,8 +65,8 @@ enum Retryable {
 /// A refusal fits 429 if the server has too much to do, 413 if the value is too large, and 400 if
 /// the key is empty or the revision in the future. [`Error::http_status`] knows.
 ///
-/// An error of [`TxnResponse::results`](crate::TxnResponse::results) has one of these kinds too, but
-/// its transaction was carried out.
+/// An error of [`TxnResponse::results`](crate::TxnResponse::results) has one of these kinds too,
+/// but its transaction was carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {

@@ -89,6 +89,8 @@ impl Attempts {
     /// call waits.
     fn leave(&mut self, pool: &ServerPool, pooled: &PooledConnection) -> Retry {
         self.met_no_leader = true;
+        // The next leader may serve the call, however often an outdated server is met until then.
+        self.outdated_met = 0;
         pool.forget_leader(pooled.index);
         pool.note_late(pooled.index);
         self.leaderless.push(pooled.index);

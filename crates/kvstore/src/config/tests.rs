@@ -90,9 +90,9 @@ fn a_misspelt_key_is_answered_with_the_closest() {
             "kv.toml:9: unknown key \"rafft\" in the file; did you mean \"raft\"?",
         ),
         (
-            "[history]\nkeep = \"1h\"",
-            "kv.toml:9: unknown key \"history\" in the file; \
-             there are: cluster, server, node, raft, wal, limits",
+            "[backup]\nkeep = \"1h\"",
+            "kv.toml:9: unknown key \"backup\" in the file; \
+             there are: cluster, server, node, raft, wal, limits, history",
         ),
         ("raft = 1", "kv.toml:9: unknown key \"raft\" in [[server]]; there are: id, addr, listen"),
     ]);

@@ -101,8 +101,8 @@ impl KnownPeers {
         peer.is_verified.get()
     }
 
-    /// The other members that are not known to have a feature level, each with the level that it had
-    /// when a dial last reached it.
+    /// The other members that are not known to have a feature level, each with the level that it
+    /// had when a dial last reached it.
     pub fn members_below(
         &self,
         node: &Node,

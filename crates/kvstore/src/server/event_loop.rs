@@ -73,6 +73,7 @@ impl Server {
     /// Hands everything that came to the replica, answers what completed, and says when to call
     /// again at the latest.
     fn turn(&mut self) -> Result<Instant, ServeError> {
+        self.requests.on_yielded();
         let mut deadline;
         loop {
             // A server whose directory is reported as an older copy neither hears nor sends.

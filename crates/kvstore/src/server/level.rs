@@ -4,6 +4,8 @@ use raft::node::{Member, NodeId};
 use raft::replica::Replica;
 
 use super::state::Server;
+use crate::maintenance::silent_members;
+use crate::peer_identity::HandshakeError;
 use crate::store::{FeatureLevel, Store};
 use crate::wire::query::FeatureReport;
 use crate::wire::response::{ErrorCode, ErrorReply};
@@ -39,7 +41,10 @@ impl Server {
         let lacking = lacking.flat_map(|node| self.peers.known().members_below(node, needed));
         let lacking: Vec<String> = lacking.map(describe).collect();
         if lacking.is_empty() {
-            let text = format!("the leader has not raised the feature level to {needed} yet");
+            let mut text =
+                format!("the feature level is not {needed} yet; it rises when all members answer");
+            let silent = self.node().into_iter().flat_map(silent_members);
+            text.extend(silent.map(|it| format!("\n{} does not: start it, or remove it", it.id)));
             return ErrorReply::nothing_happened(ErrorCode::Busy, text);
         }
         ErrorReply::level_too_low(needed, &lacking.join("; "))
@@ -49,7 +54,7 @@ impl Server {
     pub(super) fn check_level_of(&self, id: NodeId, level: FeatureLevel) -> Result<(), ErrorReply> {
         let required = self.store().map(|store| self.maintenance.required_level(store));
         let Some(required) = required.filter(|required| level < *required) else { return Ok(()) };
-        let text = crate::peer_identity::HandshakeError::Outdated { peer: id, level: required };
+        let text = HandshakeError::Outdated { peer: id, level: required };
         Err(ErrorReply::nothing_happened(ErrorCode::Invalid, text.to_string()))
     }
 }

@@ -33,7 +33,8 @@ pub enum Action {
 /// What applying a command gives. Sessions keep it for retries, so it has a fixed size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Applied {
-    /// The reply to a set or a delete, or the refusal of any command by its session or a full store.
+    /// The reply to a set or a delete, or the refusal of any command by its session or a full
+    /// store.
     Reply(Reply),
     /// A transaction was carried out.
     Txn(TxnOutcome),

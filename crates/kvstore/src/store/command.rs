@@ -15,8 +15,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Write as _};
 
-/// The version of commands with an [`Operation`]. Every attempt at a write must have the same bytes,
-/// so what this version can say is never said in another.
+/// The version of commands with an [`Operation`]. Every attempt at a write must have the same
+/// bytes, so what this version can say is never said in another.
 pub const COMMAND_VERSION: u8 = 1;
 /// The version of commands with an [`Action`].
 pub const ACTION_VERSION: u8 = 2;

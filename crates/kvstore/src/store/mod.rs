@@ -5,9 +5,9 @@
 //! limit that is enforced here is part of the state.
 //!
 //! Reading order: [`command`] is what comes in, [`Reply`] what comes out, and clients know no more
-//! than these. [`Action`] and [`txn`] are the commands that need a [`FeatureLevel`]. `keyspace` holds
-//! the keys, `history` their past, `session` makes retries safe, `snapshot` writes all of it down,
-//! and `state` ties them together.
+//! than these. [`Action`] and [`txn`] are the commands that need a [`FeatureLevel`]. `keyspace`
+//! holds the keys, `history` their past, `session` makes retries safe, `snapshot` writes all of it
+//! down, and `state` ties them together.
 
 mod action;
 pub mod command;
@@ -44,9 +44,9 @@ pub use action::{Action, Applied, Rejection};
 pub use command::{Condition, Operation, SessionId, SessionTag, Undecodable};
 pub use level::FeatureLevel;
 pub use limits::{SessionLimits, StoreLimits};
-pub use range::{KeyRange, Keys};
+pub use range::{Content, KeyRange, Keys, Order};
 pub use reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
-pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget};
+pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep};
 
 #[cfg(feature = "server")]
 pub(crate) use command::Decoded;

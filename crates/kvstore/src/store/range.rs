@@ -1,7 +1,6 @@
 //! Ranges of keys: what scans and prefix deletes are about. Keys are compared as byte strings.
 
 use super::command::{CommandLimits, Invalid, Words, check_size};
-use crate::wire::request::Order;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -10,6 +9,26 @@ use std::ops::Bound;
 /// The ends of a range as ordered maps take them.
 #[cfg(feature = "server")]
 pub(super) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+
+/// The direction of a scan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// From the lowest key up.
+    Ascending,
+    /// From the highest key down.
+    Descending,
+}
+
+/// How much of each key a scan returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Content {
+    /// Keys with their values.
+    KeysAndValues,
+    /// Keys only: values are empty in the answer.
+    KeysOnly,
+    /// No entries at all, only how many there are.
+    CountOnly,
+}
 
 /// One key, or many: what a part of a transaction, or a history, is about. Text and bytes convert
 /// into one key.

@@ -15,8 +15,8 @@ const HEADER_BYTES: usize = HEADER_WORDS * size_of::<u64>();
 /// So many lines of the processor's cache are touched of each record: its numbers and its key.
 const TOUCHED_LINES: usize = 2;
 
-/// One version of a key. It owns its bytes: a slice of the command would keep the whole network buffer alive
-/// that the command came in, for as long as the key lives.
+/// One version of a key. It owns its bytes: a slice of the command would keep the whole network
+/// buffer alive that the command came in, for as long as the key lives.
 ///
 /// A clone shares the piece, which never changes.
 #[derive(Clone, Debug)]

@@ -21,6 +21,17 @@ impl From<EntryRef<'_>> for KeyVersion {
     }
 }
 
+/// A key that a scan has looked at.
+#[derive(Clone, Copy, Debug)]
+pub struct ScanStep<'a> {
+    /// The key.
+    pub key: &'a [u8],
+    /// Its entry, if it was there at the revision of the scan.
+    pub entry: Option<EntryRef<'a>>,
+    /// How many later versions of it were passed on the way.
+    pub later_versions: u64,
+}
+
 /// A place in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryPosition {
@@ -46,7 +57,7 @@ pub struct HistoryPage {
 /// What is left for one page. It bounds the size of an answer, and how long other requests wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageBudget {
-    /// Keys or changes that may be looked at.
+    /// Keys, versions or changes that may be looked at.
     pub steps: u64,
     /// Bytes that may be returned. The last entry of a page may exceed them.
     pub bytes: u64,
@@ -59,16 +70,16 @@ impl Default for PageBudget {
 }
 
 impl PageBudget {
-    /// Pays for one step, which returns this entry or none. False if the page is full.
+    /// Pays for some steps, which return this entry or none. False if the page is full.
     #[cfg(feature = "server")]
-    pub(super) fn take(&mut self, entry: Option<EntryRef<'_>>) -> bool {
+    pub(super) fn take(&mut self, steps: u64, entry: Option<EntryRef<'_>>) -> bool {
         /// Three numbers, two lengths and a minute.
         const ENTRY_OVERHEAD_BYTES_MAX: usize = 48;
         if self.steps == 0 || self.bytes == 0 {
             return false;
         }
         let bytes = entry.map_or(0, |it| it.key.len() + it.value.len() + ENTRY_OVERHEAD_BYTES_MAX);
-        self.steps -= 1;
+        self.steps = self.steps.saturating_sub(steps);
         self.bytes = self.bytes.saturating_sub(bytes as u64);
         true
     }

@@ -4,10 +4,11 @@ use super::action::Rejection;
 use super::keyspace::Keyspace;
 use super::range::{KeyRange, Keys};
 use super::reply::{EntryRef, Revision};
-use super::version::{HistoryPage, HistoryPosition, PageBudget};
-use crate::wire::request::Order;
+use super::version::{HistoryPage, HistoryPosition, PageBudget, ScanStep};
+use crate::store::Order;
 
-/// The keys of a store as they were at one revision. Later writes and compactions do not show in it.
+/// The keys of a store as they were at one revision. Later writes and compactions do not show in
+/// it.
 #[derive(Clone, Debug)]
 pub struct View {
     pub(super) applied: u64,
@@ -47,16 +48,16 @@ impl View {
         range: &KeyRange,
         order: Order,
     ) -> impl Iterator<Item = EntryRef<'_>> + use<'_> {
-        self.scan(range, order).filter_map(|(_, entry)| entry)
+        self.scan(range, order).filter_map(|step| step.entry)
     }
 
-    /// Every key that a read of the range looks at, with its entry if it was there at this revision.
-    /// In the past any number of keys may not have been, so a server bounds its work by these steps.
+    /// Every key that a read of the range looks at. In the past, any amount of work may lie between
+    /// two entries, so a server measures its portions by these steps.
     pub fn scan(
         &self,
         range: &KeyRange,
         order: Order,
-    ) -> impl Iterator<Item = (&[u8], Option<EntryRef<'_>>)> + use<'_> {
+    ) -> impl Iterator<Item = ScanStep<'_>> + use<'_> {
         self.keyspace.scan_at(range, order, self.revision)
     }
 

@@ -8,6 +8,7 @@ use super::snapshot::SnapshotRequest;
 use crate::codec::{self, DecodeError, Raw};
 use crate::store::KeyRange;
 use crate::store::command::KEY_BYTES_MAX;
+pub use crate::store::{Content, Order};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
@@ -238,26 +239,6 @@ pub enum Selection {
         /// The first key after the range; `None` if it has no end.
         to: Option<Bytes>,
     },
-}
-
-/// The direction of a scan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
-    /// From the lowest key up.
-    Ascending,
-    /// From the highest key down.
-    Descending,
-}
-
-/// How much of each key a scan returns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Content {
-    /// Keys with their values.
-    KeysAndValues,
-    /// Keys only: values are empty in the answer.
-    KeysOnly,
-    /// No entries at all, only how many there are.
-    CountOnly,
 }
 
 /// Reads many keys, in order, as of one revision.

@@ -57,6 +57,11 @@ impl SnapshotWriter {
         Ok(Self { disk, name: name.to_string(), temporary, writer: Some(writer) })
     }
 
+    /// Names the [version of the state](crate::StateMachine::state_version) in the header.
+    pub fn set_state_version(&mut self, version: u16) {
+        self.writer.iter_mut().for_each(|writer| writer.set_state_version(version));
+    }
+
     /// Takes the next part of the state.
     ///
     /// # Errors
@@ -173,6 +178,19 @@ impl SnapshotFile {
     #[must_use]
     pub fn metadata(&self) -> SnapshotMetadata {
         self.header.clone().into()
+    }
+
+    /// The same file, unless its state is of a later version than `M` reads.
+    ///
+    /// # Errors
+    /// [`SnapshotError::Version`].
+    pub fn readable_by<M: crate::StateMachine>(self) -> Result<Self, SnapshotError> {
+        match self.header.state_version {
+            version if version > M::STATE_VERSION_MAX => {
+                Err(SnapshotError::Version { path: self.path, version })
+            }
+            _ => Ok(self),
+        }
     }
 
     /// Has the state read, every byte of it checked.

@@ -117,7 +117,8 @@ impl Txn {
         self
     }
 
-    /// How long this call may take; results beyond 256 KiB come in pages that may each take as long.
+    /// How long this call may take; results beyond 256 KiB come in pages that may each take as
+    /// long.
     pub fn timeout(mut self, timeout: Duration) -> Txn {
         self.options.timeout = Some(timeout);
         self

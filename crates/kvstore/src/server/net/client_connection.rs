@@ -33,8 +33,8 @@ pub(crate) struct ClientConnection {
     /// Answers of many frames under way.
     streams: Cell<u32>,
     /// Reads that may be answered, by their keys in the table of pending requests, once the client
-    /// has taken enough of the answers before them: only then is what they read copied. Transactions
-    /// that were applied are among them.
+    /// has taken enough of the answers before them: only then is what they read copied.
+    /// Transactions that were applied are among them.
     deferred_reads: RefCell<VecDeque<usize>>,
     /// When the client was first answered that there is no leader, since the last one was lost.
     told_no_leader: Cell<Option<Instant>>,

@@ -147,10 +147,12 @@ impl Server {
             };
             return self.respond(key, &refusal);
         };
+        let has_time = self.requests.has_time_for_history();
         if let Some(Pending { client: Some(client), kind, .. }) = self.requests.pending.get_mut(key)
-            && !client.has_room()
+            && (!client.has_room() || kind.reads_history() && !has_time)
         {
             kind.detach_from_frame();
+            client.socket.wake_reader();
             return client.push_deferred_read(key);
         }
         let (view, level) = (store.view(), store.level());
@@ -159,6 +161,7 @@ impl Server {
         else {
             return;
         };
+        let begun = kind.reads_history().then(Instant::now);
         match kind {
             _ if kind.level() > level => {
                 self.answer(&client, id, &self.level_refusal(kind.level()))
@@ -173,6 +176,9 @@ impl Server {
             RequestKind::Snapshot(_) => self.send_snapshot(&client, id),
             // These are answered by what the replica makes of them.
             RequestKind::Write(_) | RequestKind::Change(_) | RequestKind::Transfer(_) => {}
+        }
+        if let Some(begun) = begun {
+            self.requests.history_read_time += begun.elapsed();
         }
     }
 

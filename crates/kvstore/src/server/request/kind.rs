@@ -23,6 +23,13 @@ pub(super) enum RequestKind {
     Snapshot(SnapshotRequest),
 }
 
+impl RequestKind {
+    /// Whether its answer is read from the history in one go.
+    pub(super) fn reads_history(&self) -> bool {
+        matches!(self, RequestKind::Query(_) | RequestKind::AppliedTxn(..))
+    }
+}
+
 /// What a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {

@@ -45,6 +45,10 @@ const PENDING_OVERHEAD_BYTES: u64 = 256;
 /// Between two looks for requests that take too long.
 const TIMEOUT_SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long reads of the history may keep the event loop; further ones wait for their connection's
+/// task. One takes little time, but thousands may become ready together.
+const HISTORY_READ_TIME_MAX: Duration = Duration::from_millis(2);
+
 /// A request that the replica has to do with.
 #[derive(Debug)]
 struct Pending {
@@ -75,6 +79,8 @@ pub(super) struct Requests {
     last_timeout_scan: Instant,
     /// Snapshots that are being sent to clients.
     snapshot_downloads: SnapshotDownloads,
+    /// What reads of the history have taken since other tasks last ran.
+    history_read_time: Duration,
     is_stopping: bool,
 }
 
@@ -88,12 +94,22 @@ impl Default for Requests {
             leaderless_since: now,
             last_timeout_scan: now,
             snapshot_downloads: SnapshotDownloads::default(),
+            history_read_time: Duration::ZERO,
             is_stopping: false,
         }
     }
 }
 
 impl Requests {
+    /// Other tasks have had their turn.
+    pub(super) fn on_yielded(&mut self) {
+        self.history_read_time = Duration::ZERO;
+    }
+
+    fn has_time_for_history(&self) -> bool {
+        self.history_read_time < HISTORY_READ_TIME_MAX
+    }
+
     /// No more requests are taken.
     pub(super) fn begin_stop(&mut self) {
         self.is_stopping = true;

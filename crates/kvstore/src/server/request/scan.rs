@@ -9,7 +9,7 @@ use tokio::task::{spawn_local, yield_now};
 use super::kind::{Access, Properties};
 use crate::server::net::client_connection::ClientConnection;
 use crate::server::state::Server;
-use crate::store::{EntryRef, FeatureLevel, View};
+use crate::store::{EntryRef, FeatureLevel, ScanStep, View};
 use crate::wire::frame::FrameError;
 use crate::wire::query::{ScanAt, StoreAnswer};
 use crate::wire::request::{Content, Order, Route, Scan};
@@ -17,8 +17,8 @@ use crate::wire::response::{
     ChunkEnd, ErrorCode, ErrorReply, encode_scan_count, encode_scan_steps,
 };
 
-/// Keys that are counted before others get their turn.
-const COUNT_PORTION: usize = 10_000;
+/// Keys and versions that a count looks at before others get their turn.
+const COUNT_PORTION: u64 = 10_000;
 
 impl Properties for Scan {
     fn access(&self) -> Access {
@@ -109,10 +109,12 @@ impl Server {
 }
 
 /// What a scan shows of an entry.
-fn visible(entry: EntryRef<'_>, content: Content) -> EntryRef<'_> {
+fn visible(step: ScanStep<'_>, content: Content) -> ScanStep<'_> {
     match content {
-        Content::KeysOnly => EntryRef { value: &[], ..entry },
-        Content::KeysAndValues | Content::CountOnly => entry,
+        Content::KeysOnly => {
+            ScanStep { entry: step.entry.map(|it| EntryRef { value: &[], ..it }), ..step }
+        }
+        Content::KeysAndValues | Content::CountOnly => step,
     }
 }
 
@@ -128,7 +130,7 @@ async fn stream_scan(client: Rc<ClientConnection>, request_id: u64, scan: Scan, 
         }
         let step = client.socket.append(|out| -> Result<_, FrameError> {
             let steps = view.scan(&range, scan.order);
-            let steps = steps.map(|(key, entry)| (key, entry.map(|it| visible(it, scan.content))));
+            let steps = steps.map(|step| visible(step, scan.content));
             let chunk = encode_scan_steps(out, request_id, view.revision(), steps, left)?;
             let last_key = chunk.last_key.map(Bytes::copy_from_slice);
             Ok((chunk.end, chunk.entries, last_key))
@@ -158,14 +160,15 @@ async fn count_keys(client: Rc<ClientConnection>, request_id: u64, scan: Scan, v
     let mut counted = 0;
     while counted < limit && !client.socket.is_closed() {
         let (mut last, mut steps) = (None, 0);
-        for (key, entry) in view.scan(&range, Order::Ascending).take(COUNT_PORTION) {
-            counted += usize::from(entry.is_some());
-            (last, steps) = (Some(key), steps + 1);
-            if counted == limit {
+        for step in view.scan(&range, Order::Ascending) {
+            counted += usize::from(step.entry.is_some());
+            steps += 1 + step.later_versions;
+            if counted == limit || steps >= COUNT_PORTION {
+                last = Some(step.key);
                 break;
             }
         }
-        match last.filter(|_| steps == COUNT_PORTION) {
+        match last {
             Some(key) => range = range.above(Bytes::copy_from_slice(key)),
             None => break,
         }

@@ -122,7 +122,8 @@ impl ChangeLog {
         }
     }
 
-    /// The number of the first change of which `is_before` is false; it must be so of all later ones.
+    /// The number of the first change of which `is_before` is false; it must be so of all later
+    /// ones.
     pub(super) fn partition_point(&self, is_before: impl Fn(&Change) -> bool) -> u64 {
         let (mut low, mut high) = (self.start, self.end);
         while low < high {

@@ -22,6 +22,9 @@ use serde::{Deserialize, Serialize};
 /// Compacted changes whose memory one command frees, in about a millisecond.
 const FREED_AT_ONCE_MAX: u64 = 16 * 1024;
 
+/// After so many new changes, some compacted ones are freed.
+const FREE_EVERY_CHANGES: u64 = 512;
+
 /// Invariants:
 /// - from `first_kept` on, the log has every change of the revisions from `start.changes_from` on;
 /// - a key that is deleted by its latest kept change has a tombstone, and no live key has one.
@@ -56,7 +59,7 @@ pub struct HistorySize {
     pub changes: u64,
     /// What they take in memory.
     pub bytes: u64,
-    /// Compacted changes that this server still has in memory. Each compaction frees some.
+    /// Compacted changes that this server still has in memory. Writes and compactions free them.
     pub unfreed: u64,
 }
 
@@ -89,22 +92,26 @@ impl History {
         self.log.end()
     }
 
-    /// A live key was written, or a change is restored from a snapshot.
+    /// Appends a change. The tombstones must be up to date already.
     pub(super) fn record(&mut self, after: Record, before: Option<Record>) {
         self.log.push(after, before);
+        // Writes free twice as much as they add, so they cannot outrun the compactions.
+        if self.log.end().is_multiple_of(FREE_EVERY_CHANGES) {
+            self.free(2 * FREE_EVERY_CHANGES);
+        }
     }
 
     /// A key was created.
     pub(super) fn record_create(&mut self, created: Record) {
         let tombstone = self.tombstones.remove(created.key());
-        self.log.push(created, tombstone);
+        self.record(created, tombstone);
     }
 
     /// A key was deleted.
     pub(super) fn record_delete(&mut self, deleted: Record, revision: Revision) {
         let tombstone = Record::tombstone(deleted.key(), revision, self.next_change());
         self.tombstones.insert(tombstone.clone());
-        self.log.push(tombstone, Some(deleted));
+        self.record(tombstone, Some(deleted));
     }
 
     /// Adds a tombstone from a snapshot.
@@ -129,7 +136,12 @@ impl History {
         {
             self.minutes.remove(&oldest);
         }
-        let end = self.first_kept.min(self.log.start() + FREED_AT_ONCE_MAX);
+        self.free(FREED_AT_ONCE_MAX);
+    }
+
+    /// Frees the memory of up to so many compacted changes.
+    fn free(&mut self, changes: u64) {
+        let end = self.first_kept.min(self.log.start() + changes);
         self.log.remove_below(end, |Change { after, .. }| {
             // The key may have been created and deleted again since.
             let is_newest = |tombstone: &Record| tombstone.change() == after.change();

@@ -1,14 +1,14 @@
 //! Reads of the past: keys as they were at a revision, and the changes between two.
 
 use super::{History, HistoryStart};
+use crate::store::Order;
 use crate::store::action::Rejection;
 use crate::store::keyspace::Keyspace;
 use crate::store::range::{KeyRange, Keys};
 use crate::store::record::Record;
 use crate::store::reply::{EntryRef, Revision};
 use crate::store::tree::Tree;
-use crate::store::version::{HistoryPage, HistoryPosition, PageBudget};
-use crate::wire::request::Order;
+use crate::store::version::{HistoryPage, HistoryPosition, PageBudget, ScanStep};
 
 impl Keyspace {
     /// Without a history only the present can be read.
@@ -36,25 +36,27 @@ impl Keyspace {
     /// A key as it was at a revision after which all changes are kept.
     pub(in crate::store) fn get_at(&self, key: &[u8], revision: Revision) -> Option<EntryRef<'_>> {
         let newest = self.records().get(key).or_else(|| self.history()?.tombstones.get(key))?;
-        self.version_at(newest, revision)
+        self.version_at(newest, revision).entry
     }
 
     /// The same, from the newest version of the key.
     pub(in crate::store) fn version_at<'a>(
         &'a self,
-        mut version: &'a Record,
+        newest: &'a Record,
         revision: Revision,
-    ) -> Option<EntryRef<'a>> {
-        while version.state().mod_revision > revision {
+    ) -> ScanStep<'a> {
+        let (mut version, mut later_versions) = (Some(newest), 0);
+        while let Some(later) = version.filter(|it| it.state().mod_revision > revision) {
             let kept = |number| self.history()?.kept(number);
-            let change = kept(version.change());
+            let change = kept(later.change());
             assert!(change.is_some(), "all changes after a readable revision must be kept");
-            version = match kept(change?.skip_to).filter(|earlier| earlier.revision() > revision) {
-                Some(earlier) => &earlier.after,
-                None => change?.before.as_ref()?,
-            };
+            version = change.and_then(|change| match kept(change.skip_to) {
+                Some(earlier) if earlier.revision() > revision => Some(&earlier.after),
+                _ => change.before.as_ref(),
+            });
+            later_versions += 1;
         }
-        version.live_entry()
+        ScanStep { key: newest.key(), entry: version.and_then(Record::live_entry), later_versions }
     }
 
     /// The newest version of every key of a range that is there, or was within the history.
@@ -66,16 +68,16 @@ impl Keyspace {
         merge(self.records(), self.history().map(|history| &history.tombstones), range, order)
     }
 
-    /// The keys of a range, each as it was at a revision: `None` if it was not there.
+    /// The keys of a range, each as it was at a revision.
     pub(in crate::store) fn scan_at<'a>(
         &'a self,
         range: &KeyRange,
         order: Order,
         revision: Revision,
-    ) -> impl Iterator<Item = (&'a [u8], Option<EntryRef<'a>>)> + use<'a> {
+    ) -> impl Iterator<Item = ScanStep<'a>> + use<'a> {
         let past = self.history().filter(|_| revision < self.revision());
         merge(self.records(), past.map(|history| &history.tombstones), range, order)
-            .map(move |newest| (newest.key(), self.version_at(newest, revision)))
+            .map(move |newest| self.version_at(newest, revision))
     }
 
     /// The changes of some keys from a position on, or from the oldest, up to a revision.
@@ -99,7 +101,7 @@ impl Keyspace {
         while let Some(change) = history.kept(number).filter(|it| it.revision() <= through) {
             let revision = change.revision();
             let found = Some(change.after.entry()).filter(|entry| keys.contains(entry.key));
-            if !budget.take(found) {
+            if !budget.take(1, found) {
                 let offset = number - history.first_change_of(revision);
                 page.next = Some(HistoryPosition { revision, offset });
                 break;

@@ -79,7 +79,7 @@ impl SnapshotCounter {
         if self.is_complete {
             return contradiction("something behind the end");
         }
-        let has_history = self.summary.is_some_and(|it| it.level >= FeatureLevel::HISTORY);
+        let has_history = self.level() >= FeatureLevel::HISTORY;
         match (kind, &mut self.summary) {
             (HEAD, summary @ None) => {
                 let store = from_head(body)?;
@@ -135,6 +135,11 @@ impl SnapshotCounter {
             }
             _ => contradiction("a record of another kind was expected"),
         }
+    }
+
+    /// The feature level that the first record has named.
+    pub(crate) fn level(&self) -> FeatureLevel {
+        self.summary.map_or(FeatureLevel::BASE, |summary| summary.level)
     }
 
     /// What there is, once the last record was taken.

@@ -14,7 +14,7 @@
 //! ```text
 //!   0 head       ..., oldest readable revision, oldest revision whose changes are kept
 //!   1 key        ..., the place in the history of the change that wrote it: from 1, 0 if compacted
-//!   4 tombstone  like a key, with version 0                        after all keys, by ascending key
+//!   4 tombstone  like a key, with version 0                    after all keys, by ascending key
 //!   5 older      value, the three numbers, place: the version before that of the last record
 //!   6 minute     first revision, minute since 1970
 //!   2 session    its replies are `Applied`, not `Reply`
@@ -193,13 +193,17 @@ impl Store {
         // Sessions and changes take less than in memory. With a history, a key has one byte more.
         let history = self.keyspace.history().map_or(0, |history| {
             let minutes = history.minutes().len() as u64 * MINUTE_BYTES_MAX;
-            history.size().bytes + minutes + self.keyspace.len()
+            let size = history.size();
+            size.bytes - size.changes * CHANGE_SAVED_BYTES + minutes + self.keyspace.len()
         });
         [keys, history, self.size().live_bytes, self.sessions.bytes()]
             .into_iter()
             .fold(HEAD_AND_END_BYTES_MAX, u64::saturating_add)
     }
 }
+
+/// A change takes at least so much less in a snapshot than in memory.
+const CHANGE_SAVED_BYTES: u64 = 24;
 
 /// What the record of a minute takes, with its length.
 const MINUTE_BYTES_MAX: u64 = 20;

@@ -39,7 +39,8 @@ fn a_command_that_is_not_understood_changes_nothing() {
     let hash = log.store.hash();
     for (bytes, why) in [
         (&b""[..], "the command is empty"),
-        (b"\x02\x00", "the command has version 2; this build knows version 1"),
+        (b"\x03\x00", "the command has version 3; this build knows up to version 2"),
+        (b"\x02\x00\x00\x09", "the body of a command is malformed: this program does not have"),
         (b"\x01\x00\x07", "the body of a command is malformed"),
         (b"\x01\x00\x02\x01a!", "1 bytes are left over after a command"),
         (b"\x01\x00\x02\xff\xff\xff\xff\x0fa", "the body of a command is malformed"),

@@ -3,7 +3,7 @@
 use super::*;
 use crate::store::command::{CommandLimits, Invalid, validate};
 use crate::store::txn::*;
-use crate::wire::request::Content;
+use crate::wire::response::{ChunkEnd, encode_scan_steps};
 use raft::StateMachine;
 
 impl Log {
@@ -259,5 +259,46 @@ fn a_server_proposes_no_invalid_action_of_a_client() {
         vec![put("", "1")],
     ] {
         assert!(check(Action::Txn(txn(&operations))).is_err(), "{operations:?}");
+    }
+}
+
+#[test]
+fn a_long_history_is_read_in_portions_and_freed_by_writes() {
+    let mut log = Log::with_history(StoreLimits::default());
+    let write =
+        |log: &mut Log, count| (0..count).for_each(|at| _ = log.set(&format!("{}", at % 600), ""));
+    write(&mut log, 18_000);
+    let view = log.store.view().at(Revision(601)).unwrap();
+    let (steps, mut out) = (view.scan(&KeyRange::all(), Order::Ascending), Default::default());
+    let chunk = encode_scan_steps(&mut out, 1, view.revision(), steps, None).unwrap();
+    assert!(chunk.end == ChunkEnd::Continues && chunk.entries < 600, "{chunk:?}");
+    log.compact(18_001);
+    let unfreed = log.store.history_size().unwrap().unfreed;
+    assert!(unfreed > 1024);
+    write(&mut log, unfreed);
+    assert_eq!(log.store.history_size().unwrap().unfreed, 0);
+}
+
+#[test]
+fn comparisons_of_too_many_keys_are_rejected() {
+    let mut log = Log::with_history(StoreLimits::default());
+    (0..COMPARED_KEYS_MAX / 100).for_each(|number| _ = log.set(&number.to_string(), ""));
+    let (relation, operand) = (Relation::Equal, Operand::Version(1));
+    let comparisons = vec![Comparison { keys: Keys::prefix(""), relation, operand }; 100];
+    let action = Action::Txn(Transaction { comparisons, ..txn(&[put("one more", "")]) });
+    assert!(matches!(log.act(None, &action), Applied::Txn(TxnOutcome { wrote: true, .. })));
+    assert_eq!(log.act(None, &action), Applied::Rejected(Rejection::TooManyKeysCompared));
+}
+
+#[test]
+fn after_a_restore_every_earlier_revision_is_compacted() {
+    for mut log in [Log::new(StoreLimits::default()), Log::with_history(StoreLimits::default())] {
+        let saved = log.set("a", "1").revision.0;
+        log.store.skip_ahead(1000);
+        let mut log = Log { next: log.next + 1000, ..log }.restored();
+        log.act(None, &Action::RaiseLevel(FeatureLevel::HISTORY));
+        log.set("a", "2");
+        assert_eq!(log.value_at("a", saved), compacted(saved, saved + 1000));
+        assert_eq!(log.value_at("a", saved + 1000), Ok(Some("1".into())));
     }
 }

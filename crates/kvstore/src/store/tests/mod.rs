@@ -8,7 +8,6 @@ mod sessions;
 
 use super::command::Command;
 use super::*;
-use crate::wire::request::Order;
 use bytes::Bytes;
 
 /// A store and the index of the next entry for it.

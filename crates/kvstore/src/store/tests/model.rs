@@ -255,7 +255,9 @@ proptest! {
 
             let view = log.store.view();
             let keys: Vec<(&[u8], &[u8], KeyState)> =
-                view.range(&KeyRange::all(), Order::Ascending).map(|it| (it.key, it.value, it.state)).collect();
+                view.range(&KeyRange::all(), Order::Ascending)
+                    .map(|it| (it.key, it.value, it.state))
+                    .collect();
             let expected: Vec<(&[u8], &[u8], KeyState)> = model
                 .keys
                 .iter()

@@ -12,7 +12,7 @@ use super::range::Keys;
 use super::reply::{KeyState, Revision};
 use super::version::KeyVersion;
 use crate::codec;
-use crate::wire::request::{Content, Order};
+use crate::store::{Content, Order};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -21,7 +21,7 @@ use std::fmt;
 pub const TXN_LIST_MAX: usize = 128;
 
 /// The most keys that the comparisons of one transaction may look at. Every server waits for them.
-pub const COMPARED_KEYS_MAX: u64 = 1_000_000;
+pub const COMPARED_KEYS_MAX: u64 = 10_000;
 
 /// A transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -226,8 +226,8 @@ impl Transaction {
         self.check_written_once()
     }
 
-    /// A key that a list sets is neither set again nor deleted in it. The history relies on that: it
-    /// has at most one change of a key in each revision.
+    /// A key that a list sets is neither set again nor deleted in it. The history relies on that:
+    /// it has at most one change of a key in each revision.
     pub(super) fn check_written_once(&self) -> Result<(), Invalid> {
         for list in [&self.then, &self.otherwise] {
             for (key, _) in list.iter().filter_map(TxnOperation::as_set) {

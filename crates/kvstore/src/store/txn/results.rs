@@ -1,16 +1,16 @@
 //! What the operations of a transaction gave, read from the history after it was applied. The first
 //! attempt, a retry and a later page all go this way, on any server, so they agree.
 //!
-//! A transaction at revision R changes each key at most once. So an operation sees a key as it is at
-//! R if an earlier operation writes it, and else as it was before the transaction.
+//! A transaction at revision R changes each key at most once. So an operation sees a key as it is
+//! at R if an earlier operation writes it, and else as it was before the transaction.
 
 use super::{OperationResult, ResultsPage, ResultsPosition, Transaction, TxnOperation, TxnOutcome};
 use crate::store::action::Rejection;
 use crate::store::keyspace::Keyspace;
 use crate::store::reply::{EntryRef, Revision};
-use crate::store::version::{KeyVersion, PageBudget};
+use crate::store::version::{KeyVersion, PageBudget, ScanStep};
 use crate::store::view::View;
-use crate::wire::request::{Content, Order};
+use crate::store::{Content, Order};
 use bytes::Bytes;
 
 impl View {
@@ -84,7 +84,8 @@ impl Reader<'_> {
         for newest in self.keyspace.newest_versions(&range, order) {
             let is_written = self.earlier.iter().any(|earlier| earlier.writes(newest.key()));
             let revision = if is_written { self.after } else { self.before };
-            let found = self.keyspace.version_at(newest, revision);
+            let ScanStep { entry: found, later_versions, .. } =
+                self.keyspace.version_at(newest, revision);
             if found.is_some() && position.count >= limit.unwrap_or(u64::MAX) {
                 has_more = true;
                 break;
@@ -94,7 +95,7 @@ impl Reader<'_> {
                 Content::KeysOnly => Some(EntryRef { value: &[], ..entry }),
                 Content::CountOnly => None,
             });
-            if !budget.take(shown) {
+            if !budget.take(1 + later_versions, shown) {
                 is_complete = false;
                 break;
             }

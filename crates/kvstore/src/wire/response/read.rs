@@ -2,7 +2,7 @@
 //! forms that clients decode.
 
 use crate::codec::{self, DecodeError, Raw};
-use crate::store::{EntryRef, KeyState, PageBudget, Revision};
+use crate::store::{EntryRef, KeyState, PageBudget, Revision, ScanStep};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError, Kind, Message};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -159,16 +159,17 @@ pub fn encode_scan_chunk<'e>(
     entries: impl Iterator<Item = EntryRef<'e>>,
     limit: Option<u64>,
 ) -> Result<ChunkProgress<'e>, FrameError> {
-    encode_scan_steps(out, request_id, revision, entries.map(|it| (it.key, Some(it))), limit)
+    let steps = entries.map(|it| ScanStep { key: it.key, entry: Some(it), later_versions: 0 });
+    encode_scan_steps(out, request_id, revision, steps, limit)
 }
 
-/// The same for a scan that also meets keys which were not there at its revision. After many of
+/// The same for a scan that also passes keys and versions of other revisions. After many of
 /// those the chunk ends, even if it is empty, so that other requests do not wait.
 pub fn encode_scan_steps<'e>(
     out: &mut BytesMut,
     request_id: u64,
     revision: Revision,
-    steps: impl Iterator<Item = (&'e [u8], Option<EntryRef<'e>>)>,
+    steps: impl Iterator<Item = ScanStep<'e>>,
     limit: Option<u64>,
 ) -> Result<ChunkProgress<'e>, FrameError> {
     let mut skips_left = PageBudget::default().steps;
@@ -177,14 +178,15 @@ pub fn encode_scan_steps<'e>(
     frame::encode_with(out, Kind::SCAN_CHUNK, request_id, FRAME_BYTES_MAX, |out| {
         let start = out.len();
         codec::append(out, &ChunkHead { end: ChunkEnd::Complete, revision, count: None });
-        for (key, entry) in steps {
-            let Some(EntryRef { value, state, .. }) = entry else {
-                (progress.last_key, skips_left) = (Some(key), skips_left - 1);
-                if skips_left > 0 {
-                    continue;
-                }
+        for ScanStep { key, entry, later_versions } in steps {
+            if skips_left == 0 {
                 progress.end = ChunkEnd::Continues;
                 break;
+            }
+            skips_left = skips_left.saturating_sub(later_versions + u64::from(entry.is_none()));
+            let Some(EntryRef { value, state, .. }) = entry else {
+                progress.last_key = Some(key);
+                continue;
             };
             let entry_bytes = key.len() + value.len() + ENTRY_OVERHEAD_BYTES_MAX;
             let chunk_bytes = frame::HEADER_BYTES + out.len() - start;

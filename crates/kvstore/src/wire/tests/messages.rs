@@ -208,7 +208,8 @@ proptest! {
         let operation = Operation::Set { key: &key, value: &value, condition: Condition::None };
         let command = Command { session: None, operation };
         let mut in_place = BytesMut::new();
-        request::encode_write(&mut in_place, 7, timeout_ms, Route::Any, |out| command.encode(out)).unwrap();
+        let encode = |out: &mut BytesMut| command.encode(out);
+        request::encode_write(&mut in_place, 7, timeout_ms, Route::Any, encode).unwrap();
         let write = request::Write { timeout_ms, route: Route::Any, command: command.to_bytes() };
         let mut before = BytesMut::new();
         Request::Write(write).encode(&mut before, 7).unwrap();

@@ -5,7 +5,7 @@ use crate::codec;
 use crate::store::txn::*;
 use crate::store::*;
 use crate::wire::query::*;
-use crate::wire::request::{Consistency, Content, Order, Route};
+use crate::wire::request::{Consistency, Route};
 use bytes::BytesMut;
 use raft::StateMachine;
 use serde::Serialize;
