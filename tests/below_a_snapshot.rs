@@ -15,15 +15,12 @@ fn wal(command: &str, data: &Path, arguments: &[&str]) -> Run {
     run(clean_command(KVCTL), &[&["wal", command, "--data", data], arguments].concat(), b"")
 }
 
-/// Writes until the server has made a snapshot of all that it holds.
+/// Makes one write that is large enough for a snapshot, and waits for that.
 fn write_up_to_a_snapshot(cluster: &Cluster) {
-    let value = "v".repeat(20_000);
+    cluster.kvctl(&["set", "large", &"v".repeat(70_000)]).expect_code(0);
     eventually("a snapshot of everything", LIMIT, || {
-        cluster.kvctl(&["set", "large", &value]).expect_code(0);
-        let status = cluster.kvctl(&["status", "-o", "json"]).expect_code(0).json();
-        let server = &status["members"][0];
-        let is_new = server["snapshot"].as_u64() > Some(1);
-        (is_new && server["snapshot"] == server["last"]).then_some(())
+        let server = &cluster.status()?["members"][0];
+        (server["snapshot"].as_u64()? == server["last"]).then_some(())
     });
 }
 

@@ -162,7 +162,7 @@ fn every_format_of_get_prints_what_it_promises() {
     assert!(get("table").contains("│ ana ┆"), "{}", get("table"));
     let expected = json!({
         "key": "ana", "value": "4",
-        "create_revision": 1, "mod_revision": 1, "version": 1, "revision": 1,
+        "create_revision": 2, "mod_revision": 2, "version": 1, "revision": 2,
     });
     assert_eq!(serde_json::from_str::<Value>(&get("json")).unwrap(), expected);
     assert_eq!(get("jsonl").lines().count(), 1);
@@ -240,7 +240,7 @@ fn quiet_is_quiet_and_verbose_speaks_on_stderr() {
     assert_eq!((run.stdout.as_str(), run.stderr.as_str()), ("", ""));
     let run = cluster.kvctl(&["-v", "get", "a"]).expect_code(0);
     assert_eq!(run.stdout, "1\n");
-    assert!(run.stderr.contains("revision 1"), "{}", run.stderr);
+    assert!(run.stderr.contains("revision 2"), "{}", run.stderr);
 }
 
 #[test]
@@ -251,8 +251,9 @@ fn status_lists_every_member_and_marks_the_leader() {
     let leader = cluster.leader();
     let status = cluster.status().unwrap();
     let keys: Vec<&str> = status.as_object().unwrap().keys().map(String::as_str).collect();
-    assert_eq!(keys, ["cluster", "leader", "term", "revision", "members"]);
-    assert_eq!((&status["cluster"], &status["revision"]), (&json!("test"), &json!(1)));
+    assert_eq!(keys[..5], ["cluster", "leader", "term", "revision", "members"]);
+    assert_eq!(keys[5..], ["feature_level", "held_back_by", "history"]);
+    assert_eq!((&status["cluster"], &status["revision"]), (&json!("test"), &json!(2)));
     let members = status["members"].as_array().unwrap();
     let keys: Vec<&str> = members[0].as_object().unwrap().keys().map(String::as_str).collect();
     let expected = [

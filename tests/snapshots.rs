@@ -48,7 +48,7 @@ fn a_saved_snapshot_has_all_that_was_acknowledged_whichever_server_gives_it() {
     let follower = cluster.server(&cluster.follower()).address();
     let run = cluster.kvctl_at(follower, &["snapshot", "save", "a.snapshot", "-o", "json"]);
     let saved = run.expect_code(0).json();
-    assert_eq!((&saved["keys"], &saved["revision"]), (&KEYS.into(), &KEYS.into()));
+    assert_eq!((&saved["keys"], &saved["revision"]), (&KEYS.into(), &(KEYS + 1).into()));
     assert!(saved["sessions"].as_u64().is_some_and(|sessions| sessions >= KEYS), "{saved}");
     assert_eq!(saved["members"].as_array().map(Vec::len), Some(3));
     assert_eq!(saved["bytes"], fs::metadata(path(&cluster, "a.snapshot")).unwrap().len());

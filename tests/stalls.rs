@@ -187,7 +187,9 @@ const GROWTH_BYTES_MAX: u64 = 160 << 20;
 fn stopped_follower() {
     const VALUE_BYTES: usize = 256 << 10;
     const WRITES: usize = 1200;
-    let cluster = Cluster::started(KVCTL, 3);
+    let extra = "[history]\nsize = \"4MiB\"\n".to_owned();
+    let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
+    cluster.start_all();
     let (leader, follower) = (cluster.leader(), cluster.follower());
     // The same key again and again: the state does not grow, the log does.
     let value = vec![b'v'; VALUE_BYTES];

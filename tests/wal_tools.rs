@@ -41,6 +41,7 @@ fn cluster(servers: u16) -> Cluster {
 /// A cluster of one that was written to and then killed, and the directory of its server.
 fn killed() -> (Cluster, PathBuf) {
     let mut cluster = cluster(1);
+    cluster.server("s1").events().wait_for_event("feature-level", LIMIT);
     // The value of the last write reaches over several sectors.
     let long = "x".repeat(3000);
     for arguments in
@@ -50,7 +51,9 @@ fn killed() -> (Cluster, PathBuf) {
     }
     cluster.kill_all();
     let data = cluster.server("s1").data().to_path_buf();
-    (cluster, data)
+    // Each write must be alone in its batch. In a new minute the leader's mark comes before it.
+    let marks = wal("dump", &data, &[]).stdout.matches(" UTC").count();
+    if marks > 1 { killed() } else { (cluster, data) }
 }
 
 /// The lines of a dump, as objects.
@@ -252,9 +255,8 @@ fn a_server_starts_over_a_torn_end_by_itself() {
 fn what_other_bytes_repeat_is_made_again_to_the_last_bit() {
     let (_cluster, data) = killed();
     let whole = fs::read(segment(&data)).unwrap();
-    let entry = records(&data)
-        .into_iter()
-        .find(|record| record["kind"] == "command" && !number(&record["bytes"]).is_multiple_of(8));
+    let entries = ["set ana 4", "set d 8"].map(|command| record_of(&data, command));
+    let entry = entries.iter().find(|record| !number(&record["bytes"]).is_multiple_of(8));
     let entry = entry.expect("a payload with padding behind it");
     flip(&segment(&data), number(&entry["offset"]) + number(&entry["bytes"]));
     let found = finding(&data, 10);

@@ -21,6 +21,7 @@ fn a_damaged_cut_foreign_or_later_file_is_refused_with_the_reason() {
         (flipped, 10, "block 0 is damaged"),
         (with_header_byte(48, 0), 10, "its hash is wrong"),
         (with_header_byte(8, 99), 1, "version 99"),
+        (with_header_byte(10, 98), 1, "version 98"),
         (RELEASED[..2000].to_vec(), 10, "cut short"),
         (RELEASED[..100].to_vec(), 10, "cut short"),
         (lines.join(&b"\r\n"[..]), 10, "text mode"),

@@ -45,9 +45,10 @@ fn a_backup_under_load_is_restored_elsewhere_and_grows_by_the_printed_commands()
     let printed = sh(&new, "kvctl snapshot restore backup --id s1").expect_code(0).stdout;
     let mut servers = follow(new.directory(), &printed);
     assert!(number(&new, "kvctl set first 1", "revision") > saved + GAP_MIN);
+    assert_fails(sh(&new, &format!("kvctl get first --rev {saved}")), 13, "compacted");
     drop(servers.remove(0));
     let restored = found(&new);
-    assert_eq!(restored.len() as u64, saved, "each revision of the load is one key");
+    assert_eq!(restored.len() as u64, saved - 1, "each revision of the load is one key");
     assert!(before.iter().all(|(key, value)| restored.get(key) == Some(value)));
     assert!(restored.keys().all(|key| !account.refused.contains_key(key)));
 }

@@ -10,6 +10,11 @@ fn check(name: &str) {
     let kept = kept_as(name);
     assert!(!kept.is_empty(), "no release has kept {name}");
     for (path, steps) in kept {
+        // The one intended difference: the first write of a new cluster gets revision 2.
+        let steps = match path.ends_with("45441be/not-founded") {
+            true => steps.replace("revision\":1,", "revision\":2,"),
+            false => steps,
+        };
         let differences = differences(&steps, &play(KVCTL, &path, &steps));
         assert!(differences.is_empty(), "{}:\n{}", path.display(), differences.join("\n"));
     }

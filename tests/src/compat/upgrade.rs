@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::replay::EXTRA;
 use super::traffic::Traffic;
@@ -19,8 +19,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// Succeeds only if no earlier attempt has.
 const TXN: &[u8] = b"if version(txn/a) = 0\nthen set txn/a 1\nset txn/b 2\n";
 
-/// Upgrades all but one of a cluster of `old` servers, takes them back, and then upgrades all, which
-/// raises the feature level. Tells each step on the standard error.
+/// Upgrades all but one of a cluster of `old` servers, takes them back, and then upgrades all,
+/// which raises the feature level. Tells each step on the standard error.
 ///
 /// # Errors
 /// What clients were told cannot all be true, or a log is damaged.
@@ -35,6 +35,9 @@ pub fn upgrade(old: &Path, new: &Path) -> Result<(), String> {
     let traffic = Traffic::start(&[old, new, old, new], cluster.config());
     traffic.wait_for(ANSWERS);
     exchange(&mut cluster, &["s1", "s2"], (new, "the new program"), &traffic);
+    eventually("the status to name the old member", LIMIT, || {
+        (cluster.status()?["held_back_by"] == json!(["s3"])).then_some(())
+    });
     for leader in ["s3", "s1"] {
         eventually("a transfer of leadership", LIMIT, || {
             cluster.kvctl(&["leader", "transfer", leader]);
