@@ -5,17 +5,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvstore::store::{Outcome, Reply};
+use kvstore::store::Applied;
 use raft::node::Index;
 
 use super::Broken;
+use super::model::refusal_of;
 
 const INVARIANT: &str = "state machine safety";
 
 /// What was first applied at each index, and what states came of it.
 #[derive(Clone, Debug, Default)]
 pub struct Agreement {
-    applied: BTreeMap<Index, (Bytes, Reply)>,
+    applied: BTreeMap<Index, (Bytes, Applied)>,
     hashes: BTreeMap<Index, u64>,
     /// How often it was checked.
     pub checked: u64,
@@ -30,7 +31,7 @@ impl Agreement {
         &mut self,
         index: Index,
         command: &Bytes,
-        reply: Reply,
+        reply: Applied,
     ) -> Result<(), Broken> {
         self.checked += 1;
         let (first, answer) = self.applied.entry(index).or_insert_with(|| (command.clone(), reply));
@@ -64,7 +65,7 @@ impl Agreement {
     ///
     /// # Errors
     /// Something else was applied, or nothing.
-    pub fn on_acknowledged(&mut self, index: Index, reply: Reply) -> Result<u32, Broken> {
+    pub fn on_acknowledged(&mut self, index: Index, reply: Applied) -> Result<u32, Broken> {
         self.checked += 1;
         match self.applied.get(&index) {
             Some((command, answer)) if *answer == reply => Ok(crc32fast::hash(command)),
@@ -77,11 +78,8 @@ impl Agreement {
 
     /// Every command that was carried out, in order, with its answer. One that its session's
     /// account turned away was applied, and did nothing.
-    pub fn commands(&self) -> impl Iterator<Item = (Index, &Bytes, Reply)> {
-        let carried_out = self
-            .applied
-            .iter()
-            .filter(|(_, (_, reply))| !matches!(reply.outcome, Outcome::Refused(_)));
+    pub fn commands(&self) -> impl Iterator<Item = (Index, &Bytes, Applied)> {
+        let carried_out = self.applied.iter().filter(|(_, (_, it))| refusal_of(*it).is_none());
         carried_out.map(|(index, (command, reply))| (*index, command, *reply))
     }
 }
@@ -89,7 +87,7 @@ impl Agreement {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kvstore::store::{Refusal, Revision};
+    use kvstore::store::{Outcome, Refusal, Reply, Revision};
 
     #[test]
     fn what_was_turned_away_was_applied_and_not_carried_out() {
@@ -97,7 +95,7 @@ mod tests {
         let refusal = Refusal::BelowMark { sequence: 1, lowest_unanswered: 2 };
         let outcomes = [Outcome::Deleted { keys: 1 }, Outcome::Refused(refusal)];
         for (index, outcome) in (1..).zip(outcomes) {
-            let reply = Reply { revision: Revision(1), outcome };
+            let reply = Applied::Reply(Reply { revision: Revision(1), outcome });
             let command = Bytes::from(vec![1]);
             assert!(agreement.on_applied(Index(index), &command, reply).is_ok());
         }

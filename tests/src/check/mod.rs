@@ -11,11 +11,15 @@ pub mod durability;
 pub mod durable_prefix;
 pub mod elections;
 pub mod leaders;
+pub(crate) mod levels;
 pub mod linearizability;
 pub mod log_matching;
+pub mod model;
+pub(crate) mod past;
 pub mod progress;
 pub mod reads;
 pub mod refusals;
+pub(crate) mod retention;
 pub mod retirement;
 pub mod transfers;
 
@@ -23,7 +27,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 42] = [
+pub const INVARIANTS: [&str; 54] = [
     "a damaged frame is refused",
     "a healthy leader leads on",
     "a leader counts entries of its own term",
@@ -37,14 +41,21 @@ pub const INVARIANTS: [&str; 42] = [
     "a request ends once",
     "a request is carried out once",
     "a session knows what is open",
+    "a snapshot has the version of its level",
     "a sound disk serves",
     "a sound disk starts",
+    "a transaction has one revision",
+    "a transaction keeps its results",
     "acknowledged is durable",
     "cold restart",
     "committed is durable",
     "committed is immutable",
+    "compacted only if it is",
+    "compaction keeps its revision",
     "election safety",
     "elections end",
+    "history begins with the level",
+    "history comes within its limits",
     "leader append-only",
     "leader completeness",
     "linearizability",
@@ -52,6 +63,8 @@ pub const INVARIANTS: [&str; 42] = [
     "log matching",
     "match index within the durable prefix",
     "monotonic progress",
+    "no command above a member's level",
+    "no compaction before a limit",
     NO_PANIC,
     "no start is counted twice",
     "one cluster",
@@ -59,6 +72,9 @@ pub const INVARIANTS: [&str; 42] = [
     "service",
     "state machine safety",
     "the last configuration counts",
+    "the level rises",
+    "the past does not change",
+    "the store follows the model",
     "the wire",
     "what is acknowledged is the leader's",
     "what is damaged is not acknowledged",

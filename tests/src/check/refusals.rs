@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use kvstore::store::Reply;
+use kvstore::store::Applied;
 use raft::node::Index;
 
 use super::Broken;
@@ -33,7 +33,7 @@ impl Refusals {
     /// One of them was refused.
     pub fn check<'a>(
         &self,
-        mut applied: impl Iterator<Item = (Index, &'a Bytes, Reply)>,
+        mut applied: impl Iterator<Item = (Index, &'a Bytes, Applied)>,
     ) -> Result<(), Broken> {
         match applied.find(|(_, command, _)| self.refused.contains(*command)) {
             None => Ok(()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kvstore::store::Reply;
+use kvstore::store::{Action, Applied, Store};
 use raft::node::{Configuration, Envelope, Index, Member, Message, Node, Position, Term, Voter};
 
 use crate::check::acknowledgements::Acknowledgements;
@@ -14,15 +14,22 @@ use crate::check::durability::{Disks, Durability};
 use crate::check::durable_prefix::DurablePrefix;
 use crate::check::elections::Elections;
 use crate::check::leaders::Leaders;
+use crate::check::levels::Levels;
 use crate::check::log_matching::LogMatching;
+use crate::check::model::StoreModel;
+use crate::check::past::Past;
 use crate::check::progress::Progress;
 use crate::check::reads::Reads;
 use crate::check::refusals::Refusals;
+use crate::check::retention::Retention;
 use crate::check::retirement::Retirement;
 use crate::check::transfers::Transfers;
 use crate::check::{Broken, Switches};
 
 use super::foreign_peers::ForeignPeer;
+use super::maintenance::leader_action;
+use super::plan::Plan;
+use super::recording_store::{AppliedCommand, Recording};
 use super::server::Process;
 
 /// A state is hashed at every so many entries: it takes time in proportion to its size.
@@ -32,7 +39,7 @@ const HASH_EVERY: u64 = 64;
 pub(super) struct Checks {
     pub(super) switches: Switches,
     /// Everything is looked at every time.
-    pub(super) looks_closely: bool,
+    looks_closely: bool,
     acknowledgements: Acknowledgements,
     elections: Elections,
     leaders: Leaders,
@@ -48,6 +55,18 @@ pub(super) struct Checks {
     pub(super) refusals: Refusals,
     retirement: Retirement,
     transfers: Transfers,
+    pub(super) model: StoreModel,
+    pub(super) past: Past,
+    pub(super) levels: Levels,
+    pub(super) retention: Retention,
+    /// How many servers were restarted with the newer program.
+    pub(super) upgrades: u64,
+    /// How many requests servers refused because the level was too low.
+    pub(super) level_refusals: u64,
+    /// How many connections of old servers were refused because the level had risen.
+    pub(super) old_servers_refused: u64,
+    /// How often a cluster at rest had its level, and a history within its limits.
+    pub(super) maintained: u64,
     /// How often somebody spoke who must not be listened to.
     pub(super) foreign_messages: BTreeMap<ForeignPeer, u64>,
     /// How often all machines were started again and had the same state.
@@ -63,6 +82,11 @@ pub(super) struct Checks {
 }
 
 impl Checks {
+    pub(super) fn new(plan: &Plan) -> Checks {
+        let model = StoreModel::new(plan.store.live_bytes_max);
+        Checks { looks_closely: plan.looks_closely, model, ..Checks::default() }
+    }
+
     pub(super) fn on_started(&mut self, member: Member, node: &Node) -> Result<(), Broken> {
         let switches = &self.switches;
         switches.judge(self.progress.on_started(member, node))?;
@@ -108,23 +132,35 @@ impl Checks {
         switches.judge(self.retirement.on_seen(node))?;
         self.damage.on_seen(member, node);
         let Some(machine) = process.driver.replica().machine() else { return Ok(()) };
-        let news = machine.take_applied();
-        for applied in &news {
-            let agrees = self.agreement.on_applied(applied.index, &applied.command, applied.reply);
-            self.switches.judge(agrees)?;
+        let Recording { commands, images, is_restored } = machine.take_recording();
+        for AppliedCommand { index, command, reply } in &commands {
+            switches.judge(self.agreement.on_applied(*index, command, *reply))?;
+            switches.judge(self.model.on_applied(*index, command, *reply))?;
         }
-        let at = Index(machine.store.applied());
-        match news.is_empty() {
-            false if self.looks_closely || at.0.is_multiple_of(HASH_EVERY) => {
-                self.on_state(at, machine.store.hash())
-            }
-            _ => Ok(()),
+        for image in &images {
+            let level = self.model.bounds_at(Index(image.applied())).level();
+            switches.judge(self.levels.on_snapshot(image, level))?;
         }
+        let store = &machine.store;
+        let is_due = self.looks_closely || store.applied().is_multiple_of(HASH_EVERY);
+        if is_due && !commands.is_empty() {
+            return self.on_state(store);
+        }
+        let raises = |it: &AppliedCommand| {
+            it.reply == Applied::Recorded
+                && matches!(leader_action(&it.command), Some(Action::RaiseLevel(_)))
+        };
+        if is_restored || commands.iter().any(raises) {
+            self.past.restored += u64::from(is_restored && store.history_size().is_some());
+            switches.judge(self.past.on_state(&self.model, &store.view()))?;
+        }
+        Ok(())
     }
 
-    /// Somebody who has applied everything up to `index` is in a state with this hash.
-    pub(super) fn on_state(&mut self, index: Index, hash: u64) -> Result<(), Broken> {
-        self.switches.judge(self.agreement.on_state(index, hash))
+    /// Compares a store with those of other servers at the same index, and with the model.
+    pub(super) fn on_state(&mut self, store: &Store) -> Result<(), Broken> {
+        self.switches.judge(self.agreement.on_state(Index(store.applied()), store.hash()))?;
+        self.switches.judge(self.past.on_state(&self.model, &store.view()))
     }
 
     /// A disk has lost the end of a member's log, from behind `kept` up to `last`.
@@ -178,7 +214,7 @@ impl Checks {
     pub(super) fn on_acknowledged<'a>(
         &mut self,
         index: Index,
-        reply: Reply,
+        reply: Applied,
         node: &Node,
         disks: Option<impl Fn(&[Voter]) -> Disks<'a>>,
     ) -> Result<(), Broken> {
@@ -247,6 +283,44 @@ impl Checks {
     /// The term of what is committed there, if somebody has seen it.
     pub(super) fn committed_term_at(&self, index: Index) -> Option<Term> {
         self.committed.term_at(index)
+    }
+
+    /// How often each case of levels, transactions and history came about.
+    pub(super) fn store_counts(&self) -> [(&'static str, u64); 31] {
+        let (Checks { levels, past, retention, .. }, model) = (self, self.model.counts);
+        [
+            ("store_follows_the_model", model.commands),
+            ("upgrade", self.upgrades),
+            ("no_command_above_a_member", levels.members_checked),
+            ("level_waits_for_a_learner", levels.held_by_learners),
+            ("level_raised_after_writes", model.raises_after_writes),
+            ("level_too_low", self.level_refusals),
+            ("old_server_is_not_let_in", self.old_servers_refused),
+            ("snapshot_of_version_1", levels.base_snapshots),
+            ("snapshot_of_version_2", levels.history_snapshots),
+            ("retry_across_the_raise", model.repeated_across_the_raise),
+            ("history_begins_with_the_level", past.beginnings),
+            ("minute_marked", model.minutes),
+            ("txn_changes_several_keys", model.txns_of_several_keys),
+            ("txn_takes_else", model.else_branches),
+            ("txn_repeated", model.repeated_txns),
+            ("txn_refused", model.refused_txns),
+            ("txn_refused_and_repeated", model.repeated_refused_txns),
+            ("txn_results", past.results),
+            ("txn_results_compacted", past.compacted_results),
+            ("read_at_an_old_revision", past.old_reads),
+            ("read_of_changes", past.changes),
+            ("read_compacted", past.compacted_reads),
+            ("read_in_the_future", past.future_reads),
+            ("page_from_another_server", past.pages_elsewhere),
+            ("past_after_a_snapshot", past.restored),
+            ("compaction_by_age", retention.by_age),
+            ("compaction_by_bytes", retention.by_bytes),
+            ("compaction_by_count", retention.by_count),
+            ("compaction_by_a_client", model.compactions_by_clients),
+            ("compaction_keeps_a_delete", past.deletes_at_compaction),
+            ("history_within_its_limits", self.maintained),
+        ]
     }
 
     /// How often each was checked.

@@ -8,8 +8,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kvstore::store::command::Command;
-use kvstore::store::{Condition, Operation, Outcome, Refusal, Reply, SessionId, SessionTag};
+use kvstore::store::{
+    Action, Condition, Operation, Outcome, Refusal, Reply, SessionId, SessionTag,
+};
 use wal::sim_disk::Random;
+
+use crate::check::past::Query;
 
 use super::agenda::{MILLISECOND, Moment, SECOND};
 use super::history::{ClientAnswer, ClientRequest, Values};
@@ -33,6 +37,10 @@ pub(super) enum Answer {
     Read(Option<u64>),
     /// What the keys of a range have.
     Scanned(Values),
+    /// A transaction, a compaction or a page of a query is done, and the model agrees with it.
+    Checked { unfinished: Option<Box<Query>> },
+    /// Nothing happened: the cluster has not reached the level that the request needs.
+    LevelTooLow,
     /// Nothing happened; somebody else may lead.
     NothingHappened { leader: Option<usize> },
     /// It may have happened.
@@ -75,6 +83,14 @@ pub(super) struct Client {
     reads_anywhere_permille: u64,
     /// It begins nothing more.
     pub(super) is_done: bool,
+    /// A query, or the results of a transaction, with more pages to ask for.
+    pub(super) unfinished: Option<Box<Query>>,
+}
+
+/// What a request that needs the feature level says.
+pub(super) enum Details {
+    Action(Action),
+    Query(Box<Query>),
 }
 
 /// What a client is waiting for.
@@ -84,6 +100,7 @@ struct Request {
     sequence: u64,
     key: u64,
     ask: ClientRequest,
+    details: Option<Details>,
     /// What is sent, of a write, and in which session.
     command: Option<(SessionId, Bytes)>,
     /// The attempt that it waits for; 0 while there is none.
@@ -122,6 +139,8 @@ pub(super) enum Sent {
     Read(u64),
     /// The keys from the first on, up to but without the second.
     Scan(u64, u64),
+    /// The next page of a read at a revision.
+    Query(Box<Query>),
 }
 
 /// What a client sees of the servers when it connects.
@@ -133,7 +152,14 @@ pub(super) struct ServerEndpoint {
 
 impl Client {
     pub(super) fn new(reads_anywhere_permille: u64) -> Client {
-        Client { request: None, attempts: 0, leader: 0, reads_anywhere_permille, is_done: false }
+        Client {
+            request: None,
+            attempts: 0,
+            leader: 0,
+            reads_anywhere_permille,
+            is_done: false,
+            unfinished: None,
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -151,6 +177,7 @@ impl Client {
         session: &mut Session,
         place: usize,
         (key, ask): (u64, ClientRequest),
+        details: Option<Details>,
         now: Moment,
     ) {
         assert!(self.request.is_none(), "a caller asks for one thing at a time");
@@ -159,6 +186,7 @@ impl Client {
             sequence: session.open(ask),
             key,
             ask,
+            details,
             command: None,
             attempt: 0,
             may_have_happened: false,
@@ -192,6 +220,7 @@ impl Client {
         let any = &endpoints[rng.place(endpoints.len())];
         let anywhere = match request.ask {
             ClientRequest::Get | ClientRequest::Scan(_) => self.reads_anywhere_permille.max(100),
+            ClientRequest::Query(_) => self.reads_anywhere_permille.max(500),
             _ => 100,
         };
         let endpoint = likely.filter(|_| !rng.permille(anywhere)).unwrap_or(any);
@@ -199,12 +228,16 @@ impl Client {
         let id = *session.id.get_or_insert_with(|| SessionId { start, nonce: rng.draw() });
         self.attempts += 1;
         request.attempt = self.attempts;
-        let what = match request.ask {
-            ClientRequest::Get => Sent::Read(request.key),
-            ClientRequest::Scan(to) => Sent::Scan(request.key, to),
-            ask => {
+        let what = match (request.ask, &request.details) {
+            (ClientRequest::Get, _) => Sent::Read(request.key),
+            (ClientRequest::Scan(to), _) => Sent::Scan(request.key, to),
+            (_, Some(Details::Query(query))) => Sent::Query(query.clone()),
+            (ask, details) => {
                 let tag = session.tag(id, request.sequence);
-                let encode = || (id, command(request.key, ask, tag));
+                let encode = || match details {
+                    Some(Details::Action(action)) => (id, action.to_bytes(Some(tag))),
+                    _ => (id, command(request.key, ask, tag)),
+                };
                 Sent::Write(request.command.get_or_insert_with(encode).1.clone())
             }
         };
@@ -225,13 +258,13 @@ impl Client {
     }
 
     /// Why the store turns away what this client waits for, although it must not: only a session
-    /// may be forgotten.
+    /// may be forgotten, or the store full.
     pub(super) fn is_wronged_by(&self, attempt: u64, answer: &Answer) -> Option<Refusal> {
         let Answer::Applied(Reply { outcome: Outcome::Refused(refusal), .. }) = answer else {
             return None;
         };
-        let is_forgotten = matches!(refusal, Refusal::SessionExpired { .. });
-        (self.is_current(attempt) && !is_forgotten).then_some(*refusal)
+        let is_allowed = matches!(refusal, Refusal::SessionExpired { .. } | Refusal::Full { .. });
+        (self.is_current(attempt) && !is_allowed).then_some(*refusal)
     }
 
     /// No answer came in time.
@@ -272,12 +305,19 @@ impl Client {
                 }
                 return Next::Later(now + back_off);
             }
+            Answer::LevelTooLow => return self.give_up(session, now),
+            Answer::Checked { unfinished } => {
+                self.unfinished = unfinished.clone().or(self.unfinished.take());
+                ClientAnswer::Done
+            }
             Answer::Read(value) => ClientAnswer::Value(*value),
             Answer::Scanned(values) => ClientAnswer::Values(*values),
             Answer::Applied(reply) => match reply.outcome {
                 Outcome::Set(_) => ClientAnswer::Done,
                 Outcome::Deleted { keys } => ClientAnswer::Deleted(keys > 0),
                 Outcome::ConditionFailed { .. } => ClientAnswer::Failed,
+                // The session keeps this refusal, so it holds for every other attempt too.
+                Outcome::Refused(Refusal::Full { .. }) => ClientAnswer::NothingHappened,
                 Outcome::Refused(refusal) => return self.on_refusal(session, refusal, now),
             },
         };
@@ -341,7 +381,6 @@ fn command(key: u64, ask: ClientRequest, tag: SessionTag) -> Bytes {
     let key = key_bytes(key);
     let (old, new);
     let operation = match ask {
-        ClientRequest::Get | ClientRequest::Scan(_) => unreachable!("a read is no command"),
         ClientRequest::Set(value) => {
             new = value_bytes(value);
             Operation::Set { key: &key, value: &new, condition: Condition::None }
@@ -355,6 +394,7 @@ fn command(key: u64, ask: ClientRequest, tag: SessionTag) -> Bytes {
             Operation::Set { key: &key, value: &new, condition: Condition::Value(&old) }
         }
         ClientRequest::Delete => Operation::Delete { key: &key, condition: Condition::None },
+        _ => unreachable!("{ask:?} is no command of version 1"),
     };
     Command { session: Some(tag), operation }.to_bytes()
 }

@@ -3,12 +3,13 @@
 //! same state and serve; and a cold start of all must lead to that state again.
 
 use raft::StateMachine;
-use raft::node::{Configuration, Index, Learner, LearnerPlan, Member, Node, Term};
+use raft::node::{Configuration, Learner, LearnerPlan, Member, Node, Term};
 
 use crate::check::Broken;
 
 use super::agenda::{MILLISECOND, SECOND};
 use super::history::ClientRequest;
+use super::maintenance::leader_action;
 use super::rng::RandomExt;
 use super::server::{Process, Server, number_of};
 use super::world::World;
@@ -54,6 +55,7 @@ impl World {
         }
         self.come_to_rest("everybody", &all)?;
         self.miss_the_leader()?;
+        self.await_maintenance()?;
         self.lose_the_leader()?;
         self.come_to_rest("everybody", &all)?;
         self.check_equal_states()?;
@@ -152,7 +154,11 @@ impl World {
             return Ok(());
         }
         self.ask_until_served(who, "a write is not done", |world| {
-            let place = world.ask_once(ClientRequest::Set(VALUES_AT_REST + world.now().0), None)?;
+            let write = match world.plan.store.is_small() {
+                true => ClientRequest::Delete,
+                false => ClientRequest::Set(VALUES_AT_REST + world.now().0),
+            };
+            let place = world.ask_once(write, None)?;
             Ok(world.history.is_answered(place))
         })?;
         // A learner that has caught up may take the place of one of them meanwhile.
@@ -339,15 +345,14 @@ impl World {
         for server in &self.servers {
             let process = server.process.as_ref();
             if let Some(machine) = process.and_then(|it| it.driver.replica().machine()) {
-                let at = Index(machine.store.applied());
-                self.checks.on_state(at, machine.store.hash())?;
+                self.checks.on_state(&machine.store)?;
             }
         }
         Ok(())
     }
 
-    /// All machines lose power at once and start again: but for entries without commands, that
-    /// new leaders append, the state is the same.
+    /// All machines lose power at once and start again: but for what new leaders append by
+    /// themselves, the state is the same.
     fn start_cold(&mut self, all: &[usize]) -> Result<(), Broken> {
         let leader = self.leader().and_then(|leader| self.servers[leader].process.as_ref());
         let machine = leader.and_then(|process| process.driver.replica().machine());
@@ -362,7 +367,13 @@ impl World {
         let Some(after) = machine.map(|machine| &machine.store) else { return Ok(()) };
         let mut before = before;
         let was_at = before.applied();
-        if after.applied() > was_at {
+        for (index, command, _) in self.checks.agreement.commands() {
+            if (was_at + 1..=after.applied()).contains(&index.0) && leader_action(command).is_some()
+            {
+                before.apply(index.0, command).expect("a server has applied it");
+            }
+        }
+        if after.applied() > before.applied() {
             before.advance(after.applied());
         }
         self.checks.cold_restarts += 1;

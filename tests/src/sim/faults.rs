@@ -113,7 +113,8 @@ impl World {
         let Some(process) = self.servers[server].process.take() else { return };
         let reads = process.reads.into_values().map(|it| it.asked);
         let reads = reads.chain(process.scans.into_values().map(|it| it.asked));
-        let asked: Vec<_> = process.writes.into_values().chain(reads).collect();
+        let writes = process.writes.into_values().map(|(asked, _)| asked);
+        let asked: Vec<_> = writes.chain(reads).collect();
         for asked in asked {
             self.answer(asked, Answer::Unknown);
         }

@@ -6,7 +6,10 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use kvstore::peer_identity::{self, HandshakeError, PeerSession, RETRY_AFTER, VERIFY_TIMEOUT};
 use kvstore::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
-use kvstore::wire::handshake::{Answer, Hello, PeerHello, Role, VersionRange, Welcome};
+use kvstore::wire::handshake::{
+    Answer, Hello, PeerHello, Role, VersionRange, Welcome, level_of_version,
+};
+use kvstore::wire::{PROTOCOL_VERSION_LEVELS, PROTOCOL_VERSION_MAX};
 use raft::bootstrap::ServerAddr;
 use raft::driver::Input;
 use raft::node::{Member, Term};
@@ -27,9 +30,6 @@ const DIAL_AGAIN: u64 = RETRY_AFTER.as_micros() as u64;
 
 /// Between a close and the dial that tells what it meant.
 const SUSPECT_AFTER: u64 = 2 * MILLISECOND;
-
-/// The highest protocol version, which all servers here speak.
-const VERSION: u16 = kvstore::wire::PROTOCOL_VERSION_MAX;
 
 impl World {
     /// A server dials the peers whose addresses it has learned.
@@ -142,10 +142,17 @@ impl World {
             self.note_mishap_now();
             return Ok(None);
         }
-        let Some(Role::Peer(hello) | Role::Snapshots(hello)) = self.carry_hello(role)? else {
+        let version = match self.servers[from].is_old || self.servers[to].is_old {
+            true => PROTOCOL_VERSION_LEVELS - 1,
+            false => PROTOCOL_VERSION_MAX,
+        };
+        let Some(Role::Peer(hello) | Role::Snapshots(hello)) = self.carry_hello(role, version)?
+        else {
             return Ok(None);
         };
-        let Some((caller, welcome)) = self.answer_hello(to, &hello)? else { return Ok(None) };
+        let Some((caller, welcome)) = self.answer_hello(to, &hello, version)? else {
+            return Ok(None);
+        };
         assert!(caller.member == me, "a server is taken for who it says that it is");
         let Some(host) = self.take_welcome(from, &dialed, &welcome)? else { return Ok(None) };
         let (caller, host, life) = (Rc::new(caller), Rc::new(host), self.servers[to].life);
@@ -153,9 +160,9 @@ impl World {
     }
 
     /// What a server says of itself goes over the wire. `None` if it arrives damaged.
-    fn carry_hello(&mut self, role: Role) -> Result<Option<Role>, Broken> {
+    fn carry_hello(&mut self, role: Role, version: u16) -> Result<Option<Role>, Broken> {
         let mut bytes = BytesMut::new();
-        let hello = Hello { versions: VersionRange::OURS, role };
+        let hello = Hello { versions: VersionRange { max: version, ..VersionRange::OURS }, role };
         frame::encode(&mut bytes, 0, &hello, HANDSHAKE_FRAME_BYTES_MAX).expect("it is short");
         let is_damaged = self.flip_a_bit(&mut bytes);
         let frame = frame::decode(&mut bytes, HANDSHAKE_FRAME_BYTES_MAX).ok().flatten();
@@ -163,7 +170,7 @@ impl World {
             (Some(_), true) => Err(accepted_damage()),
             (None, _) => Ok(None),
             (Some(frame), false) => match peer_identity::read_hello(&frame) {
-                Ok((VERSION, role)) => Ok(Some(role)),
+                Ok((agreed, role)) if agreed == version => Ok(Some(role)),
                 other => Err(Broken::new("the wire", format!("a hello reads as {other:?}"))),
             },
         }
@@ -174,19 +181,25 @@ impl World {
         &mut self,
         server: usize,
         hello: &PeerHello,
+        version: u16,
     ) -> Result<Option<(PeerSession, Welcome)>, Broken> {
         let Some((host, peer_epochs, _)) = self.servers[server].local_and_peers() else {
             return Ok(None);
         };
-        let caller = match host.check_hello(peer_epochs, hello) {
+        let caller = host.check_hello(peer_epochs, hello);
+        let caller = match caller.and_then(|it| host.check_level(it, level_of_version(version))) {
             Ok(caller) => caller,
             Err(HandshakeError::RolledBack { member, epoch, .. }) => {
                 return Err(taken_for_a_copy(member, epoch));
             }
+            Err(HandshakeError::Outdated { .. }) => {
+                self.checks.old_servers_refused += 1;
+                return Ok(None);
+            }
             Err(_) => return Ok(None),
         };
         let mut bytes = BytesMut::new();
-        let welcome = host.welcome(VERSION);
+        let welcome = host.welcome(version);
         frame::encode(&mut bytes, 0, &welcome, HANDSHAKE_FRAME_BYTES_MAX).expect("it is short");
         let frame = frame::decode(&mut bytes, HANDSHAKE_FRAME_BYTES_MAX).ok().flatten();
         match frame.and_then(|frame| Answer::decode(frame.kind, &frame.body).ok()) {

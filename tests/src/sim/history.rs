@@ -1,15 +1,18 @@
 //! What clients asked and were told, and whether that could have happened one at a time.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
-use kvstore::store::Reply;
+use kvstore::store::{self, Applied, Revision};
 use raft::node::Index;
 
 use crate::check::Broken;
 use crate::check::linearizability::{CheckResult, Model, Operation, check, is_explained_by};
+use crate::check::model::StoreModel;
 
 use super::agenda::Moment;
+use super::client::{key_of, value_of};
 
 /// There are at most so many keys: a state of all of them is copied often.
 pub(super) const KEYS_MAX: usize = 8;
@@ -17,7 +20,7 @@ pub(super) const KEYS_MAX: usize = 8;
 /// The values of all keys, in their order; of a scan, `None` too where it does not reach.
 pub(super) type Values = [Option<u64>; KEYS_MAX];
 
-/// What is asked of one key. Values are names, and no two writes write the same one.
+/// What a client asks, mostly of one key. Values are names, and no two writes write the same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClientRequest {
     Get,
@@ -28,11 +31,16 @@ pub(super) enum ClientRequest {
     /// From the first value to the second.
     SetIf(u64, u64),
     Delete,
+    /// A transaction that writes this value. `workload` draws the rest, as of the next two.
+    Txn(u64),
+    /// A page of a read of the past.
+    Query(u64),
+    Compact(u64),
 }
 
 impl ClientRequest {
     pub(super) fn is_read(self) -> bool {
-        matches!(self, ClientRequest::Get | ClientRequest::Scan(_))
+        matches!(self, ClientRequest::Get | ClientRequest::Scan(_) | ClientRequest::Query(_))
     }
 }
 
@@ -50,19 +58,45 @@ pub(super) enum ClientAnswer {
     NothingHappened,
 }
 
-/// The keys, as one object: a scan sees several of them at one moment.
-struct Keys;
+/// The values before and after a transaction, by the model that its results were compared with.
+struct Transition {
+    before: Values,
+    after: Values,
+}
 
-impl Model for Keys {
+/// Some keys, as one object: a scan or a transaction sees several of them at one moment.
+struct Keys<'a> {
+    places: Range<usize>,
+    transitions: &'a [Transition],
+}
+
+impl Keys<'_> {
+    /// A transaction fits only where the keys have the values that it has seen.
+    fn transact(&self, state: &mut Values, transition: Option<usize>) -> ClientAnswer {
+        let places = || self.places.clone();
+        match transition.map(|number| &self.transitions[number]) {
+            Some(Transition { before, after }) if state[places()] == before[places()] => {
+                state[places()].copy_from_slice(&after[places()]);
+                ClientAnswer::Done
+            }
+            _ => ClientAnswer::Failed,
+        }
+    }
+}
+
+impl Model for Keys<'_> {
     type State = Values;
-    type Input = (u64, ClientRequest);
+    type Input = (u64, ClientRequest, Option<usize>);
     type Output = ClientAnswer;
 
     fn initial(&self) -> Values {
         Values::default()
     }
 
-    fn apply(&self, state: &mut Values, (key, ask): &(u64, ClientRequest)) -> ClientAnswer {
+    fn apply(&self, state: &mut Values, (key, ask, transition): &Self::Input) -> ClientAnswer {
+        if let ClientRequest::Txn(_) = ask {
+            return self.transact(state, *transition);
+        }
         let first = place(*key);
         if let ClientRequest::Scan(to) = *ask {
             let mut values = Values::default();
@@ -72,7 +106,8 @@ impl Model for Keys {
         let state = &mut state[first];
         match *ask {
             ClientRequest::Get => ClientAnswer::Value(*state),
-            ClientRequest::Scan(_) => unreachable!("it was answered above"),
+            ClientRequest::Scan(_) | ClientRequest::Txn(_) => unreachable!("it was answered above"),
+            ClientRequest::Query(_) | ClientRequest::Compact(_) => ClientAnswer::Done,
             ClientRequest::Set(value) => {
                 *state = Some(value);
                 ClientAnswer::Done
@@ -118,7 +153,9 @@ struct Event {
     ended: Option<(Moment, Option<ClientAnswer>)>,
     rank: Option<Rank>,
     /// What the store first answered to the command.
-    reply: Option<Reply>,
+    reply: Option<Applied>,
+    /// Its place among the transitions, if it is a transaction that was carried out.
+    transition: Option<usize>,
 }
 
 impl Event {
@@ -133,9 +170,11 @@ impl Event {
         Event { key, ask: ClientRequest::Get, ended, ..self }
     }
 
-    fn keys(&self) -> std::ops::Range<u64> {
+    fn keys(&self) -> Range<u64> {
         match self.ask {
             ClientRequest::Scan(to) => self.key..to,
+            ClientRequest::Txn(_) => 0..KEYS_MAX as u64,
+            ClientRequest::Query(_) | ClientRequest::Compact(_) => 0..0,
             _ => self.key..self.key + 1,
         }
     }
@@ -151,6 +190,7 @@ pub(super) struct History {
     events: Vec<Event>,
     /// Which request each command belongs to.
     commands: BTreeMap<Bytes, usize>,
+    transitions: Vec<Transition>,
 }
 
 /// How requests ended.
@@ -177,6 +217,7 @@ impl History {
             ended: None,
             rank: None,
             reply: None,
+            transition: None,
         });
         self.events.len() - 1
     }
@@ -204,7 +245,12 @@ impl History {
     }
 
     /// A command was carried out, or the answer to an earlier copy of it was given again.
-    fn note_applied(&mut self, index: Index, command: &Bytes, reply: Reply) -> Result<(), Broken> {
+    fn note_applied(
+        &mut self,
+        index: Index,
+        command: &Bytes,
+        reply: Applied,
+    ) -> Result<(), Broken> {
         let Some(place) = self.commands.get(command) else { return Ok(()) };
         let Event { client, ask, rank, reply: first, .. } = &mut self.events[*place];
         let (first_at, _) = *rank.get_or_insert((index, Effect::Write));
@@ -235,9 +281,18 @@ impl History {
     /// One of them was carried out twice.
     pub(super) fn note_carried_out<'a>(
         &mut self,
-        mut commands: impl Iterator<Item = (Index, &'a Bytes, Reply)>,
+        mut commands: impl Iterator<Item = (Index, &'a Bytes, Applied)>,
+        model: &StoreModel,
     ) -> Result<(), Broken> {
-        commands.try_for_each(|(index, command, reply)| self.note_applied(index, command, reply))
+        commands
+            .try_for_each(|(index, command, reply)| self.note_applied(index, command, reply))?;
+        for event in &mut self.events {
+            let Some(Applied::Txn(outcome)) = event.reply else { continue };
+            let before = values_at(model, Revision(outcome.revision.0 - u64::from(outcome.wrote)));
+            event.transition = Some(self.transitions.len());
+            self.transitions.push(Transition { before, after: values_at(model, outcome.revision) });
+        }
+        Ok(())
     }
 
     /// # Errors
@@ -259,8 +314,16 @@ impl History {
     /// What clients were told could not have happened one at a time.
     pub(super) fn judge_answers(&self) -> Result<(), Broken> {
         let broken = |what: String| Broken::new("linearizability", what);
-        let events: Vec<Event> =
-            self.events.iter().filter(|it| !it.is_refused()).copied().collect();
+        let events: Vec<Event> = self
+            .events
+            .iter()
+            .filter(|it| !it.is_refused() && !it.keys().is_empty())
+            .copied()
+            .collect();
+        let object = |places| Keys { places, transitions: &self.transitions };
+        if is_explained_by_the_log(&object(0..KEYS_MAX), &events) {
+            return Ok(());
+        }
         let mut keys: BTreeMap<u64, Vec<Event>> = BTreeMap::new();
         for event in &events {
             for key in event.keys() {
@@ -269,31 +332,47 @@ impl History {
         }
         // Keys are objects of their own: a search over one at a time is short.
         for (key, events) in keys {
-            judge(&events).map_err(|what| broken(format!("key {key} {what}")))?;
+            let one = object(place(key)..place(key + 1));
+            judge(&one, &events).map_err(|what| broken(format!("key {key} {what}")))?;
         }
-        // But a scan sees them at one moment.
-        if events.iter().any(|event| matches!(event.ask, ClientRequest::Scan(_))) {
-            judge(&events).map_err(|what| broken(format!("all keys together: {what}")))?;
+        // But a scan or a transaction sees them at one moment.
+        if events.iter().any(|event| event.keys().count() > 1) {
+            let all = object(0..KEYS_MAX);
+            judge(&all, &events).map_err(|what| broken(format!("all keys together: {what}")))?;
         }
         Ok(())
     }
 }
 
-fn judge(events: &[Event]) -> Result<(), String> {
+fn values_at(model: &StoreModel, revision: Revision) -> Values {
+    let mut values = Values::default();
+    for version in model.range(&store::Keys::Prefix(Bytes::from_static(b"key")), revision) {
+        values[place(key_of(&version.key))] = Some(value_of(&version.value));
+    }
+    values
+}
+
+fn operations(events: &[Event]) -> Vec<Operation<<Keys<'_> as Model>::Input, ClientAnswer>> {
     let operation = |event: &Event| Operation {
         call: event.begun.0,
         end: event.ended.and_then(|(at, told)| Some((at.0, told?))),
-        input: (event.key, event.ask),
+        input: (event.key, event.ask, event.transition),
     };
-    let operations: Vec<Operation<(u64, ClientRequest), ClientAnswer>> =
-        events.iter().map(operation).collect();
+    events.iter().map(operation).collect()
+}
+
+fn is_explained_by_the_log(keys: &Keys<'_>, events: &[Event]) -> bool {
     let mut order: Vec<usize> =
         (0..events.len()).filter(|place| events[*place].rank.is_some()).collect();
     order.sort_by_key(|place| events[*place].rank);
-    if is_explained_by(&Keys, &operations, &order) {
+    is_explained_by(keys, &operations(events), &order)
+}
+
+fn judge(keys: &Keys<'_>, events: &[Event]) -> Result<(), String> {
+    if is_explained_by_the_log(keys, events) {
         return Ok(());
     }
-    match check(&Keys, &operations, STEPS_MAX) {
+    match check(keys, &operations(events), STEPS_MAX) {
         CheckResult::Linearizable(_) => Ok(()),
         CheckResult::GivenUp { steps } => Err(format!("no verdict after {steps} steps")),
         CheckResult::Violation(violation) => {

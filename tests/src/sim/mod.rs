@@ -10,6 +10,9 @@
 //! the invariants that are looked at after every event. A `run` ends with phases without faults
 //! (`ending`), in which all must come to rest.
 //!
+//! `maintenance` has upgrades and what leaders propose by themselves, `workload` the transactions
+//! and the reads of the past.
+//!
 //! What happens in a run is data: `schedule` has its faults, requests and mishaps, `script` writes
 //! them down and reads them again, and `minimise` leaves out of a script what a failure does not
 //! need. A run that is watched is seen by an `observer`, who draws a `diagram`.
@@ -22,11 +25,13 @@ mod clock;
 mod convergence;
 mod damage;
 mod diagram;
+mod exit;
 mod faults;
 mod foreign_peers;
 mod handshakes;
 mod history;
 mod leader_isolation;
+mod maintenance;
 pub mod minimise;
 mod network;
 mod observer;
@@ -43,6 +48,7 @@ mod server;
 mod service;
 mod trace;
 mod wire;
+mod workload;
 mod world;
 
 pub use plan::{Allowed, FaultKind};

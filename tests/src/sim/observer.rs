@@ -214,5 +214,8 @@ pub(super) fn words(key: u64, ask: ClientRequest) -> String {
         ClientRequest::SetIfAbsent(value) => format!("set absent key {key} to {value}"),
         ClientRequest::SetIf(from, to) => format!("set key {key} from {from} to {to}"),
         ClientRequest::Delete => format!("delete key {key}"),
+        ClientRequest::Txn(name) => format!("txn {name}"),
+        ClientRequest::Query(name) => format!("query {name}"),
+        ClientRequest::Compact(name) => format!("compaction {name}"),
     }
 }

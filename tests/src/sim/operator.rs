@@ -284,6 +284,9 @@ impl World {
         if self.servers[leader].busy_until > now {
             return Ok(());
         }
+        if self.refuses_old_member(leader, &change) {
+            return Ok(());
+        }
         let Some(process) = &mut self.servers[leader].process else { return Ok(()) };
         let configuration = process.node().configuration();
         if !self.budget.bears(configuration, &change) {

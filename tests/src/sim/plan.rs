@@ -2,7 +2,10 @@
 //! are, and what goes wrong how often. Every seed draws its own mix, since faults that always come
 //! together hide each other ("swarm testing").
 
-use kvstore::store::StoreLimits;
+use std::time::Duration;
+
+use kvstore::config::HistoryConfig;
+use kvstore::store::{PageBudget, StoreLimits};
 use raft::node::Config;
 use raft::storage::SnapshotOptions;
 use wal::sim_disk::Random;
@@ -31,6 +34,69 @@ pub(super) struct Plan {
     pub(super) disk: DiskPlan,
     pub(super) faults: FaultPlan,
     pub(super) limits: LimitPlan,
+    pub(super) store: StorePlan,
+}
+
+/// A time that does not come, or a limit that is not set.
+pub(super) const NEVER: u64 = u64::MAX;
+
+/// Feature levels, transactions and the history. Times are in microseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct StorePlan {
+    /// The servers that begin with the older program, a bit for each.
+    pub(super) old_servers: u64,
+    /// Each of them is upgraded before this moment.
+    pub(super) upgraded_by: u64,
+    /// So many of a thousand requests are transactions, reads of the past or compactions.
+    pub(super) requests_permille: u64,
+    pub(super) live_bytes_max: u64,
+    pub(super) age_max: u64,
+    pub(super) bytes_max: u64,
+    pub(super) revisions_max: u64,
+    /// How long a minute of the wall clock takes.
+    pub(super) minute_micros: u64,
+    pub(super) page: PageBudget,
+}
+
+impl StorePlan {
+    fn draw(rng: &mut Random, plan: &Plan) -> StorePlan {
+        let all = (1 << SERVERS_MAX) - 1;
+        let (old_servers, upgraded_by) = match rng.below(10) {
+            0..=1 => (all, NEVER),
+            2..=3 => (all, plan.length),
+            4..=5 => (rng.between(1, all), plan.length / rng.between(1, 4)),
+            _ => (0, NEVER),
+        };
+        // A long history makes every snapshot and every hash slow, so it needs few of these.
+        let may_be_long = plan.limits.snapshot_every_bytes >= 20_000 && !plan.looks_closely;
+        let bytes_most = if may_be_long { 100_000 } else { 4000 };
+        // About half of the keys fit into a small store.
+        let (small, large) = (5 * plan.keys + 8, StoreLimits::default().live_bytes_max);
+        StorePlan {
+            old_servers,
+            upgraded_by,
+            requests_permille: rng.pick(&[100, 300, 600]),
+            live_bytes_max: rng.pick(&[small, large, large, large]),
+            age_max: rng.pick(&[100 * MILLISECOND, 300 * MILLISECOND, SECOND, NEVER, NEVER]),
+            bytes_max: rng.pick(&[300, 1500, bytes_most, bytes_most, bytes_most]),
+            revisions_max: rng.pick(&[1, 10, 130, NEVER, NEVER, NEVER, NEVER]),
+            minute_micros: rng.pick(&[SECOND / 2, 5 * SECOND]),
+            page: PageBudget { steps: rng.pick(&[1, 3, 20]), bytes: rng.pick(&[1, 150, 2000]) },
+        }
+    }
+
+    pub(super) fn history(&self) -> HistoryConfig {
+        let mut config = HistoryConfig::default();
+        config.age_max = Duration::from_micros(self.age_max);
+        config.bytes_max = self.bytes_max;
+        config.revisions_max = Some(self.revisions_max).filter(|count| *count != NEVER);
+        config
+    }
+
+    /// Whether the store may be too full for a set.
+    pub(super) fn is_small(&self) -> bool {
+        self.live_bytes_max < StoreLimits::default().live_bytes_max
+    }
 }
 
 /// What happens to frames on their way. Times are in microseconds.
@@ -215,12 +281,6 @@ impl LimitPlan {
         config.tail_bytes = self.tail_bytes;
         config.pinned_bytes_max = self.pinned_bytes_max;
     }
-
-    pub(super) fn of_store(&self) -> StoreLimits {
-        let mut limits = StoreLimits::default();
-        limits.sessions.sessions_max = self.sessions_max;
-        limits
-    }
 }
 
 impl Plan {
@@ -245,14 +305,22 @@ impl Plan {
             },
             faults: FaultPlan::draw(rng),
             limits: LimitPlan::draw(rng),
+            store: StorePlan::default(),
         };
         // What came later is drawn last, so that a seed's other faults stay as they were.
         plan.clients_per_session = rng.pick(&[1, 1, 3, 6]);
         plan.faults.every[FaultKind::LostEnd as usize] =
             rng.pick(&[None, None, Some(SECOND), Some(5 * SECOND)]);
         plan.network.clients_repeated_permille = rng.pick(&[0, 0, 50, 200]);
+        plan.store = StorePlan::draw(rng, &plan);
         plan.turn_off(allowed);
         plan
+    }
+
+    pub(super) fn store_limits(&self) -> StoreLimits {
+        let mut limits = StoreLimits::default();
+        limits.sessions.sessions_max = self.limits.sessions_max;
+        StoreLimits { live_bytes_max: self.store.live_bytes_max, ..limits }
     }
 
     /// Turns off what may not happen.

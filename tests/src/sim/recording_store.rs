@@ -4,62 +4,72 @@ use std::io::{self, Read, Write};
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use kvstore::store::{Reply, Store, StoreLimits};
+use kvstore::store::{Applied, Store, StoreLimits};
 use raft::node::Index;
 use raft::{StateMachine, Undecodable};
 
 /// A command that was applied, and the answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Applied {
+pub(super) struct AppliedCommand {
     pub(super) index: Index,
     pub(super) command: Bytes,
-    pub(super) reply: Reply,
+    pub(super) reply: Applied,
+}
+
+/// What a store did since the checks last asked.
+#[derive(Default)]
+pub(super) struct Recording {
+    pub(super) commands: Vec<AppliedCommand>,
+    /// The states that snapshots were taken of.
+    pub(super) images: Vec<Store>,
+    /// The store was read from a snapshot.
+    pub(super) is_restored: bool,
 }
 
 /// The production store and what it did since that was last asked.
 pub(super) struct RecordingStore {
     pub(super) store: Store,
-    applied_log: Mutex<Vec<Applied>>,
+    recording: Mutex<Recording>,
 }
 
 impl RecordingStore {
     pub(super) fn new(limits: StoreLimits) -> RecordingStore {
-        RecordingStore::of(Store::new(limits))
+        RecordingStore { store: Store::new(limits), recording: Mutex::default() }
     }
 
-    fn of(store: Store) -> RecordingStore {
-        RecordingStore { store, applied_log: Mutex::default() }
-    }
-
-    pub(super) fn take_applied(&self) -> Vec<Applied> {
-        std::mem::take(&mut self.applied_log.lock().expect("nobody panics with it"))
+    pub(super) fn take_recording(&self) -> Recording {
+        std::mem::take(&mut self.recording.lock().expect("nobody panics with it"))
     }
 }
 
 impl StateMachine for RecordingStore {
-    type Reply = Reply;
+    type Reply = Applied;
     type Image = Store;
 
-    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Reply, Undecodable> {
+    const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
+
+    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Applied, Undecodable> {
         let reply = StateMachine::apply(&mut self.store, index, command)?;
-        let reply = reply.reply().expect("a set or a delete");
-        let applied = Applied { index, command: command.clone(), reply };
-        self.applied_log.get_mut().expect("nobody panics with it").push(applied);
+        let applied = AppliedCommand { index, command: command.clone(), reply };
+        self.recording.get_mut().expect("nobody panics with it").commands.push(applied);
         Ok(reply)
     }
 
     fn apply_all<'a>(
         &mut self,
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        mut answer: impl FnMut(Reply),
+        mut answer: impl FnMut(Applied),
     ) -> Result<(), Undecodable> {
-        let applied_log = self.applied_log.get_mut().expect("nobody panics with it");
+        let applied_log = &mut self.recording.get_mut().expect("nobody panics with it").commands;
         let commands: Vec<(Index, &Bytes)> = commands.collect();
         let mut answered = commands.iter();
         self.store.apply_all(commands.iter().copied(), |reply| {
-            let reply = reply.reply().expect("a set or a delete");
             let (index, command) = answered.next().expect("each command is answered once");
-            applied_log.push(Applied { index: *index, command: Bytes::clone(command), reply });
+            applied_log.push(AppliedCommand {
+                index: *index,
+                command: Bytes::clone(command),
+                reply,
+            });
             answer(reply);
         })
     }
@@ -73,7 +83,12 @@ impl StateMachine for RecordingStore {
     }
 
     fn image(&self) -> Store {
+        self.recording.lock().expect("nobody panics with it").images.push(self.store.image());
         self.store.image()
+    }
+
+    fn state_version(image: &Store) -> u16 {
+        Store::state_version(image)
     }
 
     fn write(image: Store, out: &mut dyn Write) -> io::Result<()> {
@@ -89,6 +104,7 @@ impl StateMachine for RecordingStore {
     }
 
     fn restore(input: &mut dyn Read) -> io::Result<RecordingStore> {
-        <Store as StateMachine>::restore(input).map(RecordingStore::of)
+        let recording = Mutex::new(Recording { is_restored: true, ..Recording::default() });
+        Ok(RecordingStore { store: <Store as StateMachine>::restore(input)?, recording })
     }
 }

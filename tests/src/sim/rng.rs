@@ -51,6 +51,10 @@ pub(super) enum Single {
     Move,
     /// How long a part of a scan takes, by who asked, the attempt, and where the part ends.
     Scan,
+    /// When a server is upgraded, by the server.
+    Upgrade,
+    /// A request that needs the feature level, by its name.
+    Request,
 }
 
 impl RngStreams {

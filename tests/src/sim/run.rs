@@ -143,7 +143,6 @@ pub fn draw(script: &Script, switches: Switches) -> String {
 fn run_world(script: &Script, switches: Switches, watch: Watch) -> (Result<(), Broken>, World) {
     let mut world = World::new(script, watch);
     world.checks.switches = switches;
-    world.checks.looks_closely = script.plan.looks_closely;
     let result = catch_unwind(AssertUnwindSafe(|| world.live()));
     let result = result.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -167,7 +166,8 @@ impl World {
         self.end()?;
         let refused = self.checks.refusals.check(self.checks.agreement.commands());
         self.checks.switches.judge(refused)?;
-        let carried_out = self.history.note_carried_out(self.checks.agreement.commands());
+        let carried_out =
+            self.history.note_carried_out(self.checks.agreement.commands(), &self.checks.model);
         self.checks.switches.judge(carried_out)?;
         self.checks.switches.judge(self.history.judge_refusals())?;
         self.checks.switches.judge(self.history.judge_answers())
@@ -181,7 +181,7 @@ impl World {
             events: self.trace.events(),
             simulated_micros: self.now().0,
             faults,
-            checks: self.checks.counts().into_iter().collect(),
+            checks: self.checks.counts().into_iter().chain(self.checks.store_counts()).collect(),
             answered: tally.answered,
             unknown: tally.unknown,
             refused: tally.refused,

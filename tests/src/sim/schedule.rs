@@ -148,7 +148,7 @@ impl World {
     /// What a client wants next, if anything.
     pub(super) fn next_wish(&mut self, client: usize) -> Option<(u64, ClientRequest)> {
         let planned_request =
-            self.schedule.take_wish(client).unwrap_or_else(|| Some(self.choose()));
+            self.schedule.take_wish(client).unwrap_or_else(|| Some(self.choose(client)));
         let (key, ask) = planned_request?;
         let at = self.now().0;
         if let Some(record) = &mut self.schedule.record {

@@ -62,7 +62,7 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
     use Field::{Count, Flag, Number, Short};
     let Plan { servers, founders, clients, clients_per_session, .. } = plan;
     let Plan { reads_anywhere_permille, keys, length, looks_closely, network, disk, .. } = plan;
-    let Plan { faults, limits, .. } = plan;
+    let Plan { faults, limits, store, .. } = plan;
     let mut fields = vec![
         ("servers", Count(servers)),
         ("founders", Count(founders)),
@@ -108,6 +108,16 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
         ("snapshot_chunk_bytes_max", Number(&mut snapshots.chunk_bytes_max)),
         ("snapshot_bytes_per_heartbeat", Number(&mut snapshots.bytes_per_heartbeat)),
         ("sessions_max", Number(&mut limits.sessions_max)),
+        ("old_servers", Number(&mut store.old_servers)),
+        ("upgraded_by", Number(&mut store.upgraded_by)),
+        ("history_requests_permille", Number(&mut store.requests_permille)),
+        ("live_bytes_max", Number(&mut store.live_bytes_max)),
+        ("history_age_max", Number(&mut store.age_max)),
+        ("history_bytes_max", Number(&mut store.bytes_max)),
+        ("history_revisions_max", Number(&mut store.revisions_max)),
+        ("minute_micros", Number(&mut store.minute_micros)),
+        ("page_steps", Number(&mut store.page.steps)),
+        ("page_bytes", Number(&mut store.page.bytes)),
     ]);
     fields
 }
@@ -217,7 +227,7 @@ impl Script {
     /// Whether it can happen.
     fn check(&self) -> Result<(), String> {
         let Plan { servers, founders, clients, clients_per_session, keys, .. } = &self.plan;
-        let Plan { network, disk, .. } = &self.plan;
+        let Plan { network, disk, store, .. } = &self.plan;
         let are_few = (1..=SERVERS_MAX).contains(servers)
             && *clients <= CLIENTS_MAX
             && (1..=KEYS_MAX).contains(&place(*keys));
@@ -226,6 +236,9 @@ impl Script {
         }
         if network.delay_min > network.delay_max || disk.sync_min > disk.sync_max {
             return Err("the least is more than the most".into());
+        }
+        if [store.minute_micros, store.page.steps, store.page.bytes].contains(&0) {
+            return Err("a minute or a page cannot be empty".into());
         }
         for PlannedRequest { client, key, ask, .. } in self.planned_requests.iter().flatten() {
             if client >= clients {
@@ -275,6 +288,9 @@ fn read_ask(words: &[&str]) -> Option<(u64, ClientRequest)> {
     Some(match words {
         ["get", "key", key] => (number(key)?, ClientRequest::Get),
         ["scan", "key", key, "to", to] => (number(key)?, ClientRequest::Scan(number(to)?)),
+        ["txn", name] => (0, ClientRequest::Txn(number(name)?)),
+        ["query", name] => (0, ClientRequest::Query(number(name)?)),
+        ["compaction", name] => (0, ClientRequest::Compact(number(name)?)),
         ["delete", "key", key] => (number(key)?, ClientRequest::Delete),
         ["set", "key", key, "to", value] => (number(key)?, ClientRequest::Set(number(value)?)),
         ["set", "absent", "key", key, "to", value] => {
@@ -323,6 +339,11 @@ mod tests {
                 ClientRequest::SetIf(1, 3),
             ];
             asks.extend([ClientRequest::Delete, ClientRequest::Scan(1)]);
+            asks.extend([
+                ClientRequest::Txn(4),
+                ClientRequest::Query(5),
+                ClientRequest::Compact(6),
+            ]);
             let planned_request =
                 |(at, ask)| PlannedRequest { at: at as u64, client: 0, key: 0, ask };
             script.planned_requests =

@@ -3,14 +3,14 @@
 //! into one.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvstore::maintenance::Maintenance;
 use kvstore::peer_identity::{KnownPeers, LocalServer};
-use kvstore::store::View;
+use kvstore::store::{FeatureLevel, Store, View};
 use kvstore::wire::handshake::Timing;
 use raft::bootstrap::{
     Bootstrap, BootstrapRunner, BootstrapStatus, ClusterInfo, InitialCluster, NextStep, Progress,
@@ -19,14 +19,15 @@ use raft::bootstrap::{
 use raft::driver::{Driver, Input};
 use raft::node::{Config, Incarnation, Index, Member, Node, NodeId, ReadId, RoleName, Term};
 use raft::replica::{DiskTimer, Fatal, Job, Replica, Token};
-use raft::storage::{
-    DataDir, DataDirError, DirEpoch, LogIo, LogOptions, PeerEpochs, Preallocation,
-};
+use raft::storage::{DataDir, DirEpoch, LogIo, LogOptions, PeerEpochs, Preallocation};
 use wal::sim_disk::{OperationKind, SimDisk};
+
+use crate::check::retention::RevisionTimes;
 
 use super::agenda::{MILLISECOND, Moment};
 use super::client::Sent;
 use super::clock::ServerClock;
+use super::exit::StartError;
 use super::history::Values;
 use super::network::Outbox;
 use super::plan::Plan;
@@ -60,6 +61,8 @@ pub(super) struct Server {
     pub(super) has_entered: bool,
     /// It founds nothing: its directory is empty while its cluster may exist.
     pub(super) joins: bool,
+    /// It runs the older program, which has level 0.
+    pub(super) is_old: bool,
     address: String,
     /// The servers that found the cluster, as its configuration file says.
     initial_servers: Vec<ServerAddr>,
@@ -135,7 +138,7 @@ pub(super) struct Process {
     pub(super) flush_planned: bool,
     /// The next turn is planned for this moment.
     pub(super) wake_at: Option<Moment>,
-    pub(super) writes: BTreeMap<Token, Asked>,
+    pub(super) writes: BTreeMap<Token, (Asked, Bytes)>,
     pub(super) reads: BTreeMap<ReadId, Reading>,
     pub(super) reads_answered: u64,
     pub(super) scans: BTreeMap<ReadId, Scanning>,
@@ -146,11 +149,23 @@ pub(super) struct Process {
     /// Servers outside that have announced themselves to this one.
     pub(super) joiners: BTreeMap<NodeId, Member>,
     pub(super) named: u64,
+    /// `None` in the older program.
+    pub(super) maintenance: Option<Maintenance>,
+    pub(super) revision_times: RevisionTimes,
 }
 
 impl Process {
     pub(super) fn node(&self) -> &Node {
         self.driver.replica().node()
+    }
+
+    pub(super) fn store(&self) -> Option<&Store> {
+        self.driver.replica().machine().map(|machine| &machine.store)
+    }
+
+    /// The level of its cluster, as far as it has applied the log. The older program knows none.
+    pub(super) fn level(&self) -> FeatureLevel {
+        self.maintenance.as_ref().and(self.store()).map_or(FeatureLevel::BASE, Store::level)
     }
 
     /// What its cluster was founded with.
@@ -180,7 +195,11 @@ impl Process {
         !(is_idle && self.orders.is_empty())
     }
 
-    fn new(data_dir: DataDir, driver: Driver<RecordingStore>) -> Process {
+    fn new(
+        data_dir: DataDir,
+        driver: Driver<RecordingStore>,
+        maintenance: Option<Maintenance>,
+    ) -> Process {
         let cluster_id = data_dir
             .initial_cluster()
             .map(|initial_cluster| initial_cluster.cluster_id().0)
@@ -204,79 +223,9 @@ impl Process {
             seen,
             joiners: BTreeMap::new(),
             named: 0,
+            maintenance,
+            revision_times: RevisionTimes::default(),
         }
-    }
-}
-
-/// Why a start came to nothing.
-#[derive(Debug)]
-pub(super) enum StartError {
-    /// The directory cannot be used.
-    DataDir(DataDirError),
-    /// What was read does not hang together.
-    Restore(String),
-}
-
-impl StartError {
-    /// The directory is damaged, and the server refuses to run on it.
-    pub(super) fn is_damage(&self) -> bool {
-        matches!(self, StartError::DataDir(error) if error.is_damage())
-    }
-
-    /// The disk failed.
-    pub(super) fn is_failure(&self) -> bool {
-        use DataDirError::{Identity, Io, Log, Snapshot};
-        matches!(self, StartError::DataDir(Io { .. } | Log(_) | Snapshot(_) | Identity(_)))
-    }
-}
-
-impl std::fmt::Display for StartError {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            StartError::DataDir(error) => write!(formatter, "{error}"),
-            StartError::Restore(error) => write!(formatter, "{error}"),
-        }
-    }
-}
-
-/// What a process says when it ends by itself.
-pub(super) struct End {
-    pub(super) cause: Cause,
-    pub(super) why: String,
-}
-
-/// What has ended a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
-    /// Data that it needs is damaged.
-    Damage,
-    /// Its disk failed, or is full.
-    Disk,
-    /// It was given what nobody can understand.
-    Nonsense,
-}
-
-impl From<Fatal> for End {
-    fn from(fatal: Fatal) -> End {
-        let cause = match &fatal {
-            Fatal::Log(error) if error.is_damage() => Cause::Damage,
-            Fatal::Log(_) => Cause::Disk,
-            Fatal::Undecodable(_) => Cause::Nonsense,
-        };
-        End { cause, why: fatal.to_string() }
-    }
-}
-
-impl From<DataDirError> for End {
-    fn from(error: DataDirError) -> End {
-        let cause = if error.is_damage() { Cause::Damage } else { Cause::Disk };
-        End { cause, why: error.to_string() }
-    }
-}
-
-impl From<io::Error> for End {
-    fn from(error: io::Error) -> End {
-        End { cause: Cause::Disk, why: error.to_string() }
     }
 }
 
@@ -297,6 +246,7 @@ impl Server {
             disk_number: number as u128 + 1,
             has_entered: false,
             joins,
+            is_old: false,
             address: address(number),
             initial_servers: Vec::new(),
             join_targets: Vec::new(),
@@ -357,6 +307,7 @@ impl Server {
 
     /// How it shows itself to others; `None` while it is down.
     pub(super) fn host(&self) -> Option<LocalServer<'_>> {
+        let level = self.process.as_ref().map_or(FeatureLevel::BASE, Process::level);
         let (data_dir, cluster_id, node) = match (&self.process, &self.entrance) {
             (Some(process), _) => {
                 (&process.data_dir, Some(process.cluster_id), Some(process.node()))
@@ -367,13 +318,14 @@ impl Server {
         let (me, epoch) = (data_dir.identity().member, epoch_of(data_dir, node));
         let settings =
             Settings { initial_servers: &self.initial_servers, join_targets: &self.join_targets };
-        Some(settings.host(me, epoch, cluster_id, node))
+        Some(settings.host(me, epoch, cluster_id, node, level))
     }
 
     /// The same, with its directory, where it notes the starts of others, and whom it has met.
     pub(super) fn local_and_peers(
         &mut self,
     ) -> Option<(LocalServer<'_>, &mut PeerEpochs, &mut KnownPeers)> {
+        let level = self.process.as_ref().map_or(FeatureLevel::BASE, Process::level);
         let (data_dir, cluster_id, node) = match (&mut self.process, &mut self.entrance) {
             (Some(Process { data_dir, cluster_id, driver, .. }), _) => {
                 (data_dir, Some(*cluster_id), Some(driver.replica().node()))
@@ -385,7 +337,7 @@ impl Server {
         let settings =
             Settings { initial_servers: &self.initial_servers, join_targets: &self.join_targets };
         Some((
-            settings.host(me, epoch, cluster_id, node),
+            settings.host(me, epoch, cluster_id, node, level),
             data_dir.peer_epochs_mut(),
             &mut self.known_peers,
         ))
@@ -469,7 +421,7 @@ impl Server {
 
     fn boot(&self, plan: &Plan, data_dir: DataDir, seed: u64) -> Result<Process, StartError> {
         let options = self.log_options(plan);
-        let loaded = data_dir.load(&options, || RecordingStore::new(plan.limits.of_store()));
+        let loaded = data_dir.load(&options, || RecordingStore::new(plan.store_limits()));
         let loaded = loaded.map_err(StartError::DataDir)?;
         let mut config = Config::new(data_dir.identity().member, data_dir.identity().boot);
         plan.limits.apply_to(&mut config);
@@ -479,7 +431,8 @@ impl Server {
         if !plan.disk.is_beside {
             driver.replica_mut().set_disk_timer(self.disk_timer());
         }
-        Ok(Process::new(data_dir, driver))
+        let maintenance = (!self.is_old).then(|| Maintenance::new(plan.store.history()));
+        Ok(Process::new(data_dir, driver, maintenance))
     }
 
     /// The loop stands still for as long as its disk writes. It looks at the watch before anything
@@ -558,6 +511,7 @@ impl<'a> Settings<'a> {
         epoch: DirEpoch,
         cluster_id: Option<[u8; 16]>,
         node: Option<&'a Node>,
+        level: FeatureLevel,
     ) -> LocalServer<'a> {
         let Settings { initial_servers, join_targets } = self;
         LocalServer {
@@ -569,7 +523,7 @@ impl<'a> Settings<'a> {
             initial_servers,
             join_targets,
             timing: TIMING,
-            level: Default::default(),
+            level,
             is_reported_rolled_back: false,
         }
     }

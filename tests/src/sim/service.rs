@@ -1,14 +1,19 @@
 //! What servers do for clients in the simulated world: they take requests, hand them to their
 //! replica, and answer what completes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use kvstore::store::{KeyRange, Reply};
+use kvstore::maintenance::has_applied_own_term;
+use kvstore::store::command::{Body, Decoded, level_of};
+use kvstore::store::{Action, Applied, FeatureLevel, KeyRange};
 use raft::driver::Input;
 use raft::node::{Index, Member, Payload, Position, ReadId, Voter};
 use raft::replica::{Completion, Token};
 
 use crate::check::Broken;
 use crate::check::durability::Disks;
+use crate::check::past::Query;
 
 use super::agenda::{MILLISECOND, SECOND};
 use super::budget::Budget;
@@ -53,8 +58,9 @@ impl World {
     pub(super) fn begin_request(&mut self, client: usize, key: u64, ask: ClientRequest) -> usize {
         let now = self.now();
         let place = self.history.begin(client, key, ask, now);
+        let details = self.details(client, ask);
         let session = &mut self.sessions[client / self.plan.clients_per_session];
-        self.clients[client].begin(session, place, (key, ask), now);
+        self.clients[client].begin(session, place, (key, ask), details, now);
         place
     }
 
@@ -79,11 +85,14 @@ impl World {
     }
 
     /// Draws what a client wants.
-    pub(super) fn choose(&mut self) -> (u64, ClientRequest) {
-        let rng = &mut self.rng.planned_requests;
-        let key = rng.below(self.plan.keys);
+    pub(super) fn choose(&mut self, client: usize) -> (u64, ClientRequest) {
         self.values += 1;
         let value = self.values;
+        if let Some(ask) = self.choose_with_level(client, value) {
+            return (0, ask);
+        }
+        let rng = &mut self.rng.planned_requests;
+        let key = rng.below(self.plan.keys);
         let recent = self.recent.get(&key).copied().unwrap_or(0);
         let ask = match rng.below(11) {
             0..=3 => ClientRequest::Get,
@@ -179,18 +188,26 @@ impl World {
             return Ok(());
         };
         let leader = process.node().leader().map(number_of);
+        // A new leader first learns the level of its cluster.
+        let is_learning_level = process.maintenance.is_some()
+            && process.level() < FeatureLevel::SUPPORTED
+            && !has_applied_own_term(process.node());
         match what {
-            Sent::Write(_) if !process.leads() => {
+            Sent::Write(_) if !process.leads() || is_learning_level => {
                 let leader = leader.filter(|leader| *leader != server);
                 self.answer(asked, Answer::NothingHappened { leader });
                 return Ok(());
             }
+            Sent::Write(command) if level_of(&command) > process.level() => {
+                self.refuse_for_level(asked);
+                return Ok(());
+            }
             Sent::Write(command) => {
                 let token = Token(process.next_name());
-                process.writes.insert(token, asked);
+                process.writes.insert(token, (asked, command.clone()));
                 process.inbox.push(Input::Propose(token, Payload::new(command)));
             }
-            Sent::Read(..) | Sent::Scan(..) => {
+            Sent::Read(..) | Sent::Scan(..) | Sent::Query(_) => {
                 let id = ReadId(process.next_name());
                 let committed = self.checks.committed();
                 process.reads.insert(id, Reading { asked, what, committed });
@@ -202,6 +219,11 @@ impl World {
         Ok(())
     }
 
+    fn refuse_for_level(&mut self, asked: Asked) {
+        self.checks.level_refusals += 1;
+        self.answer(asked, Answer::LevelTooLow);
+    }
+
     /// Whether to look at something that takes long, so often in a thousand times.
     fn looks_now(&mut self, permille: u64) -> bool {
         self.rng.nodes.permille(permille) || self.plan.looks_closely
@@ -210,9 +232,13 @@ impl World {
     pub(super) fn complete(
         &mut self,
         server: usize,
-        completion: Completion<Reply>,
+        completion: Completion<Applied>,
     ) -> Result<(), Broken> {
+        let now = Duration::from_micros(self.servers[server].clock.shown());
         let Some(process) = &mut self.servers[server].process else { return Ok(()) };
+        if process.maintenance.as_mut().is_some_and(|it| it.on_completion(&completion, now)) {
+            return Ok(());
+        }
         let nothing = Answer::NothingHappened { leader: None };
         match completion {
             Completion::Applied(token, ..) | Completion::Unknown(token)
@@ -222,45 +248,22 @@ impl World {
                 self.checks.refusals.on_refused(command);
             }
             Completion::Applied(token, index, reply) => {
-                let asked = process.writes.remove(&token).ok_or_else(|| answered_twice(&token))?;
+                let (asked, command) =
+                    process.writes.remove(&token).ok_or_else(|| answered_twice(&token))?;
                 self.check_acknowledged(server, index, reply)?;
-                self.answer(asked, Answer::Applied(reply));
+                self.answer_write(server, asked, &command, reply)?;
             }
             Completion::Refused(token, _) => {
-                let asked = process.writes.remove(&token).ok_or_else(|| answered_twice(&token))?;
+                let (asked, _) =
+                    process.writes.remove(&token).ok_or_else(|| answered_twice(&token))?;
                 self.answer(asked, nothing);
             }
             Completion::Unknown(token) => {
-                let asked = process.writes.remove(&token).ok_or_else(|| answered_twice(&token))?;
+                let (asked, _) =
+                    process.writes.remove(&token).ok_or_else(|| answered_twice(&token))?;
                 self.answer(asked, Answer::Unknown);
             }
-            Completion::ReadReady(id) => {
-                let read = process.reads.remove(&id).ok_or_else(|| answered_twice(&id))?;
-                process.reads_answered += 1;
-                let Reading { asked, what, committed } = read;
-                let machine = process.driver.replica().machine();
-                let store = &machine.expect("a read is confirmed where there is a state").store;
-                let (me, applied) = (process.node().me(), process.node().applied());
-                let value = match what {
-                    Sent::Read(key) => {
-                        Some(store.get(&key_bytes(key)).map(|found| value_of(found.value)))
-                    }
-                    Sent::Scan(next, to) => {
-                        let (view, values) = (store.view(), Values::default());
-                        process.scans.insert(id, Scanning { asked, view, next, to, values });
-                        None
-                    }
-                    Sent::Write(_) => unreachable!("a write is no read"),
-                };
-                self.checks.on_read(me, applied, committed)?;
-                if let Some(place) = self.clients[asked.client].place(asked.attempt) {
-                    self.history.note_read(place, applied);
-                }
-                match value {
-                    Some(value) => self.answer(asked, Answer::Read(value)),
-                    None => self.go_on_scanning(server, id),
-                }
-            }
+            Completion::ReadReady(id) => self.answer_read(server, id)?,
             Completion::ReadLost(id, _) | Completion::ReadRefused(id, _) => {
                 let read = process.reads.remove(&id).ok_or_else(|| answered_twice(&id))?;
                 self.answer(read.asked, nothing);
@@ -274,6 +277,78 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// A command was applied. The answer to a transaction has the first page of its results.
+    fn answer_write(
+        &mut self,
+        server: usize,
+        asked: Asked,
+        command: &Bytes,
+        applied: Applied,
+    ) -> Result<(), Broken> {
+        if let Applied::Txn(outcome) = applied
+            && let Ok(Decoded { session, body: Body::Action(action), .. }) =
+                Decoded::from_bytes(command)
+            && let Action::Txn(txn) = *action
+            && let Some(due) = session.and_then(|tag| self.checks.model.results(tag))
+        {
+            let query = Query::results(txn.for_results(), outcome, due);
+            return self.answer_page(server, asked, Box::new(query));
+        }
+        let answer = applied.reply().map_or(Answer::Checked { unfinished: None }, Answer::Applied);
+        self.answer(asked, answer);
+        Ok(())
+    }
+
+    /// A read is confirmed.
+    fn answer_read(&mut self, server: usize, id: ReadId) -> Result<(), Broken> {
+        let Some(process) = &mut self.servers[server].process else { return Ok(()) };
+        let read = process.reads.remove(&id).ok_or_else(|| answered_twice(&id))?;
+        process.reads_answered += 1;
+        let Reading { asked, what, committed } = read;
+        let store = process.store().expect("a read is confirmed where there is a state");
+        let (me, applied) = (process.node().me(), process.node().applied());
+        self.checks.on_read(me, applied, committed)?;
+        if let Some(place) = self.clients[asked.client].place(asked.attempt) {
+            self.history.note_read(place, applied);
+        }
+        match what {
+            Sent::Read(key) => {
+                let value = store.get(&key_bytes(key)).map(|found| value_of(found.value));
+                self.answer(asked, Answer::Read(value));
+            }
+            Sent::Scan(next, to) => {
+                let (view, values) = (store.view(), Values::default());
+                process.scans.insert(id, Scanning { asked, view, next, to, values });
+                self.go_on_scanning(server, id);
+            }
+            Sent::Query(_) if process.level() < FeatureLevel::HISTORY => {
+                self.refuse_for_level(asked)
+            }
+            Sent::Query(query) => self.answer_page(server, asked, query)?,
+            Sent::Write(_) => unreachable!("a write is no read"),
+        }
+        Ok(())
+    }
+
+    fn answer_page(
+        &mut self,
+        server: usize,
+        asked: Asked,
+        mut query: Box<Query>,
+    ) -> Result<(), Broken> {
+        let World { servers, checks, plan, .. } = self;
+        let Some(store) = servers[server].process.as_ref().and_then(|it| it.store()) else {
+            self.answer(asked, Answer::Unknown);
+            return Ok(());
+        };
+        let view = store.view();
+        let has_more =
+            checks.past.on_page(&checks.model, (server, &view), &mut query, plan.store.page);
+        let unfinished = (has_more == Ok(true)).then_some(query);
+        self.answer(asked, Answer::Checked { unfinished });
+        self.checks.switches.judge(has_more.map(drop))
     }
 
     /// The next part of a scan leaves. All of it is read from the state of one moment, while what
@@ -303,7 +378,7 @@ impl World {
         &mut self,
         server: usize,
         index: Index,
-        reply: Reply,
+        reply: Applied,
     ) -> Result<(), Broken> {
         let looks_at_disks = self.looks_now(20);
         let World { servers, budget, checks, .. } = self;

@@ -12,16 +12,17 @@ use super::budget::Budget;
 use super::checks::Checks;
 use super::client::{Answer, Client, Sent, Session};
 use super::clock::ServerClock;
+use super::exit::{Cause, End, StartError};
 use super::history::History;
 use super::network::{ConnectionKey, Network, Outbox, Path, Travelling};
 use super::observer::Observer;
 use super::operator::LOOK_EVERY;
-use super::plan::{DiskPlan, FaultKind, Plan};
+use super::plan::{DiskPlan, FaultKind, NEVER, Plan};
 use super::rng::{RandomExt, RngStreams, Single};
 use super::run::Watch;
 use super::schedule::{PlannedFault, Schedule};
 use super::script::Script;
-use super::server::{Asked, Cause, End, Server, StartError, StartProgress, address, name_of};
+use super::server::{Asked, Server, StartProgress, address, name_of};
 use super::trace::Trace;
 
 /// Something that happens at a moment.
@@ -43,6 +44,8 @@ pub(super) enum Happening {
     Flush { server: usize, life: u64 },
     /// A server that is down is started.
     Start(usize),
+    /// A server is restarted with the newer program.
+    Upgrade(usize),
     /// Something goes wrong.
     PlannedFault(PlannedFault),
     /// Whoever looks after the cluster looks.
@@ -110,6 +113,25 @@ pub(super) struct World {
     pub(super) recent: BTreeMap<u64, u64>,
 }
 
+/// Gives some servers the older program, and a moment for their upgrade.
+fn plan_upgrades(
+    plan: &Plan,
+    rng: &RngStreams,
+    servers: &mut [Server],
+    agenda: &mut Agenda<Happening>,
+) {
+    for server in servers {
+        server.is_old = plan.store.old_servers & (1 << server.number) != 0;
+        if server.is_old && plan.store.upgraded_by != NEVER {
+            // Founders come first, so that the last old member is often a learner.
+            let half = plan.store.upgraded_by / 2;
+            let at = rng.single(Single::Upgrade, [server.number as u64, 0, 0]).between(0, half);
+            let at = if server.joins { half + at } else { at };
+            agenda.plan(Moment(at), Happening::Upgrade(server.number));
+        }
+    }
+}
+
 impl World {
     pub(super) fn new(script: &Script, watch: Watch) -> World {
         let mut rng = RngStreams::new(script.seed);
@@ -127,8 +149,9 @@ impl World {
             let clock = ServerClock::new(drift, rng.clock.below(1 << 40));
             Server::new(number, clock, number >= plan.founders)
         });
-        let servers = servers.collect();
+        let mut servers: Vec<Server> = servers.collect();
         let mut agenda = Agenda::new();
+        plan_upgrades(&plan, &rng, &mut servers, &mut agenda);
         for server in 0..plan.servers {
             agenda.plan(Moment(rng.clock.below(50 * MILLISECOND)), Happening::Start(server));
         }
@@ -151,7 +174,7 @@ impl World {
             clients: (0..plan.clients).map(|_| Client::new(plan.reads_anywhere_permille)).collect(),
             sessions: (0..plan.clients).map(|_| Session::default()).collect(),
             history: History::default(),
-            checks: Checks::default(),
+            checks: Checks::new(&plan),
             trace: Trace::new(watch == Watch::Story),
             observer: Observer::default(),
             fired: BTreeMap::new(),
@@ -219,6 +242,7 @@ impl World {
             Happening::Job { server, life, job } => self.on_job(server, life, job),
             Happening::Flush { server, life } => self.on_flush(server, life),
             Happening::Start(server) => self.start(server),
+            Happening::Upgrade(server) => self.upgrade(server),
             Happening::PlannedFault(planned_fault) => self.apply_fault(planned_fault),
             Happening::Look => self.look_after(),
             Happening::Again(server) => self.change_again(server),
@@ -418,6 +442,7 @@ impl World {
         let it = &mut self.servers[server];
         it.set_base_write_micros(micros, now);
         it.clock.show(now);
+        self.propose_maintenance(server)?;
         let is_congested = self.rng.network.permille(20) && !self.has_no_faults;
         let ways = self.snapshot_ways_of(server);
         let it = &mut self.servers[server];

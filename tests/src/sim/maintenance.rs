@@ -1,0 +1,155 @@
+//! Feature levels and compaction: which servers run the older program and when they are upgraded,
+//! what leaders propose by themselves, and that both come to an end.
+//!
+//! An old server is this program without [`Maintenance`], speaking protocol version 3.
+
+use std::time::Duration;
+
+use kvstore::maintenance::{LeaderState, Maintenance, has_applied_own_term};
+use kvstore::store::command::{Body, Decoded, level_of};
+use kvstore::store::{Action, FeatureLevel};
+use raft::driver::Input;
+use raft::node::{Change, Member};
+
+use crate::check::Broken;
+
+use super::agenda::SECOND;
+use super::plan::NEVER;
+use super::server::number_of;
+use super::world::World;
+
+/// A cluster at rest raises its level and compacts within so long, beside the age limit.
+const MAINTENANCE_MAX: u64 = 20 * SECOND;
+
+impl World {
+    /// An operator restarts a server with the newer program.
+    pub(super) fn upgrade(&mut self, server: usize) -> Result<(), Broken> {
+        if self.has_no_faults {
+            return Ok(());
+        }
+        let now = self.now();
+        self.trace.tell(now, || format!("s{} is upgraded", server + 1));
+        self.checks.upgrades += 1;
+        self.servers[server].is_old = false;
+        if self.servers[server].is_up() { self.kill(server) } else { Ok(()) }
+    }
+
+    /// Puts what a leader proposes by itself in front of the inputs of its turn.
+    pub(super) fn propose_maintenance(&mut self, server: usize) -> Result<(), Broken> {
+        let World { servers, checks, plan, .. } = self;
+        let it = &mut servers[server];
+        let Some(process) = it.process.as_mut().filter(|it| it.leads()) else { return Ok(()) };
+        let replica = process.driver.replica();
+        let Some((maintenance, machine)) = process.maintenance.as_mut().zip(replica.machine())
+        else {
+            return Ok(());
+        };
+        let state = LeaderState {
+            node: replica.node(),
+            store: &machine.store,
+            peers: &it.known_peers,
+            inputs: &process.inbox,
+            now: Duration::from_micros(it.clock.shown()),
+            minute: (it.clock.shown() / plan.store.minute_micros) as u32,
+        };
+        process.revision_times.note(state.store.revision(), state.now);
+        let proposals = maintenance.proposals(&state);
+        for action in proposals.iter().filter_map(command_of).filter_map(leader_action) {
+            if let Action::Compact(revision) | Action::CompactThrough(revision) = action {
+                let (limits, times) = (plan.store.history(), &process.revision_times);
+                let is_due = checks.retention.on_proposed(revision, &limits, &state, times);
+                checks.switches.judge(is_due)?;
+            }
+        }
+        if !proposals.is_empty() {
+            process.inbox.splice(..0, proposals);
+        }
+        self.check_members(server)
+    }
+
+    fn check_members(&mut self, leader: usize) -> Result<(), Broken> {
+        let World { servers, checks, .. } = self;
+        let has_old = servers.iter().any(|server| server.is_old);
+        let Some(process) = servers[leader].process.as_ref().filter(|_| has_old) else {
+            return Ok(());
+        };
+        let proposed = process.inbox.iter().filter_map(command_of).map(level_of);
+        let level = proposed.fold(process.level(), FeatureLevel::max);
+        let is_old = |member: &Member| servers[number_of(member.id)].is_old;
+        checks.switches.judge(checks.levels.on_leader(process.node(), level, is_old))
+    }
+
+    /// Whether a leader refuses a change because the new member might not be able to apply the log.
+    pub(super) fn refuses_old_member(&self, leader: usize, change: &Change) -> bool {
+        let (Change::AddVoter { member, .. }
+        | Change::AddLearner { member, .. }
+        | Change::Replace { member, .. }) = change
+        else {
+            return false;
+        };
+        let Some(process) = &self.servers[leader].process else { return false };
+        let refuses = |maintenance: &Maintenance| {
+            let required = process.store().map(|store| maintenance.required_level(store));
+            !has_applied_own_term(process.node()) || required > Some(FeatureLevel::BASE)
+        };
+        self.servers[number_of(member.id)].is_old
+            && process.maintenance.as_ref().is_some_and(refuses)
+    }
+
+    /// Without faults and clients, the level rises and the history comes within its limits.
+    pub(super) fn await_maintenance(&mut self) -> Result<(), Broken> {
+        let age_max = Some(self.plan.store.age_max).filter(|age| *age != NEVER);
+        let limit = self.now() + MAINTENANCE_MAX + 2 * age_max.unwrap_or(0);
+        while let Err(broken) = self.check_maintained() {
+            if self.now() > limit {
+                return self.checks.switches.judge(Err(broken));
+            }
+            (0..100).try_for_each(|_| self.step())?;
+        }
+        Ok(())
+    }
+
+    fn check_maintained(&mut self) -> Result<(), Broken> {
+        let leader = self.leader().and_then(|leader| self.servers[leader].process.as_ref());
+        let Some((node, store)) = leader.and_then(|it| Some((it.node(), it.store()?))) else {
+            return Ok(());
+        };
+        let Some(size) = store.history_size() else {
+            // A member that is gone holds the level down as an old one does.
+            let announces = |member: Member| {
+                let server = &self.servers[number_of(member.id)];
+                !server.is_old && server.node().is_some_and(|node| node.me() == member)
+            };
+            if !announces(node.me()) || !node.configuration().members().all(announces) {
+                return Ok(());
+            }
+            let what = format!("{} leads at level 0, and no member is old", node.me());
+            return Err(Broken::new("the level rises", what));
+        };
+        let (limits, kept) = (self.plan.store, store.revision().0 - size.compacted.0);
+        let is_within = size.bytes <= limits.bytes_max
+            && kept <= limits.revisions_max.saturating_add(limits.revisions_max / 16)
+            && (limits.age_max == NEVER || kept == 0);
+        if !is_within || size.unfreed > 0 {
+            let what = format!("{kept} revisions, {size:?}; {:?}", limits.history());
+            return Err(Broken::new("history comes within its limits", what));
+        }
+        self.checks.maintained += 1;
+        Ok(())
+    }
+}
+
+fn command_of(input: &Input) -> Option<&[u8]> {
+    match input {
+        Input::Propose(_, payload) => Some(&payload.bytes),
+        _ => None,
+    }
+}
+
+/// What a command does, if a leader has proposed it by itself.
+pub(super) fn leader_action(command: &[u8]) -> Option<Action> {
+    match Decoded::from_bytes(command).ok()? {
+        Decoded { session: None, body: Body::Action(action), .. } => Some(*action),
+        _ => None,
+    }
+}
