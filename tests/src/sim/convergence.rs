@@ -131,7 +131,7 @@ impl World {
     /// Every request ends, there is a leader, and each of these that it counts on has applied all
     /// that there is and lacks nothing.
     fn come_to_rest(&mut self, who: &'static str, servers: &[usize]) -> Result<(), Broken> {
-        let rest_max = REST_MAX + self.lacking(servers) * ENTRY_MAX;
+        let rest_max = REST_MAX + self.lacking(servers) * ENTRY_MAX + self.history_transfer_max();
         let limit = self.now() + rest_max;
         while !self.is_at_rest(servers) {
             if self.now() > limit {
@@ -204,10 +204,11 @@ impl World {
         complaint: &str,
         mut ask: impl FnMut(&mut World) -> Result<bool, Broken>,
     ) -> Result<(), Broken> {
-        let limit = self.now() + SERVICE_MAX;
+        let service_max = SERVICE_MAX + self.history_transfer_max();
+        let limit = self.now() + service_max;
         while !ask(self)? {
             if self.now() > limit {
-                let seconds = SERVICE_MAX / SECOND;
+                let seconds = service_max / SECOND;
                 let what = format!("{who}: {complaint} within {seconds} s\n{}", self.describe());
                 return self.checks.switches.judge(Err(Broken::new("service", what)));
             }

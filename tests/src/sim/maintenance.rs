@@ -13,13 +13,19 @@ use raft::node::{Change, Member};
 
 use crate::check::Broken;
 
-use super::agenda::SECOND;
+use super::agenda::{MILLISECOND, SECOND};
 use super::plan::NEVER;
 use super::server::number_of;
 use super::world::World;
 
 /// A cluster at rest raises its level and compacts within so long, beside the age limit.
 const MAINTENANCE_MAX: u64 = 20 * SECOND;
+
+/// About what a change counts towards the limit of bytes.
+const CHANGE_BYTES: u64 = 128;
+/// What a change adds to the transfer of a snapshot. The smallest window holds five changes, and a
+/// chunk that overtakes another stalls the transfer until the receiver asks again.
+const CHANGE_TRANSFER_MAX: u64 = 200 * MILLISECOND;
 
 impl World {
     /// An operator restarts a server with the newer program.
@@ -96,10 +102,18 @@ impl World {
             && process.maintenance.as_ref().is_some_and(refuses)
     }
 
+    /// How much longer the transfer of a snapshot may take because of the history in it.
+    pub(super) fn history_transfer_max(&self) -> u64 {
+        let bounds = self.checks.model.bounds();
+        let written = bounds.raised_at.map_or(0, |raised_at| bounds.current.0 - raised_at.0);
+        written.min(self.plan.store.bytes_max / CHANGE_BYTES) * CHANGE_TRANSFER_MAX
+    }
+
     /// Without faults and clients, the level rises and the history comes within its limits.
     pub(super) fn await_maintenance(&mut self) -> Result<(), Broken> {
         let age_max = Some(self.plan.store.age_max).filter(|age| *age != NEVER);
-        let limit = self.now() + MAINTENANCE_MAX + 2 * age_max.unwrap_or(0);
+        let aged = self.now() + 2 * age_max.unwrap_or(0);
+        let limit = aged + MAINTENANCE_MAX + self.history_transfer_max();
         while let Err(broken) = self.check_maintained() {
             if self.now() > limit {
                 return self.checks.switches.judge(Err(broken));
