@@ -13,10 +13,11 @@ use raft::node::{Change, Member};
 
 use crate::check::Broken;
 
-use super::agenda::{MILLISECOND, SECOND};
-use super::plan::NEVER;
-use super::server::number_of;
-use super::world::World;
+use super::agenda::{Agenda, MILLISECOND, Moment, SECOND};
+use super::plan::{NEVER, Plan};
+use super::rng::{RandomExt, RngStreams, Single};
+use super::server::{Server, number_of};
+use super::world::{Happening, World};
 
 /// A cluster at rest raises its level and compacts within so long, beside the age limit.
 const MAINTENANCE_MAX: u64 = 20 * SECOND;
@@ -26,6 +27,25 @@ const CHANGE_BYTES: u64 = 128;
 /// What a change adds to the transfer of a snapshot. The smallest window holds five changes, and a
 /// chunk that overtakes another stalls the transfer until the receiver asks again.
 const CHANGE_TRANSFER_MAX: u64 = 200 * MILLISECOND;
+
+/// Gives some servers the older program, and a moment for their upgrade.
+pub(super) fn plan_upgrades(
+    plan: &Plan,
+    rng: &RngStreams,
+    servers: &mut [Server],
+    agenda: &mut Agenda<Happening>,
+) {
+    for server in servers {
+        server.is_old = plan.store.old_servers & (1 << server.number) != 0;
+        if server.is_old && plan.store.upgraded_by != NEVER {
+            // Founders come first, so that the last old member is often a learner.
+            let half = plan.store.upgraded_by / 2;
+            let at = rng.single(Single::Upgrade, [server.number as u64, 0, 0]).between(0, half);
+            let at = if server.joins { half + at } else { at };
+            agenda.plan(Moment(at), Happening::Upgrade(server.number));
+        }
+    }
+}
 
 impl World {
     /// An operator restarts a server with the newer program.

@@ -73,7 +73,22 @@ impl World {
                 self.exchange_disk(server);
             }
         }
-        self.replace_a_lost_one()
+        self.replace_a_lost_one()?;
+        self.add_an_old_learner()
+    }
+
+    /// Random changes seldom leave a learner as the last old member, so some operators see to it.
+    fn add_an_old_learner(&mut self) -> Result<(), Broken> {
+        let leader = self.leader().filter(|_| self.plan.store.adds_old_learners);
+        let Some(leader) = leader else { return Ok(()) };
+        let Some(process) = &self.servers[leader].process else { return Ok(()) };
+        let has_learner = !process.node().configuration().learners().is_empty();
+        let old =
+            process.joiners.values().copied().find(|it| self.servers[number_of(it.id)].is_old);
+        match old.filter(|_| !has_learner) {
+            Some(member) => self.ask(leader, Change::AddLearner { member, address: of(member) }),
+            None => Ok(()),
+        }
     }
 
     /// Configurations that are superseded count no more.

@@ -47,6 +47,8 @@ pub(super) struct StorePlan {
     pub(super) old_servers: u64,
     /// Each of them is upgraded before this moment.
     pub(super) upgraded_by: u64,
+    /// The operator adds old servers that wait as learners.
+    pub(super) adds_old_learners: bool,
     /// So many of a thousand requests are transactions, reads of the past or compactions.
     pub(super) requests_permille: u64,
     pub(super) live_bytes_max: u64,
@@ -69,14 +71,16 @@ impl StorePlan {
         };
         // A long history makes every snapshot and every hash slow, so it needs few of these.
         let may_be_long = plan.limits.snapshot_every_bytes >= 20_000 && !plan.looks_closely;
-        let bytes_most = if may_be_long { 100_000 } else { 4000 };
+        let bytes_most = if may_be_long { 100_000 } else { 3000 };
         // About half of the keys fit into a small store.
         let (small, large) = (5 * plan.keys + 8, StoreLimits::default().live_bytes_max);
+        let is_small = rng.permille(250);
         StorePlan {
             old_servers,
             upgraded_by,
-            requests_permille: rng.pick(&[100, 300, 600]),
-            live_bytes_max: rng.pick(&[small, large, large, large]),
+            adds_old_learners: upgraded_by != NEVER && rng.permille(500),
+            requests_permille: if is_small { 600 } else { rng.pick(&[100, 300, 500]) },
+            live_bytes_max: if is_small { small } else { large },
             age_max: rng.pick(&[100 * MILLISECOND, 300 * MILLISECOND, SECOND, NEVER, NEVER]),
             bytes_max: rng.pick(&[300, 1500, bytes_most, bytes_most, bytes_most]),
             revisions_max: rng.pick(&[1, 10, 130, NEVER, NEVER, NEVER, NEVER]),
@@ -340,6 +344,7 @@ impl Plan {
         if !allowed.allows(FaultKind::TornWrite) || !allowed.allows(FaultKind::FsyncError) {
             self.faults.broken_starts_permille = 0;
         }
+        self.store.adds_old_learners &= allowed.allows(FaultKind::Membership);
         self.faults.deafens_leaders = self.faults.every(FaultKind::LeaderIsolation).is_some();
     }
 }

@@ -110,6 +110,7 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
         ("sessions_max", Number(&mut limits.sessions_max)),
         ("old_servers", Number(&mut store.old_servers)),
         ("upgraded_by", Number(&mut store.upgraded_by)),
+        ("adds_old_learners", Flag(&mut store.adds_old_learners)),
         ("history_requests_permille", Number(&mut store.requests_permille)),
         ("live_bytes_max", Number(&mut store.live_bytes_max)),
         ("history_age_max", Number(&mut store.age_max)),

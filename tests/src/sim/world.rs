@@ -14,10 +14,11 @@ use super::client::{Answer, Client, Sent, Session};
 use super::clock::ServerClock;
 use super::exit::{Cause, End, StartError};
 use super::history::History;
+use super::maintenance::plan_upgrades;
 use super::network::{ConnectionKey, Network, Outbox, Path, Travelling};
 use super::observer::Observer;
 use super::operator::LOOK_EVERY;
-use super::plan::{DiskPlan, FaultKind, NEVER, Plan};
+use super::plan::{DiskPlan, FaultKind, Plan};
 use super::rng::{RandomExt, RngStreams, Single};
 use super::run::Watch;
 use super::schedule::{PlannedFault, Schedule};
@@ -111,25 +112,6 @@ pub(super) struct World {
     pub(super) short_reigns: u64,
     /// The value that each key was last told to have.
     pub(super) recent: BTreeMap<u64, u64>,
-}
-
-/// Gives some servers the older program, and a moment for their upgrade.
-fn plan_upgrades(
-    plan: &Plan,
-    rng: &RngStreams,
-    servers: &mut [Server],
-    agenda: &mut Agenda<Happening>,
-) {
-    for server in servers {
-        server.is_old = plan.store.old_servers & (1 << server.number) != 0;
-        if server.is_old && plan.store.upgraded_by != NEVER {
-            // Founders come first, so that the last old member is often a learner.
-            let half = plan.store.upgraded_by / 2;
-            let at = rng.single(Single::Upgrade, [server.number as u64, 0, 0]).between(0, half);
-            let at = if server.joins { half + at } else { at };
-            agenda.plan(Moment(at), Happening::Upgrade(server.number));
-        }
-    }
 }
 
 impl World {
