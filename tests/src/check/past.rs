@@ -91,9 +91,9 @@ impl Query {
                     range = range.after(key, *order);
                 }
                 let mut steps = view.scan(&range, *order);
-                for (key, entry) in steps.by_ref().take(budget.steps as usize) {
-                    read.extend(entry.map(KeyVersion::from));
-                    *after = Some(Bytes::copy_from_slice(key));
+                for step in steps.by_ref().take(budget.steps as usize) {
+                    read.extend(step.entry.map(KeyVersion::from));
+                    *after = Some(Bytes::copy_from_slice(step.key));
                 }
                 Ok(steps.next().is_none())
             }

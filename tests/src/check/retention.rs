@@ -1,4 +1,4 @@
-//! A leader compacts only what a limit of the history asks for, or a full disk.
+//! A leader compacts only what a limit of the history asks for, or a disk that is nearly full.
 
 use std::time::Duration;
 
@@ -44,6 +44,7 @@ impl Retention {
     ) -> Result<(), Broken> {
         let (current, size) = (leader.store.revision(), leader.store.history_size());
         let age = times.age(revision, leader.now);
+        let needs_space = leader.node.lacks_space() || leader.node.is_nearly_full();
         // A leader may begin a little below the limit of bytes.
         if size.is_some_and(|size| size.bytes > limits.bytes_max - limits.bytes_max / 16) {
             self.by_bytes += 1;
@@ -51,7 +52,7 @@ impl Retention {
             self.by_count += 1;
         } else if age >= Some(limits.age_max) {
             self.by_age += 1;
-        } else if !leader.node.lacks_space() && size.is_none_or(|it| revision > it.compacted) {
+        } else if !needs_space && size.is_none_or(|it| revision > it.compacted) {
             let what = format!("at {revision} of {current}, aged {age:?}; {size:?}, {limits:?}");
             return Err(Broken::new("no compaction before a limit", what));
         }
