@@ -119,7 +119,7 @@ pub fn read_summary(input: &mut dyn Read) -> io::Result<SnapshotSummary> {
 #[must_use]
 pub fn read_state_version(beginning: &[u8]) -> u16 {
     let mut counter = SnapshotCounter::default();
-    // The first record says it, so that the others are cut short does not matter.
+    // Only the first record is needed, so a truncated later one is no error.
     let _ = each_record(&mut &*beginning, |record| counter.take(record));
     counter.level().0
 }

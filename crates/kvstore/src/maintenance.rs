@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raft::driver::Input;
-use raft::node::{Index, Member, Node, Payload, ProgressState, RoleName, Term};
+use raft::node::{FollowerStatus, Index, Node, Payload, ProgressState, RoleName, Term};
 use raft::replica::{Completion, Token};
 
 use crate::config::HistoryConfig;
@@ -21,7 +21,7 @@ const COMPACTION: Token = Token(u64::MAX - 3);
 /// After a refusal, a level or a compaction is not proposed again for so long.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// A compaction goes this fraction of a limit further than it must, so that it is rarely needed.
+/// Limits are kept within this fraction, so that compactions are rare.
 const SLACK_DIVISOR: u64 = 64;
 
 /// The leader remembers the revision at so many moments within the age limit.
@@ -55,6 +55,8 @@ pub struct Maintenance {
     marked_minute: Option<u32>,
     /// How many keys the store had when a compaction was last considered.
     keys_seen: u64,
+    /// Keys were deleted on a nearly full disk, and the history still holds them.
+    must_free_deletes: bool,
     /// When the store was at which revision, oldest first.
     samples: VecDeque<(Duration, Revision)>,
     /// The store was at this revision longer ago than the age limit.
@@ -66,14 +68,6 @@ pub struct Maintenance {
 #[must_use]
 pub fn has_applied_own_term(node: &Node) -> bool {
     node.term_at(node.applied()) == Some(node.term())
-}
-
-/// The members that do not answer this leader. They may come back with another program.
-pub fn silent_members(node: &Node) -> impl Iterator<Item = Member> {
-    node.followers()
-        .filter(|it| it.state == ProgressState::Inactive || it.matched == Index(0))
-        .map(|it| it.member)
-        .filter(|member| node.configuration().contains(*member))
 }
 
 impl Maintenance {
@@ -149,10 +143,12 @@ impl Maintenance {
     fn compaction(&mut self, state: &LeaderState<'_>) -> Option<Action> {
         let HistorySize { compacted, bytes, unfreed, .. } = state.store.history_size()?;
         let current = state.store.revision();
-        // On a full disk deletes must make the next snapshot smaller, so the history gives way.
+        // On a full disk deletes must make the next snapshot smaller, so the history is dropped.
         let keys = state.store.size().keys;
         let has_deleted = keys < std::mem::replace(&mut self.keys_seen, keys);
-        let needs_space = state.node.lacks_space() || state.node.is_nearly_full() && has_deleted;
+        self.must_free_deletes =
+            state.node.is_nearly_full() && bytes > 0 && (self.must_free_deletes || has_deleted);
+        let needs_space = state.node.lacks_space() || self.must_free_deletes;
         let bytes_max = if needs_space { 0 } else { self.config.bytes_max };
         // It begins below the limit, since writes go on until the compaction is applied.
         let slack = bytes_max / SLACK_DIVISOR;
@@ -191,10 +187,15 @@ impl Maintenance {
 /// the members change it is not known who they will be.
 fn can_raise_level(state: &LeaderState<'_>) -> bool {
     let LeaderState { node, store, peers, inputs, .. } = state;
+    // A member that does not answer may come back with another program.
+    let is_active = |it: FollowerStatus| {
+        it.state != ProgressState::Inactive && it.matched > Index(0)
+            || !node.configuration().contains(it.member)
+    };
     store.level() < FeatureLevel::SUPPORTED
         && peers.members_below(node, FeatureLevel::SUPPORTED).next().is_none()
-        // The servers of a new cluster have only just met, and one may fail before the first write.
-        && (store.revision() == Revision(0) || silent_members(node).next().is_none())
+        // An empty store does not wait, so that a new cluster has its level before its first write.
+        && (store.revision() == Revision(0) || node.followers().all(is_active))
         && node.configuration_index() <= node.commit()
         && !inputs.iter().any(|input| matches!(input, Input::Change(..)))
 }

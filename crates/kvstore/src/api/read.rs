@@ -169,7 +169,8 @@ pub struct Page {
     pub revision: Revision,
     /// Whether there are more keys than the limit allowed.
     pub has_more: bool,
-    /// Where they begin: for [`Client::list_from`].
+    /// Where the next page begins, for [`Client::list_from`]; `None` on the last page, and in a
+    /// transaction.
     pub cursor: Option<Cursor>,
 }
 
@@ -179,9 +180,7 @@ impl Page {
     pub fn last_key(&self) -> Option<&Bytes> {
         self.entries.last().map(|entry| &entry.key)
     }
-}
 
-impl Page {
     /// What a list has found from `start` on.
     fn new(found: ScanResult, start: Cursor) -> Page {
         let entries: Vec<_> = found.entries.into_iter().map(KeyValue::from).collect();

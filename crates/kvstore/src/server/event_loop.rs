@@ -73,7 +73,7 @@ impl Server {
     /// Hands everything that came to the replica, answers what completed, and says when to call
     /// again at the latest.
     fn turn(&mut self) -> Result<Instant, ServeError> {
-        self.requests.on_yielded();
+        self.requests.reset_history_time();
         let mut deadline;
         loop {
             // A server whose directory is reported as an older copy neither hears nor sends.

@@ -1,10 +1,9 @@
 //! The feature level as a server sees it: what it tells operators, and why it refuses a request.
 
-use raft::node::{Member, NodeId};
+use raft::node::{Member, NodeId, ProgressState};
 use raft::replica::Replica;
 
 use super::state::Server;
-use crate::maintenance::silent_members;
 use crate::peer_identity::HandshakeError;
 use crate::store::{FeatureLevel, Store};
 use crate::wire::query::FeatureReport;
@@ -35,16 +34,20 @@ impl Server {
     pub(super) fn level_refusal(&self, needed: FeatureLevel) -> ErrorReply {
         let describe = |(member, level): (Member, Option<FeatureLevel>)| match level {
             Some(_) => format!("{} runs an older kvctl", member.id),
-            None => format!("{} has not answered, and may run an older kvctl", member.id),
+            None => format!("{} does not answer, and may run an older kvctl", member.id),
         };
         let lacking = self.node().into_iter();
         let lacking = lacking.flat_map(|node| self.peers.known().members_below(node, needed));
-        let lacking: Vec<String> = lacking.map(describe).collect();
+        let mut lacking: Vec<String> = lacking.map(describe).collect();
+        if lacking.is_empty()
+            && let Some(node) = self.node()
+        {
+            let inactive = node.followers().filter(|it| it.state == ProgressState::Inactive);
+            let inactive = inactive.filter(|it| self.is_member(it.member));
+            lacking.extend(inactive.map(|it| describe((it.member, None))));
+        }
         if lacking.is_empty() {
-            let mut text =
-                format!("the feature level is not {needed} yet; it rises when all members answer");
-            let silent = self.node().into_iter().flat_map(silent_members);
-            text.extend(silent.map(|it| format!("\n{} does not: start it, or remove it", it.id)));
+            let text = format!("the feature level is not {needed} yet; see why: kvctl status");
             return ErrorReply::nothing_happened(ErrorCode::Busy, text);
         }
         ErrorReply::level_too_low(needed, &lacking.join("; "))

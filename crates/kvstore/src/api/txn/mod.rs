@@ -79,10 +79,18 @@ impl TxnResponse {
     /// One result for each operation that ran.
     ///
     /// # Errors
-    /// The transaction is done, but its results cannot be had: it was repeated after they were
-    /// compacted, or they are large and no server gave the rest.
+    /// The transaction is done, but a compaction came before its results were read, or no server
+    /// gave a later page of them.
     pub fn results(&self) -> Result<&[OpResult], Error> {
         self.results.as_deref().map_err(Error::clone)
+    }
+
+    /// The same, owned.
+    ///
+    /// # Errors
+    /// Those of [`results`](Self::results).
+    pub fn into_results(self) -> Result<Vec<OpResult>, Error> {
+        self.results
     }
 }
 
@@ -90,6 +98,12 @@ impl Txn {
     pub(super) fn new(client: &Client) -> Txn {
         let (txn, options) = Default::default();
         Txn { client: client.inner.clone(), txn, options }
+    }
+
+    /// Takes all three lists in the form of the protocol.
+    #[doc(hidden)]
+    pub fn with_transaction(self, txn: Transaction) -> Txn {
+        Txn { txn, ..self }
     }
 
     /// Adds a comparison.
@@ -117,7 +131,7 @@ impl Txn {
         self
     }
 
-    /// How long this call may take; results beyond 256 KiB come in pages that may each take as
+    /// How long this call may take. Results over many keys come in pages, which may each take as
     /// long.
     pub fn timeout(mut self, timeout: Duration) -> Txn {
         self.options.timeout = Some(timeout);

@@ -27,7 +27,9 @@ impl<K: IntoBytes> From<K> for Keys {
 /// A condition of a transaction, on one key or on [many](Keys); then it must hold of each.
 ///
 /// A missing key has version, revisions and lease 0, and no comparison of its value holds, not even
-/// [`NotEqual`](Relation::NotEqual). A range without a key is compared like a missing key.
+/// [`NotEqual`](Relation::NotEqual). A range without a key is compared like a missing key. All
+/// comparisons of a transaction may cover 10,000 keys; [`exists`](Compare::exists) and
+/// [`absent`](Compare::absent) take a range of any size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare(pub(super) Comparison);
 
@@ -61,6 +63,7 @@ impl Compare {
     }
 
     /// Compares the id of the key's lease, which is 0 for a key without one.
+    #[doc(hidden)]
     pub fn lease(keys: impl Into<Keys>, relation: Relation, lease: u64) -> Compare {
         Compare::new(keys, relation, Operand::Lease(lease))
     }

@@ -34,7 +34,7 @@ pub(crate) struct ClientConnection {
     streams: Cell<u32>,
     /// Reads that may be answered, by their keys in the table of pending requests, once the client
     /// has taken enough of the answers before them: only then is what they read copied.
-    /// Transactions that were applied are among them.
+    /// Transactions that were applied are among them, and queries for which a turn had no time.
     deferred_reads: RefCell<VecDeque<usize>>,
     /// When the client was first answered that there is no leader, since the last one was lost.
     told_no_leader: Cell<Option<Instant>>,

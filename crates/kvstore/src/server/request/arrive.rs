@@ -101,12 +101,15 @@ impl Server {
     /// has enough again. What they see is later than what they were confirmed for, which is what a
     /// read may see that has not ended yet.
     pub(crate) fn on_client_ready(&mut self, client: &Rc<ClientConnection>) {
-        self.requests.on_yielded();
+        self.requests.allow_history_read();
         while client.has_room()
             && self.requests.has_time_for_history()
             && let Some(key) = client.pop_deferred_read()
         {
             self.answer_read(key);
+        }
+        if !self.requests.has_time_for_history() {
+            self.inbox.wake();
         }
         self.clients.flush();
     }

@@ -149,7 +149,7 @@ impl Server {
         };
         let has_time = self.requests.has_time_for_history();
         if let Some(Pending { client: Some(client), kind, .. }) = self.requests.pending.get_mut(key)
-            && (!client.has_room() || kind.reads_history() && !has_time)
+            && (!client.has_room() || matches!(kind, RequestKind::Query(_)) && !has_time)
         {
             kind.detach_from_frame();
             client.socket.wake_reader();

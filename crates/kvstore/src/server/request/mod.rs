@@ -45,8 +45,8 @@ const PENDING_OVERHEAD_BYTES: u64 = 256;
 /// Between two looks for requests that take too long.
 const TIMEOUT_SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long reads of the history may keep the event loop; further ones wait for their connection's
-/// task. One takes little time, but thousands may become ready together.
+/// How long reads of the history may take between two turns. Beyond it each connection's task
+/// answers one at a time. One takes little time, but thousands may become ready together.
 const HISTORY_READ_TIME_MAX: Duration = Duration::from_millis(2);
 
 /// A request that the replica has to do with.
@@ -79,7 +79,7 @@ pub(super) struct Requests {
     last_timeout_scan: Instant,
     /// Snapshots that are being sent to clients.
     snapshot_downloads: SnapshotDownloads,
-    /// What reads of the history have taken since other tasks last ran.
+    /// What reads of the history have taken since the last turn began.
     history_read_time: Duration,
     is_stopping: bool,
 }
@@ -101,8 +101,14 @@ impl Default for Requests {
 }
 
 impl Requests {
-    /// Other tasks have had their turn.
-    pub(super) fn on_yielded(&mut self) {
+    /// Lets one more read of the history be answered, even if the time for them is used up.
+    fn allow_history_read(&mut self) {
+        let almost_all = HISTORY_READ_TIME_MAX - Duration::from_nanos(1);
+        self.history_read_time = self.history_read_time.min(almost_all);
+    }
+
+    /// A turn begins.
+    pub(super) fn reset_history_time(&mut self) {
         self.history_read_time = Duration::ZERO;
     }
 

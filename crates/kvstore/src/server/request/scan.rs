@@ -9,16 +9,13 @@ use tokio::task::{spawn_local, yield_now};
 use super::kind::{Access, Properties};
 use crate::server::net::client_connection::ClientConnection;
 use crate::server::state::Server;
-use crate::store::{EntryRef, FeatureLevel, ScanStep, View};
+use crate::store::{EntryRef, FeatureLevel, PageBudget, ScanStep, View};
 use crate::wire::frame::FrameError;
 use crate::wire::query::{ScanAt, StoreAnswer};
 use crate::wire::request::{Content, Order, Route, Scan};
 use crate::wire::response::{
     ChunkEnd, ErrorCode, ErrorReply, encode_scan_count, encode_scan_steps,
 };
-
-/// Keys and versions that a count looks at before others get their turn.
-const COUNT_PORTION: u64 = 10_000;
 
 impl Properties for Scan {
     fn access(&self) -> Access {
@@ -163,7 +160,7 @@ async fn count_keys(client: Rc<ClientConnection>, request_id: u64, scan: Scan, v
         for step in view.scan(&range, Order::Ascending) {
             counted += usize::from(step.entry.is_some());
             steps += 1 + step.later_versions;
-            if counted == limit || steps >= COUNT_PORTION {
+            if counted == limit || steps >= PageBudget::default().steps {
                 last = Some(step.key);
                 break;
             }

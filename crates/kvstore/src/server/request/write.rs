@@ -12,7 +12,7 @@ use super::reply::invalid;
 use crate::server::net::client_connection::ClientConnection;
 use crate::server::state::Server;
 use crate::store::command::{self, Body, CommandLimits, Decoded};
-use crate::store::txn::{ResultsPosition, TxnOutcome};
+use crate::store::txn::{ResultsPosition, TXN_LIST_MAX, TxnOutcome};
 use crate::store::{Action, Applied, FeatureLevel, PageBudget, View};
 use crate::wire::query::StoreAnswer;
 use crate::wire::request::{Route, Write};
@@ -94,8 +94,12 @@ impl Server {
             Decoded::from_bytes(&request.command)
             && let Action::Txn(txn) = &*action
         {
-            let (from, budget) = (ResultsPosition::default(), PageBudget::default());
-            let results = view.txn_results(txn, outcome, from, budget);
+            // It does not wait for time like a query, since a compaction might come meanwhile.
+            let mut budget = PageBudget::default();
+            if !self.requests.has_time_for_history() {
+                budget.steps = 2 * TXN_LIST_MAX as u64;
+            }
+            let results = view.txn_results(txn, outcome, ResultsPosition::default(), budget);
             return self.answer(client, request_id, &StoreAnswer::Txn(outcome, results));
         }
         self.answer(client, request_id, &mismatch());

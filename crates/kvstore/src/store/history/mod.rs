@@ -178,19 +178,19 @@ impl History {
     }
 
     /// The place of a version's change among those that are kept, from 1; 0 if it is compacted.
-    pub(super) fn place_of(&self, version: &Record) -> u64 {
+    pub(super) fn kept_ordinal(&self, version: &Record) -> u64 {
         (version.change() + 1).saturating_sub(self.first_kept)
     }
 
     /// The version of the same key before this one, if the history has it.
     pub(super) fn version_before(&self, version: &Record) -> Option<&Record> {
         let before = self.kept(version.change())?.before.as_ref();
-        before.filter(|before| !before.is_tombstone() || self.place_of(before) > 0)
+        before.filter(|before| !before.is_tombstone() || self.kept_ordinal(before) > 0)
     }
 
     /// The keys whose latest change is a delete that is kept, ascending.
     pub(super) fn tombstones(&self) -> impl Iterator<Item = &Record> {
-        self.tombstones.iter().filter(|tombstone| self.place_of(tombstone) > 0)
+        self.tombstones.iter().filter(|tombstone| self.kept_ordinal(tombstone) > 0)
     }
 
     pub(super) fn minutes(&self) -> impl ExactSizeIterator<Item = (Revision, u32)> {

@@ -171,11 +171,11 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
     /// Writes all versions of a key, the newest first.
     fn versions(&mut self, kind: u8, newest: &Record, history: &History) -> Result<(), E> {
         let EntryRef { key, value, state } = newest.entry();
-        self.write(kind, &(Key { key, value, state }, history.place_of(newest)))?;
+        self.write(kind, &(Key { key, value, state }, history.kept_ordinal(newest)))?;
         let mut version = newest;
         while let Some(older) = history.version_before(version) {
             let EntryRef { value, state, .. } = older.entry();
-            self.write(OLDER, &Older { value, state, change: history.place_of(older) })?;
+            self.write(OLDER, &Older { value, state, change: history.kept_ordinal(older) })?;
             version = older;
         }
         Ok(())
@@ -202,7 +202,8 @@ impl Store {
     }
 }
 
-/// A change takes at least so much less in a snapshot than in memory.
+/// A change takes at least so much less in a snapshot than in memory, where the pointers to its two
+/// versions alone take more.
 const CHANGE_SAVED_BYTES: u64 = 24;
 
 /// What the record of a minute takes, with its length.

@@ -40,6 +40,12 @@ impl Keyspace {
             if entries.peek().is_none() && !comparison.holds_of(None) {
                 return Ok(Branch::Else);
             }
+            if (comparison.relation, &comparison.operand)
+                == (Relation::Greater, &Operand::Version(0))
+            {
+                // It holds of every key that is there, so a range of any size may be asked.
+                continue;
+            }
             for entry in entries {
                 compared += 1;
                 if compared > COMPARED_KEYS_MAX {

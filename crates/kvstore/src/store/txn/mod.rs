@@ -21,6 +21,7 @@ use std::fmt;
 pub const TXN_LIST_MAX: usize = 128;
 
 /// The most keys that the comparisons of one transaction may look at. Every server waits for them.
+/// All must reject the same transactions, so another limit needs another feature level.
 pub const COMPARED_KEYS_MAX: u64 = 10_000;
 
 /// A transaction.

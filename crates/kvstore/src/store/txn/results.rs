@@ -95,7 +95,9 @@ impl Reader<'_> {
                 Content::KeysOnly => Some(EntryRef { value: &[], ..entry }),
                 Content::CountOnly => None,
             });
-            if !budget.take(1 + later_versions, shown) {
+            // Within a range, every further key is compared with all earlier operations too.
+            let compared = last_key.map_or(0, |_| self.earlier.len() as u64 / 8);
+            if !budget.take(1 + later_versions + compared, shown) {
                 is_complete = false;
                 break;
             }

@@ -114,7 +114,7 @@ impl ErrorReply {
         let text = format!(
             "history and transactions need feature level {needed} on every member: {cause}\n\
              start each with this kvctl, or remove it; the level then rises by itself\n\
-             more: kvctl help upgrade"
+             all that hold it back: kvctl status; more: kvctl help upgrade"
         );
         ErrorReply::nothing_happened(ErrorCode::UnknownKind, text)
     }
