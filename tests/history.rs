@@ -90,7 +90,7 @@ fn compacted_and_future_revisions_are_refused_with_the_way() {
         done(&cluster, &format!("{read} --rev 4"));
     }
     assert_says(&cluster, "get b --rev 3 -o json", 13, r#""oldest_revision":4"#);
-    assert_says(&cluster, "history a/1", 0, "begins at revision 4");
+    assert_says(&cluster, "history a/1", 0, "kept from revision 4 on");
 }
 
 #[test]

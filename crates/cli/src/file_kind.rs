@@ -69,7 +69,9 @@ impl FileKind {
     /// What the file is, and what to type. `piped` is the command that got it, with `-` for it.
     pub(crate) fn explain(self, path: &Path, piped: &str) -> [String; 2] {
         let file = if path == Path::new("-") { "FILE".to_owned() } else { quoted(path) };
-        let import = |filter: &str| format!("write its keys: {filter} {file} | kvctl import -");
+        let import = |filter: &str| {
+            format!("write its keys, over any that exist: {filter} {file} | kvctl import -")
+        };
         let (what, next) = match self {
             FileKind::Snapshot => ("a snapshot", import("kvctl snapshot show")),
             FileKind::ReencodedSnapshot => (

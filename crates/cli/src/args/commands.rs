@@ -29,7 +29,12 @@ A read is linearizable unless --stale is given: it sees every write that was ack
 the read began. A key that does not exist ends with 4, a compacted revision with 13.
 
 If there are more keys than --limit allows, stderr names a cursor, and get --cursor reads the next
-page through any server. All pages are of the revision of the first, until that is compacted.")]
+page through any server. All pages are of the revision of the first, until that is compacted.
+In a script:
+  page=$(kvctl get --prefix app/ --limit 100 -o json) || exit
+  while jq -c '.entries[]' <<<\"$page\"; cursor=$(jq -er .cursor <<<\"$page\"); do
+    page=$(kvctl get --cursor \"$cursor\" -o json) || exit
+  done")]
 pub(crate) struct GetArgs {
     /// The key
     #[arg(

@@ -64,8 +64,8 @@ Examples:
   kvctl compact 1700
   kvctl compact 1700 --yes              without the question that a terminal is asked
 
-The leader compacts by itself, so this is needed only to free memory sooner or to make old values
-unreadable. The present keys stay. Reads at REV and later still work; earlier ones end with 13.
+The leader compacts by itself, so this is needed only to free memory sooner. The present keys stay.
+Reads at REV and later still work; earlier ones end with 13.
 The present revision: kvctl status. More: kvctl help history.")]
 pub(crate) struct CompactArgs {
     /// The oldest revision to keep

@@ -38,12 +38,13 @@ const FIRST_COMER: &str =
     "there are no locks among clients; the first to come: kvctl set KEY NAME --if-absent";
 
 /// Options of other stores' tools, and what to type here.
-const OPTIONS: [(&[&str], &str); 15] = [
+const OPTIONS: [(&[&str], &str); 16] = [
     (&["--ttl", "--lease", "--expire", "-t"], "keys do not expire here"),
     (&["--value"], "the value follows the key: kvctl set KEY VALUE"),
     (&["--consistency", "--serializable"], "reads see every write, unless --stale is given"),
     (&["--revision"], "here that is --rev N"),
-    (&["--interactive", "--physical"], "it is not needed here; leave it out"),
+    (&["--interactive", "-i", "--physical"], "it is not needed here; leave it out"),
+    (&["--prev-kv"], "read it in a transaction: kvctl txn --text 'get KEY; set KEY VALUE'"),
     (&["--count-only"], "here that is --count"),
     (&["--write-out", "-w", "--format"], "here that is -o FORMAT"),
     (&["--print-value-only"], "here that is -o value"),

@@ -164,7 +164,7 @@ fn cluster_name(name: &str) -> Result<String, String> {
 Examples:
   kvctl snapshot show monday.snapshot
   kvctl snapshot show monday.snapshot app/ -o table
-  kvctl snapshot show monday.snapshot app/ | kvctl import -
+  kvctl snapshot show monday.snapshot app/ | kvctl import - --if-absent
 
 The lines are those of export. The whole file is checked first: if its state is damaged, no key is
 printed, and this ends with 10.")]

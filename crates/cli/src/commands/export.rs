@@ -28,7 +28,11 @@ pub(super) async fn run(context: &CommandContext, args: ExportArgs) -> Result<()
     let prefix = args.keys.into_prefix();
     let list = args.at.apply(context.client().list(&prefix));
     let mut stream = context.stream(&Selection::Prefix(prefix), list).await?;
+    let beginning = stream.cursor();
     let printed = print_all(&mut stream, |stream| context.trace(stream.revision(), start)).await;
+    if printed.is_ok() && stream.cursor() == beginning {
+        context.note("no key was found; the argument is a prefix, as in: kvctl export app/ > FILE");
+    }
     printed.map_err(|failure| failure.detail("the output is incomplete; run the export again"))
 }
 

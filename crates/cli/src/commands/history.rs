@@ -25,7 +25,8 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
     let oldest = stream.oldest_revision();
     if args.rev == 0 && oldest > FIRST_WRITE {
         context.note(&format!(
-            "the history begins at revision {oldest}; earlier changes are compacted"
+            "changes are kept from revision {oldest} on; for a value before one of them: get KEY \
+             --rev N"
         ));
     }
     let mut out = BufWriter::new(io::stdout());
@@ -54,7 +55,7 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
     } else if context.format() == Format::Json {
         let document = json!({
             "revision": stream.revision().0,
-            "oldest_revision": oldest.0,
+            "changes_from": oldest.0,
             "more": next.is_some(),
             "changes": kept.iter().map(change_json).collect::<Value>(),
         });
@@ -65,9 +66,12 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
     let more = "there are more changes than --limit allowed";
     match next {
         Some(next) if Some(next) == last => {
-            context.note(&format!("{more}, also of revision {next}"))
+            context.note(&format!("{more}, also of revision {next}; raise it, with --rev {next}"))
         }
         Some(next) => context.note(&format!("{more}; go on with --rev {next}")),
+        None if count == 0 && args.key.is_some() => {
+            context.note("no change of this key was found; for all that begin so: --prefix")
+        }
         None if count == 0 => context.note("no change was found"),
         None => {}
     }
@@ -141,7 +145,12 @@ pub(super) async fn compact(context: &CommandContext, args: CompactArgs) -> Resu
         context::ask(&question, "nothing was compacted").await?;
     }
     match context.client().compact(revision).await.map_err(Failure::from) {
-        Ok(oldest) => context.confirm(&Compacted(oldest)),
+        Ok(oldest) => {
+            if oldest > revision {
+                context.note(&format!("revision {revision} was compacted already"));
+            }
+            context.confirm(&Compacted(oldest))
+        }
         Err(failure) if failure.exit() == Exit::Unknown => {
             Err(failure.detail(format!("it is safe to repeat: kvctl compact {revision}")))
         }

@@ -143,7 +143,10 @@ async fn check_no_cluster_runs(
     Err(Failure::new(Exit::Refused, what)
         .detail(format!("{UNCHANGED}: it would be a second cluster of that name"))
         .detail(format!("restore on one server only; the others start empty, with --join {first}"))
-        .detail(format!("to put keys back: kvctl snapshot show FILE | kvctl -e {first} import -"))
+        .detail(format!(
+            "to put lost keys back: kvctl snapshot show FILE PREFIX | kvctl -e {first} import - \
+             --if-absent"
+        ))
         .detail("to replace that cluster, stop its servers first; for a copy beside it: --force"))
 }
 

@@ -57,7 +57,7 @@ pub(super) async fn run(
     }
     let lines = pipeline.next_line - args.from_line;
     if pipeline.next_line == 1 {
-        context.note("the input is empty; if an export wrote it, check that it ended with 0");
+        context.note("the input is empty; if an export wrote it, check its prefix and exit code");
     }
     let summary = ImportSummary { counts, lines, is_dry_run: args.dry_run };
     if args.dry_run { context.answer(&summary) } else { context.confirm(&summary) }
@@ -144,6 +144,7 @@ fn stopped(
     };
     let done = match next_line - 1 {
         last if last < args.from_line => "no line is known to be written".to_owned(),
+        last if last == args.from_line => format!("line {last} is written"),
         last => format!("lines {} to {last} are written", args.from_line),
     };
     let rest = match failure.exit() {

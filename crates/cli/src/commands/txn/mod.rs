@@ -16,9 +16,8 @@ mod text;
 use std::pin::pin;
 use std::time::Instant;
 
-use kvstore::store::txn::{Comparison, Operand, Transaction, TxnOperation};
-use kvstore::wire::request::{Content, Order};
-use kvstore::{Client, Compare, ErrorKind, Op, RequestId, Txn, TxnResponse};
+use kvstore::store::txn::Transaction;
+use kvstore::{ErrorKind, RequestId, TxnResponse};
 use serde_json::json;
 
 use super::TypedCommand;
@@ -41,7 +40,7 @@ pub(super) async fn run(
         () = &mut given_up => return Err(Failure::interrupted()),
     };
     let start = Instant::now();
-    let call = call(context.client(), txn.clone()).request_id(request);
+    let call = context.client().txn().with_transaction(txn.clone()).request_id(request);
     let done = tokio::select! {
         done = call => done.map_err(Failure::from),
         () = given_up => {
@@ -108,36 +107,4 @@ fn conclude(
         Err(unprinted) if unprinted.exit() != Exit::Ok => failure.detail(unprinted.to_string()),
         _ => failure,
     })
-}
-
-fn call(client: &Client, Transaction { comparisons, then, otherwise }: Transaction) -> Txn {
-    let call = comparisons.into_iter().map(compare).fold(client.txn(), Txn::when);
-    let call = then.into_iter().map(op).fold(call, Txn::then);
-    otherwise.into_iter().map(op).fold(call, Txn::otherwise)
-}
-
-fn compare(Comparison { keys, relation, operand }: Comparison) -> Compare {
-    match operand {
-        Operand::Value(value) => Compare::value(keys, relation, value),
-        Operand::Version(version) => Compare::version(keys, relation, version),
-        Operand::CreateRevision(revision) => Compare::create_revision(keys, relation, revision),
-        Operand::ModRevision(revision) => Compare::mod_revision(keys, relation, revision),
-        Operand::Lease(lease) => Compare::lease(keys, relation, lease),
-    }
-}
-
-fn op(operation: TxnOperation) -> Op {
-    match operation {
-        TxnOperation::Set { key, value } => Op::set(key, value),
-        TxnOperation::Delete(keys) => Op::delete(keys),
-        TxnOperation::Get { keys, order, content, limit } => {
-            let get = match content {
-                Content::KeysAndValues => Op::get(keys),
-                Content::KeysOnly => Op::get(keys).keys_only(),
-                Content::CountOnly => Op::get(keys).count(),
-            };
-            let get = if order == Order::Descending { get.descending() } else { get };
-            if let Some(limit) = limit { get.limit(limit).into() } else { get.into() }
-        }
-    }
 }
