@@ -251,8 +251,8 @@ fn status_lists_every_member_and_marks_the_leader() {
     let leader = cluster.leader();
     let status = cluster.status().unwrap();
     let keys: Vec<&str> = status.as_object().unwrap().keys().map(String::as_str).collect();
-    assert_eq!(keys[..5], ["cluster", "leader", "term", "revision", "members"]);
-    assert_eq!(keys[5..], ["feature_level", "held_back_by", "history"]);
+    assert_eq!(keys[..4], ["cluster", "leader", "term", "revision"]);
+    assert_eq!(keys[4..], ["feature_level", "held_back_by", "history", "members"]);
     assert_eq!((&status["cluster"], &status["revision"]), (&json!("test"), &json!(2)));
     let members = status["members"].as_array().unwrap();
     let keys: Vec<&str> = members[0].as_object().unwrap().keys().map(String::as_str).collect();
@@ -267,6 +267,7 @@ fn status_lists_every_member_and_marks_the_leader() {
         "last",
         "snapshot",
         "reachable",
+        "feature_level_max",
     ];
     assert_eq!(keys, expected);
     for member in members {

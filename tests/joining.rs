@@ -291,10 +291,10 @@ fn a_copy_that_was_made_while_its_server_ran_lacks_a_term_in_which_that_was_hear
     cluster.kvctl(&["set", "key", "acknowledged", "--timeout", "20s"]).expect_code(0);
     cluster.wait_until_level(LIMIT);
     cluster.server_mut(turned).kill();
-    turn_back(&mut cluster, turned, &old);
     // One server is there that has heard it in that term. The word of one stops it, and does not
-    // remove it.
+    // remove it. The former leader may have heard it too, so that one goes first.
     cluster.server_mut(&leader).kill();
+    turn_back(&mut cluster, turned, &old);
     for _ in 0..2 {
         cluster.start(turned);
         let server = cluster.server(turned);

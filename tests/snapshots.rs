@@ -58,7 +58,7 @@ fn a_saved_snapshot_has_all_that_was_acknowledged_whichever_server_gives_it() {
     let verified = look(&cluster, "verify", "a.snapshot").expect_code(0).json();
     assert_eq!((&verified["whole"], &verified["bytes"]), (&true.into(), &saved["bytes"]));
     let text = cluster.kvctl(&["snapshot", "inspect", "a.snapshot"]).expect_code(0).stdout;
-    for words in ["keys      20", "revision  20", "s2 ", "voter", "hash      "] {
+    for words in ["keys      20", "revision  21", "s2 ", "voter", "hash      "] {
         assert!(text.contains(words), "{words} is missing: {text}");
     }
     let text = cluster.kvctl(&["snapshot", "verify", "a.snapshot"]).expect_code(0).stdout;

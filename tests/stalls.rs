@@ -187,7 +187,8 @@ const GROWTH_BYTES_MAX: u64 = 160 << 20;
 fn stopped_follower() {
     const VALUE_BYTES: usize = 256 << 10;
     const WRITES: usize = 1200;
-    let extra = "[history]\nsize = \"4MiB\"\n".to_owned();
+    // Syncs of so much data may take long, which is not what must depose a leader here.
+    let extra = "[raft]\nelection = \"3s..6s\"\n[history]\nsize = \"4MiB\"\n".to_owned();
     let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
     cluster.start_all();
     let (leader, follower) = (cluster.leader(), cluster.follower());

@@ -313,6 +313,7 @@ struct Follower {
     leader: Member,
     last: Position,
     events: Vec<Event>,
+    runs_jobs: bool,
 }
 
 impl Follower {
@@ -320,7 +321,7 @@ impl Follower {
         let leader = Member { id: NodeId::new("s2").expect("a name"), incarnation: Incarnation(2) };
         let (data_dir, replica) = open(disk, &[leader]);
         let last = Position { index: replica.node().last().index, term: Term(1) };
-        Follower { replica, _data_dir: data_dir, leader, last, events: Vec::new() }
+        Follower { replica, _data_dir: data_dir, leader, last, events: Vec::new(), runs_jobs: true }
     }
 
     /// The leader sends these commands, and says that all before them is committed. Returns how
@@ -340,7 +341,9 @@ impl Follower {
         self.replica.step(Envelope { from, to, term: Term(1), message });
         let mut said = Said::default();
         while self.replica.run_once(&mut said).expect("a sound disk") {}
-        while let Some(job) = self.replica.take_job() {
+        while self.runs_jobs
+            && let Some(job) = self.replica.take_job()
+        {
             self.replica.finish_job(job.run(), Duration::ZERO);
             while self.replica.run_once(&mut said).expect("a sound disk") {}
         }
@@ -374,6 +377,8 @@ fn a_follower_with_less_space_than_its_leader_takes_the_deletes_before_a_set() {
         assert!(taken < 1000, "the disk is full");
     }
     follower.events.clear();
+    // A snapshot after the deletes would free space, so none is finished.
+    follower.runs_jobs = false;
     for key in 0..20 {
         disk.set_room(Some(disk.used()));
         assert_eq!(follower.take(&[vec![key], set(key)]), 1, "the delete is taken alone");
