@@ -82,6 +82,12 @@ impl Record {
         every_line.fold(0, |sum, byte| sum ^ byte)
     }
 
+    /// The same for a read of the value too, if that is short.
+    pub(super) fn touch_value(&self) -> u8 {
+        let every_line = self.piece.iter().step_by(LINE_BYTES).take(2 * TOUCHED_LINES);
+        every_line.chain(self.piece.last()).fold(0, |sum, byte| sum ^ byte)
+    }
+
     /// The number of the change in the history that wrote this version; 0 if there is none.
     pub(super) fn change(&self) -> u64 {
         self.word(4)

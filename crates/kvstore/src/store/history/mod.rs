@@ -15,15 +15,20 @@ use self::log::{Change, ChangeLog};
 use super::digest::Digest;
 use super::record::Record;
 use super::reply::Revision;
-use super::tree::Tree;
+use super::tree::{PREFETCHED_MAX, Tree};
+use arrayvec::ArrayVec;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
+use std::hint::black_box;
 
 /// Compacted changes whose memory one command frees, in about a millisecond.
 const FREED_AT_ONCE_MAX: u64 = 16 * 1024;
 
 /// After so many new changes, some compacted ones are freed.
 const FREE_EVERY_CHANGES: u64 = 512;
+
+/// So many versions of a key are fetched ahead. Those of a key that has more lie closer together.
+const PREFETCHED_VERSIONS_MAX: usize = 64;
 
 /// Invariants:
 /// - from `first_kept` on, the log has every change of the revisions from `start.changes_from` on;
@@ -188,6 +193,22 @@ impl History {
         before.filter(|before| !before.is_tombstone() || self.kept_ordinal(before) > 0)
     }
 
+    /// Has the processor fetch the latest versions of these keys. Each step along one key waits for
+    /// memory twice; side by side, all keys wait together.
+    pub(super) fn prefetch_versions<'a>(
+        &'a self,
+        mut versions: ArrayVec<&'a Record, PREFETCHED_MAX>,
+    ) {
+        for _ in 0..PREFETCHED_VERSIONS_MAX {
+            black_box(versions.iter().fold(0, |sum, version| sum ^ version.touch_value()));
+            let changes = versions.iter().filter_map(|version| self.kept(version.change()));
+            versions = changes.filter_map(|change| change.before.as_ref()).collect();
+            if versions.is_empty() {
+                return;
+            }
+        }
+    }
+
     /// The keys whose latest change is a delete that is kept, ascending.
     pub(super) fn tombstones(&self) -> impl Iterator<Item = &Record> {
         self.tombstones.iter().filter(|tombstone| self.kept_ordinal(tombstone) > 0)
@@ -202,7 +223,13 @@ impl History {
         digest.word(self.start.compacted.0);
         digest.word(self.start.changes_from.0);
         digest.word(self.size().changes);
-        for change in (self.first_kept..).map_while(|number| self.log.get(number)) {
+        let changes_from = |first: u64| (first..).map_while(|number| self.log.get(number));
+        for (change, number) in changes_from(self.first_kept).zip(self.first_kept..) {
+            if number.is_multiple_of(PREFETCHED_MAX as u64) {
+                for Change { after, before, .. } in changes_from(number).take(PREFETCHED_MAX) {
+                    black_box((after.touch(), before.as_ref().map(Record::touch_value)));
+                }
+            }
             digest.bytes(change.after.key());
             change.after.state().digest(digest);
             if let Some(before) = change.before.as_ref().and_then(Record::live_entry) {

@@ -23,6 +23,7 @@
 mod history;
 mod load;
 
+use arrayvec::ArrayVec;
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +32,7 @@ use super::history::History;
 use super::record::Record;
 use super::reply::{EntryRef, KeyState, Revision};
 use super::session::SessionRecord;
-use super::{SessionLimits, Store, StoreLimits};
+use super::{PREFETCHED_MAX, SessionLimits, Store, StoreLimits};
 use crate::codec::{self, DecodeError};
 use crate::store::command::SessionId;
 
@@ -116,8 +117,8 @@ impl Store {
         let history = self.keyspace.history();
         if let Some(history) = history {
             out.write(HEAD, &(self.head(HISTORY_VERSION), history.start()))?;
-            self.keyspace.records().iter().try_for_each(|it| out.versions(KEY, it, history))?;
-            history.tombstones().try_for_each(|it| out.versions(TOMBSTONE, it, history))?;
+            out.keys(KEY, self.keyspace.records().iter(), history)?;
+            out.keys(TOMBSTONE, history.tombstones(), history)?;
             history.minutes().try_for_each(|minute| out.write(MINUTE, &minute))?;
         } else {
             out.write(HEAD, &self.head(BASE_VERSION))?;
@@ -166,6 +167,23 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
         self.record.clear();
         codec::append(&mut self.record, &(kind, body));
         (self.sink)(&self.record)
+    }
+
+    /// Writes keys with all their versions.
+    fn keys<'a>(
+        &mut self,
+        kind: u8,
+        mut keys: impl Iterator<Item = &'a Record>,
+        history: &'a History,
+    ) -> Result<(), E> {
+        loop {
+            let portion: ArrayVec<_, PREFETCHED_MAX> = keys.by_ref().take(PREFETCHED_MAX).collect();
+            if portion.is_empty() {
+                return Ok(());
+            }
+            history.prefetch_versions(portion.clone());
+            portion.into_iter().try_for_each(|newest| self.versions(kind, newest, history))?;
+        }
     }
 
     /// Writes all versions of a key, the newest first.
