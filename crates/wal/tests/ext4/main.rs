@@ -132,11 +132,23 @@ fn full_disk() -> Result<(), Failed> {
 /// The kernel takes every write and finds out later that there is no medium for it. It then counts
 /// the pages as clean: reading shows them, and the next fdatasync succeeds.
 fn hollow() -> Result<(), Failed> {
+    // The kernel may report the missing medium as a full disk, which the log only refuses appends
+    // for.
+    for _ in 0..5 {
+        if !write_until_hollow()?.contains("no space") {
+            return Ok(());
+        }
+    }
+    Err("no write or sync has failed".into())
+}
+
+/// Checks what is left, and returns the error that has ended the writer.
+fn write_until_hollow() -> Result<String, Failed> {
     let mut volume = Volume::make_hollow(256, 24)?;
     let writer = Writer::start(Command::new(writer::program()), &volume.path(), u64::MAX)?;
     let outcome = writer.finish()?;
-    if outcome.error.is_empty() || outcome.error.contains("no space") {
-        return Err(format!("the medium did not fail: {:?}", outcome.error).into());
+    if outcome.error.is_empty() {
+        return Err("the medium did not fail".into());
     }
     // If the log opens at all before the cache is gone, it shows what the medium has.
     volume.fill_hollow()?;
@@ -150,7 +162,7 @@ fn hollow() -> Result<(), Failed> {
     if last < opened {
         return Err(format!("{opened} entries were found and {last} are there").into());
     }
-    Ok(())
+    Ok(outcome.error)
 }
 
 /// Starts a writer under strace, with something injected.
