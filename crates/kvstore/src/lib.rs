@@ -78,9 +78,9 @@ pub use api::Cluster;
 #[cfg(feature = "client")]
 pub use api::{
     AtRevision, Change, ChangeKind, Client, ClientBuilder, Compact, Compare, Count, Cursor, Delete,
-    DeletePrefix, Deleted, Error, ErrorKind, Get, GetOp, History, HistoryStream, IntoBytes,
-    IntoRange, KeyValue, List, ListStream, Op, OpResult, Page, Set, Txn, TxnResponse, Written,
-    blocking,
+    DeletePrefix, Deleted, Error, ErrorKind, Events, Get, GetOp, History, HistoryStream, IntoBytes,
+    IntoRange, KeyValue, List, ListStream, Op, OpResult, Page, Set, Txn, TxnResponse, Watch,
+    Watcher, Written, blocking,
 };
 #[cfg(feature = "client")]
 pub use client::{Endpoint, RequestId};

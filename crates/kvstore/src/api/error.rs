@@ -174,6 +174,12 @@ impl Error {
         error
     }
 
+    /// The same, where the cause will not pass.
+    pub(super) fn lasting(mut self) -> Error {
+        self.data.retryable = Retryable::No;
+        self
+    }
+
     pub(super) fn wrong_answer() -> Error {
         Error::unexpected("the server's answer does not fit the request")
     }

@@ -17,6 +17,8 @@ pub struct Change {
     /// The key afterwards; its `mod_revision` is the revision of the change. After a delete the
     /// value is empty, and version and create revision are 0.
     pub entry: KeyValue,
+    /// The key before, if it was there and a watch has [asked](crate::Watch::with_previous).
+    pub previous: Option<KeyValue>,
     /// The beginning of the minute in which the change was made, by the leader's clock.
     pub time: Option<SystemTime>,
 }
@@ -32,11 +34,11 @@ pub enum ChangeKind {
 }
 
 impl Change {
-    fn new((version, minute): (KeyVersion, Option<u32>)) -> Change {
+    pub(super) fn new((version, minute): (KeyVersion, Option<u32>)) -> Change {
         let kind = if version.state.version == 0 { ChangeKind::Delete } else { ChangeKind::Put };
         let since = minute.map(|minute| Duration::from_mins(minute.into()));
         let time = since.and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since));
-        Change { kind, entry: version.into(), time }
+        Change { kind, entry: version.into(), previous: None, time }
     }
 }
 
@@ -89,7 +91,7 @@ impl History {
     /// No server could answer, or the revision is compacted or in the future.
     pub async fn stream(self) -> Result<HistoryStream, Error> {
         self.keys.validate(&CommandLimits::default()).map_err(Error::invalid)?;
-        let from = self.from.map(|revision| HistoryPosition { revision, offset: 0 });
+        let from = self.from.map(HistoryPosition::start_of);
         let HistoryPage { oldest, through, changes, next } = self.page(from, None).await?;
         Ok(HistoryStream { call: self, oldest, through, changes: changes.into_iter(), next })
     }

@@ -5,7 +5,8 @@
 //! later is one more method, and breaks no program.
 //!
 //! - `builder.rs`: how a client is set up.
-//! - `read.rs`, `write.rs`, `txn/`, `history.rs`: the calls; `cursor.rs`: where a list goes on.
+//! - `read.rs`, `write.rs`, `txn/`, `history.rs`, `watch.rs`: the calls.
+//! - `cursor.rs`: where a list goes on.
 //! - `error.rs`: what went wrong, and whether anything can have happened.
 //! - `blocking.rs`: the same calls without a runtime.
 //! - `cluster.rs`: what operators ask.
@@ -19,6 +20,7 @@ mod error;
 mod history;
 mod read;
 mod txn;
+mod watch;
 mod write;
 
 pub use self::builder::ClientBuilder;
@@ -29,6 +31,7 @@ pub use self::error::{Error, ErrorKind};
 pub use self::history::{Change, ChangeKind, Compact, History, HistoryStream};
 pub use self::read::{AtRevision, Count, Get, KeyValue, List, ListStream, Page};
 pub use self::txn::{Compare, GetOp, Op, OpResult, Txn, TxnResponse};
+pub use self::watch::{Events, Watch, Watcher};
 pub use self::write::{Delete, DeletePrefix, Deleted, Set, Written};
 
 use crate::client::{self, RequestId};
@@ -116,6 +119,11 @@ impl Client {
     /// Reads the changes of a key, or of [many](Keys), as far back as the cluster keeps them.
     pub fn history(&self, keys: impl Into<Keys>) -> History {
         History::new(self, keys.into())
+    }
+
+    /// Follows the changes of a key, or of [many](Keys), from now on.
+    pub fn watch(&self, keys: impl Into<Keys>) -> Watch {
+        Watch::new(self, keys.into())
     }
 
     /// Counts the keys that begin with a prefix.

@@ -13,6 +13,7 @@ use super::diagnose;
 use super::options::Redirect;
 use super::outcome::Retry;
 use super::server_pool::{PooledConnection, ServerIndex};
+use crate::wire::Request;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -29,7 +30,9 @@ impl Call<'_> {
         let mut answer = pin!(answer);
         let is_repeatable = matches!(self.kind, CallKind::Read(_) | CallKind::Write(..));
         let follows = self.inner.options.redirect == Redirect::Follow && pooled.others > 0;
-        if !is_repeatable || !follows || self.is_stale_read() {
+        // A server is meant to keep a watch.
+        let is_watch = matches!(self.kind, CallKind::Read(Request::Watch(_)));
+        if !is_repeatable || !follows || is_watch || self.is_stale_read() {
             return Ok(answer.await);
         }
         tokio::select! {

@@ -200,7 +200,7 @@ impl Call<'_> {
                 response @ Response::ScanChunk(_),
             )
             | (
-                CallKind::Read(Request::Query(_) | Request::ScanAt(_)),
+                CallKind::Read(Request::Query(_) | Request::ScanAt(_) | Request::Watch(_)),
                 response @ Response::Store(_),
             )
             | (CallKind::Read(Request::Snapshot(_)), response @ Response::SnapshotPart(_)) => {
@@ -304,6 +304,7 @@ impl Call<'_> {
             CallKind::Read(Request::Scan(scan)) => scan.consistency == Consistency::Stale,
             CallKind::Read(Request::ScanAt(at)) => at.scan.consistency == Consistency::Stale,
             CallKind::Read(Request::Query(query)) => query.consistency == Consistency::Stale,
+            CallKind::Read(Request::Watch(watch)) => watch.consistency == Consistency::Stale,
             CallKind::Read(Request::Snapshot(save)) => save.consistency == Consistency::Stale,
             CallKind::Read(_) | CallKind::Write(..) | CallKind::Admin(_) => false,
         }

@@ -4,8 +4,9 @@ use super::call::{Call, CallKind, WriteBody};
 use super::outcome::{CallResult, Retry};
 use super::server_pool::{PooledConnection, RetryLimit, ServerChoice};
 use super::{Client, ClientError, Endpoint, ServerCondition, WriteOptions, diagnose};
-use crate::store::{Action, FeatureLevel};
-use crate::wire::query::{FeatureReport, Features, Query, QuerySubject, StoreAnswer};
+use crate::store::watch::WatchFilter;
+use crate::store::{Action, FeatureLevel, HistoryPosition};
+use crate::wire::query::{FeatureReport, Features, Query, QuerySubject, StoreAnswer, Watch};
 use crate::wire::response::ErrorReply;
 use crate::wire::{Consistency, Request, Response};
 use std::time::Duration;
@@ -37,6 +38,26 @@ impl Client {
         })
     }
 
+    /// Waits for the next page of a watch.
+    pub(crate) async fn watch(
+        &self,
+        filter: WatchFilter,
+        from: Option<HistoryPosition>,
+        consistency: Consistency,
+        timeout: Option<Duration>,
+    ) -> Result<Response, ClientError> {
+        let (route, filter) = (self.inner.route(), Box::new(filter));
+        let watch = Request::Watch(Watch { timeout_ms: 0, consistency, route, filter, from });
+        Call::new(&self.inner, CallKind::Read(watch), self.inner.timeout(timeout)?).run().await
+    }
+
+    /// Whether the latest dial to a server has shown that another cluster or program is there.
+    pub(crate) fn has_met_other_cluster(&self) -> bool {
+        let pool = &self.inner.pool;
+        (0..pool.endpoints().len())
+            .any(|at| pool.last_failure(at).is_some_and(|it| it.is_permanent()))
+    }
+
     /// Asks one server about feature levels and its history.
     pub(crate) async fn features(
         &self,
@@ -63,7 +84,7 @@ impl Call<'_> {
     pub(super) fn is_understood_by(&self, pooled: &PooledConnection) -> bool {
         match self.kind {
             CallKind::Write(WriteBody::Action(_), _)
-            | CallKind::Read(Request::Query(_) | Request::ScanAt(_)) => {
+            | CallKind::Read(Request::Query(_) | Request::ScanAt(_) | Request::Watch(_)) => {
                 pooled.connection.welcome.level >= FeatureLevel::HISTORY
             }
             _ => true,

@@ -135,9 +135,10 @@ impl Server {
             }
         }
         self.expire_waiting();
+        let next_round = self.serve_watches();
         self.expire_overdue();
         self.clients.flush();
-        Ok(self.requests.next_expiry().map_or(deadline, |expiry| deadline.min(expiry)))
+        Ok(self.requests.next_expiry().into_iter().chain(next_round).fold(deadline, Instant::min))
     }
 
     /// Puts what a leader proposes by itself in front of what clients ask.

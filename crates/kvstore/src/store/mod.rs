@@ -17,6 +17,7 @@ mod range;
 mod reply;
 pub mod txn;
 mod version;
+pub mod watch;
 
 #[cfg(feature = "server")]
 mod digest;
@@ -51,7 +52,7 @@ pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep
 #[cfg(feature = "server")]
 pub(crate) use command::Decoded;
 #[cfg(feature = "server")]
-pub use history::HistorySize;
+pub use history::{HistorySize, WatchReader};
 #[cfg(feature = "server")]
 pub use snapshot::{
     RECORD_BYTES_MAX, RestoreError, SnapshotCounter, SnapshotLoader, SnapshotSummary,

@@ -32,7 +32,7 @@ pub enum Content {
 
 /// One key, or many: what a part of a transaction, or a history, is about. Text and bytes convert
 /// into one key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Keys {
     /// This key.
@@ -51,6 +51,19 @@ impl Keys {
             Keys::Prefix(prefix) => key.starts_with(prefix),
             Keys::Range(from, to) => key >= from && to.as_ref().is_none_or(|to| key < to),
         }
+    }
+
+    /// None of them is below this.
+    #[cfg(feature = "server")]
+    pub(super) fn lowest(&self) -> &[u8] {
+        let (Keys::Key(lowest) | Keys::Prefix(lowest) | Keys::Range(lowest, _)) = self;
+        lowest
+    }
+
+    /// The length of the byte strings that name them.
+    #[cfg(feature = "server")]
+    pub(crate) fn bytes(&self) -> usize {
+        self.lowest().len() + if let Keys::Range(_, Some(to)) = self { to.len() } else { 0 }
     }
 
     /// The same keys as a range.

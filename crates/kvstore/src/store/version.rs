@@ -33,12 +33,19 @@ pub struct ScanStep<'a> {
 }
 
 /// A place in the history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HistoryPosition {
     /// The revision.
     pub revision: Revision,
     /// So many changes of that revision lie before it.
     pub offset: u64,
+}
+
+impl HistoryPosition {
+    /// Before the first change of a revision.
+    pub fn start_of(revision: Revision) -> HistoryPosition {
+        HistoryPosition { revision, offset: 0 }
+    }
 }
 
 /// Changes of some keys, oldest first.

@@ -57,12 +57,14 @@ impl Kind {
     pub const TRANSFER: Kind = Kind(0x16);
     /// Read the whole state, as a snapshot.
     pub const SNAPSHOT: Kind = Kind(0x17);
-    /// Read from the history. From version 4 on, like the next two.
+    /// Read from the history. From version 4 on, like the next three.
     pub const QUERY: Kind = Kind(0x18);
     /// Read many keys at a revision.
     pub const SCAN_AT: Kind = Kind(0x19);
     /// Ask a server about feature levels and its history.
     pub const FEATURES: Kind = Kind(0x1a);
+    /// Wait for changes.
+    pub const WATCH: Kind = Kind(0x1b);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);

@@ -4,6 +4,7 @@ use super::frame::{Kind, Message};
 use super::request::{Consistency, Route, Scan};
 use crate::codec::{self, DecodeError};
 use crate::store::txn::{ResultsPage, ResultsPosition, Transaction, TxnOutcome};
+use crate::store::watch::{WatchFilter, WatchPage};
 use crate::store::{FeatureLevel, HistoryPage, HistoryPosition, Keys, Rejection, Revision};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,22 @@ pub enum QuerySubject {
         /// Where the page begins.
         from: ResultsPosition,
     },
+}
+
+/// Asks for the next page of a watch. The answer comes when there is an event, and else, empty,
+/// after half of the timeout or two seconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Watch {
+    /// How much longer the client waits, in milliseconds.
+    pub timeout_ms: u32,
+    /// How fresh the history must be when the wait begins.
+    pub consistency: Consistency,
+    /// Who may answer.
+    pub route: Route,
+    /// Which changes.
+    pub filter: Box<WatchFilter>,
+    /// Where the page begins. `None` asks where the history ends, and is answered at once.
+    pub from: Option<HistoryPosition>,
 }
 
 /// The first bytes of the id of a cluster: enough to notice a mix-up.
@@ -109,6 +126,8 @@ pub enum StoreAnswer {
     Changes(HistoryPage),
     /// Feature levels and the size of the history.
     Features(FeatureReport),
+    /// A page of a watch.
+    Events(WatchPage),
 }
 
 /// A message whose body is the type itself in postcard.
@@ -129,6 +148,7 @@ macro_rules! postcard_message {
 }
 
 postcard_message!(Query, Kind::QUERY);
+postcard_message!(Watch, Kind::WATCH);
 postcard_message!(Features, Kind::FEATURES);
 postcard_message!(StoreAnswer, Kind::STORE_ANSWER);
 

@@ -3,7 +3,7 @@
 
 use super::admin::{Change, Transfer};
 use super::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind, Message};
-use super::query::{Features, Query, ScanAt};
+use super::query::{Features, Query, ScanAt, Watch};
 use super::snapshot::SnapshotRequest;
 use crate::codec::{self, DecodeError, Raw};
 use crate::store::KeyRange;
@@ -37,6 +37,8 @@ pub enum Request {
     ScanAt(ScanAt),
     /// Ask the server about feature levels and its history.
     Features(Features),
+    /// Wait for changes.
+    Watch(Watch),
 }
 
 impl Request {
@@ -54,6 +56,7 @@ impl Request {
             Kind::QUERY => Query::decode_body(&frame.body).map(Request::Query),
             Kind::SCAN_AT => ScanAt::decode_body(&frame.body).map(Request::ScanAt),
             Kind::FEATURES => Features::decode_body(&frame.body).map(Request::Features),
+            Kind::WATCH => Watch::decode_body(&frame.body).map(Request::Watch),
             Kind(kind) => Err(DecodeError::UnknownKind { kind }),
         }
     }
@@ -74,6 +77,7 @@ impl Request {
             Request::Query(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
             Request::ScanAt(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
             Request::Features(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
+            Request::Watch(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
             Request::Snapshot(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
         }
     }
@@ -90,6 +94,7 @@ impl Request {
             | Request::Transfer(Transfer { timeout_ms, .. })
             | Request::Query(Query { timeout_ms, .. })
             | Request::Features(Features { timeout_ms })
+            | Request::Watch(Watch { timeout_ms, .. })
             | Request::Snapshot(SnapshotRequest { timeout_ms, .. }) => *timeout_ms,
             Request::ScanAt(request) => request.scan.timeout_ms,
         }
@@ -107,6 +112,7 @@ impl Request {
             | Request::Transfer(Transfer { timeout_ms, .. })
             | Request::Query(Query { timeout_ms, .. })
             | Request::Features(Features { timeout_ms })
+            | Request::Watch(Watch { timeout_ms, .. })
             | Request::Snapshot(SnapshotRequest { timeout_ms, .. }) => *timeout_ms = remaining_ms,
             Request::ScanAt(request) => request.scan.timeout_ms = remaining_ms,
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::kind::{Properties, RequestKind};
-use super::{PENDING_BYTES_MAX, PENDING_OVERHEAD_BYTES, Pending, get, query, reply, write};
+use super::{PENDING_BYTES_MAX, PENDING_OVERHEAD_BYTES, Pending, get, query, reply, watch, write};
 use crate::server::net::client_connection::ClientConnection;
 use crate::server::state::Server;
 use crate::store::FeatureLevel;
@@ -41,9 +41,9 @@ impl Server {
         client.on_request();
         let id = frame.request_id;
         let kind = match Request::decode(frame) {
-            Ok(Request::Query(_) | Request::ScanAt(_) | Request::Features(_))
-                if client.level < FeatureLevel::HISTORY =>
-            {
+            Ok(
+                Request::Query(_) | Request::ScanAt(_) | Request::Features(_) | Request::Watch(_),
+            ) if client.level < FeatureLevel::HISTORY => {
                 Err(reply::undecodable(&DecodeError::UnknownKind { kind: frame.kind.0 }))
             }
             Ok(Request::Features(_)) => {
@@ -59,6 +59,9 @@ impl Server {
             Ok(Request::ScanAt(request)) => Ok(RequestKind::ScanAt(request)),
             Ok(Request::Query(request)) => {
                 query::check(&request).map(|()| RequestKind::Query(request))
+            }
+            Ok(Request::Watch(request)) => {
+                watch::check(&request).map(|()| RequestKind::Watch(request))
             }
             Ok(Request::Change(request)) => Ok(RequestKind::Change(request)),
             Ok(Request::Transfer(request)) => Ok(RequestKind::Transfer(request)),

@@ -77,6 +77,7 @@ impl Server {
             | RequestKind::Scan(_)
             | RequestKind::ScanAt(_)
             | RequestKind::Query(_)
+            | RequestKind::Watch(_)
             | RequestKind::Snapshot(_) => Ok(Input::Read(ReadId(key as u64))),
         };
         match input {
@@ -147,6 +148,12 @@ impl Server {
             };
             return self.respond(key, &refusal);
         };
+        if let Some(Pending { kind: RequestKind::Watch(watch), .. }) =
+            self.requests.pending.get(key)
+            && watch.level() <= store.level()
+        {
+            return self.requests.watches.push(key);
+        }
         let has_time = self.requests.has_time_for_history();
         if let Some(Pending { client: Some(client), kind, .. }) = self.requests.pending.get_mut(key)
             && (!client.has_room() || matches!(kind, RequestKind::Query(_)) && !has_time)
@@ -174,8 +181,11 @@ impl Server {
             }
             RequestKind::Scan(request) => self.answer_scan(client, id, request, view),
             RequestKind::Snapshot(_) => self.send_snapshot(&client, id),
-            // These are answered by what the replica makes of them.
-            RequestKind::Write(_) | RequestKind::Change(_) | RequestKind::Transfer(_) => {}
+            // These are answered by what the replica makes of them, and a watch by a round.
+            RequestKind::Watch(_)
+            | RequestKind::Write(_)
+            | RequestKind::Change(_)
+            | RequestKind::Transfer(_) => {}
         }
         if let Some(begun) = begun {
             self.requests.history_read_time += begun.elapsed();

@@ -4,7 +4,7 @@
 use crate::store::FeatureLevel;
 use crate::store::txn::TxnOutcome;
 use crate::wire::admin::{Change, Transfer};
-use crate::wire::query::{Query, ScanAt};
+use crate::wire::query::{Query, ScanAt, Watch};
 use crate::wire::request::{Consistency, Get, Route, Scan, Write};
 use crate::wire::snapshot::SnapshotRequest;
 
@@ -15,6 +15,7 @@ pub(super) enum RequestKind {
     Scan(Scan),
     ScanAt(ScanAt),
     Query(Query),
+    Watch(Watch),
     Write(Write),
     /// A transaction that was applied, and whose results are still to be read.
     AppliedTxn(Write, TxnOutcome),
@@ -84,6 +85,7 @@ macro_rules! properties_of {
             RequestKind::Scan($request) => $call,
             RequestKind::ScanAt($request) => $call,
             RequestKind::Query($request) => $call,
+            RequestKind::Watch($request) => $call,
             RequestKind::Write($request) | RequestKind::AppliedTxn($request, _) => $call,
             RequestKind::Change($request) => $call,
             RequestKind::Transfer($request) => $call,

@@ -3,8 +3,8 @@
 //! A request is checked whole before it goes anywhere (`arrive.rs`). One that needs the replica is
 //! kept in [`Requests`] and given to the replica, to another server, or to the wait for a leader
 //! (`dispatch.rs`, `leaderless.rs`). Each kind of request has a file of its own, with what is
-//! special about it: `get`, `scan`, `query`, `write`, `admin`, `snapshot`, and `status` and `log`,
-//! which are answered at once.
+//! special about it: `get`, `scan`, `query`, `watch`, `write`, `admin`, `snapshot`, and `status`
+//! and `log`, which are answered at once.
 
 mod admin;
 mod arrive;
@@ -19,6 +19,8 @@ mod reply;
 mod scan;
 mod snapshot;
 mod status;
+mod watch;
+mod watch_queue;
 mod write;
 
 use std::collections::BTreeSet;
@@ -31,6 +33,7 @@ use tokio::time::Instant;
 
 use self::kind::RequestKind;
 use self::permits::SnapshotDownloads;
+use self::watch_queue::WatchQueue;
 use super::net::client_connection::ClientConnection;
 
 /// The token of a transfer for whose end no client waits.
@@ -81,6 +84,7 @@ pub(super) struct Requests {
     snapshot_downloads: SnapshotDownloads,
     /// What reads of the history have taken since the last turn began.
     history_read_time: Duration,
+    watches: WatchQueue,
     is_stopping: bool,
 }
 
@@ -95,6 +99,7 @@ impl Default for Requests {
             last_timeout_scan: now,
             snapshot_downloads: SnapshotDownloads::default(),
             history_read_time: Duration::ZERO,
+            watches: WatchQueue::default(),
             is_stopping: false,
         }
     }

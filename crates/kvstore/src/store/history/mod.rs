@@ -10,6 +10,9 @@
 
 mod log;
 mod read;
+mod watch;
+
+pub use self::watch::WatchReader;
 
 use self::log::{Change, ChangeLog};
 use super::digest::Digest;
@@ -212,6 +215,10 @@ impl History {
     /// The keys whose latest change is a delete that is kept, ascending.
     pub(super) fn tombstones(&self) -> impl Iterator<Item = &Record> {
         self.tombstones.iter().filter(|tombstone| self.kept_ordinal(tombstone) > 0)
+    }
+
+    fn minute_of(&self, revision: Revision) -> Option<u32> {
+        self.minutes.get_prev(&revision).map(|(_, minute)| *minute)
     }
 
     pub(super) fn minutes(&self) -> impl ExactSizeIterator<Item = (Revision, u32)> {

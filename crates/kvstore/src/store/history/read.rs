@@ -107,7 +107,7 @@ impl Keyspace {
                 break;
             }
             if let Some(entry) = found {
-                let minute = history.minutes.get_prev(&revision).map(|(_, minute)| *minute);
+                let minute = history.minute_of(revision);
                 page.changes.push((entry.into(), minute));
             }
             number += 1;

@@ -112,7 +112,7 @@ impl ErrorReply {
     /// The refusal of a request that needs a feature level. `cause` names the members that lack it.
     pub fn level_too_low(needed: FeatureLevel, cause: &str) -> ErrorReply {
         let text = format!(
-            "history and transactions need feature level {needed} on every member: {cause}\n\
+            "this needs feature level {needed} on every member: {cause}\n\
              start each with this kvctl, or remove it; the level then rises by itself\n\
              all that hold it back: kvctl status; more: kvctl help upgrade"
         );

@@ -3,6 +3,7 @@
 use super::{Golden, every, units};
 use crate::codec;
 use crate::store::txn::*;
+use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::*;
 use crate::wire::query::*;
 use crate::wire::request::{Consistency, Route};
@@ -20,6 +21,13 @@ const POSITION: HistoryPosition = HistoryPosition { revision: Revision(7), offse
 pub(super) fn query() -> Query {
     let subject = Box::new(QuerySubject::Key { key: "ana".into(), revision: Revision(7) });
     Query { timeout_ms: 5000, consistency: Consistency::Stale, route: Route::Any, subject }
+}
+
+pub(super) fn watch() -> Watch {
+    let filter =
+        Box::new(WatchFilter { keys: key("a"), puts: true, deletes: false, previous: true });
+    let Query { timeout_ms, consistency, route, .. } = query();
+    Watch { timeout_ms, consistency, route, filter, from: Some(POSITION) }
 }
 
 fn key(key: &'static str) -> Keys {
@@ -141,6 +149,11 @@ fn queries(golden: &mut Golden) {
         history_changes: 3,
         history_bytes: 400,
     };
+    let items = every!(WatchItem {
+        "previous" WatchItem::Previous(_) => WatchItem::Previous(version()),
+        "change" WatchItem::Change(..) => WatchItem::Change(version(), Some(9)),
+    });
+    let items = items.into_iter().map(|(_, item)| item).collect();
     let answers = every!(StoreAnswer {
         "rejected" StoreAnswer::Rejected(_) => StoreAnswer::Rejected(Rejection::LevelTooLow),
         "txn" StoreAnswer::Txn(..) => StoreAnswer::Txn(OUTCOME, Ok(page.clone())),
@@ -148,6 +161,7 @@ fn queries(golden: &mut Golden) {
         "compacted" StoreAnswer::Compacted(_) => StoreAnswer::Compacted(through),
         "changes" StoreAnswer::Changes(_) =>
             StoreAnswer::Changes(HistoryPage { oldest, through, changes, next: Some(POSITION) }),
+        "events" StoreAnswer::Events(_) => StoreAnswer::Events(WatchPage { next: POSITION, items }),
         "features" StoreAnswer::Features(_) => StoreAnswer::Features(report),
     });
     add_all(golden, "answer", answers);

@@ -1,0 +1,239 @@
+//! The call that follows the changes of keys.
+
+use super::history::store_answer;
+use super::{Change, ChangeKind, Client, Error, ErrorKind, KeyValue, Pending};
+use crate::store::command::CommandLimits;
+use crate::store::watch::{WatchBuffer, WatchFilter, WatchPage};
+use crate::store::{HistoryPosition, Keys, Revision};
+use crate::wire::Consistency;
+use crate::wire::query::StoreAnswer;
+use std::fmt;
+use std::time::Duration;
+
+/// What a request for a page may take. One server gets a third of it, and waits half of that.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// Between a request that has failed and the next.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// Begins to watch keys: [`Client::watch`]. Once it is awaited, no later change is missed.
+///
+/// ```no_run
+/// # async fn example(kv: kvstore::Client) -> Result<(), kvstore::Error> {
+/// let mut watcher = kv.watch(kvstore::Keys::prefix("flags/")).initial().await?;
+/// loop {
+///     for change in watcher.next().await?.changes {
+///         println!("{:?} {:?} {:?}", change.kind, change.entry.key, change.entry.value);
+///     }
+/// }
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+#[must_use = "a call does nothing until it is awaited"]
+pub struct Watch {
+    client: Client,
+    filter: WatchFilter,
+    since: Option<Revision>,
+    initial: bool,
+    progress: bool,
+    outages: bool,
+    timeout: Option<Duration>,
+}
+
+/// The changes of one revision, in the order in which they were made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Events {
+    /// The revision. A watch [`since`](Watch::since) the next one goes on without a gap.
+    pub revision: Revision,
+    /// All that the watch has asked for; none in a [progress](Watch::with_progress) notice.
+    pub changes: Vec<Change>,
+}
+
+impl Watch {
+    pub(super) fn new(client: &Client, keys: Keys) -> Watch {
+        let filter = WatchFilter { keys, puts: true, deletes: true, previous: false };
+        let (client, since, timeout) = (client.clone(), None, None);
+        Watch { client, filter, since, initial: false, progress: false, outages: false, timeout }
+    }
+
+    /// Begins with the changes of this revision instead of now. It may lie in the future; 0 is now.
+    pub fn since(mut self, revision: Revision) -> Watch {
+        self.since = Some(revision).filter(|revision| revision.0 > 0);
+        self
+    }
+
+    /// The first [`Events`] have the present keys as puts, even if there are none; the changes follow
+    /// without a gap. Not together with [`since`](Watch::since).
+    pub fn initial(mut self) -> Watch {
+        self.initial = true;
+        self
+    }
+
+    /// Only puts, or only deletes.
+    pub fn only(mut self, kind: ChangeKind) -> Watch {
+        self.filter.puts = kind == ChangeKind::Put;
+        self.filter.deletes = kind == ChangeKind::Delete;
+        self
+    }
+
+    /// Fills [`Change::previous`].
+    pub fn with_previous(mut self) -> Watch {
+        self.filter.previous = true;
+        self
+    }
+
+    /// After about two seconds without an event, gives [`Events`] without changes: the watcher has
+    /// seen everything up to their revision.
+    pub fn with_progress(mut self) -> Watch {
+        self.progress = true;
+        self
+    }
+
+    /// Lets [`Watcher::next`] also return the [retryable](Error::is_retryable) errors that it
+    /// otherwise waits out. The next call goes on, and misses nothing.
+    pub fn report_outages(mut self) -> Watch {
+        self.outages = true;
+        self
+    }
+
+    /// How long the beginning of the watch may take.
+    pub fn timeout(mut self, timeout: Duration) -> Watch {
+        self.timeout = Some(timeout);
+        self
+    }
+
+    async fn run(self) -> Result<Watcher, Error> {
+        self.filter.keys.validate(&CommandLimits::default()).map_err(Error::invalid)?;
+        if self.initial && self.since.is_some() {
+            return Err(Error::usage(
+                "a watch begins with the present keys or at a revision, not both",
+            ));
+        }
+        let now = self.page(None, Consistency::Linearizable, self.timeout).await?.next.revision;
+        let initial = if self.initial { Some(self.present_keys().await?) } else { None };
+        let after_initial = initial.as_ref().map(|it| Revision(it.revision.0.saturating_add(1)));
+        let buffer = WatchBuffer::new(after_initial.or(self.since).unwrap_or(now));
+        let consistency = Consistency::Stale;
+        Ok(Watcher { call: self, initial, buffer, consistency, request: None })
+    }
+
+    async fn present_keys(&self) -> Result<Events, Error> {
+        let list = match &self.filter.keys {
+            Keys::Key(key) => self.client.list_range(key..=key),
+            Keys::Prefix(prefix) => self.client.list(prefix),
+            Keys::Range(from, Some(to)) => self.client.list_range(from..to),
+            Keys::Range(from, None) => self.client.list_range(from..),
+        };
+        let page = if let Some(limit) = self.timeout { list.timeout(limit) } else { list }.await?;
+        let put = |entry| Change { kind: ChangeKind::Put, entry, previous: None, time: None };
+        Ok(Events { revision: page.revision, changes: page.into_iter().map(put).collect() })
+    }
+
+    fn page(
+        &self,
+        from: Option<HistoryPosition>,
+        consistency: Consistency,
+        timeout: Option<Duration>,
+    ) -> Pending<WatchPage> {
+        let (client, filter) = (self.client.inner.clone(), self.filter.clone());
+        Box::pin(async move {
+            match store_answer(client.watch(filter, from, consistency, timeout).await?)? {
+                StoreAnswer::Events(page) => Ok(page),
+                _ => Err(Error::wrong_answer()),
+            }
+        })
+    }
+}
+
+impl IntoFuture for Watch {
+    type Output = Result<Watcher, Error>;
+    type IntoFuture = Pending<Watcher>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.run())
+    }
+}
+
+/// A watch that has begun: every revision once, in order. It goes on through another server by
+/// itself, and shares the connections of its client. One that is read slowly costs the servers
+/// nothing, as long as the history reaches back to it. Dropping it ends the watch.
+pub struct Watcher {
+    call: Watch,
+    initial: Option<Events>,
+    buffer: WatchBuffer,
+    /// Of the next request. Every server's history is a beginning of the true one, so a server must
+    /// prove that it is up to date only when it has nothing to say.
+    consistency: Consistency,
+    /// The request under way. It is kept here so that the future of `next` may be dropped.
+    request: Option<Pending<WatchPage>>,
+}
+
+impl Watcher {
+    /// Waits for the next revision with events, also while no server can be reached. Dropping the
+    /// future, as `select!` does, loses nothing.
+    ///
+    /// # Errors
+    /// [`Compacted`](ErrorKind::Compacted): the history does not reach back to the watcher; begin
+    /// again with [`initial`](Watch::initial). Or no server of the cluster can be reached and another
+    /// cluster answers in its place, as after a restore.
+    pub async fn next(&mut self) -> Result<Events, Error> {
+        if let Some(initial) = self.initial.take() {
+            return Ok(initial);
+        }
+        loop {
+            if let Some((revision, events)) = self.buffer.pop_revision() {
+                let changes = events.map(|event| Change {
+                    previous: event.previous.map(KeyValue::from),
+                    ..Change::new((event.version, event.minute))
+                });
+                return Ok(Events { revision, changes: changes.collect() });
+            }
+            let from = Some(self.buffer.position());
+            let ask = || self.call.page(from, self.consistency, Some(PAGE_TIMEOUT));
+            let answer = self.request.get_or_insert_with(ask).await;
+            self.request = None;
+            let asked = std::mem::replace(&mut self.consistency, Consistency::Linearizable);
+            match answer {
+                Ok(page) if page.items.is_empty() => {
+                    self.buffer.push(page);
+                    if self.call.progress && !self.buffer.has_events() {
+                        return Ok(Events { revision: self.revision(), changes: Vec::new() });
+                    }
+                }
+                Ok(page) => {
+                    self.buffer.push(page);
+                    self.consistency = Consistency::Stale;
+                }
+                Err(error) => self.recover(error, asked).await?,
+            }
+        }
+    }
+
+    /// Waits for the next attempt, unless the error is for the caller.
+    async fn recover(&mut self, error: Error, asked: Consistency) -> Result<(), Error> {
+        if error.kind() == ErrorKind::Unreachable && self.call.client.inner.has_met_other_cluster()
+        {
+            return Err(error.lasting());
+        }
+        // A server that is behind may refuse what it will serve.
+        let may_be_behind = asked == Consistency::Stale && error.kind() == ErrorKind::Refused;
+        if !error.is_retryable() && !may_be_behind {
+            return Err(error);
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+        if self.call.outages && error.is_retryable() { Err(error) } else { Ok(()) }
+    }
+
+    /// The revision up to which all changes were returned; at first, that before the watch.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.buffer.delivered()
+    }
+}
+
+impl fmt::Debug for Watcher {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Watcher({}, after revision {})", self.call.filter.keys, self.revision())
+    }
+}
