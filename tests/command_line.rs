@@ -299,7 +299,7 @@ fn words_of_other_stores_work_or_say_what_is_meant() {
         (&["SET", "a", "1"], "kvctl set"),
         (&["keys", "*"], "--keys-only"),
         (&["endpoint", "health"], "kvctl status"),
-        (&["watch", "/b"], "kvctl history"),
+        (&["subscribe", "/b"], "kvctl watch"),
         (&["kv", "get", "/b"], "kvctl get"),
         (&["get", "/b", "-w", "json"], "-o"),
         (&["get", "--prefix", "/", "--count-only"], "--count"),

@@ -37,10 +37,12 @@ pub(crate) enum Exit {
     TimedOut,
     /// Ended by Ctrl-C, or by the end of its terminal.
     Interrupted,
+    /// The code of a command that `kvctl` has run for the user.
+    OfCommand(u8),
 }
 
 impl Exit {
-    /// Every code, in the order of its number.
+    /// Every code of its own, in the order of its number.
     pub(crate) const ALL: [Exit; 15] = [
         Exit::Ok,
         Exit::Unexpected,
@@ -78,6 +80,7 @@ impl Exit {
             Exit::Compacted => 13,
             Exit::TimedOut => 124,
             Exit::Interrupted => 130,
+            Exit::OfCommand(code) => code,
         }
     }
 
@@ -100,6 +103,7 @@ impl Exit {
             Exit::Compacted => "compacted",
             Exit::TimedOut => "timed_out",
             Exit::Interrupted => "interrupted",
+            Exit::OfCommand(_) => "command_failed",
         }
     }
 
@@ -122,6 +126,7 @@ impl Exit {
             Exit::Compacted => "the history does not reach back to the revision",
             Exit::TimedOut => "the time given was not enough for a read",
             Exit::Interrupted => "ended by Ctrl-C, or by the end of its terminal",
+            Exit::OfCommand(_) => "the command behind -- has failed",
         }
     }
 }

@@ -20,7 +20,7 @@ const DATA_OPTIONS: [&str; 3] = ["prefix", "range", "if_value"];
 /// What a word is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
-    /// The program, a command, or a part of one.
+    /// The program, a command, or a part of one; or a word of another program that it runs.
     Command,
     /// An option, with its value if that is attached.
     Option,
@@ -83,6 +83,7 @@ impl<'c> CommandLine<'c> {
         for (at, word) in words.into_iter().enumerate() {
             let role = match word.as_bytes() {
                 _ if at < program => Role::Command,
+                _ if is_separated && line.runs_a_program() => Role::Command,
                 _ if is_separated => Role::Operand,
                 b"--" => {
                     is_separated = true;
@@ -172,6 +173,11 @@ impl<'c> CommandLine<'c> {
             }
         }
         true
+    }
+
+    /// Whether the words behind `--` are another program and its arguments.
+    fn runs_a_program(&self) -> bool {
+        self.command.get_positionals().any(Arg::is_last_set)
     }
 
     fn has_operand(&self) -> bool {
@@ -326,7 +332,8 @@ impl<'c> CommandLine<'c> {
     /// `get app/ --prefix`, as other stores have it, is `get --prefix=app/`.
     fn give_prefix_its_value(&mut self) {
         let operands = self.operands();
-        let are_all = operands.len() == self.command.get_positionals().count();
+        let expected = self.command.get_positionals().filter(|it| !it.is_last_set());
+        let are_all = operands.len() == expected.count();
         let Some(&operand) = operands.last().filter(|_| are_all) else { return };
         let is_prefix =
             |(role, word): &(Role, OsString)| *role == Role::Option && word == "--prefix";

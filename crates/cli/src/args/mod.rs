@@ -28,7 +28,7 @@ pub(crate) use commands::{
     BenchArgs, BenchOperation, BenchTarget, CasArgs, CompletionsArgs, DelArgs, DemoArgs, GetArgs,
     HelpArgs, LogArgs, ServeArgs, SetArgs, ShowArgs, TxnArgs,
 };
-pub(crate) use history::{CompactArgs, HistoryArgs};
+pub(crate) use history::{CompactArgs, EventType, HistoryArgs, WatchArgs};
 pub(crate) use key_transfer::{ExportArgs, ImportArgs};
 pub(crate) use recovery::{
     RecoverArgs, RestoreArgs, SaveArgs, SnapshotArgs, SnapshotCommand, SnapshotFileArgs,
@@ -165,6 +165,8 @@ pub(crate) enum Command {
     Show(ShowArgs),
     /// Show how a key has changed, or a range of keys
     History(HistoryArgs),
+    /// Print the changes of keys as they happen, or run a command for each
+    Watch(WatchArgs),
     /// Discard the history before a revision
     #[command(visible_alias = "compaction")]
     Compact(CompactArgs),
@@ -218,7 +220,7 @@ ends.")]
 
 /// The groups of the overview, in the order in which a newcomer meets them.
 pub(crate) const GROUPS: [(&str, &[&str]); 5] = [
-    ("Data", &["get", "set", "del", "cas", "txn", "show", "history", "compact"]),
+    ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact"]),
     ("Cluster", &["status", "log", "serve", "member", "leader"]),
     ("Repair kit", &["snapshot", "export", "import", "wal", "recover"]),
     ("Try it", &["demo", "shell", "bench"]),
@@ -264,7 +266,7 @@ fn matches(parser: clap::Command, line: &CommandLine<'_>) -> Result<ArgMatches, 
     };
     let parser = parser.mut_subcommands(|part| match part.get_name() {
         // Both bounds have been looked at: neither is an option.
-        "get" | "history" if line.has_dashed_bound() => {
+        "get" | "history" | "watch" if line.has_dashed_bound() => {
             part.mut_arg("range", |range| range.allow_hyphen_values(true))
         }
         _ => part,

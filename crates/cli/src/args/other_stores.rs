@@ -19,10 +19,7 @@ const COMMANDS: [(&[&str], &str); 26] = [
     (&["elect", "election", "campaign"], FIRST_COMER),
     (&["lock", "mutex", "lease", "session"], FIRST_COMER),
     (&["expire", "ttl", "setex"], "keys do not expire here; delete them: kvctl del KEY"),
-    (
-        &["watch", "subscribe", "monitor"],
-        "keys cannot be watched; their changes: kvctl history KEY",
-    ),
+    (&["subscribe", "monitor"], "kvctl watch KEY"),
     (&["move-leader", "step-down", "stepdown", "failover"], "kvctl leader transfer"),
     (&["backup", "save", "bgsave", "dump"], "kvctl snapshot save FILE"),
     (&["restore", "load"], "kvctl snapshot restore FILE --id ID, or kvctl import FILE"),

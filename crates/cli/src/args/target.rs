@@ -18,7 +18,7 @@ pub(crate) enum Target {
 pub(crate) fn target_of(command: &str) -> Option<Target> {
     Some(match command {
         "get" | "set" | "del" | "cas" | "show" | "status" | "log" | "member" | "leader"
-        | "bench" | "snapshot" | "export" | "import" | "txn" | "history" | "compact" => {
+        | "bench" | "snapshot" | "export" | "import" | "txn" | "history" | "watch" | "compact" => {
             Target::Cluster
         }
         "serve" | "recover" | "wal" => Target::Configuration,

@@ -66,7 +66,7 @@ async fn next_chunk(stream: &mut ListStream) -> Result<Option<Vec<u8>>, Failure>
 }
 
 /// On another thread, so that the scan and Ctrl-C do not wait for the reader.
-fn print(chunk: Vec<u8>) -> JoinHandle<io::Result<()>> {
+pub(super) fn print(chunk: Vec<u8>) -> JoinHandle<io::Result<()>> {
     spawn_blocking(move || io::stdout().write_all(&chunk).and_then(|()| io::stdout().flush()))
 }
 

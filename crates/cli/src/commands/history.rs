@@ -3,8 +3,7 @@
 use std::io::{self, BufWriter, Write};
 use std::time::Instant;
 
-use kvstore::store::command::CommandLimits;
-use kvstore::{Change, ChangeKind, HistoryStream, Keys, Revision};
+use kvstore::{Change, ChangeKind, HistoryStream, Revision};
 use serde_json::{Map, Value, json};
 
 use super::keys::{self, Shown};
@@ -69,7 +68,7 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
             context.note(&format!("{more}, also of revision {next}; raise it, with --rev {next}"))
         }
         Some(next) => context.note(&format!("{more}; go on with --rev {next}")),
-        None if count == 0 && args.key.is_some() => {
+        None if count == 0 && args.keys.key.is_some() => {
             context.note("no change of this key was found; for all that begin so: --prefix")
         }
         None if count == 0 => context.note("no change was found"),
@@ -79,14 +78,7 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
 }
 
 async fn open(context: &CommandContext, args: &HistoryArgs) -> Result<HistoryStream, Failure> {
-    let keys = match (&args.key, &args.prefix, args.range.as_deref()) {
-        (Some(key), _, _) => Keys::from(key),
-        (_, Some(prefix), _) => Keys::prefix(prefix),
-        (_, _, Some([from, to])) => Keys::range(from..to),
-        _ => return Err(Failure::usage("history needs a key, --prefix or --range")),
-    };
-    keys.validate(&CommandLimits::default()).map_err(|why| Failure::usage(why.to_string()))?;
-    let mut call = context.client().history(keys);
+    let mut call = context.client().history(args.keys.selected()?);
     if args.rev > 0 {
         call = call.since(Revision(args.rev).max(FIRST_WRITE));
     }
@@ -96,7 +88,7 @@ async fn open(context: &CommandContext, args: &HistoryArgs) -> Result<HistoryStr
     call.stream().await.map_err(|error| context.read_failed(&Selection::Other, error))
 }
 
-fn type_name(change: &Change) -> &'static str {
+pub(super) fn type_name(change: &Change) -> &'static str {
     if change.kind == ChangeKind::Delete { "delete" } else { "put" }
 }
 
@@ -110,7 +102,7 @@ fn columns(change: &Change, escape: fn(&[u8]) -> String) -> Vec<String> {
     ]
 }
 
-fn change_json(change: &Change) -> Value {
+pub(super) fn change_json(change: &Change) -> Value {
     let shown = if change.kind == ChangeKind::Delete { Shown::Key } else { Shown::Value };
     let mut object = Map::from_iter([("type".to_owned(), json!(type_name(change)))]);
     object.extend(keys::json(&change.entry, shown));

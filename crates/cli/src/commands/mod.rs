@@ -18,6 +18,7 @@ mod service_manager;
 pub(crate) mod status;
 mod txn;
 mod typed_command;
+mod watch;
 mod write;
 
 use std::future::Future;
@@ -94,6 +95,7 @@ async fn run(
         Command::Show(args) => get::show(context, args).await,
         Command::Txn(args) => txn::run(context, args, line, std::future::pending()).await,
         Command::History(args) => history::history(context, args).await,
+        Command::Watch(args) => watch::run(context, args).await,
         Command::Compact(args) => history::compact(context, args).await,
         Command::Status => status::run(context).await,
         Command::Log(args) => log::run(context, args).await,

@@ -1,0 +1,20 @@
+#!/bin/sh
+# Keeps FILE equal to the value of KEY, and runs a command after each change:
+#
+#     examples/reload.sh nginx/conf /etc/nginx/nginx.conf nginx -s reload
+#
+# It finds the cluster as kvctl does. If the key is deleted, the file stays.
+set -eu
+[ $# -ge 3 ] || { echo "usage: $0 KEY FILE COMMAND..." >&2; exit 2; }
+key=$1
+shift
+# shellcheck disable=SC2016 # The inner shell expands them.
+exec kvctl watch "$key" --initial --only put -- sh -c '
+    file=$1
+    shift
+    kvctl get "$KVCTL_KEY" -o value >"$file.new"
+    case $? in
+    0) mv "$file.new" "$file" && exec "$@" ;;
+    4) rm "$file.new" ;; # It was deleted meanwhile.
+    *) exit 1 ;;
+    esac' reload "$@"
