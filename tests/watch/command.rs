@@ -1,0 +1,83 @@
+//! `kvctl watch`, and the script that reloads a service.
+
+use std::fs;
+use std::process::{Child, Stdio};
+
+use verify::cluster::{EventStream, Run, clean_command};
+
+use super::*;
+
+/// Runs `kvctl` with these words, and a script for `sh` behind them if there is one.
+fn kvctl(cluster: &Cluster, words: &str, script: &[&str]) -> Run {
+    let words = ["--timeout", "30s"].into_iter().chain(words.split(' '));
+    let script = script.iter().flat_map(|script| ["--", "sh", "-c", script]);
+    cluster.kvctl(&words.chain(script).collect::<Vec<_>>())
+}
+
+fn with_changes() -> Cluster {
+    let cluster = started(1);
+    for line in ["set a/1 x", "set a/1 y\tz", "set a/2 w", "del a/1"] {
+        kvctl(&cluster, line, &[]).expect_code(0);
+    }
+    cluster
+}
+
+#[test]
+fn events_are_printed_as_lines() {
+    let cluster = with_changes();
+    for (line, expected) in [
+        ("watch a/1 --rev 3 --limit 2 --prev", "put\t3\ta/1\ty\\tz\tx\ndelete\t5\ta/1\t\ty\\tz\n"),
+        ("watch a/ --prefix --initial --limit 1", "put\t4\ta/2\tw\n"),
+        ("watch --range a b --rev 2 --only delete --limit 1", "delete\t5\ta/1\t\n"),
+    ] {
+        let run = kvctl(&cluster, line, &[]).expect_code(0);
+        assert_eq!(run.stdout, expected);
+        assert!(run.stderr.contains("watching"), "{}", run.stderr);
+    }
+    let event = kvctl(&cluster, "watch a/1 --rev 5 --limit 1 --prev -o json", &[]).json();
+    assert_eq!([&event["type"], &event["prev"]["value"]], ["delete", "y\tz"]);
+    kvctl(&cluster, "watch --range b a", &[]).expect_code(2);
+    kvctl(&cluster, "compact 4", &[]).expect_code(0);
+    assert!(kvctl(&cluster, "watch a/1 --rev 3", &[]).expect_code(13).stderr.contains("--initial"));
+}
+
+#[test]
+fn a_command_runs_for_each_event_until_it_fails() {
+    let cluster = with_changes();
+    let script = "echo $KVCTL_TYPE $KVCTL_KEY $KVCTL_REVISION; grep -q put || exit 42";
+    let run = kvctl(&cluster, "watch a/ --prefix --rev 4", &[script]).expect_code(42);
+    assert_eq!(run.stdout, "put a/2 4\ndelete a/1 5\n");
+    assert!(run.stderr.contains("--rev 5"), "{}", run.stderr);
+    kvctl(&cluster, "watch a/2 --initial -- ./missing -h", &[]).expect_code(127);
+    kvctl(&cluster, "watch a/2 --initial -- /dev/null", &[]).expect_code(126);
+}
+
+struct Script(Child);
+
+impl Drop for Script {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn the_example_keeps_a_file_up_to_date_across_a_restart() {
+    let mut cluster = with_changes();
+    let directory = cluster.directory().to_owned();
+    std::os::unix::fs::symlink(KVCTL, directory.join("kvctl")).unwrap();
+    let mut command = clean_command(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/reload.sh"));
+    command.env("PATH", format!("{}:{}", directory.display(), std::env::var("PATH").unwrap()));
+    command.env("KVCTL_TIMEOUT", "30s").current_dir(&directory).stdout(Stdio::piped());
+    let mut script = Script(command.args(["a/2", "file", "echo", "reloaded"]).spawn().unwrap());
+    let printed = EventStream::follow(script.0.stdout.take().unwrap());
+    let file_after = |reloads| {
+        eventually("a reload", LIMIT, || (printed.lines().len() == reloads).then_some(()));
+        fs::read_to_string(directory.join("file")).unwrap()
+    };
+    assert_eq!(file_after(1), "w");
+    assert!(cluster.server_mut("s1").stop().0.success());
+    cluster.start("s1");
+    kvctl(&cluster, "set a/2 new", &[]).expect_code(0);
+    assert_eq!(file_after(2), "new");
+}

@@ -1,0 +1,36 @@
+//! Watches with real servers: the library, `kvctl watch`, and the examples.
+
+mod command;
+mod library;
+mod load;
+
+use std::time::Duration;
+
+use kvstore::Client;
+use verify::cluster::{Cluster, Settings, eventually};
+
+const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
+const LIMIT: Duration = Duration::from_secs(50);
+
+fn settings(servers: u16) -> Settings {
+    Settings { servers, extra: "[wal]\nsegment = \"16MiB\"\n".to_owned(), parent: None }
+}
+
+fn started(servers: u16) -> Cluster {
+    let mut cluster = Cluster::with(KVCTL, &settings(servers));
+    cluster.start_all();
+    cluster.leader();
+    cluster
+}
+
+/// A client that knows all servers, and asks this one first.
+fn client_at(cluster: &Cluster, first: &str) -> Client {
+    let mut servers: Vec<_> = cluster.servers().iter().collect();
+    servers.sort_by_key(|server| server.id() != first);
+    let addresses: Vec<String> = servers.iter().map(|it| it.address().to_string()).collect();
+    Client::builder().endpoints([&*addresses.join(",")]).timeout(LIMIT).build().unwrap()
+}
+
+async fn within<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(LIMIT, future).await.expect("it ends in time")
+}
