@@ -71,11 +71,14 @@ fn pass_on_no_ignored_signal() {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime can be made");
-    let _entered = runtime.enter();
+    let entered = runtime.enter();
     for kind in kinds.into_iter().filter(is_ignored) {
         // The handler stays when what it was made for is gone.
         let _ = signal(kind).expect("a handler can be set");
     }
+    drop(entered);
+    // An async test may not wait for the end of a runtime.
+    runtime.shutdown_background();
 }
 
 /// Runs a command with this input and waits for its end.

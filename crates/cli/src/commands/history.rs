@@ -80,7 +80,7 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
 async fn open(context: &CommandContext, args: &HistoryArgs) -> Result<HistoryStream, Failure> {
     let mut call = context.client().history(args.keys.selected()?);
     if args.rev > 0 {
-        call = call.since(Revision(args.rev).max(FIRST_WRITE));
+        call = call.since(Revision(args.rev));
     }
     if args.stale {
         call = call.stale();
