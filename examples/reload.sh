@@ -12,9 +12,12 @@ shift
 exec kvctl watch "$key" --initial --only put -- sh -c '
     file=$1
     shift
-    kvctl get "$KVCTL_KEY" -o value >"$file.new"
-    case $? in
-    0) mv "$file.new" "$file" && exec "$@" ;;
-    4) rm "$file.new" ;; # It was deleted meanwhile.
-    *) exit 1 ;;
-    esac' reload "$@"
+    [ ! -e "$file" ] || cp -p "$file" "$file.new" || exit # For its owner and permissions.
+    until kvctl get "$KVCTL_KEY" -o value >"$file.new"; do
+        case $? in
+        3 | 7 | 124) sleep 1 ;;   # The cluster does not answer at the moment.
+        4) exec rm "$file.new" ;; # The key was deleted meanwhile.
+        *) exit 1 ;;
+        esac
+    done
+    mv "$file.new" "$file" && exec "$@"' reload "$@"

@@ -28,7 +28,7 @@ fn events_are_printed_as_lines() {
     for (line, expected) in [
         ("watch a/1 --rev 3 --limit 2 --prev", "put\t3\ta/1\ty\\tz\tx\ndelete\t5\ta/1\t\ty\\tz\n"),
         ("watch a/ --prefix --initial --limit 1", "put\t4\ta/2\tw\n"),
-        ("watch --range a b --rev 2 --only delete --limit 1", "delete\t5\ta/1\t\n"),
+        ("watch --range a b --rev 1 --only delete --limit 1", "delete\t5\ta/1\t\n"),
     ] {
         let run = kvctl(&cluster, line, &[]).expect_code(0);
         assert_eq!(run.stdout, expected);
@@ -48,6 +48,9 @@ fn a_command_runs_for_each_event_until_it_fails() {
     let run = kvctl(&cluster, "watch a/ --prefix --rev 4", &[script]).expect_code(42);
     assert_eq!(run.stdout, "put a/2 4\ndelete a/1 5\n");
     assert!(run.stderr.contains("--rev 5"), "{}", run.stderr);
+    let line = format!("-e {} watch a/2 --initial --limit 1", cluster.server("s1").address());
+    let run = kvctl(&cluster, &line, &["echo $KVCTL_ENDPOINTS"]).expect_code(0);
+    assert_eq!(run.stdout.trim(), cluster.server("s1").address().to_string());
     kvctl(&cluster, "watch a/2 --initial -- ./missing -h", &[]).expect_code(127);
     kvctl(&cluster, "watch a/2 --initial -- /dev/null", &[]).expect_code(126);
 }

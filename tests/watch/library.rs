@@ -32,7 +32,6 @@ async fn each_watch_gets_what_it_has_asked_for() {
         (all().only(ChangeKind::Delete).await, &["5: a/1= a/2="]),
         (kv.watch("a/2").initial().await, &["2:", "3: a/2=x", "5: a/2="]),
         (kv.watch(Keys::range("a/2"..)).await, &["3: a/2=x", "4: b=z"]),
-        (kv.watch("a").with_progress().await, &["5:"]),
     ];
     let _ = kv.txn().then(Op::set("a/2", "x")).then(Op::set("a/1", "y")).await.unwrap();
     kv.set("b", "z").await.unwrap();
@@ -42,6 +41,10 @@ async fn each_watch_gets_what_it_has_asked_for() {
             assert_eq!(next(watcher.as_mut().unwrap()).await, *events);
         }
     }
+    assert_eq!(
+        next(&mut kv.watch("a").since(Revision(1)).with_progress().await.unwrap()).await,
+        "5:"
+    );
     kv.compact(Revision(5)).await.unwrap();
     let mut watcher = all().since(Revision(5)).with_previous().await.unwrap();
     assert_eq!(next(&mut watcher).await, "5: a/1=(y) a/2=(x)", "the deletes of that revision stay");

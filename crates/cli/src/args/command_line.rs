@@ -245,6 +245,9 @@ impl<'c> CommandLine<'c> {
 
     /// What to say if more words follow a key than its value.
     pub(super) fn tip_on_surplus(&self) -> Option<String> {
+        if self.runs_a_program() {
+            return Some("name one key; a command to run stands behind --".to_owned());
+        }
         if self.path == ["txn"] {
             return Some("name one file, or write: kvctl txn --text 'set a 1; set b 2'".to_owned());
         }

@@ -2,11 +2,14 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
+use std::time::Duration;
 
 use kvstore::{Change, ChangeKind, ErrorKind, Events, Revision, Watcher};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
@@ -21,12 +24,18 @@ use crate::failure::Failure;
 use crate::output::{Format, visible};
 use crate::quote::quoted;
 
+/// Ctrl-C reaches a command and this process together. The watch waits so long to be ended by it.
+const INTERRUPT_DELAY: Duration = Duration::from_millis(200);
+
 /// `kvctl watch`.
 pub(super) async fn run(context: &CommandContext, args: WatchArgs) -> Result<(), Failure> {
     let mut watcher = begin(context, &args).await?;
     let (mut left, mut is_initial) = (args.limit.unwrap_or(u64::MAX), args.initial);
     while left > 0 {
         let Events { revision, changes, .. } = next(context, &mut watcher).await?;
+        if changes.is_empty() && args.command.is_empty() && is_reader_gone() {
+            break;
+        }
         let mut out = Vec::new();
         if changes.is_empty() && args.progress {
             match context.format().is_json() {
@@ -40,7 +49,8 @@ pub(super) async fn run(context: &CommandContext, args: WatchArgs) -> Result<(),
                 print(&mut out, context.format(), change, &args)?;
                 continue;
             };
-            let ran = run_command(program, arguments, change, &event_json(change, &args)).await;
+            let ran =
+                run_command(context, program, arguments, change, &event_json(change, &args)).await;
             ran.map_err(|failure| match is_initial {
                 true => failure.detail("to go on, begin again with --initial"),
                 false => failure
@@ -56,6 +66,14 @@ pub(super) async fn run(context: &CommandContext, args: WatchArgs) -> Result<(),
     Ok(())
 }
 
+/// Whether standard output is a pipe that was closed, as by `head`.
+fn is_reader_gone() -> bool {
+    let stdout = io::stdout();
+    let mut wanted = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
+    poll(&mut wanted, PollTimeout::ZERO).is_ok()
+        && wanted.iter().flat_map(PollFd::revents).any(|it| it.contains(PollFlags::POLLERR))
+}
+
 async fn begin(context: &CommandContext, args: &WatchArgs) -> Result<Watcher, Failure> {
     let keys = args.keys.selected()?;
     let call = context.client().watch(keys.clone()).since(Revision(args.rev));
@@ -68,6 +86,9 @@ async fn begin(context: &CommandContext, args: &WatchArgs) -> Result<Watcher, Fa
     };
     let watcher = call.with_progress().report_outages().await?;
     context.note(&format!("watching {keys} from revision {}", watcher.revision().0 + 1));
+    if args.keys.key.as_ref().is_some_and(|key| key.ends_with(b"/") || key.contains(&b'*')) {
+        context.note("that is one key; for all that begin so: --prefix, without a *");
+    }
     Ok(watcher)
 }
 
@@ -136,6 +157,7 @@ impl Drop for Running {
 }
 
 async fn run_command(
+    context: &CommandContext,
     program: &OsStr,
     arguments: &[OsString],
     change: &Change,
@@ -145,6 +167,14 @@ async fn run_command(
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).env("KVCTL_TYPE", type_name(change));
     command.env("KVCTL_REVISION", change.entry.mod_revision.to_string());
+    // A `kvctl` in the command asks the same cluster.
+    let addresses: Vec<&str> = context.servers().iter().map(|it| it.address.as_str()).collect();
+    match context.file() {
+        Some(file) => {
+            command.env("KVCTL_CONFIG", std::path::absolute(file)?).env_remove("KVCTL_ENDPOINTS")
+        }
+        None => command.env("KVCTL_ENDPOINTS", addresses.join(",")),
+    };
     // A variable cannot hold a zero byte.
     match key.contains(&0) {
         true => command.env("KVCTL_KEY", visible(key)),
@@ -153,12 +183,16 @@ async fn run_command(
     let mut running = Running(command.spawn().map_err(|error| {
         let code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
         Failure::new(Exit::OfCommand(code), format!("cannot run {name}: {error}"))
+            .detail("a line for a shell is written: -- sh -c 'LINE'")
     })?);
     if let Some(mut stdin) = running.0.stdin.take() {
         // The command need not read its input.
         let _ = stdin.write_all(format!("{event}\n").as_bytes()).await;
     }
     let status = running.0.wait().await?;
+    if status.signal() == Some(Signal::INT.as_raw()) {
+        tokio::time::sleep(INTERRUPT_DELAY).await;
+    }
     match status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1) {
         0 => Ok(()),
         code => Err(Failure::new(
