@@ -247,7 +247,7 @@ impl StoreModel {
                 self.counts.raises_after_writes += u64::from(current.0 > 0);
                 self.bounds.current = current.max(Revision(1));
                 self.bounds.raised_at = Some(self.bounds.current);
-                self.compact(self.bounds.current, self.next());
+                self.compact(self.bounds.current, Revision(current.0 + 1));
             }
             _ if raised_at.is_none() => return Applied::Rejected(Rejection::LevelTooLow),
             Action::Txn(txn) => return self.transact(txn, results),

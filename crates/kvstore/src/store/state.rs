@@ -206,12 +206,16 @@ fn execute_action(
         Action::RaiseLevel(raised) => {
             if *level < FeatureLevel::HISTORY && *raised >= FeatureLevel::HISTORY {
                 // As in etcd, an empty store is at revision 1, and 0 is no revision.
-                if keyspace.revision() == Revision(0) {
+                let start = if keyspace.revision() == Revision(0) {
                     keyspace.end_revision();
-                }
+                    // It has no changes, so none is missing.
+                    HistoryStart::at(keyspace.revision())
+                } else {
+                    HistoryStart::after(keyspace.revision())
+                };
                 // Servers that began from different snapshots know different parts of what was
                 // before this entry. So the history begins here, on all of them.
-                keyspace.begin_history(HistoryStart::after(keyspace.revision()));
+                keyspace.begin_history(start);
             }
             *level = (*level).max(*raised);
             Applied::Recorded
