@@ -22,12 +22,13 @@ pub mod refusals;
 pub(crate) mod retention;
 pub mod retirement;
 pub mod transfers;
+pub(crate) mod watches;
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 54] = [
+pub const INVARIANTS: [&str; 57] = [
     "a damaged frame is refused",
     "a healthy leader leads on",
     "a leader counts entries of its own term",
@@ -46,6 +47,8 @@ pub const INVARIANTS: [&str; 54] = [
     "a sound disk starts",
     "a transaction has one revision",
     "a transaction keeps its results",
+    "a watcher catches up",
+    "a watcher gets each revision once",
     "acknowledged is durable",
     "cold restart",
     "committed is durable",
@@ -69,6 +72,7 @@ pub const INVARIANTS: [&str; 54] = [
     "no start is counted twice",
     "one cluster",
     "one vote per term",
+    "progress is not ahead of an event",
     "service",
     "state machine safety",
     "the last configuration counts",

@@ -24,6 +24,7 @@ use crate::check::refusals::Refusals;
 use crate::check::retention::Retention;
 use crate::check::retirement::Retirement;
 use crate::check::transfers::Transfers;
+use crate::check::watches::WatchCounts;
 use crate::check::{Broken, Switches};
 
 use super::foreign_peers::ForeignPeer;
@@ -57,6 +58,7 @@ pub(super) struct Checks {
     transfers: Transfers,
     pub(super) model: StoreModel,
     pub(super) past: Past,
+    pub(super) watches: WatchCounts,
     pub(super) levels: Levels,
     pub(super) retention: Retention,
     /// How many servers were restarted with the newer program.

@@ -60,7 +60,8 @@ impl World {
         self.come_to_rest("everybody", &all)?;
         self.check_equal_states()?;
         self.start_cold(&all)?;
-        self.check_service("everybody after a cold start", &all)
+        self.check_service("everybody after a cold start", &all)?;
+        self.await_watchers()
     }
 
     /// Unharmed voters that are a quorum of every configuration that is in force or may soon be,

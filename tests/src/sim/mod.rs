@@ -11,7 +11,7 @@
 //! (`ending`), in which all must come to rest.
 //!
 //! `maintenance` has upgrades and what leaders propose by themselves, `workload` the transactions
-//! and the reads of the past.
+//! and the reads of the past, `watchers` the clients that follow changes.
 //!
 //! What happens in a run is data: `schedule` has its faults, requests and mishaps, `script` writes
 //! them down and reads them again, and `minimise` leaves out of a script what a failure does not
@@ -47,6 +47,7 @@ pub mod script;
 mod server;
 mod service;
 mod trace;
+mod watchers;
 mod wire;
 mod workload;
 mod world;

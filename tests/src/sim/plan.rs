@@ -58,6 +58,7 @@ pub(super) struct StorePlan {
     /// How long a minute of the wall clock takes.
     pub(super) minute_micros: u64,
     pub(super) page: PageBudget,
+    pub(super) watchers: usize,
 }
 
 impl StorePlan {
@@ -86,6 +87,7 @@ impl StorePlan {
             revisions_max: rng.pick(&[1, 10, 130, NEVER, NEVER, NEVER, NEVER]),
             minute_micros: rng.pick(&[SECOND / 2, 5 * SECOND]),
             page: PageBudget { steps: rng.pick(&[1, 3, 20]), bytes: rng.pick(&[1, 150, 2000]) },
+            watchers: rng.pick(&[0, 2, 3, 3]),
         }
     }
 

@@ -55,6 +55,8 @@ pub(super) enum Single {
     Upgrade,
     /// A request that needs the feature level, by its name.
     Request,
+    /// A watch, by its watcher and how many timers that has had.
+    Watcher,
 }
 
 impl RngStreams {

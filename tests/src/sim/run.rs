@@ -177,11 +177,12 @@ impl World {
         let tally = self.history.tally();
         let fault = |kind: &FaultKind| (kind.name(), self.fired.get(kind).copied().unwrap_or(0));
         let faults: BTreeMap<_, _> = FaultKind::ALL.iter().map(fault).collect();
+        let checks = self.checks.counts().into_iter().chain(self.checks.store_counts());
         RunResult {
             events: self.trace.events(),
             simulated_micros: self.now().0,
             faults,
-            checks: self.checks.counts().into_iter().chain(self.checks.store_counts()).collect(),
+            checks: checks.chain(self.checks.watches.named()).collect(),
             answered: tally.answered,
             unknown: tally.unknown,
             refused: tally.refused,

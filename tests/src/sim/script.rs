@@ -119,6 +119,7 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
         ("minute_micros", Number(&mut store.minute_micros)),
         ("page_steps", Number(&mut store.page.steps)),
         ("page_bytes", Number(&mut store.page.bytes)),
+        ("watchers", Count(&mut store.watchers)),
     ]);
     fields
 }
@@ -231,6 +232,7 @@ impl Script {
         let Plan { network, disk, store, .. } = &self.plan;
         let are_few = (1..=SERVERS_MAX).contains(servers)
             && *clients <= CLIENTS_MAX
+            && store.watchers <= CLIENTS_MAX
             && (1..=KEYS_MAX).contains(&place(*keys));
         if !are_few || *founders == 0 || founders > servers || *clients_per_session == 0 {
             return Err("there cannot be so many servers, clients or keys".into());

@@ -234,6 +234,9 @@ impl World {
         server: usize,
         completion: Completion<Applied>,
     ) -> Result<(), Broken> {
+        if self.complete_watch(server, &completion) {
+            return Ok(());
+        }
         let now = Duration::from_micros(self.servers[server].clock.shown());
         let Some(process) = &mut self.servers[server].process else { return Ok(()) };
         if process.maintenance.as_mut().is_some_and(|it| it.on_completion(&completion, now)) {

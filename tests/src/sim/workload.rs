@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use kvstore::store::txn::{Comparison, Operand, Relation, Transaction, TxnOperation};
+use kvstore::store::watch::WatchFilter;
 use kvstore::store::{Action, Keys, Revision};
 use kvstore::wire::request::{Content, Order};
 use wal::sim_disk::Random;
@@ -50,6 +51,19 @@ impl World {
             }
             _ => return None,
         })
+    }
+
+    /// Draws what a watch selects, and its first revision; `None` is now.
+    pub(super) fn draw_watch(&self, mut rng: Random) -> (WatchFilter, Option<Revision>) {
+        let (puts, deletes) = rng.pick(&[(true, true), (true, true), (true, false), (false, true)]);
+        let previous = rng.permille(500);
+        let mut draw = Draw { rng, model: &self.checks.model, key_count: self.plan.keys };
+        let first = match draw.rng.below(8) {
+            0..=2 => None,
+            3 => Some(Revision(draw.model.bounds().current.0 + draw.rng.between(2, 10))),
+            _ => Some(draw.revision().max(Revision(1))),
+        };
+        (WatchFilter { keys: draw.keys(), puts, deletes, previous }, first)
     }
 }
 

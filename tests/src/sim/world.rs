@@ -25,6 +25,7 @@ use super::schedule::{PlannedFault, Schedule};
 use super::script::Script;
 use super::server::{Asked, Server, StartProgress, address, name_of};
 use super::trace::Trace;
+use super::watchers::Watchers;
 
 /// Something that happens at a moment.
 pub(super) enum Happening {
@@ -75,6 +76,8 @@ pub(super) enum Happening {
     Request { server: usize, asked: Asked, what: Sent },
     /// An answer reaches a client.
     Answered { asked: Asked, answer: Answer },
+    /// A watcher's pause, wait or answer comes to its end.
+    Watcher { watcher: usize, timer: u64 },
 }
 
 /// Everything.
@@ -88,6 +91,7 @@ pub(super) struct World {
     pub(super) clients: Vec<Client>,
     /// What the first few clients share, the next few, and so on.
     pub(super) sessions: Vec<Session>,
+    pub(super) watchers: Watchers,
     pub(super) history: History,
     pub(super) checks: Checks,
     pub(super) trace: Trace,
@@ -155,6 +159,7 @@ impl World {
             network: Network::default(),
             clients: (0..plan.clients).map(|_| Client::new(plan.reads_anywhere_permille)).collect(),
             sessions: (0..plan.clients).map(|_| Session::default()).collect(),
+            watchers: Watchers::default(),
             history: History::default(),
             checks: Checks::new(&plan),
             trace: Trace::new(watch == Watch::Story),
@@ -263,6 +268,7 @@ impl World {
             }
             Happening::Request { server, asked, what } => self.on_request(server, asked, what),
             Happening::Answered { asked, answer } => self.on_answered(asked, &answer),
+            Happening::Watcher { watcher, timer } => self.on_watcher_timer(watcher, timer),
         }
     }
 
@@ -441,6 +447,7 @@ impl World {
         }
         self.dial_for_snapshots(server, outbox.wanted);
         self.look_at(server)?;
+        self.serve_watchers(server)?;
         match result {
             Ok(deadline) => {
                 self.wake_at(server, deadline.max(now + stood_still.max(1)));
@@ -505,10 +512,9 @@ impl World {
                 node::Event::MembersChanged { index, configuration } => {
                     budget.note(process.node(), *index, configuration);
                     have_changed = true;
-                    let leads = process.leads();
-                    is_ending |= leads && !configuration.is_joint();
+                    is_ending |= process.leads() && !configuration.is_joint();
                     // Each change begins with one joint configuration, at its leader.
-                    begun_changes += u64::from(configuration.is_joint() && leads);
+                    begun_changes += u64::from(configuration.is_joint() && process.leads());
                 }
                 node::Event::TransferBegun { .. } => begun_changes += 1,
                 node::Event::SnapshotInstalled { .. } => has_installed = true,
@@ -525,6 +531,7 @@ impl World {
             self.end_a_reign(server);
         }
         if has_installed {
+            self.count_watchers_at_install(server);
             self.may_lose_power_with_a_snapshot(server);
         }
         if have_changed {
