@@ -215,7 +215,10 @@ impl World {
     fn may_all_move(&self) -> bool {
         let is_well = |member: Member| {
             let server = &self.servers[number_of(member.id)];
-            !self.budget.is_harmed(member) && server.member() == member && server.process.is_some()
+            !self.budget.is_harmed(member)
+                && server.member() == member
+                && server.process.is_some()
+                && server.disk.disk().list().is_ok()
         };
         self.budget.in_force().all(|it| !it.is_joint() && it.members().all(is_well))
     }
@@ -225,6 +228,11 @@ impl World {
         let member = self.servers[server].member();
         let is_well = self.budget.contains(member) && !self.budget.is_harmed(member);
         if self.servers[server].process.is_none() || !is_well {
+            return Ok(());
+        }
+        // Its power may have gone since its last turn.
+        self.servers[server].disk.clear_faults();
+        if self.servers[server].disk.disk().list().is_err() {
             return Ok(());
         }
         let now = self.now();
