@@ -23,8 +23,8 @@ async fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Each watcher has a connection of its own, to the servers in turn. Times count from when a put was
-/// due, which its key says.
+/// Each watcher has a connection of its own, to the servers in turn. Times count from when a put
+/// was due, which its key says.
 async fn measure(endpoints: &str, count: usize) -> Result<(), Failure> {
     let mut watchers = Vec::new();
     for address in endpoints.split(',').cycle().take(count) {

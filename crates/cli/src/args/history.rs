@@ -79,13 +79,13 @@ pub(crate) struct WatchArgs {
     /// With the value before each change
     #[arg(long, alias = "prev-kv")]
     pub(crate) prev: bool,
-    /// Only changes of this type
+    /// Only changes of this type; --initial still gives all keys
     #[arg(long, value_name = "TYPE", value_enum)]
     pub(crate) only: Option<EventType>,
     /// While nothing happens, print every two seconds up to which revision all was seen
     #[arg(long, alias = "progress-notify")]
     pub(crate) progress: bool,
-    /// End after so many events
+    /// End after so many events, be it within a revision
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
     /// A command to run for each event

@@ -8,10 +8,13 @@ use crate::store::{HistoryPosition, Keys, Revision};
 use crate::wire::Consistency;
 use crate::wire::query::StoreAnswer;
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// What a request for a page may take. One server gets a third of it, and waits half of that.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// While events come, a server must show so often that it is up to date.
+const CONFIRM_EVERY: Duration = Duration::from_secs(2);
 
 /// Between a request that has failed and the next.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -63,8 +66,8 @@ impl Watch {
         self
     }
 
-    /// The first [`Events`] have the present keys as puts, even if there are none; the changes follow
-    /// without a gap. Not together with [`since`](Watch::since).
+    /// The first [`Events`] have the present keys as puts, even if there are none; the changes
+    /// follow without a gap. Not together with [`since`](Watch::since).
     pub fn initial(mut self) -> Watch {
         self.initial = true;
         self
@@ -83,8 +86,8 @@ impl Watch {
         self
     }
 
-    /// After about two seconds without an event, gives [`Events`] without changes: the watcher has
-    /// seen everything up to their revision.
+    /// Every two to four seconds without an event, gives [`Events`] without changes: the watcher
+    /// has seen everything up to their revision.
     pub fn with_progress(mut self) -> Watch {
         self.progress = true;
         self
@@ -114,8 +117,8 @@ impl Watch {
         let initial = if self.initial { Some(self.present_keys().await?) } else { None };
         let after_initial = initial.as_ref().map(|it| Revision(it.revision.0.saturating_add(1)));
         let buffer = WatchBuffer::new(after_initial.or(self.since).unwrap_or(now));
-        let consistency = Consistency::Stale;
-        Ok(Watcher { call: self, initial, buffer, consistency, request: None })
+        let (consistency, confirmed) = (Consistency::Linearizable, Instant::now());
+        Ok(Watcher { call: self, initial, buffer, consistency, confirmed, request: None })
     }
 
     async fn present_keys(&self) -> Result<Events, Error> {
@@ -163,8 +166,9 @@ pub struct Watcher {
     initial: Option<Events>,
     buffer: WatchBuffer,
     /// Of the next request. Every server's history is a beginning of the true one, so a server must
-    /// prove that it is up to date only when it has nothing to say.
+    /// prove that it is up to date only when it has nothing to say, and now and then.
     consistency: Consistency,
+    confirmed: Instant,
     /// The request under way. It is kept here so that the future of `next` may be dropped.
     request: Option<Pending<WatchPage>>,
 }
@@ -175,8 +179,8 @@ impl Watcher {
     ///
     /// # Errors
     /// [`Compacted`](ErrorKind::Compacted): the history does not reach back to the watcher; begin
-    /// again with [`initial`](Watch::initial). Or no server of the cluster can be reached and another
-    /// cluster answers in its place, as after a restore.
+    /// again with [`initial`](Watch::initial). Or no server of the cluster can be reached and
+    /// another cluster answers in its place, as after a restore.
     pub async fn next(&mut self) -> Result<Events, Error> {
         if let Some(initial) = self.initial.take() {
             return Ok(initial);
@@ -194,16 +198,22 @@ impl Watcher {
             let answer = self.request.get_or_insert_with(ask).await;
             self.request = None;
             let asked = std::mem::replace(&mut self.consistency, Consistency::Linearizable);
+            let is_confirmed = asked == Consistency::Linearizable;
+            if is_confirmed {
+                self.confirmed = Instant::now();
+            }
             match answer {
                 Ok(page) if page.items.is_empty() => {
                     self.buffer.push(page);
-                    if self.call.progress && !self.buffer.has_events() {
+                    if self.call.progress && is_confirmed && !self.buffer.has_events() {
                         return Ok(Events { revision: self.revision(), changes: Vec::new() });
                     }
                 }
                 Ok(page) => {
                     self.buffer.push(page);
-                    self.consistency = Consistency::Stale;
+                    if self.confirmed.elapsed() < CONFIRM_EVERY {
+                        self.consistency = Consistency::Stale;
+                    }
                 }
                 Err(error) => self.recover(error, asked).await?,
             }
@@ -225,7 +235,8 @@ impl Watcher {
         if self.call.outages && error.is_retryable() { Err(error) } else { Ok(()) }
     }
 
-    /// The revision up to which all changes were returned; at first, that before the watch.
+    /// The revision up to which all changes were returned; at first, that before the watch. With
+    /// [`initial`](Watch::initial) that is the revision of the keys which are still to be taken.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.buffer.delivered()

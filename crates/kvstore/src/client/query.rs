@@ -51,11 +51,12 @@ impl Client {
         Call::new(&self.inner, CallKind::Read(watch), self.inner.timeout(timeout)?).run().await
     }
 
-    /// Whether the latest dial to a server has shown that another cluster or program is there.
+    /// Whether another cluster or program has answered at most of the known addresses.
     pub(crate) fn has_met_other_cluster(&self) -> bool {
         let pool = &self.inner.pool;
-        (0..pool.endpoints().len())
-            .any(|at| pool.last_failure(at).is_some_and(|it| it.is_permanent()))
+        let known = pool.endpoints().len();
+        let failures = (0..known).filter_map(|at| pool.last_failure(at));
+        failures.filter(|failure| failure.is_permanent()).count() > known / 2
     }
 
     /// Asks one server about feature levels and its history.

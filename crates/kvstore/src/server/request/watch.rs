@@ -1,6 +1,7 @@
 //! Watches. Each request is a read of one page, which waits here until there is an event or its
 //! time is over. The waiting ones are answered together, in rounds: equal pages are encoded once,
-//! and a long round is followed by a pause, so watchers get larger pages and writes keep their rate.
+//! and a long round is followed by a pause, so watchers get larger pages and writes keep their
+//! rate.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -35,8 +36,8 @@ const SLICE_MAX: Duration = Duration::from_millis(2);
 const PAUSE_FOR_ANSWER: Duration = Duration::from_micros(100);
 const PAUSE_MAX: Duration = Duration::from_millis(40);
 
-/// The pause for each watcher that the round has only looked at.
-const PAUSE_FOR_LOOK: Duration = Duration::from_micros(2);
+/// For a watcher that got no answer, the pause is so many times what the look for events took.
+const LOOK_FACTOR: u32 = 4;
 
 /// The answers of one slice of a round, by what was asked.
 type EncodedPages = BTreeMap<(HistoryPosition, WatchFilter), Bytes>;
@@ -91,10 +92,11 @@ impl Server {
         let (reader, mut pages) = (view.watch_reader(watches.recent_from), EncodedPages::new());
         let slice_end = Instant::now() + SLICE_MAX;
         while let Some(key) = self.requests.watches.next_in_round() {
+            let begun = Instant::now();
             let is_over = self.serve_watch(key, &reader, &mut pages, now);
             let watches = &mut self.requests.watches;
             watches.waiting.extend((!is_over).then_some(key));
-            let pause = if is_over { PAUSE_FOR_ANSWER } else { PAUSE_FOR_LOOK };
+            let pause = if is_over { PAUSE_FOR_ANSWER } else { begun.elapsed() * LOOK_FACTOR };
             (watches.pause, watches.ended) = (PAUSE_MAX.min(watches.pause + pause), Instant::now());
             if watches.ended >= slice_end {
                 break;

@@ -7,8 +7,8 @@ use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::{HistoryPosition, PageBudget, Revision};
 use std::collections::BTreeSet;
 
-/// Reads pages for many watchers from one view. Most of them wait at the end of the history for keys
-/// that were not written, so it first asks which keys the latest revisions have changed.
+/// Reads pages for many watchers from one view. Most of them wait at the end of the history for
+/// keys that were not written, so it first asks which keys the latest revisions have changed.
 #[derive(Debug)]
 pub struct WatchReader<'a> {
     view: &'a View,
@@ -36,8 +36,8 @@ impl WatchReader<'_> {
         HistoryPosition::start_of(self.view.keyspace.next_revision())
     }
 
-    /// The page that begins at a position. Beyond the end it is empty, and the watcher stays where it
-    /// is: it may come from a server that is further.
+    /// The page that begins at a position. Beyond the end it is empty, and the watcher stays where
+    /// it is: it may come from a server that is further.
     ///
     /// # Errors
     /// The position is compacted.
