@@ -5,7 +5,8 @@ use std::error::Error;
 use std::time::Duration;
 
 use kvstore::{Client, Keys, Watcher};
-use tokio::task::JoinSet;
+use tokio::runtime::Builder;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
 
 const PREFIX: &str = "bench/watch/";
@@ -32,6 +33,21 @@ async fn measure(endpoints: &str, count: usize) -> Result<(), Failure> {
     }
     let (kv, begun) = (Client::connect(endpoints)?, Instant::now());
     let reads: JoinSet<_> = watchers.into_iter().map(|watcher| read(watcher, begun)).collect();
+    // On a thread of its own, or it would wait behind the watchers of this process.
+    let writer =
+        move || Builder::new_current_thread().enable_all().build()?.block_on(write(kv, begun));
+    let (puts, rate) = spawn_blocking(writer).await??;
+    let events = reads.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
+    println!(
+        "{count} watchers: {rate:.0} puts/s; puts {}; events {}",
+        summary(puts),
+        summary(events)
+    );
+    Ok(())
+}
+
+/// Returns how long each put took, and how many were done in a second.
+async fn write(kv: Client, begun: Instant) -> Result<(Vec<f32>, f64), Failure> {
     let mut puts = JoinSet::new();
     for number in 0..PUTS {
         let due = begun + INTERVAL * number;
@@ -43,13 +59,7 @@ async fn measure(endpoints: &str, count: usize) -> Result<(), Failure> {
     }
     let puts = puts.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let rate = f64::from(PUTS) / begun.elapsed().as_secs_f64();
-    let events = reads.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
-    println!(
-        "{count} watchers: {rate:.0} puts/s; puts {}; events {}",
-        summary(puts),
-        summary(events)
-    );
-    Ok(())
+    Ok((puts, rate))
 }
 
 async fn read(mut watcher: Watcher, begun: Instant) -> Result<Vec<f32>, Failure> {
