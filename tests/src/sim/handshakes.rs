@@ -271,9 +271,14 @@ impl World {
 
     /// A dial takes as long as a frame there and one back.
     fn plan_proof(&mut self, micros: u64, way: ConnectionKey, number: u64) {
-        let mut delay = || network::delay(&self.schedule.network, &mut self.rng.frame);
-        let micros = micros + delay() + delay();
-        self.plan_in(micros, Happening::Prove { way, number });
+        let round_trip = |plan, rng: &mut _| network::delay(plan, rng) + network::delay(plan, rng);
+        let (plan, calm_plan) = (self.schedule.network, self.schedule.network.calm());
+        let calm = round_trip(&calm_plan, &mut self.rng.frame.clone());
+        let delay = round_trip(&plan, &mut self.rng.frame);
+        if delay != calm {
+            self.note_mishap_now();
+        }
+        self.plan_in(micros + delay, Happening::Prove { way, number });
     }
 
     /// A server dials one that has introduced itself, where that should listen.
