@@ -107,7 +107,7 @@ fn holds(state: &State, Comparison { keys, relation, operand }: &Comparison) -> 
 
 fn execute(state: &mut State, operation: &TxnOperation, revision: u64) -> Found {
     match operation {
-        TxnOperation::Set { key, value } => {
+        TxnOperation::Set { key, value, .. } => {
             let new = Entry { key: key.clone(), create_revision: revision, ..Entry::default() };
             let entry = state.entry(key.clone()).or_insert(new);
             (entry.value, entry.mod_revision) = (value.clone(), revision);

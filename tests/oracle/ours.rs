@@ -55,7 +55,7 @@ impl System for Ours {
 
 async fn ask(kv: &Client, step: Step) -> Result<Answer, Error> {
     Ok(match step {
-        Step::Write(TxnOperation::Set { key, value }) => {
+        Step::Write(TxnOperation::Set { key, value, .. }) => {
             Answer::single(kv.set(key, value).await?.revision.0, Found::Set)
         }
         Step::Write(delete) => {
@@ -111,13 +111,13 @@ fn compare(Comparison { keys, relation, operand }: Comparison) -> Compare {
         Operand::Version(version) => Compare::version(keys, relation, version),
         Operand::CreateRevision(revision) => Compare::create_revision(keys, relation, revision),
         Operand::ModRevision(revision) => Compare::mod_revision(keys, relation, revision),
-        Operand::Lease(lease) => Compare::lease(keys, relation, lease),
+        Operand::Lease(lease) => Compare::lease(keys, relation, kvstore::LeaseId::new(lease)),
     }
 }
 
 fn op(operation: TxnOperation) -> Op {
     match operation {
-        TxnOperation::Set { key, value } => Op::set(key, value),
+        TxnOperation::Set { key, value, .. } => Op::set(key, value).into(),
         TxnOperation::Delete(keys) => Op::delete(keys),
         TxnOperation::Get { keys, order, content, limit } => {
             let get = limit.into_iter().fold(Op::get(keys), kvstore::GetOp::limit);

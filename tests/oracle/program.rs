@@ -79,6 +79,7 @@ impl Program {
             230..350 => Step::Read(self.get(), Some(self.revision(&readable))),
             350..352 => Step::Compact(self.revision(&readable)),
             _ => Step::Txn(Transaction {
+                fences: Vec::new(),
                 comparisons: self.some(2, |program| program.comparison(*readable.end())),
                 then: self.some(6, Program::operation),
                 otherwise: self.some(3, Program::operation),
@@ -122,7 +123,11 @@ impl Program {
     }
 
     fn set(&mut self) -> TxnOperation {
-        TxnOperation::Set { key: self.key(), value: self.value() }
+        TxnOperation::Set {
+            key: self.key(),
+            value: self.value(),
+            lease: kvstore::store::SetLease::None,
+        }
     }
 
     fn get(&mut self) -> TxnOperation {

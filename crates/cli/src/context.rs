@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use kvstore::client::Redirect;
 use kvstore::config::{Config, Source, parse_address};
-use kvstore::{Client, Endpoint, Revision};
+use kvstore::{Client, Endpoint, Fence, Revision};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::Value;
 
@@ -57,6 +57,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(crate) struct CommandContext {
     client: Client,
+    fences: Vec<Fence>,
     servers: Vec<ServerAddress>,
     /// The configuration file that lists them; `None` where it was not asked.
     file: Option<PathBuf>,
@@ -87,6 +88,7 @@ impl CommandContext {
         let client = connect(&servers, cluster.clone(), global.timeout, redirect)?;
         Ok(CommandContext {
             client,
+            fences: Vec::new(),
             servers,
             file,
             cluster,
@@ -147,6 +149,18 @@ impl CommandContext {
     pub(crate) fn printing(mut self, format: Format) -> CommandContext {
         self.format = format;
         self
+    }
+
+    /// The same session, whose writes happen only while these fences hold.
+    pub(crate) fn fenced(&self, fences: Vec<Fence>) -> CommandContext {
+        let client =
+            fences.iter().fold(self.client.clone(), |client, it| client.fenced(it.clone()));
+        CommandContext { client, fences, ..self.clone() }
+    }
+
+    /// The fences of its writes.
+    pub(crate) fn fences(&self) -> &[Fence] {
+        &self.fences
     }
 
     /// The client.

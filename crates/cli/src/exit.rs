@@ -31,6 +31,8 @@ pub(crate) enum Exit {
     Damaged,
     /// A log ends with a write that is not whole, and is whole otherwise.
     Torn,
+    /// A lease or a lock is lost, or a fence does not hold.
+    LeaseLost,
     /// The history does not reach back to the revision.
     Compacted,
     /// The time given was not enough; nothing was changed.
@@ -43,7 +45,7 @@ pub(crate) enum Exit {
 
 impl Exit {
     /// Every code of its own, in the order of its number.
-    pub(crate) const ALL: [Exit; 15] = [
+    pub(crate) const ALL: [Exit; 16] = [
         Exit::Ok,
         Exit::Unexpected,
         Exit::Usage,
@@ -56,6 +58,7 @@ impl Exit {
         Exit::ElseRan,
         Exit::Damaged,
         Exit::Torn,
+        Exit::LeaseLost,
         Exit::Compacted,
         Exit::TimedOut,
         Exit::Interrupted,
@@ -77,6 +80,7 @@ impl Exit {
             Exit::ElseRan => 9,
             Exit::Damaged => 10,
             Exit::Torn => 11,
+            Exit::LeaseLost => 12,
             Exit::Compacted => 13,
             Exit::TimedOut => 124,
             Exit::Interrupted => 130,
@@ -100,6 +104,7 @@ impl Exit {
             Exit::ElseRan => "else_ran",
             Exit::Damaged => "damaged",
             Exit::Torn => "torn",
+            Exit::LeaseLost => "lease_lost",
             Exit::Compacted => "compacted",
             Exit::TimedOut => "timed_out",
             Exit::Interrupted => "interrupted",
@@ -115,7 +120,7 @@ impl Exit {
             Exit::Unexpected => "something that has no code of its own",
             Exit::Usage => "arguments or configuration make no sense",
             Exit::Unreachable => "no server could be reached; nothing was sent",
-            Exit::NotFound => "the key does not exist",
+            Exit::NotFound => "the key or the lease does not exist",
             Exit::ConditionFailed => "the condition did not hold; nothing was written",
             Exit::Refused => "a server refused; nothing happened",
             Exit::NoLeader => "servers answered, but no leader was found among them",
@@ -123,8 +128,9 @@ impl Exit {
             Exit::ElseRan => "the conditions did not hold, and `else` ran (txn)",
             Exit::Damaged => "data on disk is damaged",
             Exit::Torn => "a log ends with a write that is not whole (wal verify)",
+            Exit::LeaseLost => "a lease or a lock is lost, or a fence does not hold",
             Exit::Compacted => "the history does not reach back to the revision",
-            Exit::TimedOut => "the time given was not enough for a read",
+            Exit::TimedOut => "the time given was not enough for a read, or for a lock",
             Exit::Interrupted => "ended by Ctrl-C, or by the end of its terminal",
             Exit::OfCommand(_) => "the command behind -- has failed",
         }
@@ -159,6 +165,7 @@ mod tests {
                 (9, "else_ran"),
                 (10, "damaged"),
                 (11, "torn"),
+                (12, "lease_lost"),
                 (13, "compacted"),
                 (124, "timed_out"),
                 (130, "interrupted"),

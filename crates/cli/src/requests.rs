@@ -192,6 +192,7 @@ impl From<Error> for Failure {
             ErrorKind::Unknown => Exit::Unknown,
             ErrorKind::TimedOut => Exit::TimedOut,
             ErrorKind::Compacted => Exit::Compacted,
+            ErrorKind::LeaseLost => Exit::LeaseLost,
             _ => Exit::Unexpected,
         };
         let failure = Failure::new(exit, error.to_string());

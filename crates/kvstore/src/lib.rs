@@ -56,6 +56,11 @@ pub mod client;
 mod codec;
 mod compat;
 pub mod config;
+#[doc(hidden)]
+pub mod holder;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod lease_timers;
 #[cfg(feature = "server")]
 mod machine;
 #[cfg(feature = "server")]
@@ -73,15 +78,15 @@ pub mod testing;
 pub mod wire;
 
 #[cfg(feature = "client")]
-#[doc(hidden)]
-pub use api::Cluster;
-#[cfg(feature = "client")]
 pub use api::{
     AtRevision, Change, ChangeKind, Client, ClientBuilder, Compact, Compare, Count, Cursor, Delete,
     DeletePrefix, Deleted, Error, ErrorKind, Events, Get, GetOp, History, HistoryStream, IntoBytes,
-    IntoRange, KeyValue, List, ListStream, Op, OpResult, Page, Set, Txn, TxnResponse, Watch,
-    Watcher, Written, blocking,
+    IntoRange, KeyValue, LeaseCall, LeaseGuard, LeaseInfo, List, ListStream, Lock, LockGuard,
+    Observer, Op, OpResult, Page, Set, SetOp, Txn, TxnResponse, Watch, Watcher, Written, blocking,
 };
+#[cfg(feature = "client")]
+#[doc(hidden)]
+pub use api::{Cluster, holder_clock};
 #[cfg(feature = "client")]
 pub use client::{Endpoint, RequestId};
 #[cfg(feature = "server")]
@@ -93,4 +98,4 @@ pub use machine::read_summary;
 #[doc(hidden)]
 pub use snapshot_keys::read_keys;
 pub use store::txn::Relation;
-pub use store::{Keys, Revision};
+pub use store::{Fence, Keys, LeaseId, ParseFenceError, ParseLeaseIdError, Revision};

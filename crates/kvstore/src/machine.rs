@@ -89,6 +89,7 @@ impl StateMachine for Store {
             Body::Operation(operation) => !matches!(operation, Operation::Set { .. }),
             Body::Action(action) => match &*action {
                 Action::Txn(txn) => txn.only_deletes(),
+                Action::Grant(..) => false,
                 _ => true,
             },
         })

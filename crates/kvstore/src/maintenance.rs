@@ -1,6 +1,6 @@
-//! What a leader proposes by itself: a higher feature level, the minute in which clients write, and
-//! compactions of the history. This is how time enters the store. Nothing here reads a clock, so
-//! the simulator runs the same code as a server.
+//! What a leader proposes by itself: a higher feature level, the minute in which clients write,
+//! compactions of the history, and expiries of leases. This is how time enters the store. Nothing
+//! here reads a clock, so the simulator runs the same code as a server.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,15 +10,17 @@ use raft::node::{FollowerStatus, Index, Node, Payload, ProgressState, RoleName, 
 use raft::replica::{Completion, Token};
 
 use crate::config::HistoryConfig;
+use crate::lease_timers::LeaseTimers;
 use crate::peer_identity::KnownPeers;
-use crate::store::{Action, Applied, FeatureLevel, HistorySize, Revision, Store};
+use crate::store::{Action, Applied, FeatureLevel, Grant, HistorySize, Revision, Store};
 
 // No request has these tokens.
 const LEVEL: Token = Token(u64::MAX - 1);
 const MINUTE: Token = Token(u64::MAX - 2);
 const COMPACTION: Token = Token(u64::MAX - 3);
+const EXPIRY: Token = Token(u64::MAX - 4);
 
-/// After a refusal, a level or a compaction is not proposed again for so long.
+/// After a refusal, a level, a compaction or an expiry is not proposed again for so long.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Limits are kept within this fraction, so that compactions are rare.
@@ -48,7 +50,11 @@ pub struct LeaderState<'a> {
 #[derive(Debug, Default)]
 pub struct Maintenance {
     config: HistoryConfig,
+    heartbeat: Duration,
     term: Term,
+    lease_timers: LeaseTimers,
+    /// Expiries that are proposed, and whose outcome is not known yet.
+    open_expiries: usize,
     is_raising_level: bool,
     is_compacting: bool,
     retry_at: Duration,
@@ -71,20 +77,34 @@ pub fn has_applied_own_term(node: &Node) -> bool {
 }
 
 impl Maintenance {
-    /// For a server with these limits of the history.
+    /// For a server with these limits of the history, and this interval between heartbeats.
     #[must_use]
-    pub fn new(config: HistoryConfig) -> Maintenance {
-        Maintenance { config, ..Maintenance::default() }
+    pub fn new(config: HistoryConfig, heartbeat: Duration) -> Maintenance {
+        let lease_timers = LeaseTimers::new(heartbeat);
+        Maintenance { config, heartbeat, lease_timers, ..Maintenance::default() }
     }
 
-    /// What is to be proposed in front of the inputs of the next turn.
+    /// Forgets what was of an earlier term. False if this server does not lead.
+    fn enter_term(&mut self, node: &Node) -> bool {
+        let leads = node.role() == RoleName::Leader;
+        if leads && self.term != node.term() {
+            *self =
+                Maintenance { term: node.term(), ..Maintenance::new(self.config, self.heartbeat) };
+        }
+        leads
+    }
+
+    /// The timers of leases, if this server leads and has applied an entry of its own term.
+    pub fn lease_timers(&mut self, node: &Node) -> Option<&mut LeaseTimers> {
+        (self.enter_term(node) && has_applied_own_term(node)).then_some(&mut self.lease_timers)
+    }
+
+    /// What is to be proposed in front of the inputs of the next turn. No message may come before
+    /// them: an expiry is right only in the term that measured its time.
     pub fn proposals(&mut self, state: &LeaderState<'_>) -> Vec<Input> {
         let mut proposals = Vec::new();
-        if state.node.role() != RoleName::Leader {
+        if !self.enter_term(state.node) {
             return proposals;
-        }
-        if self.term != state.node.term() {
-            *self = Maintenance { term: state.node.term(), ..Maintenance::new(self.config) };
         }
         let mut propose = |token, action: Action| {
             proposals.push(Input::Propose(token, Payload::new(action.to_bytes(None))));
@@ -95,15 +115,18 @@ impl Maintenance {
             self.is_raising_level = true;
             propose(LEVEL, Action::RaiseLevel(FeatureLevel::SUPPORTED));
         }
+        let expired = if is_ready { self.expired_leases(state) } else { Vec::new() };
+        let has_writes = || state.inputs.iter().any(|it| matches!(it, Input::Propose(..)));
         if self.required_level(state.store) >= FeatureLevel::HISTORY
             && self.marked_minute != Some(state.minute)
-            && (raises_level || state.inputs.iter().any(|it| matches!(it, Input::Propose(..))))
+            && (raises_level || !expired.is_empty() || has_writes())
             // In front of a level that is still among the inputs, the store would reject the mark.
             && !state.inputs.iter().any(|it| matches!(it, Input::Propose(LEVEL, _)))
         {
             self.marked_minute = Some(state.minute);
             propose(MINUTE, Action::MarkMinute(state.minute));
         }
+        expired.into_iter().for_each(|grant| propose(EXPIRY, Action::Expire(grant)));
         if is_ready
             && !self.is_compacting
             && let Some(action) = self.compaction(state)
@@ -130,6 +153,7 @@ impl Maintenance {
         match token {
             LEVEL => self.is_raising_level = false,
             COMPACTION => self.is_compacting = false,
+            EXPIRY => self.open_expiries = self.open_expiries.saturating_sub(1),
             MINUTE => {}
             _ => return false,
         }
@@ -137,6 +161,17 @@ impl Maintenance {
             (self.retry_at, self.marked_minute) = (now + RETRY_AFTER, None);
         }
         true
+    }
+
+    /// Lets the time of leases pass, and returns those whose expiry is to be proposed now.
+    fn expired_leases(&mut self, state: &LeaderState<'_>) -> Vec<Grant> {
+        self.lease_timers.advance(state.store.leases(), state.now);
+        if self.open_expiries > 0 {
+            return Vec::new();
+        }
+        let expired = self.lease_timers.take_expired(state.store.leases());
+        self.open_expiries = expired.len();
+        expired
     }
 
     /// The compaction that is due, if any is.

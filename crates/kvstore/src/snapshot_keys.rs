@@ -2,12 +2,9 @@
 
 use std::io::{self, Read};
 
-use bytes::Bytes;
-
 use crate::api::KeyValue;
 use crate::machine::each_record;
-use crate::store::{EntryRef, SnapshotCounter};
-use crate::wire::response::Entry;
+use crate::store::{KeyVersion, SnapshotCounter};
 
 /// Calls `visit` for each key with this prefix in the state of a snapshot, in ascending order.
 ///
@@ -20,10 +17,7 @@ pub fn read_keys(
 ) -> io::Result<()> {
     let mut counter = SnapshotCounter::default();
     each_record(input, |record| match counter.take_key(record).map_err(io::Error::other)? {
-        Some(EntryRef { key, value, state }) if key.starts_with(prefix) => {
-            let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-            visit(Entry { key, value, state }.into())
-        }
+        Some(entry) if entry.key.starts_with(prefix) => visit(KeyVersion::from(entry).into()),
         _ => Ok(()),
     })?;
     counter.finish().map(drop).map_err(io::Error::other)

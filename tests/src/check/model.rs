@@ -44,7 +44,7 @@ impl Bounds {
     /// The feature level of the store.
     #[must_use]
     pub fn level(&self) -> FeatureLevel {
-        self.raised_at.map_or(FeatureLevel::BASE, |_| FeatureLevel::HISTORY)
+        self.raised_at.map_or(FeatureLevel::BASE, |_| FeatureLevel::SUPPORTED)
     }
 }
 
@@ -253,6 +253,9 @@ impl StoreModel {
             Action::Txn(txn) => return self.transact(txn, results),
             Action::Compact(at) => return self.compact(*at, *at),
             Action::CompactThrough(at) => return self.compact(*at, Revision(at.0 + 1)),
+            Action::Grant(..) | Action::Revoke(_) | Action::Expire(_) => {
+                unreachable!("no simulated client has a lease")
+            }
             Action::MarkMinute(minute) => {
                 self.counts.minutes += 1;
                 self.minute = Some(*minute);
@@ -317,8 +320,8 @@ impl StoreModel {
 
     fn run(&mut self, operation: &TxnOperation) -> OperationResult {
         match operation {
-            TxnOperation::Set { key, value } => {
-                OperationResult::Set(self.set(key.clone(), value.clone()))
+            TxnOperation::Set { key, value, .. } => {
+                OperationResult::Set(self.set(key.clone(), value.clone()), None)
             }
             TxnOperation::Delete(keys) => {
                 let count = self.delete(keys);
@@ -363,7 +366,7 @@ impl StoreModel {
             mod_revision: self.next(),
             version: before.map_or(1, |it| it.version + 1),
         };
-        self.record(KeyVersion { state, key, value });
+        self.record(KeyVersion { state, key, value, lease: None });
         state
     }
 
@@ -371,7 +374,7 @@ impl StoreModel {
         let found: Vec<Bytes> = self.range(keys, self.next()).map(|it| it.key.clone()).collect();
         let (count, state) = (found.len(), KeyState { mod_revision: self.next(), ..MISSING });
         for key in found {
-            self.record(KeyVersion { state, key, value: Bytes::new() });
+            self.record(KeyVersion { state, key, value: Bytes::new(), lease: None });
         }
         count as u64
     }

@@ -431,7 +431,8 @@ impl Server {
         if !plan.disk.is_beside {
             driver.replica_mut().set_disk_timer(self.disk_timer());
         }
-        let maintenance = (!self.is_old).then(|| Maintenance::new(plan.store.history()));
+        let heartbeat = TICK * Config::TICKS_PER_HEARTBEAT;
+        let maintenance = (!self.is_old).then(|| Maintenance::new(plan.store.history(), heartbeat));
         Ok(Process::new(data_dir, driver, maintenance))
     }
 

@@ -113,7 +113,12 @@ impl Draw<'_> {
 
     fn txn(&mut self, value: u64) -> Transaction {
         let comparisons = (0..self.rng.below(3)).map(|_| self.comparison()).collect();
-        Transaction { comparisons, then: self.list(4, value), otherwise: self.list(2, value) }
+        Transaction {
+            comparisons,
+            then: self.list(4, value),
+            otherwise: self.list(2, value),
+            fences: Vec::new(),
+        }
     }
 
     fn comparison(&mut self) -> Comparison {
@@ -155,7 +160,11 @@ impl Draw<'_> {
         match self.rng.below(7) {
             0..=2 => {
                 let key = key_bytes(self.rng.below(self.key_count)).into();
-                TxnOperation::Set { key, value: value_bytes(value).into() }
+                TxnOperation::Set {
+                    key,
+                    value: value_bytes(value).into(),
+                    lease: kvstore::store::SetLease::None,
+                }
             }
             3 => TxnOperation::Delete(self.keys()),
             _ => TxnOperation::Get {

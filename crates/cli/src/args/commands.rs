@@ -10,6 +10,7 @@ use kvstore::Cursor;
 use kvstore::client::RequestId;
 
 use super::history::RevisionArgs;
+use super::lease::{ExpiryArgs, FenceArgs};
 use super::values::{self, ValueSource};
 use crate::completion;
 
@@ -85,6 +86,7 @@ Examples:
   kvctl set t -- --verbose              a value that looks like an option
   kvctl get a -o value | kvctl set b -  an exact copy: plain get adds a new line
   kvctl set leader me --if-absent
+  kvctl set session/ana 1 --ttl 30s     a key that expires
   kvctl set d 9 --if-rev 17             only if d was last changed at revision 17
 
 A condition that does not hold ends with 5 and nothing is written. A write whose outcome is unknown
@@ -109,6 +111,10 @@ pub(crate) struct SetArgs {
     /// Only if this is the value now
     #[arg(long, group = "condition", value_name = "VALUE", value_parser = values::raw())]
     pub(crate) if_value: Option<Bytes>,
+    #[command(flatten)]
+    pub(crate) expiry: ExpiryArgs,
+    #[command(flatten)]
+    pub(crate) fences: FenceArgs,
     /// Repeat the request of this id, as an error named it
     #[arg(long, value_name = "ID")]
     pub(crate) request: Option<RequestId>,
@@ -120,6 +126,7 @@ pub(crate) struct SetArgs {
 Examples:
   kvctl del d
   kvctl del d --if-rev 17
+  kvctl del leader --if-value me
   kvctl del --prefix app/ --yes
 
 Deleting a key that does not exist ends with 4. Deleting a prefix asks first on a terminal, and ends
@@ -139,6 +146,12 @@ pub(crate) struct DelArgs {
     /// Only if the key was last changed at this revision
     #[arg(long, value_name = "N")]
     pub(crate) if_rev: Option<u64>,
+    /// Only if this is the value now
+    #[arg(long, value_name = "VALUE", value_parser = values::raw())]
+    #[arg(conflicts_with_all = ["prefix", "if_rev"])]
+    pub(crate) if_value: Option<Bytes>,
+    #[command(flatten)]
+    pub(crate) fences: FenceArgs,
     /// Repeat the request of this id, as an error named it
     #[arg(long, value_name = "ID")]
     pub(crate) request: Option<RequestId>,
@@ -163,6 +176,10 @@ pub(crate) struct CasArgs {
         value_name = "NEW|-|@FILE"
     )]
     pub(crate) new: ValueSource,
+    #[command(flatten)]
+    pub(crate) expiry: ExpiryArgs,
+    #[command(flatten)]
+    pub(crate) fences: FenceArgs,
     /// Repeat the request of this id, as an error named it
     #[arg(long, value_name = "ID")]
     pub(crate) request: Option<RequestId>,
@@ -178,6 +195,8 @@ pub(crate) struct TxnArgs {
     /// The transaction itself, in the place of a file
     #[arg(long, conflicts_with = "file")]
     pub(crate) text: Option<String>,
+    #[command(flatten)]
+    pub(crate) fences: FenceArgs,
     /// Repeat the request of this id, as an error named it
     #[arg(long, value_name = "ID")]
     pub(crate) request: Option<RequestId>,

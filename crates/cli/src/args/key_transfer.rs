@@ -6,6 +6,7 @@ use bytes::Bytes;
 use clap::Args;
 
 use super::history::RevisionArgs;
+use super::lease::FenceArgs;
 use super::values;
 
 /// A prefix, as an operand or behind `--prefix`.
@@ -36,8 +37,8 @@ Examples:
 
 One JSON object a line, whatever -o says. All keys are of one revision; -v names it. --timeout is
 about each part of the answer, not about all. If the reader is slow, the rest waits for it in a
-temporary file (TMPDIR). The output is complete only if this ends with 0.
-More: kvctl help backup.")]
+temporary file (TMPDIR). The output is complete only if this ends with 0. Keys on a lease are left
+out, and stderr says how many. More: kvctl help backup.")]
 pub(crate) struct ExportArgs {
     /// Which keys
     #[command(flatten)]
@@ -77,4 +78,6 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) from_line: u64,
+    #[command(flatten)]
+    pub(crate) fences: FenceArgs,
 }

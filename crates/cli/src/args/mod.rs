@@ -6,6 +6,7 @@ mod command_line;
 mod commands;
 mod history;
 mod key_transfer;
+mod lease;
 mod other_stores;
 mod recovery;
 mod target;
@@ -19,6 +20,7 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use kvstore::RequestId;
 
 pub(crate) use cluster::{
     AddArgs, LeaderArgs, LeaderCommand, MemberArgs, MemberCommand, RemoveArgs, ReplaceArgs,
@@ -30,12 +32,13 @@ pub(crate) use commands::{
 };
 pub(crate) use history::{CompactArgs, EventType, HistoryArgs, WatchArgs};
 pub(crate) use key_transfer::{ExportArgs, ImportArgs};
+pub(crate) use lease::{ExpiryArgs, LeaseArgs, LeaseCommand, inherited_fences};
 pub(crate) use recovery::{
     RecoverArgs, RestoreArgs, SaveArgs, SnapshotArgs, SnapshotCommand, SnapshotFileArgs,
     SnapshotShowArgs,
 };
 pub(crate) use target::{Target, target_of};
-pub(crate) use values::ValueSource;
+pub(crate) use values::{ValueSource, ttl as parse_ttl};
 pub(crate) use wal::{DumpArgs, LogLocationArgs, RepairArgs, WalArgs, WalCommand};
 
 use crate::invocation::{Invocation, TypedAt};
@@ -170,6 +173,8 @@ pub(crate) enum Command {
     /// Discard the history before a revision
     #[command(visible_alias = "compaction")]
     Compact(CompactArgs),
+    /// Let keys expire unless they are kept alive
+    Lease(LeaseArgs),
     /// Show the members of the cluster and how far each one is
     #[command(after_help = "\
 Examples:
@@ -218,9 +223,38 @@ ends.")]
     Version,
 }
 
+impl Command {
+    /// Its options about fences, if it writes keys.
+    pub(crate) fn fence_args(&self) -> Option<&lease::FenceArgs> {
+        match self {
+            Command::Set(SetArgs { fences, .. })
+            | Command::Cas(CasArgs { fences, .. })
+            | Command::Del(DelArgs { fences, .. })
+            | Command::Txn(TxnArgs { fences, .. })
+            | Command::Import(ImportArgs { fences, .. }) => Some(fences),
+            _ => None,
+        }
+    }
+
+    /// Its `--request`, given or not, if it is one write that its line repeats. `txn` is none: it
+    /// may have consumed its input.
+    pub(crate) fn request_arg(&self) -> Option<&Option<RequestId>> {
+        match self {
+            Command::Set(SetArgs { request, .. })
+            | Command::Cas(CasArgs { request, .. })
+            | Command::Del(DelArgs { request, .. })
+            | Command::Lease(LeaseArgs {
+                command: LeaseCommand::Grant { request, .. } | LeaseCommand::Revoke { request, .. },
+            }) => Some(request),
+            _ => None,
+        }
+    }
+}
+
 /// The groups of the overview, in the order in which a newcomer meets them.
-pub(crate) const GROUPS: [(&str, &[&str]); 5] = [
+pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
     ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact"]),
+    ("Coordination", &["lease"]),
     ("Cluster", &["status", "log", "serve", "member", "leader"]),
     ("Repair kit", &["snapshot", "export", "import", "wal", "recover"]),
     ("Try it", &["demo", "shell", "bench"]),

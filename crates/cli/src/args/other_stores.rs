@@ -2,7 +2,7 @@
 //! word means there: one that goes by likeness of letters answers `elect` with `delete`.
 
 /// Words of other stores' tools, and what to do here.
-const COMMANDS: [(&[&str], &str); 26] = [
+const COMMANDS: [(&[&str], &str); 28] = [
     (&["create", "mk", "mkdir", "setnx", "add"], "kvctl set KEY VALUE --if-absent"),
     (&["update", "write", "store", "setdir"], "kvctl set KEY VALUE"),
     (&["incr", "decr", "incrby", "append", "testandset"], "kvctl cas KEY OLD NEW"),
@@ -17,8 +17,10 @@ const COMMANDS: [(&[&str], &str); 26] = [
     (&["endpoint", "ping", "health", "cluster-health", "info", "stats"], "kvctl status"),
     (&["members", "peers", "operator"], "kvctl member list"),
     (&["elect", "election", "campaign"], FIRST_COMER),
-    (&["lock", "mutex", "lease", "session"], FIRST_COMER),
-    (&["expire", "ttl", "setex"], "keys do not expire here; delete them: kvctl del KEY"),
+    (&["lock", "mutex"], FIRST_COMER),
+    (&["session", "leases"], "kvctl lease grant 30s, or kvctl lease list"),
+    (&["ttl", "pttl"], "kvctl get KEY -o json names its lease; then: kvctl lease show ID"),
+    (&["expire", "setex"], "kvctl set KEY VALUE --ttl 30s"),
     (&["subscribe", "monitor"], "kvctl watch KEY"),
     (&["move-leader", "step-down", "stepdown", "failover"], "kvctl leader transfer"),
     (&["backup", "save", "bgsave", "dump"], "kvctl snapshot save FILE"),
@@ -36,7 +38,7 @@ const FIRST_COMER: &str =
 
 /// Options of other stores' tools, and what to type here.
 const OPTIONS: [(&[&str], &str); 16] = [
-    (&["--ttl", "--lease", "--expire", "-t"], "keys do not expire here"),
+    (&["--expire", "--ex", "-t"], "a key that expires: kvctl set KEY VALUE --ttl 30s"),
     (&["--value"], "the value follows the key: kvctl set KEY VALUE"),
     (&["--consistency", "--serializable"], "reads see every write, unless --stale is given"),
     (&["--revision"], "here that is --rev N"),
@@ -68,7 +70,8 @@ pub(super) fn option(word: &str) -> Option<&'static str> {
 pub(super) fn condition(word: &str) -> Option<&'static str> {
     match word.to_uppercase().as_str() {
         "NX" => command("setnx"),
-        "EX" | "PX" | "EXAT" | "PXAT" | "KEEPTTL" => option("--ttl"),
+        "EX" | "PX" | "EXAT" | "PXAT" => option("--expire"),
+        "KEEPTTL" => Some("here that is --keep-lease"),
         _ => None,
     }
 }

@@ -18,9 +18,8 @@ pub(crate) enum Target {
 pub(crate) fn target_of(command: &str) -> Option<Target> {
     Some(match command {
         "get" | "set" | "del" | "cas" | "show" | "status" | "log" | "member" | "leader"
-        | "bench" | "snapshot" | "export" | "import" | "txn" | "history" | "watch" | "compact" => {
-            Target::Cluster
-        }
+        | "bench" | "snapshot" | "export" | "import" | "txn" | "history" | "watch" | "compact"
+        | "lease" => Target::Cluster,
         "serve" | "recover" | "wal" => Target::Configuration,
         "shell" | "demo" => Target::Prompt,
         "help" | "version" | "completions" => Target::Nothing,

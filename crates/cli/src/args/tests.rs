@@ -74,7 +74,7 @@ fn examples(text: &str) -> Vec<Vec<String>> {
         let command = ends.iter().fold(command, |line, end| line.split(end).next().unwrap_or(line));
         let named = command.replace("HOST:PORT", "h:1").replace(" N", " 1");
         let named = named.replace("5f2c...:17", "00000000000000ff2a:17");
-        let line = format!("printf '%s\\n' {named}");
+        let line = format!("id=7; printf '%s\\n' {named}");
         let output = std::process::Command::new("sh").args(["-c", &line]).output().unwrap();
         let words = String::from_utf8(output.stdout).unwrap();
         Some(words.lines().map(str::to_owned).collect())

@@ -45,6 +45,23 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     parse_duration(text)
 }
 
+/// A TTL such as `30s`, `1h30m` or `7d`. A bare number is seconds, as in etcd and redis.
+pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
+    let text = text.trim();
+    let part_seconds = |part: &str| {
+        let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)].into_iter();
+        let mut found = units.filter_map(|(unit, factor)| Some((part.strip_suffix(unit)?, factor)));
+        let (number, factor) = found.next()?;
+        number.trim().parse::<u32>().ok()?.checked_mul(factor)
+    };
+    let mut parts = text.split_inclusive(char::is_alphabetic);
+    let sum = parts.try_fold(0u32, |sum, part| sum.checked_add(part_seconds(part)?));
+    match sum.or(text.parse().ok()) {
+        Some(seconds @ 1..) => Ok(Duration::from_secs(seconds.into())),
+        _ => Err("a TTL is whole seconds, from 1s to 136 years, such as 30s, 5m, 20h or 7d".into()),
+    }
+}
+
 /// `HOST:PORT`. Names are resolved when they are needed.
 pub(super) fn address(text: &str) -> Result<String, InvalidAddress> {
     parse_address(text)
@@ -82,6 +99,16 @@ mod tests {
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
         for wrong in ["", "5", "s", "0s", "-1s", "5d", "99999999999999999999s", "999999h"] {
             assert!(duration(wrong).is_err(), "{wrong:?} must not be a duration");
+        }
+    }
+
+    #[test]
+    fn a_ttl_is_whole_seconds() {
+        for (text, seconds) in [("30", 30), ("30s", 30), ("1h30m", 5400), ("7d", 604_800)] {
+            assert_eq!(super::ttl(text), Ok(Duration::from_secs(seconds)));
+        }
+        for wrong in ["", "0", "0s", "500ms", "1.5s", "-1", "1h30", "s", "99999d"] {
+            assert!(super::ttl(wrong).is_err(), "{wrong:?} must not be a TTL");
         }
     }
 

@@ -7,10 +7,12 @@ use std::io::{self, Read, Seek, Write};
 use std::time::{Duration, Instant};
 
 use kvstore::ListStream;
+use serde_json::json;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use super::keys::{self, Shown};
+use super::write::keys_in_words;
 use crate::args::ExportArgs;
 use crate::context::CommandContext;
 use crate::exit::Exit;
@@ -22,45 +24,57 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// A reader that takes longer for a chunk is slow. Servers wait 30 s.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A scan that is being printed.
+struct Export {
+    stream: ListStream,
+    /// So many keys were left out. Without their holders they would never expire.
+    leased_keys: u64,
+}
+
 /// `kvctl export`.
 pub(super) async fn run(context: &CommandContext, args: ExportArgs) -> Result<(), Failure> {
     let start = Instant::now();
     let prefix = args.keys.into_prefix();
     let list = args.at.apply(context.client().list(&prefix));
-    let mut stream = context.stream(&Selection::Prefix(prefix), list).await?;
+    let stream = context.stream(&Selection::Prefix(prefix), list).await?;
     let beginning = stream.cursor();
-    let printed = print_all(&mut stream, |stream| context.trace(stream.revision(), start)).await;
-    if printed.is_ok() && stream.cursor() == beginning {
+    let mut export = Export { stream, leased_keys: 0 };
+    let printed = print_all(&mut export, |stream| context.trace(stream.revision(), start)).await;
+    if export.leased_keys > 0 {
+        let text = format!("left out {} on a lease", keys_in_words(export.leased_keys));
+        context.notice(&text, &json!({ "skipped_leases": export.leased_keys }));
+    }
+    if printed.is_ok() && export.stream.cursor() == beginning {
         context.note("no key was found; the argument is a prefix, as in: kvctl export app/ > FILE");
     }
     printed.map_err(|failure| failure.detail("the output is incomplete; run the export again"))
 }
 
-async fn print_all(
-    stream: &mut ListStream,
-    on_received: impl Fn(&ListStream),
-) -> Result<(), Failure> {
-    while let Some(chunk) = next_chunk(stream).await? {
+async fn print_all(export: &mut Export, on_received: impl Fn(&ListStream)) -> Result<(), Failure> {
+    while let Some(chunk) = next_chunk(export).await? {
         let mut printing = print(chunk);
         let Ok(printed) = timeout(CHUNK_TIMEOUT, &mut printing).await else {
-            let rest = spool(stream).await?;
-            on_received(stream);
+            let rest = spool(export).await?;
+            on_received(&export.stream);
             printing.await.map_err(io::Error::other)??;
             return print_spooled(rest).await;
         };
         printed.map_err(io::Error::other)??;
     }
-    on_received(stream);
+    on_received(&export.stream);
     Ok(())
 }
 
 /// Whole lines; `None` behind the last one.
-async fn next_chunk(stream: &mut ListStream) -> Result<Option<Vec<u8>>, Failure> {
+async fn next_chunk(export: &mut Export) -> Result<Option<Vec<u8>>, Failure> {
     let mut chunk = Vec::new();
     while chunk.len() < CHUNK_BYTES
-        && let Some(entry) = stream.next().await?
+        && let Some(entry) = export.stream.next().await?
     {
-        keys::print_line(&mut chunk, Format::Jsonl, &entry, Shown::Value)?;
+        match entry.lease {
+            Some(_) => export.leased_keys += 1,
+            None => keys::print_line(&mut chunk, Format::Jsonl, &entry, Shown::Value)?,
+        }
     }
     Ok((!chunk.is_empty()).then_some(chunk))
 }
@@ -71,9 +85,9 @@ pub(super) fn print(chunk: Vec<u8>) -> JoinHandle<io::Result<()>> {
 }
 
 /// The rest of the scan, in a file without a name.
-async fn spool(stream: &mut ListStream) -> Result<File, Failure> {
+async fn spool(export: &mut Export) -> Result<File, Failure> {
     let mut file = tempfile::tempfile().map_err(spool_failed)?;
-    while let Some(chunk) = next_chunk(stream).await? {
+    while let Some(chunk) = next_chunk(export).await? {
         file.write_all(&chunk).map_err(spool_failed)?;
     }
     file.rewind().map_err(spool_failed)?;

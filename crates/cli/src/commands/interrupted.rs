@@ -30,12 +30,7 @@ enum Changes {
 
 impl Undertaking {
     pub(super) fn new(context: &CommandContext, command: &Command) -> Undertaking {
-        let repeats = match command {
-            Command::Set(args) => args.request,
-            Command::Cas(args) => args.request,
-            Command::Del(args) => args.request,
-            _ => None,
-        };
+        let repeats = command.request_arg().copied().flatten();
         let changes = match command {
             Command::Member(args) if !matches!(args.command, MemberCommand::List) => {
                 Changes::Cluster

@@ -174,5 +174,6 @@ pub(super) fn json(entry: &KeyValue, shown: Shown) -> Map<String, Value> {
     object.insert("create_revision".to_owned(), json!(entry.create_revision.0));
     object.insert("mod_revision".to_owned(), json!(entry.mod_revision.0));
     object.insert("version".to_owned(), json!(entry.version));
+    object.extend(entry.lease.map(|id| ("lease".to_owned(), json!(id.to_string()))));
     object
 }

@@ -10,6 +10,7 @@ mod interrupted;
 mod json_fields;
 pub(crate) mod keys;
 mod leader;
+mod lease;
 pub(crate) mod log;
 mod member;
 pub(crate) mod recover;
@@ -24,7 +25,7 @@ mod write;
 use std::future::Future;
 use std::pin::pin;
 
-use crate::args::Command;
+use crate::args::{Command, inherited_fences};
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -41,8 +42,14 @@ pub(crate) async fn run_until(
     mut command: Command,
     line: &TypedCommand,
 ) -> Result<(), Failure> {
-    // Only these and `txn`, which names its own repetition, take `--request`.
-    let is_one_write = matches!(command, Command::Set(_) | Command::Cas(_) | Command::Del(_));
+    let (typed, inherited) = match command.fence_args() {
+        Some(args) if !args.no_fence => (args.fence.clone(), inherited_fences()?),
+        args => (args.map(|args| args.fence.clone()).unwrap_or_default(), Vec::new()),
+    };
+    // A repetition may be typed where the variable is not set, and must be the same write.
+    let line = &line.with_fences(&inherited);
+    let context = &context.fenced([typed, inherited].concat());
+    let is_one_write = command.request_arg().is_some();
     let mut given_up = pin!(given_up);
     let input = tokio::select! {
         input = write::read_ahead(context, &mut command, line) => input?,
@@ -58,7 +65,7 @@ pub(crate) async fn run_until(
             () = given_up => Err(undertaking.given_up(context)),
         },
     };
-    let result = result.map_err(|failure| why_no_leader(context, failure));
+    let result = result.map_err(|failure| explained(context, failure));
     let can_be_repeated = |failure: &Failure| is_one_write && failure.can_be_repeated();
     result.map_err(|failure| match (&input, can_be_repeated(&failure)) {
         (_, false) => failure,
@@ -70,11 +77,14 @@ pub(crate) async fn run_until(
     })
 }
 
-/// Adds what the servers say about why none of them leads, if that is what was missing.
-fn why_no_leader(context: &CommandContext, failure: Failure) -> Failure {
+/// Adds what the servers say about why none of them leads, or what a fence is.
+fn explained(context: &CommandContext, failure: Failure) -> Failure {
     match failure.exit() {
         Exit::NoLeader => {
             context.client().cluster().why_no_leader().into_iter().fold(failure, Failure::detail)
+        }
+        Exit::LeaseLost if !context.fences().is_empty() => {
+            failure.detail("about fences, KVCTL_FENCE and --no-fence: kvctl help locks")
         }
         _ => failure,
     }
@@ -97,6 +107,7 @@ async fn run(
         Command::History(args) => history::history(context, args).await,
         Command::Watch(args) => watch::run(context, args).await,
         Command::Compact(args) => history::compact(context, args).await,
+        Command::Lease(args) => lease::run(context, args.command).await,
         Command::Status => status::run(context).await,
         Command::Log(args) => log::run(context, args).await,
         Command::Member(args) => member::run(context, args).await,

@@ -4,6 +4,8 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
+use kvstore::Fence;
+
 use crate::args;
 use crate::invocation::Invocation;
 use crate::quote::{quoted, quoted_at_prompt};
@@ -45,6 +47,14 @@ impl TypedCommand {
                 [self.program.clone()].into_iter().chain(self.words.iter().map(quoted)).collect()
             }
         }
+    }
+
+    /// The same command with these fences as options.
+    pub(super) fn with_fences(&self, fences: &[Fence]) -> TypedCommand {
+        let mut line = self.clone();
+        let end = line.words.iter().position(|word| word == "--").unwrap_or(line.words.len());
+        line.words.splice(end..end, fences.iter().map(|fence| format!("--fence={fence}").into()));
+        line
     }
 
     /// The same command with these words in the place of its operands.

@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvstore::store::command::CommandLimits;
@@ -9,12 +10,15 @@ use kvstore::{Deleted, RequestId, Revision, Set, Written};
 use serde_json::{Map, Value, json};
 
 use super::TypedCommand;
-use crate::args::{CasArgs, Command, DelArgs, SetArgs, ValueSource};
+use crate::args::{CasArgs, Command, DelArgs, ExpiryArgs, SetArgs, ValueSource};
 use crate::context::{CommandContext, Stdin};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{self, Answer};
 use crate::requests::Selection;
+
+/// How long `set` and `cas` wait to learn whether the key had a lease.
+const FORMER_LEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What a write did, in one line.
 pub(super) struct WriteAnswer {
@@ -40,7 +44,10 @@ impl WriteResult {
 
 impl WriteAnswer {
     pub(super) fn set(key: Bytes, value: &[u8], written: Written) -> WriteAnswer {
-        let sentence = format!("{} set to {}", output::visible(&key), output::visible_short(value));
+        let lease =
+            written.lease.map(|id| format!(", expires with lease {id}")).unwrap_or_default();
+        let sentence =
+            format!("{} set to {}{lease}", output::visible(&key), output::visible_short(value));
         WriteAnswer { sentence, key: Some(key), result: WriteResult::Written(written) }
     }
 
@@ -71,6 +78,7 @@ impl Answer for WriteAnswer {
                 object.insert("create_revision".to_owned(), json!(written.create_revision.0));
                 object.insert("mod_revision".to_owned(), json!(written.revision.0));
                 object.insert("version".to_owned(), json!(written.version));
+                object.extend(written.lease.map(|id| ("lease".to_owned(), json!(id.to_string()))));
             }
             WriteResult::Deleted(deleted) => {
                 object.insert("deleted".to_owned(), json!(deleted.keys));
@@ -94,14 +102,14 @@ pub(crate) async fn set(context: &CommandContext, args: SetArgs) -> Result<(), F
         (_, _, Some(value)) => set.if_value(value),
         _ => set,
     };
-    put(context, args.key, &value, set, args.request).await
+    put(context, args.key, &value, set, args.expiry, args.request).await
 }
 
 /// `kvctl cas`.
 pub(crate) async fn cas(context: &CommandContext, args: CasArgs) -> Result<(), Failure> {
     let value = read_value(context, args.new).await?;
     let set = context.client().set(&args.key, value.clone()).if_value(args.old);
-    put(context, args.key, &value, set, args.request).await
+    put(context, args.key, &value, set, args.expiry, args.request).await
 }
 
 async fn put(
@@ -109,18 +117,43 @@ async fn put(
     key: Bytes,
     value: &[u8],
     set: Set,
+    expiry: ExpiryArgs,
     request: Option<RequestId>,
 ) -> Result<(), Failure> {
     let set = if let Some(request) = request { set.request_id(request) } else { set };
+    let set = match expiry {
+        ExpiryArgs { ttl: Some(ttl), .. } => set.ttl(ttl),
+        ExpiryArgs { lease: Some(id), .. } => set.lease(id),
+        ExpiryArgs { keep_lease: true, .. } => set.keep_lease(),
+        _ => set,
+    };
     let selection = Selection::Key(key.clone());
     let written = context.write(&selection, set, |written| written.revision).await?;
-    context.confirm(&WriteAnswer::set(key, value, written))
+    context.confirm(&WriteAnswer::set(key.clone(), value, written.clone()))?;
+    if written.version > 1 && written.lease.is_none() && !context.is_quiet() {
+        note_former_lease(context, &key, written.revision).await;
+    }
+    Ok(())
+}
+
+/// Says so if the write at this revision has taken a key off its lease. The reply to a plain set
+/// has no place for that, so the history is asked. The write is done whatever comes of it.
+async fn note_former_lease(context: &CommandContext, key: &Bytes, written: Revision) {
+    let before = context.client().get(key).at_revision(Revision(written.0.saturating_sub(1)));
+    if let Ok(Ok(Some(before))) = tokio::time::timeout(FORMER_LEASE_TIMEOUT, before).await
+        && let Some(id) = before.lease
+    {
+        let key = output::visible_short(key);
+        context.note(&format!(
+            "{key} no longer expires; --keep-lease would have left it on lease {id}"
+        ));
+    }
 }
 
 /// `kvctl del`.
 pub(crate) async fn del(context: &CommandContext, args: DelArgs) -> Result<(), Failure> {
-    match (args.key, args.prefix) {
-        (Some(key), _) => del_key(context, key, args.if_rev, args.request).await,
+    match (args.key.clone(), args.prefix.clone()) {
+        (Some(key), _) => del_key(context, key, args).await,
         (None, Some(prefix)) => del_prefix(context, prefix, args.request).await,
         (None, None) => Err(Failure::usage("del needs a key or --prefix")),
     }
@@ -129,11 +162,13 @@ pub(crate) async fn del(context: &CommandContext, args: DelArgs) -> Result<(), F
 async fn del_key(
     context: &CommandContext,
     key: Bytes,
-    if_revision: Option<u64>,
-    request: Option<RequestId>,
+    DelArgs { if_rev, if_value, request, .. }: DelArgs,
 ) -> Result<(), Failure> {
     let mut delete = context.client().delete(&key);
-    if let Some(revision) = if_revision {
+    if let Some(value) = if_value {
+        delete = delete.if_value(value);
+    }
+    if let Some(revision) = if_rev {
         delete = delete.if_revision(Revision(revision));
     }
     if let Some(request) = request {
@@ -175,7 +210,7 @@ async fn del_prefix(
     context.confirm(&WriteAnswer::deleted_keys(deleted))
 }
 
-fn keys_in_words(keys: u64) -> String {
+pub(super) fn keys_in_words(keys: u64) -> String {
     match keys {
         1 => "1 key".to_owned(),
         _ => format!("{keys} keys"),

@@ -69,7 +69,8 @@ const TOPICS: [Topic; 11] = [
 ];
 
 /// Commands whose help is also the topic of their name.
-const COMMAND_TOPICS: [(&str, &str); 2] = [
+const COMMAND_TOPICS: [(&str, &str); 3] = [
+    ("lease", "keys that expire, and what keeps them alive"),
     ("history", "old revisions, how long they are kept, and compaction"),
     ("txn", "transactions, as text and as JSON"),
 ];

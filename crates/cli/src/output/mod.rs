@@ -15,7 +15,7 @@ use serde_json::Value;
 pub(crate) use self::bytes::{json_key, json_value, visible, visible_short};
 pub(crate) use self::size::size;
 pub(crate) use self::table::{Table, described, fitted};
-pub(crate) use self::time::utc_minute;
+pub(crate) use self::time::{utc_minute, whole_seconds};
 
 /// What `-o` chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

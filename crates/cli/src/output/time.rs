@@ -1,6 +1,6 @@
-//! Times of the wall clock, as ISO 8601 writes them.
+//! Times of the wall clock, as ISO 8601 writes them, and durations.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// `2026-12-25T03:02`, in UTC.
 pub(crate) fn utc_minute(time: SystemTime) -> String {
@@ -16,6 +16,15 @@ pub(crate) fn utc_minute(time: SystemTime) -> String {
         (month, days) = (month + 1, rest);
     }
     format!("{year}-{month:02}-{:02}T{:02}:{:02}", days + 1, minutes / 60 % 24, minutes % 60)
+}
+
+/// `1h30m`, rounded down to seconds.
+pub(crate) fn whole_seconds(time: Duration) -> String {
+    let all = time.as_secs();
+    let parts =
+        [(all / 86_400, 'd'), (all / 3600 % 24, 'h'), (all / 60 % 60, 'm'), (all % 60, 's')];
+    let shown = parts.into_iter().filter(|&(count, unit)| count > 0 || (all, unit) == (0, 's'));
+    shown.map(|(count, unit)| format!("{count}{unit}")).collect()
 }
 
 #[cfg(test)]

@@ -126,7 +126,7 @@ impl ClientBuilder {
             endpoint.address = address("the address", &endpoint.address)?;
         }
         let inner = client::Client::with_retry_limit(options, retry_limit)?;
-        Ok(Client { inner })
+        Ok(Client { inner, fences: Vec::new() })
     }
 }
 

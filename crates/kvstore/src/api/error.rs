@@ -55,6 +55,7 @@ enum Retryable {
 /// | `Usage` | the call or the client's options make no sense; nothing | 500 |
 /// | `ConditionFailed` | the condition of a write does not hold; nothing | 412 |
 /// | `Compacted` | the history does not reach back to the revision; nothing | 410 |
+/// | `LeaseLost` | a lease has ended, or a fence does not hold; nothing | 409 |
 /// | `Refused` | a server refused; nothing | 503, or as below |
 /// | `Unreachable` | no server could be reached; nothing | 503 |
 /// | `NoLeader` | servers answered, but none leads; nothing | 503 |
@@ -88,6 +89,8 @@ pub enum ErrorKind {
     TimedOut,
     /// The history does not reach back to the revision.
     Compacted,
+    /// A lease has ended or could not be renewed, or a fence does not hold. Nothing was written.
+    LeaseLost,
 }
 
 impl ErrorKind {
@@ -104,6 +107,7 @@ impl ErrorKind {
             ErrorKind::Unknown => "unknown",
             ErrorKind::TimedOut => "timed_out",
             ErrorKind::Compacted => "compacted",
+            ErrorKind::LeaseLost => "lease_lost",
         }
     }
 
@@ -112,6 +116,7 @@ impl ErrorKind {
             ErrorKind::Unexpected | ErrorKind::Usage => 500,
             ErrorKind::ConditionFailed => 412,
             ErrorKind::Compacted => 410,
+            ErrorKind::LeaseLost => 409,
             ErrorKind::Refused | ErrorKind::Unreachable | ErrorKind::NoLeader => 503,
             ErrorKind::Unknown | ErrorKind::TimedOut => 504,
         }
@@ -178,6 +183,14 @@ impl Error {
     pub(super) fn lasting(mut self) -> Error {
         self.data.retryable = Retryable::No;
         self
+    }
+
+    /// The same for a contender of a lock. Whatever it may have written goes with its lease.
+    pub(super) fn lock_not_taken(self) -> Error {
+        match self.nothing_happened() {
+            true => self,
+            false => Error::new(ErrorKind::TimedOut, format!("the lock was not taken: {self}")),
+        }
     }
 
     pub(super) fn wrong_answer() -> Error {
@@ -255,6 +268,11 @@ impl Error {
 
 impl From<Rejection> for Error {
     fn from(rejection: Rejection) -> Error {
+        if let Rejection::FenceFailed(_) | Rejection::NoSuchLease(_) | Rejection::NoLeaseToKeep =
+            rejection
+        {
+            return Error::new(ErrorKind::LeaseLost, rejection.to_string());
+        }
         let Rejection::Compacted { oldest, .. } = rejection else {
             let mut error = Error::new(ErrorKind::Refused, rejection.to_string());
             error.data.http_status = 400;

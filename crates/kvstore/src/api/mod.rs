@@ -5,7 +5,7 @@
 //! later is one more method, and breaks no program.
 //!
 //! - `builder.rs`: how a client is set up.
-//! - `read.rs`, `write.rs`, `txn/`, `history.rs`, `watch.rs`: the calls.
+//! - `read.rs`, `write.rs`, `txn/`, `history.rs`, `watch.rs`, `lease/`, `lock/`: the calls.
 //! - `cursor.rs`: where a list goes on.
 //! - `error.rs`: what went wrong, and whether anything can have happened.
 //! - `blocking.rs`: the same calls without a runtime.
@@ -18,6 +18,8 @@ mod cluster;
 mod cursor;
 mod error;
 mod history;
+mod lease;
+mod lock;
 mod read;
 mod txn;
 mod watch;
@@ -29,14 +31,20 @@ pub use self::cluster::Cluster;
 pub use self::cursor::Cursor;
 pub use self::error::{Error, ErrorKind};
 pub use self::history::{Change, ChangeKind, Compact, History, HistoryStream};
+pub use self::lease::{LeaseCall, LeaseGuard, LeaseInfo, holder_clock};
+pub use self::lock::{Lock, LockGuard, Observer};
 pub use self::read::{AtRevision, Count, Get, KeyValue, List, ListStream, Page};
-pub use self::txn::{Compare, GetOp, Op, OpResult, Txn, TxnResponse};
+pub use self::txn::{Compare, GetOp, Op, OpResult, SetOp, Txn, TxnResponse};
 pub use self::watch::{Events, Watch, Watcher};
 pub use self::write::{Delete, DeletePrefix, Deleted, Set, Written};
 
 use crate::client::{self, RequestId};
-use crate::store::{Keys, Revision};
+use crate::store::{Fence, Keys, Revision};
 use std::pin::Pin;
+use std::time::Duration;
+
+/// Between a request that has failed and the next, in calls that outlast outages.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The future of a call.
 type Pending<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
@@ -66,6 +74,8 @@ type Pending<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: client::Client,
+    /// Sorted and each once, so that a repeated write has the same bytes.
+    fences: Vec<Fence>,
 }
 
 impl Client {
@@ -152,6 +162,18 @@ impl Client {
         Txn::new(self)
     }
 
+    /// The same client with one more fence. Its sets, deletes and transactions happen only while
+    /// all its fences hold; otherwise they fail with [`LeaseLost`](ErrorKind::LeaseLost). Revokes
+    /// and compactions are not fenced.
+    #[must_use]
+    pub fn fenced(&self, fence: Fence) -> Client {
+        let mut fenced = self.clone();
+        if let Err(place) = fenced.fences.binary_search(&fence) {
+            fenced.fences.insert(place, fence);
+        }
+        fenced
+    }
+
     /// Discards the history below a revision. A cluster does that by itself, by age and size. A
     /// revision that is compacted already is no error.
     pub fn compact(&self, revision: Revision) -> Compact {
@@ -193,5 +215,17 @@ impl Client {
     #[must_use]
     pub fn cluster(&self) -> Cluster {
         Cluster::new(self.inner.clone())
+    }
+
+    /// Waits for the next attempt after an error that may pass, and returns any other.
+    async fn wait_out(&self, error: Error) -> Result<(), Error> {
+        if error.kind() == ErrorKind::Unreachable && self.inner.has_met_other_cluster() {
+            return Err(error.lasting());
+        }
+        if !error.is_retryable() {
+            return Err(error);
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+        Ok(())
     }
 }

@@ -2,12 +2,12 @@
 
 use super::history::store_answer;
 use super::{Client, Cursor, Error, IntoBytes, IntoRange, Pending};
-use crate::client::{self, Rest, Scan, ScanResult, ScanStream};
-use crate::store::{KeyState, KeyVersion, Revision};
+use crate::client::{self, Rest, Scan, ScanStream, ScannedKeys};
+use crate::store::{KeyState, KeyVersion, LeaseId, Revision};
+use crate::wire::Consistency;
 use crate::wire::query::{PinnedRevision, QuerySubject};
 use crate::wire::request::{Content, Order, Selection};
 use crate::wire::response;
-use crate::wire::{Consistency, Response};
 use bytes::Bytes;
 use std::str::Utf8Error;
 use std::time::Duration;
@@ -27,6 +27,8 @@ pub struct KeyValue {
     pub create_revision: Revision,
     /// How many writes the key has seen since then; 1 for a new key.
     pub version: u64,
+    /// The lease with which the key expires.
+    pub lease: Option<LeaseId>,
 }
 
 /// What was read, and the revision of the whole store at which that was so.
@@ -47,22 +49,18 @@ impl KeyValue {
     pub fn text(&self) -> Result<&str, Utf8Error> {
         std::str::from_utf8(&self.value)
     }
+}
 
-    fn new(key: Bytes, value: Bytes, state: KeyState) -> KeyValue {
+impl From<KeyVersion> for KeyValue {
+    fn from(KeyVersion { state, key, value, lease }: KeyVersion) -> KeyValue {
         let KeyState { create_revision, mod_revision, version } = state;
-        KeyValue { key, value, mod_revision, create_revision, version }
+        KeyValue { key, value, mod_revision, create_revision, version, lease }
     }
 }
 
 impl From<response::Entry> for KeyValue {
     fn from(entry: response::Entry) -> KeyValue {
-        KeyValue::new(entry.key, entry.value, entry.state)
-    }
-}
-
-impl From<KeyVersion> for KeyValue {
-    fn from(version: KeyVersion) -> KeyValue {
-        KeyValue::new(version.key, version.value, version.state)
+        KeyVersion::from(entry).into()
     }
 }
 
@@ -109,18 +107,20 @@ impl Get {
     /// Those of any read.
     pub async fn with_revision(self) -> Result<AtRevision<Option<KeyValue>>, Error> {
         let Get { client, key, at, consistency, timeout } = self;
-        let read = match at {
+        let answer = match at {
             None => client.read(key.clone(), consistency, timeout).await?,
             Some(revision) => {
                 let subject = QuerySubject::Key { key: key.clone(), revision };
                 // Boxed, so that the future of every other get stays small.
-                match Box::pin(client.query(subject, consistency, timeout)).await? {
-                    Response::Value(value) => value,
-                    other => return store_answer(other).and(Err(Error::wrong_answer())),
-                }
+                Box::pin(client.query(subject, consistency, timeout)).await?
             }
         };
-        let found = read.found.map(|found| KeyValue::new(key, found.value, found.state));
+        let (read, lease) = match client::found_by_get(answer) {
+            Ok(found) => found,
+            Err(other) => return store_answer(*other).and(Err(Error::wrong_answer())),
+        };
+        let found =
+            read.found.map(|it| KeyVersion { state: it.state, key, value: it.value, lease }.into());
         Ok(AtRevision { found, revision: read.revision })
     }
 }
@@ -182,7 +182,7 @@ impl Page {
     }
 
     /// What a list has found from `start` on.
-    fn new(found: ScanResult, start: Cursor) -> Page {
+    fn new(found: ScannedKeys, start: Cursor) -> Page {
         let entries: Vec<_> = found.entries.into_iter().map(KeyValue::from).collect();
         let has_more = found.rest == Rest::Some;
         let cursor = has_more.then(|| start.after(entries.last().map(|last| &last.key)));
@@ -301,7 +301,7 @@ impl ListStream {
     /// # Errors
     /// The rest will not come. What came is right, but not all.
     pub async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
-        let Some(entry) = self.inner.next().await? else { return Ok(None) };
+        let Some(entry) = self.inner.next_with_lease().await? else { return Ok(None) };
         self.rest.scan.after = Some(entry.key.clone());
         Ok(Some(entry.into()))
     }
@@ -317,7 +317,7 @@ impl ListStream {
     /// # Errors
     /// They will not all come.
     pub async fn collect(self) -> Result<Page, Error> {
-        Ok(Page::new(self.inner.collect().await?, self.rest))
+        Ok(Page::new(self.inner.collect_with_leases().await?, self.rest))
     }
 
     /// Whether there are more keys than the limit allowed. Known behind the last key.

@@ -16,9 +16,6 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(12);
 /// While events come, a server must show so often that it is up to date.
 const CONFIRM_EVERY: Duration = Duration::from_secs(2);
 
-/// Between a request that has failed and the next.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
-
 /// Begins to watch keys: [`Client::watch`]. Once it is awaited, no later change is missed.
 ///
 /// ```no_run
@@ -222,17 +219,12 @@ impl Watcher {
 
     /// Waits for the next attempt, unless the error is for the caller.
     async fn recover(&mut self, error: Error, asked: Consistency) -> Result<(), Error> {
-        if error.kind() == ErrorKind::Unreachable && self.call.client.inner.has_met_other_cluster()
-        {
-            return Err(error.lasting());
+        // A server that is behind may refuse what it will serve. The next request is linearizable.
+        if asked == Consistency::Stale && error.kind() == ErrorKind::Refused {
+            return Ok(());
         }
-        // A server that is behind may refuse what it will serve.
-        let may_be_behind = asked == Consistency::Stale && error.kind() == ErrorKind::Refused;
-        if !error.is_retryable() && !may_be_behind {
-            return Err(error);
-        }
-        tokio::time::sleep(RETRY_AFTER).await;
-        if self.call.outages && error.is_retryable() { Err(error) } else { Ok(()) }
+        self.call.client.wait_out(error.clone()).await?;
+        if self.call.outages { Err(error) } else { Ok(()) }
     }
 
     /// The revision up to which all changes were returned; at first, that before the watch. With

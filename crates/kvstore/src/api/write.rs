@@ -1,8 +1,11 @@
-//! Calls that write.
+//! Calls that write. One with a lease or a fence is sent as a transaction.
 
-use super::{Client, Error, ErrorKind, IntoBytes, Pending};
-use crate::client::{self, RequestId, WriteOptions};
-use crate::store::{Condition, KeyState, Operation, Outcome, Reply, Revision};
+use super::{Client, Compare, Error, ErrorKind, IntoBytes, Op, OpResult, Pending, SetOp};
+use crate::client::{RequestId, WriteOptions};
+use crate::store::txn::Relation;
+use crate::store::{
+    Condition, KeyState, Keys, LeaseId, Operation, Outcome, Reply, Revision, SetLease,
+};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -45,9 +48,8 @@ impl WriteCondition {
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Set {
-    client: client::Client,
-    key: Bytes,
-    value: Bytes,
+    client: Client,
+    set: SetOp,
     condition: WriteCondition,
     options: WriteOptions,
 }
@@ -62,12 +64,14 @@ pub struct Written {
     pub create_revision: Revision,
     /// How many writes the key has seen since then; 1 for a new key.
     pub version: u64,
+    /// The lease with which the key expires.
+    pub lease: Option<LeaseId>,
 }
 
 impl Set {
     pub(super) fn new(client: &Client, key: Bytes, value: Bytes) -> Set {
-        let (client, options) = (client.inner.clone(), WriteOptions::default());
-        Set { client, key, value, condition: WriteCondition::None, options }
+        let (client, options) = (client.clone(), WriteOptions::default());
+        Set { client, set: Op::set(key, value), condition: WriteCondition::None, options }
     }
 
     /// Writes only if the key was last changed at this revision: the `mod_revision` of an
@@ -89,6 +93,25 @@ impl Set {
         self
     }
 
+    /// Lets the key expire after this time, rounded up to whole seconds. It gets a new lease, which
+    /// [`Written::lease`] names and which also ends with its last key. Without this or one of the
+    /// next two options, a set takes the key off its lease.
+    pub fn ttl(self, ttl: Duration) -> Set {
+        Set { set: self.set.ttl(ttl), ..self }
+    }
+
+    /// Puts the key on this lease. If that has ended, the error is
+    /// [`LeaseLost`](ErrorKind::LeaseLost).
+    pub fn lease(self, id: LeaseId) -> Set {
+        Set { set: self.set.lease(id), ..self }
+    }
+
+    /// Leaves the key on its lease. A missing key may have expired, and is not created again: the
+    /// error is [`LeaseLost`](ErrorKind::LeaseLost).
+    pub fn keep_lease(self) -> Set {
+        Set { set: self.set.keep_lease(), ..self }
+    }
+
     /// The name of this write: one that was [asked for](Client::request_id), or that of an earlier
     /// attempt whose [outcome is unknown](Error::request_id). All attempts under one name are
     /// applied once altogether.
@@ -104,13 +127,19 @@ impl Set {
     }
 
     async fn run(self) -> Result<Written, Error> {
-        let Set { client, key, value, condition, options } = self;
+        let Set { client, set, condition, options } = self;
         let condition = condition.check()?;
-        let operation = Operation::Set { key: &key, value: &value, condition };
-        let reply = client.write(operation, options).await?;
+        if !matches!(set.lease, Ok(SetLease::None)) || !client.fences.is_empty() {
+            return match as_txn(&client, set.clone().into(), &set.key, condition, options).await? {
+                OpResult::Set(written) => Ok(written),
+                _ => Err(Error::wrong_answer_to_write()),
+            };
+        }
+        let operation = Operation::Set { key: &set.key, value: &set.value, condition };
+        let reply = client.inner.write(operation, options).await?;
         match reply.outcome {
             Outcome::Set(KeyState { create_revision, version, .. }) => {
-                Ok(Written { revision: reply.revision, create_revision, version })
+                Ok(Written { revision: reply.revision, create_revision, version, lease: None })
             }
             _ => Err(refused(reply)),
         }
@@ -130,7 +159,7 @@ impl IntoFuture for Set {
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Delete {
-    client: client::Client,
+    client: Client,
     key: Bytes,
     condition: WriteCondition,
     options: WriteOptions,
@@ -148,7 +177,7 @@ pub struct Deleted {
 
 impl Delete {
     pub(super) fn new(client: &Client, key: Bytes) -> Delete {
-        let (client, options) = (client.inner.clone(), WriteOptions::default());
+        let (client, options) = (client.clone(), WriteOptions::default());
         Delete { client, key, condition: WriteCondition::None, options }
     }
 
@@ -184,8 +213,14 @@ impl IntoFuture for Delete {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let Delete { client, key, condition, options } = self;
-            let operation = Operation::Delete { key: &key, condition: condition.check()? };
-            deleted(client.write(operation, options).await?)
+            let condition = condition.check()?;
+            if !client.fences.is_empty() {
+                return deleted_by_txn(
+                    as_txn(&client, Op::delete(&key), &key, condition, options).await?,
+                );
+            }
+            let operation = Operation::Delete { key: &key, condition };
+            deleted(client.inner.write(operation, options).await?)
         })
     }
 }
@@ -194,14 +229,14 @@ impl IntoFuture for Delete {
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct DeletePrefix {
-    client: client::Client,
+    client: Client,
     prefix: Bytes,
     options: WriteOptions,
 }
 
 impl DeletePrefix {
     pub(super) fn new(client: &Client, prefix: Bytes) -> DeletePrefix {
-        DeletePrefix { client: client.inner.clone(), prefix, options: WriteOptions::default() }
+        DeletePrefix { client: client.clone(), prefix, options: WriteOptions::default() }
     }
 
     /// The name of this write, as for [`Set::request_id`].
@@ -224,10 +259,55 @@ impl IntoFuture for DeletePrefix {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let DeletePrefix { client, prefix, options } = self;
+            if !client.fences.is_empty() {
+                let delete = Op::delete(Keys::prefix(&prefix));
+                return deleted_by_txn(
+                    as_txn(&client, delete, &prefix, Condition::None, options).await?,
+                );
+            }
             let operation = Operation::DeletePrefix { prefix: &prefix };
-            deleted(client.write(operation, options).await?)
+            deleted(client.inner.write(operation, options).await?)
         })
     }
+}
+
+/// Carries out one write as a transaction, if the condition holds of `key`. The future is boxed, so
+/// that those of plain writes stay small.
+fn as_txn(
+    client: &Client,
+    write: Op,
+    key: &Bytes,
+    condition: Condition<'_>,
+    options: WriteOptions,
+) -> Pending<OpResult> {
+    let mut txn = client.txn().then(write);
+    txn.options = options;
+    let with_else = |txn: super::Txn| txn.otherwise(Op::get(key).keys_only());
+    let txn = match condition {
+        Condition::None => txn,
+        Condition::Absent => with_else(txn).when(Compare::absent(key)),
+        Condition::Value(value) => with_else(txn).when(Compare::value(key, Relation::Equal, value)),
+        Condition::ModRevision(revision) => with_else(txn)
+            .when(Compare::exists(key))
+            .when(Compare::mod_revision(key, Relation::Equal, Revision(revision))),
+    };
+    Box::pin(async move {
+        let done = txn.await?;
+        if done.succeeded {
+            return done.into_results()?.pop().ok_or_else(Error::wrong_answer_to_write);
+        }
+        Err(match done.results() {
+            Ok([OpResult::Get(found)]) => {
+                Error::condition_failed(found.as_ref().map(|it| it.mod_revision))
+            }
+            _ => Error::new(ErrorKind::ConditionFailed, "the condition does not hold"),
+        })
+    })
+}
+
+fn deleted_by_txn(result: OpResult) -> Result<Deleted, Error> {
+    let OpResult::Delete(deleted) = result else { return Err(Error::wrong_answer_to_write()) };
+    Ok(deleted)
 }
 
 fn deleted(reply: Reply) -> Result<Deleted, Error> {

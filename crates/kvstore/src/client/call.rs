@@ -211,7 +211,10 @@ impl<'a> Call<'a> {
     fn server_choice(&self) -> ServerChoice {
         match (self.inner.options.redirect, &self.kind) {
             (Redirect::Never, _) => ServerChoice::Only(0),
-            (Redirect::Follow, CallKind::Write(..) | CallKind::Admin(_)) => ServerChoice::Leader,
+            (
+                Redirect::Follow,
+                CallKind::Write(..) | CallKind::Admin(_) | CallKind::Read(Request::Lease(_)),
+            ) => ServerChoice::Leader,
             (Redirect::Follow, CallKind::Read(_)) => ServerChoice::Any,
         }
     }

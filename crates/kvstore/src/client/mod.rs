@@ -61,17 +61,18 @@ mod tests;
 
 pub use error::{ClientError, ServerCondition, ServerReport};
 pub use options::{ClientOptions, Endpoint, Redirect, WriteOptions};
-pub(crate) use scan::ScanError;
 pub use scan::{Rest, Scan, ScanResult, ScanStream};
+pub(crate) use scan::{ScanError, ScannedKeys};
 pub(crate) use server_pool::RetryLimit;
 pub use session::{RequestId, RequestIdError};
 #[cfg(feature = "server")]
 pub use snapshot::SnapshotStream;
 pub use status::{ClusterStatus, ServerStatus};
 
-use crate::store::{Condition, Operation, Reply};
+use crate::store::{Condition, LeaseId, Operation, Reply};
+use crate::wire::query::StoreAnswer;
 use crate::wire::request::{Get, Log, Request};
-use crate::wire::response::{LogEntries, StatusReport, Value};
+use crate::wire::response::{Found, LogEntries, StatusReport, Value};
 use crate::wire::{Consistency, Response, Route};
 use bytes::Bytes;
 use call::{Call, CallKind, WriteBody};
@@ -128,13 +129,13 @@ impl Client {
     /// Reads a key: everything that was acknowledged to any client before is visible.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Value, ClientError> {
         let key = Bytes::copy_from_slice(key.as_ref());
-        self.read(key, Consistency::Linearizable, None).await
+        without_lease(self.read(key, Consistency::Linearizable, None).await?)
     }
 
     /// Reads a key as some server has it, which may be out of date. Needs no leader.
     pub async fn get_stale(&self, key: impl AsRef<[u8]>) -> Result<Value, ClientError> {
         let key = Bytes::copy_from_slice(key.as_ref());
-        self.read(key, Consistency::Stale, None).await
+        without_lease(self.read(key, Consistency::Stale, None).await?)
     }
 
     pub(crate) async fn read(
@@ -142,13 +143,10 @@ impl Client {
         key: Bytes,
         consistency: Consistency,
         timeout: Option<Duration>,
-    ) -> Result<Value, ClientError> {
+    ) -> Result<Response, ClientError> {
         let (route, timeout) = (self.inner.route(), self.inner.timeout(timeout)?);
         let get = Request::Get(Get { timeout_ms: 0, consistency, route, key });
-        match Call::new(&self.inner, CallKind::Read(get), timeout).run().await? {
-            Response::Value(value) => Ok(detach(value)),
-            other => Err(ClientError::Invalid(diagnose::unexpected(other).to_string())),
-        }
+        Call::new(&self.inner, CallKind::Read(get), timeout).run().await
     }
 
     /// Gives a key a value.
@@ -245,10 +243,25 @@ impl Inner {
     }
 }
 
-/// A value of its own: a slice would keep all that was read with it for as long as it lives.
-fn detach(mut value: Value) -> Value {
-    if let Some(found) = &mut value.found {
-        found.value = Bytes::copy_from_slice(&found.value);
+/// What the answer to a get has found, with the lease of the key; or the answer, if it is another.
+pub(crate) fn found_by_get(response: Response) -> Result<(Value, Option<LeaseId>), Box<Response>> {
+    match response {
+        Response::Value(mut value) => {
+            // A slice would keep all that was read with it for as long as it lives.
+            if let Some(found) = &mut value.found {
+                found.value = Bytes::copy_from_slice(&found.value);
+            }
+            Ok((value, None))
+        }
+        Response::Store(ref answer) if let StoreAnswer::LeasedKey(revision, key) = &**answer => {
+            let found = Some(Found { state: key.state, value: key.value.clone() });
+            Ok((Value { revision: *revision, found }, key.lease))
+        }
+        other => Err(Box::new(other)),
     }
-    value
+}
+
+fn without_lease(response: Response) -> Result<Value, ClientError> {
+    let found = found_by_get(response).map(|(value, _)| value);
+    found.map_err(|other| ClientError::Invalid(diagnose::unexpected(*other).to_string()))
 }

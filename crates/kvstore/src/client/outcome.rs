@@ -197,14 +197,20 @@ impl Call<'_> {
             )
             | (
                 CallKind::Read(Request::Scan(_) | Request::ScanAt(_)),
-                response @ Response::ScanChunk(_),
+                response @ (Response::ScanChunk(_) | Response::KeysChunk(_)),
             )
             | (
-                CallKind::Read(Request::Query(_) | Request::ScanAt(_) | Request::Watch(_)),
+                CallKind::Read(
+                    Request::Get(_) | Request::Query(_) | Request::ScanAt(_) | Request::Watch(_),
+                ),
                 response @ Response::Store(_),
             )
             | (CallKind::Read(Request::Snapshot(_)), response @ Response::SnapshotPart(_)) => {
                 pool.note_answer(pooled.index);
+                Retry::Stop(CallResult::Answered(response))
+            }
+            (CallKind::Read(Request::Lease(_)), response @ Response::Store(_)) => {
+                pool.note_leader(pooled.index);
                 Retry::Stop(CallResult::Answered(response))
             }
             (CallKind::Admin(Request::Change(_)), response @ Response::Changed(_))

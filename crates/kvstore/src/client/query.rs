@@ -6,6 +6,7 @@ use super::server_pool::{PooledConnection, RetryLimit, ServerChoice};
 use super::{Client, ClientError, Endpoint, ServerCondition, WriteOptions, diagnose};
 use crate::store::watch::WatchFilter;
 use crate::store::{Action, FeatureLevel, HistoryPosition};
+use crate::wire::lease::{LeaseRequest, LeaseSubject};
 use crate::wire::query::{FeatureReport, Features, Query, QuerySubject, StoreAnswer, Watch};
 use crate::wire::response::ErrorReply;
 use crate::wire::{Consistency, Request, Response};
@@ -31,11 +32,18 @@ impl Client {
     ) -> Result<Response, ClientError> {
         let (route, subject) = (self.inner.route(), Box::new(subject));
         let query = Request::Query(Query { timeout_ms: 0, consistency, route, subject });
-        let call = Call::new(&self.inner, CallKind::Read(query), self.inner.timeout(timeout)?);
-        Ok(match call.run().await? {
-            Response::Value(value) => Response::Value(super::detach(value)),
-            other => other,
-        })
+        Call::new(&self.inner, CallKind::Read(query), self.inner.timeout(timeout)?).run().await
+    }
+
+    /// Asks the leader about leases, or has it renew one.
+    pub(crate) async fn lease(
+        &self,
+        subject: LeaseSubject,
+        timeout: Option<Duration>,
+    ) -> Result<Response, ClientError> {
+        let lease =
+            Request::Lease(LeaseRequest { timeout_ms: 0, route: self.inner.route(), subject });
+        Call::new(&self.inner, CallKind::Read(lease), self.inner.timeout(timeout)?).run().await
     }
 
     /// Waits for the next page of a watch.
@@ -83,12 +91,17 @@ impl Client {
 impl Call<'_> {
     /// Whether this server's program understands the call.
     pub(super) fn is_understood_by(&self, pooled: &PooledConnection) -> bool {
+        pooled.connection.welcome.level >= self.level()
+    }
+
+    fn level(&self) -> FeatureLevel {
         match self.kind {
-            CallKind::Write(WriteBody::Action(_), _)
-            | CallKind::Read(Request::Query(_) | Request::ScanAt(_) | Request::Watch(_)) => {
-                pooled.connection.welcome.level >= FeatureLevel::HISTORY
+            CallKind::Write(WriteBody::Action(action), _) => action.level(),
+            CallKind::Read(Request::Lease(_)) => FeatureLevel::LEASES,
+            CallKind::Read(Request::Query(_) | Request::ScanAt(_) | Request::Watch(_)) => {
+                FeatureLevel::HISTORY
             }
-            _ => true,
+            _ => FeatureLevel::BASE,
         }
     }
 
@@ -97,8 +110,7 @@ impl Call<'_> {
     pub(super) fn skip_outdated(&self, pooled: &PooledConnection) -> Retry {
         let server = pooled.server();
         let cause = format!("{server} runs an older kvctl");
-        let ErrorReply { code, text, .. } =
-            ErrorReply::level_too_low(FeatureLevel::HISTORY, &cause);
+        let ErrorReply { code, text, .. } = ErrorReply::level_too_low(self.level(), &cause);
         let mut attempts = self.attempts();
         attempts.outdated_met += 1;
         if attempts.outdated_met > pooled.others {

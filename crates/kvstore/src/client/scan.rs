@@ -7,10 +7,10 @@ use super::connection::{self, ANSWER_BYTES_MAX, ConnectError, Handshaken};
 use super::error::ClientError;
 use super::outcome::Retry;
 use super::server_pool::PooledConnection;
-use crate::store::{Rejection, Revision};
+use crate::store::{KeyVersion, Rejection, Revision};
 use crate::wire::query::{PinnedRevision, ScanAt, StoreAnswer};
 use crate::wire::request::{self, Consistency, Content, Order, Request, Route, Selection};
-use crate::wire::response::{ChunkEnd, Entry, ScanChunk, ScanContent};
+use crate::wire::response::{ChunkEnd, Entry, KeysChunk, ScanChunk, ScanContent};
 use crate::wire::{Response, frame};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -42,7 +42,7 @@ pub struct Scan {
 #[derive(Debug)]
 pub struct ScanStream {
     link: StreamLink,
-    entries: VecDeque<Entry>,
+    entries: VecDeque<KeyVersion>,
     revision: Revision,
     /// The number of keys, if that was all that was asked.
     count: Option<u64>,
@@ -63,6 +63,15 @@ pub struct ScanResult {
     pub count: u64,
     /// Whether there are more keys than the limit allowed.
     pub rest: Rest,
+}
+
+/// A [`ScanResult`] whose keys have their leases.
+#[derive(Debug)]
+pub(crate) struct ScannedKeys {
+    pub(crate) revision: Revision,
+    pub(crate) entries: Vec<KeyVersion>,
+    pub(crate) count: u64,
+    pub(crate) rest: Rest,
 }
 
 /// Whether there are more keys behind the last one of a scan.
@@ -160,23 +169,37 @@ impl Client {
             Some(at) => Request::ScanAt(ScanAt { at, scan: Box::new(scan) }),
         };
         let call = Call::new(&self.inner, CallKind::Read(request), timeout);
-        let response = call.run().await?;
-        match (response, call.take_stream()) {
-            (Response::ScanChunk(first), Some(link)) => {
-                let revision = first.revision;
-                let (end, entries, count) = match first.content {
-                    ScanContent::Entries { end, entries } => (end, entries.into(), None),
-                    ScanContent::Count(count) => (ChunkEnd::Complete, VecDeque::new(), Some(count)),
-                };
-                Ok(ScanStream { link, entries, revision, count, limit, end, timeout })
+        let (first, count) = match with_leases(call.run().await?) {
+            Response::KeysChunk(first) => (first, None),
+            Response::ScanChunk(ScanChunk { revision, content: ScanContent::Count(count) }) => {
+                (KeysChunk { revision, end: ChunkEnd::Complete, entries: Vec::new() }, Some(count))
             }
-            (Response::Store(answer), _) if let StoreAnswer::Rejected(rejection) = *answer => {
-                Err(rejection.into())
+            Response::Store(answer) if let StoreAnswer::Rejected(rejection) = *answer => {
+                return Err(rejection.into());
             }
-            (other, _) => {
-                Err(ClientError::Invalid(super::diagnose::unexpected(other).to_string()).into())
+            other => {
+                let text = super::diagnose::unexpected(other).to_string();
+                return Err(ClientError::Invalid(text).into());
             }
+        };
+        let no_link = || ClientError::Invalid("the scan has no connection".to_owned());
+        let (link, KeysChunk { revision, end, entries }) =
+            (call.take_stream().ok_or_else(no_link)?, first);
+        Ok(ScanStream { link, entries: entries.into(), revision, count, limit, end, timeout })
+    }
+}
+
+/// Gives the keys from a server of version 3, which has no leases, the form of version 4.
+fn with_leases(response: Response) -> Response {
+    match response {
+        Response::ScanChunk(ScanChunk {
+            revision,
+            content: ScanContent::Entries { end, entries },
+        }) => {
+            let entries = entries.into_iter().map(KeyVersion::from).collect();
+            Response::KeysChunk(KeysChunk { revision, end, entries })
         }
+        other => other,
     }
 }
 
@@ -188,7 +211,7 @@ impl Client {
         scan: Scan,
         at: Option<PinnedRevision>,
         timeout: Option<Duration>,
-    ) -> Result<(ScanResult, PinnedRevision), ScanError> {
+    ) -> Result<(ScannedKeys, PinnedRevision), ScanError> {
         let limit = self.inner.timeout(timeout)?.min(TIMEOUT_MAX);
         let deadline = Instant::now() + limit;
         loop {
@@ -196,7 +219,7 @@ impl Client {
             let stream = self.scan_within(scan.clone(), at, Some(left)).await?;
             let pinned = stream.pinned();
             let server = stream.link.link.welcome.node.clone();
-            match timeout_at(deadline, stream.collect()).await {
+            match timeout_at(deadline, stream.collect_with_leases()).await {
                 Ok(Ok(found)) => return Ok((found, pinned)),
                 Ok(Err(_)) if Instant::now() + AGAIN_AFTER < deadline => sleep(AGAIN_AFTER).await,
                 Ok(Err(error)) => return Err(error.into()),
@@ -223,6 +246,10 @@ impl ScanStream {
 
     /// The next key; `None` behind the last one. After an error there is nothing more.
     pub async fn next(&mut self) -> Result<Option<Entry>, ClientError> {
+        Ok(self.next_with_lease().await?.map(Entry::from))
+    }
+
+    pub(crate) async fn next_with_lease(&mut self) -> Result<Option<KeyVersion>, ClientError> {
         loop {
             if let Some(entry) = self.entries.pop_front() {
                 return Ok(Some(entry));
@@ -242,9 +269,15 @@ impl ScanStream {
     }
 
     /// Reads to the end and keeps everything.
-    pub async fn collect(mut self) -> Result<ScanResult, ClientError> {
+    pub async fn collect(self) -> Result<ScanResult, ClientError> {
+        let ScannedKeys { revision, entries, count, rest } = self.collect_with_leases().await?;
+        let entries = entries.into_iter().map(Entry::from).collect();
+        Ok(ScanResult { revision, entries, count, rest })
+    }
+
+    pub(crate) async fn collect_with_leases(mut self) -> Result<ScannedKeys, ClientError> {
         let mut entries = Vec::new();
-        while let Some(entry) = self.next().await? {
+        while let Some(entry) = self.next_with_lease().await? {
             entries.push(entry);
         }
         let limit = self.limit.unwrap_or(u64::MAX);
@@ -252,17 +285,18 @@ impl ScanStream {
         let is_more = self.end == ChunkEnd::LimitReached || count > limit;
         let rest = if is_more { Rest::Some } else { Rest::None };
         let count = count.min(limit);
-        Ok(ScanResult { revision: self.revision, entries, count, rest })
+        Ok(ScannedKeys { revision: self.revision, entries, count, rest })
     }
 
-    async fn next_entries(&mut self) -> Result<(ChunkEnd, Vec<Entry>), ClientError> {
+    async fn next_entries(&mut self) -> Result<(ChunkEnd, Vec<KeyVersion>), ClientError> {
         let server = self.link.link.welcome.node.clone();
         let failed = |why| ClientError::ReadTimeout { server, timeout: self.timeout, why };
-        match self.link.response(self.timeout).await {
-            Ok(Response::ScanChunk(ScanChunk {
-                revision,
-                content: ScanContent::Entries { end, entries },
-            })) if revision == self.revision => Ok((end, entries)),
+        match self.link.response(self.timeout).await.map(with_leases) {
+            Ok(Response::KeysChunk(KeysChunk { revision, end, entries }))
+                if revision == self.revision =>
+            {
+                Ok((end, entries))
+            }
             Ok(Response::Error(error)) => Err(failed(error.text)),
             Ok(_) => Err(failed("the server gave an answer that is no part of the scan".into())),
             Err(Interrupted::Lost(why)) => Err(failed(why)),

@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use raft::bootstrap::{BootstrapRunner, BootstrapStatus};
 use raft::node::{Member, Node};
@@ -82,6 +83,7 @@ impl Server {
         if let Some(cluster) = data_dir.initial_cluster() {
             settings.cluster.clone_from(&cluster.name);
         }
+        let heartbeat = Duration::from_millis(settings.timing.heartbeat_ms.into());
         Self {
             me: identity.member,
             boot_id: identity.boot_id(),
@@ -94,7 +96,7 @@ impl Server {
             requests: Requests::default(),
             warnings: Warnings::default(),
             failover: Failover::default(),
-            maintenance: Maintenance::new(settings.history),
+            maintenance: Maintenance::new(settings.history, heartbeat),
             inbox: Inbox::new(wake),
             command_buffer: CommandBuffer::default(),
             settings,

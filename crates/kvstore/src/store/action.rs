@@ -6,6 +6,7 @@
 //! ```
 
 use super::command::{ACTION_VERSION, SessionTag};
+use super::lease::{Grant, LEASES_MAX, LeaseId, Ttl};
 use super::level::FeatureLevel;
 use super::reply::{Reply, Revision};
 use super::txn::{COMPARED_KEYS_MAX, Transaction, TxnOutcome};
@@ -28,6 +29,12 @@ pub enum Action {
     CompactThrough(Revision),
     /// The changes that follow were proposed in this minute since 1970, by the leader's clock.
     MarkMinute(u32),
+    /// Makes a lease: with this id, or with one that the store chooses.
+    Grant(Option<LeaseId>, Ttl),
+    /// Ends a lease, and deletes its keys.
+    Revoke(LeaseId),
+    /// The same for a lease whose time is over. Only a leader proposes it.
+    Expire(Grant),
 }
 
 /// What applying a command gives. Sessions keep it for retries, so it has a fixed size.
@@ -44,6 +51,15 @@ pub enum Applied {
     Recorded,
     /// An action changed nothing.
     Rejected(Rejection),
+    /// A lease was made.
+    Granted(LeaseId),
+    /// A lease has ended.
+    Revoked {
+        /// The revision of the store right after it.
+        revision: Revision,
+        /// How many keys went with it.
+        keys: u64,
+    },
 }
 
 /// Why the store does not carry out an action, or does not answer a read of the past.
@@ -71,9 +87,33 @@ pub enum Rejection {
     /// The level was not raised before this entry.
     #[error("the cluster's feature level is too low for this; see: kvctl help upgrade")]
     LevelTooLow,
+    /// The fence at this place among those of a transaction does not hold.
+    #[error("the lock is no longer held, so nothing was written")]
+    FenceFailed(u32),
+    /// There is no lease with this id.
+    #[error("there is no lease {0}: it has expired, was revoked, or never existed")]
+    NoSuchLease(LeaseId),
+    /// The key whose lease a set was to keep is missing.
+    #[error("there is no such key, so it has no lease to keep; it may have expired")]
+    NoLeaseToKeep,
+    /// The id that a grant asks for is taken.
+    #[error("lease {0} exists already; choose another id, or none")]
+    LeaseExists(LeaseId),
+    /// The store has as many leases as it may.
+    #[error("the store has {LEASES_MAX} leases, its limit; revoke some, or let keys share one")]
+    TooManyLeases,
 }
 
 impl Action {
+    /// The level from which on the store carries it out.
+    pub fn level(&self) -> FeatureLevel {
+        match self {
+            Action::Grant(..) | Action::Revoke(_) | Action::Expire(_) => FeatureLevel::LEASES,
+            Action::Txn(txn) if txn.sets_leases() => FeatureLevel::LEASES,
+            _ => FeatureLevel::HISTORY,
+        }
+    }
+
     /// Appends the command that carries it to `out`.
     pub fn encode(&self, session: Option<SessionTag>, out: &mut BytesMut) {
         out.put_u8(ACTION_VERSION);
@@ -106,6 +146,10 @@ impl fmt::Display for Action {
             Action::Txn(transaction) => write!(formatter, "txn{transaction}"),
             Action::Compact(revision) => write!(formatter, "compact {revision}"),
             Action::CompactThrough(revision) => write!(formatter, "compact through {revision}"),
+            Action::Grant(None, ttl) => write!(formatter, "lease grant {ttl}"),
+            Action::Grant(Some(id), ttl) => write!(formatter, "lease grant {ttl} as {id}"),
+            Action::Revoke(id) => write!(formatter, "lease revoke {id}"),
+            Action::Expire(grant) => write!(formatter, "lease {} expires", grant.id),
             Action::MarkMinute(minute) => {
                 write!(formatter, "time {:02}:{:02} UTC", minute / 60 % 24, minute % 60)
             }

@@ -273,7 +273,10 @@ fn decode_action(input: &[u8]) -> Result<Box<Action>, DecodeError> {
 /// The feature level that a client's command needs.
 pub fn level_of(input: &[u8]) -> FeatureLevel {
     match input.first() {
-        Some(&ACTION_VERSION) => FeatureLevel::HISTORY,
+        Some(&ACTION_VERSION) => match Decoded::from_bytes(input) {
+            Ok(Decoded { body: Body::Action(action), .. }) => action.level(),
+            _ => FeatureLevel::HISTORY,
+        },
         _ => FeatureLevel::BASE,
     }
 }
@@ -314,8 +317,11 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
         }
         Body::Action(action) => match *action {
             Action::Txn(txn) => txn.validate(limits)?,
-            Action::Compact(_) => {}
-            Action::RaiseLevel(_) | Action::CompactThrough(_) | Action::MarkMinute(_) => {
+            Action::Compact(_) | Action::Grant(..) | Action::Revoke(_) => {}
+            Action::RaiseLevel(_)
+            | Action::CompactThrough(_)
+            | Action::MarkMinute(_)
+            | Action::Expire(_) => {
                 return Err(Invalid::NotForClients);
             }
         },
@@ -383,7 +389,7 @@ impl fmt::Display for Condition<'_> {
 }
 
 /// Bytes as a human reads them on one line: text as it is, anything else escaped, long ones cut.
-pub(super) struct Words<'a>(pub(super) &'a [u8]);
+pub(crate) struct Words<'a>(pub(crate) &'a [u8]);
 
 impl fmt::Display for Words<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -2,7 +2,7 @@
 //! guards against bugs and mix-ups, not against an adversary.
 
 use super::action::Applied;
-use super::reply::{KeyState, Outcome, Reply};
+use super::reply::{EntryRef, KeyState, Outcome, Reply};
 use crate::codec;
 use bytes::BytesMut;
 
@@ -92,6 +92,17 @@ impl Reply {
                 digest.word(4);
                 digest.bytes(refusal.to_string().as_bytes());
             }
+        }
+    }
+}
+
+impl EntryRef<'_> {
+    /// Feeds value, numbers and lease.
+    pub(super) fn digest_without_key(&self, digest: &mut Digest) {
+        digest.bytes(self.value);
+        self.state.digest(digest);
+        if let Some(lease) = self.lease {
+            digest.word(lease.get());
         }
     }
 }

@@ -4,6 +4,7 @@
 use super::command::{Condition, Operation};
 use super::digest::Digest;
 use super::history::{History, HistoryStart};
+use super::lease::{LeaseId, Leases};
 use super::range::KeyRange;
 use super::record::Record;
 use super::reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
@@ -24,6 +25,7 @@ pub(super) struct Keyspace {
     live_bytes: u64,
     /// `None` until the feature level is raised.
     history: Option<Arc<History>>,
+    leases: Arc<Leases>,
 }
 
 impl Keyspace {
@@ -45,6 +47,9 @@ impl Keyspace {
     /// All changes of one command are made.
     pub(super) fn end_revision(&mut self) {
         self.revision = self.next_revision();
+        if self.leases.has_detached() {
+            self.leases_mut().remove_unused();
+        }
     }
 
     /// Raises the revision by `gap`. All revisions below count as compacted.
@@ -57,6 +62,14 @@ impl Keyspace {
 
     pub(super) fn records(&self) -> &Tree {
         &self.records
+    }
+
+    pub(super) fn leases(&self) -> &Leases {
+        &self.leases
+    }
+
+    pub(super) fn leases_mut(&mut self) -> &mut Leases {
+        Arc::make_mut(&mut self.leases)
     }
 
     pub(super) fn history(&self) -> Option<&History> {
@@ -177,13 +190,19 @@ impl Keyspace {
 
     /// Gives `key` the value, in a revision of its own.
     fn set(&mut self, key: &[u8], value: &[u8], path: &TreePath) -> KeyState {
-        let state = self.put(key, value, path);
+        let state = self.put(key, value, None, path);
         self.end_revision();
         state
     }
 
-    /// Gives `key` the value, as one change of the next revision.
-    pub(super) fn put(&mut self, key: &[u8], value: &[u8], path: &TreePath) -> KeyState {
+    /// Gives `key` the value and the lease, as one change of the next revision.
+    pub(super) fn put(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        lease: Option<LeaseId>,
+        path: &TreePath,
+    ) -> KeyState {
         let revision = self.next_revision();
         let history = self.history.as_mut().map(Arc::make_mut);
         let change = history.as_ref().map_or(0, |history| history.next_change());
@@ -191,7 +210,11 @@ impl Keyspace {
         if let Some(record) = self.records.find_mut(key, path) {
             let before = record.state();
             let state = KeyState { mod_revision: revision, version: before.version + 1, ..before };
-            let replaced = std::mem::replace(record, Record::new(key, value, state, change));
+            let written = Record::new(EntryRef { key, value, state, lease }, change);
+            let replaced = std::mem::replace(record, written);
+            if replaced.lease() != lease {
+                Arc::make_mut(&mut self.leases).move_key(key, replaced.lease(), lease);
+            }
             self.live_bytes -= replaced.live_bytes();
             if let Some(history) = history {
                 history.record(record.clone(), Some(replaced));
@@ -199,18 +222,24 @@ impl Keyspace {
             return state;
         }
         let state = KeyState { create_revision: revision, mod_revision: revision, version: 1 };
-        let record = Record::new(key, value, state, change);
+        let record = Record::new(EntryRef { key, value, state, lease }, change);
         if let Some(history) = history {
             history.record_create(record.clone());
         }
         self.records.insert(record);
+        if lease.is_some() {
+            self.leases_mut().move_key(key, None, lease);
+        }
         state
     }
 
     /// Removes `key`, as one change of the next revision, and says whether it was there.
-    fn remove(&mut self, key: &[u8]) -> bool {
+    pub(super) fn remove(&mut self, key: &[u8]) -> bool {
         let Some(removed) = self.records.remove(key) else { return false };
         self.live_bytes -= removed.live_bytes();
+        if removed.lease().is_some() {
+            self.leases_mut().move_key(key, removed.lease(), None);
+        }
         let revision = self.next_revision();
         if let Some(history) = self.history_mut() {
             history.record_delete(removed, revision);
@@ -250,9 +279,9 @@ impl Keyspace {
         digest.word(self.len());
         for entry in self.iter() {
             digest.bytes(entry.key);
-            digest.bytes(entry.value);
-            entry.state.digest(digest);
+            entry.digest_without_key(digest);
         }
+        self.leases.digest(digest);
         if let Some(history) = &self.history {
             history.digest(digest);
         }

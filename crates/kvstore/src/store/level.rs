@@ -13,8 +13,10 @@ impl FeatureLevel {
     pub const BASE: FeatureLevel = FeatureLevel(0);
     /// History, compaction and transactions.
     pub const HISTORY: FeatureLevel = FeatureLevel(1);
+    /// Leases.
+    pub const LEASES: FeatureLevel = FeatureLevel(2);
     /// The highest level that this program can apply.
-    pub const SUPPORTED: FeatureLevel = FeatureLevel::HISTORY;
+    pub const SUPPORTED: FeatureLevel = FeatureLevel::LEASES;
 }
 
 impl fmt::Display for FeatureLevel {

@@ -6,11 +6,13 @@
 //!
 //! Reading order: [`command`] is what comes in, [`Reply`] what comes out, and clients know no more
 //! than these. [`Action`] and [`txn`] are the commands that need a [`FeatureLevel`]. `keyspace`
-//! holds the keys, `history` their past, `session` makes retries safe, `snapshot` writes all of it
-//! down, and `state` ties them together.
+//! holds the keys, `history` their past, `lease` which of them expire, `session` makes retries
+//! safe, `snapshot` writes all of it down, and `state` ties them together.
 
 mod action;
 pub mod command;
+mod fence;
+mod lease;
 mod level;
 mod limits;
 mod range;
@@ -43,6 +45,8 @@ mod view;
 
 pub use action::{Action, Applied, Rejection};
 pub use command::{Condition, Operation, SessionId, SessionTag, Undecodable};
+pub use fence::{Fence, ParseFenceError};
+pub use lease::{Grant, LEASES_MAX, LeaseId, ParseLeaseIdError, SetLease, Ttl};
 pub use level::FeatureLevel;
 pub use limits::{SessionLimits, StoreLimits};
 pub use range::{Content, KeyRange, Keys, Order};
@@ -53,6 +57,8 @@ pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep
 pub(crate) use command::Decoded;
 #[cfg(feature = "server")]
 pub use history::{HistorySize, WatchReader};
+#[cfg(feature = "server")]
+pub use lease::{LeaseOrigin, LeaseRecord, Leases};
 #[cfg(feature = "server")]
 pub use snapshot::{
     RECORD_BYTES_MAX, RestoreError, SnapshotCounter, SnapshotLoader, SnapshotSummary,

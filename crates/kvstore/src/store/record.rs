@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use super::reply::EntryRef;
-use super::reply::{KeyState, Revision};
+use super::lease::LeaseId;
+use super::reply::{EntryRef, KeyState, Revision};
 use super::tree::LINE_BYTES;
 
-/// The numbers that a piece begins with: create revision, mod revision, version, length of the key,
-/// and the number of the change that wrote it.
+/// The numbers that a piece begins with: create revision, mod revision, version, the lengths of key
+/// and lease (32 bits each), and the number of the change that wrote it.
 const HEADER_WORDS: usize = 5;
 const HEADER_BYTES: usize = HEADER_WORDS * size_of::<u64>();
 
@@ -21,26 +21,33 @@ const TOUCHED_LINES: usize = 2;
 /// A clone shares the piece, which never changes.
 #[derive(Clone, Debug)]
 pub(super) struct Record {
-    /// The numbers, little endian; the key; the value.
+    /// The numbers, little endian; the key; the value; the id of a lease, if it has one.
     piece: Arc<[u8]>,
 }
 
 impl Record {
-    pub(super) fn new(key: &[u8], value: &[u8], state: KeyState, change: u64) -> Record {
+    #[inline]
+    pub(super) fn new(entry: EntryRef<'_>, change: u64) -> Record {
+        let EntryRef { key, value, state, lease } = entry;
+        let lease_bytes = lease.map_or(0, |_| size_of::<LeaseId>());
         let mut piece: Arc<[u8]> =
-            std::iter::repeat_n(0, HEADER_BYTES + key.len() + value.len()).collect();
+            std::iter::repeat_n(0, HEADER_BYTES + key.len() + value.len() + lease_bytes).collect();
         let (header, rest) = Arc::make_mut(&mut piece).split_at_mut(HEADER_BYTES);
-        write_header(header, state, key.len(), change);
-        let (key_place, value_place) = rest.split_at_mut(key.len());
+        write_header(header, state, (lease_bytes as u64) << 32 | key.len() as u64, change);
+        let (key_place, rest) = rest.split_at_mut(key.len());
+        let (value_place, lease_place) = rest.split_at_mut(value.len());
         key_place.copy_from_slice(key);
         value_place.copy_from_slice(value);
+        if let Some(lease) = lease {
+            lease_place.copy_from_slice(&lease.get().to_le_bytes());
+        }
         Record { piece }
     }
 
     /// What stands for a key that was deleted at `revision`.
     pub(super) fn tombstone(key: &[u8], revision: Revision, change: u64) -> Record {
         let state = KeyState { create_revision: Revision(0), mod_revision: revision, version: 0 };
-        Record::new(key, &[], state, change)
+        Record::new(EntryRef { key, value: &[], state, lease: None }, change)
     }
 
     pub(super) fn is_tombstone(&self) -> bool {
@@ -58,9 +65,14 @@ impl Record {
     }
 
     pub(super) fn entry(&self) -> EntryRef<'_> {
-        let key_and_value = self.piece.split_at(HEADER_BYTES).1;
-        let (key, value) = key_and_value.split_at(self.key_length());
-        EntryRef { key, value, state: self.state() }
+        let (key, rest) = self.piece.split_at(HEADER_BYTES).1.split_at(self.key_length());
+        let value = rest.split_at(rest.len() - self.lease_length()).0;
+        EntryRef { key, value, state: self.state(), lease: self.lease() }
+    }
+
+    pub(super) fn lease(&self) -> Option<LeaseId> {
+        let id = self.piece.last_chunk().filter(|_| self.lease_length() > 0)?;
+        LeaseId::new(u64::from_le_bytes(*id))
     }
 
     pub(super) fn state(&self) -> KeyState {
@@ -73,7 +85,7 @@ impl Record {
 
     /// The length of key and value together.
     pub(super) fn live_bytes(&self) -> u64 {
-        (self.piece.len() - HEADER_BYTES) as u64
+        (self.piece.len() - HEADER_BYTES - self.lease_length()) as u64
     }
 
     /// Reads something of the first places in memory that a change of the key reads.
@@ -94,7 +106,11 @@ impl Record {
     }
 
     fn key_length(&self) -> usize {
-        self.word(3) as usize
+        self.word(3) as u32 as usize
+    }
+
+    fn lease_length(&self) -> usize {
+        (self.word(3) >> 32) as usize
     }
 
     fn word(&self, at: usize) -> u64 {
@@ -103,10 +119,9 @@ impl Record {
     }
 }
 
-fn write_header(header: &mut [u8], state: KeyState, key_length: usize, change: u64) {
+fn write_header(header: &mut [u8], state: KeyState, lengths: u64, change: u64) {
     let KeyState { create_revision, mod_revision, version } = state;
-    let words: [u64; HEADER_WORDS] =
-        [create_revision.0, mod_revision.0, version, key_length as u64, change];
+    let words: [u64; HEADER_WORDS] = [create_revision.0, mod_revision.0, version, lengths, change];
     for (place, word) in header.as_chunks_mut().0.iter_mut().zip(words) {
         *place = word.to_le_bytes();
     }
@@ -128,9 +143,10 @@ mod tests {
     fn a_record_holds_what_it_was_given() {
         let state =
             KeyState { create_revision: Revision(1), mod_revision: Revision(3), version: 2 };
-        for value in [&b"4"[..], b""] {
-            let record = Record::new(b"ana", value, state, 7);
-            assert_eq!(record.live_entry(), Some(EntryRef { key: b"ana", value, state }));
+        for (value, lease) in [(&b"4"[..], None), (b"", None), (b"4", LeaseId::new(9))] {
+            let entry = EntryRef { key: b"ana", value, state, lease };
+            let record = Record::new(entry, 7);
+            assert_eq!(record.live_entry(), Some(entry));
             assert_eq!((record.live_bytes() as usize, record.change()), (3 + value.len(), 7));
         }
         assert_eq!(Record::tombstone(b"ana", Revision(4), 8).live_entry(), None);

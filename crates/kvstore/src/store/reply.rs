@@ -1,6 +1,7 @@
 //! What applying a command gives back. A reply is part of the replicated state, because sessions
 //! keep replies for retries, so it is small, has a fixed size bound and is encoded with care.
 
+use super::lease::LeaseId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -39,6 +40,8 @@ pub struct EntryRef<'a> {
     pub value: &'a [u8],
     /// The numbers that the store keeps with the key.
     pub state: KeyState,
+    /// The lease that the key is on.
+    pub lease: Option<LeaseId>,
 }
 
 /// The answer of the state machine to one command.

@@ -7,8 +7,8 @@ use super::keyspace::Keyspace;
 use super::session::Sessions;
 use super::tree::{PREFETCHED_MAX, TreePath};
 use super::{
-    Action, Applied, EntryRef, FeatureLevel, Operation, Outcome, Rejection, Revision, StoreLimits,
-    View,
+    Action, Applied, EntryRef, FeatureLevel, Leases, Operation, Outcome, Rejection, Revision,
+    StoreLimits, View,
 };
 use bytes::Bytes;
 
@@ -95,7 +95,7 @@ impl Store {
         let session = session.as_ref().filter(|_| !is_action || *level >= FeatureLevel::HISTORY);
         let mut execute = || match body {
             Body::Operation(it) => Applied::Reply(keyspace.execute(it, path, live_bytes_max)),
-            Body::Action(action) => execute_action(keyspace, level, action, live_bytes_max),
+            Body::Action(action) => execute_action(keyspace, level, index, action, live_bytes_max),
         };
         let Some(tag) = session else { return execute() };
         // The same bytes mean something else in the other version.
@@ -141,6 +141,11 @@ impl Store {
         View { applied: self.applied, keyspace: self.keyspace.clone(), revision: self.revision() }
     }
 
+    /// Its leases.
+    pub fn leases(&self) -> &Leases {
+        self.keyspace.leases()
+    }
+
     /// Which commands it has been allowed to apply.
     pub fn level(&self) -> FeatureLevel {
         self.level
@@ -159,12 +164,17 @@ impl Store {
     /// What a backup holds, for a program that has this level. It has no history: a restored
     /// cluster could not use it, and it would keep what was deleted.
     pub(crate) fn into_backup(mut self, level: FeatureLevel) -> Store {
-        self.level = self.level.min(level);
+        if level < self.level {
+            self.level = level;
+            self.sessions.evict_with_actions();
+        }
+        if self.level < FeatureLevel::LEASES {
+            self.keyspace.remove_all_leases();
+        }
         if self.level >= FeatureLevel::HISTORY {
             self.keyspace.begin_history(HistoryStart::after(self.revision()));
         } else {
             self.keyspace.end_history();
-            self.sessions.evict_with_actions();
         }
         self
     }
@@ -195,10 +205,11 @@ impl Store {
     }
 }
 
-/// Carries out an action.
+/// Carries out the action at `index` of the log.
 fn execute_action(
     keyspace: &mut Keyspace,
     level: &mut FeatureLevel,
+    index: u64,
     action: &Action,
     live_bytes_max: u64,
 ) -> Applied {
@@ -220,8 +231,11 @@ fn execute_action(
             *level = (*level).max(*raised);
             Applied::Recorded
         }
-        _ if *level < FeatureLevel::HISTORY => Applied::Rejected(Rejection::LevelTooLow),
-        Action::Txn(txn) => keyspace.transact(txn, live_bytes_max),
+        _ if *level < action.level() => Applied::Rejected(Rejection::LevelTooLow),
+        Action::Txn(txn) => keyspace.transact(index, txn, live_bytes_max),
+        Action::Grant(id, ttl) => keyspace.grant(index, *id, *ttl),
+        Action::Revoke(id) => keyspace.revoke(*id),
+        Action::Expire(grant) => keyspace.expire(*grant),
         Action::Compact(revision) => compact(keyspace, HistoryStart::at(*revision)),
         Action::CompactThrough(revision) => compact(keyspace, HistoryStart::after(*revision)),
         Action::MarkMinute(minute) => {

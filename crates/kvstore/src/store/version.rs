@@ -1,5 +1,6 @@
 //! Versions of keys as they leave the store: owned, and in pages of a bounded size.
 
+use super::lease::LeaseId;
 use super::reply::{EntryRef, KeyState, Revision};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -13,11 +14,14 @@ pub struct KeyVersion {
     pub key: Bytes,
     /// The value; empty after a delete, or if it was not asked for.
     pub value: Bytes,
+    /// The lease that the key is on.
+    pub lease: Option<LeaseId>,
 }
 
 impl From<EntryRef<'_>> for KeyVersion {
-    fn from(EntryRef { key, value, state }: EntryRef<'_>) -> KeyVersion {
-        KeyVersion { state, key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) }
+    fn from(EntryRef { key, value, state, lease }: EntryRef<'_>) -> KeyVersion {
+        let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+        KeyVersion { state, key, value, lease }
     }
 }
 
@@ -80,8 +84,8 @@ impl PageBudget {
     /// Pays for some steps, which return this entry or none. False if the page is full.
     #[cfg(feature = "server")]
     pub(super) fn take(&mut self, steps: u64, entry: Option<EntryRef<'_>>) -> bool {
-        /// Three numbers, two lengths and a minute.
-        const ENTRY_OVERHEAD_BYTES_MAX: usize = 48;
+        /// Three numbers, two lengths, a lease and a minute.
+        const ENTRY_OVERHEAD_BYTES_MAX: usize = 56;
         if self.steps == 0 || self.bytes == 0 {
             return false;
         }

@@ -57,7 +57,7 @@ impl Kind {
     pub const TRANSFER: Kind = Kind(0x16);
     /// Read the whole state, as a snapshot.
     pub const SNAPSHOT: Kind = Kind(0x17);
-    /// Read from the history. From version 4 on, like the next three.
+    /// Read from the history. From version 4 on, like the next four.
     pub const QUERY: Kind = Kind(0x18);
     /// Read many keys at a revision.
     pub const SCAN_AT: Kind = Kind(0x19);
@@ -65,6 +65,8 @@ impl Kind {
     pub const FEATURES: Kind = Kind(0x1a);
     /// Wait for changes.
     pub const WATCH: Kind = Kind(0x1b);
+    /// Renew a lease, or look at leases.
+    pub const LEASE: Kind = Kind(0x1c);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);
@@ -84,6 +86,8 @@ impl Kind {
     pub const SNAPSHOT_PART: Kind = Kind(0x27);
     /// Answer to a request of version 4.
     pub const STORE_ANSWER: Kind = Kind(0x28);
+    /// In version 4, one of the answers to `SCAN` or `SCAN_AT` that has keys.
+    pub const KEYS_CHUNK: Kind = Kind(0x29);
     /// Answer to any request that could not be served.
     pub const ERROR: Kind = Kind(0x2f);
 

@@ -17,6 +17,7 @@
 pub mod admin;
 pub mod frame;
 pub mod handshake;
+pub mod lease;
 #[cfg(feature = "server")]
 pub mod peer;
 pub mod query;

@@ -1,11 +1,14 @@
 //! The reads of protocol version 4, and the answers that version 3 does not have.
 
 use super::frame::{Kind, Message};
+use super::lease::{LeasePage, LeaseRequest};
 use super::request::{Consistency, Route, Scan};
 use crate::codec::{self, DecodeError};
 use crate::store::txn::{ResultsPage, ResultsPosition, Transaction, TxnOutcome};
 use crate::store::watch::{WatchFilter, WatchPage};
-use crate::store::{FeatureLevel, HistoryPage, HistoryPosition, Keys, Rejection, Revision};
+use crate::store::{
+    FeatureLevel, HistoryPage, HistoryPosition, KeyVersion, Keys, LeaseId, Rejection, Revision,
+};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
@@ -128,6 +131,14 @@ pub enum StoreAnswer {
     Features(FeatureReport),
     /// A page of a watch.
     Events(WatchPage),
+    /// A get has found a key that is on a lease, at this revision of the store.
+    LeasedKey(Revision, KeyVersion),
+    /// A lease was made.
+    Granted(LeaseId),
+    /// A lease has ended: the revision afterwards, and how many keys went with it.
+    Revoked(Revision, u64),
+    /// Leases with their time.
+    Leases(LeasePage),
 }
 
 /// A message whose body is the type itself in postcard.
@@ -149,6 +160,7 @@ macro_rules! postcard_message {
 
 postcard_message!(Query, Kind::QUERY);
 postcard_message!(Watch, Kind::WATCH);
+postcard_message!(LeaseRequest, Kind::LEASE);
 postcard_message!(Features, Kind::FEATURES);
 postcard_message!(StoreAnswer, Kind::STORE_ANSWER);
 

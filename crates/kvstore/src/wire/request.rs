@@ -3,6 +3,7 @@
 
 use super::admin::{Change, Transfer};
 use super::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind, Message};
+use super::lease::LeaseRequest;
 use super::query::{Features, Query, ScanAt, Watch};
 use super::snapshot::SnapshotRequest;
 use crate::codec::{self, DecodeError, Raw};
@@ -39,6 +40,8 @@ pub enum Request {
     Features(Features),
     /// Wait for changes.
     Watch(Watch),
+    /// Renew a lease, or look at leases.
+    Lease(LeaseRequest),
 }
 
 impl Request {
@@ -57,6 +60,7 @@ impl Request {
             Kind::SCAN_AT => ScanAt::decode_body(&frame.body).map(Request::ScanAt),
             Kind::FEATURES => Features::decode_body(&frame.body).map(Request::Features),
             Kind::WATCH => Watch::decode_body(&frame.body).map(Request::Watch),
+            Kind::LEASE => LeaseRequest::decode_body(&frame.body).map(Request::Lease),
             Kind(kind) => Err(DecodeError::UnknownKind { kind }),
         }
     }
@@ -78,6 +82,7 @@ impl Request {
             Request::ScanAt(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
             Request::Features(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
             Request::Watch(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
+            Request::Lease(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
             Request::Snapshot(request) => frame::encode(out, request_id, request, FRAME_BYTES_MAX),
         }
     }
@@ -95,6 +100,7 @@ impl Request {
             | Request::Query(Query { timeout_ms, .. })
             | Request::Features(Features { timeout_ms })
             | Request::Watch(Watch { timeout_ms, .. })
+            | Request::Lease(LeaseRequest { timeout_ms, .. })
             | Request::Snapshot(SnapshotRequest { timeout_ms, .. }) => *timeout_ms,
             Request::ScanAt(request) => request.scan.timeout_ms,
         }
@@ -113,6 +119,7 @@ impl Request {
             | Request::Query(Query { timeout_ms, .. })
             | Request::Features(Features { timeout_ms })
             | Request::Watch(Watch { timeout_ms, .. })
+            | Request::Lease(LeaseRequest { timeout_ms, .. })
             | Request::Snapshot(SnapshotRequest { timeout_ms, .. }) => *timeout_ms = remaining_ms,
             Request::ScanAt(request) => request.scan.timeout_ms = remaining_ms,
         }

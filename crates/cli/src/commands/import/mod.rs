@@ -20,6 +20,7 @@ use crate::context::{CommandContext, ask, can_ask};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Answer;
+use crate::quote::quoted;
 use pipeline::{Counts, Pipeline};
 use request::Action;
 use source::Source;
@@ -152,8 +153,9 @@ fn stopped(
         _ => "some later lines may be, and can be written again",
     };
     let from_line = format!("--from-line {next_line}");
-    let options: Vec<&str> =
-        args.if_absent.then_some("--if-absent").into_iter().chain([&*from_line]).collect();
+    let fences = Vec::from_iter(context.fences().iter().map(|it| quoted(format!("--fence={it}"))));
+    let mut options = Vec::from_iter(args.if_absent.then_some("--if-absent"));
+    options.extend(fences.iter().chain([&from_line]).map(String::as_str));
     let (how, command) = match args.file == Path::new("-") {
         true => {
             let program = context.invocation().program_outside();

@@ -3,6 +3,7 @@
 
 use kvstore::store::command::{CommandLimits, Invalid};
 use kvstore::store::txn::{Branch, Comparison, TXN_LIST_MAX, Transaction, TxnOperation};
+use kvstore::store::{LeaseId, SetLease, Ttl};
 use kvstore::wire::request::{Content, Order};
 use kvstore::{Keys, Relation};
 
@@ -131,4 +132,28 @@ pub(super) fn relation(sign: &str) -> Result<Relation, String> {
 
 pub(super) fn lease_id(text: &str) -> Result<u64, &'static str> {
     u64::from_str_radix(text, 16).map_err(|_| "a lease id is hexadecimal; 0 stands for no lease")
+}
+
+/// The options of a set about its lease, as they were written.
+pub(super) struct LeaseOptions {
+    pub(super) ttl: Option<String>,
+    pub(super) lease: Option<String>,
+    pub(super) keep_lease: bool,
+}
+
+impl LeaseOptions {
+    pub(super) fn parse(self) -> Result<SetLease, String> {
+        match (self.ttl, self.lease, self.keep_lease) {
+            (None, None, false) => Ok(SetLease::None),
+            (None, None, true) => Ok(SetLease::Keep),
+            (None, Some(id), false) => {
+                Ok(LeaseId::new(lease_id(&id)?).map_or(SetLease::None, SetLease::Existing))
+            }
+            (Some(ttl), None, false) => {
+                let ttl = Ttl::at_least(crate::args::parse_ttl(&ttl)?);
+                Ok(SetLease::New(ttl.ok_or("the TTL is out of range")?))
+            }
+            _ => Err("a set takes a TTL, or a lease, or keeps its lease; choose one".to_owned()),
+        }
+    }
 }

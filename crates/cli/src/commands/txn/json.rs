@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer as _};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-use super::builder::{self, Builder, GetOptions, Mistake};
+use super::builder::{self, Builder, GetOptions, LeaseOptions, Mistake};
 use crate::commands::json_fields::{take_key, take_value};
 use crate::output::visible_short;
 
@@ -104,11 +104,23 @@ fn operation(mut fields: Fields) -> Result<TxnOperation, String> {
             Ok(options.into_operation(fields.take_keys()?)?)
         }
         Some("set" | "put") => {
-            fields.refuse_unknown(&["value", "value_b64"])?;
+            fields.refuse_unknown(&["value", "value_b64", "ttl", "lease", "keep_lease"])?;
             let Keys::Key(key) = fields.take_keys()? else {
                 return Err("a set writes one key; name it in `key`".to_owned());
             };
-            Ok(TxnOperation::Set { key, value: take_value(&mut fields.0)? })
+            let options = LeaseOptions {
+                ttl: fields
+                    .0
+                    .remove("ttl")
+                    .map(|it| it.as_str().map_or(it.to_string(), str::to_owned)),
+                lease: fields.take("lease", "a string")?,
+                keep_lease: fields.take_flag("keep_lease")?,
+            };
+            Ok(TxnOperation::Set {
+                key,
+                value: take_value(&mut fields.0)?,
+                lease: options.parse()?,
+            })
         }
         Some("del" | "delete") => {
             fields.refuse_unknown(&[])?;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kvstore::Keys;
 use kvstore::store::txn::TxnOperation;
 
-use super::builder::{GetOptions, Mistake};
+use super::builder::{GetOptions, LeaseOptions, Mistake};
 use super::scanner::{Scanner, Word};
 use crate::commands::write::read_all;
 
@@ -16,7 +16,7 @@ use crate::commands::write::read_all;
 type Options = &'static [(&'static str, usize)];
 
 pub(super) const SELECTION: Options = &[("--prefix", 1), ("--range", 2)];
-const SET: Options = &[("--literal", 0)];
+const SET: Options = &[("--literal", 0), ("--ttl", 1), ("--lease", 1), ("--keep-lease", 0)];
 const GET: Options = &[
     ("--prefix", 1),
     ("--range", 2),
@@ -78,7 +78,11 @@ fn set(name: &Word<'_>, mut arguments: Arguments<'_>) -> Result<TxnOperation, Mi
         true => value.into_bytes(),
         false => read_value(value)?,
     };
-    Ok(TxnOperation::Set { key: key.into_bytes(), value })
+    let text_of = |option| Some(arguments.options.get(option)?.first()?.text.clone());
+    let keep_lease = arguments.options.contains_key("--keep-lease");
+    let options = LeaseOptions { ttl: text_of("--ttl"), lease: text_of("--lease"), keep_lease };
+    let lease = options.parse().map_err(|text| Mistake::new(name.offset, text))?;
+    Ok(TxnOperation::Set { key: key.into_bytes(), value, lease })
 }
 
 /// `@FILE` and `-` mean what they mean to `kvctl set`, or are refused. A quoted `@` reads no file:
@@ -174,6 +178,7 @@ fn unknown_option(word: &Word<'_>, name: &str, known: Options) -> Mistake {
         "--if-absent" => "write: if version(KEY) = 0 then ...",
         "--if-rev" => "write: if mod_revision(KEY) = N then ...",
         "--if-value" => "write: if value(KEY) = VALUE then ...",
+        "--fence" | "--no-fence" => "it is about the whole transaction; give it to txn",
         "--rev" | "--stale" | "--cursor" => "a transaction reads the present; use kvctl get",
         _ => &format!("quote it if it is data; options: {}", known.join(" ")),
     };

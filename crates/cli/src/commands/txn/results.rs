@@ -85,7 +85,7 @@ fn answer<'a>(
             Box::new(KeyPage { page, shown })
         }
         (_, &OpResult::Count(count)) => Box::new(Count { revision, count }),
-        (TxnOperation::Set { key, value }, OpResult::Set(written)) => {
+        (TxnOperation::Set { key, value, .. }, OpResult::Set(written)) => {
             Box::new(WriteAnswer::set(key, &value, written.clone()))
         }
         (TxnOperation::Delete(Keys::Key(key)), OpResult::Delete(deleted)) => {

@@ -2,19 +2,19 @@
 
 mod parts;
 
-pub use self::parts::{Compare, GetOp, Op};
+pub use self::parts::{Compare, GetOp, Op, SetOp};
 
 use super::history::store_answer;
-use super::{Client, Deleted, Error, KeyValue, Page, Pending, Written};
+use super::{Client, Deleted, Error, ErrorKind, KeyValue, Page, Pending, Written};
 use crate::client::{self, RequestId, WriteOptions};
 use crate::store::command::CommandLimits;
 use crate::store::txn::{
     Branch, OperationResult, ResultsPage, Transaction, TxnOperation, TxnOutcome,
 };
-use crate::store::{Action, KeyState, Keys, Revision};
-use crate::wire::Consistency;
+use crate::store::{Action, KeyState, Keys, Rejection, Revision};
 use crate::wire::query::{QuerySubject, StoreAnswer};
 use crate::wire::request::Content;
+use crate::wire::{Consistency, Response};
 use std::time::Duration;
 
 /// A transaction: [`Client::txn`]. If all comparisons hold, the operations of [`then`](Txn::then)
@@ -45,7 +45,9 @@ use std::time::Duration;
 pub struct Txn {
     client: client::Client,
     txn: Transaction,
-    options: WriteOptions,
+    /// What is wrong with one of the operations.
+    mistake: Option<Error>,
+    pub(super) options: WriteOptions,
 }
 
 /// What a [`Txn`] did. Comparisons that do not hold are no error.
@@ -96,14 +98,14 @@ impl TxnResponse {
 
 impl Txn {
     pub(super) fn new(client: &Client) -> Txn {
-        let (txn, options) = Default::default();
-        Txn { client: client.inner.clone(), txn, options }
+        let txn = Transaction { fences: client.fences.clone(), ..Transaction::default() };
+        Txn { client: client.inner.clone(), txn, mistake: None, options: WriteOptions::default() }
     }
 
     /// Takes all three lists in the form of the protocol.
     #[doc(hidden)]
     pub fn with_transaction(self, txn: Transaction) -> Txn {
-        Txn { txn, ..self }
+        Txn { txn: Transaction { fences: self.txn.fences, ..txn }, ..self }
     }
 
     /// Adds a comparison.
@@ -114,13 +116,13 @@ impl Txn {
 
     /// Adds an operation that runs if all comparisons hold.
     pub fn then(mut self, operation: impl Into<Op>) -> Txn {
-        self.txn.then.push(operation.into().0);
+        self.txn.then.extend(operation.into().0.map_err(|error| self.mistake = Some(error)));
         self
     }
 
     /// Adds an operation that runs if one does not.
     pub fn otherwise(mut self, operation: impl Into<Op>) -> Txn {
-        self.txn.otherwise.push(operation.into().0);
+        self.txn.otherwise.extend(operation.into().0.map_err(|error| self.mistake = Some(error)));
         self
     }
 
@@ -139,8 +141,15 @@ impl Txn {
     }
 
     async fn run(self) -> Result<TxnResponse, Error> {
+        self.mistake.clone().map_or(Ok(()), Err)?;
         self.txn.validate(&CommandLimits::default()).map_err(Error::invalid)?;
         let answer = self.client.act(&Action::Txn(self.txn.clone()), self.options).await?;
+        if let Response::Store(answer) = &answer
+            && let StoreAnswer::Rejected(rejection @ Rejection::FenceFailed(place)) = **answer
+            && let Some(fence) = self.txn.fences.get(place as usize)
+        {
+            return Err(Error::new(ErrorKind::LeaseLost, format!("fence {fence}: {rejection}")));
+        }
         let StoreAnswer::Txn(outcome, first) = store_answer(answer)? else {
             return Err(Error::wrong_answer_to_write());
         };
@@ -189,8 +198,8 @@ impl IntoFuture for Txn {
 impl OpResult {
     fn new(operation: &TxnOperation, result: OperationResult, revision: Revision) -> OpResult {
         let (entries, count, has_more) = match result {
-            OperationResult::Set(KeyState { create_revision, version, .. }) => {
-                return OpResult::Set(Written { revision, create_revision, version });
+            OperationResult::Set(KeyState { create_revision, version, .. }, lease) => {
+                return OpResult::Set(Written { revision, create_revision, version, lease });
             }
             OperationResult::Keys { entries, count, has_more } => (entries, count, has_more),
         };

@@ -1,9 +1,12 @@
 //! What transactions are made of: comparisons and operations.
 
-use crate::api::{IntoBytes, IntoRange};
+use crate::api::lease::check_ttl;
+use crate::api::{Error, IntoBytes, IntoRange};
 use crate::store::txn::{Comparison, Operand, Relation, TxnOperation};
-use crate::store::{Keys, Revision};
+use crate::store::{Keys, LeaseId, Revision, SetLease};
 use crate::wire::request::{Content, Order};
+use bytes::Bytes;
+use std::time::Duration;
 
 impl Keys {
     /// All keys that begin with a prefix; all keys there are, if it is empty.
@@ -62,10 +65,9 @@ impl Compare {
         Compare::new(keys, relation, Operand::ModRevision(revision))
     }
 
-    /// Compares the id of the key's lease, which is 0 for a key without one.
-    #[doc(hidden)]
-    pub fn lease(keys: impl Into<Keys>, relation: Relation, lease: u64) -> Compare {
-        Compare::new(keys, relation, Operand::Lease(lease))
+    /// Compares the key's lease; `None` stands for a key without one.
+    pub fn lease(keys: impl Into<Keys>, relation: Relation, lease: Option<LeaseId>) -> Compare {
+        Compare::new(keys, relation, Operand::Lease(lease.map_or(0, LeaseId::get)))
     }
 
     /// The key exists; of many, at least one.
@@ -80,8 +82,8 @@ impl Compare {
 }
 
 /// An operation of a transaction. It sees what the operations before it wrote.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Op(pub(super) TxnOperation);
+#[derive(Clone, Debug)]
+pub struct Op(pub(super) Result<TxnOperation, Error>);
 
 impl Op {
     /// Reads one key, or [many](Keys) in ascending order.
@@ -91,13 +93,13 @@ impl Op {
     }
 
     /// Gives a key a value. A branch may set a key once, and not also delete it.
-    pub fn set(key: impl IntoBytes, value: impl IntoBytes) -> Op {
-        Op(TxnOperation::Set { key: key.into_bytes(), value: value.into_bytes() })
+    pub fn set(key: impl IntoBytes, value: impl IntoBytes) -> SetOp {
+        SetOp { key: key.into_bytes(), value: value.into_bytes(), lease: Ok(SetLease::None) }
     }
 
     /// Deletes one key, or [many](Keys).
     pub fn delete(keys: impl Into<Keys>) -> Op {
-        Op(TxnOperation::Delete(keys.into()))
+        Op(Ok(TxnOperation::Delete(keys.into())))
     }
 }
 
@@ -135,6 +137,38 @@ impl GetOp {
 
 impl From<GetOp> for Op {
     fn from(GetOp { keys, order, content, limit }: GetOp) -> Op {
-        Op(TxnOperation::Get { keys, order, content, limit })
+        Op(Ok(TxnOperation::Get { keys, order, content, limit }))
+    }
+}
+
+/// A write in a transaction, with its options: [`Op::set`]. They are those of [`Set`](crate::Set).
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct SetOp {
+    pub(in crate::api) key: Bytes,
+    pub(in crate::api) value: Bytes,
+    pub(in crate::api) lease: Result<SetLease, Error>,
+}
+
+impl SetOp {
+    /// Puts the key on a new lease. The sets of a transaction that have the same TTL share it.
+    pub fn ttl(self, ttl: Duration) -> SetOp {
+        SetOp { lease: check_ttl(ttl).map(SetLease::New), ..self }
+    }
+
+    /// Puts the key on this lease.
+    pub fn lease(self, id: LeaseId) -> SetOp {
+        SetOp { lease: Ok(SetLease::Existing(id)), ..self }
+    }
+
+    /// Leaves the key on its lease.
+    pub fn keep_lease(self) -> SetOp {
+        SetOp { lease: Ok(SetLease::Keep), ..self }
+    }
+}
+
+impl From<SetOp> for Op {
+    fn from(SetOp { key, value, lease }: SetOp) -> Op {
+        Op(lease.map(|lease| TxnOperation::Set { key, value, lease }))
     }
 }

@@ -42,7 +42,11 @@ impl Server {
         let id = frame.request_id;
         let kind = match Request::decode(frame) {
             Ok(
-                Request::Query(_) | Request::ScanAt(_) | Request::Features(_) | Request::Watch(_),
+                Request::Query(_)
+                | Request::ScanAt(_)
+                | Request::Features(_)
+                | Request::Watch(_)
+                | Request::Lease(_),
             ) if client.level < FeatureLevel::HISTORY => {
                 Err(reply::undecodable(&DecodeError::UnknownKind { kind: frame.kind.0 }))
             }
@@ -62,6 +66,10 @@ impl Server {
             }
             Ok(Request::Watch(request)) => {
                 watch::check(&request).map(|()| RequestKind::Watch(request))
+            }
+            Ok(Request::Lease(request)) => {
+                self.renew_on_arrival(&request);
+                Ok(RequestKind::Lease(request))
             }
             Ok(Request::Change(request)) => Ok(RequestKind::Change(request)),
             Ok(Request::Transfer(request)) => Ok(RequestKind::Transfer(request)),

@@ -48,17 +48,17 @@ impl Server {
             return self.respond(key, &self.not_ready(text));
         }
         let node = running.node();
+        let needs_leader = matches!(access, Access::Write | Access::LeaderRead);
         if node.role() != RoleName::Leader {
             let must_lead = pending.kind.route() == Route::LeaderOnly;
-            let needs_leader = access == Access::Write && node.leader().is_some();
-            if must_lead || needs_leader {
+            if must_lead || needs_leader && node.leader().is_some() {
                 return self.refuse_not_leader(key);
             }
         }
         if node.leader().is_none() {
             return self.wait_for_leader(key);
         }
-        if access == Access::Write && self.level() < FeatureLevel::SUPPORTED {
+        if needs_leader && self.level() < FeatureLevel::SUPPORTED {
             // A new leader first learns the level, and in a new cluster raises it before any write.
             if !has_applied_own_term(node) {
                 return self.wait_for_leader(key);
@@ -78,6 +78,7 @@ impl Server {
             | RequestKind::ScanAt(_)
             | RequestKind::Query(_)
             | RequestKind::Watch(_)
+            | RequestKind::Lease(_)
             | RequestKind::Snapshot(_) => Ok(Input::Read(ReadId(key as u64))),
         };
         match input {
@@ -162,6 +163,9 @@ impl Server {
             client.socket.wake_reader();
             return client.push_deferred_read(key);
         }
+        if let Some(Pending { kind: RequestKind::Lease(_), .. }) = self.requests.pending.get(key) {
+            return self.answer_lease(key);
+        }
         let (view, level) = (store.view(), store.level());
         let Some(Pending { client: Some(client), request_id: id, kind, .. }) =
             self.requests.take(key)
@@ -170,7 +174,7 @@ impl Server {
         };
         let begun = kind.reads_history().then(Instant::now);
         match kind {
-            _ if kind.level() > level => {
+            _ if level < FeatureLevel::SUPPORTED && kind.level() > level => {
                 self.answer(&client, id, &self.level_refusal(kind.level()))
             }
             RequestKind::Get(request) => self.answer_get(&client, id, &request.key, &view),
@@ -181,8 +185,9 @@ impl Server {
             }
             RequestKind::Scan(request) => self.answer_scan(client, id, request, view),
             RequestKind::Snapshot(_) => self.send_snapshot(&client, id),
-            // These are answered by what the replica makes of them, and a watch by a round.
+            // These are answered above, or by what the replica makes of them.
             RequestKind::Watch(_)
+            | RequestKind::Lease(_)
             | RequestKind::Write(_)
             | RequestKind::Change(_)
             | RequestKind::Transfer(_) => {}

@@ -8,8 +8,9 @@ use super::kind::{Access, Properties};
 use super::reply::invalid;
 use crate::server::net::client_connection::ClientConnection;
 use crate::server::state::Server;
-use crate::store::View;
 use crate::store::command::Invalid;
+use crate::store::{FeatureLevel, View};
+use crate::wire::query::StoreAnswer;
 use crate::wire::request::{Get, Route};
 use crate::wire::response::{ErrorReply, encode_value};
 
@@ -50,8 +51,16 @@ impl Server {
         key: &[u8],
         view: &View,
     ) {
+        let found = view.get(key);
+        if let Some(entry) = found
+            && entry.lease.is_some()
+            && client.level >= FeatureLevel::LEASES
+        {
+            let answer = StoreAnswer::LeasedKey(view.revision(), entry.into());
+            return self.answer(client, request_id, &answer);
+        }
         self.clients.respond(client, |out| {
-            let found = view.get(key).map(|entry| (entry.state, entry.value));
+            let found = found.map(|entry| (entry.state, entry.value));
             encode_value(out, request_id, view.revision(), found)
         });
     }

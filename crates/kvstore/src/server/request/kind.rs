@@ -4,6 +4,7 @@
 use crate::store::FeatureLevel;
 use crate::store::txn::TxnOutcome;
 use crate::wire::admin::{Change, Transfer};
+use crate::wire::lease::LeaseRequest;
 use crate::wire::query::{Query, ScanAt, Watch};
 use crate::wire::request::{Consistency, Get, Route, Scan, Write};
 use crate::wire::snapshot::SnapshotRequest;
@@ -16,6 +17,7 @@ pub(super) enum RequestKind {
     ScanAt(ScanAt),
     Query(Query),
     Watch(Watch),
+    Lease(LeaseRequest),
     Write(Write),
     /// A transaction that was applied, and whose results are still to be read.
     AppliedTxn(Write, TxnOutcome),
@@ -36,6 +38,8 @@ impl RequestKind {
 pub(super) enum Access {
     /// Reads everything that was acknowledged before it began.
     LinearizableRead,
+    /// The same, of what only the leader has.
+    LeaderRead,
     /// Reads what this server has applied.
     StaleRead,
     /// Asks the leader to do something.
@@ -86,6 +90,7 @@ macro_rules! properties_of {
             RequestKind::ScanAt($request) => $call,
             RequestKind::Query($request) => $call,
             RequestKind::Watch($request) => $call,
+            RequestKind::Lease($request) => $call,
             RequestKind::Write($request) | RequestKind::AppliedTxn($request, _) => $call,
             RequestKind::Change($request) => $call,
             RequestKind::Transfer($request) => $call,

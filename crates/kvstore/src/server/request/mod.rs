@@ -3,8 +3,8 @@
 //! A request is checked whole before it goes anywhere (`arrive.rs`). One that needs the replica is
 //! kept in [`Requests`] and given to the replica, to another server, or to the wait for a leader
 //! (`dispatch.rs`, `leaderless.rs`). Each kind of request has a file of its own, with what is
-//! special about it: `get`, `scan`, `query`, `watch`, `write`, `admin`, `snapshot`, and `status`
-//! and `log`, which are answered at once.
+//! special about it: `get`, `scan`, `query`, `watch`, `lease`, `write`, `admin`, `snapshot`, and
+//! `status` and `log`, which are answered at once.
 
 mod admin;
 mod arrive;
@@ -12,6 +12,7 @@ mod dispatch;
 mod get;
 mod kind;
 mod leaderless;
+mod lease;
 mod log;
 mod permits;
 mod query;

@@ -38,7 +38,7 @@ impl Properties for Query {
         self.encode_body(&mut encoded);
         let QuerySubject::TxnResults { txn, .. } = &*self.subject else { return encoded.len() };
         let operations = size_of_val(&*txn.then) + size_of_val(&*txn.otherwise);
-        encoded.len() + size_of_val(&*txn.comparisons) + operations
+        encoded.len() + size_of_val(&*txn.comparisons) + size_of_val(&*txn.fences) + operations
     }
 }
 

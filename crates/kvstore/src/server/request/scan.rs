@@ -128,7 +128,8 @@ async fn stream_scan(client: Rc<ClientConnection>, request_id: u64, scan: Scan, 
         let step = client.socket.append(|out| -> Result<_, FrameError> {
             let steps = view.scan(&range, scan.order);
             let steps = steps.map(|step| visible(step, scan.content));
-            let chunk = encode_scan_steps(out, request_id, view.revision(), steps, left)?;
+            let chunk =
+                encode_scan_steps(out, request_id, view.revision(), steps, left, client.level)?;
             let last_key = chunk.last_key.map(Bytes::copy_from_slice);
             Ok((chunk.end, chunk.entries, last_key))
         });

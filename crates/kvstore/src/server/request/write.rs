@@ -50,7 +50,7 @@ pub(super) fn check(
     client_level: FeatureLevel,
     limits: &CommandLimits,
 ) -> Result<(), ErrorReply> {
-    if request.level() > client_level {
+    if client_level < FeatureLevel::SUPPORTED && request.level() > client_level {
         let text = "a command of version 2 needs version 4 of the protocol";
         return Err(ErrorReply::nothing_happened(ErrorCode::Invalid, text));
     }
@@ -68,6 +68,10 @@ impl Server {
             Applied::Reply(reply) => self.respond(key, &reply),
             Applied::Compacted(revision) => self.respond(key, &StoreAnswer::Compacted(revision)),
             Applied::Rejected(rejection) => self.respond(key, &StoreAnswer::Rejected(rejection)),
+            Applied::Granted(id) => self.respond(key, &StoreAnswer::Granted(id)),
+            Applied::Revoked { revision, keys } => {
+                self.respond(key, &StoreAnswer::Revoked(revision, keys))
+            }
             // Results may be large, so like a read they wait until the client takes its answers.
             Applied::Txn(outcome) => {
                 if let Some(pending) = self.requests.pending.get_mut(key)

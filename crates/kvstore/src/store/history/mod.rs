@@ -240,8 +240,7 @@ impl History {
             digest.bytes(change.after.key());
             change.after.state().digest(digest);
             if let Some(before) = change.before.as_ref().and_then(Record::live_entry) {
-                digest.bytes(before.value);
-                before.state.digest(digest);
+                before.digest_without_key(digest);
             }
         }
         for (from, minute) in self.minutes() {

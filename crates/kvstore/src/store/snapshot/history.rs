@@ -1,10 +1,11 @@
 //! Puts a history together again. A snapshot has the versions of each key side by side, so that no
 //! key is written twice or looked up; each version says which change wrote it.
 
-use super::RestoreError;
+use super::{Older, RestoreError};
+use crate::store::LeaseId;
 use crate::store::history::{History, HistoryStart};
 use crate::store::record::Record;
-use crate::store::reply::{KeyState, Revision};
+use crate::store::reply::{EntryRef, Revision};
 
 /// The changes of a snapshot, in the order of their keys.
 #[derive(Debug, Default)]
@@ -36,9 +37,8 @@ impl HistoryLoader {
     /// Takes the version before the last one.
     pub(super) fn take_older(
         &mut self,
-        value: &[u8],
-        state: KeyState,
-        change: u64,
+        Older { value, state, change }: Older<'_>,
+        lease: Option<LeaseId>,
         start: HistoryStart,
     ) -> Result<(), RestoreError> {
         let last = self.changes.last_mut().filter(|(_, newer, _)| {
@@ -47,7 +47,7 @@ impl HistoryLoader {
         let Some((_, newer, before)) = last else {
             return Err(RestoreError::Contradiction("the versions of a key are out of order"));
         };
-        let older = Record::new(newer.key(), value, state, change);
+        let older = Record::new(EntryRef { key: newer.key(), value, state, lease }, change);
         *before = Some(older.clone());
         self.take(&older, start)
     }

@@ -1,11 +1,12 @@
 //! Reads the records of a snapshot: to count them, or to make a store of them.
 
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::history::HistoryLoader;
 use super::{
-    BASE_VERSION, END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, MINUTE, OLDER, Older,
-    RestoreError, SESSION, Session, TOMBSTONE,
+    BASE_VERSION, END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, LEASE, LEASES_VERSION, MINUTE,
+    OLDER, Older, RestoreError, SESSION, Session, TOMBSTONE,
 };
 use crate::codec::{self, DecodeError};
 use crate::store::history::{History, HistoryStart};
@@ -14,7 +15,8 @@ use crate::store::record::Record;
 use crate::store::session::SessionRecord;
 use crate::store::tree::Records;
 use crate::store::{
-    Applied, EntryRef, FeatureLevel, KeyState, Revision, SessionLimits, Store, StoreLimits,
+    Applied, EntryRef, FeatureLevel, KeyState, LeaseId, LeaseRecord, Revision, SessionLimits,
+    Store, StoreLimits,
 };
 
 /// What a snapshot of a store has in it.
@@ -36,8 +38,9 @@ pub struct SnapshotSummary {
 enum Parsed<'a> {
     Head(Store),
     /// A live key or a tombstone, and the change that wrote it.
-    Key(Key<'a>, u64),
-    Older(Older<'a>),
+    Key(EntryRef<'a>, u64),
+    Older(Older<'a>, Option<LeaseId>),
+    Lease(LeaseRecord),
     Minute(Revision, u32),
     Session(SessionRecord),
     End(End),
@@ -68,8 +71,8 @@ impl SnapshotCounter {
         &mut self,
         record: &'r [u8],
     ) -> Result<Option<EntryRef<'r>>, RestoreError> {
-        let Parsed::Key(Key { key, value, state }, _) = self.read(record)? else { return Ok(None) };
-        Ok((state.version > 0).then_some(EntryRef { key, value, state }))
+        let Parsed::Key(entry, _) = self.read(record)? else { return Ok(None) };
+        Ok((entry.state.version > 0).then_some(entry))
     }
 
     fn read<'r>(&mut self, record: &'r [u8]) -> Result<Parsed<'r>, RestoreError> {
@@ -79,7 +82,8 @@ impl SnapshotCounter {
         if self.is_complete {
             return contradiction("something behind the end");
         }
-        let has_history = self.level() >= FeatureLevel::HISTORY;
+        let level = self.level();
+        let has_history = level >= FeatureLevel::HISTORY;
         match (kind, &mut self.summary) {
             (HEAD, summary @ None) => {
                 let store = from_head(body)?;
@@ -88,14 +92,11 @@ impl SnapshotCounter {
                 Ok(Parsed::Head(store))
             }
             (KEY | TOMBSTONE, Some(summary)) if kind == KEY || has_history => {
-                let (key, change): (Key<'_>, u64) = match has_history {
-                    true => codec::exact("a key", body)?,
-                    false => (codec::exact("a key", body)?, 0),
-                };
+                let (key, change) = read_key(body, level)?;
                 if key.state.mod_revision > summary.revision || summary.sessions > 0 {
                     return contradiction("a key out of order, or of a later revision");
                 }
-                check_version(kind, key.state, key.value)?;
+                check_version(kind, key.state, key.value, key.lease)?;
                 let (last_kind, last_key) = &mut self.last_key;
                 if (kind, key.key) <= (*last_kind, last_key) {
                     return contradiction("keys do not ascend");
@@ -106,9 +107,12 @@ impl SnapshotCounter {
                 Ok(Parsed::Key(key, change))
             }
             (OLDER, Some(_)) if has_history => {
-                let older: Older<'_> = codec::exact("an older version", body)?;
-                check_version(kind, older.state, older.value)?;
-                Ok(Parsed::Older(older))
+                let (older, lease): (Older<'_>, _) = read_version("an older version", body, level)?;
+                check_version(kind, older.state, older.value, lease)?;
+                Ok(Parsed::Older(older, lease))
+            }
+            (LEASE, Some(_)) if level >= FeatureLevel::LEASES => {
+                Ok(Parsed::Lease(codec::exact("a lease", body)?))
             }
             (MINUTE, Some(_)) if has_history => {
                 let (from, minute) = codec::exact("a minute", body)?;
@@ -149,9 +153,39 @@ impl SnapshotCounter {
     }
 }
 
+/// A live key or a tombstone, and the change that wrote it.
+fn read_key(body: &[u8], level: FeatureLevel) -> Result<(EntryRef<'_>, u64), DecodeError> {
+    let ((Key { key, value, state }, change), lease) = match level >= FeatureLevel::HISTORY {
+        true => read_version("a key", body, level)?,
+        false => ((codec::exact("a key", body)?, 0), None),
+    };
+    Ok((EntryRef { key, value, state, lease }, change))
+}
+
+/// A version of a key, and the lease behind it if there is one.
+fn read_version<'r, T: Deserialize<'r>>(
+    what: &'static str,
+    body: &'r [u8],
+    level: FeatureLevel,
+) -> Result<(T, Option<LeaseId>), DecodeError> {
+    if level < FeatureLevel::LEASES {
+        return Ok((codec::exact(what, body)?, None));
+    }
+    match codec::take(what, body)? {
+        (version, []) => Ok((version, None)),
+        (version, lease) => Ok((version, Some(codec::exact(what, lease)?))),
+    }
+}
+
 /// Whether a record of this kind can have these numbers.
-fn check_version(kind: u8, state: KeyState, value: &[u8]) -> Result<(), RestoreError> {
-    let is_tombstone = (state.create_revision.0, state.version, value.len()) == (0, 0, 0);
+fn check_version(
+    kind: u8,
+    state: KeyState,
+    value: &[u8],
+    lease: Option<LeaseId>,
+) -> Result<(), RestoreError> {
+    let is_tombstone =
+        (state.create_revision.0, state.version, value.len(), lease) == (0, 0, 0, None);
     match kind != TOMBSTONE && state.is_possible() || kind != KEY && is_tombstone {
         true => Ok(()),
         false => contradiction("a key was changed more often than there were changes"),
@@ -195,8 +229,19 @@ impl SnapshotLoader {
         };
         let keyspace = &mut store.keyspace;
         match (parsed, keyspace.history().map(History::start)) {
-            (Parsed::Key(Key { key, value, state }, change), start) => {
-                let record = Record::new(key, value, state, change);
+            (Parsed::Lease(lease), _) => {
+                if lease.grant.index > store.applied || !keyspace.leases_mut().insert(lease) {
+                    return contradiction("a lease stands twice, or was granted in the future");
+                }
+            }
+            (Parsed::Key(entry @ EntryRef { key, lease, .. }, change), start) => {
+                if let Some(id) = lease {
+                    if keyspace.leases().get(id).is_none() || key.is_empty() {
+                        return contradiction("a key is on a lease that cannot have it");
+                    }
+                    keyspace.leases_mut().move_key(key, None, lease);
+                }
+                let record = Record::new(entry, change);
                 start.map_or(Ok(()), |start| self.history.take(&record, start))?;
                 if self.keys.is_full() || record.is_tombstone() {
                     keyspace.restore(std::mem::take(&mut self.keys));
@@ -209,8 +254,8 @@ impl SnapshotLoader {
                     history.restore_tombstone(record);
                 }
             }
-            (Parsed::Older(Older { value, state, change }), Some(start)) => {
-                self.history.take_older(value, state, change, start)?;
+            (Parsed::Older(older, lease), Some(start)) => {
+                self.history.take_older(older, lease, start)?;
             }
             (Parsed::Minute(from, minute), _) => keyspace.mark_minute(from, minute),
             (Parsed::Session(session), _) => {
@@ -227,7 +272,7 @@ impl SnapshotLoader {
                     return contradiction("the digest is another one");
                 }
             }
-            (Parsed::Head(_), _) | (Parsed::Older(_), None) => {
+            (Parsed::Head(_), _) | (Parsed::Older(..), None) => {
                 return contradiction("a record of another kind was expected");
             }
         }
@@ -244,7 +289,9 @@ impl SnapshotLoader {
 fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
     let (head, start): (Head, Option<HistoryStart>) = match codec::take("the head", body)?.0 {
         BASE_VERSION => (codec::exact("the head", body)?, None),
-        HISTORY_VERSION => codec::exact("the head", body).map(|(head, it)| (head, Some(it)))?,
+        HISTORY_VERSION | LEASES_VERSION => {
+            codec::exact("the head", body).map(|(head, it)| (head, Some(it)))?
+        }
         version => return Err(RestoreError::Version(version)),
     };
     // An entry raises the revision by one at most, and a session starts below its first entry.
@@ -268,7 +315,8 @@ fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
         if compacted > head.revision || !possible.contains(&start) {
             return contradiction("the history begins where it cannot");
         }
-        store.level = FeatureLevel::HISTORY;
+        let has_leases = head.version == LEASES_VERSION;
+        store.level = if has_leases { FeatureLevel::LEASES } else { FeatureLevel::HISTORY };
         store.keyspace.begin_history(start);
     }
     Ok(store)

@@ -19,6 +19,13 @@
 //!   6 minute     first revision, minute since 1970
 //!   2 session    its replies are `Applied`, not `Reply`
 //! ```
+//!
+//! Version 3 adds:
+//!
+//! ```text
+//!   7 lease      log index of the grant, id, TTL, origin            before all keys, oldest first
+//!   1, 5         ..., the id of the version's lease, if it has one
+//! ```
 
 mod history;
 mod load;
@@ -32,13 +39,14 @@ use super::history::History;
 use super::record::Record;
 use super::reply::{EntryRef, KeyState, Revision};
 use super::session::SessionRecord;
-use super::{PREFETCHED_MAX, SessionLimits, Store, StoreLimits};
+use super::{FeatureLevel, LeaseId, PREFETCHED_MAX, SessionLimits, Store, StoreLimits};
 use crate::codec::{self, DecodeError};
 use crate::store::command::SessionId;
 
 // The version of the records follows from the feature level.
 const BASE_VERSION: u16 = 1;
 const HISTORY_VERSION: u16 = 2;
+const LEASES_VERSION: u16 = 3;
 
 /// No record is longer: the largest value there may be, or a session with all its replies.
 pub const RECORD_BYTES_MAX: u32 = 16 << 20;
@@ -50,6 +58,7 @@ const END: u8 = 3;
 const TOMBSTONE: u8 = 4;
 const OLDER: u8 = 5;
 const MINUTE: u8 = 6;
+const LEASE: u8 = 7;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -116,13 +125,16 @@ impl Store {
         let mut out = RecordWriter { record: BytesMut::new(), sink };
         let history = self.keyspace.history();
         if let Some(history) = history {
-            out.write(HEAD, &(self.head(HISTORY_VERSION), history.start()))?;
+            let has_leases = self.level >= FeatureLevel::LEASES;
+            let version = if has_leases { LEASES_VERSION } else { HISTORY_VERSION };
+            out.write(HEAD, &(self.head(version), history.start()))?;
+            self.leases().granted_after(None).try_for_each(|lease| out.write(LEASE, &lease))?;
             out.keys(KEY, self.keyspace.records().iter(), history)?;
             out.keys(TOMBSTONE, history.tombstones(), history)?;
             history.minutes().try_for_each(|minute| out.write(MINUTE, &minute))?;
         } else {
             out.write(HEAD, &self.head(BASE_VERSION))?;
-            for EntryRef { key, value, state } in self.keyspace.iter() {
+            for EntryRef { key, value, state, .. } in self.keyspace.iter() {
                 out.write(KEY, &Key { key, value, state })?;
             }
         }
@@ -169,6 +181,14 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
         (self.sink)(&self.record)
     }
 
+    /// Writes a version of a key.
+    fn version(&mut self, kind: u8, body: impl Serialize, lease: Option<LeaseId>) -> Result<(), E> {
+        match lease {
+            Some(lease) => self.write(kind, &(body, lease)),
+            None => self.write(kind, &body),
+        }
+    }
+
     /// Writes keys with all their versions.
     fn keys<'a>(
         &mut self,
@@ -188,12 +208,13 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
 
     /// Writes all versions of a key, the newest first.
     fn versions(&mut self, kind: u8, newest: &Record, history: &History) -> Result<(), E> {
-        let EntryRef { key, value, state } = newest.entry();
-        self.write(kind, &(Key { key, value, state }, history.kept_ordinal(newest)))?;
+        let EntryRef { key, value, state, lease } = newest.entry();
+        self.version(kind, (Key { key, value, state }, history.kept_ordinal(newest)), lease)?;
         let mut version = newest;
         while let Some(older) = history.version_before(version) {
-            let EntryRef { value, state, .. } = older.entry();
-            self.write(OLDER, &Older { value, state, change: history.kept_ordinal(older) })?;
+            let EntryRef { value, state, lease, .. } = older.entry();
+            let change = history.kept_ordinal(older);
+            self.version(OLDER, Older { value, state, change }, lease)?;
             version = older;
         }
         Ok(())
@@ -214,7 +235,9 @@ impl Store {
             let size = history.size();
             size.bytes - size.changes * CHANGE_SAVED_BYTES + minutes + self.keyspace.len()
         });
-        [keys, history, self.size().live_bytes, self.sessions.bytes()]
+        let leases = self.leases();
+        let leases = leases.count() * LEASE_BYTES_MAX + leases.key_count() * LEASE_ID_BYTES_MAX;
+        [keys, history, leases, self.size().live_bytes, self.sessions.bytes()]
             .into_iter()
             .fold(HEAD_AND_END_BYTES_MAX, u64::saturating_add)
     }
@@ -226,6 +249,10 @@ const CHANGE_SAVED_BYTES: u64 = 24;
 
 /// What the record of a minute takes, with its length.
 const MINUTE_BYTES_MAX: u64 = 20;
+
+/// What the record of a lease takes, with its length, and what its id adds to that of a key.
+const LEASE_BYTES_MAX: u64 = 32;
+const LEASE_ID_BYTES_MAX: u64 = 10;
 
 /// What the first and the last record take, with their lengths.
 const HEAD_AND_END_BYTES_MAX: u64 = 256;

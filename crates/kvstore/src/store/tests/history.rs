@@ -7,13 +7,13 @@ use crate::wire::response::{ChunkEnd, encode_scan_steps};
 use raft::StateMachine;
 
 impl Log {
-    fn with_history(limits: StoreLimits) -> Log {
+    pub(super) fn with_history(limits: StoreLimits) -> Log {
         let mut log = Log::new(limits);
         log.act(None, &Action::RaiseLevel(FeatureLevel::HISTORY));
         log
     }
 
-    fn act(&mut self, session: Option<SessionTag>, action: &Action) -> Applied {
+    pub(super) fn act(&mut self, session: Option<SessionTag>, action: &Action) -> Applied {
         self.next += 1;
         self.store.apply(self.next - 1, &action.to_bytes(session)).unwrap()
     }
@@ -35,7 +35,7 @@ impl Log {
     }
 
     /// Another server, which has started from a snapshot of this one.
-    fn restored(&self) -> Log {
+    pub(super) fn restored(&self) -> Log {
         let bytes = written(&self.store);
         assert!(bytes.len() as u64 <= self.store.records_bytes_max());
         let store = Store::restore(&mut &bytes[..]).unwrap();
@@ -54,12 +54,12 @@ fn compacted<T>(revision: u64, oldest: u64) -> Result<T, Rejection> {
     Err(Rejection::Compacted { revision: Revision(revision), oldest: Revision(oldest) })
 }
 
-fn tag(sequence: u64) -> Option<SessionTag> {
+pub(super) fn tag(sequence: u64) -> Option<SessionTag> {
     Some(SessionTag { session: SessionId { start: 0, nonce: 7 }, sequence, lowest_unanswered: 0 })
 }
 
-fn put(key: &'static str, value: &'static str) -> TxnOperation {
-    TxnOperation::Set { key: key.into(), value: value.into() }
+pub(super) fn put(key: &'static str, value: &'static str) -> TxnOperation {
+    TxnOperation::Set { key: key.into(), value: value.into(), lease: SetLease::None }
 }
 
 fn get_all() -> TxnOperation {
@@ -67,7 +67,7 @@ fn get_all() -> TxnOperation {
     TxnOperation::Get { keys: Keys::prefix(""), order, content, limit: None }
 }
 
-fn txn(then: &[TxnOperation]) -> Transaction {
+pub(super) fn txn(then: &[TxnOperation]) -> Transaction {
     Transaction { then: then.to_vec(), ..Transaction::default() }
 }
 
@@ -135,7 +135,7 @@ fn a_retry_reads_what_the_first_attempt_read_until_that_is_compacted() {
             OperationResult::Keys { entries, count, .. } => {
                 Some((entries.into_iter().flat_map(|it| it.value).collect::<Vec<u8>>(), count))
             }
-            OperationResult::Set(_) => None,
+            OperationResult::Set(..) => None,
         });
         Ok(values.collect::<Vec<_>>())
     };
@@ -270,7 +270,8 @@ fn a_long_history_is_read_in_portions_and_freed_by_writes() {
     write(&mut log, 18_000);
     let view = log.store.view().at(Revision(601)).unwrap();
     let (steps, mut out) = (view.scan(&KeyRange::all(), Order::Ascending), Default::default());
-    let chunk = encode_scan_steps(&mut out, 1, view.revision(), steps, None).unwrap();
+    let chunk =
+        encode_scan_steps(&mut out, 1, view.revision(), steps, None, FeatureLevel::BASE).unwrap();
     assert!(chunk.end == ChunkEnd::Continues && chunk.entries < 600, "{chunk:?}");
     log.compact(18_001);
     let unfreed = log.store.history_size().unwrap().unfreed;

@@ -3,6 +3,7 @@
 mod commands;
 mod history;
 mod keys;
+mod leases;
 mod model;
 mod sessions;
 

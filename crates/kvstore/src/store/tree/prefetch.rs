@@ -134,7 +134,8 @@ mod tests {
         let state =
             KeyState { create_revision: Revision(1), mod_revision: Revision(1), version: 1 };
         let mut tree = Tree::default();
-        keys.iter().for_each(|key| tree.insert(Record::new(key.as_bytes(), b"4", state, 0)));
+        let entry = |key| crate::store::EntryRef { key, value: b"4", state, lease: None };
+        keys.iter().for_each(|key| tree.insert(Record::new(entry(key.as_bytes()), 0)));
         tree
     }
 

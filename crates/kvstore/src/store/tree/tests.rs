@@ -14,7 +14,7 @@ const STATE: KeyState =
 type Model = BTreeMap<Vec<u8>, u8>;
 
 fn record(key: &[u8], value: u8) -> Record {
-    Record::new(key, &[value], STATE, 0)
+    Record::new(crate::store::EntryRef { key, value: &[value], state: STATE, lease: None }, 0)
 }
 
 fn set(tree: &mut Tree, key: &[u8], value: u8) {

@@ -5,13 +5,24 @@ use super::{
     Branch, COMPARED_KEYS_MAX, Comparison, Operand, Relation, Transaction, TxnOperation, TxnOutcome,
 };
 use crate::store::action::{Applied, Rejection};
+use crate::store::fence::Fence;
 use crate::store::keyspace::Keyspace;
+use crate::store::lease::{LeaseId, SetLease, Ttl};
 use crate::store::reply::{EntryRef, KeyState, Outcome, Refusal, Revision};
 use crate::store::tree::TreePath;
+use std::collections::BTreeMap;
 
 impl Keyspace {
-    /// Carries out a transaction, all of it or nothing.
-    pub(in crate::store) fn transact(&mut self, txn: &Transaction, live_bytes_max: u64) -> Applied {
+    /// Carries out the transaction at `index` of the log, all of it or nothing.
+    pub(in crate::store) fn transact(
+        &mut self,
+        index: u64,
+        txn: &Transaction,
+        live_bytes_max: u64,
+    ) -> Applied {
+        if let Some(failed) = txn.fences.iter().position(|fence| !self.fence_holds(fence)) {
+            return Applied::Rejected(Rejection::FenceFailed(failed as u32));
+        }
         let branch = match self.choose_branch(&txn.comparisons) {
             Ok(branch) => branch,
             Err(rejection) => return Applied::Rejected(rejection),
@@ -22,7 +33,11 @@ impl Keyspace {
         let live_bytes = self.live_bytes();
         // Near the limit it depends on what the transaction replaces and deletes, so it is tried.
         let undo = (live_bytes + set_bytes > live_bytes_max).then(|| self.clone());
-        let wrote = self.write_all(operations);
+        let new_leases = match self.prepare_leases(index, operations) {
+            Ok(new_leases) => new_leases,
+            Err(rejection) => return Applied::Rejected(rejection),
+        };
+        let wrote = self.write_all(operations, &new_leases);
         if let Some(before) = undo
             && self.live_bytes() > live_bytes_max.max(live_bytes)
         {
@@ -31,6 +46,10 @@ impl Keyspace {
             return Applied::Reply(self.reply(Outcome::Refused(full)));
         }
         Applied::Txn(TxnOutcome { revision: self.revision(), branch, wrote })
+    }
+
+    fn fence_holds(&self, fence: &Fence) -> bool {
+        self.get(&fence.key).is_some_and(|entry| entry.state.create_revision == fence.token)
     }
 
     fn choose_branch(&self, comparisons: &[Comparison]) -> Result<Branch, Rejection> {
@@ -60,13 +79,23 @@ impl Keyspace {
     }
 
     /// Makes the changes of one revision, and says whether there were any.
-    fn write_all(&mut self, operations: &[TxnOperation]) -> bool {
+    fn write_all(
+        &mut self,
+        operations: &[TxnOperation],
+        new_leases: &BTreeMap<Ttl, LeaseId>,
+    ) -> bool {
         let mut wrote = false;
         for operation in operations {
             match operation {
                 TxnOperation::Get { .. } => {}
-                TxnOperation::Set { key, value } => {
-                    self.put(key, value, &TreePath::default());
+                TxnOperation::Set { key, value, lease } => {
+                    let lease = match lease {
+                        SetLease::None => None,
+                        SetLease::Existing(id) => Some(*id),
+                        SetLease::Keep => self.get(key).and_then(|entry| entry.lease),
+                        SetLease::New(ttl) => new_leases.get(ttl).copied(),
+                    };
+                    self.put(key, value, lease, &TreePath::default());
                     wrote = true;
                 }
                 TxnOperation::Delete(keys) => wrote |= self.remove_range(&keys.to_range()) > 0,
@@ -90,7 +119,9 @@ impl Comparison {
             (Operand::Version(version), _) => state.version.cmp(version),
             (Operand::CreateRevision(revision), _) => state.create_revision.cmp(revision),
             (Operand::ModRevision(revision), _) => state.mod_revision.cmp(revision),
-            (Operand::Lease(lease), _) => 0.cmp(lease),
+            (Operand::Lease(lease), _) => {
+                entry.and_then(|entry| entry.lease).map_or(0, LeaseId::get).cmp(lease)
+            }
         };
         match self.relation {
             Relation::Equal => ordering.is_eq(),

@@ -8,6 +8,8 @@ mod apply;
 mod results;
 
 use super::command::{CommandLimits, Invalid, Words, check_size};
+use super::fence::Fence;
+use super::lease::{LeaseId, SetLease};
 use super::range::Keys;
 use super::reply::{KeyState, Revision};
 use super::version::KeyVersion;
@@ -17,7 +19,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The most entries in each of the three lists of a transaction.
+/// The most entries in each of the lists of a transaction.
 pub const TXN_LIST_MAX: usize = 128;
 
 /// The most keys that the comparisons of one transaction may look at. Every server waits for them.
@@ -36,6 +38,9 @@ pub struct Transaction {
     /// What is done if one does not.
     #[serde(deserialize_with = "codec::at_most::<TXN_LIST_MAX, _, _>")]
     pub otherwise: Vec<TxnOperation>,
+    /// What must hold for either branch to run.
+    #[serde(deserialize_with = "codec::at_most::<TXN_LIST_MAX, _, _>")]
+    pub fences: Vec<Fence>,
 }
 
 /// Holds if it holds of each of the keys. If there is none, it is made with a missing key: that has
@@ -98,6 +103,8 @@ pub enum TxnOperation {
         key: Bytes,
         /// The value.
         value: Bytes,
+        /// The lease that the key is put on.
+        lease: SetLease,
     },
     /// Deletes keys.
     Delete(Keys),
@@ -147,8 +154,8 @@ pub struct ResultsPosition {
 /// The result of an operation, as far as a page has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationResult {
-    /// The numbers of the key that was set.
-    Set(KeyState),
+    /// The numbers of the key that was set, and its lease.
+    Set(KeyState, Option<LeaseId>),
     /// The keys that were read or deleted.
     Keys {
         /// Those of this page; none for a delete or a count.
@@ -188,6 +195,13 @@ impl Transaction {
         self.then.iter().chain(&self.otherwise).filter_map(TxnOperation::as_set)
     }
 
+    /// Whether it may put a key on a lease.
+    pub fn sets_leases(&self) -> bool {
+        let mut operations = self.then.iter().chain(&self.otherwise);
+        operations
+            .any(|it| matches!(it, TxnOperation::Set { lease, .. } if *lease != SetLease::None))
+    }
+
     /// Whether it may delete keys, and sets none.
     pub fn only_deletes(&self) -> bool {
         let mut operations = self.then.iter().chain(&self.otherwise);
@@ -196,7 +210,7 @@ impl Transaction {
 
     /// What its results depend on: neither comparisons nor values, which the history has.
     pub fn for_results(&self) -> Transaction {
-        let mut txn = Transaction { comparisons: Vec::new(), ..self.clone() };
+        let mut txn = Transaction { comparisons: Vec::new(), fences: Vec::new(), ..self.clone() };
         for operation in txn.then.iter_mut().chain(&mut txn.otherwise) {
             if let TxnOperation::Set { value, .. } = operation {
                 value.clear();
@@ -207,10 +221,13 @@ impl Transaction {
 
     /// Checks it whole. What passes can be applied.
     pub fn validate(&self, limits: &CommandLimits) -> Result<(), Invalid> {
-        let Transaction { comparisons, then, otherwise } = self;
-        for (list, entries) in
-            [("if", comparisons.len()), ("then", then.len()), ("else", otherwise.len())]
-        {
+        let Transaction { comparisons, then, otherwise, fences } = self;
+        for (list, entries) in [
+            ("if", comparisons.len()),
+            ("then", then.len()),
+            ("else", otherwise.len()),
+            ("fence", fences.len()),
+        ] {
             if entries > TXN_LIST_MAX {
                 return Err(Invalid::ListTooLong { list, entries: entries as u64 });
             }
@@ -221,6 +238,7 @@ impl Transaction {
                 check_size("value to compare with", value, limits.value_bytes_max)?;
             }
         }
+        fences.iter().try_for_each(|it| Keys::Key(it.key.clone()).validate(limits))?;
         then.iter().chain(otherwise).try_for_each(|it| it.keys().validate(limits))?;
         self.sets()
             .try_for_each(|(_, value)| check_size("value", value, limits.value_bytes_max))?;
@@ -261,7 +279,7 @@ impl TxnOperation {
 
     fn as_set(&self) -> Option<(&Bytes, &Bytes)> {
         match self {
-            TxnOperation::Set { key, value } => Some((key, value)),
+            TxnOperation::Set { key, value, .. } => Some((key, value)),
             TxnOperation::Get { .. } | TxnOperation::Delete(_) => None,
         }
     }
@@ -270,6 +288,7 @@ impl TxnOperation {
 /// On one line, with a space before each part.
 impl fmt::Display for Transaction {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.fences.iter().try_for_each(|fence| write!(formatter, " --fence {fence}"))?;
         for (at, comparison) in self.comparisons.iter().enumerate() {
             write!(formatter, " {} {comparison}", if at == 0 { "if" } else { "and" })?;
         }
@@ -295,7 +314,7 @@ impl fmt::Display for Comparison {
             Operand::Version(version) => ("version", version),
             Operand::CreateRevision(revision) => ("create_revision", revision),
             Operand::ModRevision(revision) => ("mod_revision", revision),
-            Operand::Lease(lease) => ("lease", lease),
+            Operand::Lease(lease) => ("lease", &format!("{lease:x}")),
         };
         write!(formatter, "{name}({}) {relation} {operand}", self.keys)
     }
@@ -305,8 +324,8 @@ impl fmt::Display for TxnOperation {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             TxnOperation::Get { keys, .. } => write!(formatter, "get {keys}"),
-            TxnOperation::Set { key, value } => {
-                write!(formatter, "set {} {}", Words(key), Words(value))
+            TxnOperation::Set { key, value, lease } => {
+                write!(formatter, "set {} {}{lease}", Words(key), Words(value))
             }
             TxnOperation::Delete(keys) => write!(formatter, "del {keys}"),
         }

@@ -68,7 +68,7 @@ impl Reader<'_> {
         if let TxnOperation::Set { key, .. } = operation
             && let Some(entry) = self.keyspace.get_at(key, self.after)
         {
-            return (OperationResult::Set(entry.state), true);
+            return (OperationResult::Set(entry.state, entry.lease), true);
         }
         let (order, content, limit) = match operation {
             TxnOperation::Get { order, content, limit, .. } => (*order, *content, *limit),

@@ -7,8 +7,8 @@ mod report;
 
 pub use error::{ErrorCode, ErrorReply, LeaderHint, RequestOutcome, ServerState};
 pub use read::{
-    ChunkEnd, ChunkProgress, Entry, Found, SCAN_CHUNK_BYTES_MAX, ScanChunk, ScanContent, Value,
-    encode_scan_chunk, encode_scan_count, encode_scan_steps, encode_value,
+    ChunkEnd, ChunkProgress, Entry, Found, KeysChunk, SCAN_CHUNK_BYTES_MAX, ScanChunk, ScanContent,
+    Value, encode_scan_chunk, encode_scan_count, encode_scan_steps, encode_value,
 };
 pub use report::{
     EntryKind, Feed, LogEntries, LogEntry, Member, MemberKind, Receiving, ServerRole,
@@ -32,6 +32,8 @@ pub enum Response {
     Written(Reply),
     /// A part of the answer to a scan; [`ChunkEnd`] tells whether it is the last.
     ScanChunk(ScanChunk),
+    /// The same with leases, in version 4.
+    KeysChunk(KeysChunk),
     /// Answer to a status request.
     Status(Box<StatusReport>),
     /// Answer to a log request.
@@ -56,6 +58,7 @@ impl Response {
             Kind::VALUE => Value::decode_body(body).map(Response::Value),
             Kind::WRITTEN => Reply::decode_body(body).map(Response::Written),
             Kind::SCAN_CHUNK => ScanChunk::decode_body(body).map(Response::ScanChunk),
+            Kind::KEYS_CHUNK => KeysChunk::decode_body(body).map(Response::KeysChunk),
             Kind::STATUS_REPORT => {
                 StatusReport::decode_body(body).map(|report| Response::Status(Box::new(report)))
             }
@@ -77,6 +80,7 @@ impl Response {
             Response::Value(_) => Kind::VALUE,
             Response::Written(_) => Kind::WRITTEN,
             Response::ScanChunk(_) => Kind::SCAN_CHUNK,
+            Response::KeysChunk(_) => Kind::KEYS_CHUNK,
             Response::Status(_) => Kind::STATUS_REPORT,
             Response::LogEntries(_) => Kind::LOG_ENTRIES,
             Response::Changed(_) => Kind::CHANGED,
@@ -96,6 +100,9 @@ impl Response {
             Response::Value(message) => frame::encode(out, request_id, message, FRAME_BYTES_MAX),
             Response::Written(message) => frame::encode(out, request_id, message, FRAME_BYTES_MAX),
             Response::ScanChunk(message) => {
+                frame::encode(out, request_id, message, FRAME_BYTES_MAX)
+            }
+            Response::KeysChunk(message) => {
                 frame::encode(out, request_id, message, FRAME_BYTES_MAX)
             }
             Response::Status(message) => {

@@ -2,15 +2,16 @@
 //! forms that clients decode.
 
 use crate::codec::{self, DecodeError, Raw};
-use crate::store::{EntryRef, KeyState, PageBudget, Revision, ScanStep};
+use crate::store::{EntryRef, FeatureLevel, KeyState, KeyVersion, PageBudget, Revision, ScanStep};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError, Kind, Message};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 /// A chunk of a scan is closed before it would grow beyond this, unless a single entry does.
 pub const SCAN_CHUNK_BYTES_MAX: usize = 256 * 1024;
-/// What an entry of a chunk takes at most beside its key and value: three numbers, two lengths.
-const ENTRY_OVERHEAD_BYTES_MAX: usize = 3 * 10 + 2 * 5;
+/// What an entry of a chunk takes at most beside its key and value: three numbers, two lengths, a
+/// lease.
+const ENTRY_OVERHEAD_BYTES_MAX: usize = 3 * 10 + 2 * 5 + 11;
 
 /// The answer to a get.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,6 +82,17 @@ pub struct ScanChunk {
     pub revision: Revision,
     /// What the scan returns.
     pub content: ScanContent,
+}
+
+/// The keys of a [`ScanChunk`] as version 4 sends them: each is followed by its lease.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeysChunk {
+    /// The revision of the store that was read.
+    pub revision: Revision,
+    /// Whether more parts follow, and why not.
+    pub end: ChunkEnd,
+    /// The keys, in the order of the scan.
+    pub entries: Vec<KeyVersion>,
 }
 
 /// A scan returns keys, or only says how many there are.
@@ -160,22 +172,26 @@ pub fn encode_scan_chunk<'e>(
     limit: Option<u64>,
 ) -> Result<ChunkProgress<'e>, FrameError> {
     let steps = entries.map(|it| ScanStep { key: it.key, entry: Some(it), later_versions: 0 });
-    encode_scan_steps(out, request_id, revision, steps, limit)
+    encode_scan_steps(out, request_id, revision, steps, limit, FeatureLevel::BASE)
 }
 
 /// The same for a scan that also passes keys and versions of other revisions. After many of
-/// those the chunk ends, even if it is empty, so that other requests do not wait.
+/// those the chunk ends, even if it is empty, so that other requests do not wait. A client
+/// whose level has leases gets a [`KeysChunk`].
 pub fn encode_scan_steps<'e>(
     out: &mut BytesMut,
     request_id: u64,
     revision: Revision,
     steps: impl Iterator<Item = ScanStep<'e>>,
     limit: Option<u64>,
+    client_level: FeatureLevel,
 ) -> Result<ChunkProgress<'e>, FrameError> {
+    let with_leases = client_level >= FeatureLevel::LEASES;
+    let kind = if with_leases { Kind::KEYS_CHUNK } else { Kind::SCAN_CHUNK };
     let mut skips_left = PageBudget::default().steps;
     let mut progress = ChunkProgress { end: ChunkEnd::Complete, entries: 0, last_key: None };
     let limit = limit.unwrap_or(u64::MAX);
-    frame::encode_with(out, Kind::SCAN_CHUNK, request_id, FRAME_BYTES_MAX, |out| {
+    frame::encode_with(out, kind, request_id, FRAME_BYTES_MAX, |out| {
         let start = out.len();
         codec::append(out, &ChunkHead { end: ChunkEnd::Complete, revision, count: None });
         for ScanStep { key, entry, later_versions } in steps {
@@ -184,7 +200,7 @@ pub fn encode_scan_steps<'e>(
                 break;
             }
             skips_left = skips_left.saturating_sub(later_versions + u64::from(entry.is_none()));
-            let Some(EntryRef { value, state, .. }) = entry else {
+            let Some(EntryRef { value, state, lease, .. }) = entry else {
                 progress.last_key = Some(key);
                 continue;
             };
@@ -199,6 +215,9 @@ pub fn encode_scan_steps<'e>(
                 break;
             }
             codec::append(out, &EntryBody { state, key: Raw(key), value: Raw(value) });
+            if with_leases {
+                codec::append(out, &lease);
+            }
             progress.entries += 1;
             progress.last_key = Some(key);
         }
@@ -257,5 +276,41 @@ impl Message for ScanChunk {
             }
         };
         Ok(ScanChunk { revision: head.revision, content })
+    }
+}
+
+impl Message for KeysChunk {
+    const KIND: Kind = Kind::KEYS_CHUNK;
+
+    fn encode_body(&self, out: &mut BytesMut) {
+        codec::append(out, &ChunkHead { end: self.end, revision: self.revision, count: None });
+        self.entries.iter().for_each(|entry| codec::append(out, entry));
+    }
+
+    fn decode_body(body: &Bytes) -> Result<KeysChunk, DecodeError> {
+        let (ChunkHead { end, revision, count }, mut rest) = codec::take("KeysChunk", body)?;
+        if count.is_some() {
+            return Err(DecodeError::malformed("KeysChunk", "it has a number of keys"));
+        }
+        let mut entries = Vec::new();
+        while !rest.is_empty() {
+            let ((EntryBody { state, key, value }, lease), after) = codec::take("KeysChunk", rest)?;
+            let (key, value) = (key.share(body), value.share(body));
+            entries.push(KeyVersion { state, key, value, lease });
+            rest = after;
+        }
+        Ok(KeysChunk { revision, end, entries })
+    }
+}
+
+impl From<Entry> for KeyVersion {
+    fn from(Entry { key, value, state }: Entry) -> KeyVersion {
+        KeyVersion { state, key, value, lease: None }
+    }
+}
+
+impl From<KeyVersion> for Entry {
+    fn from(KeyVersion { state, key, value, .. }: KeyVersion) -> Entry {
+        Entry { key, value, state }
     }
 }

@@ -340,7 +340,8 @@ fn a_scan_is_cut_into_chunks_that_fit() {
     let value = vec![7u8; 1000];
     let revision = Revision(5);
     let state = KeyState { create_revision: revision, mod_revision: revision, version: 1 };
-    let entries = || keys.iter().map(|key| crate::store::EntryRef { key, value: &value, state });
+    let entries =
+        || keys.iter().map(|key| crate::store::EntryRef { key, value: &value, state, lease: None });
 
     let mut received = Vec::new();
     let mut chunks = 0;
@@ -376,7 +377,7 @@ fn an_entry_larger_than_a_chunk_has_one_to_itself() {
     let value = vec![7u8; 1 << 20];
     let revision = Revision(5);
     let state = KeyState { create_revision: revision, mod_revision: revision, version: 1 };
-    let entry = |key| crate::store::EntryRef { key, value: &value, state };
+    let entry = |key| crate::store::EntryRef { key, value: &value, state, lease: None };
     let entries = [entry(&b"a"[..]), entry(b"b")];
     let mut out = BytesMut::new();
     let progress = encode_scan_chunk(&mut out, 3, revision, entries.into_iter(), None).unwrap();

@@ -1,10 +1,11 @@
-//! What protocol version 4 and feature level 1 add.
+//! What protocol version 4 and feature levels 1 and 2 add.
 
 use super::{Golden, every, units};
 use crate::codec;
 use crate::store::txn::*;
 use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::*;
+use crate::wire::lease::*;
 use crate::wire::query::*;
 use crate::wire::request::{Consistency, Route};
 use bytes::BytesMut;
@@ -30,12 +31,26 @@ pub(super) fn watch() -> Watch {
     Watch { timeout_ms, consistency, route, filter, from: Some(POSITION) }
 }
 
+const TTL: Ttl = Ttl(std::num::NonZeroU32::new(30).unwrap());
+
+fn lease() -> LeaseId {
+    LeaseId::new(0x1234).unwrap()
+}
+
+fn grant() -> Grant {
+    Grant { index: 9, id: lease() }
+}
+
+pub(super) fn keep_alive() -> LeaseRequest {
+    LeaseRequest { timeout_ms: 5000, route: Route::Any, subject: LeaseSubject::KeepAlive(lease()) }
+}
+
 fn key(key: &'static str) -> Keys {
     Keys::Key(key.into())
 }
 
 fn set(key: &'static str, value: &'static str) -> TxnOperation {
-    TxnOperation::Set { key: key.into(), value: value.into() }
+    TxnOperation::Set { key: key.into(), value: value.into(), lease: SetLease::None }
 }
 
 fn txn() -> Transaction {
@@ -44,11 +59,12 @@ fn txn() -> Transaction {
         comparisons: vec![Comparison { keys: key("a"), relation, operand }],
         then: vec![set("a", "1"), set("b", "2")],
         otherwise: vec![TxnOperation::Delete(key("a"))],
+        fences: Vec::new(),
     }
 }
 
-fn version() -> KeyVersion {
-    KeyVersion { state: STATE, key: "ana".into(), value: "4".into() }
+pub(super) fn version() -> KeyVersion {
+    KeyVersion { state: STATE, key: "ana".into(), value: "4".into(), lease: Some(lease()) }
 }
 
 /// Adds parts of messages, each of which must be read as what it was written from.
@@ -60,7 +76,7 @@ where
         let mut bytes = BytesMut::new();
         codec::append(&mut bytes, &example);
         assert_eq!(codec::exact("an example", &bytes), Ok(example));
-        golden.add(format!("level-1/{group}/{name}"), &bytes);
+        golden.add(format!("version-4/{group}/{name}"), &bytes);
     }
 }
 
@@ -91,7 +107,7 @@ fn transactions(golden: &mut Golden) {
     });
     add_all(golden, "operation", operations);
     let results = every!(OperationResult {
-        "set" OperationResult::Set(_) => OperationResult::Set(STATE),
+        "set" OperationResult::Set(..) => OperationResult::Set(STATE, Some(lease())),
         "keys" OperationResult::Keys { .. } =>
             OperationResult::Keys { entries: vec![version()], count: 5, has_more: true },
     });
@@ -105,9 +121,12 @@ fn commands(golden: &mut Golden) {
         "compact" Action::Compact(_) => Action::Compact(Revision(300)),
         "compact-through" Action::CompactThrough(_) => Action::CompactThrough(Revision(300)),
         "mark-minute" Action::MarkMinute(_) => Action::MarkMinute(30_000_000),
+        "grant" Action::Grant(..) => Action::Grant(Some(lease()), TTL),
+        "revoke" Action::Revoke(_) => Action::Revoke(lease()),
+        "expire" Action::Expire(_) => Action::Expire(grant()),
     });
     for (name, action) in actions {
-        golden.add(format!("level-1/command/{name}"), &action.to_bytes(None));
+        golden.add(format!("version-4/command/{name}"), &action.to_bytes(None));
     }
     let revision = Revision(7);
     let rejections = every!(Rejection {
@@ -116,6 +135,11 @@ fn commands(golden: &mut Golden) {
         "future" Rejection::Future { .. } => Rejection::Future { revision, current: Revision(5) },
         "too-many-keys" Rejection::TooManyKeysCompared => Rejection::TooManyKeysCompared,
         "level" Rejection::LevelTooLow => Rejection::LevelTooLow,
+        "fence" Rejection::FenceFailed(_) => Rejection::FenceFailed(1),
+        "no-such-lease" Rejection::NoSuchLease(_) => Rejection::NoSuchLease(lease()),
+        "no-lease-to-keep" Rejection::NoLeaseToKeep => Rejection::NoLeaseToKeep,
+        "lease-exists" Rejection::LeaseExists(_) => Rejection::LeaseExists(lease()),
+        "too-many-leases" Rejection::TooManyLeases => Rejection::TooManyLeases,
     });
     add_all(golden, "rejection", rejections);
     let reply = Reply { revision, outcome: Outcome::Set(STATE) };
@@ -124,6 +148,8 @@ fn commands(golden: &mut Golden) {
         "txn" Applied::Txn(_) => Applied::Txn(OUTCOME),
         "compacted" Applied::Compacted(_) => Applied::Compacted(revision),
         "recorded" Applied::Recorded => Applied::Recorded,
+        "granted" Applied::Granted(_) => Applied::Granted(lease()),
+        "revoked" Applied::Revoked { .. } => Applied::Revoked { revision, keys: 2 },
         "rejected" Applied::Rejected(_) => Applied::Rejected(Rejection::LevelTooLow),
     });
     add_all(golden, "applied", applied);
@@ -131,7 +157,10 @@ fn commands(golden: &mut Golden) {
 
 fn queries(golden: &mut Golden) {
     let from = ResultsPosition { operation: 2, after: Some("a".into()), count: 5 };
-    let page = ResultsPage { results: vec![OperationResult::Set(STATE)], next: Some(from.clone()) };
+    let page = ResultsPage {
+        results: vec![OperationResult::Set(STATE, Some(lease()))],
+        next: Some(from.clone()),
+    };
     let (oldest, through) = (Revision(2), Revision(300));
     let subjects = every!(QuerySubject {
         "key" QuerySubject::Key { .. } => *query().subject,
@@ -154,6 +183,7 @@ fn queries(golden: &mut Golden) {
         "change" WatchItem::Change(..) => WatchItem::Change(version(), Some(9)),
     });
     let items = items.into_iter().map(|(_, item)| item).collect();
+    let leases = vec![LeaseStatus { grant: grant(), ttl: TTL, remaining_ms: 900 }];
     let answers = every!(StoreAnswer {
         "rejected" StoreAnswer::Rejected(_) => StoreAnswer::Rejected(Rejection::LevelTooLow),
         "txn" StoreAnswer::Txn(..) => StoreAnswer::Txn(OUTCOME, Ok(page.clone())),
@@ -163,16 +193,48 @@ fn queries(golden: &mut Golden) {
             StoreAnswer::Changes(HistoryPage { oldest, through, changes, next: Some(POSITION) }),
         "events" StoreAnswer::Events(_) => StoreAnswer::Events(WatchPage { next: POSITION, items }),
         "features" StoreAnswer::Features(_) => StoreAnswer::Features(report),
+        "leased-key" StoreAnswer::LeasedKey(..) => StoreAnswer::LeasedKey(through, version()),
+        "granted" StoreAnswer::Granted(_) => StoreAnswer::Granted(lease()),
+        "revoked" StoreAnswer::Revoked(..) => StoreAnswer::Revoked(through, 2),
+        "leases" StoreAnswer::Leases(_) =>
+            StoreAnswer::Leases(LeasePage { leases, keys: vec!["a".into()], has_more: true }),
     });
     add_all(golden, "answer", answers);
 }
 
-/// A snapshot with every kind of record.
-fn state(golden: &mut Golden) {
+fn leases(golden: &mut Golden) {
+    let choices = every!(SetLease {
+        "none" SetLease::None => SetLease::None,
+        "existing" SetLease::Existing(_) => SetLease::Existing(lease()),
+        "keep" SetLease::Keep => SetLease::Keep,
+        "new" SetLease::New(_) => SetLease::New(TTL),
+    });
+    add_all(golden, "set-lease", choices);
+    let subjects = every!(LeaseSubject {
+        "keep-alive" LeaseSubject::KeepAlive(_) => keep_alive().subject,
+        "show" LeaseSubject::Show(..) => LeaseSubject::Show(lease(), "a".into()),
+        "list" LeaseSubject::List(_) => LeaseSubject::List(Some(grant())),
+    });
+    add_all(golden, "lease", subjects);
+    let fenced = Transaction { fences: vec![Fence::new("a", Revision(7))], ..txn() };
+    add_all(golden, "txn", vec![("fenced", fenced)]);
+}
+
+/// A snapshot with every kind of record that this level has.
+fn state(golden: &mut Golden, level: FeatureLevel) {
     let mut store = Store::new(StoreLimits::default());
-    let mut actions = vec![Action::RaiseLevel(FeatureLevel::HISTORY), Action::MarkMinute(9)];
+    let mut actions = vec![Action::RaiseLevel(level), Action::MarkMinute(9)];
     actions.extend(std::iter::repeat_n(Action::Txn(txn()), 4));
     actions.push(Action::Compact(Revision(3)));
+    if level >= FeatureLevel::LEASES {
+        let then = vec![TxnOperation::Set {
+            key: "c".into(),
+            value: "3".into(),
+            lease: SetLease::New(TTL),
+        }];
+        let set = Action::Txn(Transaction { then, ..Transaction::default() });
+        actions.extend([Action::Grant(None, TTL), set.clone(), set]);
+    }
     for (action, index) in actions.iter().zip(1..) {
         let session = SessionId { start: 1, nonce: 2 };
         let tag = SessionTag { session, sequence: index, lowest_unanswered: 3 };
@@ -181,12 +243,14 @@ fn state(golden: &mut Golden) {
     let mut state = Vec::new();
     <Store as StateMachine>::write(store.clone(), &mut state).unwrap();
     assert_eq!(<Store as StateMachine>::restore(&mut &state[..]).unwrap().hash(), store.hash());
-    golden.add("level-1/snapshot", &state);
+    golden.add(format!("level-{level}/snapshot"), &state);
 }
 
 pub(super) fn add(golden: &mut Golden) {
     transactions(golden);
     commands(golden);
     queries(golden);
-    state(golden);
+    leases(golden);
+    state(golden, FeatureLevel::HISTORY);
+    state(golden, FeatureLevel::LEASES);
 }

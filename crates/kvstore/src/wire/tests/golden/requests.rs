@@ -58,6 +58,7 @@ fn of_every_kind() -> Vec<(&'static str, Request)> {
         "save" Request::Snapshot(_) => Request::Snapshot(save()),
         "query" Request::Query(_) => Request::Query(super::history::query()),
         "watch" Request::Watch(_) => Request::Watch(super::history::watch()),
+        "lease" Request::Lease(_) => Request::Lease(super::history::keep_alive()),
         "scan-at" Request::ScanAt(_) => Request::ScanAt(ScanAt {
             at: PinnedRevision { revision: crate::Revision(300), cluster: Some(*b"01234567") },
             scan: Box::new(scan()),

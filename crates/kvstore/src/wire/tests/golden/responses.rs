@@ -6,9 +6,9 @@ use crate::store::{KeyState, Outcome, Refusal, Reply, Revision};
 use crate::wire::admin::{Changed, Transferred};
 use crate::wire::query::StoreAnswer;
 use crate::wire::response::{
-    ChunkEnd, Entry, EntryKind, ErrorCode, ErrorReply, Feed, Found, LeaderHint, LogEntries,
-    LogEntry, Member, MemberKind, Receiving, RequestOutcome, Response, ScanChunk, ScanContent,
-    ServerRole, ServerState, SnapshotProgress, StatusReport, Value,
+    ChunkEnd, Entry, EntryKind, ErrorCode, ErrorReply, Feed, Found, KeysChunk, LeaderHint,
+    LogEntries, LogEntry, Member, MemberKind, Receiving, RequestOutcome, Response, ScanChunk,
+    ScanContent, ServerRole, ServerState, SnapshotProgress, StatusReport, Value,
 };
 use crate::wire::snapshot::SnapshotPart;
 use bytes::{Bytes, BytesMut};
@@ -248,6 +248,11 @@ fn of_every_kind() -> Vec<(&'static str, Response)> {
             Response::Transferred(Transferred { to: "s2".to_owned() }),
         "saved" Response::SnapshotPart(_) => Response::SnapshotPart(end),
         "store" Response::Store(_) => Response::Store(StoreAnswer::Compacted(Revision(7)).into()),
+        "keys-chunk" Response::KeysChunk(_) => Response::KeysChunk(KeysChunk {
+            revision: REVISION,
+            end: ChunkEnd::Complete,
+            entries: vec![super::history::version()],
+        }),
         "error" Response::Error(_) => Response::Error(error()),
     })
 }

@@ -1,0 +1,198 @@
+//! A lease that a task renews, and whose holder learns when it is lost.
+
+use super::clock::{holder_clock, sleep_until};
+use super::{keep_alive, revoke};
+use crate::api::{Error, ErrorKind, RETRY_AFTER};
+use crate::client::{self, WriteOptions};
+use crate::holder::LeaseValidity;
+use crate::store::LeaseId;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+/// What one keep-alive may take. A shorter limit of the client would end it before it has found a
+/// new leader.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A lease that renews itself, five times in each TTL: [`Client::lease`](crate::Client::lease).
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # async fn serve() {}
+/// # async fn example(kv: kvstore::Client) -> Result<(), kvstore::Error> {
+/// let lease = kv.lease(Duration::from_secs(10)).await?;
+/// kv.set("services/web/1", "10.0.0.7:80").lease(lease.id()).await?;
+/// tokio::select! {
+///     lost = lease.lost() => return Err(lost),
+///     () = serve() => {}
+/// }
+/// lease.revoke().await
+/// # }
+/// ```
+///
+/// The lease counts as lost when the cluster says so, or when almost a TTL has passed since the
+/// last answered keep-alive was sent: before it can expire. A lost lease is never renewed again.
+///
+/// A task on the runtime that made the guard does the renewing, so that runtime must not be
+/// blocked. A program that is about to end calls [`revoke`](Self::revoke): dropping only starts it.
+#[derive(Debug)]
+#[must_use = "the lease is renewed only while its guard exists"]
+pub struct LeaseGuard {
+    client: client::Client,
+    id: LeaseId,
+    state: watch::Sender<LeaseState>,
+    renewing: JoinHandle<()>,
+    runtime: Handle,
+    on_drop: OnDrop,
+}
+
+/// What becomes of a lease when its guard is dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OnDrop {
+    Revoke,
+    LetExpire,
+}
+
+/// The clock is read only under the lock of this state, so a lease that a caller has seen lost is
+/// not renewed afterwards.
+#[derive(Debug)]
+struct LeaseState {
+    validity: LeaseValidity,
+    /// The cluster has said that it is over.
+    ended: Option<Error>,
+    /// Why the latest keep-alive has failed.
+    failure: Option<Error>,
+}
+
+/// Lets another task declare a lease lost.
+#[derive(Debug)]
+pub(in crate::api) struct LossReporter(watch::Sender<LeaseState>);
+
+impl LossReporter {
+    pub(in crate::api) fn report(&self, cause: Error) {
+        self.0.send_modify(|state| state.ended = state.ended.take().or(Some(cause)));
+    }
+}
+
+impl LeaseState {
+    fn remaining(&self) -> Duration {
+        if self.ended.is_some() { Duration::ZERO } else { self.validity.remaining(holder_clock()) }
+    }
+}
+
+impl LeaseGuard {
+    pub(super) fn start(
+        client: client::Client,
+        id: LeaseId,
+        validity: LeaseValidity,
+        on_drop: OnDrop,
+    ) -> LeaseGuard {
+        let state = watch::Sender::new(LeaseState { validity, ended: None, failure: None });
+        let runtime = Handle::current();
+        let renewing = runtime.spawn(renew(client.clone(), id, state.clone()));
+        LeaseGuard { client, id, state, renewing, runtime, on_drop }
+    }
+
+    /// The id, for [`Set::lease`](crate::Set::lease).
+    #[must_use]
+    pub fn id(&self) -> LeaseId {
+        self.id
+    }
+
+    /// For so long the lease cannot expire, even without another keep-alive; zero once it is lost.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.state.borrow().remaining()
+    }
+
+    /// Asks whether the lease still holds, without a request.
+    ///
+    /// # Errors
+    /// [`LeaseLost`](ErrorKind::LeaseLost), with the cause.
+    pub fn check(&self) -> Result<(), Error> {
+        let state = self.state.borrow();
+        if !state.remaining().is_zero() {
+            return Ok(());
+        }
+        Err(state.ended.clone().unwrap_or_else(|| {
+            let cause = state.failure.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
+            let text = format!("lease {} could not be renewed in time{cause}", self.id);
+            Error::new(ErrorKind::LeaseLost, text)
+        }))
+    }
+
+    /// Waits until the lease is lost, and gives the error of [`check`](Self::check). The future may
+    /// be dropped, as `select!` does.
+    pub async fn lost(&self) -> Error {
+        let mut changes = self.state.subscribe();
+        loop {
+            if let Err(lost) = self.check() {
+                return lost;
+            }
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = sleep_until(holder_clock() + self.remaining()) => {}
+            }
+        }
+    }
+
+    /// Ends the lease and deletes its keys. One that has ended before is no error.
+    ///
+    /// # Errors
+    /// The cluster did not answer. The lease is no longer renewed, and expires.
+    pub async fn revoke(mut self) -> Result<(), Error> {
+        self.renewing.abort();
+        let revoked = revoke(&self.client, self.id, WriteOptions::default()).await;
+        self.on_drop = OnDrop::LetExpire;
+        match revoked {
+            Err(error) if error.kind() != ErrorKind::LeaseLost => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until so much time remains.
+    pub(in crate::api) async fn wait_for_remaining(&self, time: Duration) {
+        // The sender is in `self`, so the wait cannot fail.
+        let _ = self.state.subscribe().wait_for(|state| state.remaining() >= time).await;
+    }
+
+    pub(in crate::api) fn loss_reporter(&self) -> LossReporter {
+        LossReporter(self.state.clone())
+    }
+}
+
+impl Drop for LeaseGuard {
+    fn drop(&mut self) {
+        self.renewing.abort();
+        if self.on_drop == OnDrop::Revoke {
+            let (client, id) = (self.client.clone(), self.id);
+            self.runtime.spawn(async move { revoke(&client, id, WriteOptions::default()).await });
+        }
+    }
+}
+
+/// Sends keep-alives until the lease is lost.
+async fn renew(client: client::Client, id: LeaseId, state: watch::Sender<LeaseState>) {
+    loop {
+        let due = state.borrow().validity.renew_at();
+        sleep_until(due).await;
+        let (sent, remaining) = (holder_clock(), state.borrow().remaining());
+        if remaining.is_zero() {
+            return;
+        }
+        match keep_alive(&client, id, Some(KEEP_ALIVE_TIMEOUT.min(remaining))).await {
+            Ok(_) => state.send_modify(|state| {
+                state.validity.on_renewed(sent, holder_clock());
+                state.failure = None;
+            }),
+            Err(error) if error.kind() == ErrorKind::LeaseLost => {
+                return LossReporter(state).report(error);
+            }
+            Err(error) => {
+                state.send_modify(|state| state.failure = Some(error));
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+        }
+    }
+}

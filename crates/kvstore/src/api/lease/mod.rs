@@ -1,0 +1,217 @@
+//! Calls about leases. `guard.rs` has the lease that renews itself.
+
+mod clock;
+mod guard;
+
+pub use self::clock::holder_clock;
+pub use self::guard::LeaseGuard;
+pub(super) use self::guard::LossReporter;
+
+use self::guard::OnDrop;
+use super::history::store_answer;
+use super::{Client, Deleted, Error, Pending};
+use crate::client::{self, RequestId, WriteOptions};
+use crate::holder::LeaseValidity;
+use crate::store::{Action, LeaseId, Ttl};
+use crate::wire::lease::{LeasePage, LeaseStatus, LeaseSubject};
+use crate::wire::query::StoreAnswer;
+use bytes::Bytes;
+use std::fmt;
+use std::time::Duration;
+
+/// A lease as the leader has seen it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeaseInfo {
+    /// Its id.
+    pub id: LeaseId,
+    /// The time that a keep-alive gives it.
+    pub ttl: Duration,
+    /// What was left of that. A holder relies on [`LeaseGuard::remaining`] instead.
+    pub remaining: Duration,
+    /// The keys on it, ascending. Only [`Client::lease_info`] reads them.
+    pub keys: Vec<Bytes>,
+}
+
+/// A call about leases that gives a `T`.
+#[must_use = "a call does nothing until it is awaited"]
+pub struct LeaseCall<T> {
+    options: WriteOptions,
+    start: Box<dyn FnOnce(WriteOptions) -> Pending<T> + Send + Sync>,
+}
+
+impl<T> LeaseCall<T> {
+    fn new<F>(
+        client: &Client,
+        run: impl FnOnce(client::Client, WriteOptions) -> F + Send + Sync + 'static,
+    ) -> LeaseCall<T>
+    where
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let (client, options) = (client.inner.clone(), WriteOptions::default());
+        LeaseCall { options, start: Box::new(move |options| Box::pin(run(client, options))) }
+    }
+
+    /// How long each request of this call may take.
+    pub fn timeout(mut self, timeout: Duration) -> LeaseCall<T> {
+        self.options.timeout = Some(timeout);
+        self
+    }
+
+    /// The name of a grant or a revoke, as for [`Set::request_id`](crate::Set::request_id). The
+    /// other calls write nothing, and need none.
+    pub fn request_id(mut self, id: RequestId) -> LeaseCall<T> {
+        self.options.request = Some(id);
+        self
+    }
+}
+
+impl<T> IntoFuture for LeaseCall<T> {
+    type Output = Result<T, Error>;
+    type IntoFuture = Pending<T>;
+
+    fn into_future(self) -> Pending<T> {
+        (self.start)(self.options)
+    }
+}
+
+impl<T> fmt::Debug for LeaseCall<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("LeaseCall").field("options", &self.options).finish_non_exhaustive()
+    }
+}
+
+/// Leases. A TTL is rounded up to whole seconds. A call for a lease that does not exist fails with
+/// [`LeaseLost`](crate::ErrorKind::LeaseLost).
+impl Client {
+    /// Makes a lease that renews itself until its guard is dropped, and is revoked then.
+    pub fn lease(&self, ttl: Duration) -> LeaseCall<LeaseGuard> {
+        LeaseCall::new(self, async move |client, options| {
+            let (ttl, sent) = (check_ttl(ttl)?, holder_clock());
+            let id = grant(&client, ttl, options).await?;
+            let mut validity = LeaseValidity::new(ttl, sent);
+            // Under a name the first attempt may have been made before this call.
+            if options.request.is_some() || validity.renew_at() <= holder_clock() {
+                validity = first_keep_alive(&client, id, options.timeout).await?;
+            }
+            Ok(LeaseGuard::start(client, id, validity, OnDrop::Revoke))
+        })
+    }
+
+    /// Renews a lease that exists until the guard is dropped. Then it is left to expire.
+    pub fn keep_alive(&self, id: LeaseId) -> LeaseCall<LeaseGuard> {
+        LeaseCall::new(self, async move |client, options| {
+            let validity = first_keep_alive(&client, id, options.timeout).await?;
+            Ok(LeaseGuard::start(client, id, validity, OnDrop::LetExpire))
+        })
+    }
+
+    /// Makes a lease that nothing renews.
+    pub fn grant_lease(&self, ttl: Duration) -> LeaseCall<LeaseId> {
+        LeaseCall::new(self, async move |client, options| {
+            grant(&client, check_ttl(ttl)?, options).await
+        })
+    }
+
+    /// Gives a lease its full time again.
+    pub fn keep_alive_once(&self, id: LeaseId) -> LeaseCall<LeaseInfo> {
+        LeaseCall::new(self, async move |client, options| {
+            Ok(keep_alive(&client, id, options.timeout).await?.into())
+        })
+    }
+
+    /// Ends a lease, and deletes its keys in one revision.
+    pub fn revoke_lease(&self, id: LeaseId) -> LeaseCall<Deleted> {
+        LeaseCall::new(self, async move |client, options| revoke(&client, id, options).await)
+    }
+
+    /// Reads a lease with its keys. Many keys come in pages, which are not of one revision.
+    pub fn lease_info(&self, id: LeaseId) -> LeaseCall<LeaseInfo> {
+        LeaseCall::new(self, async move |client, options| {
+            let mut keys: Vec<Bytes> = Vec::new();
+            loop {
+                let subject = LeaseSubject::Show(id, keys.last().cloned().unwrap_or_default());
+                let mut page = ask(&client, subject, options.timeout).await?;
+                keys.append(&mut page.keys);
+                if !page.has_more {
+                    let lease = page.leases.pop().ok_or_else(Error::wrong_answer)?;
+                    return Ok(LeaseInfo { keys, ..lease.into() });
+                }
+            }
+        })
+    }
+
+    /// Reads all leases, oldest first, without their keys.
+    pub fn list_leases(&self) -> LeaseCall<Vec<LeaseInfo>> {
+        LeaseCall::new(self, async move |client, options| {
+            let (mut leases, mut after) = (Vec::new(), None);
+            loop {
+                let page = ask(&client, LeaseSubject::List(after), options.timeout).await?;
+                after = page.leases.last().map(|last| last.grant);
+                leases.extend(page.leases.into_iter().map(LeaseInfo::from));
+                if !page.has_more {
+                    return Ok(leases);
+                }
+            }
+        })
+    }
+}
+
+impl From<LeaseStatus> for LeaseInfo {
+    fn from(LeaseStatus { grant, ttl, remaining_ms }: LeaseStatus) -> LeaseInfo {
+        let remaining = Duration::from_millis(remaining_ms);
+        LeaseInfo { id: grant.id, ttl: ttl.duration(), remaining, keys: Vec::new() }
+    }
+}
+
+pub(super) fn check_ttl(ttl: Duration) -> Result<Ttl, Error> {
+    let wrong = || Error::usage(format!("a TTL of {ttl:?} is not between 1 second and 136 years"));
+    Ttl::at_least(ttl).ok_or_else(wrong)
+}
+
+async fn grant(client: &client::Client, ttl: Ttl, options: WriteOptions) -> Result<LeaseId, Error> {
+    match store_answer(client.act(&Action::Grant(None, ttl), options).await?)? {
+        StoreAnswer::Granted(id) => Ok(id),
+        _ => Err(Error::wrong_answer_to_write()),
+    }
+}
+
+async fn revoke(
+    client: &client::Client,
+    id: LeaseId,
+    options: WriteOptions,
+) -> Result<Deleted, Error> {
+    match store_answer(client.act(&Action::Revoke(id), options).await?)? {
+        StoreAnswer::Revoked(revision, keys) => Ok(Deleted { keys, revision }),
+        _ => Err(Error::wrong_answer_to_write()),
+    }
+}
+
+async fn keep_alive(
+    client: &client::Client,
+    id: LeaseId,
+    timeout: Option<Duration>,
+) -> Result<LeaseStatus, Error> {
+    let mut page = ask(client, LeaseSubject::KeepAlive(id), timeout).await?;
+    page.leases.pop().ok_or_else(Error::wrong_answer)
+}
+
+async fn first_keep_alive(
+    client: &client::Client,
+    id: LeaseId,
+    timeout: Option<Duration>,
+) -> Result<LeaseValidity, Error> {
+    let sent = holder_clock();
+    Ok(LeaseValidity::new(keep_alive(client, id, timeout).await?.ttl, sent))
+}
+
+async fn ask(
+    client: &client::Client,
+    subject: LeaseSubject,
+    timeout: Option<Duration>,
+) -> Result<LeasePage, Error> {
+    match store_answer(client.lease(subject, timeout).await?)? {
+        StoreAnswer::Leases(page) => Ok(page),
+        _ => Err(Error::wrong_answer()),
+    }
+}

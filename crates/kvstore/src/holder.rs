@@ -1,0 +1,118 @@
+//! What the holder of a lease or a lock decides, without a clock or a socket, so that the simulator
+//! runs the same code as a client.
+//!
+//! Locks have the keys of etcd's recipes: each contender creates `NAME/LEASE-ID` on its lease, and
+//! the key below `NAME/` with the lowest create revision holds the lock.
+
+use crate::store::txn::{Transaction, TxnOperation};
+use crate::store::{Content, Fence, Keys, LeaseId, Order, Revision, SetLease, Ttl};
+use bytes::Bytes;
+use std::time::Duration;
+
+/// A holder renews so many times within one TTL.
+const RENEWALS_PER_TTL: u32 = 5;
+
+/// A holder does not rely on the last hundredth of a TTL: the leader's clock may run faster.
+const DRIFT_DIVISOR: u32 = 100;
+
+/// How long a holder may rely on its lease. All times are of the holder's clock, which must go on
+/// while its machine sleeps.
+///
+/// The time counts from when a request was first *sent*. Its answer may be of any age: the holder
+/// may have been paused, and a repeated grant is answered from the session.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseValidity {
+    ttl: Duration,
+    /// When the latest request that was answered was first sent.
+    sent: Duration,
+}
+
+impl LeaseValidity {
+    /// A grant or a keep-alive that was first sent at `sent` has been answered.
+    #[must_use]
+    pub fn new(ttl: Ttl, sent: Duration) -> LeaseValidity {
+        LeaseValidity { ttl: ttl.duration(), sent }
+    }
+
+    /// A keep-alive has been answered. If the time was over before, the lease stays lost: its
+    /// holder may have acted on that.
+    pub fn on_renewed(&mut self, sent: Duration, now: Duration) {
+        if !self.remaining(now).is_zero() {
+            self.sent = self.sent.max(sent);
+        }
+    }
+
+    /// For so long no leader lets the lease expire.
+    #[must_use]
+    pub fn remaining(&self, now: Duration) -> Duration {
+        (self.sent + self.ttl - self.ttl / DRIFT_DIVISOR).saturating_sub(now)
+    }
+
+    /// When the next keep-alive is due.
+    #[must_use]
+    pub fn renew_at(&self) -> Duration {
+        self.sent + self.ttl / RENEWALS_PER_TTL
+    }
+}
+
+/// What the keys of a lock or an election begin with.
+#[must_use]
+pub fn lock_prefix(name: &[u8]) -> Bytes {
+    [name, b"/"].concat().into()
+}
+
+/// The key of the contender with this lease.
+#[must_use]
+pub fn lock_key(name: &[u8], lease: LeaseId) -> Bytes {
+    [&lock_prefix(name), lease.to_string().as_bytes()].concat().into()
+}
+
+/// Creates a contender's key and reads the queue. The transaction's revision is the token.
+#[must_use]
+pub fn enqueue(name: &[u8], lease: LeaseId, value: Bytes) -> Transaction {
+    let key = lock_key(name, lease);
+    let set = TxnOperation::Set { key, value, lease: SetLease::Existing(lease) };
+    let (order, content) = (Order::Ascending, Content::KeysAndValues);
+    let get =
+        TxnOperation::Get { keys: Keys::Prefix(lock_prefix(name)), order, content, limit: None };
+    Transaction { then: vec![set, get], ..Transaction::default() }
+}
+
+/// A key below the prefix of a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueEntry<'a> {
+    /// The key.
+    pub key: &'a Bytes,
+    /// Its place in the queue.
+    pub create_revision: Revision,
+    /// Its lease.
+    pub lease: Option<LeaseId>,
+}
+
+/// Where a contender is in the queue of a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueuePosition<'a> {
+    /// It holds the lock, for as long as its lease is valid.
+    First,
+    /// It reads the queue again when this key, the one right before its own, changes.
+    Behind(&'a Bytes),
+    /// This key before its own has no lease, and would never go.
+    BlockedBy(&'a Bytes),
+    /// Its own key is gone.
+    Missing,
+}
+
+/// Finds a contender among all keys of a lock, as they were at one revision.
+#[must_use]
+pub fn queue_position<'a>(own: &Fence, queue: &[QueueEntry<'a>]) -> QueuePosition<'a> {
+    // Its lease may have expired while it waited (etcd-io/etcd#11456).
+    if !queue.iter().any(|entry| *entry.key == own.key && entry.create_revision == own.token) {
+        return QueuePosition::Missing;
+    }
+    let ahead = || queue.iter().filter(|entry| entry.create_revision < own.token);
+    if let Some(entry) = ahead().find(|entry| entry.lease.is_none()) {
+        return QueuePosition::BlockedBy(entry.key);
+    }
+    let previous = ahead().max_by_key(|entry| entry.create_revision);
+    previous.map_or(QueuePosition::First, |entry| QueuePosition::Behind(entry.key))
+}

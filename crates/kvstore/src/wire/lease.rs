@@ -1,0 +1,50 @@
+//! What only the leader knows of leases: their time. Grants and revokes are writes.
+
+use super::request::Route;
+use crate::store::{Grant, LeaseId, Ttl};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A request that the leader answers once a majority has confirmed it, without a log entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseRequest {
+    /// How much longer the client waits, in milliseconds.
+    pub timeout_ms: u32,
+    /// Whether a server may wait for a leader.
+    pub route: Route,
+    /// What is asked.
+    pub subject: LeaseSubject,
+}
+
+/// What a [`LeaseRequest`] asks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseSubject {
+    /// Give a lease its full time again.
+    KeepAlive(LeaseId),
+    /// A lease, and its keys after this one.
+    Show(LeaseId, Bytes),
+    /// The leases that were granted after this one, or from the oldest on.
+    List(Option<Grant>),
+}
+
+/// The answer to a [`LeaseRequest`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeasePage {
+    /// The lease that was named, or those of a list.
+    pub leases: Vec<LeaseStatus>,
+    /// The keys of a lease that is shown, ascending.
+    pub keys: Vec<Bytes>,
+    /// Whether more leases or keys follow the last one.
+    pub has_more: bool,
+}
+
+/// A lease as the leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseStatus {
+    /// Which one it is.
+    pub grant: Grant,
+    /// Its time to live.
+    pub ttl: Ttl,
+    /// What is left of that, in milliseconds.
+    pub remaining_ms: u64,
+}
