@@ -132,24 +132,15 @@ fn full_disk() -> Result<(), Failed> {
 /// The kernel takes every write and finds out later that there is no medium for it. It then counts
 /// the pages as clean: reading shows them, and the next fdatasync succeeds.
 fn hollow() -> Result<(), Failed> {
-    // The kernel may report the missing medium as a full disk, which the log only refuses appends
-    // for.
-    for _ in 0..5 {
-        if !write_until_hollow()?.contains("no space") {
-            return Ok(());
-        }
+    let mut volume = Volume::make_on_tmpfs(64)?;
+    let write = |entries| Writer::start(Command::new(writer::program()), &volume.path(), entries);
+    let before = write(300)?.finish()?.acknowledged;
+    volume.make_hollow()?;
+    let mut outcome = write(u64::MAX)?.finish()?;
+    if !outcome.error.contains("poisoned") {
+        return Err(format!("no append has failed: {:?}", outcome.error).into());
     }
-    Err("no write or sync has failed".into())
-}
-
-/// Checks what is left, and returns the error that has ended the writer.
-fn write_until_hollow() -> Result<String, Failed> {
-    let mut volume = Volume::make_hollow(256, 24)?;
-    let writer = Writer::start(Command::new(writer::program()), &volume.path(), u64::MAX)?;
-    let outcome = writer.finish()?;
-    if outcome.error.is_empty() {
-        return Err("the medium did not fail".into());
-    }
+    outcome.acknowledged = outcome.acknowledged.max(before);
     // If the log opens at all before the cache is gone, it shows what the medium has.
     volume.fill_hollow()?;
     let opened = check(&volume.path(), outcome.acknowledged).map_or(0, |(last, _)| last);
@@ -162,7 +153,7 @@ fn write_until_hollow() -> Result<String, Failed> {
     if last < opened {
         return Err(format!("{opened} entries were found and {last} are there").into());
     }
-    Ok(outcome.error)
+    Ok(())
 }
 
 /// Starts a writer under strace, with something injected.

@@ -57,15 +57,26 @@ impl Volume {
         Ok(())
     }
 
-    /// A file system that promises more space than there is behind it: writing back fails long
-    /// after the write, as on a medium that dies.
-    pub(crate) fn make_hollow(megabytes: u64, behind: u64) -> Result<Volume, Failed> {
+    /// A file system that can be made hollow.
+    pub(crate) fn make_on_tmpfs(megabytes: u64) -> Result<Volume, Failed> {
         let directory = tempfile::tempdir()?;
-        let size = format!("size={behind}m");
+        let size = format!("size={megabytes}m");
         run(Command::new("mount")
             .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
             .arg(directory.path()))?;
         Volume::make_in(directory, "ext4", megabytes, true)
+    }
+
+    /// Takes the space away behind the blocks of files that hold only zeros, as the unused part of
+    /// a segment does. Writing back to them fails long after the write, as on a medium that dies.
+    pub(crate) fn make_hollow(&self) -> Result<(), Failed> {
+        run(Command::new("fallocate").arg("--dig-holes").arg(self.directory.path().join("image")))?;
+        let mut filler = fs::File::create(self.directory.path().join("filler"))?;
+        let filled = std::io::copy(&mut std::io::repeat(1), &mut filler);
+        match filled.is_err_and(|error| error.kind() == std::io::ErrorKind::StorageFull) {
+            true => Ok(()),
+            false => Err("the tmpfs could not be filled".into()),
+        }
     }
 
     /// Puts all the promised space behind a hollow file system.
@@ -92,7 +103,9 @@ impl Volume {
         let image = directory.path().join("image");
         fs::File::create(&image)?.set_len(megabytes << 20)?;
         let options: &[&str] = if kind == "ext4" { &["-q", "-F", "-m", "0"] } else { &["-q"] };
-        run(Command::new(format!("mkfs.{kind}")).args(options).arg(&image))?;
+        // A hollow journal would fail before any append does.
+        let journal = is_on_tmpfs.then_some("-O^has_journal");
+        run(Command::new(format!("mkfs.{kind}")).args(options).args(journal).arg(&image))?;
         let device = run(Command::new("losetup").args(["-f", "--show"]).arg(&image))?;
         fs::create_dir(directory.path().join("mounted"))?;
         let mut volume = Volume { directory, kind, device, is_mounted: false, is_on_tmpfs };
