@@ -41,6 +41,8 @@ pub(crate) enum Exit {
     Interrupted,
     /// The code of a command that `kvctl` has run for the user.
     OfCommand(u8),
+    /// The code that the user has chosen for a lock that is held.
+    OfConflict(u8),
 }
 
 impl Exit {
@@ -84,7 +86,7 @@ impl Exit {
             Exit::Compacted => 13,
             Exit::TimedOut => 124,
             Exit::Interrupted => 130,
-            Exit::OfCommand(code) => code,
+            Exit::OfCommand(code) | Exit::OfConflict(code) => code,
         }
     }
 
@@ -109,6 +111,7 @@ impl Exit {
             Exit::TimedOut => "timed_out",
             Exit::Interrupted => "interrupted",
             Exit::OfCommand(_) => "command_failed",
+            Exit::OfConflict(_) => "lock_held",
         }
     }
 
@@ -133,6 +136,7 @@ impl Exit {
             Exit::TimedOut => "the time given was not enough for a read, or for a lock",
             Exit::Interrupted => "ended by Ctrl-C, or by the end of its terminal",
             Exit::OfCommand(_) => "the command behind -- has failed",
+            Exit::OfConflict(_) => "another contender holds the lock",
         }
     }
 }

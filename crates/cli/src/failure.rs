@@ -38,6 +38,15 @@ impl Failure {
         }
     }
 
+    /// An exit code of which nothing is to be said.
+    pub(crate) fn silent(exit: Exit) -> Failure {
+        Failure::new(exit, "")
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.headline.is_empty()
+    }
+
     /// The arguments make no sense.
     pub(crate) fn usage(headline: impl Into<String>) -> Failure {
         Failure::new(Exit::Usage, headline)
@@ -182,7 +191,7 @@ impl std::error::Error for Failure {}
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
         if error.kind() == io::ErrorKind::BrokenPipe {
-            return Failure::new(Exit::Ok, "");
+            return Failure::silent(Exit::Ok);
         }
         Failure::new(Exit::Unexpected, format!("cannot write the answer: {error}"))
     }

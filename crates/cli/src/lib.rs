@@ -12,7 +12,8 @@
 //!    commands that messages name are typed.
 //! 3. `context`, `requests`: what a command works with, and how it asks the cluster.
 //! 4. `commands`: the commands themselves, among them `serve`, which runs a server, and `recover`;
-//!    `wal`: those for the log of a server that does not run; `snapshot`: those for snapshots.
+//!    `wal`: those for the log of a server that does not run; `snapshot`: those for snapshots;
+//!    `lock`: locks and elections.
 //! 5. `shell`, then `demo`, which is a shell with servers of its own.
 //! 6. `bench`, `completion`, `help`.
 //!
@@ -21,6 +22,7 @@
 
 mod args;
 mod bench;
+mod child;
 mod commands;
 mod completion;
 mod context;
@@ -30,6 +32,7 @@ mod failure;
 mod file_kind;
 mod help;
 mod invocation;
+mod lock;
 mod output;
 mod platform;
 mod quote;
@@ -57,6 +60,10 @@ use signals::Signals;
 
 /// Runs `kvctl` with the arguments of the process, and returns what it is to end with.
 pub fn main() -> ExitCode {
+    if std::env::args_os().next().is_some_and(|name| name == lock::supervisor::NAME) {
+        // `kvctl lock` reports what has failed.
+        return lock::supervisor::main().map_or(Exit::Unexpected, |()| Exit::Ok).into();
+    }
     signals::block_file_size_signal();
     CompleteEnv::with_factory(args::command).complete();
     let cli = match args::parse(std::env::args_os()) {
@@ -68,7 +75,7 @@ pub fn main() -> ExitCode {
         Ok(()) => Exit::Ok.into(),
         Err(failure) => {
             let exit = failure.exit();
-            if exit != Exit::Ok {
+            if exit != Exit::Ok && !failure.is_silent() {
                 report(&failure.typed_as(&invocation), format);
             }
             exit.into()
@@ -84,6 +91,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Version => print(&commands::version()),
         Command::Completions(args) => print(&completion::script(&args.shell)?),
         Command::Wal(args) => wal::run(&global, args),
+        Command::Lock(args) => lock::lock(&global, args),
+        Command::Elect(args) => lock::elect(&global, args),
         Command::Recover(args) => commands::recover::run(&global, args),
         Command::Snapshot(args) if !args.command.needs_server() => {
             snapshot::offline(&global, args.command)

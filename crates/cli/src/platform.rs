@@ -2,14 +2,15 @@
 
 use std::io;
 use std::os::unix::net::SocketAddr;
+use std::path::PathBuf;
 
-use nix::sys::signal::SigSet;
+use nix::sys::signal::{SigSet, Signal};
+use nix::unistd::Pid;
 
 /// The signals that this process ignores. Before it changes any, those are the ones that its parent
 /// had it ignore.
 #[cfg(target_os = "linux")]
 pub(crate) fn ignored_signals() -> SigSet {
-    use nix::sys::signal::Signal;
     // Asking for a handler is unsafe, since what it returns could be called.
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -59,4 +60,88 @@ pub(crate) fn end_with_parent() -> io::Result<()> {
         process::abort();
     })?;
     Ok(())
+}
+
+/// A signal, and where it comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReceivedSignal {
+    pub(crate) signal: Signal,
+    /// The terminal has sent it, and no process.
+    pub(crate) is_from_terminal: bool,
+}
+
+/// Waits for signals that all threads block, one after the other.
+#[cfg(target_os = "linux")]
+pub(crate) fn blocked_signals(set: SigSet) -> io::Result<impl Iterator<Item = ReceivedSignal>> {
+    use nix::sys::signalfd::{SfdFlags, SignalFd};
+    Ok(SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC)?.filter_map(|info| {
+        let signal = Signal::try_from(info.ssi_signo.cast_signed()).ok()?;
+        Some(ReceivedSignal { signal, is_from_terminal: info.ssi_code == nix::libc::SI_KERNEL })
+    }))
+}
+
+/// The sender is not known. In the foreground of a terminal, that is taken for it.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn blocked_signals(set: SigSet) -> io::Result<impl Iterator<Item = ReceivedSignal>> {
+    Ok(std::iter::from_fn(move || {
+        let signal = set.wait().ok()?;
+        let foreground = rustix::termios::tcgetpgrp(io::stderr());
+        Some(ReceivedSignal {
+            signal,
+            is_from_terminal: foreground == Ok(rustix::process::getpgrp()),
+        })
+    }))
+}
+
+/// The file of this program. On Linux it can be run also after an upgrade has replaced it.
+pub(crate) fn own_program() -> io::Result<PathBuf> {
+    if cfg!(target_os = "linux") { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
+}
+
+/// Sets the name under which `ps` lists this process, where there is a `/proc`.
+pub(crate) fn rename_process(name: &str) {
+    let _ = std::fs::write("/proc/self/comm", name);
+}
+
+/// Makes this process the parent of its descendants whose own parent ends. Elsewhere they go to
+/// the first process of the system.
+pub(crate) fn adopt_orphans() -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+    Ok(())
+}
+
+/// All processes that have not ended, each with its parent.
+#[cfg(target_os = "linux")]
+pub(crate) fn processes() -> Vec<(Pid, Pid)> {
+    let read = |entry: std::fs::DirEntry| {
+        let process = entry.file_name().to_str()?.parse().ok()?;
+        // After the name, which may hold any byte: state, parent, 15 others, number of threads.
+        let stat = std::fs::read(entry.path().join("stat")).ok()?;
+        let mut fields =
+            str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?.split_whitespace();
+        let (state, parent, threads) =
+            (fields.next()?, fields.next()?.parse().ok()?, fields.nth(15)?);
+        ((state, threads) != ("Z", "1")).then(|| (Pid::from_raw(process), Pid::from_raw(parent)))
+    };
+    std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(read).collect()
+}
+
+/// Asks `ps`.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn processes() -> Vec<(Pid, Pid)> {
+    use std::process::{Command, Stdio};
+    let mut ps = Command::new("ps");
+    ps.args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "state="]).stdout(Stdio::piped());
+    let Ok(mut ps) = ps.spawn() else { return Vec::new() };
+    let text = ps.stdout.take().and_then(|out| io::read_to_string(out).ok()).unwrap_or_default();
+    // Another thread may have waited for it.
+    let _ = ps.wait();
+    let read = |line: &str| {
+        let mut numbers = line.split_whitespace().map(|it| it.parse().ok().map(Pid::from_raw));
+        let (process, parent) = (numbers.next()??, numbers.next()??);
+        (!line.contains('Z') && process.as_raw() != ps.id().cast_signed())
+            .then_some((process, parent))
+    };
+    text.lines().filter_map(read).collect()
 }

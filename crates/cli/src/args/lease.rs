@@ -1,4 +1,4 @@
-//! The arguments of leases, locks and fences.
+//! The arguments of leases and fences.
 
 use std::time::Duration;
 

@@ -7,6 +7,7 @@ mod commands;
 mod history;
 mod key_transfer;
 mod lease;
+mod lock;
 mod other_stores;
 mod recovery;
 mod target;
@@ -32,7 +33,8 @@ pub(crate) use commands::{
 };
 pub(crate) use history::{CompactArgs, EventType, HistoryArgs, WatchArgs};
 pub(crate) use key_transfer::{ExportArgs, ImportArgs};
-pub(crate) use lease::{ExpiryArgs, LeaseArgs, LeaseCommand, inherited_fences};
+pub(crate) use lease::{ExpiryArgs, FENCE_VARIABLE, LeaseArgs, LeaseCommand, inherited_fences};
+pub(crate) use lock::{ContenderArgs, ElectArgs, LockArgs};
 pub(crate) use recovery::{
     RecoverArgs, RestoreArgs, SaveArgs, SnapshotArgs, SnapshotCommand, SnapshotFileArgs,
     SnapshotShowArgs,
@@ -175,6 +177,10 @@ pub(crate) enum Command {
     Compact(CompactArgs),
     /// Let keys expire unless they are kept alive
     Lease(LeaseArgs),
+    /// Take a lock, and run a command while it is held
+    Lock(LockArgs),
+    /// Become the one leader among several, or see who is
+    Elect(ElectArgs),
     /// Show the members of the cluster and how far each one is
     #[command(after_help = "\
 Examples:
@@ -254,7 +260,7 @@ impl Command {
 /// The groups of the overview, in the order in which a newcomer meets them.
 pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
     ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact"]),
-    ("Coordination", &["lease"]),
+    ("Coordination", &["lease", "lock", "elect"]),
     ("Cluster", &["status", "log", "serve", "member", "leader"]),
     ("Repair kit", &["snapshot", "export", "import", "wal", "recover"]),
     ("Try it", &["demo", "shell", "bench"]),
@@ -358,8 +364,8 @@ fn explained(error: clap::Error, line: &CommandLine<'_>) -> clap::Error {
 }
 
 /// The commands that are no use at the prompt of a shell.
-pub(crate) const COMMAND_LINE_ONLY: [&str; 6] =
-    ["serve", "wal", "recover", "demo", "shell", "completions"];
+pub(crate) const COMMAND_LINE_ONLY: [&str; 8] =
+    ["lock", "elect", "serve", "wal", "recover", "demo", "shell", "completions"];
 
 /// The parser of the command line, with the commands grouped in its help.
 pub(crate) fn command() -> clap::Command {

@@ -1,5 +1,5 @@
 //! What people type who come from other stores, and what it is called here. A hint goes by what a
-//! word means there: one that goes by likeness of letters answers `elect` with `delete`.
+//! word means there: one that goes by likeness of letters answers `unset` with `set`.
 
 /// Words of other stores' tools, and what to do here.
 const COMMANDS: [(&[&str], &str); 28] = [
@@ -16,8 +16,8 @@ const COMMANDS: [(&[&str], &str); 28] = [
     (&["rmr", "rmdir", "deleteall"], "kvctl del --prefix PREFIX"),
     (&["endpoint", "ping", "health", "cluster-health", "info", "stats"], "kvctl status"),
     (&["members", "peers", "operator"], "kvctl member list"),
-    (&["elect", "election", "campaign"], FIRST_COMER),
-    (&["lock", "mutex"], FIRST_COMER),
+    (&["election", "campaign"], "kvctl elect NAME VALUE -- CMD"),
+    (&["mutex", "flock", "unlock"], "kvctl lock NAME -- CMD releases the lock when CMD ends"),
     (&["session", "leases"], "kvctl lease grant 30s, or kvctl lease list"),
     (&["ttl", "pttl"], "kvctl get KEY -o json names its lease; then: kvctl lease show ID"),
     (&["expire", "setex"], "kvctl set KEY VALUE --ttl 30s"),
@@ -32,9 +32,6 @@ const COMMANDS: [(&[&str], &str); 28] = [
     (&["check", "benchmark", "perf"], "kvctl bench put"),
     (&["kv", "kvctl"], "leave that word out: kvctl get KEY"),
 ];
-
-const FIRST_COMER: &str =
-    "there are no locks among clients; the first to come: kvctl set KEY NAME --if-absent";
 
 /// Options of other stores' tools, and what to type here.
 const OPTIONS: [(&[&str], &str); 16] = [
@@ -108,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_hint_goes_by_meaning_in_any_case() {
-        assert!(command("elect").unwrap().contains("--if-absent"));
+        assert!(command("setnx").unwrap().contains("--if-absent"));
         assert_eq!(command("KEYS"), command("keys"));
         assert_eq!(command("nonsense"), None);
     }

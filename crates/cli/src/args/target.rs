@@ -19,7 +19,7 @@ pub(crate) fn target_of(command: &str) -> Option<Target> {
     Some(match command {
         "get" | "set" | "del" | "cas" | "show" | "status" | "log" | "member" | "leader"
         | "bench" | "snapshot" | "export" | "import" | "txn" | "history" | "watch" | "compact"
-        | "lease" => Target::Cluster,
+        | "lease" | "lock" | "elect" => Target::Cluster,
         "serve" | "recover" | "wal" => Target::Configuration,
         "shell" | "demo" => Target::Prompt,
         "help" | "version" | "completions" => Target::Nothing,

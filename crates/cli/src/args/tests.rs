@@ -70,7 +70,7 @@ fn examples(text: &str) -> Vec<Vec<String>> {
         let (before, command) = line.split_once("kvctl ")?;
         let is_first = before.trim().is_empty() || before.ends_with("| ") || before.ends_with("<(");
         let command = command.split("  ").next().filter(|_| is_first)?;
-        let ends = [" | ", " > ", " || ", ")"];
+        let ends = [" | ", " > ", " || ", " && ", ")"];
         let command = ends.iter().fold(command, |line, end| line.split(end).next().unwrap_or(line));
         let named = command.replace("HOST:PORT", "h:1").replace(" N", " 1");
         let named = named.replace("5f2c...:17", "00000000000000ff2a:17");
@@ -98,6 +98,7 @@ fn every_example_is_a_command_that_works() {
         "config",
         "service",
         "upgrade",
+        "locks",
     ];
     let topics = topics.map(|name| crate::help::explain(&[name]).unwrap());
     let all: Vec<Vec<String>> = helps.chain(topics).flat_map(|text| examples(&text)).collect();

@@ -165,7 +165,7 @@ pub(crate) fn row(entry: &KeyValue, shown: Shown) -> Vec<String> {
 }
 
 /// A key as a JSON object.
-pub(super) fn json(entry: &KeyValue, shown: Shown) -> Map<String, Value> {
+pub(crate) fn json(entry: &KeyValue, shown: Shown) -> Map<String, Value> {
     let mut object = Map::new();
     output::json_key(&mut object, &entry.key);
     if let Some(value) = value_of(entry, shown) {

@@ -125,6 +125,8 @@ async fn run(
         Command::Version => context.print(&version()),
         Command::Serve(_)
         | Command::Wal(_)
+        | Command::Lock(_)
+        | Command::Elect(_)
         | Command::Recover(_)
         | Command::Demo(_)
         | Command::Shell

@@ -18,6 +18,7 @@ use tokio::process::{Child, Command};
 use super::history::{change_json, type_name};
 use super::keys::{self, Shown};
 use crate::args::{EventType, WatchArgs};
+use crate::child;
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -167,24 +168,13 @@ async fn run_command(
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).env("KVCTL_TYPE", type_name(change));
     command.env("KVCTL_REVISION", change.entry.mod_revision.to_string());
-    // A `kvctl` in the command asks the same cluster.
-    let addresses: Vec<&str> = context.servers().iter().map(|it| it.address.as_str()).collect();
-    match context.file() {
-        Some(file) => {
-            command.env("KVCTL_CONFIG", std::path::absolute(file)?).env_remove("KVCTL_ENDPOINTS")
-        }
-        None => command.env("KVCTL_ENDPOINTS", addresses.join(",")),
-    };
+    child::pass_cluster(context, &mut command)?;
     // A variable cannot hold a zero byte.
     match key.contains(&0) {
         true => command.env("KVCTL_KEY", visible(key)),
         false => command.env("KVCTL_KEY", OsStr::from_bytes(key)),
     };
-    let mut running = Running(command.spawn().map_err(|error| {
-        let code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
-        Failure::new(Exit::OfCommand(code), format!("cannot run {name}: {error}"))
-            .detail("a line for a shell is written: -- sh -c 'LINE'")
-    })?);
+    let mut running = Running(command.spawn().map_err(|error| child::cannot_run(program, &error))?);
     if let Some(mut stdin) = running.0.stdin.take() {
         // The command need not read its input.
         let _ = stdin.write_all(format!("{event}\n").as_bytes()).await;
@@ -193,10 +183,10 @@ async fn run_command(
     if status.signal() == Some(Signal::INT.as_raw()) {
         tokio::time::sleep(INTERRUPT_DELAY).await;
     }
-    match status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1) {
+    match child::exit_code(status) {
         0 => Ok(()),
         code => Err(Failure::new(
-            Exit::OfCommand(u8::try_from(code).unwrap_or(1)),
+            Exit::OfCommand(code),
             format!("{name} has failed for {}, {status}", visible(key)),
         )),
     }

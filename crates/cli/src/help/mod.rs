@@ -14,7 +14,7 @@ struct Topic {
 }
 
 /// The topics, in the order in which they are listed.
-const TOPICS: [Topic; 11] = [
+const TOPICS: [Topic; 12] = [
     Topic {
         name: "consistency",
         about: "what a read may return, and what an acknowledged write is worth",
@@ -25,6 +25,11 @@ const TOPICS: [Topic; 11] = [
         name: "retries",
         about: "done, refused, unknown, and how to repeat a write safely",
         text: || include_str!("retries.txt").to_owned(),
+    },
+    Topic {
+        name: "locks",
+        about: "what a lock can and cannot promise, and how writes are fenced",
+        text: || include_str!("locks.txt").to_owned(),
     },
     Topic {
         name: "output",

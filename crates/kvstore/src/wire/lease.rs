@@ -4,6 +4,8 @@ use super::request::Route;
 use crate::store::{Grant, LeaseId, Ttl};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::num::NonZeroU32;
+use std::time::Duration;
 
 /// A request that the leader answers once a majority has confirmed it, without a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,4 +49,20 @@ pub struct LeaseStatus {
     pub ttl: Ttl,
     /// What is left of that, in milliseconds.
     pub remaining_ms: u64,
+}
+
+// The store keeps a TTL as a number, and knows no time.
+impl Ttl {
+    /// The shortest TTL that lasts so long; `None` for zero, and beyond 136 years.
+    #[must_use]
+    pub fn at_least(time: Duration) -> Option<Ttl> {
+        let seconds = u32::try_from(time.as_nanos().div_ceil(1_000_000_000)).ok()?;
+        NonZeroU32::new(seconds).map(Ttl)
+    }
+
+    /// How long it is.
+    #[must_use]
+    pub fn duration(self) -> Duration {
+        Duration::from_secs(self.0.get().into())
+    }
 }

@@ -1,4 +1,4 @@
-//! Locks and elections, which are the same queue of keys: [`holder`](crate::holder) has its rules.
+//! Locks and elections, which are the same queue of keys: `holder.rs` has its rules.
 //! This file waits in the queue, `guard.rs` holds the lock, and `observe.rs` looks on.
 
 mod guard;

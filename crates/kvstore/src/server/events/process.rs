@@ -43,7 +43,7 @@ pub(super) fn listening(address: &str, listens_on: &[SocketAddr], data: &str) ->
 }
 
 pub(super) fn level_raised(level: FeatureLevel) -> Description {
-    let text = format!("level {level}: history, transactions; an older kvctl cannot serve here");
+    let text = format!("level {level}: history, txn, leases; an older kvctl cannot serve here");
     event("feature-level").field("level", u64::from(level.0)).line("features", text)
 }
 

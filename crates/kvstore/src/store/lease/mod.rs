@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::num::{NonZeroU32, NonZeroU64};
 use std::str::FromStr;
-use std::time::Duration;
 
 /// The most leases of a store. All servers must reject the same grants, so another limit needs
 /// another feature level.
@@ -68,21 +67,6 @@ impl LeaseId {
     #[must_use]
     pub fn get(self) -> u64 {
         self.0.get()
-    }
-}
-
-impl Ttl {
-    /// The shortest TTL that lasts so long; `None` for zero, and beyond 136 years.
-    #[must_use]
-    pub fn at_least(time: Duration) -> Option<Ttl> {
-        let seconds = u32::try_from(time.as_nanos().div_ceil(1_000_000_000)).ok()?;
-        NonZeroU32::new(seconds).map(Ttl)
-    }
-
-    /// How long it is.
-    #[must_use]
-    pub fn duration(self) -> Duration {
-        Duration::from_secs(self.0.get().into())
     }
 }
 
