@@ -35,9 +35,9 @@ fn a_damaged_cut_foreign_or_later_file_is_refused_with_the_reason() {
     for (content, code, words) in files {
         write(&cluster, "bad", content);
         for line in ["kvctl snapshot show bad", "kvctl snapshot restore bad --id s1"] {
-            assert_eq!(assert_fails(sh(&cluster, line), code, words).stdout, "");
+            assert_eq!(cluster.sh(line).expect_text(code, words).stdout, "");
         }
         assert!(!cluster.server("s1").data().exists(), "{words}");
     }
-    assert_fails(sh(&cluster, "kvctl snapshot show released > /dev/full"), 1, "cannot write");
+    cluster.sh("kvctl snapshot show released > /dev/full").expect_text(1, "cannot write");
 }

@@ -17,7 +17,7 @@ fn numbered(numbers: Range<u32>) -> String {
 }
 
 fn printed(cluster: &Cluster, line: &str) -> String {
-    sh(cluster, line).expect_code(0).stdout
+    cluster.sh(line).expect_code(0).stdout
 }
 
 fn count(cluster: &Cluster) -> u64 {
@@ -41,7 +41,7 @@ fn what_is_exported_is_imported_byte_for_byte() {
     let done = printed(&cluster, "cat out | kvctl import -");
     assert_eq!(done, "imported 1502 lines: 1501 created, 1 replaced\n");
     assert_eq!(printed(&cluster, "kvctl get --prefix ''"), before);
-    assert_fails(sh(&cluster, "kvctl export > /dev/full"), 1, "incomplete");
+    cluster.sh("kvctl export > /dev/full").expect_text(1, "incomplete");
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn the_last_line_wins_leases_are_skipped_and_a_dry_run_writes_nothing() {
     printed(&cluster, "kvctl set old 0");
     let leased = r#"{"key":"lock","value":"me","lease":"1f"}"#;
     write(&cluster, "in", [&line("a", "1"), &line("old", "1"), &line("a", "2"), leased].concat());
-    let plan = sh(&cluster, "kvctl import in --dry-run -o json").expect_code(0).json();
+    let plan = cluster.sh("kvctl import in --dry-run -o json").expect_code(0).json();
     assert_eq!((&plan["replaced"], &plan["skipped_leases"]), (&json!(1), &json!(1)));
     let all = || printed(&cluster, "kvctl get --prefix ''");
     assert_eq!(all(), "old\t0\n");
@@ -91,11 +91,11 @@ fn a_file_with_a_bad_line_is_refused_before_anything_is_written() {
     ];
     for (bad, words) in lines {
         write(&cluster, "in", [numbered(0..2).as_bytes(), bad].concat());
-        assert_fails(sh(&cluster, "kvctl import in"), 2, &format!("in, line 3: {words}"));
+        cluster.sh("kvctl import in").expect_text(2, &format!("in, line 3: {words}"));
     }
-    assert_fails(sh(&cluster, "kvctl import - < in"), 2, "nothing was written");
-    assert_fails(sh(&cluster, "kvctl import in --from-line 9"), 2, "ends with line 3");
-    assert!(sh(&cluster, "kvctl import -").expect_code(0).stderr.contains("the input is empty"));
+    cluster.sh("kvctl import - < in").expect_text(2, "nothing was written");
+    cluster.sh("kvctl import in --from-line 9").expect_text(2, "ends with line 3");
+    assert!(cluster.sh("kvctl import -").expect_code(0).stderr.contains("the input is empty"));
     let document = printed(&cluster, "kvctl show -o json");
     let foreign: [(&[u8], &str); 5] = [
         (RELEASED, "kvctl snapshot show in | kvctl import -"),
@@ -106,7 +106,7 @@ fn a_file_with_a_bad_line_is_refused_before_anything_is_written() {
     ];
     for (content, words) in foreign {
         write(&cluster, "in", content);
-        assert_fails(sh(&cluster, "kvctl import in"), 2, words);
+        cluster.sh("kvctl import in").expect_text(2, words);
     }
     assert_eq!(count(&cluster), 0);
 }
@@ -116,7 +116,7 @@ fn a_stream_that_breaks_names_the_written_lines_and_the_command_to_go_on() {
     let cluster = started(1);
     write(&cluster, "in", numbered(0..100));
     let cut = format!("head -c {} in | kvctl import -", numbered(0..60).len() + 9);
-    let failed = assert_fails(sh(&cluster, &cut), 1, "lines 1 to 60 are written");
+    let failed = cluster.sh(&cut).expect_text(1, "lines 1 to 60 are written");
     assert_eq!(count(&cluster), 60);
     let (_, command) = failed.stderr.rsplit_once("again: ").unwrap();
     let done = printed(&cluster, &format!("cat in | {command}"));
@@ -130,9 +130,10 @@ fn feed(import: &mut Background, lines: &str) {
 /// An import that waits for more input. Its line 11 has the key of line 10, so it was sent only
 /// after the answers to lines 1 to 10.
 fn import_under_way(cluster: &Cluster, options: &str) -> Background {
-    let mut import = Background::start(cluster.directory(), &format!("kvctl import - {options}"));
+    let mut import =
+        Background::start(KVCTL, cluster.directory(), &format!("kvctl import - {options}"));
     feed(&mut import, &(numbered(0..10) + &line("k/00009", "2")));
-    let is_written = || sh(cluster, "kvctl get k/00009").stdout == "2\n";
+    let is_written = || cluster.sh("kvctl get k/00009").stdout == "2\n";
     eventually("line 11 to be written", LIMIT, || is_written().then_some(()));
     import
 }
@@ -159,8 +160,8 @@ fn an_import_that_loses_its_cluster_does_not_claim_that_nothing_happened() {
     feed(&mut import, &numbered(10..20));
     assert!(matches!(import.wait(), Some(1 | 8)), "{:?}", import.stderr.lines());
     assert!(matches!(next_line(&import), 11 | 12));
-    let unreachable = sh(&cluster, "kvctl snapshot show released | kvctl import - --timeout 1s");
-    assert_fails(unreachable, 3, "nothing was written");
+    let unreachable = cluster.sh("kvctl snapshot show released | kvctl import - --timeout 1s");
+    unreachable.expect_text(3, "nothing was written");
 }
 
 #[test]
@@ -186,7 +187,7 @@ fn on_a_terminal_it_asks_before_it_changes_keys_and_shows_progress() {
         [("n\n", 130, "1 line would change", "old\n"), ("y\n", 0, "writing", "new\n")]
     {
         let (mut ours, theirs) = terminal();
-        let mut command = shell_command(cluster.directory(), "exec kvctl import in");
+        let mut command = shell_command(KVCTL, cluster.directory(), "exec kvctl import in");
         command.env("TERM", "xterm").env_remove("NO_COLOR").stdin(theirs.try_clone().unwrap());
         let child = command.stdout(theirs.try_clone().unwrap()).stderr(theirs).spawn().unwrap();
         ours.write_all(answer.as_bytes()).unwrap();
@@ -203,7 +204,7 @@ fn an_export_does_not_keep_the_server_waiting_for_a_slow_reader() {
     let value = "x".repeat(200_000);
     write(&cluster, "in", (0..20).map(|key| line(&key.to_string(), &value)).collect::<String>());
     let all = printed(&cluster, "kvctl import -q in && kvctl show -o jsonl");
-    let mut export = Background::start(cluster.directory(), "kvctl export -v");
+    let mut export = Background::start(KVCTL, cluster.directory(), "kvctl export -v");
     // The revision is named when the scan has ended.
     export.wait_for_text("revision 21");
     cluster.kill_all();

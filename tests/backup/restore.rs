@@ -15,7 +15,7 @@ fn follow(directory: &Path, printed: &str) -> Vec<Background> {
     let mut servers = Vec::new();
     for line in printed.lines().filter(|line| line.starts_with("  kvctl ")) {
         if line.contains(" serve ") {
-            let server = Background::start(directory, line);
+            let server = Background::start(KVCTL, directory, line);
             server.stderr.wait_for_event("listening", LIMIT);
             servers.push(server);
         } else {
@@ -27,7 +27,7 @@ fn follow(directory: &Path, printed: &str) -> Vec<Background> {
 }
 
 fn number(cluster: &Cluster, line: &str, field: &str) -> u64 {
-    sh(cluster, &format!("{line} -o json")).expect_code(0).json()[field].as_u64().unwrap()
+    cluster.sh(&format!("{line} -o json")).expect_code(0).json()[field].as_u64().unwrap()
 }
 
 #[test]
@@ -42,10 +42,10 @@ fn a_backup_under_load_is_restored_elsewhere_and_grows_by_the_printed_commands()
     fs::copy(old.directory().join("backup"), new.directory().join("backup")).unwrap();
     drop(old);
 
-    let printed = sh(&new, "kvctl snapshot restore backup --id s1").expect_code(0).stdout;
+    let printed = new.sh("kvctl snapshot restore backup --id s1").expect_code(0).stdout;
     let mut servers = follow(new.directory(), &printed);
     assert!(number(&new, "kvctl set first 1", "revision") > saved + GAP_MIN);
-    assert_fails(sh(&new, &format!("kvctl get first --rev {saved}")), 13, "compacted");
+    new.sh(&format!("kvctl get first --rev {saved}")).expect_text(13, "compacted");
     drop(servers.remove(0));
     let restored = found(&new);
     assert_eq!(restored.len() as u64, saved - 1, "each revision of the load is one key");
@@ -74,21 +74,21 @@ fn a_snapshot_of_the_first_release_is_restored_with_keys_and_sessions() {
     assert_ne!(gap, number(&cluster, &RESTORE.replace("data s1", "data twin"), "gap"));
     cluster.start("s1");
     cluster.leader();
-    let shown = sh(&cluster, "kvctl snapshot show released").expect_code(0).stdout;
+    let shown = cluster.sh("kvctl snapshot show released").expect_code(0).stdout;
     assert_eq!(shown.lines().count(), 5);
-    assert_eq!(sh(&cluster, "kvctl show -o jsonl").stdout, shown);
-    let one = sh(&cluster, "kvctl snapshot show - an --prefix -o value < released");
+    assert_eq!(cluster.sh("kvctl show -o jsonl").stdout, shown);
+    let one = cluster.sh("kvctl snapshot show - an --prefix -o value < released");
     assert_eq!(one.expect_code(0).stdout, "6\n");
 
     let repeated = "kvctl set named 1 --request 00000000000000071:1";
     assert_eq!(number(&cluster, repeated, "revision"), 6, "it is not applied again");
     assert_eq!(number(&cluster, "kvctl set ana 7 --if-rev 3", "revision"), 19 + gap + 1);
     assert_eq!(number(&cluster, "kvctl log s1", "first"), 22 + gap + 1);
-    assert!(sh(&cluster, "kvctl log s1").stdout.contains("set ana 7"));
-    sh(&cluster, "kvctl snapshot save again && kvctl snapshot verify again").expect_code(0);
+    assert!(cluster.sh("kvctl log s1").stdout.contains("set ana 7"));
+    cluster.sh("kvctl snapshot save again && kvctl snapshot verify again").expect_code(0);
     cluster.server_mut("s1").stop();
     for tool in ["verify", "stat", "dump"] {
-        sh(&cluster, &format!("kvctl wal {tool} --data s1")).expect_code(0);
+        cluster.sh(&format!("kvctl wal {tool} --data s1")).expect_code(0);
     }
 }
 
@@ -98,8 +98,7 @@ fn a_recovery_skips_as_many_revisions_as_log_indexes() {
     let before = number(&cluster, "kvctl set a 1", "revision");
     cluster.wait_until_level(LIMIT);
     cluster.kill_all();
-    let done =
-        sh(&cluster, "kvctl recover --id s1 --cluster test -y -o json").expect_code(0).json();
+    let done = cluster.sh("kvctl recover --id s1 --cluster test -y -o json").expect_code(0).json();
     let (gap, kept) = (done["gap"].as_u64().unwrap(), done["kept"]["index"].as_u64().unwrap());
     assert!(gap >= GAP_MIN);
     cluster.start("s1");
@@ -111,33 +110,34 @@ fn a_recovery_skips_as_many_revisions_as_log_indexes() {
 #[test]
 fn a_used_directory_a_running_cluster_and_wrong_names_are_refused() {
     let cluster = started(1);
-    assert_fails(sh(&cluster, RESTORE), 6, "s1 is not empty");
-    assert_fails(sh(&cluster, &format!("{RESTORE} --force")), 6, "s1 is not empty");
+    cluster.sh(RESTORE).expect_text(6, "s1 is not empty");
+    cluster.sh(&format!("{RESTORE} --force")).expect_text(6, "s1 is not empty");
     let beside = "kvctl snapshot restore released --data copy --id s1";
-    assert_fails(sh(&cluster, beside), 6, "on one server only");
-    assert_fails(sh(&cluster, &format!("{beside} --cluster other")), 2, "names test");
-    assert_fails(sh(&cluster, &format!("{beside} --cluster 'a b'")), 2, "letters");
-    assert_fails(sh(&cluster, &beside.replace("s1", "s9")), 2, "--addr");
+    cluster.sh(beside).expect_text(6, "on one server only");
+    cluster.sh(&format!("{beside} --cluster other")).expect_text(2, "names test");
+    cluster.sh(&format!("{beside} --cluster 'a b'")).expect_text(2, "letters");
+    cluster.sh(&beside.replace("s1", "s9")).expect_text(2, "--addr");
     assert!(!cluster.directory().join("copy").exists());
-    sh(&cluster, &format!("{beside} --force")).expect_code(0);
+    cluster.sh(&format!("{beside} --force")).expect_code(0);
 }
 
 #[test]
 fn after_a_disk_that_takes_no_more_no_server_starts_and_the_next_restore_works() {
     let mut cluster = stopped(1);
     // The snapshot fits, and the log does not.
-    assert_fails(sh(&cluster, &format!("ulimit -f 64; {RESTORE}")), 1, "run this command again");
-    assert_fails(sh(&cluster, "exec kvctl serve --id s1"), 6, "did not finish");
-    sh(&cluster, RESTORE).expect_code(0);
+    cluster.sh(&format!("ulimit -f 64; {RESTORE}")).expect_text(1, "run this command again");
+    cluster.sh("exec kvctl serve --id s1").expect_text(6, "did not finish");
+    cluster.sh(RESTORE).expect_code(0);
     cluster.start("s1");
     cluster.leader();
-    assert_eq!(sh(&cluster, "kvctl get ana").stdout, "6\n");
+    assert_eq!(cluster.sh("kvctl get ana").stdout, "6\n");
 }
 
 #[test]
 fn ctrl_c_while_the_snapshot_arrives_leaves_no_directory() {
     let cluster = stopped(1);
-    let mut restore = Background::start(cluster.directory(), &RESTORE.replace("released", "-"));
+    let mut restore =
+        Background::start(KVCTL, cluster.directory(), &RESTORE.replace("released", "-"));
     // More than a pipe holds, so the command is reading when this returns.
     restore.child.stdin.as_mut().unwrap().write_all(&vec![0; 2 << 20]).unwrap();
     restore.signal(Signal::INT);
@@ -150,16 +150,16 @@ fn a_signal_while_the_directory_is_written_leaves_it_whole_or_refused() {
     for signal in [Signal::INT, Signal::KILL] {
         let mut cluster = stopped(1);
         let data = cluster.server("s1").data().to_owned();
-        let mut restore = Background::start(cluster.directory(), RESTORE);
+        let mut restore = Background::start(KVCTL, cluster.directory(), RESTORE);
         eventually("the restore to begin", LIMIT, || data.join("log").exists().then_some(()));
         restore.signal(signal);
         restore.wait();
         if !data.join("identity").exists() {
-            assert_fails(sh(&cluster, "exec kvctl serve --id s1"), 6, "did not finish");
-            sh(&cluster, RESTORE).expect_code(0);
+            cluster.sh("exec kvctl serve --id s1").expect_text(6, "did not finish");
+            cluster.sh(RESTORE).expect_code(0);
         }
         cluster.start("s1");
         cluster.leader();
-        assert_eq!(sh(&cluster, "kvctl get ana").stdout, "6\n");
+        assert_eq!(cluster.sh("kvctl get ana").stdout, "6\n");
     }
 }

@@ -1,9 +1,8 @@
 //! `kvctl watch`, and the script that reloads a service.
 
 use std::fs;
-use std::process::{Child, Stdio};
 
-use verify::cluster::{EventStream, Run, clean_command};
+use verify::cluster::{EventStream, Run};
 
 use super::*;
 
@@ -55,25 +54,13 @@ fn a_command_runs_for_each_event_until_it_fails() {
     kvctl(&cluster, "watch a/2 --initial -- /dev/null", &[]).expect_code(126);
 }
 
-struct Script(Child);
-
-impl Drop for Script {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 fn the_example_keeps_a_file_up_to_date_across_a_restart() {
     let mut cluster = with_changes();
     let directory = cluster.directory().to_owned();
-    std::os::unix::fs::symlink(KVCTL, directory.join("kvctl")).unwrap();
-    let mut command = clean_command(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/reload.sh"));
-    command.env("PATH", format!("{}:{}", directory.display(), std::env::var("PATH").unwrap()));
-    command.env("KVCTL_TIMEOUT", "30s").current_dir(&directory).stdout(Stdio::piped());
-    let mut script = Script(command.args(["a/2", "file", "echo", "reloaded"]).spawn().unwrap());
-    let printed = EventStream::follow(script.0.stdout.take().unwrap());
+    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/reload.sh");
+    let mut script = cluster.background(&format!("'{example}' a/2 file echo reloaded"));
+    let printed = EventStream::follow(script.child.stdout.take().unwrap());
     let file_after = |reloads| {
         eventually("a reload", LIMIT, || (printed.lines().len() == reloads).then_some(()));
         fs::read_to_string(directory.join("file")).unwrap()

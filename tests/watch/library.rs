@@ -21,7 +21,7 @@ async fn next(watcher: &mut Watcher) -> String {
 #[tokio::test]
 async fn each_watch_gets_what_it_has_asked_for() {
     let cluster = started(1);
-    let kv = client_at(&cluster, "s1");
+    let kv = cluster.client_at("s1");
     kv.set("a/1", "old").await.unwrap();
     let all = || kv.watch(Keys::prefix("a/"));
     let mut watchers = [
@@ -55,7 +55,7 @@ async fn each_watch_gets_what_it_has_asked_for() {
 #[tokio::test]
 async fn a_revision_that_fills_several_frames_comes_whole() {
     let cluster = started(1);
-    let kv = client_at(&cluster, "s1");
+    let kv = cluster.client_at("s1");
     let mut watcher = kv.watch(Keys::prefix("")).since(Revision(5)).with_previous().await.unwrap();
     for key in [1, 2, 3, 3] {
         kv.set(vec![key; 4096], vec![key; 1 << 20]).await.unwrap();
@@ -71,10 +71,10 @@ async fn a_revision_that_fills_several_frames_comes_whole() {
 /// A watcher has seen nothing yet when its server fails, and a write comes before it has moved.
 async fn survives(mut cluster: Cluster, fault: impl FnOnce(&mut Cluster, &str)) {
     let follower = cluster.follower();
-    let mut watcher = client_at(&cluster, &follower).watch("a").await.unwrap();
+    let mut watcher = cluster.client_at(&follower).watch("a").await.unwrap();
     let dropped = tokio::time::timeout(Duration::from_millis(50), watcher.next()).await;
     assert!(dropped.is_err());
-    let kv = client_at(&cluster, &cluster.leader());
+    let kv = cluster.client_at(&cluster.leader());
     fault(&mut cluster, &follower);
     kv.set("a", "1").await.unwrap();
     assert_eq!(next(&mut watcher).await, "2: a=1");
@@ -107,7 +107,7 @@ async fn a_watcher_leaves_a_server_that_is_removed() {
 #[tokio::test]
 async fn a_watcher_does_not_go_over_to_another_cluster() {
     let mut cluster = started(1);
-    let mut watcher = client_at(&cluster, "s1").watch("a").await.unwrap();
+    let mut watcher = cluster.client_at("s1").watch("a").await.unwrap();
     cluster.kill_all();
     cluster.server("s1").wipe();
     cluster.start_all();
@@ -119,7 +119,7 @@ async fn a_watcher_does_not_go_over_to_another_cluster() {
 #[tokio::test]
 async fn the_example_reloads_whole_transactions() {
     let cluster = started(1);
-    let kv = client_at(&cluster, "s1");
+    let kv = cluster.client_at("s1");
     kv.set("config/a", "1").await.unwrap();
     let ((sender, mut loaded), follower) = (tokio::sync::mpsc::unbounded_channel(), kv.clone());
     tokio::spawn(async move {

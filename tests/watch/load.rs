@@ -15,7 +15,7 @@ async fn every_watcher_sees_every_revision_once_and_in_order() {
     let last = 1 + writes / WRITERS * WRITERS;
     let (mut cluster, mut tasks) = (started(3), JoinSet::new());
     for number in 0..WATCHERS {
-        let kv = client_at(&cluster, &format!("s{}", 1 + number % 3));
+        let kv = cluster.client_at(&format!("s{}", 1 + number % 3));
         let mut watcher = kv.watch(Keys::prefix("")).await.unwrap();
         tasks.spawn(async move {
             let begun = Instant::now();
@@ -29,7 +29,7 @@ async fn every_watcher_sees_every_revision_once_and_in_order() {
             }
         });
     }
-    let (kv, begun) = (client_at(&cluster, "s1"), Instant::now());
+    let (kv, begun) = (cluster.client_at("s1"), Instant::now());
     for writer in 0..WRITERS {
         let kv = kv.clone();
         tasks.spawn(async move {

@@ -6,7 +6,6 @@ mod load;
 
 use std::time::Duration;
 
-use kvstore::Client;
 use verify::cluster::{Cluster, Settings, eventually};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
@@ -21,14 +20,6 @@ fn started(servers: u16) -> Cluster {
     cluster.start_all();
     cluster.leader();
     cluster
-}
-
-/// A client that knows all servers, and asks this one first.
-fn client_at(cluster: &Cluster, first: &str) -> Client {
-    let mut servers: Vec<_> = cluster.servers().iter().collect();
-    servers.sort_by_key(|server| server.id() != first);
-    let addresses: Vec<String> = servers.iter().map(|it| it.address().to_string()).collect();
-    Client::builder().endpoints([&*addresses.join(",")]).timeout(LIMIT).build().unwrap()
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {

@@ -35,6 +35,16 @@ impl Run {
         self
     }
 
+    /// The same, if it has also said these words on stderr.
+    ///
+    /// # Panics
+    /// If it has not.
+    #[track_caller]
+    pub fn expect_text(self, code: i32, words: &str) -> Run {
+        assert!(self.stderr.contains(words), "`{words}` is not in:\n{}", self.stderr);
+        self.expect_code(code)
+    }
+
     /// Its standard output, parsed.
     ///
     /// # Panics

@@ -3,6 +3,8 @@
 //!
 //! Tests that need root or a tool that is not there are shown as ignored, with the reason.
 
+mod leases;
+
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,8 +27,12 @@ const STALL: Duration = Duration::from_secs(5);
 const TAKE_OVER: Duration = Duration::from_secs(2);
 
 fn main() {
-    let arguments = Arguments::from_args();
+    let mut arguments = Arguments::from_args();
+    // Unlike the standard harness, this one does not read the variable.
+    let threads = std::env::var("RUST_TEST_THREADS").ok().and_then(|text| text.parse().ok());
+    arguments.test_threads = arguments.test_threads.or(threads);
     let (trace, mount) = (cannot_trace(), cannot_mount());
+    let clock = leases::faketime().is_none().then_some("needs libfaketime");
     let trials = vec![
         trial("a_stopped_leader_is_replaced_and_answers_nothing_stale", None, stopped_leader),
         trial("a_stopped_follower_costs_bounded_memory_and_catches_up", None, stopped_follower),
@@ -34,6 +40,11 @@ fn main() {
         trial("a_leader_whose_disk_hangs_beside_it_hands_over", trace, || hung_disk("thread")),
         trial("a_leader_whose_disk_fails_stops_loudly", trace, failed_disk),
         trial("a_leader_whose_disk_is_full_makes_way", mount, full_disk),
+        trial("no_lease_ends_early_under_new_leaders", None, leases::new_leaders),
+        trial("no_lease_ends_early_under_a_stopped_leader", None, leases::stopped_leader),
+        trial("no_lease_ends_early_if_the_disk_hangs", trace, || leases::hung_disk("inline")),
+        trial("no_lease_ends_early_if_its_thread_hangs", trace, || leases::hung_disk("thread")),
+        trial("no_lease_ends_early_if_the_wall_clock_jumps", clock, leases::wall_clock_jumps),
     ];
     libtest_mimic::run(&arguments, trials).exit();
 }
@@ -105,17 +116,21 @@ fn stopped_leader() {
     cluster.wait_until_level(LIMIT);
 }
 
-/// With the disk on the server's own thread heartbeats stop, and the others elect a leader. With
-/// the disk on another they do not, and only the leader itself can know that it is of no use.
-fn hung_disk(disk: &str) {
+fn started_with_disk(disk: &str) -> Cluster {
     let extra = format!("[wal]\ndisk = \"{disk}\"\n");
     let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
     cluster.start_all();
+    cluster
+}
+
+/// With the disk on the server's own thread heartbeats stop, and the others elect a leader. With
+/// the disk on another they do not, and only the leader itself can know that it is of no use.
+fn hung_disk(disk: &str) {
+    let cluster = started_with_disk(disk);
     let register = register(&cluster);
     let leader = cluster.leader();
     let term = term_of(&cluster, &leader);
-    let delay = format!("fdatasync:delay_enter={}:when=1", STALL.as_micros());
-    let tracer = Tracer::attach(cluster.server(&leader).pid(), &delay);
+    let tracer = Tracer::hang_disk(cluster.server(&leader).pid());
     wait_for_another(&cluster, &leader, term);
     register.wait_for_write();
     // In line, it comes back, and the first thing that it does is to stop leading. With a thread it
@@ -245,6 +260,11 @@ impl Tracer {
         strace.args(["-e", &format!("inject={inject}"), "-p", &pid.to_string()]);
         strace.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         Tracer { child: strace.spawn().expect("strace can be started") }
+    }
+
+    /// Has the next sync of a process take as long as a stall.
+    fn hang_disk(pid: u32) -> Tracer {
+        Tracer::attach(pid, &format!("fdatasync:delay_enter={}:when=1", STALL.as_micros()))
     }
 
     /// Lets go of the process, if it still runs.

@@ -1,0 +1,88 @@
+//! The guards of `kvstore::Client`.
+
+use kvstore::{Client, ErrorKind, Keys, LockGuard, Op};
+use tokio::task::{JoinHandle, JoinSet};
+
+use super::*;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A candidate that waits in the queue of `e`, and its key.
+async fn waiting(kv: &Client, value: &str) -> (JoinHandle<LockGuard>, bytes::Bytes) {
+    let mut queue = kv.watch(Keys::prefix("e/")).await.unwrap();
+    let call = kv.campaign("e", value).ttl(HOUR);
+    let task = tokio::spawn(async { call.await.unwrap() });
+    (task, within(queue.next()).await.unwrap().changes.remove(0).entry.key)
+}
+
+#[tokio::test]
+async fn a_guard_renews_without_the_log_and_knows_when_it_no_longer_can() {
+    let cluster = started(1);
+    let (kv, ttl) = (cluster.client_at("s1"), Duration::from_secs(4));
+    let lease = kv.lease(ttl).await.unwrap();
+    kv.set("renewed", "").lease(lease.id()).await.unwrap();
+    let mut watcher = kv.watch(Keys::prefix("")).only(kvstore::ChangeKind::Delete).await.unwrap();
+    kv.set("later", "").ttl(ttl).await.unwrap();
+    assert_eq!(within(watcher.next()).await.unwrap().changes[0].entry.key, "later");
+    lease.check().unwrap();
+    assert_eq!(output(&cluster, &format!("kvctl log -o jsonl | grep -c {}", lease.id())), "1");
+    cluster.server("s1").pause();
+    assert_eq!(within(lease.lost()).await.kind(), ErrorKind::LeaseLost);
+    cluster.server("s1").resume();
+    kv.keep_alive_once(lease.id()).await.expect("a stall lengthens a lease");
+    assert_eq!(lease.remaining(), Duration::ZERO, "a lease that is lost stays so");
+}
+
+#[tokio::test]
+async fn many_leases_and_many_keys_come_in_pages() {
+    let cluster = started(1);
+    let kv = cluster.client_at("s1");
+    let grants = JoinSet::from_iter((0..1100).map(|_| kv.grant_lease(HOUR).into_future()));
+    let id = grants.join_all().await.remove(0).unwrap();
+    let keys = Vec::from_iter((1000..2100).map(|number| number.to_string()));
+    JoinSet::from_iter(keys.iter().map(|key| kv.set(key, "").lease(id).into_future()))
+        .join_all()
+        .await;
+    assert_eq!(kv.list_leases().await.unwrap().len(), 1100);
+    assert_eq!(kv.lease_info(id).await.unwrap().keys, keys);
+    let zero = kv.txn().then(Op::set("a", "").ttl(Duration::ZERO)).await;
+    assert_eq!(zero.unwrap_err().kind(), ErrorKind::Usage);
+}
+
+#[tokio::test]
+async fn candidates_lead_in_their_order_and_a_former_leader_cannot_write() {
+    let cluster = started(1);
+    let kv = cluster.client_at("s1");
+    let mut observer = kv.observe("e").await.unwrap();
+    let first = kv.campaign("e", "a").ttl(HOUR).await.unwrap();
+    assert!(kv.lock("e").try_acquire().await.unwrap().is_none());
+    let (leaves, second, third) =
+        (waiting(&kv, "x").await.0, waiting(&kv, "b").await.0, waiting(&kv, "c").await.0);
+    leaves.abort();
+    while kv.count("e/").await.unwrap() > 3 {}
+    first.proclaim("a2").await.unwrap();
+    assert!(!second.is_finished(), "the key before its own has gone, not the leader's");
+    kv.delete(&first.fence().key).await.unwrap();
+    let second = within(second).await.unwrap();
+    assert_eq!(within(first.lost()).await.kind(), ErrorKind::LeaseLost);
+    assert_eq!(first.proclaim("a3").await.unwrap_err().kind(), ErrorKind::LeaseLost);
+    drop(second);
+    within(third).await.unwrap().release().await.unwrap();
+    for expected in [None, Some("a"), Some("a2"), Some("b"), Some("c"), None] {
+        let leader = within(observer.next()).await.unwrap();
+        assert_eq!(leader.as_ref().map(|it| it.text().unwrap()), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_waiter_whose_key_has_gone_joins_the_queue_again() {
+    let cluster = started(1);
+    let kv = cluster.client_at("s1");
+    let holder = kv.lock("e").ttl(HOUR).await.unwrap();
+    let (waiter, key) = waiting(&kv, "b").await;
+    let deleted = kv.delete(key).await.unwrap();
+    holder.release().await.unwrap();
+    let lock = within(waiter).await.unwrap();
+    assert!(lock.fence().token > deleted.revision);
+    lock.client().set("a", "1").await.unwrap();
+}
