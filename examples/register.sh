@@ -11,9 +11,13 @@ key=$1 address=$2 ttl=${TTL:-10} lease=
 shift 2
 trap '[ -z "$lease" ] || kvctl -q lease revoke "$lease"; exit 0' INT TERM
 
+# This writes nothing, so watchers hear only of services that come and go.
+renew() {
+    [ -n "$lease" ] && kvctl -q lease keep-alive "$lease" --once && kvctl get "$key" >/dev/null
+}
+
 while :; do
-    # A keep-alive writes nothing, so watchers hear only of services that come and go.
-    if "$@" && { [ -z "$lease" ] || ! kvctl -q lease keep-alive "$lease" --once; }; then
+    if "$@" && ! renew; then
         lease=$(kvctl lease grant "$ttl" -o value) &&
             kvctl -q set "$key" "$address" --lease "$lease" || lease=
     fi

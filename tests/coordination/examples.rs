@@ -18,7 +18,7 @@ fn a_nightly_job_runs_once_where_a_lock_would_run_it_three_times() {
     let mut cluster = started(1);
     // Midnight may come during the test.
     output(&cluster, "echo 'echo 2030-01-01' >date; chmod +x date");
-    let nightly = format!("'{EXAMPLES}/nightly.sh' echo ran");
+    let nightly = format!("'{EXAMPLES}/nightly.sh' nightly echo ran");
     assert_eq!(output(&cluster, &format!("{nightly} & {nightly} & wait; {nightly}")), "ran");
     let locked = output(&cluster, "for i in 1 2 3; do kvctl lock x -- echo ran & done; wait");
     assert_eq!(locked, "ran\nran\nran");
@@ -31,7 +31,12 @@ fn a_service_is_listed_while_its_check_passes() {
     let cluster = started(1);
     let line = format!("env TTL=2 '{EXAMPLES}/register.sh' web/1 here test ! -e sick");
     let mut script = cluster.background(&line);
-    for (change, listed) in [("true", "here"), ("touch sick", ""), ("rm sick", "here")] {
+    for (change, listed) in [
+        ("true", "here"),
+        ("touch sick", ""),
+        ("rm sick", "here"),
+        ("kvctl del --prefix web", "here"),
+    ] {
         output(&cluster, change);
         wait_for_output(&cluster, "kvctl get web/1", listed);
     }
@@ -71,7 +76,7 @@ async fn workers_never_issue_a_number_twice_though_their_leaders_are_deposed() {
     }
     for number in 1..=4 {
         assert_eq!(within(issued.recv()).await, Some(number));
-        let leader = kv.observe("elections/numbers").await.unwrap().next().await.unwrap();
+        let leader = kv.observe("elections/numbers").await.unwrap().changed().await.unwrap();
         if let Some(leader) = leader {
             kv.delete(leader.key).await.unwrap();
         }

@@ -1,5 +1,7 @@
 //! `kvctl lease`, and the options of writes about leases.
 
+use kvstore::blocking::Wait;
+
 use super::*;
 
 #[test]
@@ -58,10 +60,21 @@ fn the_keys_of_a_transaction_with_one_ttl_expire_together() {
     let json = r#"{"if": [{"key": "c", "relation": "!=", "lease": "0"}],
                    "then": [{"op": "set", "key": "d", "value": "1", "ttl": 60}]}"#;
     assert!(output(&cluster, &format!("kvctl txn --text '{json}'")).contains("expires"));
-    for wrong in ["--ttl 0", "--ttl 500ms", "--lease xyz", "--ttl 1s --keep-lease"] {
+    for wrong in ["--ttl 0", "--ttl 500ms", "--lease xyz", "--lease 0", "--ttl 1s --keep-lease"] {
         cluster.sh(&format!("kvctl set e 1 {wrong}")).expect_code(2);
         cluster.sh(&format!("kvctl txn --text 'set e 1 {wrong}'")).expect_code(2);
     }
+}
+
+#[test]
+fn a_set_with_a_ttl_is_done_once_however_late_it_is_repeated() {
+    let cluster = started(1);
+    let id = cluster.client_at("s1").request_id().wait().unwrap();
+    let set = format!("kvctl set a 1 --if-absent --ttl 1h --request {id}");
+    assert_eq!(output(&cluster, &set), output(&cluster, &set));
+    output(&cluster, "kvctl compact $(kvctl set b 1 -o value)");
+    cluster.sh(&set).expect_text(0, "done at revision 2");
+    assert_eq!(output(&cluster, "kvctl lease list -o value | wc -l"), "1");
 }
 
 #[test]
@@ -74,7 +87,7 @@ fn an_export_leaves_out_keys_on_a_lease_and_a_restore_gives_them_their_full_time
     let remaining = |cluster: &Cluster| {
         cluster.sh("kvctl lease list -o jsonl").json()["remaining_seconds"].as_u64().unwrap()
     };
-    eventually("some seconds to pass", LIMIT, || (remaining(&cluster) < 3598).then_some(()));
+    eventually("some seconds to pass", LIMIT, || (remaining(&cluster) < 3595).then_some(()));
     let file = restored.directory().join("saved");
     output(&cluster, &format!("kvctl snapshot save {}", file.display()));
     assert!(restored.sh("kvctl snapshot show saved a").json()["lease"].is_string());

@@ -18,7 +18,7 @@ async fn waiting(kv: &Client, value: &str) -> (JoinHandle<LockGuard>, bytes::Byt
 #[tokio::test]
 async fn a_guard_renews_without_the_log_and_knows_when_it_no_longer_can() {
     let cluster = started(1);
-    let (kv, ttl) = (cluster.client_at("s1"), Duration::from_secs(4));
+    let (kv, ttl) = (cluster.client_at("s1"), Duration::from_secs(5));
     let lease = kv.lease(ttl).await.unwrap();
     kv.set("renewed", "").lease(lease.id()).await.unwrap();
     let mut watcher = kv.watch(Keys::prefix("")).only(kvstore::ChangeKind::Delete).await.unwrap();
@@ -59,7 +59,7 @@ async fn candidates_lead_in_their_order_and_a_former_leader_cannot_write() {
     let (leaves, second, third) =
         (waiting(&kv, "x").await.0, waiting(&kv, "b").await.0, waiting(&kv, "c").await.0);
     leaves.abort();
-    while kv.count("e/").await.unwrap() > 3 {}
+    within(async { while kv.count("e/").await.unwrap() > 3 {} }).await;
     first.proclaim("a2").await.unwrap();
     assert!(!second.is_finished(), "the key before its own has gone, not the leader's");
     kv.delete(&first.fence().key).await.unwrap();
@@ -69,7 +69,7 @@ async fn candidates_lead_in_their_order_and_a_former_leader_cannot_write() {
     drop(second);
     within(third).await.unwrap().release().await.unwrap();
     for expected in [None, Some("a"), Some("a2"), Some("b"), Some("c"), None] {
-        let leader = within(observer.next()).await.unwrap();
+        let leader = within(observer.changed()).await.unwrap();
         assert_eq!(leader.as_ref().map(|it| it.text().unwrap()), expected);
     }
 }

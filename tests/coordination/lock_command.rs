@@ -18,6 +18,10 @@ fn a_command_gets_input_and_environment_and_gives_its_code() {
         output(&cluster, &format!("lock='kvctl lock x --'; $lock {state}")),
         output(&cluster, state)
     );
+    output(&cluster, "kvctl elect x a -- sh -c 'kvctl set $KVCTL_LOCK_KEY b'");
+    assert_eq!(output(&cluster, "kvctl get --prefix x/"), "", "the key has stayed on its lease");
+    cluster.sh("kvctl lock x -- $UNSET").expect_text(2, "no command");
+    cluster.sh("kvctl lock -n x -- true").expect_text(2, "--try");
     cluster.sh("kvctl lock x -- ./missing -h").expect_text(127, "cannot run");
     cluster.sh("kvctl lock x -- /dev/null").expect_text(126, "cannot run");
     cluster.sh("kvctl lock x -- kvctl lock x -- true").expect_text(6, "wait for itself");
@@ -67,9 +71,16 @@ fn every_write_obeys_the_fences_of_all_locks_around_it() {
     }
     let stale = output(&cluster, "kvctl lock 'x y' -- printenv KVCTL_FENCE");
     for write in writes {
-        let line = format!("KVCTL_FENCE={stale} kvctl lock z -- kvctl {write}");
-        cluster.sh(&line).expect_text(12, &stale);
+        cluster
+            .sh(&format!("kvctl lock z -- kvctl {write} --fence {stale}"))
+            .expect_text(12, &stale);
+        cluster.sh(&format!("KVCTL_FENCE={stale} kvctl {write}")).expect_text(12, &stale);
     }
+    cluster.sh(&format!("KVCTL_FENCE={stale} kvctl lock z -- true")).expect_text(12, "not started");
+    assert_eq!(
+        output(&cluster, "kvctl lock y -- kvctl lock z -- printenv KVCTL_FENCE | wc -w"),
+        "2"
+    );
     cluster.sh("KVCTL_FENCE=: kvctl set d 1").expect_text(2, "KVCTL_FENCE");
     let line =
         format!("export KVCTL_FENCE={stale}; kvctl -q set d 2 --no-fence; kvctl get --prefix ''");
@@ -82,16 +93,38 @@ fn the_line_that_repeats_a_write_has_its_fence() {
     stopped(1).sh(line).expect_text(8, "k --fence=x/7:2 --request 00000000000000ff2a:17 -- -v");
 }
 
+/// Starts a command with a terminal of its own, and returns the keyboard too.
+fn on_terminal(cluster: &Cluster, command: &str) -> (Background, std::fs::File) {
+    let (keyboard, theirs) = terminal();
+    let line = format!("exec setsid --ctty {command} >&0 2>&0");
+    let child = shell_command(KVCTL, cluster.directory(), &line).stdin(theirs).spawn().unwrap();
+    (Background { child, stderr: EventStream::follow(keyboard.try_clone().unwrap()) }, keyboard)
+}
+
+#[test]
+fn a_lost_lock_restores_the_terminal_and_ctrl_c_ends_the_calling_script() {
+    let cluster = started(1);
+    let script = r#"before=$(stty -g)
+        kvctl lock x -- sh -c "stty raw -echo; kvctl del \$KVCTL_LOCK_KEY; sleep 100"
+        [ "$before" = "$(stty -g)" ] && kvctl lock x -- sh -c "echo restored; exec sleep 100"
+        exit 1"#;
+    let (mut shell, mut keyboard) = on_terminal(&cluster, &format!("bash -c '{script}'"));
+    shell.wait_for_text("restored");
+    // A shell may miss a signal that comes while it starts a program.
+    let status = eventually("its end", LIMIT, || {
+        let _ = keyboard.write_all(b"\x03");
+        shell.child.try_wait().unwrap()
+    });
+    assert_eq!(status.code(), None, "it has died of the signal");
+}
+
 #[test]
 fn ctrl_c_reaches_the_command_once_and_the_next_one_has_the_lock() {
     let cluster = started(1);
-    let (mut keyboard, theirs) = terminal();
-    let script = r#"trap "echo caught" INT; trap "exit 7" TERM
+    let script = r#"trap "echo caught" INT; trap "echo bye; exit 7" TERM
                     read a; echo $a$a; while :; do sleep 0.05; done"#;
-    let line = format!("exec setsid --ctty kvctl lock x --ttl 1h -- sh -c '{script}' >&0 2>&0");
-    let child = shell_command(KVCTL, cluster.directory(), &line).stdin(theirs).spawn().unwrap();
-    let mut first =
-        Background { child, stderr: EventStream::follow(keyboard.try_clone().unwrap()) };
+    let (mut first, mut keyboard) =
+        on_terminal(&cluster, &format!("kvctl lock x --ttl 1h -- sh -c '{script}'"));
     keyboard.write_all(b"go\n").unwrap();
     first.wait_for_text("gogo");
     let mut second = cluster.background("kvctl lock x -- true");
@@ -103,5 +136,6 @@ fn ctrl_c_reaches_the_command_once_and_the_next_one_has_the_lock() {
     first.signal(Signal::TERM);
     first.signal(Signal::CONT);
     assert_eq!((first.wait(), second.wait()), (Some(7), Some(0)));
+    first.wait_for_text("bye");
     assert_eq!(first.stderr.lines().concat().matches("caught").count(), 1);
 }

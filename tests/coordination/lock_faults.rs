@@ -45,7 +45,7 @@ fn so_does_a_supervisor_that_is_killed() {
 #[test]
 fn the_command_of_a_lock_that_is_stopped_ends_in_time() {
     let cluster = started(1);
-    let (mut holder, _, mut waiter) = holder_and_waiter(&cluster, "8s");
+    let (mut holder, _, mut waiter) = holder_and_waiter(&cluster, "12s");
     holder.signal(Signal::STOP);
     assert_eq!(waiter.wait(), Some(0));
     holder.signal(Signal::CONT);
@@ -61,16 +61,18 @@ fn a_lock_whose_key_is_deleted_ends_its_command() {
 #[test]
 fn a_holder_outlasts_a_dead_leader_and_a_majority_frozen_for_a_third_of_the_ttl() {
     let mut cluster = started(3);
-    let (mut holder, _, mut waiter) = holder_and_waiter(&cluster, "15s");
     let leader = cluster.leader();
+    // They must learn of the other servers while the one that they know still answers.
+    let options = format!("18s -e {}", cluster.server(&leader).address());
+    let (mut holder, _, mut waiter) = holder_and_waiter(&cluster, &options);
     cluster.server_mut(&leader).kill();
     cluster.leader();
     let others = || cluster.servers().iter().filter(|server| server.is_running());
     others().for_each(|server| server.pause());
     // The stall is what is tested, so it lasts its time; and so does the lease from before it.
-    std::thread::sleep(Duration::from_secs(5));
+    std::thread::sleep(Duration::from_secs(6));
     others().for_each(|server| server.resume());
-    std::thread::sleep(Duration::from_secs(8));
+    std::thread::sleep(Duration::from_secs(9));
     drop(holder.child.stdin.take());
     assert_eq!((holder.wait(), waiter.wait()), (Some(0), Some(0)));
 }
@@ -85,4 +87,14 @@ fn a_longer_outage_ends_the_command_and_the_waiter_follows() {
     assert_eq!(holder.wait(), Some(12));
     others().for_each(|server| server.resume());
     assert_eq!(waiter.wait(), Some(0));
+}
+
+#[test]
+fn with_wait_a_contender_may_start_before_the_cluster() {
+    let mut cluster = stopped(1);
+    cluster.sh("kvctl lock x --timeout 50ms --wait 100ms -- true").expect_text(3, "not started");
+    let mut early = cluster.background("kvctl lock x --timeout 1s --wait 1h -- true");
+    early.wait_for_text("waiting");
+    cluster.start_all();
+    assert_eq!(early.wait(), Some(0));
 }

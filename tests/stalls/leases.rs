@@ -25,8 +25,11 @@ async fn hold(kv: Client, key: String, time: Duration) -> Duration {
         let mut promised = start + TTL;
         while start.elapsed() < time {
             let sent = Instant::now();
-            if kv.keep_alive_once(id).await.is_ok() {
-                promised = sent + TTL;
+            match kv.keep_alive_once(id).await {
+                Ok(_) => promised = sent + TTL,
+                Err(error) => {
+                    assert!(Instant::now() >= promised, "refused within its TTL: {error}")
+                }
             }
             tokio::time::sleep(TTL / 10).await;
         }
@@ -59,13 +62,20 @@ fn holds_during(mut cluster: Cluster, time: Duration, fault: impl FnOnce(&mut Cl
     );
 }
 
+fn transfer(cluster: &Cluster, to: &str) {
+    eventually("a transfer of leadership", LIMIT, || {
+        cluster.kvctl(&["leader", "transfer", to]);
+        (cluster.leader() == to).then_some(())
+    });
+}
+
 pub(crate) fn new_leaders() {
     holds_during(Cluster::started(KVCTL, 3), STALL, |cluster, leader| {
         thread::sleep(TTL / 2);
-        cluster.kvctl(&["leader", "transfer"]);
+        transfer(cluster, &cluster.follower());
         thread::sleep(TTL);
         // It must not go on with the timers of its former term.
-        cluster.kvctl(&["leader", "transfer", leader]);
+        transfer(cluster, leader);
         thread::sleep(TTL / 2);
         cluster.server_mut(leader).kill();
     });

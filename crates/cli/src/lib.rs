@@ -78,6 +78,9 @@ pub fn main() -> ExitCode {
             if exit != Exit::Ok && !failure.is_silent() {
                 report(&failure.typed_as(&invocation), format);
             }
+            if exit.code() == Exit::Interrupted.code() {
+                lock::die_of_ctrl_c();
+            }
             exit.into()
         }
     }

@@ -6,7 +6,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use kvstore::{Client, Error};
+use kvstore::Client;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// Waits for its turn and leads, again and again. `issued` gets each number once it is written.
 pub(crate) async fn work(kv: &Client, name: &str, mut issued: impl FnMut(u64)) {
@@ -18,16 +20,20 @@ pub(crate) async fn work(kv: &Client, name: &str, mut issued: impl FnMut(u64)) {
 }
 
 async fn lead(kv: &Client, name: &str, issued: &mut impl FnMut(u64)) -> Result<Infallible, Error> {
+    // Dropping `leader` resigns.
     let leader = kv.campaign("elections/numbers", name).ttl(Duration::from_secs(5)).await?;
-    let last = kv.get("numbers/last").await?;
-    let mut number = last.and_then(|last| last.text().ok()?.parse().ok()).unwrap_or(0);
+    let mut number: u64 = match kv.get("numbers/last").await? {
+        Some(last) => last.text()?.parse()?,
+        None => 0,
+    };
     loop {
         number += 1;
-        // This worker may have been paused right here, and another one may lead by now.
+        // This worker may have been paused right here, and another one may lead by now. Then
+        // `kv.set` would still write; the client of `leader` is fenced, and fails.
         leader.client().set("numbers/last", number.to_string()).await?;
         issued(number);
         tokio::select! {
-            lost = leader.lost() => return Err(lost),
+            lost = leader.lost() => return Err(lost.into()),
             () = tokio::time::sleep(Duration::from_millis(500)) => {}
         }
     }

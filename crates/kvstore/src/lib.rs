@@ -14,6 +14,8 @@
 //! - Reads and writes are linearizable, on every server, unless a stale read is asked for.
 //! - Each request ends as done, refused (nothing happened) or unknown. The client repeats an
 //!   unknown write under the same session and sequence, and it is applied at most once.
+//! - A lease does not expire within a TTL of its last answered keep-alive. A write with a fence
+//!   happens only while its lock is held.
 //! - Nothing invalid is ever proposed, and applying is total: a refusal is a result.
 //! - What a client or another server sends gives a typed error at worst, and bounded memory.
 //!
@@ -32,6 +34,7 @@
 //! 4. [`server`]: one event loop that joins clients, other servers and the replica.
 //! 5. [`client`]: finds the leader, repeats safely, says what is known. [`Client`] stands on it.
 //! 6. [`config`]: the one file that servers and clients share.
+//! 7. `lease_timers.rs` and `holder.rs`: the time of a lease at the leader, and at its holder.
 //!
 //! Servers that keep real data run on Linux, and all tests do. On macOS everything compiles, for
 //! trying it out and for clients; `server/platform.rs` has what differs there.
@@ -82,7 +85,8 @@ pub use api::{
     AtRevision, Change, ChangeKind, Client, ClientBuilder, Compact, Compare, Count, Cursor, Delete,
     DeletePrefix, Deleted, Error, ErrorKind, Events, Get, GetOp, History, HistoryStream, IntoBytes,
     IntoRange, KeyValue, LeaseCall, LeaseGuard, LeaseInfo, List, ListStream, Lock, LockGuard,
-    Observer, Op, OpResult, Page, Set, SetOp, Txn, TxnResponse, Watch, Watcher, Written, blocking,
+    Observer, Op, OpResult, Page, Set, SetOp, Txn, TxnResponse, WaitStatus, Watch, Watcher,
+    Written, blocking,
 };
 #[cfg(feature = "client")]
 #[doc(hidden)]

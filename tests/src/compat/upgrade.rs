@@ -74,7 +74,10 @@ pub fn upgrade(old: &Path, new: &Path) -> Result<(), String> {
 /// After the level has risen the old program is still a client, and no server any more: neither a
 /// new member, nor on the directory of one, which it leaves intact.
 fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
+    cluster.kvctl(&["set", "leased", "1", "--ttl", "1h"]).expect_code(0);
     cluster.use_program(&old.to_string_lossy());
+    assert_eq!(cluster.kvctl(&["get", "leased"]).stdout, "1\n");
+    assert_eq!(cluster.kvctl(&["get", "--prefix", "leased"]).stdout, "leased\t1\n");
     let backup = cluster.directory().join("backup").to_string_lossy().into_owned();
     cluster.kvctl(&["snapshot", "save", &backup]).expect_code(0);
     cluster.kvctl(&["snapshot", "verify", &backup]).expect_code(0);
@@ -90,6 +93,7 @@ fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
     assert!(refused.code != Some(0) && refused.stderr.contains("version"), "{refused:?}");
     eprint!("s2, with the old program: {}", refused.stderr);
     cluster.use_program(&new.to_string_lossy());
+    assert_eq!(cluster.kvctl(&["snapshot", "show", &backup, "leased"]).expect_code(0).stdout, "");
     cluster.start("s2");
     wait_until_caught_up(cluster, "s2");
 }

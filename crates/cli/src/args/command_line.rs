@@ -236,7 +236,7 @@ impl<'c> CommandLine<'c> {
 
     /// What to say of an option that the command does not have, nor any like it.
     pub(super) fn tip_on_unknown(&self) -> Option<String> {
-        let at = self.unknown.filter(|_| self.works_on_keys())?;
+        let at = self.unknown.filter(|_| self.works_on_keys() && !self.runs_a_program())?;
         if self.path == ["show"] && self.words.get(at).is_some_and(|(_, it)| it == "--prefix") {
             return Some("a prefix stands by itself: kvctl show PREFIX".to_owned());
         }
@@ -378,8 +378,11 @@ impl<'c> CommandLine<'c> {
         let behind = || format!("put -- before it{}", self.with_operand(at));
         let text = match doubt {
             Doubt::Help => format!("`{shown}` behind a key may be data; if it is, {}", behind()),
-            Doubt::Unknown => match other_stores::option(&shown) {
+            Doubt::Unknown => match other_stores::option(&self.path, &shown) {
                 Some(hint) => format!("`{shown}` is no option; {hint}"),
+                None if self.runs_a_program() => {
+                    format!("`{shown}` is no option; a command to run stands behind --")
+                }
                 None => format!("`{shown}` is no option; if it is data, {}", behind()),
             },
             Doubt::HelpAsValue if option.starts_with("--") && option != "--range" => {

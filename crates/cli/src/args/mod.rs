@@ -341,7 +341,7 @@ fn explained(error: clap::Error, line: &CommandLine<'_>) -> clap::Error {
         ErrorKind::UnknownArgument => {
             let word = word(ContextKind::InvalidArg);
             let is_misspelt = error.get(ContextKind::SuggestedArg).is_some();
-            match other_stores::option(&word) {
+            match other_stores::option(line.path(), &word) {
                 Some(hint) => Some(hint.to_owned()),
                 None if is_misspelt => None,
                 None if word.starts_with('-') => line.tip_on_unknown(),

@@ -53,21 +53,35 @@ const OPTIONS: [(&[&str], &str); 16] = [
     (&["--command-timeout", "--dial-timeout"], "here that is --timeout DURATION"),
 ];
 
+/// Options of `flock` and of etcdctl's `elect`, and what `lock` and `elect` take instead.
+const LOCK_OPTIONS: [(&[&str], &str); 6] = [
+    (&["-n", "--nonblock", "--nb"], "here that is --try"),
+    (&["-w"], "here that is --wait 10s"),
+    (&["-E"], "here that is --conflict-exit-code N"),
+    (&["-c", "--command"], "here that is -- sh -c 'LINE'"),
+    (&["-x", "--exclusive", "-s", "--shared"], "every lock is exclusive; leave it out"),
+    (&["-l"], "here that is: kvctl elect NAME --observe"),
+];
+
 /// What to type instead of a command that does not exist.
 pub(super) fn command(word: &str) -> Option<&'static str> {
     meant(&COMMANDS, &word.to_lowercase())
 }
 
 /// What to type instead of an option that does not exist.
-pub(super) fn option(word: &str) -> Option<&'static str> {
-    meant(&OPTIONS, word.split('=').next().unwrap_or_default())
+pub(super) fn option(command: &[&str], word: &str) -> Option<&'static str> {
+    let name = word.split('=').next().unwrap_or_default();
+    match command {
+        ["lock" | "elect"] => meant(&LOCK_OPTIONS, name).or(meant(&OPTIONS, name)),
+        _ => meant(&OPTIONS, name),
+    }
 }
 
 /// What to type instead of a word that redis takes behind the value of a `set`.
 pub(super) fn condition(word: &str) -> Option<&'static str> {
     match word.to_uppercase().as_str() {
         "NX" => command("setnx"),
-        "EX" | "PX" | "EXAT" | "PXAT" => option("--expire"),
+        "EX" | "PX" | "EXAT" | "PXAT" => option(&["set"], "--expire"),
         "KEEPTTL" => Some("here that is --keep-lease"),
         _ => None,
     }

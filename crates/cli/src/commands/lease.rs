@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use kvstore::{Deleted, Error, ErrorKind, LeaseCall, LeaseId, LeaseInfo, RequestId};
+use kvstore::{Deleted, Error, ErrorKind, LeaseId, LeaseInfo};
 use serde_json::{Map, Value, json};
 
 use super::write::keys_in_words;
@@ -18,15 +18,17 @@ pub(super) async fn run(context: &CommandContext, command: LeaseCommand) -> Resu
     let client = context.client();
     match command {
         LeaseCommand::Grant { ttl, request } => {
-            let id = named(client.grant_lease(ttl), request).await?;
+            let call = client.grant_lease(ttl);
+            let id =
+                if let Some(request) = request { call.request_id(request) } else { call }.await?;
             match context.is_quiet() && context.format() == Format::Text {
                 true => context.print(&format!("{id}\n")),
-                false => context.answer(&FullTime { id, ttl, verb: "granted" }),
+                false => context.answer(&FreshLease { id, ttl, verb: "granted" }),
             }
         }
         LeaseCommand::KeepAlive { id, once: true } => {
             let LeaseInfo { ttl, .. } = client.keep_alive_once(id).await?;
-            context.confirm(&FullTime { id, ttl, verb: "renewed" })
+            context.confirm(&FreshLease { id, ttl, verb: "renewed" })
         }
         LeaseCommand::KeepAlive { id, once: false } => {
             let guard = client.keep_alive(id).await?;
@@ -34,7 +36,9 @@ pub(super) async fn run(context: &CommandContext, command: LeaseCommand) -> Resu
             Err(guard.lost().await.into())
         }
         LeaseCommand::Revoke { id, request } => {
-            let deleted = named(client.revoke_lease(id), request).await.map_err(not_found)?;
+            let call = client.revoke_lease(id);
+            let call = if let Some(request) = request { call.request_id(request) } else { call };
+            let deleted = call.await.map_err(not_found)?;
             context.confirm(&Revoked { id, deleted })
         }
         LeaseCommand::Show { id, .. } => {
@@ -42,10 +46,6 @@ pub(super) async fn run(context: &CommandContext, command: LeaseCommand) -> Resu
         }
         LeaseCommand::List => context.answer(&LeaseList(client.list_leases().await?)),
     }
-}
-
-fn named<T>(call: LeaseCall<T>, request: Option<RequestId>) -> LeaseCall<T> {
-    request.into_iter().fold(call, LeaseCall::request_id)
 }
 
 /// A lease that is not there ends `show` and `revoke` as a missing key ends `get` and `del`.
@@ -58,14 +58,14 @@ fn not_found(error: Error) -> Failure {
     }
 }
 
-/// A lease that has just got its full time.
-struct FullTime {
+/// A lease that was just granted or renewed.
+struct FreshLease {
     id: LeaseId,
     ttl: Duration,
     verb: &'static str,
 }
 
-impl Answer for FullTime {
+impl Answer for FreshLease {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(
             out,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvstore::store::command::CommandLimits;
-use kvstore::{Deleted, RequestId, Revision, Set, Written};
+use kvstore::{Deleted, Error, ErrorKind, RequestId, Revision, Set, Written};
 use serde_json::{Map, Value, json};
 
 use super::TypedCommand;
@@ -128,12 +128,34 @@ async fn put(
         _ => set,
     };
     let selection = Selection::Key(key.clone());
-    let written = context.write(&selection, set, |written| written.revision).await?;
+    let Some(written) = send(context, &selection, set, |it| it.revision).await? else {
+        return Ok(());
+    };
     context.confirm(&WriteAnswer::set(key.clone(), value, written.clone()))?;
     if written.version > 1 && written.lease.is_none() && !context.is_quiet() {
         note_former_lease(context, &key, written.revision).await;
     }
     Ok(())
+}
+
+/// Sends a write. `None` if it is done, and no more is known: it had a lease or a fence, and was
+/// repeated after its revision had left the history.
+async fn send<T>(
+    context: &CommandContext,
+    selection: &Selection,
+    call: impl IntoFuture<Output = Result<T, Error>>,
+    revision_of: fn(&T) -> Revision,
+) -> Result<Option<T>, Failure> {
+    let call = async {
+        match call.await {
+            Err(error) if !error.nothing_happened() && error.kind() != ErrorKind::Unknown => {
+                context.notice(&error.to_string(), &json!({ "warning": error.to_string() }));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    };
+    context.write(selection, call, |done| done.as_ref().map(revision_of).unwrap_or_default()).await
 }
 
 /// Says so if the write at this revision has taken a key off its lease. The reply to a plain set
@@ -175,7 +197,9 @@ async fn del_key(
         delete = delete.request_id(request);
     }
     let selection = Selection::Key(key.clone());
-    let deleted = context.write(&selection, delete, |deleted| deleted.revision).await?;
+    let Some(deleted) = send(context, &selection, delete, |it| it.revision).await? else {
+        return Ok(());
+    };
     if deleted.keys == 0 {
         let sentence = format!("there is no key `{}`", output::visible_short(&key));
         return Err(Failure::new(Exit::NotFound, sentence).detail("nothing was deleted"));
@@ -206,7 +230,9 @@ async fn del_prefix(
     if let Some(request) = request {
         delete = delete.request_id(request);
     }
-    let deleted = context.write(&selection, delete, |deleted| deleted.revision).await?;
+    let Some(deleted) = send(context, &selection, delete, |it| it.revision).await? else {
+        return Ok(());
+    };
     context.confirm(&WriteAnswer::deleted_keys(deleted))
 }
 

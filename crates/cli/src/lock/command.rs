@@ -14,9 +14,10 @@ use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
-use super::process_tree::{descendants, signal_descendants};
+use super::process_tree::{descendants, signal_descendants, unkillable_descendant};
 use super::signals::SignalQueue;
-use super::supervisor::{self, CommandEnd, Deadlines, Instruction, KILL_EVERY, LOST_GRACE};
+use super::supervisor::{self, CommandEnd, Deadlines, Instruction, KILL_INTERVAL, LOST_GRACE};
+use super::terminal::SavedTerminal;
 use crate::args::{ContenderArgs, FENCE_VARIABLE};
 use crate::context::CommandContext;
 use crate::exit::Exit;
@@ -28,29 +29,36 @@ pub(super) async fn run(
     context: &CommandContext,
     lock: &LockGuard,
     args: &ContenderArgs,
-    mut fences: Vec<Fence>,
     signals: &mut SignalQueue,
 ) -> Result<(), Failure> {
+    let (terminal, mut fences) = (SavedTerminal::save(), context.fences().to_vec());
     fences.extend((!args.no_fence).then(|| lock.fence().clone()));
     // A script that ends in `exec kvctl lock` leaves its children to this process.
     let inherited = descendants(&[]);
     let (mut supervisor, socket) = start(context, lock, args, &fences).map_err(|error| {
         Failure::new(Exit::OfCommand(126), format!("the command was not started: {error}"))
     })?;
-    let Some(end) = instruct(socket, lock, args.ttl, signals).await else {
-        while signal_descendants(SIGKILL, &inherited) > 0 {
-            sleep(KILL_EVERY).await;
-        }
-        lock.check().map_err(|_| lost(lock).detail("the command was ended"))?;
-        let text = format!("the {} has died, so the command was ended", supervisor::NAME);
-        return Err(Failure::new(Exit::Unexpected, text));
-    };
+    let end = instruct(socket, lock, args.ttl, signals).await;
+    while end.is_none() && signal_descendants(SIGKILL, &inherited) > 0 {
+        sleep(KILL_INTERVAL).await;
+    }
     let _ = supervisor.wait().await;
+    if let (None | Some(CommandEnd::Lost), Some(terminal)) = (end, terminal) {
+        // The terminal may be gone.
+        let _ = terminal.restore();
+    }
+    let Some(end) = end else {
+        let died = Failure::new(Exit::Unexpected, format!("the {} has died", supervisor::NAME));
+        let failure = if lock.check().is_ok() { died } else { lost(lock) };
+        return Err(failure.detail(match unkillable_descendant(&inherited) {
+            Some(process) => format!("process {process} is another user's, and STILL RUNS"),
+            None => "the command was ended".to_owned(),
+        }));
+    };
     match end {
         CommandEnd::Exited { code, left_behind } => {
             if left_behind > 0 {
-                context
-                    .note(&format!("ended what the command left running: {left_behind} processes"));
+                context.note("what the command left running was ended; see: kvctl help locks");
             }
             if code == 0 { Ok(()) } else { Err(Failure::silent(Exit::OfCommand(code))) }
         }

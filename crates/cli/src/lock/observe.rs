@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use kvstore::KeyValue;
+use kvstore::{Error, KeyValue};
 use serde_json::{Map, Value, json};
 
 use crate::commands::keys::{self, Shown};
@@ -20,9 +20,18 @@ pub(super) async fn run(
     let format = if context.format().is_json() { Format::Jsonl } else { context.format() };
     let (context, mut signals) = (context.clone().printing(format), Signals::listen()?);
     let observing = async {
-        let mut observer = context.client().observe(name).await?;
+        let mut observer = context.client().observe(name).await?.report_outages();
         for _ in 0..limit.unwrap_or(u64::MAX) {
-            context.answer(&Leader(observer.next().await?))?;
+            let mut leader = observer.changed().await;
+            if let Err(error) = &leader
+                && error.is_retryable()
+            {
+                context.note(&format!("who leads is not known until the next line: {error}"));
+            }
+            while leader.as_ref().is_err_and(Error::is_retryable) {
+                leader = observer.changed().await;
+            }
+            context.answer(&Leader(leader?))?;
         }
         Ok(())
     };

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -24,12 +25,12 @@ pub(super) fn descendants(spared: &[Pid]) -> Vec<Pid> {
     found.split_off(1)
 }
 
-/// Sends them a signal, and says how many there were.
+/// Sends them a signal, and says how many have got it.
 pub(super) fn signal_descendants(signal: Signal, spared: &[Pid]) -> usize {
-    let all = descendants(spared);
-    for process in &all {
-        // It may have ended, or belong to another user.
-        let _ = kill(*process, signal);
-    }
-    all.len()
+    descendants(spared).into_iter().filter(|process| kill(*process, signal).is_ok()).count()
+}
+
+/// One of them that belongs to another user, and so takes no signals from this process.
+pub(super) fn unkillable_descendant(spared: &[Pid]) -> Option<Pid> {
+    descendants(spared).into_iter().find(|process| kill(*process, None) == Err(Errno::EPERM))
 }

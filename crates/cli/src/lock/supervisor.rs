@@ -1,5 +1,5 @@
 //! The process between `kvctl lock` and its command. It adopts every orphan below it, so nothing
-//! that the command starts gets away. It has the deadlines of the lease and a process group of its
+//! that the command starts gets away. It has the deadlines of the lease and a session of its
 //! own, so it ends the command in time also when `kvctl lock` is killed or stopped.
 //!
 //! Its standard input is a socket to `kvctl lock`. Over that come the command's standard input and
@@ -23,10 +23,10 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
-use rustix::process::{WaitOptions, setpgid, wait};
+use rustix::process::{WaitOptions, setsid, wait};
 use serde::{Deserialize, Serialize};
 
-use super::process_tree::signal_descendants;
+use super::process_tree::{signal_descendants, unkillable_descendant};
 use crate::{child, platform};
 
 /// Under this name the program is a supervisor. `pkill kvctl` does not match it.
@@ -35,17 +35,20 @@ pub(crate) const NAME: &str = "lock-supervisor";
 /// From SIGTERM to SIGKILL when the lock was taken away, and may have its next holder already.
 pub(super) const LOST_GRACE: Duration = Duration::from_millis(500);
 
-/// So long what a command has left running may go on, such as a `tee` that has lines to write.
+/// How long what a command has left running may go on, such as a `tee` that has lines to write.
 const LEFT_BEHIND_DELAY: Duration = Duration::from_millis(200);
 
 /// From SIGTERM to SIGKILL for what a command has left running.
 const LEFT_BEHIND_GRACE: Duration = Duration::from_secs(2);
 
-/// SIGKILL is repeated so often, for processes that were forked while the list was read.
-pub(super) const KILL_EVERY: Duration = Duration::from_millis(20);
+/// SIGKILL is repeated, for processes that were forked while the list was read.
+pub(super) const KILL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Timers do not count the sleep of the machine, so the clock is read at least so often.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Between two looks at processes that cannot be killed. The lock is held until they end.
+const UNKILLABLE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Timers do not count the sleep of the machine, so the clock is read at least this often.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What `kvctl lock` tells its supervisor.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -110,7 +113,7 @@ pub(crate) fn main() -> io::Result<()> {
         {
             match start(stdin) {
                 Ok(command) => {
-                    setpgid(None, None)?;
+                    setsid()?;
                     thread::Builder::new().spawn(move || reap(command, &sender))?;
                     supervise(command, first, &events)
                 }
@@ -136,30 +139,32 @@ fn start(stdin: OwnedFd) -> io::Result<Pid> {
 
 /// Waits until no process is left below this one, and ends them when they must not run any more.
 fn supervise(command: Pid, mut deadlines: Deadlines, events: &Receiver<Event>) -> CommandEnd {
-    // `code` is set only if the command has exited before it was to be terminated.
-    let (mut code, mut terminated) = (None, None);
+    // `code` is set only if the command has exited before it was to get SIGTERM.
+    let (mut code, mut signalled_count, mut reported) = (None, None, None);
     loop {
-        let next = if terminated.is_some() { deadlines.kill } else { deadlines.terminate };
-        let pause = next.checked_sub(holder_clock()).map_or(KILL_EVERY, |it| it.min(LOOK_EVERY));
+        let next = if signalled_count.is_some() { deadlines.kill } else { deadlines.terminate };
+        let pause = next
+            .checked_sub(holder_clock())
+            .map_or(KILL_INTERVAL, |it| it.min(CLOCK_POLL_INTERVAL));
         for event in events.recv_timeout(pause).into_iter().chain(events.try_iter()) {
-            let runs_freely = code.is_none() && terminated.is_none();
+            let is_running = code.is_none() && signalled_count.is_none();
             match event {
-                Event::Instruction(Instruction::Deadlines(later)) if runs_freely => {
+                Event::Instruction(Instruction::Deadlines(later)) if is_running => {
                     deadlines = later
                 }
-                Event::Instruction(Instruction::Signal(signal)) if runs_freely => {
-                    pass_on(signal, command)
+                Event::Instruction(Instruction::Signal(signal)) if is_running => {
+                    forward_signal(signal, command)
                 }
                 Event::Instruction(Instruction::Lost) => {
                     deadlines.shorten(Duration::ZERO, LOST_GRACE)
                 }
                 Event::ParentGone => deadlines.shorten(Duration::ZERO, Duration::ZERO),
-                Event::CommandExited(exited) if runs_freely && holder_clock() < deadlines.kill => {
+                Event::CommandExited(exited) if is_running && holder_clock() < deadlines.kill => {
                     code = Some(exited);
                     deadlines.shorten(LEFT_BEHIND_DELAY, LEFT_BEHIND_GRACE);
                 }
                 Event::NoChildLeft => {
-                    let left_behind = terminated.unwrap_or(0);
+                    let left_behind = signalled_count.unwrap_or(0);
                     return code
                         .map_or(CommandEnd::Lost, |code| CommandEnd::Exited { code, left_behind });
                 }
@@ -167,14 +172,26 @@ fn supervise(command: Pid, mut deadlines: Deadlines, events: &Receiver<Event>) -
             }
         }
         if holder_clock() >= deadlines.kill {
-            terminated.get_or_insert(signal_descendants(SIGKILL, &[]));
-        } else if holder_clock() >= deadlines.terminate && terminated.is_none() {
-            terminated = Some(signal_descendants(SIGTERM, &[]));
+            let killed = signal_descendants(SIGKILL, &[]);
+            signalled_count.get_or_insert(killed);
+            if killed == 0
+                && let Some(process) = unkillable_descendant(&[])
+            {
+                if reported.replace(process) != Some(process) {
+                    let _ = writeln!(
+                        io::stderr(),
+                        "kvctl: waiting for process {process} of another user"
+                    );
+                }
+                thread::sleep(UNKILLABLE_INTERVAL);
+            }
+        } else if holder_clock() >= deadlines.terminate && signalled_count.is_none() {
+            signalled_count = Some(signal_descendants(SIGTERM, &[]));
         }
     }
 }
 
-fn pass_on(signal: i32, command: Pid) {
+fn forward_signal(signal: i32, command: Pid) {
     match Signal::try_from(signal) {
         // A shell acts on SIGINT only when the program that it waits for has got it too.
         Ok(SIGINT) => drop(signal_descendants(SIGINT, &[])),

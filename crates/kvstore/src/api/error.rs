@@ -67,7 +67,8 @@ enum Retryable {
 /// the key is empty or the revision in the future. [`Error::http_status`] knows.
 ///
 /// An error of [`TxnResponse::results`](crate::TxnResponse::results) has one of these kinds too,
-/// but its transaction was carried out.
+/// but its transaction was carried out. So was a write with a lease or a fence that ends as
+/// `Compacted`: it was repeated under its id after its revision had left the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {

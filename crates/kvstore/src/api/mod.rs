@@ -32,7 +32,7 @@ pub use self::cursor::Cursor;
 pub use self::error::{Error, ErrorKind};
 pub use self::history::{Change, ChangeKind, Compact, History, HistoryStream};
 pub use self::lease::{LeaseCall, LeaseGuard, LeaseInfo, holder_clock};
-pub use self::lock::{Lock, LockGuard, Observer};
+pub use self::lock::{Lock, LockGuard, Observer, WaitStatus};
 pub use self::read::{AtRevision, Count, Get, KeyValue, List, ListStream, Page};
 pub use self::txn::{Compare, GetOp, Op, OpResult, SetOp, Txn, TxnResponse};
 pub use self::watch::{Events, Watch, Watcher};
@@ -164,7 +164,7 @@ impl Client {
 
     /// The same client with one more fence. Its sets, deletes and transactions happen only while
     /// all its fences hold; otherwise they fail with [`LeaseLost`](ErrorKind::LeaseLost). Revokes
-    /// and compactions are not fenced.
+    /// and compactions are not fenced. A set of a fence's own key leaves that on its lease.
     #[must_use]
     pub fn fenced(&self, fence: Fence) -> Client {
         let mut fenced = self.clone();

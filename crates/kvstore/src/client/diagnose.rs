@@ -42,7 +42,7 @@ pub(super) struct Diagnosis {
 const LATE_SHARE: u32 = 4;
 
 /// Remembers the members that a server names.
-fn learn_members(inner: &Inner, report: Option<&StatusReport>) {
+pub(super) fn learn_members(inner: &Inner, report: Option<&StatusReport>) {
     for member in report.iter().flat_map(|report| &report.members) {
         let (id, address) = (Some(member.id.clone()), member.address.clone());
         // If the directory is full, no further server is asked.

@@ -3,7 +3,7 @@
 use super::call::{Call, CallKind, WriteBody};
 use super::outcome::{CallResult, Retry};
 use super::server_pool::{PooledConnection, RetryLimit, ServerChoice};
-use super::{Client, ClientError, Endpoint, ServerCondition, WriteOptions, diagnose};
+use super::{Client, ClientError, Endpoint, Redirect, ServerCondition, WriteOptions, diagnose};
 use crate::store::watch::WatchFilter;
 use crate::store::{Action, FeatureLevel, HistoryPosition};
 use crate::wire::lease::{LeaseRequest, LeaseSubject};
@@ -57,6 +57,15 @@ impl Client {
         let (route, filter) = (self.inner.route(), Box::new(filter));
         let watch = Request::Watch(Watch { timeout_ms: 0, consistency, route, filter, from });
         Call::new(&self.inner, CallKind::Read(watch), self.inner.timeout(timeout)?).run().await
+    }
+
+    /// Asks the only server that is known for the others, while it still answers. A lease or a
+    /// watch is meant to outlast that server.
+    pub(crate) async fn discover_members(&self) {
+        if self.inner.options.redirect == Redirect::Follow && self.endpoints().len() == 1 {
+            let report = diagnose::status(&self.inner, 0, diagnose::STATUS_TIMEOUT).await;
+            diagnose::learn_members(&self.inner, report.as_ref().ok());
+        }
     }
 
     /// Whether another cluster or program has answered at most of the known addresses.

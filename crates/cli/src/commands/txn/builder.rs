@@ -147,7 +147,7 @@ impl LeaseOptions {
             (None, None, false) => Ok(SetLease::None),
             (None, None, true) => Ok(SetLease::Keep),
             (None, Some(id), false) => {
-                Ok(LeaseId::new(lease_id(&id)?).map_or(SetLease::None, SetLease::Existing))
+                id.parse::<LeaseId>().map(SetLease::Existing).map_err(|it| it.to_string())
             }
             (Some(ttl), None, false) => {
                 let ttl = Ttl::at_least(crate::args::parse_ttl(&ttl)?);

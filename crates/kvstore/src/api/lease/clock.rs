@@ -26,8 +26,8 @@ pub fn holder_clock() -> Duration {
 
 /// Waits until that clock shows `deadline`. Timers do not count sleep, so it looks now and then.
 pub(super) async fn sleep_until(deadline: Duration) {
-    const LOOK_EVERY: Duration = Duration::from_millis(250);
+    const POLL_INTERVAL: Duration = Duration::from_millis(250);
     while let Some(left) = deadline.checked_sub(holder_clock()) {
-        tokio::time::sleep(left.min(LOOK_EVERY)).await;
+        tokio::time::sleep(left.min(POLL_INTERVAL)).await;
     }
 }

@@ -33,9 +33,11 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// The lease counts as lost when the cluster says so, or when almost a TTL has passed since the
 /// last answered keep-alive was sent: before it can expire. A lost lease is never renewed again.
+/// A revoke by another client is noticed with the next keep-alive.
 ///
 /// A task on the runtime that made the guard does the renewing, so that runtime must not be
-/// blocked. A program that is about to end calls [`revoke`](Self::revoke): dropping only starts it.
+/// blocked. A program that is about to end calls [`revoke`](Self::revoke): dropping only starts it,
+/// and for a guard from [`keep_alive`](crate::Client::keep_alive) only stops the renewing.
 #[derive(Debug)]
 #[must_use = "the lease is renewed only while its guard exists"]
 pub struct LeaseGuard {
@@ -100,7 +102,8 @@ impl LeaseGuard {
         self.id
     }
 
-    /// For so long the lease cannot expire, even without another keep-alive; zero once it is lost.
+    /// How much longer the lease cannot expire, even without another keep-alive; zero once it is
+    /// lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.state.borrow().remaining()
@@ -151,8 +154,19 @@ impl LeaseGuard {
         }
     }
 
-    /// Waits until so much time remains.
+    /// Stops renewing, and leaves the lease to expire or to another
+    /// [`keep_alive`](crate::Client::keep_alive).
+    pub fn detach(mut self) -> LeaseId {
+        self.on_drop = OnDrop::LetExpire;
+        self.id
+    }
+
+    /// Waits until at least `time` remains.
     pub(in crate::api) async fn wait_for_remaining(&self, time: Duration) {
+        // `wait_for` may yield although it need not, which would end an attempt that does not wait.
+        if self.remaining() >= time {
+            return;
+        }
         // The sender is in `self`, so the wait cannot fail.
         let _ = self.state.subscribe().wait_for(|state| state.remaining() >= time).await;
     }
@@ -174,6 +188,7 @@ impl Drop for LeaseGuard {
 
 /// Sends keep-alives until the lease is lost.
 async fn renew(client: client::Client, id: LeaseId, state: watch::Sender<LeaseState>) {
+    client.discover_members().await;
     loop {
         let due = state.borrow().validity.renew_at();
         sleep_until(due).await;

@@ -57,10 +57,19 @@ impl<T> LeaseCall<T> {
         self.options.timeout = Some(timeout);
         self
     }
+}
 
-    /// The name of a grant or a revoke, as for [`Set::request_id`](crate::Set::request_id). The
-    /// other calls write nothing, and need none.
-    pub fn request_id(mut self, id: RequestId) -> LeaseCall<T> {
+impl LeaseCall<LeaseId> {
+    /// The name of this grant, as for [`Set::request_id`](crate::Set::request_id).
+    pub fn request_id(mut self, id: RequestId) -> Self {
+        self.options.request = Some(id);
+        self
+    }
+}
+
+impl LeaseCall<Deleted> {
+    /// The name of this revoke, as for [`Set::request_id`](crate::Set::request_id).
+    pub fn request_id(mut self, id: RequestId) -> Self {
         self.options.request = Some(id);
         self
     }
@@ -90,8 +99,8 @@ impl Client {
             let (ttl, sent) = (check_ttl(ttl)?, holder_clock());
             let id = grant(&client, ttl, options).await?;
             let mut validity = LeaseValidity::new(ttl, sent);
-            // Under a name the first attempt may have been made before this call.
-            if options.request.is_some() || validity.renew_at() <= holder_clock() {
+            // A grant that has waited for an election may have used up its time.
+            if validity.renew_at() <= holder_clock() {
                 validity = first_keep_alive(&client, id, options.timeout).await?;
             }
             Ok(LeaseGuard::start(client, id, validity, OnDrop::Revoke))
@@ -113,7 +122,7 @@ impl Client {
         })
     }
 
-    /// Gives a lease its full time again.
+    /// Resets the time of a lease to its TTL.
     pub fn keep_alive_once(&self, id: LeaseId) -> LeaseCall<LeaseInfo> {
         LeaseCall::new(self, async move |client, options| {
             Ok(keep_alive(&client, id, options.timeout).await?.into())

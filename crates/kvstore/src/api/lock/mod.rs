@@ -12,7 +12,7 @@ use super::{
 };
 use crate::holder::{self, QueueEntry, QueuePosition};
 use crate::store::command::Words;
-use crate::store::{Fence, Revision};
+use crate::store::{Fence, LeaseId, Revision};
 use bytes::Bytes;
 use std::fmt;
 use std::future::{pending, ready};
@@ -20,11 +20,20 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The TTL of a lock, unless the call has another.
-const TTL: Duration = Duration::from_secs(15);
+/// How long a contender that gives up waits for its key to be deleted.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Is told the holder of a lock, and the key that the contender waits for.
-type OnWait = Arc<dyn Fn(&KeyValue, &Bytes) + Send + Sync>;
+type OnWait = Arc<dyn Fn(WaitStatus<'_>) + Send + Sync>;
+
+/// Why a contender waits: [`Lock::on_wait`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum WaitStatus<'a> {
+    /// These keys are ahead of its own, the holder's first.
+    Behind(&'a [KeyValue]),
+    /// It cannot join the queue at the moment, and tries again.
+    Outage(&'a Error),
+}
 
 /// Waits for a lock, or to lead: [`Client::lock`], [`Client::campaign`].
 ///
@@ -39,7 +48,7 @@ type OnWait = Arc<dyn Fn(&KeyValue, &Bytes) + Send + Sync>;
 ///
 /// Contenders get the lock in the order in which they came. Once in the queue, a contender outlasts
 /// outages of the cluster; if it loses its lease, it joins the queue again. Dropping the future
-/// leaves the queue. A lock is not reentrant.
+/// leaves the queue. A lock is not reentrant. Each request has the client's timeout.
 ///
 /// All keys below `NAME/` belong to the lock. One without a lease would hold it for ever, so the
 /// call is then [refused](ErrorKind::Refused).
@@ -50,6 +59,7 @@ pub struct Lock {
     name: Bytes,
     value: Bytes,
     ttl: Duration,
+    waits_for_cluster: bool,
     on_wait: Option<OnWait>,
 }
 
@@ -70,7 +80,14 @@ impl Client {
     /// as an address, which others can [observe](Client::observe).
     pub fn campaign(&self, name: impl IntoBytes, value: impl IntoBytes) -> Lock {
         let (name, value) = (name.into_bytes(), value.into_bytes());
-        Lock { client: self.clone(), name, value, ttl: TTL, on_wait: None }
+        Lock {
+            client: self.clone(),
+            name,
+            value,
+            ttl: Lock::DEFAULT_TTL,
+            waits_for_cluster: false,
+            on_wait: None,
+        }
     }
 
     /// Follows who leads an election, or holds a lock.
@@ -90,18 +107,25 @@ fn checked_prefix(name: &[u8]) -> Result<Bytes, Error> {
 }
 
 impl Lock {
-    /// So long after a holder has died the next one gets the lock; 15 seconds unless it is set.
+    /// The TTL of a lock, unless the call has another.
+    pub const DEFAULT_TTL: Duration = Duration::from_secs(15);
+
+    /// The TTL of the lease: how long a dead holder keeps the lock.
     pub fn ttl(self, ttl: Duration) -> Lock {
         Lock { ttl, ..self }
     }
 
-    /// Calls `notify` whenever a wait begins: with the holder, and the key right before this
-    /// contender's.
-    pub fn on_wait(self, notify: impl Fn(&KeyValue, &Bytes) + Send + Sync + 'static) -> Lock {
+    /// Also waits out an outage at the start. Otherwise the call fails then, like any other.
+    pub fn wait_for_cluster(self) -> Lock {
+        Lock { waits_for_cluster: true, ..self }
+    }
+
+    /// Calls `notify` whenever a wait begins.
+    pub fn on_wait(self, notify: impl Fn(WaitStatus<'_>) + Send + Sync + 'static) -> Lock {
         Lock { on_wait: Some(Arc::new(notify)), ..self }
     }
 
-    /// Takes the lock if it is free; `None` if it is not.
+    /// Takes the lock if it is free; `None` if it would have to wait.
     ///
     /// # Errors
     /// Those of awaiting the call.
@@ -110,7 +134,7 @@ impl Lock {
     }
 
     /// Waits until `give_up` ends, such as a `tokio::time::sleep`; then leaves the queue and gives
-    /// `None`. A lock that is free is taken in any case.
+    /// `None`. The first attempt is made in any case.
     ///
     /// # Errors
     /// Those of awaiting the call.
@@ -120,30 +144,39 @@ impl Lock {
     ) -> Result<Option<LockGuard>, Error> {
         checked_prefix(&self.name)?;
         let mut give_up = pin!(give_up);
-        let (mut contender, mut queue) = self.enqueue().await?;
+        let (mut joined, mut former) = (self.enqueue().await, None);
         loop {
-            let waited = tokio::select! {
-                biased;
-                lost = contender.lease.lost() => Err(lost),
-                waited = self.wait(&contender, queue, give_up.as_mut()) => waited,
-            };
-            match waited {
-                Ok(Some(revision)) => {
-                    return Ok(Some(LockGuard::new(&self.client, contender, revision)));
+            match joined {
+                Ok((contender, queue)) => {
+                    match self.wait(&contender, queue, give_up.as_mut()).await {
+                        Ok(Some(seen)) => {
+                            return Ok(Some(LockGuard::new(&self.client, contender, seen)));
+                        }
+                        Err(error) if error.kind() == ErrorKind::LeaseLost => {
+                            former = Some(contender.lease.id());
+                        }
+                        ended => {
+                            leave(contender.lease).await;
+                            return ended.map(|_| None);
+                        }
+                    }
                 }
-                Err(error) if error.kind() == ErrorKind::LeaseLost => {}
-                left => {
-                    // If that fails, the key goes when the lease expires.
-                    let _ = contender.lease.revoke().await;
-                    return left.map(|_| None);
+                Err(error) if former.is_some() || self.waits_for_cluster => {
+                    self.client.wait_out(error.clone()).await?;
+                    self.notify(WaitStatus::Outage(&error));
                 }
+                Err(error) => return Err(error),
             }
-            (contender, queue) = tokio::select! {
+            joined = tokio::select! {
                 biased;
                 () = &mut give_up => return Ok(None),
-                again = self.enqueue_again(contender) => again?,
+                joined = self.enqueue_again(former) => joined,
             };
         }
+    }
+
+    fn notify(&self, status: WaitStatus<'_>) {
+        self.on_wait.iter().for_each(|notify| notify(status));
     }
 
     /// Joins the queue, and reads it.
@@ -151,52 +184,62 @@ impl Lock {
         let lease = self.client.lease(self.ttl).await.map_err(Error::lock_not_taken)?;
         let txn = holder::enqueue(&self.name, lease.id(), self.value.clone());
         let done = self.client.txn().with_transaction(txn).await;
-        let mut results = done.and_then(|it| it.into_results()).map_err(Error::lock_not_taken)?;
-        let Some(OpResult::List(queue)) = results.pop() else { return Err(Error::wrong_answer()) };
-        let fence = Fence::new(holder::lock_key(&self.name, lease.id()), queue.revision);
-        Ok((Contender { lease, fence }, queue))
-    }
-
-    /// Joins the queue once the cluster answers again. A new leader may have given the former lease
-    /// its full time, so that is revoked first.
-    async fn enqueue_again(&self, former: Contender) -> Result<(Contender, Page), Error> {
-        loop {
-            let joined = match self.client.revoke_lease(former.lease.id()).await {
-                Err(error) if error.kind() != ErrorKind::LeaseLost => Err(error.lock_not_taken()),
-                _ => self.enqueue().await,
-            };
-            match joined {
-                Err(error) => self.client.wait_out(error).await?,
-                joined => return joined,
+        let error = match done.and_then(|done| Ok(done.into_results()?.pop())) {
+            Ok(Some(OpResult::List(queue))) => {
+                let fence = Fence::new(holder::lock_key(&self.name, lease.id()), queue.revision);
+                return Ok((Contender { lease, fence }, queue));
             }
-        }
+            Ok(_) => Error::wrong_answer(),
+            Err(error) if error.kind() == ErrorKind::LeaseLost && lease.check().is_err() => {
+                Error::new(ErrorKind::TimedOut, "the lock was not taken within its TTL")
+            }
+            Err(error) => error.lock_not_taken(),
+        };
+        leave(lease).await;
+        Err(error)
     }
 
-    /// Waits until the contender is the first, and says at which revision it was.
+    /// The same after an outage. A new leader may have reset the time of the former lease, whose
+    /// key would then be ahead in the queue.
+    async fn enqueue_again(&self, former: Option<LeaseId>) -> Result<(Contender, Page), Error> {
+        if let Some(id) = former
+            && let Err(error) = self.client.revoke_lease(id).await
+            && error.kind() != ErrorKind::LeaseLost
+        {
+            return Err(error.lock_not_taken());
+        }
+        self.enqueue().await
+    }
+
+    /// Waits until the contender is the first, and says at which revision it was; `None` if it
+    /// gives up.
     async fn wait(
         &self,
-        contender: &Contender,
+        Contender { lease, fence }: &Contender,
         mut queue: Page,
-        mut give_up: Pin<&mut impl Future<Output = ()>>,
+        give_up: Pin<&mut impl Future<Output = ()>>,
     ) -> Result<Option<Revision>, Error> {
-        while let Some(previous) = self.previous_key(&contender.fence, &queue)? {
-            let holder = queue.entries.iter().min_by_key(|entry| entry.create_revision);
-            if let Some((notify, holder)) = self.on_wait.as_ref().zip(holder) {
-                notify(holder, &previous);
+        let until_first = async {
+            while let Some(predecessor) = self.predecessor(fence, &queue)? {
+                queue.entries.retain(|entry| entry.create_revision < fence.token);
+                queue.entries.sort_by_key(|entry| entry.create_revision);
+                self.notify(WaitStatus::Behind(&queue.entries));
+                queue = self.queue_after_change(&predecessor, queue.revision).await?;
             }
-            queue = tokio::select! {
-                biased;
-                () = &mut give_up => return Ok(None),
-                queue = self.queue_after_change(&previous, queue.revision) => queue?,
-            };
+            // After an outage the lease may be almost over, and the holder would have to stop.
+            lease.wait_for_remaining(self.ttl / 2).await;
+            Ok(Some(queue.revision))
+        };
+        tokio::select! {
+            biased;
+            lost = lease.lost() => Err(lost),
+            first = until_first => first,
+            () = give_up => Ok(None),
         }
-        // After an outage the lease may be almost over, and the holder would have to stop at once.
-        contender.lease.wait_for_remaining(self.ttl / 2).await;
-        Ok(Some(queue.revision))
     }
 
     /// The key right before the contender's; `None` if it is the first.
-    fn previous_key(&self, own: &Fence, queue: &Page) -> Result<Option<Bytes>, Error> {
+    fn predecessor(&self, own: &Fence, queue: &Page) -> Result<Option<Bytes>, Error> {
         let entries = queue.entries.iter().map(|entry| QueueEntry {
             key: &entry.key,
             create_revision: entry.create_revision,
@@ -244,6 +287,11 @@ impl Client {
             }
         }
     }
+}
+
+/// Takes a contender's key out of the queue. If that fails, it goes when the lease expires.
+async fn leave(lease: LeaseGuard) {
+    let _ = tokio::time::timeout(LEAVE_TIMEOUT, lease.revoke()).await;
 }
 
 fn key_is_gone(own: &Fence) -> Error {

@@ -11,7 +11,7 @@ use crate::store::command::CommandLimits;
 use crate::store::txn::{
     Branch, OperationResult, ResultsPage, Transaction, TxnOperation, TxnOutcome,
 };
-use crate::store::{Action, KeyState, Keys, Rejection, Revision};
+use crate::store::{Action, KeyState, Keys, Rejection, Revision, SetLease};
 use crate::wire::query::{QuerySubject, StoreAnswer};
 use crate::wire::request::Content;
 use crate::wire::{Consistency, Response};
@@ -140,8 +140,9 @@ impl Txn {
         self
     }
 
-    async fn run(self) -> Result<TxnResponse, Error> {
+    async fn run(mut self) -> Result<TxnResponse, Error> {
         self.mistake.clone().map_or(Ok(()), Err)?;
+        self.keep_fences_on_their_leases();
         self.txn.validate(&CommandLimits::default()).map_err(Error::invalid)?;
         let answer = self.client.act(&Action::Txn(self.txn.clone()), self.options).await?;
         if let Response::Store(answer) = &answer
@@ -160,6 +161,18 @@ impl Txn {
         let TxnOutcome { revision, branch, .. } = outcome;
         let results = results.map_err(|error| error.after_txn(revision));
         Ok(TxnResponse { succeeded: branch == Branch::Then, revision, results })
+    }
+
+    /// A holder that gives its own key a new value must not make it permanent.
+    fn keep_fences_on_their_leases(&mut self) {
+        let Transaction { then, otherwise, fences, .. } = &mut self.txn;
+        for operation in then.iter_mut().chain(otherwise) {
+            if let TxnOperation::Set { key, lease: lease @ SetLease::None, .. } = operation
+                && fences.iter().any(|fence| fence.key == *key)
+            {
+                *lease = SetLease::Keep;
+            }
+        }
     }
 
     /// Fetches the pages after the first, if there are any.

@@ -81,7 +81,8 @@ impl Compare {
     }
 }
 
-/// An operation of a transaction. It sees what the operations before it wrote.
+/// An operation of a transaction. It sees what the operations before it wrote. For a list of
+/// operations, a [`GetOp`] or a [`SetOp`] becomes one by `.into()`.
 #[derive(Clone, Debug)]
 pub struct Op(pub(super) Result<TxnOperation, Error>);
 
