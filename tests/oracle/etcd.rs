@@ -1,30 +1,32 @@
-//! A real etcd of one member, asked through its JSON gateway.
+//! A real etcd of one member, asked through its JSON gateway. Its leases get the program's numbers
+//! as their ids.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use kvstore::store::txn::{Comparison, Operand, TxnOperation};
+use kvstore::store::SetLease;
+use kvstore::store::txn::{Comparison, Operand, Transaction, TxnOperation};
 use kvstore::wire::request::{Content, Order};
-use kvstore::{Keys, Relation};
+use kvstore::{ChangeKind, Keys, Relation};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use verify::cluster::{eventually, free_addresses};
 
-use crate::System;
-use crate::program::{Answer, Entry, Found, Step};
-
-const LIMIT: Duration = Duration::from_secs(60);
+use crate::gateway::Connection;
+use crate::step::{Answer, Entry, Event, Found, LeaseStep, Step, WatchStep};
+use crate::{LIMIT, System};
 
 pub(crate) fn is_installed() -> bool {
     Command::new("etcd").arg("--version").output().is_ok_and(|it| it.status.success())
 }
 
 pub(crate) struct Etcd {
-    connection: BufReader<TcpStream>,
+    address: SocketAddrV4,
+    connection: Connection,
+    watches: BTreeMap<u64, Connection>,
     _process: Process,
     _directory: TempDir,
 }
@@ -50,56 +52,147 @@ impl Etcd {
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         command.args(["--initial-cluster", &format!("default={peer}")]);
+        // The shortest TTL is one and a half election timeouts, which must not exceed a second.
+        command.args(["--election-timeout", "600"]);
         let process = Process(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
         let connection = eventually("etcd to answer", LIMIT, || {
-            let mut connection = BufReader::new(TcpStream::connect(addresses[0]).ok()?);
-            connection.get_ref().set_read_timeout(Some(LIMIT)).ok()?;
-            let answer = post(&mut connection, "range", &range(&"a".into())).ok()?;
+            let mut connection = Connection::open(addresses[0]).ok()?;
+            let answer = connection.post("kv/range", &range(&"a".into())).ok()?;
             answer.get("header").and(Some(connection))
         });
-        Etcd { connection, _process: process, _directory: directory }
+        let (address, watches) = (addresses[0], BTreeMap::new());
+        Etcd { address, connection, watches, _process: process, _directory: directory }
+    }
+
+    /// The response, or the refusal as an [`Answer`].
+    fn post(&mut self, path: &str, body: &Value) -> Result<Value, Answer> {
+        let response = self.connection.post(path, body).unwrap();
+        let Some(error) = response.get("error").map(Value::to_string) else { return Ok(response) };
+        let refusals = [
+            ("future revision", Answer::Future),
+            ("has been compacted", Answer::Compacted),
+            ("duplicate key", Answer::WrittenTwice),
+            ("lease not found", Answer::NoSuchLease),
+            ("key not found", Answer::NoLeaseToKeep),
+        ];
+        let refusal = refusals.into_iter().find(|(text, _)| error.contains(text));
+        Err(refusal.unwrap_or_else(|| panic!("{path} {body}: {error}")).1)
+    }
+
+    fn single(&mut self, operation: &TxnOperation, at: Option<u64>) -> Result<Answer, Answer> {
+        let (method, mut body) = request(operation);
+        if let Some(at) = at {
+            body["revision"] = json!(at);
+        }
+        let response = self.post(&format!("kv/{}", method.replace('_', "")), &body)?;
+        Ok(Answer::single(at.unwrap_or(revision(&response)), found(operation, &response)))
+    }
+
+    fn txn(&mut self, txn: &Transaction) -> Result<Answer, Answer> {
+        let compare: Vec<Value> = txn.comparisons.iter().map(compare).collect();
+        let [success, failure] = [&txn.then, &txn.otherwise].map(|list| {
+            let named = |(name, body)| json!({ format!("request_{name}"): body });
+            list.iter().map(request).map(named).collect::<Vec<_>>()
+        });
+        let body = json!({ "compare": compare, "success": success, "failure": failure });
+        let response = self.post("kv/txn", &body)?;
+        let succeeded = response["succeeded"] == true;
+        let operations = if succeeded { &txn.then } else { &txn.otherwise };
+        let results = operations.iter().zip(list(&response["responses"]));
+        let results = results.map(|(operation, response)| {
+            found(operation, &response[format!("response_{}", request(operation).0)])
+        });
+        Ok(Answer::Done { revision: revision(&response), succeeded, results: results.collect() })
+    }
+
+    fn lease(&mut self, id: u64, step: LeaseStep) -> Result<Answer, Answer> {
+        let answer = |ttl: &Value, keys| match number(ttl) {
+            0 => Answer::NoSuchLease,
+            ttl_seconds => Answer::Lease { ttl_seconds, keys },
+        };
+        Ok(match step {
+            LeaseStep::Grant { ttl_seconds } => {
+                self.post("lease/grant", &json!({ "ID": id, "TTL": ttl_seconds }))?;
+                Answer::Accepted
+            }
+            LeaseStep::Revoke => {
+                let response = self.post("lease/revoke", &json!({ "ID": id }))?;
+                Answer::Revoked { revision: revision(&response) }
+            }
+            LeaseStep::KeepAlive => {
+                let response = self.post("lease/keepalive", &json!({ "ID": id }))?;
+                answer(&response["result"]["TTL"], Vec::new())
+            }
+            LeaseStep::Show => {
+                let response = self.post("lease/timetolive", &json!({ "ID": id, "keys": true }))?;
+                answer(&response["grantedTTL"], sorted(list(&response["keys"]).map(bytes)))
+            }
+        })
+    }
+
+    fn watch(&mut self, watch: u64, step: &WatchStep) -> Answer {
+        match step {
+            WatchStep::Begin(filter, since) => {
+                let mut create = range(&filter.keys);
+                create["start_revision"] = json!(since.unwrap_or(0));
+                create["prev_kv"] = json!(filter.previous);
+                let filters =
+                    [(!filter.puts).then_some("NOPUT"), (!filter.deletes).then_some("NODELETE")];
+                create["filters"] = filters.into_iter().flatten().collect();
+                let mut stream = Connection::open(self.address).unwrap();
+                stream.send("watch", &json!({ "create_request": create })).unwrap();
+                let message = stream.next_message().unwrap();
+                assert_eq!(message["result"]["created"], true, "{message}");
+                self.watches.insert(watch, stream);
+                Answer::Accepted
+            }
+            WatchStep::ReadThrough(last) => Answer::read_through(*last, || {
+                let message = self.watches.get_mut(&watch).unwrap().next_message();
+                let message = message.unwrap_or_else(|error| panic!("watch {watch}: {error}"));
+                assert!(message["result"].is_object(), "watch {watch}: {message}");
+                match number(&message["result"]["compact_revision"]) {
+                    0 => Ok(list(&message["result"]["events"]).map(event).collect()),
+                    oldest => Err(oldest),
+                }
+            }),
+            WatchStep::Cancel => {
+                self.watches.remove(&watch);
+                Answer::Accepted
+            }
+        }
     }
 }
 
 impl System for Etcd {
     fn run(&mut self, step: &Step) -> Answer {
-        let (method, mut body) = match step {
-            Step::Write(operation) | Step::Read(operation, _) => request(operation),
-            Step::Compact(_) => ("compaction", json!({})),
-            Step::Txn(txn) => {
-                let compare: Vec<Value> = txn.comparisons.iter().map(compare).collect();
-                let [success, failure] = [&txn.then, &txn.otherwise].map(|list| {
-                    let named = |(name, body)| json!({ format!("request_{name}"): body });
-                    list.iter().map(request).map(named).collect::<Vec<_>>()
-                });
-                ("txn", json!({ "compare": compare, "success": success, "failure": failure }))
-            }
+        let (Ok(answer) | Err(answer)) = match step {
+            Step::Write(write) => self.single(write, None),
+            Step::Read(get, at) => self.single(get, *at),
+            Step::Txn(txn) => self.txn(txn),
+            Step::Compact(at) => match self.post("kv/compaction", &json!({ "revision": at })) {
+                Ok(_) | Err(Answer::Compacted) => Ok(Answer::Accepted),
+                Err(refusal) => Err(refusal),
+            },
+            Step::Lease(id, step) => self.lease(id.get(), *step),
+            Step::ListLeases => self.post("lease/leases", &json!({})).map(|response| {
+                Answer::Leases(sorted(list(&response["leases"]).map(|it| number(&it["ID"]))))
+            }),
+            Step::Watch(number, step) => Ok(self.watch(*number, step)),
         };
-        if let Step::Read(_, Some(at)) | Step::Compact(at) = step {
-            body["revision"] = json!(at);
-        }
-        let answer = post(&mut self.connection, &method.replace('_', ""), &body).unwrap();
-        let revision = number(&answer["header"]["revision"]);
-        match (step, answer["message"].as_str()) {
-            (_, Some(error)) if error.contains("future revision") => Answer::Future,
-            (_, Some(error)) if error.contains("duplicate key") => Answer::WrittenTwice,
-            (_, Some(error)) if !error.contains("has been compacted") => panic!("{body}: {error}"),
-            (Step::Compact(_), _) => Answer::CompactionDone,
-            (_, Some(_)) => Answer::Compacted,
-            (Step::Write(write), None) => Answer::single(revision, found(write, &answer)),
-            (Step::Read(get, at), None) => {
-                Answer::single(at.unwrap_or(revision), found(get, &answer))
+        answer
+    }
+
+    /// Of the revision of a compaction, etcd loses the previous values at once, and the deletes
+    /// when its compaction in the background has come so far.
+    fn comparable(mut answer: Answer, compacted: u64) -> Answer {
+        if let Answer::Events(revisions) = &mut answer {
+            for events in revisions.iter_mut().filter(|it| it[0].entry.mod_revision == compacted) {
+                events.retain(|event| event.kind == ChangeKind::Put);
+                events.iter_mut().for_each(|event| event.previous = None);
             }
-            (Step::Txn(txn), None) => {
-                let succeeded = answer["succeeded"] == true;
-                let operations = if succeeded { &txn.then } else { &txn.otherwise };
-                let results = operations.iter().zip(list(&answer["responses"]));
-                let results = results.map(|(operation, response)| {
-                    found(operation, &response[format!("response_{}", request(operation).0)])
-                });
-                Answer::Done { revision, succeeded, results: results.collect() }
-            }
+            revisions.retain(|events| !events.is_empty());
         }
+        answer
     }
 }
 
@@ -123,7 +216,13 @@ fn range(keys: &Keys) -> Value {
 fn request(operation: &TxnOperation) -> (&'static str, Value) {
     let mut body = range(&operation.keys());
     match operation {
-        TxnOperation::Set { value, .. } => {
+        TxnOperation::Set { value, lease, .. } => {
+            match lease {
+                SetLease::None => {}
+                SetLease::Existing(id) => body["lease"] = json!(id.get()),
+                SetLease::Keep => body["ignore_lease"] = json!(true),
+                SetLease::New(_) => panic!("etcd has no put that grants a lease"),
+            }
             body["value"] = BASE64_STANDARD.encode(value).into();
             ("put", body)
         }
@@ -159,13 +258,6 @@ fn compare(comparison: &Comparison) -> Value {
 
 fn found(operation: &TxnOperation, response: &Value) -> Found {
     assert!(response.is_object(), "no response to {operation}");
-    let entry = |it: &Value| Entry {
-        key: bytes(&it["key"]),
-        value: bytes(&it["value"]),
-        create_revision: number(&it["create_revision"]),
-        mod_revision: number(&it["mod_revision"]),
-        version: number(&it["version"]),
-    };
     match operation {
         TxnOperation::Set { .. } => Found::Set,
         TxnOperation::Delete(_) => Found::Count(number(&response["deleted"])),
@@ -177,6 +269,32 @@ fn found(operation: &TxnOperation, response: &Value) -> Found {
             has_more: response["more"] == true,
         },
     }
+}
+
+fn event(event: &Value) -> Event {
+    let kind = if event["type"] == "DELETE" { ChangeKind::Delete } else { ChangeKind::Put };
+    Event { kind, entry: entry(&event["kv"]), previous: event.get("prev_kv").map(entry) }
+}
+
+fn entry(found: &Value) -> Entry {
+    Entry {
+        key: bytes(&found["key"]),
+        value: bytes(&found["value"]),
+        create_revision: number(&found["create_revision"]),
+        mod_revision: number(&found["mod_revision"]),
+        version: number(&found["version"]),
+        lease: number(&found["lease"]),
+    }
+}
+
+fn revision(response: &Value) -> u64 {
+    number(&response["header"]["revision"])
+}
+
+fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut items = Vec::from_iter(items);
+    items.sort();
+    items
 }
 
 // The gateway leaves out what is zero or empty.
@@ -191,38 +309,4 @@ fn bytes(field: &Value) -> Bytes {
 
 fn list(field: &Value) -> impl Iterator<Item = &Value> {
     field.as_array().into_iter().flatten()
-}
-
-/// One exchange of HTTP/1.1.
-fn post(connection: &mut BufReader<TcpStream>, method: &str, body: &Value) -> io::Result<Value> {
-    let body = body.to_string();
-    let head = format!("POST /v3/kv/{method} HTTP/1.1\r\nHost: localhost\r\nContent-Length");
-    connection.get_mut().write_all(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes())?;
-    let mut answer = Vec::new();
-    if let Some(length) = read_headers(connection)? {
-        connection.take(length).read_to_end(&mut answer)?;
-    } else {
-        while let Ok(length @ 1..) = u64::from_str_radix(&read_line(connection)?, 16) {
-            connection.take(length).read_to_end(&mut answer)?;
-            read_line(connection)?;
-        }
-        read_headers(connection)?;
-    }
-    Ok(serde_json::from_slice(&answer)?)
-}
-
-/// Reads up to an empty line. Returns the length of the body, unless that comes in chunks.
-fn read_headers(connection: &mut impl BufRead) -> io::Result<Option<u64>> {
-    let mut length = None;
-    loop {
-        let line = read_line(connection)?;
-        if line.is_empty() {
-            return Ok(length);
-        }
-        length = length.or(line.strip_prefix("Content-Length: ").and_then(|it| it.parse().ok()));
-    }
-}
-
-fn read_line(connection: &mut impl BufRead) -> io::Result<String> {
-    connection.lines().next().unwrap_or(Err(io::ErrorKind::UnexpectedEof.into()))
 }

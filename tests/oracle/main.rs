@@ -1,23 +1,75 @@
-//! Random operations get the same answers from a server, from a plain model in memory, and from a
-//! real etcd. `ORACLE_OPERATIONS` says how many, `ORACLE_SEED` which.
+//! Random operations get the same answers and watch events from a server, from a plain model in
+//! memory, and from a real etcd. `ORACLE_OPERATIONS` says how many, `ORACLE_SEED` which.
 //!
-//! One difference is on purpose: a compaction at a revision that is compacted already is an error
-//! in etcd, and done here.
+//! These differences are on purpose. `etcd.rs` evens them out; the server must match the model.
+//!
+//! - A compaction at a revision that is compacted already is an error in etcd, and done here.
+//! - A watch from the revision of a compaction gets that revision whole here. etcd 3.4 loses its
+//!   deletes and its previous values without an error.
+//! - To renew or read a lease that does not exist is an error here, as every other use of it is.
+//!   etcd answers with a TTL of 0 or -1.
+//! - Leases are listed oldest first here and their keys ascending, since both come in pages. etcd
+//!   promises no order.
 
 mod etcd;
+mod expiry;
+mod gateway;
 mod model;
 mod ours;
 mod program;
+mod step;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 
-use self::program::{Answer, Program, Step};
+use self::model::Model;
+use self::program::Program;
+use self::step::{Answer, LeaseStep, Step, WatchStep};
+
+/// How long an answer or an event may take. Only a test that fails waits so long.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// How many names [`kind`] has.
+const KINDS: usize = 26;
 
 /// What answers the steps of a program.
 trait System {
     fn run(&mut self, step: &Step) -> Answer;
+
+    /// The part of an answer in which this system must agree with the model, whose history is
+    /// compacted at the given revision.
+    fn comparable(answer: Answer, _compacted: u64) -> Answer {
+        answer
+    }
+}
+
+/// Runs each step on a system and on the model, and counts what it has compared.
+struct Checker<S> {
+    system: S,
+    model: Model,
+    steps: u64,
+    events: usize,
+    kinds: BTreeMap<&'static str, u64>,
+}
+
+impl<S: System> Checker<S> {
+    fn check(&mut self, step: &Step) {
+        let compacted = *self.model.readable().start();
+        let expected = S::comparable(self.model.run(step), compacted);
+        let answer = S::comparable(self.system.run(step), compacted);
+        if let (Answer::Events(got), Answer::Events(expected)) = (&answer, &expected) {
+            // The first revision that differs is easier to read than all of them.
+            for (got, expected) in got.iter().zip(expected) {
+                assert_eq!(got, expected, "step {}: {step:?}", self.steps);
+                self.events += got.len();
+            }
+        }
+        assert_eq!(answer, expected, "step {}: {step:#?}", self.steps);
+        *self.kinds.entry(kind(step, &expected)).or_default() += 1;
+        self.steps += 1;
+    }
 }
 
 fn main() {
@@ -35,19 +87,20 @@ fn main() {
 }
 
 /// Every system gets the same steps, since they follow from the seed and the model alone.
-fn compare(mut system: impl System) -> Result<(), Failed> {
+fn compare(system: impl System) -> Result<(), Failed> {
     let variable = |name, default| std::env::var(name).map_or(Ok(default), |it| it.parse::<u64>());
     let mut program = Program::new(variable("ORACLE_SEED", 1)?);
-    let mut model = model::Model::default();
-    let mut seen: BTreeMap<&str, u64> = BTreeMap::new();
-    for number in 0..variable("ORACLE_OPERATIONS", 10_000)? {
-        let step = program.next(model.readable());
-        let expected = model.run(&step);
-        assert_eq!(system.run(&step), expected, "step {number}: {step:#?}");
-        *seen.entry(kind(&step, &expected)).or_default() += 1;
+    let operations = variable("ORACLE_OPERATIONS", 10_000)?;
+    let (model, kinds) = (Model::default(), BTreeMap::new());
+    let mut checker = Checker { system, model, steps: 0, events: 0, kinds };
+    while checker.steps < operations {
+        program.next(checker.model.readable()).iter().for_each(|step| checker.check(step));
     }
-    println!("{seen:?}");
-    assert_eq!(seen.len(), 9, "every kind of answer must have come");
+    expiry::check(&mut checker, &mut program);
+    let (last_steps, _) = program.read_watches(*checker.model.readable().end());
+    last_steps.iter().for_each(|step| checker.check(step));
+    println!("{} events; {:?}", checker.events, checker.kinds);
+    assert_eq!(checker.kinds.len(), KINDS, "every kind of answer must have come");
     Ok(())
 }
 
@@ -56,6 +109,23 @@ fn kind(step: &Step, answer: &Answer) -> &'static str {
         (_, Answer::Compacted) => "refused: compacted",
         (_, Answer::Future) => "refused: future",
         (_, Answer::WrittenTwice) => "refused: written twice",
+        (Step::Txn(_), Answer::NoLeaseToKeep) => "refused: no lease to keep in a transaction",
+        (_, Answer::NoLeaseToKeep) => "refused: no lease to keep",
+        (Step::Txn(_), Answer::NoSuchLease) => "dead lease: transaction",
+        (Step::Write(_), Answer::NoSuchLease) => "dead lease: put",
+        (Step::Lease(_, LeaseStep::Revoke), Answer::NoSuchLease) => "dead lease: revoke",
+        (Step::Lease(_, LeaseStep::KeepAlive), Answer::NoSuchLease) => "dead lease: keep-alive",
+        (_, Answer::NoSuchLease) => "dead lease: show",
+        (Step::Lease(_, LeaseStep::Grant { .. }), _) => "lease: grant",
+        (Step::Lease(_, LeaseStep::Revoke), _) => "lease: revoke",
+        (Step::Lease(_, LeaseStep::KeepAlive), _) => "lease: keep-alive",
+        (Step::Lease(_, LeaseStep::Show), _) => "lease: show",
+        (Step::ListLeases, _) => "lease: list",
+        (_, Answer::WatchCompacted { .. }) => "watch: compacted",
+        (Step::Watch(_, WatchStep::Begin(_, None)), _) => "watch: from now",
+        (Step::Watch(_, WatchStep::Begin(_, Some(_))), _) => "watch: from a revision",
+        (Step::Watch(_, WatchStep::ReadThrough(_)), _) => "watch: read",
+        (Step::Watch(_, WatchStep::Cancel), _) => "watch: cancel",
         (Step::Write(_), _) => "write",
         (Step::Read(_, None), _) => "read",
         (Step::Read(_, Some(_)), _) => "old read",

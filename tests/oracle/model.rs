@@ -4,22 +4,30 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use kvstore::Relation;
+use kvstore::store::SetLease;
 use kvstore::store::txn::{Comparison, Operand, TxnOperation};
+use kvstore::store::watch::WatchFilter;
 use kvstore::wire::request::{Content, Order};
+use kvstore::{ChangeKind, Keys, Relation};
 
 use crate::System;
-use crate::program::{Answer, Entry, Found, Step};
+use crate::step::{Answer, Entry, Event, Found, LeaseStep, Step, WatchStep};
 
 type State = BTreeMap<Bytes, Entry>;
 
 pub(crate) struct Model {
     states: BTreeMap<u64, State>,
+    events: BTreeMap<u64, Vec<Event>>,
+    /// The TTL of each lease, in seconds.
+    leases: BTreeMap<u64, u64>,
+    /// Each watch with the first revision that it has not read.
+    watches: BTreeMap<u64, (WatchFilter, u64)>,
 }
 
 impl Default for Model {
     fn default() -> Model {
-        Model { states: BTreeMap::from([(1, State::new())]) }
+        let (events, leases, watches) = Default::default();
+        Model { states: BTreeMap::from([(1, State::new())]), events, leases, watches }
     }
 }
 
@@ -36,13 +44,77 @@ impl Model {
         succeeded: bool,
     ) -> Answer {
         let Some(before) = self.states.get(&revision) else { return Answer::Compacted };
-        let mut state = before.clone();
-        let results = operations.iter().map(|it| execute(&mut state, it, revision + 1)).collect();
-        if state != *before {
+        if let Some(refusal) = operations.iter().find_map(|it| self.refusal(before, it)) {
+            return refusal;
+        }
+        let (mut state, mut events) = (before.clone(), Vec::new());
+        let results =
+            operations.iter().map(|it| execute(&mut state, &mut events, it, revision + 1));
+        let results = results.collect();
+        if !events.is_empty() {
             revision += 1;
             self.states.insert(revision, state);
+            self.events.insert(revision, events);
         }
         Answer::Done { revision, succeeded, results }
+    }
+
+    fn refusal(&self, state: &State, operation: &TxnOperation) -> Option<Answer> {
+        let TxnOperation::Set { key, lease, .. } = operation else { return None };
+        match lease {
+            SetLease::Existing(id) if !self.leases.contains_key(&id.get()) => {
+                Some(Answer::NoSuchLease)
+            }
+            SetLease::Keep if !state.contains_key(key) => Some(Answer::NoLeaseToKeep),
+            _ => None,
+        }
+    }
+
+    fn lease(&mut self, id: u64, step: LeaseStep) -> Answer {
+        let current = *self.readable().end();
+        let keys =
+            self.states[&current].values().filter(|it| it.lease == id).map(|it| it.key.clone());
+        match (step, self.leases.get(&id).copied()) {
+            (LeaseStep::Grant { ttl_seconds }, _) => {
+                self.leases.insert(id, ttl_seconds);
+                Answer::Accepted
+            }
+            (_, None) => Answer::NoSuchLease,
+            (LeaseStep::KeepAlive, Some(ttl_seconds)) => {
+                Answer::Lease { ttl_seconds, keys: Vec::new() }
+            }
+            (LeaseStep::Show, Some(ttl_seconds)) => {
+                Answer::Lease { ttl_seconds, keys: keys.collect() }
+            }
+            (LeaseStep::Revoke, Some(_)) => {
+                self.run(&Step::all(keys.map(Keys::Key).map(TxnOperation::Delete)));
+                self.leases.remove(&id);
+                Answer::Revoked { revision: *self.readable().end() }
+            }
+        }
+    }
+
+    fn watch(&mut self, number: u64, step: &WatchStep) -> Answer {
+        let (oldest, current) = self.readable().into_inner();
+        match step {
+            WatchStep::Begin(filter, since) => {
+                self.watches.insert(number, (filter.clone(), since.unwrap_or(current + 1)));
+                Answer::Accepted
+            }
+            WatchStep::ReadThrough(last) => {
+                let (filter, next) = self.watches.get_mut(&number).unwrap();
+                if *next < oldest {
+                    return Answer::WatchCompacted { oldest };
+                }
+                let revisions = self.events.range(std::mem::replace(next, last + 1)..=*last);
+                let revisions = revisions.map(|(_, events)| filtered(events, filter));
+                Answer::Events(revisions.filter(|events| !events.is_empty()).collect())
+            }
+            WatchStep::Cancel => {
+                self.watches.remove(&number);
+                Answer::Accepted
+            }
+        }
     }
 }
 
@@ -66,10 +138,25 @@ impl System for Model {
             }
             Step::Compact(at) => {
                 self.states = self.states.split_off(at);
-                Answer::CompactionDone
+                self.events = self.events.split_off(at);
+                Answer::Accepted
             }
+            Step::Lease(id, step) => self.lease(id.get(), *step),
+            Step::ListLeases => Answer::Leases(self.leases.keys().copied().collect()),
+            Step::Watch(number, step) => self.watch(*number, step),
         }
     }
+}
+
+fn filtered(events: &[Event], filter: &WatchFilter) -> Vec<Event> {
+    let wanted = events.iter().filter(|event| {
+        let wants_kind = if event.kind == ChangeKind::Put { filter.puts } else { filter.deletes };
+        wants_kind && filter.keys.contains(&event.entry.key)
+    });
+    wanted
+        .cloned()
+        .map(|it| Event { previous: it.previous.filter(|_| filter.previous), ..it })
+        .collect()
 }
 
 fn writes_twice(operations: &[TxnOperation]) -> bool {
@@ -94,7 +181,7 @@ fn holds(state: &State, Comparison { keys, relation, operand }: &Comparison) -> 
             Operand::Version(version) => entry.version.cmp(version),
             Operand::CreateRevision(revision) => entry.create_revision.cmp(&revision.0),
             Operand::ModRevision(revision) => entry.mod_revision.cmp(&revision.0),
-            Operand::Lease(lease) => 0.cmp(lease),
+            Operand::Lease(lease) => entry.lease.cmp(lease),
         };
         matches!(
             (relation, sign as i8),
@@ -105,17 +192,35 @@ fn holds(state: &State, Comparison { keys, relation, operand }: &Comparison) -> 
     })
 }
 
-fn execute(state: &mut State, operation: &TxnOperation, revision: u64) -> Found {
+fn execute(
+    state: &mut State,
+    events: &mut Vec<Event>,
+    operation: &TxnOperation,
+    revision: u64,
+) -> Found {
     match operation {
-        TxnOperation::Set { key, value, .. } => {
+        TxnOperation::Set { key, value, lease } => {
+            let previous = state.get(key).cloned();
             let new = Entry { key: key.clone(), create_revision: revision, ..Entry::default() };
             let entry = state.entry(key.clone()).or_insert(new);
             (entry.value, entry.mod_revision) = (value.clone(), revision);
             entry.version += 1;
+            entry.lease = match lease {
+                SetLease::None => 0,
+                SetLease::Existing(id) => id.get(),
+                SetLease::Keep => entry.lease,
+                SetLease::New(_) => panic!("etcd has no put that grants a lease"),
+            };
+            events.push(Event { kind: ChangeKind::Put, entry: entry.clone(), previous });
             Found::Set
         }
         TxnOperation::Delete(keys) => {
-            Found::Count(state.extract_if(.., |key, _| keys.contains(key)).count() as u64)
+            let before = events.len();
+            for (key, previous) in state.extract_if(.., |key, _| keys.contains(key)) {
+                let entry = Entry { key, mod_revision: revision, ..Entry::default() };
+                events.push(Event { kind: ChangeKind::Delete, entry, previous: Some(previous) });
+            }
+            Found::Count((events.len() - before) as u64)
         }
         TxnOperation::Get { keys, order, content, limit } => {
             let mut entries: Vec<Entry> =
