@@ -6,6 +6,7 @@ mod raft;
 mod restart;
 mod scale;
 mod wal;
+mod watch;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -47,6 +48,9 @@ struct Arguments {
 
     #[command(flatten)]
     cluster: cluster::Options,
+
+    #[command(flatten)]
+    watch: watch::WatchOptions,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -61,6 +65,8 @@ enum Section {
     Scale,
     /// The write-ahead log beside raft-engine and okaywal.
     Wal,
+    /// Many watchers of one prefix at 1,000 puts a second, beside etcd.
+    Watch,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -106,6 +112,7 @@ fn run(arguments: Arguments) -> Result<()> {
             Section::Restart => restart::measure(&mut session)?,
             Section::Scale => scale::measure(&session)?,
             Section::Wal => wal::measure(&mut session)?,
+            Section::Watch => watch::measure(&mut session, &arguments.watch)?,
         }
     }
     Ok(())

@@ -97,6 +97,12 @@ pub(crate) fn find(system: System) -> std::result::Result<Tool, String> {
     }
 }
 
+/// The program at a path that the user has given.
+pub(crate) fn at(program: &Path) -> Result<Tool> {
+    let found = newest("program", &[std::path::absolute(program)?], &["--version"]);
+    found.map_err(|_| format!("cannot run {}", program.display()).into())
+}
+
 /// The version that Debian gave it; the library itself tells none.
 fn zookeeper_version() -> String {
     let mut command = Command::new("dpkg-query");

@@ -1,22 +1,28 @@
 //! etcd, by gRPC. Reads are linearizable, as they are unless one asks for less.
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use load::Result;
 use prost::Message;
-use tonic::Request;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::system::{System, name};
+use crate::system::{PREFIX, System, name};
+use crate::watch::Watch;
 
 /// A connection of its own.
 pub(crate) struct Etcd(Grpc<Channel>);
 
+/// A stream with one watch, on a connection of its own.
+pub(crate) struct Watcher(Streaming<WatchResponse>);
+
 const PUT: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Put");
 const RANGE: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.KV/Range");
 const STATUS: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.Maintenance/Status");
+const WATCH: PathAndQuery = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
 
 #[derive(Clone, PartialEq, Message)]
 struct Header {
@@ -60,8 +66,40 @@ struct RangeResponse {
 
 #[derive(Clone, PartialEq, Message)]
 struct KeyValue {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(uint64, tag = "3")]
+    mod_revision: u64,
     #[prost(bytes = "bytes", tag = "5")]
     value: Bytes,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WatchRequest {
+    #[prost(message, required, tag = "1")]
+    create: WatchCreateRequest,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WatchCreateRequest {
+    #[prost(string, tag = "1")]
+    key: String,
+    #[prost(string, tag = "2")]
+    range_end: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct WatchResponse {
+    #[prost(bool, tag = "4")]
+    canceled: bool,
+    #[prost(message, repeated, tag = "11")]
+    events: Vec<Event>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Event {
+    #[prost(message, required, tag = "2")]
+    entry: KeyValue,
 }
 
 impl Etcd {
@@ -105,5 +143,27 @@ impl System for Etcd {
         let answer: RangeResponse =
             self.ask(RANGE, RangeRequest { key: Bytes::copy_from_slice(&name(key)) }).await?;
         Ok(answer.found.into_iter().next().map(|found| found.value))
+    }
+}
+
+impl Watch for Watcher {
+    async fn begin(endpoint: &str) -> Result<Watcher> {
+        let Etcd(mut grpc) = Etcd::connect(endpoint).await?;
+        // '0' is the byte after '/'.
+        let create = WatchCreateRequest { key: PREFIX.into(), range_end: PREFIX.replace('/', "0") };
+        let requests = stream::iter([WatchRequest { create }]).chain(stream::pending());
+        grpc.ready().await?;
+        let responses =
+            grpc.streaming(Request::new(requests), WATCH, ProstCodec::default()).await?;
+        let mut watcher = Watcher(responses.into_inner());
+        // The first response says that the watch is created.
+        watcher.receive(|_, _| Err("an event before the watch has begun".into())).await?;
+        Ok(watcher)
+    }
+
+    async fn receive(&mut self, mut record: impl FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {
+        let response = self.0.message().await?.filter(|response| !response.canceled);
+        let events = response.ok_or("etcd has ended a watch")?.events;
+        events.iter().try_for_each(|it| record(it.entry.mod_revision, &it.entry.key))
     }
 }

@@ -5,9 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvstore::client::{Client, ClientOptions, Endpoint};
 use kvstore::wire::response::ServerRole;
+use kvstore::{Keys, Watcher};
 use load::Result;
 
-use crate::system::{System, name};
+use crate::system::{PREFIX, System, name};
+use crate::watch::Watch;
 
 /// A client of its own, which has a connection of its own.
 pub(crate) struct Kvctl(Client);
@@ -39,5 +41,16 @@ impl System for Kvctl {
 
     async fn get(&self, key: u64) -> Result<Option<Bytes>> {
         Ok(self.0.get(name(key)).await?.found.map(|found| found.value))
+    }
+}
+
+impl Watch for Watcher {
+    async fn begin(endpoint: &str) -> Result<Watcher> {
+        Ok(kvstore::Client::connect(endpoint)?.watch(Keys::prefix(PREFIX)).await?)
+    }
+
+    async fn receive(&mut self, mut record: impl FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {
+        let events = self.next().await?;
+        events.changes.iter().try_for_each(|it| record(it.entry.mod_revision.0, &it.entry.key))
     }
 }

@@ -8,13 +8,14 @@ mod nats;
 mod pipe;
 mod redis;
 mod system;
+mod watch;
 mod work;
 mod zookeeper;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use load::{KEYS, Load, Result};
+use load::{KEYS, Load, Result, WatchLoad};
 use tokio::runtime::Builder;
 
 use crate::system::{System, Target};
@@ -65,6 +66,8 @@ enum Task {
     Run(Load),
     /// Write some keys and read them back, and look at a tenth of all.
     Check,
+    /// Measure watchers of one prefix.
+    Watch(WatchLoad),
 }
 
 async fn carry_out<S: System>(arguments: &Arguments) -> Result<String> {
@@ -77,6 +80,11 @@ async fn carry_out<S: System>(arguments: &Arguments) -> Result<String> {
         Task::Await => serde_json::to_string(&work::await_read::<S>(endpoints, *to).await?)?,
         Task::Run(load) => serde_json::to_string(&work::run::<S>(endpoints, *to, load).await?)?,
         Task::Check => serde_json::to_string(&work::check::<S>(endpoints, *to).await?)?,
+        Task::Watch(load) => serde_json::to_string(&match arguments.system {
+            Name::Etcd => watch::run::<etcd::Etcd, etcd::Watcher>(endpoints, load).await?,
+            Name::Kvctl => watch::run::<kvctl::Kvctl, kvstore::Watcher>(endpoints, load).await?,
+            other => return Err(format!("watchers of {other:?} are not measured").into()),
+        })?,
     })
 }
 

@@ -31,6 +31,9 @@ pub(crate) trait System: Sized + Send + Sync + 'static {
     fn get(&self, key: u64) -> impl Future<Output = Result<Option<Bytes>>> + Send;
 }
 
+/// What every [`name`] begins with.
+pub(crate) const PREFIX: &str = "bench/";
+
 /// The name of a key, where names are texts: `bench/0000000042`. A formatter would take a tenth of
 /// all that the load does for a request.
 pub(crate) fn name(key: u64) -> [u8; 16] {
@@ -41,6 +44,11 @@ pub(crate) fn name(key: u64) -> [u8; 16] {
         left /= 10;
     }
     name
+}
+
+/// The key that has this [`name`].
+pub(crate) fn number(name: &[u8]) -> u64 {
+    name[PREFIX.len()..].iter().fold(0, |key, digit| key * 10 + u64::from(digit - b'0'))
 }
 
 /// Which servers are asked.

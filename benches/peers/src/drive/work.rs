@@ -55,7 +55,7 @@ async fn connect<S: System>(endpoints: &[String], count: usize) -> Result<Vec<Ar
 }
 
 /// Attempts something until it succeeds, while a system starts.
-async fn insist<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+pub(crate) async fn insist<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
     let begun = Instant::now();
     loop {
         let why = match tokio::time::timeout(PATIENCE, attempt()).await {

@@ -6,11 +6,13 @@ mod cpu;
 mod keys;
 mod pace;
 mod report;
+mod watch;
 
 pub use cpu::{cpu_time, resident_bytes};
 pub use keys::{KEYS, SplitMix, VALUE_BYTES, is_value_of, value};
 pub use pace::Pace;
 pub use report::{Checked, Report, Tally};
+pub use watch::{Latencies, WatchLoad, WatchReport};
 
 use std::time::Duration;
 
