@@ -4,9 +4,10 @@ use super::history::store_answer;
 use super::{Change, ChangeKind, Client, Error, ErrorKind, KeyValue, Pending};
 use crate::store::command::CommandLimits;
 use crate::store::watch::{WatchBuffer, WatchFilter, WatchPage};
-use crate::store::{HistoryPosition, Keys, Revision};
+use crate::store::{HistoryPosition, KeyVersion, Keys, Revision};
 use crate::wire::Consistency;
 use crate::wire::query::StoreAnswer;
+use bytes::Bytes;
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -185,11 +186,12 @@ impl Watcher {
         loop {
             if let Some((revision, events)) = self.buffer.pop_revision() {
                 let changes = events.map(|event| Change {
-                    previous: event.previous.map(KeyValue::from),
-                    ..Change::new((event.version, event.minute))
+                    previous: event.previous.map(copy_from_frame).map(KeyValue::from),
+                    ..Change::new((copy_from_frame(event.version), event.minute))
                 });
                 return Ok(Events { revision, changes: changes.collect() });
             }
+            self.buffer.shrink_if_empty();
             let from = Some(self.buffer.position());
             let ask = || self.call.page(from, self.consistency, Some(PAGE_TIMEOUT));
             let answer = self.request.get_or_insert_with(ask).await;
@@ -233,6 +235,14 @@ impl Watcher {
     pub fn revision(&self) -> Revision {
         self.buffer.delivered()
     }
+}
+
+/// A key or value that the caller keeps must not keep its whole frame in memory. Copying revision
+/// by revision lets the allocator reuse what the caller has just dropped.
+fn copy_from_frame(version: KeyVersion) -> KeyVersion {
+    let (key, value) =
+        (Bytes::copy_from_slice(&version.key), Bytes::copy_from_slice(&version.value));
+    KeyVersion { key, value, ..version }
 }
 
 impl fmt::Debug for Watcher {

@@ -69,8 +69,17 @@ impl WatchBuffer {
         self.position
     }
 
+    /// Frees its memory if it holds no event. A watcher that waits would otherwise keep the space
+    /// of its largest page.
+    pub fn shrink_if_empty(&mut self) {
+        if self.events.is_empty() {
+            self.events = VecDeque::new();
+        }
+    }
+
     /// Takes the page that begins at its position.
     pub fn push(&mut self, page: WatchPage) {
+        self.events.reserve(page.items.len());
         for item in page.items {
             match item {
                 WatchItem::Previous(version) => self.previous = Some(version),

@@ -3,11 +3,12 @@
 use super::frame::{Kind, Message};
 use super::lease::{LeasePage, LeaseRequest};
 use super::request::{Consistency, Route, Scan};
-use crate::codec::{self, DecodeError};
+use crate::codec::{self, DecodeError, Raw};
 use crate::store::txn::{ResultsPage, ResultsPosition, Transaction, TxnOutcome};
-use crate::store::watch::{WatchFilter, WatchPage};
+use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::{
-    FeatureLevel, HistoryPage, HistoryPosition, KeyVersion, Keys, LeaseId, Rejection, Revision,
+    FeatureLevel, HistoryPage, HistoryPosition, KeyState, KeyVersion, Keys, LeaseId, Rejection,
+    Revision,
 };
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -162,7 +163,46 @@ postcard_message!(Query, Kind::QUERY);
 postcard_message!(Watch, Kind::WATCH);
 postcard_message!(LeaseRequest, Kind::LEASE);
 postcard_message!(Features, Kind::FEATURES);
-postcard_message!(StoreAnswer, Kind::STORE_ANSWER);
+
+/// The first byte of an encoded [`StoreAnswer::Events`]: its position in the enum.
+const EVENTS_TAG: u8 = 6;
+
+/// A [`WatchItem`] where it lies in a frame.
+#[derive(Deserialize)]
+enum WatchItemRef<'a> {
+    Previous(#[serde(borrow)] KeyVersionRef<'a>),
+    Change(#[serde(borrow)] KeyVersionRef<'a>, Option<u32>),
+}
+
+/// The fields of a [`KeyVersion`].
+type KeyVersionRef<'a> = (KeyState, Raw<'a>, Raw<'a>, Option<LeaseId>);
+
+impl Message for StoreAnswer {
+    const KIND: Kind = Kind::STORE_ANSWER;
+
+    fn encode_body(&self, out: &mut BytesMut) {
+        codec::append(out, self);
+    }
+
+    /// The keys and values of a watch page share the frame, which saves two allocations an item.
+    fn decode_body(body: &Bytes) -> Result<StoreAnswer, DecodeError> {
+        let Some((&EVENTS_TAG, page)) = body.split_first() else {
+            return codec::exact("StoreAnswer", body);
+        };
+        let (next, items): (_, Vec<WatchItemRef<'_>>) = codec::exact("StoreAnswer", page)?;
+        let share = |(state, key, value, lease): KeyVersionRef<'_>| KeyVersion {
+            state,
+            key: key.share(body),
+            value: value.share(body),
+            lease,
+        };
+        let items = items.into_iter().map(|item| match item {
+            WatchItemRef::Previous(version) => WatchItem::Previous(share(version)),
+            WatchItemRef::Change(version, minute) => WatchItem::Change(share(version), minute),
+        });
+        Ok(StoreAnswer::Events(WatchPage { next, items: items.collect() }))
+    }
+}
 
 impl Message for ScanAt {
     const KIND: Kind = Kind::SCAN_AT;
