@@ -304,10 +304,10 @@ fn words_of_other_stores_work_or_say_what_is_meant() {
         (&["get", "/b", "-w", "json"], "-o"),
         (&["get", "--prefix", "/", "--count-only"], "--count"),
         (&["member", "elect"], "kvctl help member"),
-        (&["set", "/b", "v", "--ttl", "5"], "keys do not expire"),
+        (&["set", "/b", "v", "--expire", "5"], "--ttl"),
         (&["set", "/b", "it's", "two words"], r"kvctl set /b 'it'\''s two words'"),
         (&["set", "/b", "v", "NX"], "--if-absent"),
-        (&["set", "/b", "v", "ex", "10"], "keys do not expire"),
+        (&["set", "/b", "v", "ex", "10"], "--ttl"),
         (&["show", "--prefix", "/b"], "kvctl show PREFIX"),
         (&[], "Every command explains itself"),
     ] {

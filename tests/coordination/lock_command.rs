@@ -13,11 +13,9 @@ fn a_command_gets_input_and_environment_and_gives_its_code() {
     let run =
         cluster.sh(&format!("echo in | kvctl elect x me -- sh -c '{script}'")).expect_code(42);
     assert_eq!((&*run.stdout, &*run.stderr), ("in\n2\nme\n", ""));
-    let state = "sh -c 'ls /proc/self/fd' && $lock grep SigBlk /proc/self/status";
-    assert_eq!(
-        output(&cluster, &format!("lock='kvctl lock x --'; $lock {state}")),
-        output(&cluster, state)
-    );
+    for state in ["ls /proc/self/fd", "grep SigBlk /proc/self/status"] {
+        output(&cluster, &format!("{state} >plain; kvctl lock x -- {state} | diff plain -"));
+    }
     output(&cluster, "kvctl elect x a -- sh -c 'kvctl set $KVCTL_LOCK_KEY b'");
     assert_eq!(output(&cluster, "kvctl get --prefix x/"), "", "the key has stayed on its lease");
     cluster.sh("kvctl lock x -- $UNSET").expect_text(2, "no command");

@@ -71,7 +71,10 @@ async fn a_revision_that_fills_several_frames_comes_whole() {
 /// A watcher has seen nothing yet when its server fails, and a write comes before it has moved.
 async fn survives(mut cluster: Cluster, fault: impl FnOnce(&mut Cluster, &str)) {
     let follower = cluster.follower();
-    let mut watcher = cluster.client_at(&follower).watch("a").await.unwrap();
+    // It is given only this server.
+    let address = cluster.server(&follower).address().to_string();
+    let client = kvstore::Client::builder().endpoints([&*address]).timeout(LIMIT).build().unwrap();
+    let mut watcher = client.watch("a").await.unwrap();
     let dropped = tokio::time::timeout(Duration::from_millis(50), watcher.next()).await;
     assert!(dropped.is_err());
     let kv = cluster.client_at(&cluster.leader());

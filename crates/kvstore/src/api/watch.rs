@@ -45,7 +45,7 @@ pub struct Watch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Events {
-    /// The revision. A watch [`since`](Watch::since) the next one goes on without a gap.
+    /// The revision. A watch [`after`](Watch::after) it goes on without a gap.
     pub revision: Revision,
     /// All that the watch has asked for; none in a [progress](Watch::with_progress) notice.
     pub changes: Vec<Change>,
@@ -62,6 +62,11 @@ impl Watch {
     pub fn since(mut self, revision: Revision) -> Watch {
         self.since = Some(revision).filter(|revision| revision.0 > 0);
         self
+    }
+
+    /// Begins after this revision: that of a read, of [`Events`], or of [`Watcher::revision`].
+    pub fn after(self, revision: Revision) -> Watch {
+        self.since(Revision(revision.0.saturating_add(1)))
     }
 
     /// The first [`Events`] have the present keys as puts, even if there are none; the changes
@@ -112,6 +117,7 @@ impl Watch {
             ));
         }
         let now = self.page(None, Consistency::Linearizable, self.timeout).await?.next.revision;
+        self.client.inner.discover_members().await;
         let initial = if self.initial { Some(self.present_keys().await?) } else { None };
         let after_initial = initial.as_ref().map(|it| Revision(it.revision.0.saturating_add(1)));
         let buffer = WatchBuffer::new(after_initial.or(self.since).unwrap_or(now));
@@ -163,8 +169,8 @@ pub struct Watcher {
     call: Watch,
     initial: Option<Events>,
     buffer: WatchBuffer,
-    /// Of the next request. Every server's history is a beginning of the true one, so a server must
-    /// prove that it is up to date only when it has nothing to say, and now and then.
+    /// Of the next request. Every server's history is a prefix of the committed one, so a server
+    /// must prove that it is up to date only when it has nothing to say, and now and then.
     consistency: Consistency,
     confirmed: Instant,
     /// The request under way. It is kept here so that the future of `next` may be dropped.
@@ -214,13 +220,13 @@ impl Watcher {
                         self.consistency = Consistency::Stale;
                     }
                 }
-                Err(error) => self.recover(error, asked).await?,
+                Err(error) => self.handle_error(error, asked).await?,
             }
         }
     }
 
     /// Waits for the next attempt, unless the error is for the caller.
-    async fn recover(&mut self, error: Error, asked: Consistency) -> Result<(), Error> {
+    async fn handle_error(&mut self, error: Error, asked: Consistency) -> Result<(), Error> {
         // A server that is behind may refuse what it will serve. The next request is linearizable.
         if asked == Consistency::Stale && error.kind() == ErrorKind::Refused {
             return Ok(());

@@ -275,7 +275,7 @@ impl Client {
     /// Waits until a key may have changed after the revision `seen`.
     async fn wait_for_change(&self, key: &Bytes, seen: Revision) -> Result<(), Error> {
         loop {
-            let watch = self.watch(key).since(Revision(seen.0.saturating_add(1)));
+            let watch = self.watch(key).after(seen);
             match async { watch.await?.next().await }.await {
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::Compacted => {

@@ -26,18 +26,15 @@ use crate::wire::response::ErrorReply;
 /// fails at a server that is cut off or behind, and so it moves to another one.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Between two rounds while nothing is written: they only end waits.
-const IDLE_INTERVAL: Duration = Duration::from_millis(100);
-
 /// A round is interrupted after so long, for a turn of the event loop.
 const SLICE_MAX: Duration = Duration::from_millis(2);
 
-/// The pause after a round, for each answer in it, and at most. An answer takes a tenth of that.
-const PAUSE_FOR_ANSWER: Duration = Duration::from_micros(100);
+/// The pause after a round, for each answer in it, and at most. Sending one takes about 10 us.
+const PAUSE_PER_ANSWER: Duration = Duration::from_micros(100);
 const PAUSE_MAX: Duration = Duration::from_millis(40);
 
-/// For a watcher that got no answer, the pause is so many times what the look for events took.
-const LOOK_FACTOR: u32 = 4;
+/// For a watcher that got no answer, the pause is this multiple of what the search for events took.
+const PAUSE_PER_SEARCH_TIME: u32 = 4;
 
 /// The answers of one slice of a round, by what was asked.
 type EncodedPages = BTreeMap<(HistoryPosition, WatchFilter), Bytes>;
@@ -82,8 +79,7 @@ impl Server {
         };
         let (now, watches) = (Instant::now(), &mut self.requests.watches);
         if watches.left_in_round == 0 {
-            let has_work = watches.has_unread || view.revision() > watches.round_revision;
-            let due = watches.ended + if has_work { watches.pause } else { IDLE_INTERVAL };
+            let due = watches.next_round_at(view.revision());
             if now < due {
                 return Some(due);
             }
@@ -93,10 +89,14 @@ impl Server {
         let slice_end = Instant::now() + SLICE_MAX;
         while let Some(key) = self.requests.watches.next_in_round() {
             let begun = Instant::now();
-            let is_over = self.serve_watch(key, &reader, &mut pages, now);
+            let is_answered = self.serve_watch(key, &reader, &mut pages, now);
             let watches = &mut self.requests.watches;
-            watches.waiting.extend((!is_over).then_some(key));
-            let pause = if is_over { PAUSE_FOR_ANSWER } else { begun.elapsed() * LOOK_FACTOR };
+            watches.waiting.extend((!is_answered).then_some(key));
+            let pause = if is_answered {
+                PAUSE_PER_ANSWER
+            } else {
+                begun.elapsed() * PAUSE_PER_SEARCH_TIME
+            };
             (watches.pause, watches.ended) = (PAUSE_MAX.min(watches.pause + pause), Instant::now());
             if watches.ended >= slice_end {
                 break;
@@ -104,12 +104,9 @@ impl Server {
         }
         let watches = &self.requests.watches;
         Some(match watches.left_in_round {
-            0 if watches.has_unread || view.revision() > watches.round_revision => {
-                watches.ended + watches.pause
-            }
-            0 => watches.ended + IDLE_INTERVAL,
+            0 => watches.next_round_at(view.revision()),
             // A deadline that has passed would not let the sockets be read.
-            _ => watches.ended + PAUSE_FOR_ANSWER,
+            _ => watches.ended + PAUSE_PER_ANSWER,
         })
     }
 

@@ -7,6 +7,9 @@ use tokio::time::Instant;
 
 use crate::store::Revision;
 
+/// Between two rounds while nothing is written: they only end waits.
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+
 #[derive(Debug)]
 pub(super) struct WatchQueue {
     /// Keys of the table of requests. A request that stands here is removed only by a round.
@@ -14,7 +17,7 @@ pub(super) struct WatchQueue {
     /// So many from the front belong to the present round.
     pub(super) left_in_round: usize,
     /// The revision of the store when the latest round began.
-    pub(super) round_revision: Revision,
+    round_revision: Revision,
     /// The first revision after the round before that one: where most watchers are.
     pub(super) recent_from: Revision,
     /// Some watcher may not be at the end of the history.
@@ -42,6 +45,12 @@ impl WatchQueue {
     pub(super) fn push(&mut self, key: usize) {
         self.waiting.push_back(key);
         self.has_unread = true;
+    }
+
+    /// When the next round is due, with the store at this revision.
+    pub(super) fn next_round_at(&self, revision: Revision) -> Instant {
+        let has_work = self.has_unread || revision > self.round_revision;
+        self.ended + if has_work { self.pause } else { IDLE_INTERVAL }
     }
 
     pub(super) fn begin_round(&mut self, revision: Revision) {
