@@ -294,7 +294,7 @@ fn words_of_other_stores_work_or_say_what_is_meant() {
     cluster.kvctl(&["del", "/app/", "--prefix"]).expect_code(0);
     assert_eq!(cluster.kvctl(&["get", "--prefix", "", "--keys-only"]).stdout, "/b\n");
     for (arguments, expected) in [
-        (&["elect", "me"][..], "--if-absent"),
+        (&["campaign", "me"][..], "kvctl elect"),
         (&["rm", "/b"], "kvctl del"),
         (&["SET", "a", "1"], "kvctl set"),
         (&["keys", "*"], "--keys-only"),
