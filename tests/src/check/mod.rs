@@ -11,8 +11,10 @@ pub mod durability;
 pub mod durable_prefix;
 pub mod elections;
 pub mod leaders;
+pub(crate) mod leases;
 pub(crate) mod levels;
 pub mod linearizability;
+pub(crate) mod locks;
 pub mod log_matching;
 pub mod model;
 pub(crate) mod past;
@@ -28,13 +30,18 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 57] = [
+pub const INVARIANTS: [&str; 65] = [
+    "a contender gets its lock",
     "a damaged frame is refused",
+    "a former holder does not write",
     "a healthy leader leads on",
     "a leader counts entries of its own term",
     "a leader counts what it was told",
     "a leader has a quorum's votes",
     "a leader votes",
+    "a lease ends in one revision",
+    "a lease outlasts its validity",
+    "a lock has one holder",
     "a member is where the log says",
     "a message is for one life",
     "a part belongs to its snapshot",
@@ -50,6 +57,7 @@ pub const INVARIANTS: [&str; 57] = [
     "a watcher catches up",
     "a watcher gets each revision once",
     "acknowledged is durable",
+    "an abandoned lease expires",
     "cold restart",
     "committed is durable",
     "committed is immutable",
@@ -68,6 +76,7 @@ pub const INVARIANTS: [&str; 57] = [
     "monotonic progress",
     "no command above a member's level",
     "no compaction before a limit",
+    "no lease expires early",
     NO_PANIC,
     "no start is counted twice",
     "one cluster",
@@ -80,6 +89,7 @@ pub const INVARIANTS: [&str; 57] = [
     "the past does not change",
     "the store follows the model",
     "the wire",
+    "tokens rise",
     "what is acknowledged is the leader's",
     "what is damaged is not acknowledged",
     "what is durable is in the log",

@@ -20,6 +20,7 @@ pub(crate) struct WatchCounts {
     revisions: u64,
     several_events: u64,
     previous: u64,
+    leases: u64,
     progress: u64,
     at_the_oldest: u64,
     pub(crate) at_a_server_behind: u64,
@@ -33,7 +34,7 @@ pub(crate) struct WatchCounts {
 
 impl WatchCounts {
     /// By their names in the report.
-    pub(crate) fn named(&self) -> [(&'static str, u64); 15] {
+    pub(crate) fn named(&self) -> [(&'static str, u64); 16] {
         [
             ("watch_from_now", self.from_now),
             ("watch_from_the_past", self.from_the_past),
@@ -41,6 +42,7 @@ impl WatchCounts {
             ("watch_revision", self.revisions),
             ("watch_revision_of_several_events", self.several_events),
             ("watch_previous_version", self.previous),
+            ("watch_key_on_a_lease", self.leases),
             ("watch_progress_without_events", self.progress),
             ("watch_at_the_oldest_revision", self.at_the_oldest),
             ("watch_at_a_server_behind", self.at_a_server_behind),
@@ -129,6 +131,7 @@ impl CheckedBuffer {
             }
             self.seen = revision;
             counts.revisions += 1;
+            counts.leases += u64::from(got.iter().any(|it| it.version.lease.is_some()));
             counts.several_events += u64::from(got.len() > 1);
             counts.previous += u64::from(got.iter().any(|it| it.previous.is_some()));
         }

@@ -14,7 +14,9 @@ use crate::check::durability::{Disks, Durability};
 use crate::check::durable_prefix::DurablePrefix;
 use crate::check::elections::Elections;
 use crate::check::leaders::Leaders;
+use crate::check::leases::{Case, LeaseTimes};
 use crate::check::levels::Levels;
+use crate::check::locks::Tokens;
 use crate::check::log_matching::LogMatching;
 use crate::check::model::StoreModel;
 use crate::check::past::Past;
@@ -59,6 +61,8 @@ pub(super) struct Checks {
     pub(super) model: StoreModel,
     pub(super) past: Past,
     pub(super) watches: WatchCounts,
+    pub(super) leases: LeaseTimes,
+    pub(super) tokens: Tokens,
     pub(super) levels: Levels,
     pub(super) retention: Retention,
     /// How many servers were restarted with the newer program.
@@ -153,6 +157,8 @@ impl Checks {
                 && matches!(leader_action(&it.command), Some(Action::RaiseLevel(_)))
         };
         if is_restored || commands.iter().any(raises) {
+            self.leases.counts.add_if(Case::Restored, is_restored && store.leases().count() > 0);
+            switches.judge(self.model.check_leases(store))?;
             self.past.restored += u64::from(is_restored && store.history_size().is_some());
             switches.judge(self.past.on_state(&self.model, &store.view()))?;
         }
@@ -162,6 +168,7 @@ impl Checks {
     /// Compares a store with those of other servers at the same index, and with the model.
     pub(super) fn on_state(&mut self, store: &Store) -> Result<(), Broken> {
         self.switches.judge(self.agreement.on_state(Index(store.applied()), store.hash()))?;
+        self.switches.judge(self.model.check_leases(store))?;
         self.switches.judge(self.past.on_state(&self.model, &store.view()))
     }
 

@@ -33,6 +33,11 @@ impl ServerClock {
         self.offset + u64::try_from(passed).unwrap_or_default()
     }
 
+    /// What it shows at a moment since it was last adjusted.
+    pub(super) fn read(&self, now: Moment) -> Duration {
+        Duration::from_micros(self.local(now))
+    }
+
     /// When it will show `local`, in the world's time, or a moment later.
     pub(super) fn moment(&self, local: Duration) -> Moment {
         let micros = i128::try_from(local.as_micros()).unwrap_or(i128::MAX);

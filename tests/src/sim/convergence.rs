@@ -49,12 +49,14 @@ impl World {
         self.heal_all()?;
         let all: Vec<usize> = (0..self.servers.len()).collect();
         self.come_to_rest("everybody", &all)?;
+        self.await_holders()?;
         // Requests that a client has given up may still be on their way.
         while self.travelling > 0 {
             self.step()?;
         }
         self.come_to_rest("everybody", &all)?;
         self.miss_the_leader()?;
+        self.await_expiries()?;
         self.await_maintenance()?;
         self.lose_the_leader()?;
         self.come_to_rest("everybody", &all)?;

@@ -16,10 +16,11 @@ use crate::check::Broken;
 
 use super::agenda::SECOND;
 use super::budget::{Part, Scar};
+use super::happening::Happening;
 use super::plan::FaultKind;
 use super::rng::RandomExt;
 use super::server::number_of;
-use super::world::{Happening, World};
+use super::world::World;
 
 /// Between two parts of a log that are read again.
 const SCRUB_EVERY: u64 = SECOND;

@@ -8,12 +8,13 @@ use crate::check::Broken;
 use super::agenda::{MILLISECOND, SECOND};
 use super::client::Answer;
 use super::foreign_peers::ForeignPeer;
+use super::happening::Happening;
 use super::network::{ConnectionKey, Purpose};
 use super::plan::FaultKind;
 use super::rng::{RandomExt, Single};
 use super::schedule::{PlannedFault, SnapshotCut};
 use super::server::{RESTART_MICROS, number_of};
-use super::world::{Happening, World};
+use super::world::World;
 
 /// What was not acknowledged is sent again after so long, at most.
 const SENT_AGAIN_MICROS: u64 = 200 * MILLISECOND;

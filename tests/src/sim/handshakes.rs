@@ -18,12 +18,13 @@ use raft::storage::{DirEpoch, EpochCheck};
 use crate::check::Broken;
 
 use super::agenda::MILLISECOND;
+use super::happening::Happening;
 use super::network::{self, ConnectionKey, Purpose, Up};
 use super::plan::FaultKind;
 use super::rng::RandomExt;
 use super::server::address;
 use super::wire::accepted_damage;
-use super::world::{Happening, World};
+use super::world::World;
 
 /// Between two attempts to connect.
 const DIAL_AGAIN: u64 = RETRY_AFTER.as_micros() as u64;

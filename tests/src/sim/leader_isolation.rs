@@ -12,10 +12,11 @@ use crate::check::Broken;
 
 use super::agenda::MILLISECOND;
 use super::client::value_bytes;
+use super::happening::Happening;
 use super::operator::ChangeKind;
 use super::plan::FaultKind;
 use super::rng::RandomExt;
-use super::world::{Happening, World};
+use super::world::World;
 
 /// Others have a leader of their own after so long, at least.
 const ELECTION_MICROS: u64 = 500 * MILLISECOND;

@@ -12,12 +12,14 @@ use raft::driver::Input;
 use raft::node::{Change, Member};
 
 use crate::check::Broken;
+use crate::check::leases::Proposal;
 
 use super::agenda::{Agenda, MILLISECOND, Moment, SECOND};
+use super::happening::Happening;
 use super::plan::{NEVER, Plan};
 use super::rng::{RandomExt, RngStreams, Single};
 use super::server::{Server, number_of};
-use super::world::{Happening, World};
+use super::world::World;
 
 /// A cluster at rest raises its level and compacts within so long, beside the age limit.
 const MAINTENANCE_MAX: u64 = 20 * SECOND;
@@ -81,6 +83,10 @@ impl World {
         process.revision_times.note(state.store.revision(), state.now);
         let proposals = maintenance.proposals(&state);
         for action in proposals.iter().filter_map(command_of).filter_map(leader_action) {
+            if let Action::Expire(grant) = action {
+                let (term, elected) = (state.node.term(), process.elected_at);
+                checks.leases.on_proposed(grant, Proposal { server, term, elected, at: state.now });
+            }
             if let Action::Compact(revision) | Action::CompactThrough(revision) = action {
                 let (limits, times) = (plan.store.history(), &process.revision_times);
                 let is_due = checks.retention.on_proposed(revision, &limits, &state, times);

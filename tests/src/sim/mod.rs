@@ -2,7 +2,7 @@
 //! snapshots, store with its sessions) on one thread, with simulated disks, clocks and a simulated
 //! network that carries encoded frames. Everything that happens follows from one seed.
 //!
-//! Read `world` first: what can happen, one event at a time. `server` is one server, `network`
+//! Read `happening` and `world` first: one event at a time. `server` is one server, `network`
 //! what lies between them, `dials` how they come to be connected and `wire` what they say to each
 //! other; `client` and `history` are those who use them, `service` what servers do for them,
 //! `operator` who looks after them. `faults` (with `damage`, `foreign_peers` and `coup`) is what
@@ -11,7 +11,8 @@
 //! (`ending`), in which all must come to rest.
 //!
 //! `maintenance` has upgrades and what leaders propose by themselves, `workload` the transactions
-//! and the reads of the past, `watchers` the clients that follow changes.
+//! and the reads of the past, `watchers` the clients that follow changes, `holders` those with
+//! leases and locks.
 //!
 //! What happens in a run is data: `schedule` has its faults, requests and mishaps, `script` writes
 //! them down and reads them again, and `minimise` leaves out of a script what a failure does not
@@ -29,7 +30,9 @@ mod exit;
 mod faults;
 mod foreign_peers;
 mod handshakes;
+mod happening;
 mod history;
+mod holders;
 mod leader_isolation;
 mod maintenance;
 pub mod minimise;

@@ -10,10 +10,11 @@ use wal::sim_disk::Random;
 use crate::check::Broken;
 
 use super::agenda::{MILLISECOND, SECOND};
+use super::happening::Happening;
 use super::plan::FaultKind;
 use super::rng::{RandomExt, Single};
 use super::server::{address, number_of};
-use super::world::{Happening, World};
+use super::world::World;
 
 /// Between two looks at the cluster.
 pub(super) const LOOK_EVERY: u64 = 700 * MILLISECOND;

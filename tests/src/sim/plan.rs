@@ -59,6 +59,8 @@ pub(super) struct StorePlan {
     pub(super) minute_micros: u64,
     pub(super) page: PageBudget,
     pub(super) watchers: usize,
+    /// Clients with leases and locks.
+    pub(super) holders: usize,
 }
 
 impl StorePlan {
@@ -88,6 +90,7 @@ impl StorePlan {
             minute_micros: rng.pick(&[SECOND / 2, 5 * SECOND]),
             page: PageBudget { steps: rng.pick(&[1, 3, 20]), bytes: rng.pick(&[1, 150, 2000]) },
             watchers: rng.pick(&[0, 2, 3, 3]),
+            holders: rng.pick(&[0, 4, 6, 6]),
         }
     }
 

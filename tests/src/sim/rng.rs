@@ -57,6 +57,8 @@ pub(super) enum Single {
     Request,
     /// A watch, by its watcher and how many timers that has had.
     Watcher,
+    /// A holder of leases, by its number.
+    Holder,
 }
 
 impl RngStreams {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{self, AssertUnwindSafe, catch_unwind};
 
+use crate::check::leases::CaseCounts;
 use crate::check::{Broken, NO_PANIC, Switches};
 
 use super::agenda::Moment;
@@ -178,11 +179,15 @@ impl World {
         let fault = |kind: &FaultKind| (kind.name(), self.fired.get(kind).copied().unwrap_or(0));
         let faults: BTreeMap<_, _> = FaultKind::ALL.iter().map(fault).collect();
         let checks = self.checks.counts().into_iter().chain(self.checks.store_counts());
+        let cases = [self.checks.leases.counts, self.checks.model.leases.counts];
         RunResult {
             events: self.trace.events(),
             simulated_micros: self.now().0,
             faults,
-            checks: checks.chain(self.checks.watches.named()).collect(),
+            checks: checks
+                .chain(self.checks.watches.named())
+                .chain(CaseCounts::named(&cases))
+                .collect(),
             answered: tally.answered,
             unknown: tally.unknown,
             refused: tally.refused,

@@ -120,6 +120,7 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
         ("page_steps", Number(&mut store.page.steps)),
         ("page_bytes", Number(&mut store.page.bytes)),
         ("watchers", Count(&mut store.watchers)),
+        ("holders", Count(&mut store.holders)),
     ]);
     fields
 }
@@ -232,7 +233,7 @@ impl Script {
         let Plan { network, disk, store, .. } = &self.plan;
         let are_few = (1..=SERVERS_MAX).contains(servers)
             && *clients <= CLIENTS_MAX
-            && store.watchers <= CLIENTS_MAX
+            && store.watchers.max(store.holders) <= CLIENTS_MAX
             && (1..=KEYS_MAX).contains(&place(*keys));
         if !are_few || *founders == 0 || founders > servers || *clients_per_session == 0 {
             return Err("there cannot be so many servers, clients or keys".into());

@@ -29,6 +29,7 @@ use super::client::Sent;
 use super::clock::ServerClock;
 use super::exit::StartError;
 use super::history::Values;
+use super::holders::HolderRequest;
 use super::network::Outbox;
 use super::plan::Plan;
 use super::recording_store::RecordingStore;
@@ -152,6 +153,10 @@ pub(super) struct Process {
     /// `None` in the older program.
     pub(super) maintenance: Option<Maintenance>,
     pub(super) revision_times: RevisionTimes,
+    /// By the numbers of their tokens and reads.
+    pub(super) holder_requests: BTreeMap<u64, HolderRequest>,
+    /// When it was last elected, by its clock.
+    pub(super) elected_at: Duration,
 }
 
 impl Process {
@@ -192,7 +197,7 @@ impl Process {
     /// Whether somebody waits for it.
     pub(super) fn owes_answers(&self) -> bool {
         let is_idle = self.writes.is_empty() && self.reads.is_empty() && self.scans.is_empty();
-        !(is_idle && self.orders.is_empty())
+        !(is_idle && self.orders.is_empty() && self.holder_requests.is_empty())
     }
 
     fn new(
@@ -225,6 +230,8 @@ impl Process {
             named: 0,
             maintenance,
             revision_times: RevisionTimes::default(),
+            holder_requests: BTreeMap::new(),
+            elected_at: Duration::ZERO,
         }
     }
 }
@@ -459,6 +466,12 @@ impl Server {
         let inbox = std::mem::take(&mut process.inbox);
         let deadline = process.driver.turn(inbox, outbox)?;
         Ok(self.clock.moment(deadline))
+    }
+
+    pub(super) fn note_elected(&mut self, now: Moment) {
+        if let Some(process) = &mut self.process {
+            process.elected_at = self.clock.read(now);
+        }
     }
 
     /// Each write takes so long, unless the disk is slow.

@@ -19,12 +19,13 @@ use super::agenda::{MILLISECOND, SECOND};
 use super::budget::Budget;
 use super::client::{Answer, Next, Sent, ServerEndpoint, key_bytes, key_of, value_of};
 use super::diagram::DiagramEvent;
+use super::happening::Happening;
 use super::history::{ClientRequest, Values, place};
 use super::network;
 use super::plan::FaultKind;
 use super::rng::{RandomExt, Single};
 use super::server::{Asked, Reading, Scanning, Server, number_of};
-use super::world::{Happening, World};
+use super::world::World;
 
 /// A write that is sent twice comes a second time after so long, at most.
 const LATE_MICROS_MAX: u64 = 2 * SECOND;
@@ -234,7 +235,9 @@ impl World {
         server: usize,
         completion: Completion<Applied>,
     ) -> Result<(), Broken> {
-        if self.complete_watch(server, &completion) {
+        if self.complete_watch(server, &completion)
+            || self.complete_for_holder(server, &completion)?
+        {
             return Ok(());
         }
         let now = Duration::from_micros(self.servers[server].clock.shown());

@@ -17,8 +17,9 @@ use crate::check::Broken;
 use crate::check::watches::{CATCHES_UP, CheckedBuffer, check_beginning, check_page};
 
 use super::agenda::{MILLISECOND, SECOND};
+use super::happening::Happening;
 use super::rng::{RandomExt, Single};
-use super::world::{Happening, World};
+use super::world::World;
 
 /// A request is answered with an empty page, or given up, after so long.
 const WAIT_MICROS: u64 = SECOND;

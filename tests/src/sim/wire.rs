@@ -11,11 +11,12 @@ use raft::replica::SnapshotEnvelope;
 
 use crate::check::Broken;
 
+use super::happening::Happening;
 use super::network::{self, ConnectionKey, Purpose, Said, Speaker, Travelling, Up};
 use super::plan::FaultKind;
 use super::rng::RandomExt;
 use super::server::{Process, number_of};
-use super::world::{Happening, World};
+use super::world::World;
 
 impl World {
     // ------------------------------------------------------------------ what servers stand for

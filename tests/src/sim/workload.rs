@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use kvstore::store::txn::{Comparison, Operand, Relation, Transaction, TxnOperation};
 use kvstore::store::watch::WatchFilter;
-use kvstore::store::{Action, Keys, Revision};
+use kvstore::store::{Action, Keys, Revision, SetLease};
 use kvstore::wire::request::{Content, Order};
 use wal::sim_disk::Random;
 
@@ -14,6 +14,7 @@ use crate::check::past::{ALL_KEYS, Query};
 
 use super::client::{Details, key_bytes, value_bytes};
 use super::history::ClientRequest;
+use super::holders::{HOLDER_KEYS, OTHER_KEYS};
 use super::rng::{RandomExt, Single};
 use super::world::World;
 
@@ -63,7 +64,9 @@ impl World {
             3 => Some(Revision(draw.model.bounds().current.0 + draw.rng.between(2, 10))),
             _ => Some(draw.revision().max(Revision(1))),
         };
-        (WatchFilter { keys: draw.keys(), puts, deletes, previous }, first)
+        let follows_holders = self.plan.store.holders > 0 && draw.rng.permille(300);
+        let keys = if follows_holders { HOLDER_KEYS } else { draw.keys() };
+        (WatchFilter { keys, puts, deletes, previous }, first)
     }
 }
 
@@ -160,13 +163,12 @@ impl Draw<'_> {
         match self.rng.below(7) {
             0..=2 => {
                 let key = key_bytes(self.rng.below(self.key_count)).into();
-                TxnOperation::Set {
-                    key,
-                    value: value_bytes(value).into(),
-                    lease: kvstore::store::SetLease::None,
-                }
+                TxnOperation::Set { key, value: value_bytes(value).into(), lease: SetLease::None }
             }
-            3 => TxnOperation::Delete(self.keys()),
+            3 => TxnOperation::Delete(match self.keys() {
+                keys if keys == ALL_KEYS => OTHER_KEYS,
+                keys => keys,
+            }),
             _ => TxnOperation::Get {
                 keys: self.keys(),
                 order: self.rng.pick(&ORDERS),

@@ -3,82 +3,31 @@
 use std::collections::BTreeMap;
 
 use raft::bootstrap::ServerAddr;
-use raft::node::{self, ReadId, Term};
+use raft::node;
 
 use crate::check::Broken;
 
 use super::agenda::{Agenda, MILLISECOND, Moment, SECOND};
 use super::budget::Budget;
 use super::checks::Checks;
-use super::client::{Answer, Client, Sent, Session};
+use super::client::{Client, Session};
 use super::clock::ServerClock;
 use super::exit::{Cause, End, StartError};
+use super::happening::Happening;
 use super::history::History;
+use super::holders::Holders;
 use super::maintenance::plan_upgrades;
-use super::network::{ConnectionKey, Network, Outbox, Path, Travelling};
+use super::network::{ConnectionKey, Network, Outbox};
 use super::observer::Observer;
 use super::operator::LOOK_EVERY;
 use super::plan::{DiskPlan, FaultKind, Plan};
 use super::rng::{RandomExt, RngStreams, Single};
 use super::run::Watch;
-use super::schedule::{PlannedFault, Schedule};
+use super::schedule::Schedule;
 use super::script::Script;
-use super::server::{Asked, Server, StartProgress, address, name_of};
+use super::server::{Server, StartProgress, address, name_of};
 use super::trace::Trace;
 use super::watchers::Watchers;
-
-/// Something that happens at a moment.
-pub(super) enum Happening {
-    /// A server's loop is to look around.
-    Turn { server: usize, life: u64 },
-    /// A frame comes to the end of its way.
-    Arrive(Travelling),
-    /// A server wants a connection to another.
-    Dial(ConnectionKey),
-    /// A server finds out whether the other side of a connection that it has accepted, and that
-    /// has this number, is who it says.
-    Prove { way: ConnectionKey, number: u64 },
-    /// A server finds out whether the process that led it still lives.
-    Suspect { server: usize, leader: usize, life: u64, term: Term },
-    /// Long work is done.
-    Job { server: usize, life: u64, job: u64 },
-    /// A disk beside the loop has written.
-    Flush { server: usize, life: u64 },
-    /// A server that is down is started.
-    Start(usize),
-    /// A server is restarted with the newer program.
-    Upgrade(usize),
-    /// Something goes wrong.
-    PlannedFault(PlannedFault),
-    /// Whoever looks after the cluster looks.
-    Look,
-    /// Somebody changes something again, without waiting for what they asked for before.
-    Again(usize),
-    /// The next leader is cut off as well.
-    LeaderIsolation,
-    /// Whoever leads is given so many commands.
-    Flood(u64),
-    /// A server reads a part of its log again.
-    Scrub { server: usize, life: u64 },
-    /// There is room on a disk again.
-    MakeRoom(usize),
-    /// A path carries nothing any more.
-    Cut(Path),
-    /// A path carries again.
-    Mend(Path),
-    /// A server sends the next part of a scan.
-    Scan { server: usize, life: u64, id: ReadId },
-    /// A client goes on.
-    Client(usize),
-    /// A client has waited enough for an answer.
-    Silence { client: usize, attempt: u64 },
-    /// A request reaches a server.
-    Request { server: usize, asked: Asked, what: Sent },
-    /// An answer reaches a client.
-    Answered { asked: Asked, answer: Answer },
-    /// A watcher's pause, wait or answer comes to its end.
-    Watcher { watcher: usize, timer: u64 },
-}
 
 /// Everything.
 pub(super) struct World {
@@ -92,6 +41,7 @@ pub(super) struct World {
     /// What the first few clients share, the next few, and so on.
     pub(super) sessions: Vec<Session>,
     pub(super) watchers: Watchers,
+    pub(super) holders: Holders,
     pub(super) history: History,
     pub(super) checks: Checks,
     pub(super) trace: Trace,
@@ -160,6 +110,7 @@ impl World {
             clients: (0..plan.clients).map(|_| Client::new(plan.reads_anywhere_permille)).collect(),
             sessions: (0..plan.clients).map(|_| Session::default()).collect(),
             watchers: Watchers::default(),
+            holders: Holders::default(),
             history: History::default(),
             checks: Checks::new(&plan),
             trace: Trace::new(watch == Watch::Story),
@@ -269,6 +220,11 @@ impl World {
             Happening::Request { server, asked, what } => self.on_request(server, asked, what),
             Happening::Answered { asked, answer } => self.on_answered(asked, &answer),
             Happening::Watcher { watcher, timer } => self.on_watcher_timer(watcher, timer),
+            Happening::Holder { holder, event } => self.on_holder(holder, event),
+            Happening::HolderRequest { server, request } => {
+                self.on_holder_request(server, *request);
+                Ok(())
+            }
         }
     }
 
@@ -281,6 +237,7 @@ impl World {
             | Happening::Scrub { server, .. }
             | Happening::Scan { server, .. }
             | Happening::Suspect { server, .. }
+            | Happening::HolderRequest { server, .. }
             | Happening::Request { server, .. } => *server,
             Happening::Arrive(frame) => frame.path().1,
             Happening::Prove { way: ((_, server), _), .. } => *server,
@@ -499,6 +456,7 @@ impl World {
         let known = checks.committed();
         checks.on_turn(me, process)?;
         self.check_committed(server, known)?;
+        self.follow_leases()?;
         let World { servers, checks, budget, trace, .. } = self;
         let Some(process) = &servers[server].process else { return Ok(()) };
         let (mut have_changed, mut begun_changes, mut is_ending) = (false, 0, false);
@@ -527,8 +485,7 @@ impl World {
             self.be_hasty(server);
         }
         if has_won {
-            self.hear_again(server);
-            self.end_a_reign(server);
+            self.on_elected(server);
         }
         if has_installed {
             self.count_watchers_at_install(server);
@@ -550,6 +507,13 @@ impl World {
             self.plan_in(micros, Happening::Flush { server, life });
         }
         completions.into_iter().try_for_each(|completion| self.complete(server, completion))
+    }
+
+    fn on_elected(&mut self, server: usize) {
+        let now = self.now();
+        self.servers[server].note_elected(now);
+        self.hear_again(server);
+        self.end_a_reign(server);
     }
 
     fn on_job(&mut self, server: usize, life: u64, job: u64) -> Result<(), Broken> {

@@ -3,6 +3,8 @@
 //! while it runs. The model does not know which sessions the store has forgotten, and so believes
 //! a refusal by a session.
 
+mod leases;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,13 +14,18 @@ use kvstore::store::txn::{
     Branch, Comparison, Operand, OperationResult, Relation, Transaction, TxnOperation, TxnOutcome,
 };
 use kvstore::store::{
-    Action, Applied, Condition, FeatureLevel, KeyState, KeyVersion, Keys, Operation, Outcome,
-    Refusal, Rejection, Reply, Revision, SessionId, SessionTag,
+    Action, Applied, Condition, FeatureLevel, KeyState, KeyVersion, Keys, LeaseId, LeaseOrigin,
+    Operation, Outcome, Refusal, Rejection, Reply, Revision, SessionId, SessionTag,
 };
 use kvstore::wire::request::{Content, Order};
 use raft::node::Index;
 
+use self::leases::{ModelLeases, NewLeases};
 use super::Broken;
+use super::leases::Case;
+use super::locks::FENCED;
+
+pub(crate) use self::leases::LeaseEvent;
 
 /// The numbers of a key that is not there.
 const MISSING: KeyState =
@@ -66,6 +73,7 @@ pub(crate) struct ModelCounts {
 /// What the first entry of a request gave.
 #[derive(Debug)]
 struct FirstAttempt {
+    index: u64,
     applied: Applied,
     level: FeatureLevel,
     results: Option<Arc<[OperationResult]>>,
@@ -78,6 +86,11 @@ pub struct StoreModel {
     changes: Vec<Change>,
     /// The places in `changes` of the versions of each key.
     versions: BTreeMap<Bytes, Vec<usize>>,
+    /// The place of the newest version of each key that exists.
+    live: BTreeMap<Bytes, usize>,
+    pub(crate) leases: ModelLeases,
+    /// The index of the present command.
+    index: u64,
     minute: Option<u32>,
     bounds: Bounds,
     /// The bounds after each command.
@@ -102,6 +115,7 @@ impl StoreModel {
             return Ok(());
         }
         self.counts.commands += 1;
+        self.index = index.0;
         let decoded = Decoded::from_bytes(command).expect("the store has decoded it");
         let (invariant, expected) = self.answer(&decoded, got);
         self.timeline.push((index, self.bounds));
@@ -127,7 +141,8 @@ impl StoreModel {
 
     /// The keys as they were at a revision, ascending.
     pub fn range(&self, keys: &Keys, revision: Revision) -> impl Iterator<Item = &KeyVersion> {
-        let selected = self.versions.iter().filter(move |(key, _)| selects(keys, key));
+        let later = self.versions.range::<Bytes, _>(lowest(keys)..);
+        let selected = later.filter(move |(key, _)| selects(keys, key));
         selected.filter_map(move |(_, places)| self.version_at(places, revision))
     }
 
@@ -166,9 +181,12 @@ impl StoreModel {
         self.version_at(self.versions.get(key)?, self.next())
     }
 
+    fn live(&self) -> impl Iterator<Item = &KeyVersion> {
+        self.live.values().map(|place| &self.changes[*place].0)
+    }
+
     fn live_bytes(&self) -> u64 {
-        let live = self.versions.values().filter_map(|it| self.version_at(it, self.next()));
-        live.map(|it| (it.key.len() + it.value.len()) as u64).sum()
+        self.live().map(|it| (it.key.len() + it.value.len()) as u64).sum()
     }
 
     /// The answer that is due, after the invariant that another answer would break.
@@ -183,6 +201,8 @@ impl StoreModel {
         if let Some(first) = name.and_then(|name| self.requests.get(&name)) {
             self.counts.repeated_across_the_raise += u64::from(first.level < level);
             self.counts.repeated_txns += u64::from(matches!(first.applied, Applied::Txn(_)));
+            let is_grant = matches!(first.applied, Applied::Granted(_));
+            self.leases.counts.add_if(Case::GrantRepeated, is_grant);
             if refusal_of(first.applied).is_none() {
                 return ("a request is carried out once", first.applied);
             }
@@ -197,12 +217,16 @@ impl StoreModel {
         if let Some(name) = name {
             let has_compacted = matches!(applied, Applied::Compacted(_));
             self.counts.compactions_by_clients += u64::from(has_compacted);
-            self.requests.insert(name, FirstAttempt { applied, level, results });
+            self.requests.insert(name, FirstAttempt { index: self.index, applied, level, results });
         }
         match (got, applied) {
             (Applied::Txn(got), Applied::Txn(due)) if got.branch == due.branch => {
                 ("a transaction has one revision", applied)
             }
+            (Applied::Revoked { .. }, Applied::Revoked { .. }) => {
+                ("a lease ends in one revision", applied)
+            }
+            (_, Applied::Rejected(Rejection::FenceFailed(_))) => (FENCED, applied),
             _ => ("the store follows the model", applied),
         }
     }
@@ -224,7 +248,9 @@ impl StoreModel {
             }
         }
         let outcome = self.atomically(|model| match operation {
-            Operation::Set { key, value, .. } => Outcome::Set(model.set(owned(key), owned(value))),
+            Operation::Set { key, value, .. } => {
+                Outcome::Set(model.set(owned(key), owned(value), None))
+            }
             Operation::Delete { key, .. } => {
                 Outcome::Deleted { keys: model.delete(&Keys::Key(owned(key))) }
             }
@@ -250,12 +276,14 @@ impl StoreModel {
                 self.compact(self.bounds.current, Revision(current.0 + 1));
             }
             _ if raised_at.is_none() => return Applied::Rejected(Rejection::LevelTooLow),
-            Action::Txn(txn) => return self.transact(txn, results),
+            Action::Txn(txn) => {
+                return self.transact(txn, results).unwrap_or_else(Applied::Rejected);
+            }
             Action::Compact(at) => return self.compact(*at, *at),
             Action::CompactThrough(at) => return self.compact(*at, Revision(at.0 + 1)),
-            Action::Grant(..) | Action::Revoke(_) | Action::Expire(_) => {
-                unreachable!("no simulated client has a lease")
-            }
+            Action::Grant(wanted, ttl) => return self.grant(*wanted, *ttl),
+            Action::Revoke(id) => return self.revoke(*id),
+            Action::Expire(grant) => return self.expire(*grant),
             Action::MarkMinute(minute) => {
                 self.counts.minutes += 1;
                 self.minute = Some(*minute);
@@ -278,23 +306,27 @@ impl StoreModel {
         &mut self,
         txn: &Transaction,
         results: &mut Option<Arc<[OperationResult]>>,
-    ) -> Applied {
+    ) -> Result<Applied, Rejection> {
+        self.check_fences(&txn.fences)?;
+        let names_a_lease = |it: &Comparison| matches!(it.operand, Operand::Lease(2..));
+        self.leases.counts.add_if(Case::Compared, txn.comparisons.iter().any(names_a_lease));
         let (branch, operations) = match txn.comparisons.iter().all(|it| self.holds(it)) {
             true => (Branch::Then, &txn.then),
             false => (Branch::Else, &txn.otherwise),
         };
-        let before = self.changes.len();
-        match self.atomically(|model| operations.iter().map(|it| model.run(it)).collect()) {
+        let (before, new) = (self.changes.len(), self.plan_leases(operations)?);
+        match self.atomically(|model| operations.iter().map(|it| model.run(it, &new)).collect()) {
             Ok(all) => *results = Some(all),
             Err(refusal) => {
                 self.counts.refused_txns += 1;
-                return self.reply(Outcome::Refused(refusal));
+                return Ok(self.reply(Outcome::Refused(refusal)));
             }
         }
+        new.into_iter().for_each(|(ttl, id)| self.add_lease(id, ttl, LeaseOrigin::Set));
         let changed = self.changes.len() - before;
         self.counts.txns_of_several_keys += u64::from(changed > 1);
         self.counts.else_branches += u64::from(branch == Branch::Else);
-        Applied::Txn(TxnOutcome { revision: self.bounds.current, branch, wrote: changed > 0 })
+        Ok(Applied::Txn(TxnOutcome { revision: self.bounds.current, branch, wrote: changed > 0 }))
     }
 
     fn holds(&self, Comparison { keys, relation, operand }: &Comparison) -> bool {
@@ -305,7 +337,9 @@ impl StoreModel {
                 Operand::Version(version) => Some(state.version.cmp(version)),
                 Operand::CreateRevision(at) => Some(state.create_revision.cmp(at)),
                 Operand::ModRevision(at) => Some(state.mod_revision.cmp(at)),
-                Operand::Lease(lease) => Some(0.cmp(lease)),
+                Operand::Lease(lease) => {
+                    Some(found.and_then(|it| it.lease).map_or(0, LeaseId::get).cmp(lease))
+                }
             };
             ordering.is_some_and(|ordering| match relation {
                 Relation::Equal => ordering.is_eq(),
@@ -318,10 +352,11 @@ impl StoreModel {
         holds_of(found.next()) && found.all(|it| holds_of(Some(it)))
     }
 
-    fn run(&mut self, operation: &TxnOperation) -> OperationResult {
+    fn run(&mut self, operation: &TxnOperation, new: &NewLeases) -> OperationResult {
         match operation {
-            TxnOperation::Set { key, value, .. } => {
-                OperationResult::Set(self.set(key.clone(), value.clone()), None)
+            TxnOperation::Set { key, value, lease } => {
+                let lease = self.lease_for(key, *lease, new);
+                OperationResult::Set(self.set(key.clone(), value.clone(), lease), lease)
             }
             TxnOperation::Delete(keys) => {
                 let count = self.delete(keys);
@@ -348,25 +383,28 @@ impl StoreModel {
         let (before, live_bytes) = (self.changes.len(), self.live_bytes());
         let result = write(self);
         if self.live_bytes() > self.live_bytes_max {
-            for (version, _) in self.changes.drain(before..) {
-                self.versions.entry(version.key).or_default().pop();
+            for (version, _) in self.changes.split_off(before) {
+                self.versions.entry(version.key.clone()).or_default().pop();
+                self.update_live(version.key);
             }
             return Err(Refusal::Full { live_bytes, live_bytes_max: self.live_bytes_max });
         }
         if self.changes.len() > before {
             self.bounds.current = self.next();
+            self.end_unused_leases();
         }
         Ok(result)
     }
 
-    fn set(&mut self, key: Bytes, value: Bytes) -> KeyState {
-        let before = self.newest(&key).map(|it| it.state);
+    fn set(&mut self, key: Bytes, value: Bytes, lease: Option<LeaseId>) -> KeyState {
+        let (before, was_on) = self.newest(&key).map(|it| (it.state, it.lease)).unzip();
+        self.leases.counts.add_if(Case::Detached, was_on.flatten().is_some() && lease.is_none());
         let state = KeyState {
             create_revision: before.map_or(self.next(), |it| it.create_revision),
             mod_revision: self.next(),
             version: before.map_or(1, |it| it.version + 1),
         };
-        self.record(KeyVersion { state, key, value, lease: None });
+        self.record(KeyVersion { state, key, value, lease });
         state
     }
 
@@ -381,7 +419,16 @@ impl StoreModel {
 
     fn record(&mut self, version: KeyVersion) {
         self.versions.entry(version.key.clone()).or_default().push(self.changes.len());
+        let key = version.key.clone();
         self.changes.push((version, self.minute));
+        self.update_live(key);
+    }
+
+    fn update_live(&mut self, key: Bytes) {
+        match self.versions[&key].last().filter(|it| self.changes[**it].0.state.version > 0) {
+            Some(place) => self.live.insert(key, *place),
+            None => self.live.remove(&key),
+        };
     }
 }
 
@@ -391,6 +438,13 @@ pub fn refusal_of(applied: Applied) -> Option<Refusal> {
     match applied.reply()?.outcome {
         Outcome::Refused(refusal) => Some(refusal),
         _ => None,
+    }
+}
+
+fn lowest(keys: &Keys) -> &Bytes {
+    match keys {
+        Keys::Key(key) | Keys::Prefix(key) | Keys::Range(key, _) => key,
+        _ => unreachable!("no client selects keys in another way"),
     }
 }
 

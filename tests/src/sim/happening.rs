@@ -1,0 +1,66 @@
+//! What can happen in the world, one event at a time.
+
+use raft::node::{ReadId, Term};
+
+use super::client::{Answer, Sent};
+use super::holders::{HolderEvent, HolderRequest};
+use super::network::{ConnectionKey, Path, Travelling};
+use super::schedule::PlannedFault;
+use super::server::Asked;
+
+/// Something that happens at a moment.
+pub(super) enum Happening {
+    /// A server's loop is to look around.
+    Turn { server: usize, life: u64 },
+    /// A frame comes to the end of its way.
+    Arrive(Travelling),
+    /// A server wants a connection to another.
+    Dial(ConnectionKey),
+    /// A server finds out whether the other side of a connection that it has accepted, and that
+    /// has this number, is who it says.
+    Prove { way: ConnectionKey, number: u64 },
+    /// A server finds out whether the process that led it still lives.
+    Suspect { server: usize, leader: usize, life: u64, term: Term },
+    /// Long work is done.
+    Job { server: usize, life: u64, job: u64 },
+    /// A disk beside the loop has written.
+    Flush { server: usize, life: u64 },
+    /// A server that is down is started.
+    Start(usize),
+    /// A server is restarted with the newer program.
+    Upgrade(usize),
+    /// Something goes wrong.
+    PlannedFault(PlannedFault),
+    /// Whoever looks after the cluster looks.
+    Look,
+    /// Somebody changes something again, without waiting for what they asked for before.
+    Again(usize),
+    /// The next leader is cut off as well.
+    LeaderIsolation,
+    /// Whoever leads is given so many commands.
+    Flood(u64),
+    /// A server reads a part of its log again.
+    Scrub { server: usize, life: u64 },
+    /// There is room on a disk again.
+    MakeRoom(usize),
+    /// A path carries nothing any more.
+    Cut(Path),
+    /// A path carries again.
+    Mend(Path),
+    /// A server sends the next part of a scan.
+    Scan { server: usize, life: u64, id: ReadId },
+    /// A client goes on.
+    Client(usize),
+    /// A client has waited enough for an answer.
+    Silence { client: usize, attempt: u64 },
+    /// A request reaches a server.
+    Request { server: usize, asked: Asked, what: Sent },
+    /// An answer reaches a client.
+    Answered { asked: Asked, answer: Answer },
+    /// A watcher's pause, wait or answer comes to its end.
+    Watcher { watcher: usize, timer: u64 },
+    /// A holder of leases goes on.
+    Holder { holder: usize, event: HolderEvent },
+    /// A holder's request reaches a server.
+    HolderRequest { server: usize, request: Box<HolderRequest> },
+}
