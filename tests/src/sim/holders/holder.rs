@@ -178,14 +178,11 @@ impl Holder {
         if context.is_calm {
             return Some(self.rng.between(1, CALM_TICK_MICROS_MAX));
         }
-        if self.rng.permille(25) {
-            self.pause(context.now);
+        if self.rng.permille(50) {
+            let micros_max = self.rng.pick(&[PAUSE_MICROS_MAX / 4, PAUSE_MICROS_MAX]);
+            self.paused_until = context.now + self.rng.below(micros_max);
         }
         Some(self.rng.between(1, TICK_MICROS_MAX))
-    }
-
-    fn pause(&mut self, now: Moment) {
-        self.paused_until = now + self.rng.below(PAUSE_MICROS_MAX);
     }
 
     /// A holder of the lock may have looked at its lease right before a pause, and writes now.
@@ -306,7 +303,7 @@ impl Holder {
                 let is_slow = self.clock.read(context.now) > sent.holder + 2 * MARGIN;
                 (it.sent, it.timer_end) = (sent, end);
                 if is_slow && !context.is_calm && self.rng.permille(300) {
-                    self.pause(context.now);
+                    self.paused_until = end + self.rng.below(TICK_MICROS_MAX);
                 }
             }
             (Purpose::KeepAlive, ..) => self.drop_lease(),
