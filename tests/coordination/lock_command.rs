@@ -137,3 +137,9 @@ fn ctrl_c_reaches_the_command_once_and_the_next_one_has_the_lock() {
     first.wait_for_text("bye");
     assert_eq!(first.stderr.lines().concat().matches("caught").count(), 1);
 }
+
+#[test]
+fn the_fence_of_another_cluster_does_not_hold() {
+    let fence = output(&started(1), "kvctl lock x -- printenv KVCTL_FENCE");
+    started(1).sh(&format!("kvctl lock x -- kvctl set a 1 --fence {fence}")).expect_code(12);
+}

@@ -9,7 +9,7 @@ use crate::store::{Content, Fence, Keys, LeaseId, Order, Revision, SetLease, Ttl
 use bytes::Bytes;
 use std::time::Duration;
 
-/// A holder renews so many times within one TTL.
+/// A holder renews this many times within one TTL.
 const RENEWALS_PER_TTL: u32 = 5;
 
 /// A holder does not rely on the last hundredth of a TTL: the leader's clock may run faster.
@@ -42,7 +42,7 @@ impl LeaseValidity {
         }
     }
 
-    /// For so long no leader lets the lease expire.
+    /// For how much longer no leader lets the lease expire.
     #[must_use]
     pub fn remaining(&self, now: Duration) -> Duration {
         (self.sent + self.ttl - self.ttl / DRIFT_DIVISOR).saturating_sub(now)

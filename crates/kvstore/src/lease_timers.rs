@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use crate::store::{Grant, LeaseId, LeaseRecord, Leases};
 
-/// So many timers are started in one turn, and so many expiries proposed at a time.
+/// The most timers that are started in one turn, and the most expiries proposed at a time.
 const BATCH_MAX: usize = 4096;
 
-/// Of a stall, so many heartbeat intervals count. No holder could renew during it.
+/// Of a stall, at most this many heartbeat intervals count. No holder could renew during it.
 const STALL_HEARTBEATS_MAX: u32 = 4;
 
 /// What a keep-alive has found.

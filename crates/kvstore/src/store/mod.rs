@@ -58,7 +58,7 @@ pub(crate) use command::Decoded;
 #[cfg(feature = "server")]
 pub use history::{HistorySize, WatchReader};
 #[cfg(feature = "server")]
-pub use lease::{LeaseOrigin, LeaseRecord, Leases};
+pub use lease::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
 #[cfg(feature = "server")]
 pub use snapshot::{
     RECORD_BYTES_MAX, RestoreError, SnapshotCounter, SnapshotLoader, SnapshotSummary,

@@ -7,8 +7,8 @@ use super::keyspace::Keyspace;
 use super::session::Sessions;
 use super::tree::{PREFETCHED_MAX, TreePath};
 use super::{
-    Action, Applied, EntryRef, FeatureLevel, Leases, Operation, Outcome, Rejection, Revision,
-    StoreLimits, View,
+    Action, Applied, EntryRef, FeatureLevel, LeaseSeed, Leases, Operation, Outcome, Rejection,
+    Revision, StoreLimits, View,
 };
 use bytes::Bytes;
 
@@ -88,6 +88,7 @@ impl Store {
     ) -> Applied {
         self.advance(index);
         let Decoded { session, body, body_bytes } = decoded;
+        let seed = || LeaseSeed { index, nonce: session.map_or(0, |tag| tag.session.nonce) };
         let live_bytes_max = self.limits.live_bytes_max;
         let (keyspace, level) = (&mut self.keyspace, &mut self.level);
         let is_action = matches!(body, Body::Action(_));
@@ -95,7 +96,7 @@ impl Store {
         let session = session.as_ref().filter(|_| !is_action || *level >= FeatureLevel::HISTORY);
         let mut execute = || match body {
             Body::Operation(it) => Applied::Reply(keyspace.execute(it, path, live_bytes_max)),
-            Body::Action(action) => execute_action(keyspace, level, index, action, live_bytes_max),
+            Body::Action(action) => execute_action(keyspace, level, seed(), action, live_bytes_max),
         };
         let Some(tag) = session else { return execute() };
         // The same bytes mean something else in the other version.
@@ -205,11 +206,11 @@ impl Store {
     }
 }
 
-/// Carries out the action at `index` of the log.
+/// Carries out an action.
 fn execute_action(
     keyspace: &mut Keyspace,
     level: &mut FeatureLevel,
-    index: u64,
+    seed: LeaseSeed,
     action: &Action,
     live_bytes_max: u64,
 ) -> Applied {
@@ -232,8 +233,8 @@ fn execute_action(
             Applied::Recorded
         }
         _ if *level < action.level() => Applied::Rejected(Rejection::LevelTooLow),
-        Action::Txn(txn) => keyspace.transact(index, txn, live_bytes_max),
-        Action::Grant(id, ttl) => keyspace.grant(index, *id, *ttl),
+        Action::Txn(txn) => keyspace.transact(seed, txn, live_bytes_max),
+        Action::Grant(id, ttl) => keyspace.grant(seed, *id, *ttl),
         Action::Revoke(id) => keyspace.revoke(*id),
         Action::Expire(grant) => keyspace.expire(*grant),
         Action::Compact(revision) => compact(keyspace, HistoryStart::at(*revision)),

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use kvstore::store::txn::TxnOperation;
 use kvstore::store::{
-    Applied, Fence, Grant, Keys, LeaseId, LeaseOrigin, LeaseRecord, Rejection, SessionTag,
-    SetLease, Store, Ttl,
+    Applied, Fence, Grant, Keys, LeaseId, LeaseOrigin, LeaseRecord, LeaseSeed, Rejection,
+    SessionTag, SetLease, Store, Ttl,
 };
 
 use crate::check::Broken;
@@ -165,7 +165,8 @@ impl StoreModel {
     }
 
     fn free_ids(&self) -> impl Iterator<Item = LeaseId> {
-        LeaseId::candidates(self.index).filter(|id| !self.leases.live.contains_key(id))
+        let seed = LeaseSeed { index: self.index, nonce: self.nonce };
+        seed.candidates().filter(|id| !self.leases.live.contains_key(id))
     }
 
     fn keys_on(&self, id: LeaseId) -> impl Iterator<Item = &Bytes> {

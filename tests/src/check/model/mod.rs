@@ -89,8 +89,9 @@ pub struct StoreModel {
     /// The place of the newest version of each key that exists.
     live: BTreeMap<Bytes, usize>,
     pub(crate) leases: ModelLeases,
-    /// The index of the present command.
+    /// The index of the present command, and the nonce of its session.
     index: u64,
+    nonce: u64,
     minute: Option<u32>,
     bounds: Bounds,
     /// The bounds after each command.
@@ -117,6 +118,7 @@ impl StoreModel {
         self.counts.commands += 1;
         self.index = index.0;
         let decoded = Decoded::from_bytes(command).expect("the store has decoded it");
+        self.nonce = decoded.session.map_or(0, |tag| tag.session.nonce);
         let (invariant, expected) = self.answer(&decoded, got);
         self.timeline.push((index, self.bounds));
         if got == expected {

@@ -1,6 +1,6 @@
 //! What grants, revokes and expiries do to the keys.
 
-use super::{Grant, LEASES_MAX, LeaseId, LeaseOrigin, LeaseRecord, SetLease, Ttl};
+use super::{Grant, LEASES_MAX, LeaseId, LeaseOrigin, LeaseRecord, LeaseSeed, SetLease, Ttl};
 use crate::store::action::{Applied, Rejection};
 use crate::store::keyspace::Keyspace;
 use crate::store::txn::TxnOperation;
@@ -8,26 +8,31 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Keyspace {
-    /// Makes a lease for the command at `index`. The revision stays.
-    pub(in crate::store) fn grant(&mut self, index: u64, id: Option<LeaseId>, ttl: Ttl) -> Applied {
+    /// Makes a lease. The revision stays.
+    pub(in crate::store) fn grant(
+        &mut self,
+        seed: LeaseSeed,
+        id: Option<LeaseId>,
+        ttl: Ttl,
+    ) -> Applied {
         if let Some(id) = id.filter(|id| self.leases().get(*id).is_some()) {
             return Applied::Rejected(Rejection::LeaseExists(id));
         }
         let has_room = self.leases().count() < LEASES_MAX;
-        let granted = has_room.then(|| self.add_lease(index, id, ttl, LeaseOrigin::Grant));
+        let granted = has_room.then(|| self.add_lease(seed, id, ttl, LeaseOrigin::Grant));
         granted.flatten().map_or(Applied::Rejected(Rejection::TooManyLeases), Applied::Granted)
     }
 
     /// Adds a lease under the wanted id, or the first free one.
     fn add_lease(
         &mut self,
-        index: u64,
+        seed: LeaseSeed,
         wanted: Option<LeaseId>,
         ttl: Ttl,
         origin: LeaseOrigin,
     ) -> Option<LeaseId> {
-        let leases = self.leases_mut();
-        let mut ids = wanted.into_iter().chain(LeaseId::candidates(index));
+        let (leases, index) = (self.leases_mut(), seed.index);
+        let mut ids = wanted.into_iter().chain(seed.candidates());
         ids.find(|&id| leases.insert(LeaseRecord { grant: Grant { index, id }, ttl, origin }))
     }
 
@@ -60,7 +65,7 @@ impl Keyspace {
         removed as u64
     }
 
-    /// Removes all leases with their keys, for a program that would keep these keys for ever.
+    /// Removes all leases with their keys, for the backup of a client without lease support.
     pub(in crate::store) fn remove_all_leases(&mut self) {
         for lease in self.leases().clone().granted_after(None) {
             self.remove_lease(lease.grant.id);
@@ -71,7 +76,7 @@ impl Keyspace {
     /// nothing has changed.
     pub(in crate::store) fn prepare_leases(
         &mut self,
-        index: u64,
+        seed: LeaseSeed,
         operations: &[TxnOperation],
     ) -> Result<BTreeMap<Ttl, LeaseId>, Rejection> {
         let mut ttls = BTreeSet::new();
@@ -81,7 +86,7 @@ impl Keyspace {
                 SetLease::Existing(id) if self.leases().get(id).is_none() => {
                     return Err(Rejection::NoSuchLease(id));
                 }
-                // The key may have expired, and would come back for ever.
+                // The key may have expired, and would be recreated without a lease.
                 SetLease::Keep if self.get(key).is_none() => return Err(Rejection::NoLeaseToKeep),
                 SetLease::New(ttl) => ttls.extend([ttl]),
                 SetLease::None | SetLease::Existing(_) | SetLease::Keep => {}
@@ -90,7 +95,7 @@ impl Keyspace {
         if self.leases().count() + ttls.len() as u64 > LEASES_MAX {
             return Err(Rejection::TooManyLeases);
         }
-        let add = |ttl| Some((ttl, self.add_lease(index, None, ttl, LeaseOrigin::Set)?));
+        let add = |ttl| Some((ttl, self.add_lease(seed, None, ttl, LeaseOrigin::Set)?));
         Ok(ttls.into_iter().filter_map(add).collect())
     }
 }

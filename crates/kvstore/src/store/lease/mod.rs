@@ -8,7 +8,7 @@ mod apply;
 mod table;
 
 #[cfg(feature = "server")]
-pub use self::table::{LeaseOrigin, LeaseRecord, Leases};
+pub use self::table::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -41,14 +41,24 @@ pub struct Leases {
     detached_from: Vec<LeaseId>,
 }
 
-impl LeaseId {
-    /// The ids that the command at a log index tries for a new lease. They lie far apart, so that a
-    /// mistyped one names no lease, and have 16 digits within the positive `int64` of etcd's API.
-    #[doc(hidden)]
-    pub fn candidates(index: u64) -> impl Iterator<Item = LeaseId> {
+/// What the id of a new lease follows from.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseSeed {
+    /// The log index of the command.
+    pub index: u64,
+    /// The random number of the command's session. Without it another cluster would have the same
+    /// ids, and so accept the fences of this one.
+    pub nonce: u64,
+}
+
+impl LeaseSeed {
+    /// The ids that are tried. They lie far apart, so that a mistyped one names no lease, and have
+    /// 16 digits within the positive `int64` of etcd's API.
+    pub fn candidates(self) -> impl Iterator<Item = LeaseId> {
         (0..).filter_map(move |attempt| {
             let mut digest = Digest::new();
-            digest.word(index);
+            digest.word(self.index);
+            digest.word(self.nonce);
             digest.word(attempt);
             LeaseId::new(digest.finish() >> 2 | 1 << 62)
         })

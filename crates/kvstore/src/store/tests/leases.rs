@@ -2,6 +2,7 @@
 
 use super::history::{put, tag, txn};
 use super::*;
+use crate::holder::LeaseValidity;
 use crate::lease_timers::{LeaseTimers, Renewal};
 use crate::store::txn::*;
 use std::time::Duration;
@@ -171,4 +172,14 @@ fn an_expiry_is_proposed_until_it_is_applied_and_no_keep_alive_is_answered_meanw
     log.act(None, &Action::Expire(again[0]));
     assert_eq!(timers.renew(log.store.leases(), id(7), now), Renewal::NoSuchLease);
     assert_eq!(timers.take_expired(log.store.leases()), []);
+}
+
+#[test]
+fn a_holder_allows_for_a_faster_leader_and_takes_no_answer_that_is_too_late() {
+    let second = Duration::from_secs(1);
+    let mut validity = LeaseValidity::new(ttl(100), Duration::ZERO);
+    validity.on_renewed(20 * second, 50 * second);
+    assert_eq!(validity.remaining(50 * second), 69 * second);
+    validity.on_renewed(110 * second, 119 * second);
+    assert_eq!(validity.remaining(119 * second), Duration::ZERO);
 }

@@ -7,16 +7,16 @@ use super::{
 use crate::store::action::{Applied, Rejection};
 use crate::store::fence::Fence;
 use crate::store::keyspace::Keyspace;
-use crate::store::lease::{LeaseId, SetLease, Ttl};
+use crate::store::lease::{LeaseId, LeaseSeed, SetLease, Ttl};
 use crate::store::reply::{EntryRef, KeyState, Outcome, Refusal, Revision};
 use crate::store::tree::TreePath;
 use std::collections::BTreeMap;
 
 impl Keyspace {
-    /// Carries out the transaction at `index` of the log, all of it or nothing.
+    /// Carries out a transaction, all of it or nothing.
     pub(in crate::store) fn transact(
         &mut self,
-        index: u64,
+        seed: LeaseSeed,
         txn: &Transaction,
         live_bytes_max: u64,
     ) -> Applied {
@@ -33,7 +33,7 @@ impl Keyspace {
         let live_bytes = self.live_bytes();
         // Near the limit it depends on what the transaction replaces and deletes, so it is tried.
         let undo = (live_bytes + set_bytes > live_bytes_max).then(|| self.clone());
-        let new_leases = match self.prepare_leases(index, operations) {
+        let new_leases = match self.prepare_leases(seed, operations) {
             Ok(new_leases) => new_leases,
             Err(rejection) => return Applied::Rejected(rejection),
         };
