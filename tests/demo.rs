@@ -266,6 +266,13 @@ impl AtTerminal {
     }
 }
 
+impl Drop for AtTerminal {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
 #[test]
 fn only_a_second_empty_line_ends_the_demo() {
     let mut demo = AtTerminal::start();
@@ -293,7 +300,8 @@ fn at_the_prompt_hints_name_what_works_there() {
         ("set a -h", "put -- before it: set a -- -h"),
         ("set a -- -h", "a set to -h"),
         ("kill leader", "here that is .kill"),
-        ("elect me", "to come: set KEY NAME --if-absent"),
+        ("ttl a", "then: lease show ID"),
+        ("lock x", "in another terminal: kvctl -e 127."),
         ("kvctl get a", "leave that word out: get KEY"),
         ("set a @daily", "printf %s @daily | kvctl -e 127."),
         ("help set", "  set leader me --if-absent"),

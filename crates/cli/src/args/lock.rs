@@ -13,7 +13,7 @@ use super::values;
 #[command(after_help = "\
 Examples:
   kvctl lock locks/deploy -- ./deploy.sh
-  kvctl lock locks/deploy --try -- sh -c 'make && make install'
+  kvctl lock locks/deploy --try -- sh -ec 'make; make install'
   kvctl lock locks/deploy --wait 10s -- ./deploy.sh
   kvctl lock locks/deploy               prints KEY:TOKEN, and holds it until Ctrl-C
 

@@ -70,7 +70,8 @@ fn examples(text: &str) -> Vec<Vec<String>> {
         let (before, command) = line.split_once("kvctl ")?;
         let is_first = before.trim().is_empty() || before.ends_with("| ") || before.ends_with("<(");
         let command = command.split("  ").next().filter(|_| is_first)?;
-        let ends = [" | ", " > ", " || ", " && ", ")"];
+        let command = if command.contains('(') { command } else { command.split(')').next()? };
+        let ends = [" | ", " > ", " || ", " && "];
         let command = ends.iter().fold(command, |line, end| line.split(end).next().unwrap_or(line));
         let named = command.replace("HOST:PORT", "h:1").replace(" N", " 1");
         let named = named.replace("5f2c...:17", "00000000000000ff2a:17");

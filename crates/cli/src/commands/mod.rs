@@ -123,10 +123,12 @@ async fn run(
             context.print(&context.invocation().typed(&help::explain(&args.topic)?))
         }
         Command::Version => context.print(&version()),
+        Command::Lock(_) | Command::Elect(_) => {
+            Err(Failure::usage("lock and elect need a process of their own")
+                .verbatim(format!("in another terminal: {}", line.outside().typed().join(" "))))
+        }
         Command::Serve(_)
         | Command::Wal(_)
-        | Command::Lock(_)
-        | Command::Elect(_)
         | Command::Recover(_)
         | Command::Demo(_)
         | Command::Shell

@@ -49,6 +49,11 @@ impl TypedCommand {
         }
     }
 
+    /// The same command for a command line.
+    pub(super) fn outside(&self) -> TypedCommand {
+        TypedCommand { program: self.program_outside.clone(), ..self.clone() }
+    }
+
     /// The same command with these fences as options.
     pub(super) fn with_fences(&self, fences: &[Fence]) -> TypedCommand {
         let mut line = self.clone();
