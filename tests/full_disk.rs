@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use verify::cluster::{Cluster, Run, Settings, eventually};
@@ -50,11 +50,12 @@ fn value(number: usize) -> Vec<u8> {
     vec![digit; VALUE_BYTES]
 }
 
-/// Writes keys until every server says that its disk is full, and says how many were acknowledged.
-/// A refused one must not have happened.
+/// Writes keys until a majority says that its disks are full, and says how many were acknowledged.
+/// The other disk may never fill then. A refused write must not have happened.
 fn fill_with_keys(cluster: &Cluster, prefix: &str) -> (usize, Run) {
-    let mut number = 0;
+    let (mut number, start) = (0, Instant::now());
     loop {
+        assert!(start.elapsed() < 2 * LIMIT, "the disks are not full after {number} keys");
         let key = format!("{prefix}{number:04}");
         let run = cluster.kvctl_with_input(&["set", &key, "-"], &value(number));
         if run.code == Some(0) {
@@ -66,7 +67,7 @@ fn fill_with_keys(cluster: &Cluster, prefix: &str) -> (usize, Run) {
         cluster.kvctl(&["get", &key]).expect_code(4);
         let told = cluster.kvctl(&["status"]).expect_code(0);
         let told = format!("{}{}", told.stdout, told.stderr);
-        if told.matches("no space").count() >= cluster.servers().len() {
+        if told.matches("no space").count() > cluster.servers().len() / 2 {
             return (number, run);
         }
     }
