@@ -36,7 +36,8 @@ pub(super) async fn run(
     // A script that ends in `exec kvctl lock` leaves its children to this process.
     let inherited = descendants(&[]);
     let (mut supervisor, socket) = start(context, lock, args, &fences).map_err(|error| {
-        Failure::new(Exit::OfCommand(126), format!("the command was not started: {error}"))
+        let text = format!("cannot start the {}: {error}", supervisor::NAME);
+        not_started(Failure::new(Exit::OfCommand(126), text))
     })?;
     let end = instruct(socket, lock, args.ttl, signals).await;
     while end.is_none() && signal_descendants(SIGKILL, &inherited) > 0 {
@@ -67,11 +68,14 @@ pub(super) async fn run(
             Err(child::cannot_run(&program, &io::Error::from_raw_os_error(errno))
                 .field("started", false))
         }
-        CommandEnd::LostBeforeStart => {
-            Err(lost(lock).detail("the command was not started").field("started", false))
-        }
+        CommandEnd::LostBeforeStart => Err(not_started(lost(lock))),
         CommandEnd::Lost => Err(lost(lock).detail("the command was ended")),
     }
+}
+
+/// The same failure, saying that it came before the command.
+pub(super) fn not_started(failure: Failure) -> Failure {
+    failure.detail("the command was not started").field("started", false)
 }
 
 /// The failure of a lock that is lost, or about to be.

@@ -62,7 +62,7 @@ fn contend(
     }
     let not_started = |failure: Failure| match args.command.is_empty() {
         true => failure,
-        false => failure.detail("the command was not started").field("started", false),
+        false => command::not_started(failure),
     };
     let mut signals = signals::listen().map_err(not_started)?;
     let outer = inherited_fences().map_err(not_started)?;
