@@ -231,15 +231,15 @@ fn a_status_report_arrives_as_it_was_sent() {
 #[test]
 fn the_limits_in_the_document_are_the_ones_enforced() {
     for limit in [
-        format!("| frame in a handshake | {} bytes |", frame::HANDSHAKE_FRAME_BYTES_MAX),
-        format!("| frame afterwards | {} bytes |", FRAME_BYTES_MAX),
+        format!("| frame during the handshake | {} bytes |", frame::HANDSHAKE_FRAME_BYTES_MAX),
+        format!("| frame after the handshake | {} bytes |", FRAME_BYTES_MAX),
         format!("| server id | {} bytes |", handshake::NODE_ID_BYTES_MAX),
         format!("| address | {} bytes |", handshake::ADDRESS_BYTES_MAX),
         format!("| key in a get | {KEY_BYTES_MAX} bytes |"),
         format!("| cluster name | {} bytes |", handshake::CLUSTER_NAME_BYTES_MAX),
-        format!("| text of a refused connection | {} bytes |", handshake::REFUSAL_TEXT_BYTES_MAX),
-        format!("| chunk of a scan | {} bytes |", SCAN_CHUNK_BYTES_MAX),
-        format!("| state in a part of a snapshot | {} bytes |", SNAPSHOT_PART_BYTES_MAX),
+        format!("| text in a refused message | {} bytes |", handshake::REFUSAL_TEXT_BYTES_MAX),
+        format!("| scan chunk | {} bytes |", SCAN_CHUNK_BYTES_MAX),
+        format!("| state in a snapshot part | {} bytes |", SNAPSHOT_PART_BYTES_MAX),
     ] {
         assert!(DOCUMENT.contains(&limit), "the document does not say: {limit}");
     }
