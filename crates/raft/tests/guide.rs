@@ -15,11 +15,11 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| format!("{}: {error}", path.display()))
 }
 
-/// The rows of every table whose last column says what a rule is held by.
+/// The rows of every table whose last column lists the tests of a rule.
 fn rules(guide: &str) -> Vec<Vec<&str>> {
     let is_row = |line: &&str| line.starts_with("| ") && line.matches('|').count() == 4;
     let rows = guide.lines().filter(is_row).map(|line| line.trim_matches('|').split('|').collect());
-    rows.filter(|row: &Vec<&str>| !row.iter().any(|cell| cell.trim() == "held by")).collect()
+    rows.filter(|row: &Vec<&str>| !row.iter().any(|cell| cell.trim() == "tested by")).collect()
 }
 
 /// What stands between backticks.
