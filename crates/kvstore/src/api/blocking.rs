@@ -67,5 +67,5 @@ fn shared_runtime() -> Result<Handle, Error> {
 }
 
 fn cannot_wait(error: io::Error) -> Error {
-    Error::unexpected(format!("the client cannot have a thread or a runtime of its own: {error}"))
+    Error::unexpected(format!("cannot start the client's thread or runtime: {error}"))
 }

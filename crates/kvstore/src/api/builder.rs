@@ -132,7 +132,8 @@ impl ClientBuilder {
 
 /// Checks an address; the error says where the text comes from.
 fn address(origin: &str, text: &str) -> Result<String, Error> {
-    parse_address(text).map_err(|why| Error::usage(format!("{origin} \"{text}\" is wrong: {why}")))
+    parse_address(text)
+        .map_err(|why| Error::usage(format!("{origin} \"{text}\" is invalid: {why}")))
 }
 
 impl From<ConfigError> for Error {

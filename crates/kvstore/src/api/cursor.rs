@@ -72,7 +72,7 @@ impl FromStr for Cursor {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Cursor, Error> {
-        let problem = "this is no cursor, or not all of one; copy it as the last page gave it";
+        let problem = "invalid or incomplete cursor; copy it exactly from the previous page";
         Cursor::decode(text).ok_or_else(|| Error::usage(problem))
     }
 }

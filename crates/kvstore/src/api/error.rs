@@ -164,7 +164,7 @@ impl Error {
     pub(super) fn condition_failed(found: Option<Revision>) -> Error {
         let now = match found {
             Some(revision) => format!("the key was last changed at revision {revision}"),
-            None => "there is no such key".to_owned(),
+            None => "the key does not exist".to_owned(),
         };
         let text = format!("the condition does not hold: {now}");
         let mut error = Error::new(ErrorKind::ConditionFailed, text);
@@ -190,26 +190,26 @@ impl Error {
     pub(super) fn lock_not_taken(self) -> Error {
         match self.nothing_happened() {
             true => self,
-            false => Error::new(ErrorKind::TimedOut, format!("the lock was not taken: {self}")),
+            false => Error::new(ErrorKind::TimedOut, format!("the lock was not acquired: {self}")),
         }
     }
 
     pub(super) fn wrong_answer() -> Error {
-        Error::unexpected("the server's answer does not fit the request")
+        Error::unexpected("the response does not match the request")
     }
 
     pub(super) fn wrong_answer_to_write() -> Error {
-        Error::new(ErrorKind::Unknown, "the server's answer does not fit the write")
+        Error::new(ErrorKind::Unknown, "the response does not match the write")
     }
 
     /// The same cause has kept the results of a transaction from being read.
     pub(super) fn after_txn(mut self, revision: Revision) -> Error {
         let data = &mut self.data;
         let results = match data.kind {
-            ErrorKind::Compacted => "its reads are compacted".to_owned(),
-            _ => format!("its reads could not be fetched: {}", data.text),
+            ErrorKind::Compacted => "its results were compacted".to_owned(),
+            _ => format!("its results could not be fetched: {}", data.text),
         };
-        data.text = format!("the transaction is done at revision {revision}; {results}");
+        data.text = format!("the transaction committed at revision {revision}; {results}");
         (data.is_after_txn, data.retryable) = (true, Retryable::No);
         self
     }
@@ -315,7 +315,7 @@ impl From<ClientError> for Error {
                 format!("outcome unknown: sent to {}, {why}", sent_to.join(", "))
             }
             ClientError::StoreRefused(Refusal::SequenceReused { .. }) => {
-                "the request id was used before, for another write".to_owned()
+                "the request ID was already used for a different write".to_owned()
             }
             other => other.to_string(),
         };

@@ -112,9 +112,7 @@ impl Watch {
     async fn run(self) -> Result<Watcher, Error> {
         self.filter.keys.validate(&CommandLimits::default()).map_err(Error::invalid)?;
         if self.initial && self.since.is_some() {
-            return Err(Error::usage(
-                "a watch begins with the present keys or at a revision, not both",
-            ));
+            return Err(Error::usage("a watch cannot have both initial keys and a start revision"));
         }
         let now = self.page(None, Consistency::Linearizable, self.timeout).await?.next.revision;
         self.client.inner.discover_members().await;

@@ -36,7 +36,9 @@ impl WriteCondition {
             WriteCondition::Absent => Ok(Condition::Absent),
             WriteCondition::Revision(revision) => Ok(Condition::ModRevision(revision.0)),
             WriteCondition::Value(value) => Ok(Condition::Value(value)),
-            WriteCondition::Several => Err(Error::usage("a write can have one condition")),
+            WriteCondition::Several => {
+                Err(Error::usage("a write accepts only one condition; use a transaction"))
+            }
         }
     }
 }
@@ -323,6 +325,8 @@ fn refused(reply: Reply) -> Error {
         Outcome::ConditionFailed { found } => {
             Error::condition_failed(found.map(|found| found.mod_revision))
         }
-        other => Error::new(ErrorKind::Unknown, format!("the answer does not fit: {other:?}")),
+        other => {
+            Error::new(ErrorKind::Unknown, format!("unexpected response to a write: {other:?}"))
+        }
     }
 }

@@ -107,7 +107,7 @@ fn is_streamed(request: &Request) -> bool {
 
 /// Without a tokio runtime nothing can be sent.
 pub(super) fn check_runtime() -> Result<(), ClientError> {
-    let text = "a call must run inside a tokio runtime; without one: kvstore::blocking";
+    let text = "a call must run inside a tokio runtime; use kvstore::blocking without one";
     Handle::try_current().map(drop).map_err(|_| ClientError::Invalid(text.to_owned()))
 }
 
@@ -253,7 +253,7 @@ impl<'a> Call<'a> {
                 }
             };
             if asked.is_some() {
-                report!(DEBUG, why = %self.attempts().why, "a call is tried again");
+                report!(DEBUG, why = %self.attempts().why, "retrying the request");
             }
             let retry_limit = self.inner.retry_limit;
             let reach = self.inner.pool.reach(self.server_choice(), avoid, retry_limit).await;
@@ -343,7 +343,7 @@ impl<'a> Call<'a> {
         }
         let begun = self.inner.sessions.begin(pooled.connection.welcome.commit);
         let begun = begun.map_err(|error| {
-            ClientError::Invalid(format!("no random number for a session: {error}"))
+            ClientError::Invalid(format!("cannot generate a random session ID: {error}"))
         })?;
         let Some(open) = begun else { return Ok(None) };
         let tag = open.tag();
@@ -396,7 +396,7 @@ impl<'a> Call<'a> {
             Ok(frame) => match Response::decode(&frame) {
                 Ok(response) => self.classify(pooled, response),
                 Err(error) => {
-                    let why = format!("the server sent garbage: {error}");
+                    let why = format!("the server sent a malformed response: {error}");
                     pooled.connection.close(&why, u64::MAX);
                     self.unanswered(pooled, why)
                 }

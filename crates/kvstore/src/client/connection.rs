@@ -153,7 +153,7 @@ async fn shake_hands(address: &str, expected: &Expected) -> Result<Handshaken, C
     let hello = Hello { versions: VersionRange::OURS, role: Role::Client(claim) };
     let mut out = BytesMut::new();
     frame::encode(&mut out, 0, &hello, HANDSHAKE_FRAME_BYTES_MAX)
-        .map_err(|error| ConnectError::Wrong(format!("cannot introduce myself: {error}")))?;
+        .map_err(|error| ConnectError::Wrong(format!("cannot encode the handshake: {error}")))?;
     stream.write_all(&out).await.map_err(|error| io_error(&error))?;
 
     let mut input = BytesMut::new();
@@ -163,7 +163,7 @@ async fn shake_hands(address: &str, expected: &Expected) -> Result<Handshaken, C
             break frame;
         }
         match stream.read_buf(&mut input).await {
-            Ok(0) => return Err(ConnectError::Io("connection closed in the handshake".into())),
+            Ok(0) => return Err(ConnectError::Io("connection closed during the handshake".into())),
             Ok(_) => {}
             Err(error) => return Err(io_error(&error)),
         }
@@ -184,7 +184,7 @@ impl Expected {
             return Err(ConnectError::Wrong(text));
         }
         if self.cluster.as_ref().is_some_and(|name| *name != welcome.cluster) {
-            let text = format!("is a server of another cluster, \"{}\"", welcome.cluster);
+            let text = format!("belongs to another cluster, \"{}\"", welcome.cluster);
             return Err(ConnectError::Wrong(text));
         }
         let is_other = |id: &[u8; 16]| welcome.cluster_id.is_some_and(|found| found != *id);
@@ -192,9 +192,9 @@ impl Expected {
             // A client does not go over to it by itself. The new cluster may lack writes that this
             // client was told are done, and its program may go by revisions that mean others there.
             let text = format!(
-                "is a server of another cluster than this program began with, though it is called \
-                 \"{}\" too: the old one was recovered or made anew, and writes that were done may \
-                 be missing; restart this program to use the new one",
+                "belongs to another cluster that is also named \"{}\": the original cluster was \
+                 recovered or recreated, and acknowledged writes may be missing; restart this \
+                 program to use the new one",
                 welcome.cluster
             );
             return Err(ConnectError::Wrong(text));
@@ -212,7 +212,7 @@ fn io_error(error: &io::Error) -> ConnectError {
 }
 
 fn not_ours(error: &dyn std::error::Error) -> ConnectError {
-    ConnectError::Wrong(format!("does not answer like a kvctl server: {error}"))
+    ConnectError::Wrong(format!("is not a kvctl server: {error}"))
 }
 
 impl RequestQueue {
@@ -304,7 +304,7 @@ impl Connection {
         if let Some(task) = task {
             task.wake();
         }
-        report!(DEBUG, server = %self.welcome.node, %why, "the connection has ended");
+        report!(DEBUG, server = %self.welcome.node, %why, "connection closed");
         self.space_freed.notify_waiters();
         for (_, Waiting { starts_at, answer, .. }) in waiting {
             let sent = if starts_at < written { Sent::Maybe } else { Sent::No };
@@ -321,7 +321,7 @@ pub(super) enum SendError {
     #[error("{0}")]
     Closed(Arc<str>),
     /// Too much waits to be sent already; the connection's `space_freed` tells when to try again.
-    #[error("too many requests wait to be sent")]
+    #[error("the send queue is full")]
     QueueFull,
     /// The request does not fit into a frame.
     #[error(transparent)]
@@ -349,7 +349,7 @@ impl Future for PendingAnswer {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let received = std::task::ready!(Pin::new(&mut self.receiver).poll(context));
         self.done = Done::Yes;
-        let gone = || NoAnswer { sent: Sent::Maybe, why: "the connection's task has ended".into() };
+        let gone = || NoAnswer { sent: Sent::Maybe, why: "the connection task has stopped".into() };
         Poll::Ready(received.unwrap_or_else(|_| Err(gone())))
     }
 }

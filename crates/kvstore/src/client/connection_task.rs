@@ -123,7 +123,7 @@ impl ConnectionTask {
         while !self.writing.is_empty() {
             match Pin::new(&mut self.stream).poll_write(context, &self.writing) {
                 Poll::Pending => return Ok(Unsent::Nothing),
-                Poll::Ready(Ok(0)) => return Err("the connection takes no more".into()),
+                Poll::Ready(Ok(0)) => return Err("cannot send: connection closed".into()),
                 Poll::Ready(Ok(bytes)) => {
                     self.writing.advance(bytes);
                     self.written += bytes as u64;
@@ -142,17 +142,17 @@ impl ConnectionTask {
         frame::make_room(&mut self.input);
         match pin!(self.stream.read_buf(&mut self.input)).poll(context) {
             Poll::Pending => return Ok(Heard::Nothing),
-            Poll::Ready(Ok(0)) => return Err("connection lost before the answer".into()),
+            Poll::Ready(Ok(0)) => return Err("connection lost before the response".into()),
             Poll::Ready(Ok(_)) => {}
             Poll::Ready(Err(error)) => {
-                return Err(format!("connection lost before the answer: {error}"));
+                return Err(format!("connection lost before the response: {error}"));
             }
         }
         loop {
             match frame::decode(&mut self.input, ANSWER_BYTES_MAX) {
                 Ok(Some(frame)) => self.answers.push(frame),
                 Ok(None) => return Ok(Heard::Something),
-                Err(error) => return Err(format!("the server sent garbage: {error}")),
+                Err(error) => return Err(format!("the server sent a malformed response: {error}")),
             }
         }
     }
@@ -199,7 +199,10 @@ impl ConnectionTask {
                 silence.in_a_row += 1;
                 if silence.in_a_row == MISSED_KEEPALIVES_MAX {
                     let silent_for = KEEPALIVE_INTERVAL * MISSED_KEEPALIVES_MAX;
-                    return Err(format!("no sign of life for {} ms", silent_for.as_millis()));
+                    return Err(format!(
+                        "the server was unresponsive for {} ms",
+                        silent_for.as_millis()
+                    ));
                 }
                 let question =
                     request::Status { timeout_ms: KEEPALIVE_INTERVAL.as_millis() as u32 };
@@ -263,6 +266,6 @@ impl Future for ConnectionTask {
 impl Drop for ConnectionTask {
     /// A runtime that ends takes its tasks with it; no call may go on waiting for this one.
     fn drop(&mut self) {
-        self.connection.close("the client's runtime has ended", self.written);
+        self.connection.close("the client's runtime has shut down", self.written);
     }
 }

@@ -232,7 +232,9 @@ async fn ask_until_answered(
         return match Response::decode(&frame) {
             Ok(Response::Error(error)) => Err(ServerCondition::Refused(error.text)),
             Ok(response) => Ok(response),
-            Err(error) => Err(ServerCondition::Unanswered(format!("sent garbage: {error}"))),
+            Err(error) => {
+                Err(ServerCondition::Unanswered(format!("sent a malformed response: {error}")))
+            }
         };
     }
     Err(lost)
@@ -240,5 +242,8 @@ async fn ask_until_answered(
 
 /// A server answered another question than the one that was asked.
 pub(super) fn unexpected(response: Response) -> ServerCondition {
-    ServerCondition::Unanswered(format!("gave an answer of kind {:#04x}", response.kind().0))
+    ServerCondition::Unanswered(format!(
+        "sent an unexpected response of kind {:#04x}",
+        response.kind().0
+    ))
 }

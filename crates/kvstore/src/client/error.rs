@@ -43,7 +43,7 @@ pub enum ClientError {
         servers: Vec<ServerReport>,
     },
     /// Servers were reached, and would not talk to this client. Nothing was sent.
-    #[error("no server that can be reached accepts this client{}", list(.servers))]
+    #[error("every reachable server rejected the connection{}", list(.servers))]
     Unwelcome {
         /// What is known of every server.
         servers: Vec<ServerReport>,
@@ -51,7 +51,7 @@ pub enum ClientError {
     /// A write was sent, and may or may not have happened, or happen later. It can be repeated
     /// under its name, and is then applied once altogether.
     #[error(
-        "outcome unknown: {}{why}; repeated as request {request} it cannot be applied twice",
+        "outcome unknown: {}{why}; retry with request ID {request} to apply it at most once",
         sent(.sent_to)
     )]
     Unknown {
@@ -64,7 +64,7 @@ pub enum ClientError {
     },
     /// A change of the cluster was sent, and may or may not have happened, or happen later. The
     /// members tell; asking again without looking is not safe.
-    #[error("outcome unknown: {}{why}; look at the members before asking again", sent(.sent_to))]
+    #[error("outcome unknown: {}{why}; check the member list before retrying", sent(.sent_to))]
     InDoubt {
         /// The servers that may have seen it.
         sent_to: Vec<String>,
@@ -72,7 +72,7 @@ pub enum ClientError {
         why: String,
     },
     /// A read was sent and not answered in time. Reads change nothing.
-    #[error("no answer from {server} within {} ms: {why}", .timeout.as_millis())]
+    #[error("no response from {server} within {} ms: {why}", .timeout.as_millis())]
     ReadTimeout {
         /// The server that was asked last.
         server: String,
@@ -193,24 +193,24 @@ fn no_leader(servers: &[ServerReport], needed: u32) -> String {
     let roles: Vec<ServerRole> = servers.iter().filter_map(role).collect();
     let reachable = roles.len();
     if roles.contains(&ServerRole::Leader) {
-        return format!("the leader was not reached in the time given{}", list(servers));
+        return format!("the leader was not reached before the timeout{}", list(servers));
     }
     // One that does not take part in the cluster is no help in electing a leader.
     let joining = match roles.iter().filter(|role| **role == ServerRole::Joining).count() {
         0 => String::new(),
-        joining => format!(" ({joining} of them without a part in the cluster)"),
+        joining => format!(" ({joining} of them waiting to join the cluster)"),
     };
     let of = servers.len();
     let list = list(servers);
     if reachable > 0 && roles.iter().all(|role| *role == ServerRole::Joining) {
         return format!(
-            "no leader: none of the {reachable} servers that answered, of {of}, takes part in a \
-             cluster yet; their status says what they wait for{list}"
+            "no leader: {reachable} of {of} servers reachable, but none has joined a cluster yet; \
+             run `kvctl status` to see what they are waiting for{list}"
         );
     }
     let wanting = match reachable < needed as usize {
         true => format!("{needed} needed"),
-        false => "but none of them was elected".to_owned(),
+        false => "but none was elected".to_owned(),
     };
     format!("no leader: {reachable} of {of} servers reachable{joining}, {wanting}{list}")
 }

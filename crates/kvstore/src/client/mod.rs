@@ -239,7 +239,7 @@ impl Inner {
 
     fn find(&self, endpoint: &Endpoint) -> Result<server_pool::ServerIndex, ServerCondition> {
         let found = self.pool.find_or_add(endpoint);
-        found.ok_or_else(|| ServerCondition::Failed("too many servers are known".to_owned()))
+        found.ok_or_else(|| ServerCondition::Failed("too many known servers".to_owned()))
     }
 }
 

@@ -39,7 +39,7 @@ pub enum Redirect {
 /// A timeout that a call can have.
 pub(super) fn check_timeout(timeout: Duration) -> Result<Duration, ClientError> {
     match timeout.is_zero() {
-        true => Err(ClientError::Invalid("a timeout must be longer than nothing".to_owned())),
+        true => Err(ClientError::Invalid("the timeout must be greater than zero".to_owned())),
         false => Ok(timeout),
     }
 }

@@ -40,7 +40,7 @@ impl Call<'_> {
             answer = answer.as_mut() => Ok(answer),
             leader = self.another_leader(pooled, asked) => {
                 self.inner.pool.note_leader(leader);
-                Err(self.unanswered(pooled, "another server leads by now".to_owned()))
+                Err(self.unanswered(pooled, "another server has become the leader".to_owned()))
             }
         }
     }

@@ -218,7 +218,7 @@ impl Call<'_> {
                 Retry::Stop(CallResult::Answered(response))
             }
             (_, other) => {
-                let why = format!("the server gave an answer of kind {:#04x}", other.kind().0);
+                let why = format!("unexpected response of kind {:#04x}", other.kind().0);
                 pooled.connection.close(&why, u64::MAX);
                 self.unanswered(pooled, why)
             }
@@ -369,7 +369,7 @@ impl Call<'_> {
         let timeout = self.timeout;
         let in_flight = attempts.in_flight.take();
         if let Some(server) = &in_flight {
-            attempts.why = format!("no answer within {} ms", timeout.as_millis());
+            attempts.why = format!("no response within {} ms", timeout.as_millis());
             attempts.note_unanswered(server.clone());
         }
         if let CallKind::Write(..) | CallKind::Admin(_) = self.kind {

@@ -17,7 +17,7 @@ impl Client {
         match timeout(patience - diagnosis_time, reserving).await {
             Ok(Some(reserved)) => reserved,
             Err(_) if is_window_full => {
-                let text = "as many writes are under way as a client may have";
+                let text = "too many writes in flight; wait for some to complete";
                 Err(ClientError::Invalid(text.to_owned()))
             }
             Ok(None) | Err(_) => {
@@ -45,7 +45,7 @@ impl Client {
                     space_freed.await;
                 }
                 Err(error) => {
-                    let text = format!("no random number for a session: {error}");
+                    let text = format!("cannot generate a random session ID: {error}");
                     return Some(Err(ClientError::Invalid(text)));
                 }
             }

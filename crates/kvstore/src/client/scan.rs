@@ -224,7 +224,7 @@ impl Client {
                 Ok(Err(_)) if Instant::now() + AGAIN_AFTER < deadline => sleep(AGAIN_AFTER).await,
                 Ok(Err(error)) => return Err(error.into()),
                 Err(_) => {
-                    let why = "the rest of the scan did not come".to_owned();
+                    let why = "the scan did not complete".to_owned();
                     return Err(ClientError::ReadTimeout { server, timeout: limit, why }.into());
                 }
             }
@@ -298,9 +298,9 @@ impl ScanStream {
                 Ok((end, entries))
             }
             Ok(Response::Error(error)) => Err(failed(error.text)),
-            Ok(_) => Err(failed("the server gave an answer that is no part of the scan".into())),
+            Ok(_) => Err(failed("unexpected response during the scan".into())),
             Err(Interrupted::Lost(why)) => Err(failed(why)),
-            Err(Interrupted::TimedOut) => Err(failed("the rest of the scan did not come".into())),
+            Err(Interrupted::TimedOut) => Err(failed("the scan did not complete".into())),
         }
     }
 }
@@ -369,12 +369,12 @@ impl StreamLink {
             loop {
                 let decoded = frame::decode(input, ANSWER_BYTES_MAX);
                 let garbage = |error: &dyn std::error::Error| {
-                    Interrupted::Lost(format!("the server sent garbage: {error}"))
+                    Interrupted::Lost(format!("the server sent a malformed response: {error}"))
                 };
                 if let Some(frame) = decoded.map_err(|error| garbage(&error))? {
                     return Response::decode(&frame).map_err(|error| garbage(&error));
                 }
-                let lost = "connection lost before the answer";
+                let lost = "connection lost before the response";
                 match stream.read_buf(input).await {
                     Ok(0) => return Err(Interrupted::Lost(lost.into())),
                     Ok(_) => {}

@@ -329,7 +329,7 @@ impl ServerPool {
         if !is_known {
             let _leader = state.servers.get(index).map(|it| it.endpoint.to_string());
             drop(state);
-            report!(INFO, leader = _leader, "a server leads");
+            report!(INFO, leader = _leader, "found the leader");
         }
     }
 
@@ -470,7 +470,7 @@ impl Drop for Attempt {
             return;
         }
         if let Some(pool) = self.pool.upgrade() {
-            let error = ConnectError::Io("the client's runtime has ended".to_owned());
+            let error = ConnectError::Io("the client's runtime has shut down".to_owned());
             pool.state().failed(self.index, self.runtime, error);
             pool.changed.notify_waiters();
         }

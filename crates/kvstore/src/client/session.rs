@@ -30,7 +30,7 @@ impl RequestId {
 
 /// A text that names no request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("\"{0}\" names no request; a name is what an unknown outcome shows, such as 5f2c...:17")]
+#[error("\"{0}\" is not a request ID; expected SESSION:SEQUENCE, such as 5f2c...:17")]
 pub struct RequestIdError(String);
 
 /// Hexadecimal digits of the random part of a session, which has a fixed width; the start follows.

@@ -92,10 +92,10 @@ impl SnapshotStream {
                 Ok(None)
             }
             Ok(Response::Error(error)) => Err(self.failed(error.text)),
-            Ok(_) => Err(self.failed("the server gave an answer that does not follow".into())),
+            Ok(_) => Err(self.failed("unexpected response during the snapshot".into())),
             Err(Interrupted::Lost(why)) => Err(self.failed(why)),
             Err(Interrupted::TimedOut) => {
-                Err(self.failed("the rest of the snapshot did not come".into()))
+                Err(self.failed("the snapshot transfer did not complete".into()))
             }
         }
     }

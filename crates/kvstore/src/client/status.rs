@@ -89,7 +89,7 @@ impl ClusterStatus {
                 };
                 self.servers.iter().find(is_it).map(report_of).unwrap_or_else(|| {
                     let (id, address) = (Some(member.id.clone()), member.address.clone());
-                    let condition = ServerCondition::Failed("was not asked".to_owned());
+                    let condition = ServerCondition::Failed("was not contacted".to_owned());
                     ServerReport { endpoint: Endpoint { id, address }, condition }
                 })
             })

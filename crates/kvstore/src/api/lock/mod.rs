@@ -191,7 +191,7 @@ impl Lock {
             }
             Ok(_) => Error::wrong_answer(),
             Err(error) if error.kind() == ErrorKind::LeaseLost && lease.check().is_err() => {
-                Error::new(ErrorKind::TimedOut, "the lock was not taken within its TTL")
+                Error::new(ErrorKind::TimedOut, "the lock was not acquired within its TTL")
             }
             Err(error) => error.lock_not_taken(),
         };
@@ -252,8 +252,8 @@ impl Lock {
             QueuePosition::BlockedBy(key) => {
                 let (key, name) = (Words(key), Words(&self.name));
                 let text = format!(
-                    "the key `{key}` has no lease, and would hold `{name}` for ever; delete it, or \
-                     take a name below which there is no data, such as `locks/{name}`"
+                    "the key `{key}` has no lease and would hold `{name}` forever; delete it, or \
+                     use a name that is not a prefix of other keys, such as `locks/{name}`"
                 );
                 Err(Error::new(ErrorKind::Refused, text))
             }
@@ -304,7 +304,7 @@ impl IntoFuture for Lock {
     type IntoFuture = Pending<LockGuard>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let given_up = || Error::unexpected("a wait without a limit has ended");
+        let given_up = || Error::unexpected("the wait for the lock ended unexpectedly");
         Box::pin(async move { self.acquire_until(pending()).await?.ok_or_else(given_up) })
     }
 }

@@ -213,7 +213,7 @@ async fn a_refused_handshake_ends_the_call_before_its_deadline() {
         written = client.set("a", "1") => assert_eq!(
             written.unwrap_err().to_string(),
             format!(
-                "no server that can be reached accepts this client\n  s1 {}  \
+                "every reachable server rejected the connection\n  s1 {}  \
                  refused: this server speaks versions 2..3, the client 1..1",
                 s1.address
             )
@@ -236,7 +236,7 @@ async fn something_else_at_the_address_is_called_what_it_is() {
     tokio::select! {
         read = client.get("a") => {
             let text = read.unwrap_err().to_string();
-            assert!(text.contains("does not answer like a kvctl server: a frame of"), "{text}");
+            assert!(text.contains("is not a kvctl server: a frame of"), "{text}");
         }
         () = script => {}
     }
@@ -263,7 +263,7 @@ async fn another_server_or_cluster_at_the_address_is_not_talked_to() {
         read = client.get("a") => {
             let text = read.unwrap_err().to_string();
             assert!(text.contains("is server s2, not s1; check the addresses"), "{text}");
-            assert!(text.contains("is a server of another cluster, \"demo\""), "{text}");
+            assert!(text.contains("belongs to another cluster, \"demo\""), "{text}");
         }
         _ = script => {}
     }
@@ -400,7 +400,7 @@ async fn servers_without_a_part_in_a_cluster_are_no_lost_majority() {
     tokio::select! {
         written = client.set("a", "1") => {
             let error = written.unwrap_err().to_string();
-            let text = "no leader: none of the 1 servers that answered, of 1, takes part";
+            let text = "no leader: 1 of 1 servers reachable, but none has joined a cluster yet";
             assert!(error.starts_with(text), "{error}");
         }
         _ = script => {}

@@ -232,7 +232,7 @@ async fn the_members_are_counted_and_not_the_servers_that_were_given() {
         _ = script => panic!("the client has left"),
     };
     let text = error.to_string();
-    let head = "no leader: 2 of 3 servers reachable, but none of them was elected\n";
+    let head = "no leader: 2 of 3 servers reachable, but none was elected\n";
     assert!(text.starts_with(head), "{text}");
     assert!(!text.contains("s4"), "{text}");
     assert_eq!(client.why_no_leader(), ["s1: its disk is slow", "s2: its disk is slow"]);

@@ -41,7 +41,7 @@ async fn a_write_whose_answer_is_lost_is_unknown_and_can_be_repeated_by_its_name
     let ClientError::Unknown { request, sent_to, why } = &error else { panic!("{error:?}") };
     assert_eq!((request.session, request.sequence), (sent.session, sent.sequence));
     assert_eq!(sent_to, &["s1"]);
-    assert_eq!(why, "no answer within 300 ms");
+    assert_eq!(why, "no response within 300 ms");
 
     let name: RequestId = request.to_string().parse().unwrap();
     let another = super::client(&[&s1], PATIENCE);
@@ -72,8 +72,8 @@ async fn a_write_that_is_not_answered_in_time_is_unknown() {
     assert_eq!(
         error.to_string(),
         format!(
-            "outcome unknown: sent to s1, no answer within 300 ms; \
-             repeated as request {request} it cannot be applied twice"
+            "outcome unknown: sent to s1, no response within 300 ms; \
+             retry with request ID {request} to apply it at most once"
         )
     );
 }
@@ -153,7 +153,7 @@ fn a_leader_that_was_found_too_late_is_not_called_missing() {
         ClientError::NoLeader { servers: vec![ServerReport { endpoint, condition }], needed: 2 };
     assert_eq!(
         error.to_string(),
-        "the leader was not reached in the time given\n  127.0.0.1:1  ok, leader, term 9"
+        "the leader was not reached before the timeout\n  127.0.0.1:1  ok, leader, term 9"
     );
 }
 

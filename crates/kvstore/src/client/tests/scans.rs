@@ -99,7 +99,7 @@ async fn a_scan_that_breaks_off_is_an_error_and_not_a_short_answer() {
         let mut stream = client.scan(Scan::prefix("")).await.unwrap();
         assert_eq!(stream.next().await, Ok(Some(entry("a"))));
         let error = stream.next().await.unwrap_err();
-        assert!(error.to_string().contains("connection lost before the answer"), "{error}");
+        assert!(error.to_string().contains("connection lost before the response"), "{error}");
         assert_eq!(stream.next().await, Ok(None), "there is nothing behind an error");
     };
     tokio::join!(story, script);

@@ -116,7 +116,7 @@ async fn a_repeated_request_of_an_expired_session_stays_unknown() {
         error.to_string(),
         "outcome unknown: the session has expired: sessions that started at or below 90 are gone"
             .to_owned()
-            + &format!("; repeated as request {request} it cannot be applied twice")
+            + &format!("; retry with request ID {request} to apply it at most once")
     );
 }
 
@@ -222,7 +222,7 @@ fn a_request_id_prints_and_parses() {
         "5f2c00000000000c1a:1a",
     ] {
         let error = wrong.parse::<RequestId>().unwrap_err().to_string();
-        assert!(error.contains("names no request"), "{error}");
+        assert!(error.contains("is not a request ID"), "{error}");
     }
 }
 
