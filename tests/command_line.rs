@@ -309,7 +309,7 @@ fn words_of_other_stores_work_or_say_what_is_meant() {
         (&["set", "/b", "v", "NX"], "--if-absent"),
         (&["set", "/b", "v", "ex", "10"], "--ttl"),
         (&["show", "--prefix", "/b"], "kvctl show PREFIX"),
-        (&[], "Every command explains itself"),
+        (&[], "kvctl help COMMAND"),
     ] {
         let told = cluster.kvctl(arguments).expect_code(2).stderr;
         assert!(told.contains(expected), "{arguments:?}: {told}");

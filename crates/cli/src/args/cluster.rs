@@ -16,12 +16,12 @@ use crate::completion;
 Examples:
   kvctl member list
   kvctl member add s5 127.0.0.1:10004
-  kvctl member replace s3               s3 lost its disk and was started with an empty one
+  kvctl member replace s3               # after restarting s3 with an empty data directory
   kvctl member replace s3 s6 127.0.0.1:10005
   kvctl member remove s4
 
-A new server is started first: kvctl serve --id s5 --join HOST:PORT --addr HOST:PORT. It waits until
-it is named here. More: kvctl help membership."
+Start a new server first, with `kvctl serve --id s5 --join HOST:PORT --addr HOST:PORT`. It waits
+until you add it with `member add` or `member replace`. See `kvctl help membership`."
 )]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
@@ -31,16 +31,16 @@ pub(crate) struct MemberArgs {
 /// What is done to the members.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
-    /// Show who belongs to the cluster, and who waits to be taken in
+    /// List the members and the servers that are waiting to join
     #[command(after_help = "Examples:\n  kvctl member list\n  kvctl member list -o json")]
     List,
-    /// Take a server into the cluster
+    /// Add a server to the cluster
     Add(AddArgs),
-    /// Let a learner vote, once it has caught up
+    /// Promote a learner to a voter once it has caught up
     Promote(PromoteArgs),
-    /// Take a server out of the cluster
+    /// Remove a server from the cluster
     Remove(RemoveArgs),
-    /// Let a new server take the place of an old one, in one change
+    /// Replace a member with a new server in a single membership change
     Replace(ReplaceArgs),
 }
 
@@ -51,18 +51,19 @@ Examples:
   kvctl member add s5
   kvctl member add s5 127.0.0.1:10004 --learner
 
-The server must be running and waiting: kvctl serve --id s5 --join HOST:PORT --addr HOST:PORT. This
-waits for it until --timeout, then until it has caught up and votes, for as long as it gets on: only
-when nothing has moved for --timeout does it end with 124. The cluster goes on promoting the server
-in any case.")]
+Start the server first, with `kvctl serve --id s5 --join HOST:PORT --addr HOST:PORT`.
+
+This command waits up to --timeout for the server to appear. It then waits until the server has
+caught up and become a voter. It exits with code 124 only if the server makes no progress for the
+duration of --timeout. Even then, the cluster continues to promote the server.")]
 pub(crate) struct AddArgs {
-    /// The server
+    /// Server ID
     #[arg(value_name = "ID")]
     pub(crate) id: String,
-    /// Where the other servers reach it [default: where it says]
+    /// Address at which peers reach the new server [default: the address it advertises]
     #[arg(value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) address: Option<String>,
-    /// It receives the log and does not vote, until it is promoted
+    /// Add the server as a learner, which replicates the log but does not vote until promoted
     #[arg(long)]
     pub(crate) learner: bool,
 }
@@ -72,9 +73,9 @@ pub(crate) struct AddArgs {
 #[command(after_help = "\
 Examples:
   kvctl member promote s5
-  kvctl member promote s5 --timeout 1m  wait longer for a server that does not get on")]
+  kvctl member promote s5 --timeout 1m  # wait longer for a stalled learner")]
 pub(crate) struct PromoteArgs {
-    /// The learner
+    /// Server ID of the learner
     #[arg(value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
     pub(crate) id: String,
 }
@@ -86,11 +87,13 @@ Examples:
   kvctl member remove s4
   kvctl member remove s4 --yes
 
-The leader can be removed too: another server leads then. This asks first if the cluster could not
-lose one more server afterwards; a script says --yes. Stop the server when it is removed; to bring
-it back later, start it with an empty directory and add it.")]
+If you remove the leader, another server takes over. If the remaining cluster could not tolerate
+a server failure, the command prompts for confirmation; use --yes in scripts.
+
+Stop the server after removing it. To add it again later, start it with an empty data directory
+and run `kvctl member add`.")]
 pub(crate) struct RemoveArgs {
-    /// The server
+    /// Server ID
     #[arg(value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
     pub(crate) id: String,
 }
@@ -99,20 +102,20 @@ pub(crate) struct RemoveArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  kvctl member replace s3               s3 lost its disk and was started with an empty one
-  kvctl member replace s3 s6            by s6, which waits to be taken in
+  kvctl member replace s3               # after restarting s3 with an empty data directory
+  kvctl member replace s3 s6            # replace s3 with s6, which is waiting to join
   kvctl member replace s3 s6 127.0.0.1:10005
 
-The new server catches up first. It begins to vote in the very change in which the old one goes, so
-the cluster is never smaller than it was.")]
+The new server catches up first. A single membership change then makes it a voter and removes the
+old server, so the number of voters never drops.")]
 pub(crate) struct ReplaceArgs {
-    /// The server that goes
+    /// ID of the server to remove
     #[arg(value_name = "OLD", add = ArgValueCompleter::new(completion::servers))]
     pub(crate) old: String,
-    /// The server that comes [default: the same, with a new disk]
+    /// ID of the server to add [default: OLD, restarted with an empty data directory]
     #[arg(value_name = "NEW")]
     pub(crate) new: Option<String>,
-    /// Where the other servers reach it [default: where it says]
+    /// Address at which peers reach the new server [default: the address it advertises]
     #[arg(value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) address: Option<String>,
 }
@@ -126,7 +129,7 @@ pub(crate) struct ReplaceArgs {
     after_help = "\
 Examples:
   kvctl leader show
-  kvctl leader transfer                 to whichever server holds most of the log
+  kvctl leader transfer                 # to the server with the most up-to-date log
   kvctl leader transfer s2"
 )]
 pub(crate) struct LeaderArgs {
@@ -137,15 +140,15 @@ pub(crate) struct LeaderArgs {
 /// What is done about the leader.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaderCommand {
-    /// Show who leads
+    /// Show the current leader
     #[command(after_help = "\
 Examples:
   kvctl leader show
   kvctl leader show -o json
 
-Without a leader this ends with 7.")]
+Exits with code 7 if there is no leader.")]
     Show,
-    /// Hand leadership to another server
+    /// Transfer leadership to another server
     Transfer(TransferArgs),
 }
 
@@ -156,10 +159,10 @@ Examples:
   kvctl leader transfer
   kvctl leader transfer s2
 
-Writes wait until the new leader is there, a few milliseconds. If it does not take over within an
-election timeout, the old one leads on and this ends with 6.")]
+Writes pause briefly during the transfer. If the target does not take over within an election
+timeout, the current leader stays in place and the command exits with code 6.")]
 pub(crate) struct TransferArgs {
-    /// The server that is to lead [default: whichever holds most of the log]
+    /// ID of the new leader [default: the server with the most up-to-date log]
     #[arg(value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
     pub(crate) id: Option<String>,
 }

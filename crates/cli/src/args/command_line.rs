@@ -238,18 +238,20 @@ impl<'c> CommandLine<'c> {
     pub(super) fn tip_on_unknown(&self) -> Option<String> {
         let at = self.unknown.filter(|_| self.works_on_keys() && !self.runs_a_program())?;
         if self.path == ["show"] && self.words.get(at).is_some_and(|(_, it)| it == "--prefix") {
-            return Some("a prefix stands by itself: kvctl show PREFIX".to_owned());
+            return Some("give the prefix as an argument: kvctl show PREFIX".to_owned());
         }
-        Some(format!("if it is data, put -- before it{}", self.with_operand(at)))
+        Some(format!("to use it as a key or value, put -- before it{}", self.with_operand(at)))
     }
 
     /// What to say if more words follow a key than its value.
     pub(super) fn tip_on_surplus(&self) -> Option<String> {
         if self.runs_a_program() {
-            return Some("name one key; a command to run stands behind --".to_owned());
+            return Some("specify one key, and put the command to run after --".to_owned());
         }
         if self.path == ["txn"] {
-            return Some("name one file, or write: kvctl txn --text 'set a 1; set b 2'".to_owned());
+            return Some(
+                "specify one file, or use: kvctl txn --text 'set a 1; set b 2'".to_owned(),
+            );
         }
         let operands = self.operands();
         let [_, value, surplus @ ..] = &operands[..] else { return None };
@@ -270,7 +272,7 @@ impl<'c> CommandLine<'c> {
             true => Some(quoted(&whole)),
             false => self.words.get(at).map(|(_, word)| quoted(word)),
         });
-        Some(format!("a value of several words is quoted: {}", as_command(line)))
+        Some(format!("quote a value that contains spaces: {}", as_command(line)))
     }
 
     /// What to say if the line lacks something: a word that was taken for options may have been it.
@@ -279,7 +281,7 @@ impl<'c> CommandLine<'c> {
         let is_short = |word: &OsStr| is_dashed(word) && !word.as_bytes().starts_with(b"--");
         let mut words = self.words.iter().enumerate().skip(key);
         let (at, _) = words.find(|(_, (role, word))| *role == Role::Option && is_short(word))?;
-        Some(format!("a value that begins with - stands behind --{}", self.with_operand(at)))
+        Some(format!("put -- before a value that starts with -{}", self.with_operand(at)))
     }
 
     /// The words in an order in which the parser takes data for data.
@@ -291,8 +293,8 @@ impl<'c> CommandLine<'c> {
             return Err(self.ambiguous(at, doubt));
         }
         if self.names_host_by_h() {
-            let text = "`-h` asks for help, and a word follows that is no command; servers are \
-                        named with -e HOST:PORT\n\nFor help: kvctl --help\n";
+            let text = "`-h` means --help and does not take a host; to select a server, use \
+                        -e HOST:PORT\n\nFor help: kvctl --help\n";
             return Err(Error::raw(ErrorKind::UnknownArgument, text).with_cmd(self.command));
         }
         if !self.asks_for_help {
@@ -377,21 +379,25 @@ impl<'c> CommandLine<'c> {
         let option = before.and_then(OsStr::to_str).unwrap_or_default();
         let behind = || format!("put -- before it{}", self.with_operand(at));
         let text = match doubt {
-            Doubt::Help => format!("`{shown}` behind a key may be data; if it is, {}", behind()),
+            Doubt::Help => {
+                format!("`{shown}` after a key is ambiguous; to use it as a value, {}", behind())
+            }
             Doubt::Unknown => match other_stores::option(&self.path, &shown) {
-                Some(hint) => format!("`{shown}` is no option; {hint}"),
+                Some(hint) => format!("unknown option `{shown}`; {hint}"),
                 None if self.runs_a_program() => {
-                    format!("`{shown}` is no option; a command to run stands behind --")
+                    format!("unknown option `{shown}`; put the command to run after --")
                 }
-                None => format!("`{shown}` is no option; if it is data, {}", behind()),
+                None => {
+                    format!("unknown option `{shown}`; to use it as a key or value, {}", behind())
+                }
             },
             Doubt::HelpAsValue if option.starts_with("--") && option != "--range" => {
                 format!(
-                    "{option} wants a value; if `{shown}` is it, write {option}={}",
+                    "{option} requires a value; to use `{shown}` as the value, write {option}={}",
                     quoted(word)
                 )
             }
-            Doubt::HelpAsValue => format!("`{shown}` stands where a value is expected"),
+            Doubt::HelpAsValue => format!("expected a value, but found the option `{shown}`"),
         };
         let help = format!(
             "{text}\n\nFor the options of this command: kvctl help {}\n",

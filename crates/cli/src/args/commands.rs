@@ -19,25 +19,26 @@ use crate::completion;
 #[command(after_help = "\
 Examples:
   kvctl get ana
-  kvctl get ana --stale                 answered by any server, perhaps from the past
-  kvctl get ana --rev 17                as it was at revision 17
+  kvctl get ana --stale                 # read from any server; may be stale
+  kvctl get ana --rev 17                # the value at revision 17
   kvctl get --prefix app/ --keys-only
-  kvctl get --range a b --limit 10      from a, up to but without b
+  kvctl get --range a b --limit 10      # from a (inclusive) to b (exclusive)
   kvctl get --prefix app/ --count
-  kvctl get logo -o value > logo.png    exactly the value: without -o a new line follows
+  kvctl get logo -o value > logo.png    # the raw value, without a trailing newline
 
-A read is linearizable unless --stale is given: it sees every write that was acknowledged before
-the read began. A key that does not exist ends with 4, a compacted revision with 13.
+Reads are linearizable unless --stale is given: a read sees every write that was acknowledged
+before the read began. Exits with code 4 if the key does not exist, or code 13 if the revision
+has been compacted.
 
-If there are more keys than --limit allows, stderr names a cursor, and get --cursor reads the next
-page through any server. All pages are of the revision of the first, until that is compacted.
-In a script:
+Pagination: if more keys match than --limit allows, a cursor is printed on stderr. Pass it to
+`get --cursor` to read the next page from any server. All pages are read at the revision of the
+first page, so a cursor works until that revision is compacted. To read all pages in a script:
   page=$(kvctl get --prefix app/ --limit 100 -o json) || exit
   while jq -c '.entries[]' <<<\"$page\"; cursor=$(jq -er .cursor <<<\"$page\"); do
     page=$(kvctl get --cursor \"$cursor\" -o json) || exit
   done")]
 pub(crate) struct GetArgs {
-    /// The key
+    /// Key to read
     #[arg(
         value_parser = values::raw(),
         add = ArgValueCompleter::new(completion::keys),
@@ -45,31 +46,31 @@ pub(crate) struct GetArgs {
         conflicts_with_all = ["prefix", "range", "limit", "keys_only", "count", "reverse"]
     )]
     pub(crate) key: Option<Bytes>,
-    /// All keys that begin with this
+    /// Select all keys with this prefix
     #[arg(long, value_parser = values::raw(), conflicts_with = "range")]
     pub(crate) prefix: Option<Bytes>,
-    /// All keys from FROM up to TO, without TO
+    /// Select all keys from FROM (inclusive) to TO (exclusive)
     #[arg(long, num_args = 2, value_names = ["FROM", "TO"], value_parser = values::raw())]
     pub(crate) range: Option<Vec<Bytes>>,
-    /// At most so many keys
+    /// Return at most N keys
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
-    /// Keys without their values
+    /// Print keys without their values
     #[arg(long)]
     pub(crate) keys_only: bool,
-    /// Only how many there are
+    /// Print only the number of keys
     #[arg(long, conflicts_with_all = ["keys_only", "limit", "reverse"])]
     pub(crate) count: bool,
-    /// From the last key to the first
+    /// Return keys in descending order
     #[arg(long)]
     pub(crate) reverse: bool,
     /// When
     #[command(flatten)]
     pub(crate) at: RevisionArgs,
-    /// The next page of an earlier get with --limit
+    /// Read the next page, using the cursor from an earlier get with --limit
     #[arg(long, conflicts_with_all = ["key", "prefix", "range", "count", "reverse", "rev"])]
     pub(crate) cursor: Option<Cursor>,
-    /// Take the answer of any server as it is, even if it is behind
+    /// Read the local state of any server; the result may be stale
     #[arg(long)]
     pub(crate) stale: bool,
 }
@@ -80,42 +81,43 @@ pub(crate) struct GetArgs {
 Examples:
   kvctl set d 8
   kvctl set motto 'easy to understand'
-  kvctl set logo @logo.png              the content of a file
-  date | kvctl set now -                standard input
-  printf %s @daily | kvctl set job -    a value that begins with @
-  kvctl set t -- --verbose              a value that looks like an option
-  kvctl get a -o value | kvctl set b -  an exact copy: plain get adds a new line
+  kvctl set logo @logo.png              # read the value from a file
+  date | kvctl set now -                # read the value from standard input
+  printf %s @daily | kvctl set job -    # a value that starts with @
+  kvctl set t -- --verbose              # a value that looks like an option
+  kvctl get a -o value | kvctl set b -  # an exact copy (plain get appends a newline)
   kvctl set leader me --if-absent
-  kvctl set session/ana 1 --ttl 30s     a key that expires
-  kvctl set d 9 --if-rev 17             only if d was last changed at revision 17
+  kvctl set session/ana 1 --ttl 30s     # a key that expires
+  kvctl set d 9 --if-rev 17             # only if d was last modified at revision 17
 
-A condition that does not hold ends with 5 and nothing is written. A write whose outcome is unknown
-ends with 8 and names its request: repeat it with --request, it cannot be applied twice.")]
+If a condition is not met, nothing is written and the command exits with code 5. If the outcome
+of the write is unknown, the command prints a request ID and exits with code 8. Retry with
+--request and that ID; the write is applied at most once.")]
 pub(crate) struct SetArgs {
-    /// The key
+    /// Key to write
     #[arg(value_parser = values::raw(), add = ArgValueCompleter::new(completion::keys))]
     pub(crate) key: Bytes,
-    /// The value; - reads it from standard input, @FILE from a file
+    /// Value to store; - reads it from standard input, and @FILE reads it from a file
     #[arg(
         value_parser = values::value_source(),
         allow_negative_numbers = true,
         value_name = "VALUE|-|@FILE"
     )]
     pub(crate) value: ValueSource,
-    /// Only if the key does not exist
+    /// Write only if the key does not exist
     #[arg(long, group = "condition")]
     pub(crate) if_absent: bool,
-    /// Only if the key was last changed at this revision
+    /// Apply only if the key was last modified at this revision
     #[arg(long, group = "condition", value_name = "N")]
     pub(crate) if_rev: Option<u64>,
-    /// Only if this is the value now
+    /// Apply only if the key currently has this value
     #[arg(long, group = "condition", value_name = "VALUE", value_parser = values::raw())]
     pub(crate) if_value: Option<Bytes>,
     #[command(flatten)]
     pub(crate) expiry: ExpiryArgs,
     #[command(flatten)]
     pub(crate) fences: FenceArgs,
-    /// Repeat the request of this id, as an error named it
+    /// Retry a write whose outcome is unknown, using the request ID from its error message
     #[arg(long, value_name = "ID")]
     pub(crate) request: Option<RequestId>,
 }
@@ -129,10 +131,10 @@ Examples:
   kvctl del leader --if-value me
   kvctl del --prefix app/ --yes
 
-Deleting a key that does not exist ends with 4. Deleting a prefix asks first on a terminal, and ends
-with 0 even if there was nothing to delete.")]
+Exits with code 4 if the key does not exist. With --prefix, the command prompts for confirmation
+on a terminal, and exits with code 0 even if no keys match.")]
 pub(crate) struct DelArgs {
-    /// The key
+    /// Key to delete
     #[arg(
         value_parser = values::raw(),
         add = ArgValueCompleter::new(completion::keys),
@@ -140,19 +142,19 @@ pub(crate) struct DelArgs {
         conflicts_with = "prefix"
     )]
     pub(crate) key: Option<Bytes>,
-    /// All keys that begin with this
+    /// Select all keys with this prefix
     #[arg(long, value_parser = values::raw(), conflicts_with = "if_rev")]
     pub(crate) prefix: Option<Bytes>,
-    /// Only if the key was last changed at this revision
+    /// Apply only if the key was last modified at this revision
     #[arg(long, value_name = "N")]
     pub(crate) if_rev: Option<u64>,
-    /// Only if this is the value now
+    /// Apply only if the key currently has this value
     #[arg(long, value_name = "VALUE", value_parser = values::raw())]
     #[arg(conflicts_with_all = ["prefix", "if_rev"])]
     pub(crate) if_value: Option<Bytes>,
     #[command(flatten)]
     pub(crate) fences: FenceArgs,
-    /// Repeat the request of this id, as an error named it
+    /// Retry a write whose outcome is unknown, using the request ID from its error message
     #[arg(long, value_name = "ID")]
     pub(crate) request: Option<RequestId>,
 }
@@ -161,15 +163,15 @@ pub(crate) struct DelArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
-  kvctl cas d 8 9                       d becomes 9 if it is 8, else this ends with 5")]
+  kvctl cas d 8 9                       # set d to 9 if it is 8; otherwise exit with code 5")]
 pub(crate) struct CasArgs {
-    /// The key
+    /// Key to update
     #[arg(value_parser = values::raw(), add = ArgValueCompleter::new(completion::keys))]
     pub(crate) key: Bytes,
-    /// The value that it must have
+    /// Expected current value
     #[arg(value_parser = values::raw(), allow_negative_numbers = true)]
     pub(crate) old: Bytes,
-    /// The value that it gets; - reads it from standard input, @FILE from a file
+    /// New value; - reads it from standard input, and @FILE reads it from a file
     #[arg(
         value_parser = values::value_source(),
         allow_negative_numbers = true,
@@ -180,7 +182,7 @@ pub(crate) struct CasArgs {
     pub(crate) expiry: ExpiryArgs,
     #[command(flatten)]
     pub(crate) fences: FenceArgs,
-    /// Repeat the request of this id, as an error named it
+    /// Retry a write whose outcome is unknown, using the request ID from its error message
     #[arg(long, value_name = "ID")]
     pub(crate) request: Option<RequestId>,
 }
@@ -189,15 +191,15 @@ pub(crate) struct CasArgs {
 #[derive(Args, Debug)]
 #[command(after_help = include_str!("../help/txn.txt"))]
 pub(crate) struct TxnArgs {
-    /// The transaction, as text or JSON; - or nothing is standard input
+    /// File with the transaction as text or JSON, or - for standard input (the default)
     #[arg(value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// The transaction itself, in the place of a file
+    /// Give the transaction inline instead of in a file
     #[arg(long, conflicts_with = "file")]
     pub(crate) text: Option<String>,
     #[command(flatten)]
     pub(crate) fences: FenceArgs,
-    /// Repeat the request of this id, as an error named it
+    /// Retry a write whose outcome is unknown, using the request ID from its error message
     #[arg(long, value_name = "ID")]
     pub(crate) request: Option<RequestId>,
 }
@@ -211,7 +213,7 @@ Examples:
   kvctl show app/ --rev 17
   kvctl show -o jsonl > keys.jsonl")]
 pub(crate) struct ShowArgs {
-    /// Only keys that begin with this
+    /// Include only keys with this prefix
     #[arg(value_parser = values::raw(), add = ArgValueCompleter::new(completion::keys))]
     pub(crate) prefix: Option<Bytes>,
     /// When
@@ -225,17 +227,17 @@ pub(crate) struct ShowArgs {
 Examples:
   kvctl log s1
   kvctl log s1 --from 100 --limit 10
-  kvctl -e 127.0.0.1:10001 log          the server at that address
+  kvctl -e 127.0.0.1:10001 log          # the log of the server at this address
 
-Without an id it is the first server that can be reached.")]
+Without an ID, the command shows the log of the first reachable server.")]
 pub(crate) struct LogArgs {
-    /// The server
+    /// Server ID
     #[arg(value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
     pub(crate) id: Option<String>,
-    /// The first index to show
+    /// First log index to show
     #[arg(long, value_name = "INDEX", default_value_t = 1)]
     pub(crate) from: u64,
-    /// At most so many entries [default: all]
+    /// Show at most N entries [default: all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
 }
@@ -245,25 +247,26 @@ pub(crate) struct LogArgs {
 #[command(after_help = "\
 Examples:
   kvctl serve --id s1 --config examples/cluster.toml
-  kvctl serve --id s1                   a cluster of one on 127.0.0.1:10000, without any file
+  kvctl serve --id s1                   # no configuration file: one server on 127.0.0.1:10000
   kvctl serve --id s5 --join 127.0.0.1:10000 --addr 127.0.0.1:10004
 
-With --join, a server with an empty directory waits to be taken into a cluster that exists, by kvctl
-member add or replace; one that belongs to it already just starts, so the line can stay as it is.
+With --join, a server with an empty data directory waits to be added to an existing cluster by
+`kvctl member add` or `kvctl member replace`. A server that is already a member starts normally,
+so you can leave --join in its command line.
 
-The server prints its events on stderr: as text on a terminal, else as one JSON object a line.
-For their meaning: kvctl help events. If an error ends the server, that comes last: as text like
-that of any command, or with -o json as JSON.
-Ctrl-C or SIGTERM ends it in good order; a second one ends it at once. In the background or under
-systemd: kvctl help service.")]
+The server logs events to stderr: as text on a terminal, otherwise as one JSON object per line.
+See `kvctl help events`. A fatal error is printed last, as text, or as JSON with `-o json`.
+
+Ctrl-C or SIGTERM shuts the server down gracefully; a second signal stops it immediately. To run
+it in the background or under systemd, see `kvctl help service`.")]
 pub(crate) struct ServeArgs {
-    /// Which server of the configuration this is
+    /// ID of this server in the configuration
     #[arg(long, value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
     pub(crate) id: String,
-    /// Where its data lives [default: node.data of the configuration]
+    /// Data directory [default: node.data in the configuration]
     #[arg(long, value_name = "DIR", env = "KVCTL_DATA", hide_env_values = true)]
     pub(crate) data: Option<PathBuf>,
-    /// Servers of the cluster to join, comma-separated or repeated
+    /// Addresses of an existing cluster to join, comma-separated or repeated
     #[arg(
         long,
         value_delimiter = ',',
@@ -271,16 +274,17 @@ pub(crate) struct ServeArgs {
         value_parser = values::listed_address
     )]
     pub(crate) join: Vec<String>,
-    /// Where others reach it [default: what the configuration says of this server]
+    /// Address to advertise, with --join [default: this server's address in the configuration]
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address, requires = "join")]
     pub(crate) addr: Option<String>,
-    /// Where to listen, if not there, such as 0.0.0.0:10000 behind a published port
+    /// Address to listen on if it differs from the advertised address, such as 0.0.0.0:10000 behind
+    /// a published container port
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) listen: Option<String>,
-    /// Listen beyond this machine although nothing is encrypted and nobody is authenticated
+    /// Allow listening on a non-loopback address, although there is no TLS or authentication
     #[arg(long)]
     pub(crate) insecure: bool,
-    /// End as soon as the process of this id, which must be the parent, ends
+    /// Exit when the process with this PID exits; it must be the parent process
     #[arg(long, value_name = "PID", hide = true)]
     pub(crate) exit_with: Option<u32>,
 }
@@ -293,10 +297,10 @@ Examples:
   kvctl demo --nodes 5
   printf 'set ana 4\\nget ana\\n' | kvctl demo
 
-The servers are real processes; their data lives in a temporary directory. At the prompt every
-command of the shell works, and .help lists what can be done to the servers.")]
+Each server runs as a separate process and stores its data in a temporary directory. The prompt
+accepts every `kvctl shell` command. Type `.help` to list the commands that control the servers.")]
 pub(crate) struct DemoArgs {
-    /// How many servers
+    /// Number of servers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub(crate) nodes: u8,
 }
@@ -317,9 +321,9 @@ pub(crate) enum BenchOperation {
 pub(crate) enum BenchTarget {
     /// The leader
     Leader,
-    /// A server that does not lead
+    /// A follower
     Follower,
-    /// Whichever the client chooses
+    /// Any server, chosen by the client
     Any,
 }
 
@@ -330,45 +334,47 @@ Examples:
   kvctl bench put --clients 64 --duration 10s
   kvctl bench get --clients 256 --connections 4 --to follower
   kvctl bench put --rate 5000 -o json
-  kvctl bench mixed --clean             and delete the keys afterwards
+  kvctl bench mixed --clean             # delete the keys afterwards
 
-Without --rate each client sends its next request when the last one is answered (closed loop). With
---rate requests start at that pace whatever the answers do (open loop), and a latency counts from
-the moment at which the request was due. The keys lie under bench/ and stay, unless --clean is
-given; the last line on stderr is the command that deletes them.")]
+Without --rate, each client sends its next request when it receives a response (closed loop).
+With --rate, requests are sent at a fixed rate (open loop), and latency is measured from the time
+at which each request was scheduled.
+
+The benchmark writes keys under the prefix bench/ and leaves them there unless --clean is given.
+The last line on stderr is the command that deletes them.")]
 pub(crate) struct BenchArgs {
-    /// What to do
+    /// Workload to run
     #[arg(value_name = "OPERATION", value_enum)]
     pub(crate) operation: BenchOperation,
-    /// How many clients
+    /// Number of concurrent clients
     #[arg(long, value_name = "N", default_value_t = 64,
           value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) clients: u32,
-    /// How many connections they share [default: one for each client, 64 at most]
+    /// Number of connections shared by the clients [default: one per client, at most 64]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) connections: Option<u32>,
-    /// How many requests each client keeps in flight
+    /// Number of requests that each client keeps in flight
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) pipeline: u32,
-    /// Bytes of each value
+    /// Size of each value in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 100,
           value_parser = clap::value_parser!(u32).range(0..=1_048_576))]
     pub(crate) value_size: u32,
-    /// How many different keys
+    /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 100_000,
           value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) keys: u64,
-    /// For how long requests are started
+    /// How long to send requests
     #[arg(long, default_value = "10s", value_parser = values::duration)]
     pub(crate) duration: Duration,
-    /// Start so many requests a second, whatever the answers do
+    /// Send N requests per second without waiting for responses
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     pub(crate) rate: Option<u64>,
-    /// Where to send
+    /// Server to send requests to
     #[arg(long, value_name = "WHERE", value_enum, default_value = "any")]
     pub(crate) to: BenchTarget,
-    /// Delete the keys at the end
+    /// Delete the benchmark's keys afterwards
     #[arg(long)]
     pub(crate) clean: bool,
 }
@@ -382,7 +388,7 @@ Examples:
   kvctl help wal verify
   kvctl help exit-codes")]
 pub(crate) struct HelpArgs {
-    /// A command or a topic; `topics` lists the topics
+    /// Command or topic name; `topics` lists the topics
     #[arg(value_name = "COMMAND|TOPIC", add = ArgValueCompleter::new(completion::topics))]
     pub(crate) topic: Vec<String>,
 }
@@ -394,9 +400,9 @@ Examples:
   source <(kvctl completions bash)
   kvctl completions fish > ~/.config/fish/completions/kvctl.fish
 
-The script asks kvctl itself, so it completes keys and server ids as well.")]
+The script calls kvctl, so it also completes keys and server IDs.")]
 pub(crate) struct CompletionsArgs {
-    /// bash, zsh, fish, elvish or powershell
+    /// Shell to generate the script for
     #[arg(value_name = "SHELL", value_parser = ["bash", "zsh", "fish", "elvish", "powershell"])]
     pub(crate) shell: String,
 }

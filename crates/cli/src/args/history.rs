@@ -15,7 +15,7 @@ use crate::failure::Failure;
 /// The revision that a read is about.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct RevisionArgs {
-    /// Read the keys as they were at this revision; 0 is the present
+    /// Read at this revision; 0 means the current revision
     #[arg(long, value_name = "N")]
     rev: Option<u64>,
 }
@@ -35,7 +35,7 @@ impl RevisionArgs {
 /// One key, a prefix or a range.
 #[derive(Args, Debug)]
 pub(crate) struct KeysArgs {
-    /// The key
+    /// Key to select
     #[arg(
         value_parser = values::raw(),
         add = ArgValueCompleter::new(completion::keys),
@@ -43,10 +43,10 @@ pub(crate) struct KeysArgs {
         conflicts_with_all = ["prefix", "range"]
     )]
     pub(crate) key: Option<Bytes>,
-    /// All keys that begin with this
+    /// Select all keys with this prefix
     #[arg(long, value_parser = values::raw(), conflicts_with = "range")]
     pub(crate) prefix: Option<Bytes>,
-    /// All keys from FROM up to TO, without TO
+    /// Select all keys from FROM (inclusive) to TO (exclusive)
     #[arg(long, num_args = 2, value_names = ["FROM", "TO"], value_parser = values::raw())]
     pub(crate) range: Option<Vec<Bytes>>,
 }
@@ -57,7 +57,7 @@ impl KeysArgs {
             (Some(key), _, _) => Keys::from(key),
             (_, Some(prefix), _) => Keys::prefix(prefix),
             (_, _, Some([from, to])) => Keys::range(from..to),
-            _ => return Err(Failure::usage("name a key, --prefix or --range")),
+            _ => return Err(Failure::usage("specify a key, --prefix or --range")),
         };
         keys.validate(&CommandLimits::default()).map_err(|why| Failure::usage(why.to_string()))?;
         Ok(keys)
@@ -70,25 +70,25 @@ impl KeysArgs {
 pub(crate) struct WatchArgs {
     #[command(flatten)]
     pub(crate) keys: KeysArgs,
-    /// Begin with the changes of this revision; 0 is now
+    /// Start at this revision (inclusive); 0 means new changes only
     #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "initial")]
     pub(crate) rev: u64,
-    /// Begin with the present keys, as puts
+    /// Print the existing keys as put events first
     #[arg(long)]
     pub(crate) initial: bool,
-    /// With the value before each change
+    /// Include the previous value in each event
     #[arg(long, alias = "prev-kv")]
     pub(crate) prev: bool,
-    /// Only changes of this type; --initial still gives all keys
+    /// Report only events of this type; --initial still prints all keys
     #[arg(long, value_name = "TYPE", value_enum)]
     pub(crate) only: Option<EventType>,
-    /// While nothing happens, print every two seconds up to which revision all was seen
+    /// While idle, print the revision that the watch has reached every two seconds
     #[arg(long, alias = "progress-notify")]
     pub(crate) progress: bool,
-    /// End after so many events, be it within a revision
+    /// Exit after N events, even in the middle of a revision
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
-    /// A command to run for each event
+    /// Command to run for each event
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }
@@ -106,13 +106,13 @@ pub(crate) enum EventType {
 pub(crate) struct HistoryArgs {
     #[command(flatten)]
     pub(crate) keys: KeysArgs,
-    /// Only changes at this revision and later; 0 is all that are kept
+    /// Start at this revision (inclusive); 0 means all retained history
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) rev: u64,
-    /// At most so many changes: the oldest
+    /// Show only the oldest N changes
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
-    /// Take the answer of any server as it is, even if it is behind
+    /// Read the local state of any server; the result may be stale
     #[arg(long)]
     pub(crate) stale: bool,
 }
@@ -122,13 +122,13 @@ pub(crate) struct HistoryArgs {
 #[command(after_help = "\
 Examples:
   kvctl compact 1700
-  kvctl compact 1700 --yes              without the question that a terminal is asked
+  kvctl compact 1700 --yes              # skip the confirmation prompt
 
-The leader compacts by itself, so this is needed only to free memory sooner. The present keys stay.
-Reads at REV and later still work; earlier ones end with 13.
-The present revision: kvctl status. More: kvctl help history.")]
+The leader compacts the history automatically, so manual compaction is needed only to free memory
+sooner. Current keys are not affected. Reads at REV or later still work; reads at earlier
+revisions exit with code 13. `kvctl status` shows the current revision. See `kvctl help history`.")]
 pub(crate) struct CompactArgs {
-    /// The oldest revision to keep
+    /// Oldest revision to keep
     #[arg(value_name = "REV", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) revision: u64,
 }

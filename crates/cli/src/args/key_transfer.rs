@@ -12,10 +12,10 @@ use super::values;
 /// A prefix, as an operand or behind `--prefix`.
 #[derive(Args, Debug)]
 pub(crate) struct PrefixArgs {
-    /// Only keys that begin with this
+    /// Include only keys with this prefix
     #[arg(value_name = "PREFIX", value_parser = values::raw(), conflicts_with = "prefix")]
     key: Option<Bytes>,
-    /// The same as PREFIX
+    /// Same as the PREFIX argument
     #[arg(long, value_parser = values::raw())]
     prefix: Option<Bytes>,
 }
@@ -33,12 +33,15 @@ impl PrefixArgs {
 Examples:
   kvctl export > keys.jsonl
   kvctl export app/ | gzip > app.jsonl.gz
-  kvctl export app/ --rev 17            as they were at revision 17
+  kvctl export app/ --rev 17            # export the keys at revision 17
 
-One JSON object a line, whatever -o says. All keys are of one revision; -v names it. --timeout is
-about each part of the answer, not about all. If the reader is slow, the rest waits for it in a
-temporary file (TMPDIR). The output is complete only if this ends with 0. Keys on a lease are left
-out, and stderr says how many. More: kvctl help backup.")]
+The output is one JSON object per line, regardless of -o. All keys are read at the same revision,
+which -v prints. Keys attached to a lease are skipped, and their number is reported on stderr.
+The output is complete only if the exit code is 0.
+
+The --timeout option applies to each chunk of the response, not to the whole export. If the
+output is consumed slowly, the rest is buffered in a temporary file in TMPDIR. See
+`kvctl help backup`.")]
 pub(crate) struct ExportArgs {
     /// Which keys
     #[command(flatten)]
@@ -53,28 +56,29 @@ pub(crate) struct ExportArgs {
 #[command(after_help = "\
 Examples:
   kvctl import keys.jsonl
-  kvctl import keys.jsonl --dry-run     how many keys are new, and how many would change
+  kvctl import keys.jsonl --dry-run     # count the new and changed keys
   kvctl import defaults.jsonl --if-absent
   gunzip -c app.jsonl.gz | kvctl import -
 
-A line is {\"key\":\"ana\",\"value\":\"4\"}, as export prints it. The lines of one key are written
-in order. Lines with a lease are skipped. A file is checked whole before anything is written; a
-pipe is written as it arrives. If standard input is a terminal, this asks before it changes
-existing keys.
+Each line has the format that export prints: `{\"key\":\"ana\",\"value\":\"4\"}`. Lines for the
+same key are written in order. Lines with a lease are skipped. A file is fully validated before
+the first write; input from a pipe is written as it arrives. If standard input is a terminal, the
+command prompts for confirmation before it changes existing keys.
 
-It is not atomic. If it stops, it says which lines are done and how to go on. --timeout is about
-each write, not about all. More: kvctl help backup.")]
+An import is not atomic. If it stops early, it reports which lines were written and how to
+resume. The --timeout option applies to each write, not to the whole import. See
+`kvctl help backup`.")]
 pub(crate) struct ImportArgs {
-    /// The file; - is standard input
+    /// File to import, or - for standard input
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Leave keys that exist as they are
+    /// Skip keys that already exist
     #[arg(long)]
     pub(crate) if_absent: bool,
-    /// Check the lines and compare them with the cluster, but write nothing
+    /// Validate the input and compare it with the cluster, without writing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Begin at this line
+    /// Start at this line number
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) from_line: u64,

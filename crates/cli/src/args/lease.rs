@@ -15,13 +15,13 @@ pub(crate) const FENCE_VARIABLE: &str = "KVCTL_FENCE";
 #[derive(Args, Debug)]
 #[group(multiple = false)]
 pub(crate) struct ExpiryArgs {
-    /// Let the key expire after this time, such as 30s or 20h
+    /// Delete the key after this time to live, such as 30s or 20h
     #[arg(long, value_parser = values::ttl)]
     pub(crate) ttl: Option<Duration>,
-    /// Let the key expire with this lease
+    /// Attach the key to this lease
     #[arg(long, value_name = "ID")]
     pub(crate) lease: Option<LeaseId>,
-    /// Leave the key on its lease; it must exist
+    /// Keep the key's current lease; the key must exist
     #[arg(long, alias = "ignore-lease")]
     pub(crate) keep_lease: bool,
 }
@@ -29,10 +29,11 @@ pub(crate) struct ExpiryArgs {
 /// The locks that must be held for a write to happen.
 #[derive(Args, Debug)]
 pub(crate) struct FenceArgs {
-    /// Only while this holder has its lock, else end with 12: kvctl help locks
+    /// Write only if the lock with this key and fencing token is still held; otherwise exit with
+    /// code 12 (see `kvctl help locks`)
     #[arg(long, value_name = "KEY:TOKEN")]
     pub(crate) fence: Vec<Fence>,
-    #[arg(long, help = "Ignore KVCTL_FENCE, which lock and elect give their command")]
+    #[arg(long, help = "Ignore KVCTL_FENCE, which lock and elect set for their command")]
     pub(crate) no_fence: bool,
 }
 
@@ -40,8 +41,9 @@ pub(crate) struct FenceArgs {
 pub(crate) fn inherited_fences() -> Result<Vec<Fence>, Failure> {
     let text = variables::set(FENCE_VARIABLE).unwrap_or_default();
     let parse = |word: &str| {
-        word.parse()
-            .map_err(|error| Failure::usage(format!("{FENCE_VARIABLE} has `{word}`: {error}")))
+        word.parse().map_err(|error| {
+            Failure::usage(format!("invalid fence `{word}` in {FENCE_VARIABLE}: {error}"))
+        })
     };
     text.to_string_lossy().split_whitespace().map(parse).collect()
 }
@@ -57,71 +59,72 @@ pub(crate) struct LeaseArgs {
 /// What is done with leases.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaseCommand {
-    /// Make a lease
+    /// Create a lease
     #[command(after_help = "\
 Examples:
   kvctl lease grant 30s
-  kvctl lease grant 30s -o value        only the id")]
+  kvctl lease grant 30s -o value        # print only the lease ID")]
     Grant {
-        /// How long it lasts without a keep-alive, such as 30s, 5m, 20h or 7d
+        /// Time to live without a keep-alive, such as 30s, 5m, 20h or 7d
         #[arg(value_parser = values::ttl)]
         ttl: Duration,
-        /// Repeat the request of this id, as an error named it
+        /// Retry a write whose outcome is unknown, using the request ID from its error message
         #[arg(long, value_name = "ID")]
         request: Option<RequestId>,
     },
-    /// Renew a lease until a signal comes
+    /// Keep renewing a lease until interrupted by a signal
     #[command(aliases = ["keepalive", "renew"], after_help = "\
 Examples:
   kvctl lease keep-alive 694d7f3a1c20b85e
   kvctl lease keep-alive 694d7f3a1c20b85e --once
 
-It ends with 12 if the lease has ended, or could not be renewed for a whole TTL. After a signal the
-lease is left to expire. --timeout is about the first request.")]
+Exits with code 12 if the lease has expired or been revoked, or could not be renewed for a full
+TTL. On a signal, the command stops renewing and lets the lease expire. The --timeout option
+applies only to the first request.")]
     KeepAlive {
-        /// The lease
+        /// Lease ID
         id: LeaseId,
-        /// Renew it once, and end
+        /// Renew the lease once and exit
         #[arg(long)]
         once: bool,
     },
-    /// End a lease, and delete its keys
+    /// Revoke a lease and delete its keys
     #[command(after_help = "\
 Example:
   kvctl lease revoke 694d7f3a1c20b85e
 
-A lease that does not exist ends with 4.")]
+Exits with code 4 if the lease does not exist.")]
     Revoke {
-        /// The lease
+        /// Lease ID
         id: LeaseId,
-        /// Repeat the request of this id, as an error named it
+        /// Retry a write whose outcome is unknown, using the request ID from its error message
         #[arg(long, value_name = "ID")]
         request: Option<RequestId>,
     },
-    /// Show how long a lease has left, and its keys
+    /// Show the remaining TTL and the keys of a lease
     #[command(
         alias = "timetolive",
         after_help = "\
 Examples:
   kvctl lease show 694d7f3a1c20b85e
-  kvctl get session/ana -o json         names the lease of a key
+  kvctl get session/ana -o json         # find the lease of a key
 
-A lease that does not exist ends with 4. -o value prints the seconds that are left."
+Exits with code 4 if the lease does not exist. `-o value` prints the remaining TTL in seconds."
     )]
     Show {
-        /// The lease
+        /// Lease ID
         id: LeaseId,
-        /// As in etcdctl; the keys are always shown
+        /// Accepted for compatibility with etcdctl; the keys are always shown
         #[arg(long, hide = true)]
         keys: bool,
     },
-    /// Show all leases, oldest first
+    /// List all leases, oldest first
     #[command(
         alias = "ls",
         after_help = "\
 Examples:
   kvctl lease list
-  kvctl lease list -o value             only the ids"
+  kvctl lease list -o value             # print only the lease IDs"
     )]
     List,
 }

@@ -15,20 +15,23 @@ Examples:
   kvctl lock locks/deploy -- ./deploy.sh
   kvctl lock locks/deploy --try -- sh -ec 'make; make install'
   kvctl lock locks/deploy --wait 10s -- ./deploy.sh
-  kvctl lock locks/deploy               prints KEY:TOKEN, and holds it until Ctrl-C
+  kvctl lock locks/deploy               # print KEY:TOKEN and hold the lock until Ctrl-C
 
-It ends with the code of CMD, without one with 0, or with
-  5          --try has found the lock held
-  124        --wait is over
-  3, 6, 7    the cluster cannot be reached, refuses, or has no leader
-  12         the lock was lost; CMD was ended
-  126, 127   CMD cannot be run
-If CMD was not started, stderr says so. --timeout is about single requests.
+The exit code is that of CMD (0 if there is no CMD), or one of these:
+  5          the lock is already held (--try)
+  124        the --wait timeout expired
+  3, 6, 7    the cluster is unreachable (3), refused the request (6), or has no leader (7)
+  12         the lock was lost, and CMD was terminated
+  126, 127   CMD could not be executed
 
-CMD gets KVCTL_LOCK_KEY, KVCTL_LOCK_TOKEN and KVCTL_FENCE, and a kvctl in it asks the same cluster.
-What CMD leaves running is ended with it. What a lock can and cannot promise: kvctl help locks.")]
+If CMD was not started, a message on stderr says so. The --timeout option applies to each
+request.
+
+CMD runs with KVCTL_LOCK_KEY, KVCTL_LOCK_TOKEN and KVCTL_FENCE set, and any kvctl command that it
+runs connects to the same cluster. When CMD exits, any processes that it left running are
+terminated. For the guarantees and limitations of locks, see `kvctl help locks`.")]
 pub(crate) struct LockArgs {
-    /// The lock; all keys below NAME/ belong to it
+    /// Lock name; all keys with the prefix NAME/ belong to the lock
     #[arg(value_name = "NAME", value_parser = values::raw())]
     pub(crate) key: Bytes,
     #[command(flatten)]
@@ -40,25 +43,28 @@ pub(crate) struct LockArgs {
 #[command(after_help = "\
 Examples:
   kvctl elect elections/mailer host-a -- ./mailer
-  kvctl elect elections/mailer host-a   prints KEY:TOKEN, and leads until Ctrl-C
+  kvctl elect elections/mailer host-a   # print KEY:TOKEN and stay leader until Ctrl-C
   kvctl elect elections/mailer --observe
-  kvctl elect elections/mailer --observe --limit 1 -o value       who leads now
+  kvctl elect elections/mailer --observe --limit 1 -o value       # print the current leader
 
-An election is a lock with a value; options, exit codes and CMD are as in: kvctl help lock.
-CMD changes its value with: kvctl set $KVCTL_LOCK_KEY VALUE
---observe prints a line now and after each change: `leader`, token, key and value with tabs between
-them, or `none`; with -o value the value, or an empty line. It shows the holder of a lock too.")]
+An election is a lock with a value. Options, exit codes and CMD work as in `kvctl help lock`. CMD
+can update the value with `kvctl set $KVCTL_LOCK_KEY VALUE`.
+
+With --observe, the command prints one line immediately and one after each change. A line has
+four tab-separated fields (the word `leader`, the token, the key and the value), or is `none` if
+there is no leader. With `-o value`, a line is the value, or empty if there is no leader. You can
+also use --observe to see the holder of a lock.")]
 pub(crate) struct ElectArgs {
-    /// The election; all keys below NAME/ belong to it
+    /// Election name; all keys with the prefix NAME/ belong to the election
     #[arg(value_name = "NAME", value_parser = values::raw())]
     pub(crate) key: Bytes,
-    /// What observers see while this candidate leads, such as its address
+    /// Value that observers see while this candidate is the leader, such as its address
     #[arg(value_parser = values::raw(), required_unless_present = "observe")]
     pub(crate) value: Option<Bytes>,
-    /// Only print who leads
+    /// Print the leader and each change of leader, without campaigning
     #[arg(long, alias = "listen", conflicts_with_all = ["value", "ContenderArgs"])]
     pub(crate) observe: bool,
-    /// End --observe after so many lines
+    /// With --observe, exit after N lines
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     #[arg(conflicts_with = "value")]
     pub(crate) limit: Option<u64>,
@@ -69,22 +75,23 @@ pub(crate) struct ElectArgs {
 /// How a lock is waited for and held.
 #[derive(Args, Debug)]
 pub(crate) struct ContenderArgs {
-    /// TTL of the lease: how long a dead holder keeps the lock
+    /// Lease TTL: how long the lock stays held after its holder crashes
     #[arg(long, value_parser = values::ttl, default_value = "15s")]
     pub(crate) ttl: Duration,
-    /// Do not wait for another holder
+    /// Fail immediately if the lock is already held
     #[arg(long = "try", conflicts_with = "wait")]
     pub(crate) try_only: bool,
-    /// Wait at most this long, also for a cluster that is down [default: for a holder, for ever]
+    /// Maximum time to wait for the lock, including while the cluster is unavailable [default: wait
+    /// indefinitely for the holder, but not for an unavailable cluster]
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     pub(crate) wait: Option<Duration>,
-    /// End with this code in the place of 5 or 124
+    /// Exit with this code instead of 5 or 124
     #[arg(long, value_name = "N")]
     pub(crate) conflict_exit_code: Option<u8>,
-    /// Fence nothing: neither with this lock nor with those around it
+    /// Disable fencing, both for this lock and for any enclosing locks
     #[arg(long)]
     pub(crate) no_fence: bool,
-    /// A command to run while the lock is held
+    /// Command to run while the lock is held
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }

@@ -53,7 +53,7 @@ use command_line::CommandLine;
 #[command(
     name = "kvctl",
     version,
-    about = "A linearizable key-value store replicated with Raft: server, client and test bench",
+    about = "A linearizable key-value store replicated with Raft: server, client and tools",
     disable_help_subcommand = true,
     subcommand_required = true,
     arg_required_else_help = true,
@@ -76,7 +76,7 @@ pub(crate) struct Cli {
     max_term_width = 100
 )]
 pub(crate) struct ShellLine {
-    /// How to print this one answer
+    /// Output format for this command only
     #[arg(short = 'o', long = "output", global = true, value_name = "FORMAT", value_enum)]
     pub(crate) output: Option<Format>,
     #[command(subcommand)]
@@ -87,7 +87,7 @@ pub(crate) struct ShellLine {
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// Servers to talk to, comma-separated or repeated [default: those of the configuration file]
+    /// Server addresses, comma-separated or repeated [default: from the configuration file]
     #[arg(
         short = 'e',
         long,
@@ -100,11 +100,11 @@ pub(crate) struct Global {
     )]
     pub(crate) endpoints: Vec<String>,
 
-    /// The cluster's configuration file [default: ./kv.toml where there is one]
+    /// Cluster configuration file [default: ./kv.toml, if it exists]
     #[arg(long, global = true, env = "KVCTL_CONFIG", hide_env_values = true, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 
-    /// How to print
+    /// Output format
     #[arg(
         short = 'o',
         long = "output",
@@ -117,7 +117,7 @@ pub(crate) struct Global {
     )]
     pub(crate) output: Format,
 
-    /// How long a command may take, all attempts together
+    /// Timeout for the command, including all retries
     #[arg(
         long,
         global = true,
@@ -129,19 +129,19 @@ pub(crate) struct Global {
     )]
     pub(crate) timeout: Duration,
 
-    /// Let only the one server given with -e answer, and only if it leads
+    /// Use only the single server given with -e, and fail if it is not the leader
     #[arg(long, global = true)]
     pub(crate) no_redirect: bool,
 
-    /// Print nothing but data and errors
+    /// Print only data and errors
     #[arg(short = 'q', long, global = true, conflicts_with = "verbose")]
     pub(crate) quiet: bool,
 
-    /// Say on stderr at which revision the answer holds and how long it took
+    /// Print the revision of the response and the elapsed time on stderr
     #[arg(short = 'v', long, global = true)]
     pub(crate) verbose: bool,
 
-    /// Do not ask before something that cannot be undone
+    /// Skip the confirmation prompt for irreversible operations
     #[arg(short = 'y', long, global = true)]
     pub(crate) yes: bool,
 
@@ -161,68 +161,68 @@ pub(crate) enum Command {
     /// Delete a key, or every key with a prefix
     #[command(visible_alias = "delete")]
     Del(DelArgs),
-    /// Replace a value, but only if it is the one expected
+    /// Compare and swap: replace a value only if it equals the expected value
     Cas(CasArgs),
-    /// Compare, read and write several keys at once
+    /// Run a transaction: compare, read and write several keys atomically
     Txn(TxnArgs),
     /// Show all keys, or those with a prefix, as a table
     #[command(visible_aliases = ["ls", "list"])]
     Show(ShowArgs),
-    /// Show how a key has changed, or a range of keys
+    /// Show past changes to a key or a range of keys
     History(HistoryArgs),
-    /// Print the changes of keys as they happen, or run a command for each
+    /// Stream changes to keys, or run a command for each change
     Watch(WatchArgs),
     /// Discard the history before a revision
     #[command(visible_alias = "compaction")]
     Compact(CompactArgs),
-    /// Let keys expire unless they are kept alive
+    /// Manage leases, which delete their keys unless they are kept alive
     Lease(LeaseArgs),
-    /// Take a lock, and run a command while it is held
+    /// Acquire a distributed lock and run a command while holding it
     Lock(LockArgs),
-    /// Become the one leader among several, or see who is
+    /// Campaign in a leader election, or observe its leader
     Elect(ElectArgs),
-    /// Show the members of the cluster and how far each one is
+    /// Show the status and replication progress of each member
     #[command(after_help = "\
 Examples:
   kvctl status
   kvctl status -o json
   kvctl -e 127.0.0.1:10001 status")]
     Status,
-    /// Show the log of a server: index, term and command of each entry
+    /// Show a server's Raft log: the index, term and command of each entry
     Log(LogArgs),
     /// Run a server
     Serve(ServeArgs),
-    /// Show and change who belongs to the cluster
+    /// List, add, promote, remove and replace cluster members
     Member(MemberArgs),
-    /// Show who leads, and hand leadership over
+    /// Show the cluster's leader, or transfer leadership
     Leader(LeaderArgs),
-    /// Save the state of the cluster to a file, look at it, and restore it
+    /// Save, inspect and restore snapshots (backups) of the cluster
     Snapshot(SnapshotArgs),
-    /// Print all keys, or those with a prefix, as JSON lines
+    /// Export all keys, or those with a prefix, as JSON Lines
     Export(ExportArgs),
-    /// Write the keys of JSON lines into the cluster
+    /// Import keys from JSON Lines
     Import(ImportArgs),
-    /// Make a cluster of one out of the last server of a cluster that is lost
+    /// Recover from quorum loss: turn a surviving server into a new cluster
     Recover(RecoverArgs),
-    /// Look at the log of a server that does not run, check it, or repair it
+    /// Inspect, verify or repair the write-ahead log of a stopped server
     Wal(WalArgs),
-    /// Start a throw-away cluster and a shell to play with it
+    /// Start a temporary local cluster with an interactive shell
     Demo(DemoArgs),
-    /// Type commands at a prompt, or pipe them in
+    /// Run commands from an interactive prompt or from standard input
     #[command(after_help = "\
 Examples:
   kvctl shell
   printf 'set ana 4\\nget ana\\n' | kvctl shell
 
-On a terminal the shell has a history and completes commands and keys with the tab key. Piped input
-works too: it stops at the first error and names the line. `quit`, Ctrl-D or Enter, pressed twice,
-ends.")]
+On a terminal, the shell keeps a command history, and Tab completes commands and keys. To exit,
+type `quit`, press Ctrl-D, or press Enter twice. With piped input, the shell stops at the first
+error and reports its line number.")]
     Shell,
-    /// Measure what the cluster can do
+    /// Benchmark the throughput and latency of the cluster
     Bench(BenchArgs),
-    /// Explain a command or a topic, without needing a server
+    /// Show help for a command or a topic (works offline)
     Help(HelpArgs),
-    /// Print the script that teaches a shell to complete kvctl's arguments
+    /// Generate a shell completion script
     Completions(CompletionsArgs),
     /// Print the version
     #[command(after_help = "Example:\n  kvctl version")]
@@ -262,8 +262,8 @@ pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
     ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact"]),
     ("Coordination", &["lease", "lock", "elect"]),
     ("Cluster", &["status", "log", "serve", "member", "leader"]),
-    ("Repair kit", &["snapshot", "export", "import", "wal", "recover"]),
-    ("Try it", &["demo", "shell", "bench"]),
+    ("Backup and recovery", &["snapshot", "export", "import", "wal", "recover"]),
+    ("Tools", &["demo", "shell", "bench"]),
     ("Help", &["help", "completions", "version"]),
 ];
 
@@ -333,9 +333,9 @@ fn explained(error: clap::Error, line: &CommandLine<'_>) -> clap::Error {
             Some(match hint {
                 Some(hint) => hint.to_owned(),
                 None if line.has_part(&word) => {
-                    format!("commands are written small: {} {word}", path("kvctl"))
+                    format!("command names are lowercase: {} {word}", path("kvctl"))
                 }
-                None => format!("all commands: {}", path("kvctl help")),
+                None => format!("to list the commands, run: {}", path("kvctl help")),
             })
         }
         ErrorKind::UnknownArgument => {
@@ -348,9 +348,9 @@ fn explained(error: clap::Error, line: &CommandLine<'_>) -> clap::Error {
                 None => line.tip_on_surplus(),
             }
         }
-        ErrorKind::ArgumentConflict if line.has_option("cursor") => {
-            Some("a cursor knows its keys, order and revision: kvctl get --cursor C".to_owned())
-        }
+        ErrorKind::ArgumentConflict if line.has_option("cursor") => Some(
+            "a cursor already sets the range, order and revision: kvctl get --cursor C".to_owned(),
+        ),
         ErrorKind::MissingRequiredArgument
         | ErrorKind::InvalidValue
         | ErrorKind::ValueValidation => line.tip(),
@@ -373,8 +373,8 @@ pub(crate) fn command() -> clap::Command {
     let overview = overview(&command, &[]);
     command.help_template(format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n\
-         {overview}Options of every command:\n{{options}}\n\n\
-         Every command explains itself: kvctl help COMMAND. Topics: kvctl help topics."
+         {overview}Global options:\n{{options}}\n\n\
+         Run `kvctl help COMMAND` for details, or `kvctl help topics` to list the help topics."
     ))
 }
 

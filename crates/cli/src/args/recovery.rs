@@ -17,28 +17,33 @@ Examples:
   kvctl recover --data data/s1 --cluster demo --yes
   kvctl recover --data data/s1 --cluster demo --yes -o json
 
-For a cluster that has lost its majority for good. The server must not run. What is left of it
-becomes a cluster of this one server, under a new id: the lost servers can never come back into it.
-Everything in the directory that can be served is kept, committed or not; what only the lost servers
-had is gone. This says what that means here and goes on when the cluster's name is typed; a script
-gives it with --cluster and says --yes. The other servers are asked first: while one answers that
-it belongs to the old cluster, its majority may not be lost, and --force is needed as well.
-Programs that run and knew the old cluster refuse the new one, which may lack writes that they were
-told are done: restart them.
+Use this command only when a cluster has permanently lost its majority. Choose the surviving
+server with the most up-to-date log (compare them with `kvctl wal stat`), and stop it first.
 
-What is replaced stays as it was. Interrupted, the directory is the old cluster's or the new one's,
-and the command can be run again. Choose the server whose log goes furthest: kvctl wal stat.")]
+The server becomes a single-server cluster with a new cluster ID, which the lost members can
+never rejoin. All usable data in the directory is kept, including uncommitted entries. Writes
+that only the lost servers stored are lost.
+
+The command shows what will be kept and lost, and prompts for the cluster name as confirmation.
+In scripts, use --cluster and --yes. It also contacts the other servers first. If one responds as
+a member of the old cluster, the majority may still exist, and --force is required.
+
+Restart client programs afterwards. Running clients of the old cluster reject the new one,
+because it may be missing acknowledged writes.
+
+The old files are kept unchanged. If recovery is interrupted, the directory belongs to either the
+old cluster or the new one, and you can run the command again.")]
 pub(crate) struct RecoverArgs {
     /// Which directory
     #[command(flatten)]
     pub(crate) location: LogLocationArgs,
-    /// The name of the cluster, which must be that of the directory
+    /// Cluster name, as confirmation; it must match the name in the data directory
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
-    /// Go on although a server of the old cluster answers
+    /// Proceed even if a server of the old cluster responds
     #[arg(long)]
     pub(crate) force: bool,
-    /// Where others reach the server [default: where its cluster knew it]
+    /// Address to advertise [default: the server's address in the old cluster]
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) addr: Option<String>,
 }
@@ -57,8 +62,8 @@ Examples:
   kvctl snapshot show monday.snapshot app/
   kvctl snapshot restore monday.snapshot --data data/s1 --id s1
 
-A snapshot is the whole state at one moment. The file has the format of a server's own, so those in
-its directory can be looked at too. More: kvctl help backup."
+A snapshot contains the entire state at one point in time. Servers use the same file format, so
+these commands also read the snapshots in a data directory. See `kvctl help backup`."
 )]
 pub(crate) struct SnapshotArgs {
     #[command(subcommand)]
@@ -70,27 +75,28 @@ pub(crate) struct SnapshotArgs {
 pub(crate) enum SnapshotCommand {
     /// Save the state of the cluster to a file
     Save(SaveArgs),
-    /// Make a new cluster of one server out of a snapshot
+    /// Create a new single-server cluster from a snapshot
     Restore(RestoreArgs),
-    /// Print the keys in a snapshot as JSON lines
+    /// Print the keys in a snapshot as JSON Lines
     Show(SnapshotShowArgs),
-    /// Show what a snapshot stands for and what is in it
+    /// Show a snapshot's metadata and a summary of its contents
     #[command(after_help = "\
 Examples:
   kvctl snapshot inspect monday.snapshot
   kvctl snapshot inspect monday.snapshot -o json
   kvctl snapshot inspect data/s1/snapshots/*.own
 
-It reads the whole file. Of a damaged one it shows what can be read, and ends with 10.")]
+Reads the entire file. If it is corrupt, prints what is readable and exits with code 10.")]
     Inspect(SnapshotFileArgs),
-    /// Read every byte of a snapshot and say whether it is whole
+    /// Check an entire snapshot for corruption
     #[command(after_help = "\
 Examples:
   kvctl snapshot verify monday.snapshot
   kvctl snapshot verify monday.snapshot -o json || echo something is wrong
   gunzip -c monday.snapshot.gz | kvctl snapshot verify -
 
-It ends with 0 if the file is whole, and with 10 if it is damaged; then it says where and what.")]
+Exits with code 0 if the file is intact. If it is corrupt, reports the location and kind of
+corruption and exits with code 10.")]
     Verify(SnapshotFileArgs),
 }
 
@@ -110,14 +116,16 @@ Examples:
   kvctl snapshot save - | gzip > monday.snapshot.gz
   kvctl -e 127.0.0.1:10001 snapshot save old.snapshot --stale
 
-Everything that was acknowledged before this began is in it, unless --stale is given: then it is
-what some server has, with or without a leader. The file gets its name when it is whole and on the
-disk, and never takes the place of another. --timeout is about each part of it, not about all.")]
+The snapshot includes every write that was acknowledged before the command started. With --stale,
+it contains the local state of one server instead, and no leader is required.
+
+FILE appears only after the snapshot is complete and synced to disk. An existing file is never
+overwritten. The --timeout option applies to each chunk, not to the whole transfer.")]
 pub(crate) struct SaveArgs {
-    /// The file, which must not exist; - is standard output
+    /// File to create, which must not exist, or - for standard output
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Take the state of any server as it is, even if it is behind
+    /// Save the state of any server, even if it is stale
     #[arg(long)]
     pub(crate) stale: bool,
 }
@@ -130,26 +138,28 @@ Examples:
   kvctl snapshot restore monday.snapshot --data copy --id s1 --cluster copy --addr 127.0.0.1:11000
   gunzip -c monday.snapshot.gz | kvctl snapshot restore - --data data/s1 --id s1
 
-Restore on one server only: the others start empty and join it, with the commands that this prints.
-The configured servers are asked first, and none may belong to a cluster of this name. If it is
-interrupted, run it again. More: kvctl help backup.")]
+Restore on one server only. Start the other servers with empty data directories and add them with
+the commands that restore prints.
+
+The command first contacts the configured servers, and fails if one belongs to a cluster with the
+same name. If a restore is interrupted, run it again. See `kvctl help backup`.")]
 pub(crate) struct RestoreArgs {
-    /// The snapshot; - is standard input
+    /// Snapshot file, or - for standard input
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// The data directory, which must be empty or missing [default: node.data of the configuration]
+    /// Data directory, which must be empty or not exist [default: node.data in the configuration]
     #[arg(long, value_name = "DIR", env = "KVCTL_DATA", hide_env_values = true)]
     pub(crate) data: Option<PathBuf>,
-    /// The server that will run on it
+    /// ID of the server that will use the data directory
     #[arg(long, value_name = "ID")]
     pub(crate) id: String,
-    /// The name of the new cluster [default: that of the configuration]
+    /// Name of the new cluster [default: the name in the configuration]
     #[arg(long, value_name = "NAME", value_parser = cluster_name)]
     pub(crate) cluster: Option<String>,
-    /// Where others reach the server [default: what the configuration says of it]
+    /// Address to advertise [default: this server's address in the configuration]
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) addr: Option<String>,
-    /// Go on although a cluster of this name answers
+    /// Proceed even if a cluster with this name responds
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -166,10 +176,10 @@ Examples:
   kvctl snapshot show monday.snapshot app/ -o table
   kvctl snapshot show monday.snapshot app/ | kvctl import - --if-absent
 
-The lines are those of export. The whole file is checked first: if its state is damaged, no key is
-printed, and this ends with 10.")]
+The output has the same format as `kvctl export`. The entire file is verified first. If the
+stored state is corrupt, the command prints no keys and exits with code 10.")]
 pub(crate) struct SnapshotShowArgs {
-    /// The snapshot; - is standard input
+    /// Snapshot file, or - for standard input
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
     /// Which keys
@@ -180,7 +190,7 @@ pub(crate) struct SnapshotShowArgs {
 /// A file to look at.
 #[derive(Args, Debug)]
 pub(crate) struct SnapshotFileArgs {
-    /// The file; - is standard input
+    /// Snapshot file, or - for standard input
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
 }

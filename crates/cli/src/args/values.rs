@@ -58,7 +58,7 @@ pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
     let sum = parts.try_fold(0u32, |sum, part| sum.checked_add(part_seconds(part)?));
     match sum.or(text.parse().ok()) {
         Some(seconds @ 1..) => Ok(Duration::from_secs(seconds.into())),
-        _ => Err("a TTL is whole seconds, from 1s to 136 years, such as 30s, 5m, 20h or 7d".into()),
+        _ => Err("expected whole seconds from 1s to 136 years, such as 30s, 5m, 20h or 7d".into()),
     }
 }
 
@@ -74,14 +74,12 @@ pub(super) fn listed_address(text: &str) -> Result<String, String> {
         Err(error) => error.to_string(),
     };
     if text.trim().is_empty() {
-        return Err(format!("{error}, and a comma only between two of them"));
+        return Err(format!("{error}; remove any extra comma"));
     }
     let several = text.split(|it: char| it.is_whitespace() || it == ';');
     let several = several.filter(|part| !part.is_empty()).map(parse_address);
     match several.collect::<Result<Vec<String>, _>>() {
-        Ok(several) => {
-            Err(format!("addresses have commas between them; write {}", several.join(",")))
-        }
+        Ok(several) => Err(format!("separate addresses with commas; write {}", several.join(","))),
         Err(_) => Err(error),
     }
 }
@@ -116,7 +114,7 @@ mod tests {
     fn a_list_of_addresses_has_single_commas() {
         assert_eq!(listed_address(" h:1"), Ok("h:1".to_owned()));
         for (wrong, remedy) in [
-            ("", "a comma only between two of them"),
+            ("", "remove any extra comma"),
             ("h:1 h:2", "write h:1,h:2"),
             ("h:1; h:2", "write h:1,h:2"),
             ("http://h:1", "it is a URL; write h:1"),

@@ -20,8 +20,9 @@ Examples:
   kvctl wal dump --data data/s1 --from 100
   kvctl wal repair --data data/s1
 
-The server must not run. Everything but repair only reads: it makes no file, and works on a
-read-only mount. What damage means and what to do about it: kvctl help recovery."
+Stop the server first. All subcommands except repair are read-only: they create no files and work
+on a read-only mount. For the kinds of corruption and how to handle them, see
+`kvctl help recovery`."
 )]
 pub(crate) struct WalArgs {
     /// What to do
@@ -32,35 +33,36 @@ pub(crate) struct WalArgs {
 /// What can be done to a log.
 #[derive(Debug, Subcommand)]
 pub(crate) enum WalCommand {
-    /// Show the log at a glance: entries, terms, promises, segments, and whose it is
+    /// Summarize the log: entries, terms, hard state (term and vote), segments and owner
     #[command(after_help = "\
 Examples:
   kvctl wal stat --data data/s1
   kvctl wal stat --id s1 --config examples/cluster.toml -o json
 
-It reads full segments by their ends only, so it is quick, and no proof that all is well: see
-kvctl wal verify.")]
+This command is fast because it reads only the ends of full segments. It does not prove that the
+log is intact; use `kvctl wal verify` for that.")]
     Stat(LogLocationArgs),
-    /// Print every record of the log, oldest first, with the commands in words
+    /// Print every log record, oldest first, with commands decoded
     Dump(DumpArgs),
-    /// Read everything and say whether it is whole
+    /// Check the entire log for corruption
     #[command(after_help = "\
 Examples:
   kvctl wal verify --data data/s1
   kvctl wal verify --data data/s1 -o json || echo something is wrong
 
-It ends with 0 if the log and what says whose it is are whole, with 11 if only the last write is not
-whole, which the next start puts right by itself, and with 10 if anything is damaged; then it names
-segment, offset, index and term of what is lost. It ends so too if nobody reads what it prints.")]
+Exit codes, which apply even if the output pipe is closed early:
+  0    the log and the server's identity are intact
+  11   only the last write is incomplete (a torn tail); the next start repairs it
+  10   data is corrupt; the output gives the segment, offset, index and term of the lost data")]
     Verify(LogLocationArgs),
-    /// Put a damaged log in order
+    /// Repair a damaged log
     Repair(RepairArgs),
 }
 
 /// Which log.
 #[derive(Args, Debug)]
 pub(crate) struct LogLocationArgs {
-    /// The data directory of a server, or the directory of a log by itself
+    /// A server's data directory, or a directory that contains only a log
     #[arg(
         long,
         value_name = "DIR",
@@ -69,7 +71,7 @@ pub(crate) struct LogLocationArgs {
         required_unless_present = "id"
     )]
     pub(crate) data: Option<PathBuf>,
-    /// The server whose directory it is, as the configuration has it, unless --data names one
+    /// Use this server's data directory from the configuration, unless --data is given
     #[arg(long, value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
     pub(crate) id: Option<String>,
 }
@@ -82,19 +84,21 @@ Examples:
   kvctl wal dump --data data/s1 --from 100 --to 120
   kvctl wal dump --data data/s1 -o jsonl | jq -r 'select(.index == 7).command'
 
-A line for each record: segment, batch in it, offset, kind, index, term, bytes, and what it says.
-Entries that a later leader replaced are shown too, for they stand there still. A broken place or a
-missing segment is told, and the dump goes on behind it and ends with 0: whether it matters is for
-kvctl wal verify to say. With --from
-or --to only entries of that range are shown, truncations that reach into it, and broken places.")]
+Prints one line per record: segment, batch within the segment, offset, kind, index, term, size in
+bytes, and contents. Entries that a later leader replaced are included, because they are still on
+disk. With --from or --to, the output is limited to entries in that range, truncations that
+affect the range, and corrupt regions.
+
+The dump reports corrupt regions and missing segments, continues past them, and exits with
+code 0. Run `kvctl wal verify` to find out whether data was lost.")]
 pub(crate) struct DumpArgs {
     /// Which log
     #[command(flatten)]
     pub(crate) location: LogLocationArgs,
-    /// The first index to show
+    /// First log index to show
     #[arg(long, value_name = "INDEX")]
     pub(crate) from: Option<u64>,
-    /// The last index to show
+    /// Last log index to show
     #[arg(long, value_name = "INDEX")]
     pub(crate) to: Option<u64>,
 }
@@ -106,20 +110,23 @@ Examples:
   kvctl wal repair --data data/s1
   kvctl wal repair --data data/s1 --accept-data-loss
 
-A repair without loss does what the next start would do: it removes a last write that is not whole
-and makes again what other bytes repeat. Where entries or promises are lost, it says exactly what it
-would give up and changes nothing, unless --accept-data-loss is given. Then it copies the log to a
-directory beside it first, and marks the server as one that has lost history: what is left can be
-read with kvctl wal dump, and the server comes back only as a new member. The segments that it
-replaces stay beside the new ones, as *.lost.*. If it is interrupted, run it again: it goes on to
-the same end.
+A lossless repair does what the next server start would do: it removes an incomplete last write
+and rebuilds corrupt data from redundant copies in the log.
 
-Entries of which only the payload is lost are never given up: other servers still have them.")]
+If entries or hard state (term and vote) are lost, the command reports exactly what it would
+discard and changes nothing. With --accept-data-loss, it first copies the log to a sibling
+directory, marks the server as having lost history, and then discards that data. You can read the
+remaining log with `kvctl wal dump`, but the server can rejoin only as a new member. Replaced
+segments are kept next to the new ones, named `*.lost.*`. If a repair is interrupted, run it
+again; the result is the same.
+
+If only the payload of an entry is lost, the entry is never discarded, because other servers
+still have it.")]
 pub(crate) struct RepairArgs {
     /// Which log
     #[command(flatten)]
     pub(crate) location: LogLocationArgs,
-    /// Give up what cannot be accounted for
+    /// Discard data that cannot be recovered
     #[arg(long)]
     pub(crate) accept_data_loss: bool,
 }
