@@ -1,5 +1,7 @@
 //! The grammar of the command line: what can be said, and what is caught before anything is tried.
 
+mod reference;
+
 use clap::CommandFactory;
 use clap::error::ErrorKind;
 
