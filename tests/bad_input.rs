@@ -143,7 +143,7 @@ fn a_key_or_value_over_the_limit_is_refused_with_the_limit() {
     let run = cluster.kvctl_with_input(&["set", "k", "-"], &long_value).expect_code(6);
     assert!(run.stderr.contains("1048576") || run.stderr.contains("1 MiB"), "{}", run.stderr);
     let run = cluster.kvctl(&["set", "k", "@/dev/zero"]).expect_code(1);
-    assert!(run.stderr.contains("/dev/zero: it has more than"), "{}", run.stderr);
+    assert!(run.stderr.contains("/dev/zero: the value is too large"), "{}", run.stderr);
     cluster.kvctl(&["get", "k"]).expect_code(4);
 
     cluster.kvctl(&["set", &long_key[..4096], "1"]).expect_code(0);

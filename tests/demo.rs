@@ -299,13 +299,13 @@ fn at_the_prompt_hints_name_what_works_there() {
     for (line, hint) in [
         ("set a -h", "put -- before it: set a -- -h"),
         ("set a -- -h", "a set to -h"),
-        ("kill leader", "here that is .kill"),
+        ("kill leader", "hint: use `.kill`"),
         ("ttl a", "then: lease show ID"),
         ("lock x", "in another terminal: kvctl -e 127."),
         ("kvctl get a", "leave that word out: get KEY"),
         ("set a @daily", "printf %s @daily | kvctl -e 127."),
         ("help set", "  set leader me --if-absent"),
-        (".status x", "type .help"),
+        (".status x", "list the commands: .help"),
     ] {
         demo.type_line(line);
         demo.wait_for(hint);
@@ -324,12 +324,12 @@ fn a_server_is_stopped_as_it_is_started_and_says_so_if_there_is_nothing_to_do() 
     assert_eq!(run.code, Some(if stopped == "s1" { 2 } else { 0 }), "{}", run.stderr);
     let (run, _temporary) = piped(".stop s2\n.start s2\n.pause s2\n.resume s2\nget a\n");
     let told = run.expect_code(4).stdout;
-    assert_eq!(told, "s2 stopped\ns2 started\ns2 paused\ns2 goes on\n");
+    assert_eq!(told, "s2 stopped\ns2 started\ns2 paused\ns2 resumed\n");
     for (lines, expected) in [
-        (".resume s1\n", "s1 is not paused, it runs"),
-        (".start s1\n", "s1 runs already"),
-        (".pause s1\n.start s1\n", "it is paused; let it go on: .resume s1"),
-        (".pause s1\n.pause s1\n", "s1 is paused already"),
+        (".resume s1\n", "s1 is not paused"),
+        (".start s1\n", "s1 is already running"),
+        (".pause s1\n.start s1\n", "it is paused; resume it: .resume s1"),
+        (".pause s1\n.pause s1\n", "s1 is already paused"),
         (".stop s1\n.resume s1\n", "start it: .start s1"),
     ] {
         let (run, _temporary) = piped(lines);

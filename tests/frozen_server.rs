@@ -37,7 +37,7 @@ fn a_write_that_was_sent_and_not_answered_ends_with_8_and_names_its_request() {
 
 /// A write that set `a` to 2 for the first time is repeated as an error says, and was applied once.
 fn assert_repeated_once(cluster: &Cluster, told: &str) {
-    let (_, repeat) = told.split_once("cannot be applied twice:  kvctl ").expect(told);
+    let (_, repeat) = told.split_once("applied at most once):  kvctl ").expect(told);
     let repeat: Vec<&str> = repeat.lines().next().unwrap().split(' ').collect();
     assert_eq!(repeat[..3], ["set", "a", "2"], "{told}");
 
@@ -57,7 +57,7 @@ fn ctrl_c_on_a_write_that_was_sent_says_that_its_outcome_is_unknown() {
     kill_process(Pid::from_child(shell.process()), Signal::INT).unwrap();
     let (code, told) = shell.end();
     assert_eq!(code, Some(130), "{told}");
-    assert!(told.contains("a write was under way, its outcome is unknown"), "{told}");
+    assert!(told.contains("a write was in flight and its outcome is unknown"), "{told}");
     assert_repeated_once(&cluster, &told);
 }
 

@@ -70,7 +70,7 @@ fn history_lists_each_change_with_its_minute() {
     });
     assert_eq!(done(&cluster, "history a/2 --rev 5 -o jsonl").json(), deleted);
     assert_eq!(done(&cluster, "history a/2 -o json").json()["changes"][1], deleted);
-    assert_says(&cluster, "history a/1 --limit 1", 0, "go on with --rev 4");
+    assert_says(&cluster, "history a/1 --limit 1", 0, "continue with --rev 4");
     assert_says(&cluster, "history none", 0, "no change");
     assert_says(&cluster, "history --range b a", 2, "lower key first");
 }
@@ -90,7 +90,7 @@ fn compacted_and_future_revisions_are_refused_with_the_way() {
         done(&cluster, &format!("{read} --rev 4"));
     }
     assert_says(&cluster, "get b --rev 3 -o json", 13, r#""oldest_revision":4"#);
-    assert_says(&cluster, "history a/1", 0, "kept from revision 4 on");
+    assert_says(&cluster, "history a/1", 0, "history starts at revision 4");
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn status_version_and_snapshots_name_the_feature_level() {
     assert_eq!([&status["history"]["oldest_revision"], &status["history"]["changes"]], [3, 4]);
     assert_eq!(status["members"][2]["feature_level_max"], Value::Null);
     let text = done(&cluster, "status").stdout;
-    assert!(text.contains("cannot go back") && text.contains("oldest revision 3"), "{text}");
+    assert!(text.contains("cannot be downgraded") && text.contains("oldest revision 3"), "{text}");
     assert!(done(&cluster, "version").stdout.ends_with("feature level 2\n"));
     done(&cluster, "snapshot save saved");
     assert_eq!(done(&cluster, "snapshot inspect saved -o json").json()["feature_level"], 2);

@@ -218,7 +218,7 @@ fn half_made_copies() {
         fs::copy(path, copy.join(path.file_name().unwrap())).unwrap();
     }
     let again = repair(&log).expect_code(0);
-    assert!(again.stdout.contains("is copied already"), "{}", again.stdout);
+    assert!(again.stdout.contains("is already backed up"), "{}", again.stdout);
     assert!(tree(&directory) == expected, "one copy is enough");
 
     // A copy of something else is left alone.

@@ -94,7 +94,7 @@ fn a_removal_that_leaves_no_room_for_a_failure_wants_to_be_meant() {
     let mut cluster = Cluster::started(KVCTL, 3);
     let follower = cluster.follower();
     let run = cluster.kvctl(&["member", "remove", &follower]).expect_code(2);
-    assert!(run.stderr.contains("could not lose one more"), "{}", run.stderr);
+    assert!(run.stderr.contains("could not tolerate another failure"), "{}", run.stderr);
     assert_eq!(voters(&cluster).len(), 3);
     remove(&mut cluster, &follower);
     assert_eq!(voters(&cluster).len(), 2);
@@ -117,7 +117,7 @@ fn a_file_that_does_not_list_the_members_of_today_is_said_to_be_out_of_date_once
     remove(&mut cluster, &follower);
     let told = status(&cluster, "KVCTL_CONFIG", &file);
     let expected = format!(
-        "kvctl: {file} is out of date: s4 joined, {follower} was removed. The cluster is fine. \
+        "kvctl: {file} is out of date: s4 joined, {follower} was removed. The cluster is healthy. \
          Update the file so that clients find s4.\n"
     );
     assert_eq!(told, expected);

@@ -245,7 +245,7 @@ fn a_program_that_knew_the_old_cluster_is_told_to_be_restarted() {
     cluster.kill_all();
     let data = data_of(&cluster, "s1");
     let told = recover(&data, &["--cluster", "test", "--yes"]).expect_code(0).stdout;
-    assert!(told.contains("Restart the programs that use it"), "{told}");
+    assert!(told.contains("restart client applications"), "{told}");
     cluster.start("s1");
     wait_for_keys(&cluster, "s1", KEYS);
     for (mut shell, line) in [(reader, "get a"), (writer, "set a 2")] {
@@ -306,7 +306,7 @@ fn while_a_server_of_the_old_cluster_answers_a_recovery_must_be_forced() {
     let data = data_of(&cluster, "s1");
     let before = files(&data);
     let told = recover(&data, &MEANT).expect_code(6).stderr;
-    for words in ["is not gone", "s2 at ", "s3 at ", "--force"] {
+    for words in ["is still running", "s2 at ", "s3 at ", "--force"] {
         assert!(told.contains(words), "{words} is missing: {told}");
     }
     assert!(files(&data) == before, "nothing was changed");
@@ -329,13 +329,13 @@ impl Asking {
         command.stdout(Stdio::null());
         let child = command.spawn().expect("kvctl can be started");
         let (mut seen, mut chunk) = (Vec::new(), [0; 1024]);
-        let prompt = b"Type the name of the cluster";
+        let prompt = b"Type the cluster name";
         while !seen.windows(prompt.len()).any(|window| window == prompt) {
             let count = ours.read(&mut chunk).expect("it asks before it ends");
             seen.extend_from_slice(&chunk[..count]);
         }
         let told = String::from_utf8_lossy(&seen);
-        for words in ["kept ", "not known ", "lost ", "s3 "] {
+        for words in ["kept ", "uncertain ", "lost ", "s3 "] {
             assert!(told.contains(words), "{words} is missing: {told}");
         }
         Asking { child, terminal: ours }

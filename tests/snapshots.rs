@@ -77,7 +77,7 @@ fn a_name_that_is_taken_or_cannot_be_written_is_refused_and_nothing_is_left() {
     fs::create_dir(path(&cluster, "directory.snapshot")).unwrap();
     for taken in ["taken.snapshot", "directory.snapshot"] {
         let told = cluster.kvctl(&["snapshot", "save", taken]).expect_code(6);
-        assert!(told.stderr.contains("exists already"), "{}", told.stderr);
+        assert!(told.stderr.contains("already exists"), "{}", told.stderr);
     }
     assert_eq!(fs::read(path(&cluster, "taken.snapshot")).unwrap(), b"mine");
     cluster.kvctl(&["snapshot", "save", "nowhere/a.snapshot"]).expect_code(1);
@@ -85,7 +85,7 @@ fn a_name_that_is_taken_or_cannot_be_written_is_refused_and_nothing_is_left() {
 
     // A file that may not grow is as good as a full disk.
     let run = with_limit(&cluster, "trap '' XFSZ; ulimit -f 2", "a.snapshot").expect_code(1);
-    assert!(run.stderr.contains("nothing is left of it"), "{}", run.stderr);
+    assert!(run.stderr.contains("no partial file was kept"), "{}", run.stderr);
     let mut found = left(&cluster);
     found.sort();
     assert_eq!(found, ["directory.snapshot", "taken.snapshot"]);

@@ -46,7 +46,7 @@ fn tables_fit_the_terminal_and_break_no_word() {
                 assert!(words(&whole).contains(word), "{word} is missing:\n{whole}");
             }
         }
-        assert!(!whole.contains("no room for"), "a pipe has room for everything:\n{whole}");
+        assert!(!whole.contains("hidden columns"), "a pipe has room for everything:\n{whole}");
     }
     assert!(printed(&["status"], 80).contains('┆'), "a usual terminal has room for a table");
 }

@@ -126,10 +126,10 @@ fn a_mistake_names_its_place_and_the_way_before_any_server_is_asked() {
         ("# nothing\n", 1, 1, "is empty"),
         ("if version(a) >= 1 then get a", 1, 15, "write `> 4`"),
         ("if ver(a) = 1 or ver(b) = 1 then get a", 1, 15, "two transactions"),
-        ("if version(a) = one then get a", 1, 17, "no whole number"),
-        ("if value(a) =\nthen get a", 1, 14, "nothing to compare with"),
+        ("if version(a) = one then get a", 1, 17, "not a non-negative integer"),
+        ("if value(a) =\nthen get a", 1, 14, "expected a value to compare with"),
         ("if value(a) = 1\nset a 2", 2, 1, "`and` or `then`"),
-        ("if value(a = 1 then get a", 1, 4, "lacks its `)`"),
+        ("if value(a = 1 then get a", 1, 4, "no closing `)`"),
         ("if exists(a) then get a", 1, 4, "version(KEY) > 0"),
         ("mod(\"a\") > \"0\"\n\nput a 1\n\nput b 1\n\n", 1, 1, "etcdctl"),
         ("\nput a 1\n\nput b 1\n\n", 2, 1, "etcdctl"),
@@ -139,19 +139,19 @@ fn a_mistake_names_its_place_and_the_way_before_any_server_is_asked() {
         ("get --range b a", 1, 1, "lower key first"),
         ("set a “b c”", 1, 7, "curly quote"),
         ("set a 'b\nget a", 1, 7, "not closed"),
-        ("set a b c", 1, 9, "one word too many"),
-        ("set colour #fff", 1, 1, "begins with #"),
+        ("set a b c", 1, 9, "unexpected argument"),
+        ("set colour #fff", 1, 1, "starts with #"),
         ("set a -", 1, 7, "--literal"),
         ("set a @daily", 1, 7, "--literal"),
         ("set a '@kv.toml'", 1, 7, "--literal"),
         ("set a 1 --if-absent", 1, 9, "version(KEY) = 0"),
-        ("get a --rev 2", 1, 7, "reads the present"),
+        ("get a --rev 2", 1, 7, "reads the current revision"),
         ("del --prefix ''", 1, 1, "--yes"),
         ("get a else get b", 1, 12, "can never run"),
         ("{}", 1, 1, "is empty"),
         ("[]", 1, 1, "one object"),
         (r#"{"when":[]}"#, 1, 7, "unknown field `when`"),
-        (r#"{"if":[],}"#, 1, 10, "no comma"),
+        (r#"{"if":[],}"#, 1, 10, "trailing commas"),
         (r#"{"if":[{"key":"a","key":"b"}]}"#, 1, 28, "duplicate field `key`"),
         (r#"{"if":[{"key":"a","value":"1","version":1}]}"#, 1, 8, "exactly one of"),
         ("{\"then\":[\n {\"op\":\"del\",\"key\":\"a\",\"ttl\":1}]}", 2, 2, "unknown field `ttl`"),
@@ -197,12 +197,12 @@ fn the_shell_takes_a_file_or_one_line() {
     let lines = b"txn f.txn\ntxn if value(a) = 1 then set a 'x; y'; get b\ntxn\n";
     let run = cluster.kvctl_with_input(&["shell"], lines).expect_code(2);
     assert_eq!(run.stdout, "b set to 2\na set to x; y\n2\n");
-    assert!(run.stderr.contains("name a file"), "{}", run.stderr);
+    assert!(run.stderr.contains("specify a file"), "{}", run.stderr);
 }
 
 /// Runs the repetition that an error names, through a shell.
 fn repeat(cluster: &Cluster, told: &str) -> Run {
-    let (_, line) = told.split_once("cannot be applied twice:  ").expect(told);
+    let (_, line) = told.split_once("applied at most once):  ").expect(told);
     let mut shell = clean_command("sh");
     shell.env("KVCTL_CONFIG", cluster.config()).env("KVCTL_TIMEOUT", "30s");
     run(shell, &["-c", &format!("kvctl() {{ '{KVCTL}' \"$@\"; }}\n{line}")], b"")

@@ -181,7 +181,7 @@ fn a_flipped_bit_in_the_middle_is_damage_with_index_and_term_and_no_repair_drops
         let text = wal("verify", &data, &[]).expect_code(10);
         let words = format!("entry {}, term {}, is lost", entry["index"], entry["term"]);
         assert!(text.stdout.contains(&words), "{}", text.stdout);
-        assert!(text.stderr.contains("start s1, and it asks"), "{}", text.stderr);
+        assert!(text.stderr.contains("start s1 to fetch"), "{}", text.stderr);
 
         let dump = wal("dump", &data, &[]).expect_code(0).stdout;
         assert!(dump.contains("LOST: ") && dump.contains("set d 8"), "it goes on behind:\n{dump}");
@@ -229,7 +229,7 @@ fn a_torn_end_is_told_from_damage_and_repaired_without_loss_of_anything_else() {
         );
     });
     let repaired = wal("repair", &data, &[]).expect_code(0);
-    assert!(repaired.stdout.contains("removed a last write"), "{}", repaired.stdout);
+    assert!(repaired.stdout.contains("removed an incomplete last write"), "{}", repaired.stdout);
     wal("verify", &data, &[]).expect_code(0);
     assert_no_trace(&data, || {
         assert_eq!(wal("repair", &data, &[]).expect_code(0).stdout, "nothing to repair\n");
@@ -262,7 +262,7 @@ fn what_other_bytes_repeat_is_made_again_to_the_last_bit() {
     let found = finding(&data, 10);
     assert_eq!((&found["kind"], &found["segment"]), (&"mendable".into(), &1.into()));
     let repaired = wal("repair", &data, &[]).expect_code(0).stdout;
-    assert!(repaired.contains("made again what was rotten"), "{repaired}");
+    assert!(repaired.contains("rebuilt corrupt bytes"), "{repaired}");
     assert!(fs::read(segment(&data)).unwrap() == whole);
     wal("verify", &data, &[]).expect_code(0);
 }
@@ -283,8 +283,8 @@ fn a_damaged_payload_before_lost_history_is_told_with_it() {
     let refused = wal("repair", &data, &[]).expect_code(10);
     let (first, last) = (number(&before["index"]), number(&entry["index"]));
     for account in [
-        format!("lost already: entries {first}..={last}"),
-        format!("left: entries 1..={}", first - 1),
+        format!("already lost: entries {first}..={last}"),
+        format!("remaining: entries 1..={}", first - 1),
     ] {
         assert!(refused.stderr.contains(&account), "{account:?} not in\n{}", refused.stderr);
     }
@@ -304,9 +304,9 @@ fn lost_history_is_given_up_only_when_that_is_asked_for_and_the_server_never_vot
         let (lost, term) = (number(&entry["index"]), &entry["term"]);
         let (behind, left) = (lost + 1, lost - 1);
         for account in [
-            format!("lost already: entry {lost} of term {term}"),
-            format!("given up with that: entries {behind}..={} of term {term}", lost + 2),
-            format!("left: entries 1..={left}"),
+            format!("already lost: entry {lost} of term {term}"),
+            format!("also discarded: entries {behind}..={} of term {term}", lost + 2),
+            format!("remaining: entries 1..={left}"),
             "--accept-data-loss".to_owned(),
         ] {
             assert!(refused.stderr.contains(&account), "{account:?} not in\n{}", refused.stderr);
@@ -448,9 +448,9 @@ fn what_is_no_log_is_left_alone_and_said_to_be_none() {
     assert_no_trace(directory.path(), || {
         for command in ["stat", "dump", "verify", "repair"] {
             for (place, why) in [
-                (directory.path(), "holds neither a server's data nor a log"),
-                (&missing, "there is no such directory"),
-                (&file, "it is not a directory"),
+                (directory.path(), "is not a data directory or a log directory"),
+                (&missing, "no such directory"),
+                (&file, "not a directory"),
             ] {
                 let run = wal(command, place, &[]).expect_code(1);
                 assert!(run.stderr.contains(why), "{command}: {}", run.stderr);
@@ -545,7 +545,7 @@ fn what_cannot_be_written_to_is_not_repaired_and_is_told_what_a_repair_would_do(
                 plan + &wal("repair", &data, &["--accept-data-loss"]).expect_code(1).stderr
             })
         };
-        for expected in ["given up with that: entries", "nothing was changed"] {
+        for expected in ["also discarded: entries", "nothing was changed"] {
             assert!(told.contains(expected), "{expected:?} not in\n{told}");
         }
     });

@@ -78,23 +78,23 @@ fn a_file_with_a_bad_line_is_refused_before_anything_is_written() {
     let cluster = started(1);
     let large = line("a", &"x".repeat((1 << 20) + 1));
     let lines: [(&[u8], &str); 10] = [
-        (br#"{"key":"a","val"#, "its JSON does not end"),
-        (b"a=1", "it is not JSON"),
-        (br#"{"key":"a"}"#, "it has neither `value`"),
-        (br#"{"key":"a","value":4}"#, "`value` is no string"),
+        (br#"{"key":"a","val"#, "incomplete JSON"),
+        (b"a=1", "invalid JSON"),
+        (br#"{"key":"a"}"#, "missing field `value`"),
+        (br#"{"key":"a","value":4}"#, "`value` must be a string"),
         (br#"{"key":"","value":""}"#, "the key is empty"),
-        (br#"{"key_hex":"abc","value":""}"#, "`key_hex` cannot be decoded"),
-        (br#"{"key":"a","value":"","value_b64":""}"#, "it has both"),
-        (br#"{"key":"a","value":"","zone":1}"#, "the field `zone` is unknown; if a later version"),
-        (b"{\"key\":\"f\xfcr\",\"value\":\"\"}", "it is not valid UTF-8"),
-        (large.as_bytes(), "the value has 1048577 bytes"),
+        (br#"{"key_hex":"abc","value":""}"#, "cannot decode `key_hex`"),
+        (br#"{"key":"a","value":"","value_b64":""}"#, "both `value` and `value_b64`"),
+        (br#"{"key":"a","value":"","zone":1}"#, "unknown field `zone`\n  hint: remove"),
+        (b"{\"key\":\"f\xfcr\",\"value\":\"\"}", "the input is not valid UTF-8"),
+        (large.as_bytes(), "the value is too large: 1048577 bytes"),
     ];
     for (bad, words) in lines {
         write(&cluster, "in", [numbered(0..2).as_bytes(), bad].concat());
         cluster.sh("kvctl import in").expect_text(2, &format!("in, line 3: {words}"));
     }
     cluster.sh("kvctl import - < in").expect_text(2, "nothing was written");
-    cluster.sh("kvctl import in --from-line 9").expect_text(2, "ends with line 3");
+    cluster.sh("kvctl import in --from-line 9").expect_text(2, "ends at line 3");
     assert!(cluster.sh("kvctl import -").expect_code(0).stderr.contains("the input is empty"));
     let document = printed(&cluster, "kvctl show -o json");
     let foreign: [(&[u8], &str); 5] = [
@@ -102,7 +102,7 @@ fn a_file_with_a_bad_line_is_refused_before_anything_is_written() {
         (b"\x1f\x8b\x08\0", "gunzip -c in | kvctl import -"),
         (document.as_bytes(), ".entries[]"),
         (br#"{"header":{"revision":2},"kvs":[{"key":"YQ==","value":"MQ=="}]}"#, "etcdctl"),
-        (&[&[0; 16][..], b"\xed\xda\x0c\xed"].concat(), "a snapshot of etcd"),
+        (&[&[0; 16][..], b"\xed\xda\x0c\xed"].concat(), "an etcd snapshot"),
     ];
     for (content, words) in foreign {
         write(&cluster, "in", content);
@@ -116,9 +116,9 @@ fn a_stream_that_breaks_names_the_written_lines_and_the_command_to_go_on() {
     let cluster = started(1);
     write(&cluster, "in", numbered(0..100));
     let cut = format!("head -c {} in | kvctl import -", numbered(0..60).len() + 9);
-    let failed = cluster.sh(&cut).expect_text(1, "lines 1 to 60 are written");
+    let failed = cluster.sh(&cut).expect_text(1, "lines 1 to 60 were written");
     assert_eq!(count(&cluster), 60);
-    let (_, command) = failed.stderr.rsplit_once("again: ").unwrap();
+    let (_, command) = failed.stderr.rsplit_once("input to: ").unwrap();
     let done = printed(&cluster, &format!("cat in | {command}"));
     assert_eq!(done, "imported 40 lines: 40 created, 0 replaced\n");
 }

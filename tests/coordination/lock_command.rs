@@ -22,7 +22,7 @@ fn a_command_gets_input_and_environment_and_gives_its_code() {
     cluster.sh("kvctl lock -n x -- true").expect_text(2, "--try");
     cluster.sh("kvctl lock x -- ./missing -h").expect_text(127, "cannot run");
     cluster.sh("kvctl lock x -- /dev/null").expect_text(126, "cannot run");
-    cluster.sh("kvctl lock x -- kvctl lock x -- true").expect_text(6, "wait for itself");
+    cluster.sh("kvctl lock x -- kvctl lock x -- true").expect_text(6, "deadlock");
     cluster.sh("kvctl lock '' -- true").expect_text(2, "not started");
     cluster.sh("kvctl set x/data 1; kvctl lock x -- true").expect_text(6, "`x/data` has no lease");
     assert_eq!(output(&cluster, "kvctl lease list -o value"), "", "every lock was released");

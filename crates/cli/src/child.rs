@@ -27,11 +27,11 @@ pub(crate) fn pass_cluster(context: &CommandContext, command: &mut Command) -> i
 /// The failure of a program that did not start, with the code that a shell gives.
 pub(crate) fn cannot_run(program: &OsStr, error: &io::Error) -> Failure {
     let (code, remedy) = match error.kind() {
-        io::ErrorKind::NotFound => (127, "a line for a shell is written: -- sh -c 'LINE'"),
-        _ => (126, "a script needs a #! line, and chmod +x"),
+        io::ErrorKind::NotFound => (127, "to run a shell command line, use: -- sh -c 'LINE'"),
+        _ => (126, "check that the file is executable (chmod +x) and that a script starts with #!"),
     };
     Failure::new(Exit::OfCommand(code), format!("cannot run {}: {error}", quoted(program)))
-        .detail(remedy)
+        .hint(remedy)
 }
 
 /// The code of a program that has ended, as a shell gives it.

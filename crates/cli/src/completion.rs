@@ -63,10 +63,15 @@ pub(crate) fn script(shell: &str) -> Result<String, Failure> {
     let shells = Shells::builtins();
     let completer = shells
         .completer(shell)
-        .ok_or_else(|| Failure::usage(format!("there is no completion for `{shell}`")))?;
+        .ok_or_else(|| Failure::usage(format!("completion is not supported for `{shell}`")))?;
     let mut script = Vec::new();
-    completer
-        .write_registration("COMPLETE", "kvctl", "kvctl", "kvctl", &mut script)
-        .map_err(|error| Failure::new(Exit::Unexpected, format!("cannot write it: {error}")))?;
+    completer.write_registration("COMPLETE", "kvctl", "kvctl", "kvctl", &mut script).map_err(
+        |error| {
+            Failure::new(
+                Exit::Unexpected,
+                format!("cannot generate the completion script: {error}"),
+            )
+        },
+    )?;
     Ok(String::from_utf8_lossy(&script).into_owned())
 }

@@ -77,8 +77,8 @@ impl CommandContext {
         let Known { servers, cluster, file } = known(global)?;
         let redirect = if global.no_redirect { Redirect::Never } else { Redirect::Follow };
         if global.no_redirect && servers.len() != 1 {
-            return Err(Failure::usage("--no-redirect is about one server, so it needs one")
-                .detail("name it: kvctl -e HOST:PORT --no-redirect ..."));
+            return Err(Failure::usage("--no-redirect requires exactly one server")
+                .hint("specify the server: kvctl -e HOST:PORT --no-redirect ..."));
         }
         let verbosity = match (global.quiet, global.verbose) {
             (true, _) => Verbosity::Quiet,
@@ -346,7 +346,7 @@ impl Global {
             let failure = Failure::from_text(Exit::Usage, &error.to_string());
             match &self.config {
                 Some(_) if self.invocation.config.is_none() => {
-                    failure.detail("the variable KVCTL_CONFIG names this file")
+                    failure.detail("this path comes from the environment variable KVCTL_CONFIG")
                 }
                 _ => failure,
             }

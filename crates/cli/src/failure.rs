@@ -76,11 +76,16 @@ impl Failure {
         self
     }
 
+    /// Adds a `hint:` line that tells the user what to do next.
+    pub(crate) fn hint(self, advice: impl fmt::Display) -> Failure {
+        self.detail(format!("hint: {advice}"))
+    }
+
     /// The same, with the way back for a server that has lost history.
     pub(crate) fn way_back(self, id: &str) -> Failure {
-        self.detail(format!(
-            "{id} comes back as a new member: move the directory away, start {id} with an empty \
-             one, then: kvctl member replace {id}"
+        self.hint(format!(
+            "to add {id} as a new member, move the directory away, start {id} with an empty one, \
+             then run: kvctl member replace {id}"
         ))
     }
 
@@ -124,7 +129,7 @@ impl Failure {
         options.extend(["--request".to_owned(), request.clone()]);
         options.append(&mut operands);
         let line = options.join(" ");
-        self.verbatim(format!("repeat it safely, it cannot be applied twice:  {line}"))
+        self.verbatim(format!("hint: retry safely (the write is applied at most once):  {line}"))
     }
 
     /// The same, with a line below that is shown as it is. For what the user typed, and for
@@ -193,7 +198,7 @@ impl From<io::Error> for Failure {
         if error.kind() == io::ErrorKind::BrokenPipe {
             return Failure::silent(Exit::Ok);
         }
-        Failure::new(Exit::Unexpected, format!("cannot write the answer: {error}"))
+        Failure::new(Exit::Unexpected, format!("cannot write the output: {error}"))
     }
 }
 
@@ -242,7 +247,9 @@ mod tests {
             failure.repeated_by(words).to_string()
         };
         let repeat = |line: &str| {
-            format!("outcome unknown\n  repeat it safely, it cannot be applied twice:  {line}")
+            format!(
+                "outcome unknown\n  hint: retry safely (the write is applied at most once):  {line}"
+            )
         };
         let once = repeat("kvctl set a 1 --request 5f2c:17");
         assert_eq!(told("kvctl set a 1"), once);

@@ -70,31 +70,37 @@ impl FileKind {
     pub(crate) fn explain(self, path: &Path, piped: &str) -> [String; 2] {
         let file = if path == Path::new("-") { "FILE".to_owned() } else { quoted(path) };
         let import = |filter: &str| {
-            format!("write its keys, over any that exist: {filter} {file} | kvctl import -")
+            format!(
+                "to import its keys, overwriting existing ones, run: {filter} {file} | kvctl \
+                 import -"
+            )
         };
         let (what, next) = match self {
             FileKind::Snapshot => ("a snapshot", import("kvctl snapshot show")),
             FileKind::ReencodedSnapshot => (
-                "a snapshot that was re-encoded as text, as `>` does in PowerShell",
-                "that cannot be undone; save it again: kvctl snapshot save FILE".to_owned(),
+                "a snapshot that was re-encoded as text, for example by `>` in PowerShell",
+                "the file cannot be repaired; save a new snapshot: kvctl snapshot save FILE"
+                    .to_owned(),
             ),
-            FileKind::JsonLines => {
-                ("JSON lines", format!("write them into a running cluster: kvctl import {file}"))
-            }
-            FileKind::ShowDocument => {
-                ("one JSON document, as of `show -o json`", import("jq -c '.entries[]'"))
-            }
-            FileKind::JsonArray => ("one JSON array", import("jq -c '.[]'")),
+            FileKind::JsonLines => (
+                "a JSON Lines file",
+                format!("import it into a running cluster: kvctl import {file}"),
+            ),
+            FileKind::ShowDocument => (
+                "a single JSON document, such as the output of `show -o json`",
+                import("jq -c '.entries[]'"),
+            ),
+            FileKind::JsonArray => ("a JSON array", import("jq -c '.[]'")),
             FileKind::EtcdDocument => ("the output of `etcdctl get -w json`", import(FROM_ETCD)),
             FileKind::EtcdSnapshot => (
-                "a snapshot of etcd",
+                "an etcd snapshot",
                 format!(
-                    "restore it with etcd, then: etcdctl get '' --prefix -w json | {FROM_ETCD} | \
-                     kvctl import -"
+                    "restore it with etcd, then run: etcdctl get '' --prefix -w json | {FROM_ETCD} \
+                     | kvctl import -"
                 ),
             ),
             FileKind::Compressed(name, undo) => {
-                let next = format!("unpack it: {undo} {file} | {piped}");
+                let next = format!("decompress it: {undo} {file} | {piped}");
                 return [format!("it is compressed with {name}"), next];
             }
         };

@@ -1,24 +1,32 @@
-//! `kvctl`: one program that is the server, the client, the shell and the test bench of a
+//! The `kvctl` command: the server, command-line client, interactive shell and benchmark tool of a
 //! linearizable key-value store.
 //!
-//! It is a library so that the suites can carry the program they test; its only public function is
-//! [`main`]. What it promises is what a script relies on: data goes to stdout and nothing else
-//! does, exit codes keep their meaning, and an error says what is known, where, and what to do
-//! next. It holds no logic that a user of the client library would miss.
+//! The crate is a library so that the integration tests can embed the program. Its only public
+//! function is [`main`]. To use the store from Rust, use the client in the `kvstore` crate.
 //!
-//! Read in this order:
-//! 1. `args`: every command with its options and an example.
-//! 2. `exit`, `failure`, `output`: how commands end, fail and print; `invocation`, `quote`: how the
-//!    commands that messages name are typed.
-//! 3. `context`, `requests`: what a command works with, and how it asks the cluster.
-//! 4. `commands`: the commands themselves, among them `serve`, which runs a server, and `recover`;
-//!    `wal`: those for the log of a server that does not run; `snapshot`: those for snapshots;
-//!    `lock`: locks and elections.
-//! 5. `shell`, then `demo`, which is a shell with servers of its own.
+//! # Guarantees for scripts
+//!
+//! - Standard output carries only data. Errors, warnings and progress go to standard error.
+//! - Exit codes are stable.
+//! - An error states the problem on its first line. The following lines give details, and a `hint:`
+//!   line suggests what to do next.
+//!
+//! # Reading order
+//!
+//! 1. `args`: every command, with its options and an example.
+//! 2. `exit`, `failure`, `output`: exit codes, errors and output formats. `invocation` and `quote`
+//!    format the commands that messages suggest.
+//! 3. `context`, `requests`: the state that commands share, and their requests to the cluster.
+//! 4. `commands`: most commands, including `serve` and `recover`. `wal` has the offline log tools,
+//!    `snapshot` has backup and restore, and `lock` has locks and elections.
+//! 5. `shell`, then `demo`, which is a shell that starts its own servers.
 //! 6. `bench`, `completion`, `help`.
 //!
-//! Not done here, on purpose: following the leader, retrying and telling *refused* from *unknown*
-//! are the client library's; limits and the reading of the configuration are the store's.
+//! # Out of scope
+//!
+//! The client library finds the leader, retries requests, and distinguishes a rejected write from
+//! one whose outcome is unknown. The `kvstore` crate also enforces limits and parses the
+//! configuration. This crate contains no logic that a user of the client library would need.
 
 mod args;
 mod bench;
@@ -58,7 +66,7 @@ use failure::Failure;
 use output::Format;
 use signals::Signals;
 
-/// Runs `kvctl` with the arguments of the process, and returns what it is to end with.
+/// Runs `kvctl` with the arguments of the process, and returns its exit code.
 pub fn main() -> ExitCode {
     if std::env::args_os().next().is_some_and(|name| name == lock::supervisor::NAME) {
         // `kvctl lock` reports what has failed.

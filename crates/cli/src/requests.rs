@@ -85,17 +85,17 @@ impl CommandContext {
         let (oldest, failure) = (error.oldest_revision(), Failure::from(error));
         if let Some(oldest) = oldest {
             let next = match selection {
-                Selection::Cursor => "begin the list again, without --cursor".to_owned(),
-                _ => format!("repeat the command with --rev {oldest} or later, or without --rev"),
+                Selection::Cursor => "restart the listing without --cursor".to_owned(),
+                _ => format!("retry with --rev {oldest} or later, or without --rev"),
             };
-            let more = "how much is kept: kvctl help history";
-            return failure.field("oldest_revision", oldest.0).detail(next).detail(more);
+            let more = "for history retention, see: kvctl help history";
+            return failure.field("oldest_revision", oldest.0).hint(next).detail(more);
         }
         if failure.exit() != Exit::NoLeader {
             return failure;
         }
         let command = self.stale_read(selection);
-        failure.verbatim(format!("reads that may be stale may still work: {command}"))
+        failure.verbatim(format!("hint: a stale read may still work: {command}"))
     }
 
     /// The command that reads these keys without a leader.
@@ -131,9 +131,9 @@ impl CommandContext {
         let written = call.await.map_err(|error| match error.kind() {
             ErrorKind::NoLeader => {
                 let read = self.stale_read(selection);
-                Failure::from(error).verbatim(format!(
-                    "nothing was written.  reads that may be stale may still work: {read}"
-                ))
+                Failure::from(error)
+                    .detail("nothing was written")
+                    .verbatim(format!("hint: a stale read may still work: {read}"))
             }
             ErrorKind::ConditionFailed => condition_failed(selection, error),
             _ => Failure::from(error),
@@ -158,10 +158,10 @@ impl CommandContext {
         let log = self.client().cluster().log_of(server, from, limit).await;
         log.map_err(|condition| match condition {
             ServerCondition::Refused(why) => {
-                Failure::new(Exit::Refused, format!("{server} refuses: {why}"))
+                Failure::new(Exit::Refused, format!("{server} rejected the request: {why}"))
             }
             ServerCondition::Unanswered(why) => {
-                Failure::new(Exit::TimedOut, format!("no answer from {server}: {why}"))
+                Failure::new(Exit::TimedOut, format!("no response from {server}: {why}"))
             }
             condition => {
                 Failure::new(Exit::Unreachable, format!("cannot reach {server}: {condition}"))
@@ -177,7 +177,7 @@ fn condition_failed(selection: &Selection, error: Error) -> Failure {
         Some(revision) => format!("{key} was last changed at revision {revision}"),
         None => format!("there is no key `{key}`"),
     };
-    Failure::new(Exit::ConditionFailed, format!("the condition does not hold: {now}"))
+    Failure::new(Exit::ConditionFailed, format!("condition failed: {now}"))
         .detail("nothing was written")
 }
 

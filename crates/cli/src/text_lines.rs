@@ -14,13 +14,13 @@ const UNDECODABLE: u8 = 0xff;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TextError {
     /// The input failed.
-    #[error("it cannot be read: {0}")]
+    #[error("cannot read the input: {0}")]
     Io(#[from] io::Error),
     /// The line is not in the encoding of this name. The next line can be read.
-    #[error("it is not valid {0}; save the file as UTF-8")]
+    #[error("the input is not valid {0}\nhint: save the file as UTF-8")]
     Encoding(&'static str),
     /// The line has more bytes than these.
-    #[error("it is longer than {0} bytes (line_bytes_max)")]
+    #[error("the line is longer than {0} bytes (line_bytes_max)")]
     TooLong(usize),
 }
 

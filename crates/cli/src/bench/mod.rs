@@ -45,18 +45,16 @@ pub(crate) async fn run(
     let measured = measure(&args, context.timeout(), &clients, given_up).await?;
     let Measured { elapsed, tally, end } = measured;
     if let Some(error) = &tally.first_error {
-        context.note(&format!("the first error was: {error}"));
+        context.note(&format!("first error: {error}"));
     }
     if args.operation == BenchOperation::Get && tally.ops() > 0 && tally.found == 0 {
-        context.note("none of the keys was there; `kvctl bench put` writes them");
+        context.note("none of the keys exist; run `kvctl bench put` first to create them");
     }
     let nothing_worked = tally.ops() == 0 && tally.first_error.is_some();
     context.answer(&Report::new(&args, connections, elapsed, tally))?;
     let ended = match end {
         End::GivenUp => Err(Failure::interrupted()),
-        End::Due if nothing_worked => {
-            Err(Failure::new(Exit::Unexpected, "no request was answered"))
-        }
+        End::Due if nothing_worked => Err(Failure::new(Exit::Unexpected, "all requests failed")),
         End::Due => Ok(()),
     };
     let prefix = common_prefix(args.keys);
@@ -80,7 +78,7 @@ async fn clean(context: &CommandContext, prefix: &str) -> Result<(), Failure> {
     let delete = context.client().delete_prefix(prefix);
     let deleted = context.write(&selection, delete, |deleted| deleted.revision).await;
     let deleted = deleted.map_err(|failure| failure.verbatim(deletion(context, prefix)))?;
-    context.note(&format!("{} keys beginning with {prefix} deleted", deleted.keys));
+    context.note(&format!("deleted {} keys with prefix {prefix}", deleted.keys));
     Ok(())
 }
 
@@ -90,7 +88,7 @@ fn tell_what_is_left(
     prefix: &str,
     ended: Result<(), Failure>,
 ) -> Result<(), Failure> {
-    const WHAT: &str = "the keys that were written are still there; to delete them:";
+    const WHAT: &str = "the benchmark keys were not deleted; to delete them, run:";
     let command = deletion(context, prefix);
     ended.map_err(|failure| failure.verbatim(WHAT).verbatim(&command))?;
     context.note(&format!("{WHAT}\n{command}"));
@@ -108,11 +106,12 @@ fn key(number: u64) -> String {
 
 fn check(args: &BenchArgs) -> Result<(), Failure> {
     if u64::from(args.clients) * u64::from(args.pipeline) > IN_FLIGHT_MAX {
-        let what = format!("clients times pipeline is more than {IN_FLIGHT_MAX}");
-        return Err(Failure::usage(what));
+        let what = format!("too many requests in flight (limit {IN_FLIGHT_MAX})");
+        return Err(Failure::usage(what).hint("lower --clients or --pipeline"));
     }
     if args.to == BenchTarget::Follower && args.operation != BenchOperation::Get {
-        return Err(Failure::usage("a follower takes no writes: --to follower is for `get`"));
+        return Err(Failure::usage("followers do not accept writes")
+            .hint("use --to follower only with `get`"));
     }
     Ok(())
 }
@@ -158,7 +157,8 @@ async fn warm_up(clients: &[Client]) -> Result<(), Failure> {
 async fn find(context: &CommandContext, role: ServerRole) -> Result<Vec<ServerAddress>, Failure> {
     let status = context.client().cluster().status().await;
     let server = status.find(role).ok_or_else(|| {
-        Failure::new(Exit::NoLeader, format!("no server that can be reached is a {role}"))
+        Failure::new(Exit::NoLeader, format!("no reachable server is a {role}"))
+            .hint("check the servers: kvctl status")
     })?;
     Ok(vec![server.clone()])
 }
@@ -220,9 +220,9 @@ async fn measure(
     let tally = Arc::into_inner(tally).map(Mutex::into_inner);
     // Every worker has ended, and with it its share.
     let tally = tally.transpose().ok().flatten();
-    tally.map(|tally| Measured { elapsed, tally, end }).ok_or_else(|| {
-        Failure::new(Exit::Unexpected, "a part of the measurement ended before its time")
-    })
+    tally
+        .map(|tally| Measured { elapsed, tally, end })
+        .ok_or_else(|| Failure::new(Exit::Unexpected, "a benchmark task stopped unexpectedly"))
 }
 
 /// One of the requests that are in flight at the same time.
@@ -244,7 +244,9 @@ impl Worker {
             // Or it would take ever longer to send what a cluster cannot keep up with.
             match due.elapsed() < self.timeout {
                 true => self.request(due).await,
-                false => self.tally().failed("it was due long ago, and nobody was free to send it"),
+                false => {
+                    self.tally().failed("the request timed out before a client was free to send it")
+                }
             }
         }
     }

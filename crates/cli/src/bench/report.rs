@@ -121,7 +121,7 @@ impl Answer for Report {
             tally.errors,
             tally.unknown
         )?;
-        write!(out, "  latency of what was answered, in us:")?;
+        write!(out, "  latency of the completed requests, in us:")?;
         for (name, quantile) in PERCENTILES {
             write!(out, " {name} {},", tally.latency_us.value_at_quantile(quantile))?;
         }

@@ -41,13 +41,16 @@ pub(super) async fn run(context: &CommandContext, args: ExportArgs) -> Result<()
     let mut export = Export { stream, leased_keys: 0 };
     let printed = print_all(&mut export, |stream| context.trace(stream.revision(), start)).await;
     if export.leased_keys > 0 {
-        let text = format!("left out {} on a lease", keys_in_words(export.leased_keys));
+        let text = format!("skipped {} attached to a lease", keys_in_words(export.leased_keys));
         context.notice(&text, &json!({ "skipped_leases": export.leased_keys }));
     }
     if printed.is_ok() && export.stream.cursor() == beginning {
-        context.note("no key was found; the argument is a prefix, as in: kvctl export app/ > FILE");
+        context.note(
+            "no keys found; the argument is a key prefix, for example: kvctl export app/ > FILE",
+        );
     }
-    printed.map_err(|failure| failure.detail("the output is incomplete; run the export again"))
+    printed
+        .map_err(|failure| failure.detail("the output is incomplete").hint("run the export again"))
 }
 
 async fn print_all(export: &mut Export, on_received: impl Fn(&ListStream)) -> Result<(), Failure> {
@@ -106,6 +109,6 @@ async fn print_spooled(file: File) -> Result<(), Failure> {
 
 fn spool_failed(error: io::Error) -> Failure {
     let directory = std::env::temp_dir();
-    let what = format!("cannot keep lines for a slow reader in {}: {error}", directory.display());
-    Failure::new(Exit::Unexpected, what).detail("TMPDIR names another directory")
+    let what = format!("cannot buffer the output in {}: {error}", directory.display());
+    Failure::new(Exit::Unexpected, what).hint("set TMPDIR to use another directory")
 }

@@ -67,14 +67,14 @@ impl Features {
         let holders = holders.collect::<Vec<_>>().join(", ");
         let mut lines = vec![match holders.is_empty() {
             _ if level >= next => {
-                format!("feature level {level}: servers cannot go back to a kvctl without it")
+                format!("feature level {level}: servers cannot be downgraded below this level")
             }
             true => format!("feature level {level}: the leader will raise it to {next}"),
             false => format!("feature level {level}: held back by {holders}"),
         }];
         if level < next {
             lines.push(format!(
-                "once it has risen to {next}, an older kvctl cannot come back: kvctl help upgrade"
+                "after the level is raised to {next}, downgrades are impossible: kvctl help upgrade"
             ));
         }
         lines.extend(compacted.map(|oldest| {

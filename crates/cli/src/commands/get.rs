@@ -78,12 +78,14 @@ pub(crate) async fn get(context: &CommandContext, args: GetArgs) -> Result<(), F
         }
         (None, None, Some([from, to])) => {
             if from > to {
-                context.note("the range is reversed, so it has no key; name the lower key first");
+                context.note(
+                    "the range is empty because FROM is greater than TO; put the lower key first",
+                );
             }
             (Selection::Other, client.list_range(from..to))
         }
         _ if let Some(cursor) = &args.cursor => (Selection::Cursor, client.list_from(cursor)),
-        (None, None, _) => return Err(Failure::usage("get needs a key, --prefix or --range")),
+        (None, None, _) => return Err(Failure::usage("get requires a key, --prefix or --range")),
     };
     list = args.at.apply(list);
     if args.reverse {

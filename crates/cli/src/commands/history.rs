@@ -24,8 +24,8 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
     let oldest = stream.oldest_revision();
     if args.rev == 0 && oldest > FIRST_WRITE {
         context.note(&format!(
-            "changes are kept from revision {oldest} on; for a value before one of them: get KEY \
-             --rev N"
+            "the history starts at revision {oldest}; to read the value before a change, use: get \
+             KEY --rev N"
         ));
     }
     let mut out = BufWriter::new(io::stdout());
@@ -62,16 +62,17 @@ pub(super) async fn history(context: &CommandContext, args: HistoryArgs) -> Resu
     }
     out.flush()?;
     context.trace(stream.revision(), start);
-    let more = "there are more changes than --limit allowed";
+    let more = "more changes exist than --limit allows";
     match next {
-        Some(next) if Some(next) == last => {
-            context.note(&format!("{more}, also of revision {next}; raise it, with --rev {next}"))
-        }
-        Some(next) => context.note(&format!("{more}; go on with --rev {next}")),
+        Some(next) if Some(next) == last => context.note(&format!(
+            "{more}, including more at revision {next}; raise --limit and continue with --rev \
+             {next}"
+        )),
+        Some(next) => context.note(&format!("{more}; continue with --rev {next}")),
         None if count == 0 && args.keys.key.is_some() => {
-            context.note("no change of this key was found; for all that begin so: --prefix")
+            context.note("no changes found for this key; to match a key prefix, use --prefix")
         }
-        None if count == 0 => context.note("no change was found"),
+        None if count == 0 => context.note("no changes found"),
         None => {}
     }
     Ok(())
@@ -139,12 +140,12 @@ pub(super) async fn compact(context: &CommandContext, args: CompactArgs) -> Resu
     match context.client().compact(revision).await.map_err(Failure::from) {
         Ok(oldest) => {
             if oldest > revision {
-                context.note(&format!("revision {revision} was compacted already"));
+                context.note(&format!("revision {revision} is already compacted"));
             }
             context.confirm(&Compacted(oldest))
         }
         Err(failure) if failure.exit() == Exit::Unknown => {
-            Err(failure.detail(format!("it is safe to repeat: kvctl compact {revision}")))
+            Err(failure.hint(format!("it is safe to retry: kvctl compact {revision}")))
         }
         Err(failure) => Err(failure),
     }

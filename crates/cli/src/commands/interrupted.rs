@@ -48,7 +48,8 @@ impl Undertaking {
     pub(super) fn given_up(&self, context: &CommandContext) -> Failure {
         if self.changes == Changes::Cluster {
             return Failure::interrupted()
-                .detail("whether anything was changed is not known; look: kvctl member list");
+                .detail("the change may or may not have been applied")
+                .hint("check the members: kvctl member list");
         }
         let unknown = context.client().unknown_writes().into_iter();
         let mut new = unknown.filter(|request| !self.earlier.contains(request));
@@ -57,14 +58,14 @@ impl Undertaking {
         };
         let under_way = Failure::new(
             Exit::Interrupted,
-            "interrupted: a write was under way, its outcome is unknown",
+            "interrupted: a write was in flight and its outcome is unknown",
         );
         match new.count() {
             0 => under_way.request(request.to_string()),
             others => Failure::new(
                 Exit::Interrupted,
                 format!(
-                    "interrupted: {} writes were under way, their outcome is unknown",
+                    "interrupted: {} writes were in flight and their outcome is unknown",
                     others + 1
                 ),
             ),

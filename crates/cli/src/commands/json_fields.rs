@@ -25,12 +25,14 @@ fn take_bytes(
     let mut take = |name| fields.remove(name).filter(|value| !value.is_null());
     match (take(plain), take(encoded)) {
         (Some(Value::String(text)), None) => Ok(text.into()),
-        (Some(_), None) => Err(format!("`{plain}` is no string; put it in quotes")),
+        (Some(_), None) => Err(format!("`{plain}` must be a string\nhint: put it in quotes")),
         (None, Some(text)) => text.as_str().and_then(decode).map(Bytes::from).ok_or_else(|| {
-            format!("`{encoded}` cannot be decoded; plain text belongs in `{plain}`")
+            format!("cannot decode `{encoded}`\nhint: use `{plain}` for plain text")
         }),
-        (Some(_), Some(_)) => Err(format!("it has both `{plain}` and `{encoded}`; remove one")),
-        (None, None) => Err(format!("it has neither `{plain}` nor `{encoded}`")),
+        (Some(_), Some(_)) => {
+            Err(format!("both `{plain}` and `{encoded}` are set\nhint: remove one of them"))
+        }
+        (None, None) => Err(format!("missing field `{plain}` or `{encoded}`")),
     }
 }
 

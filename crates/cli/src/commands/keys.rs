@@ -44,7 +44,7 @@ pub(super) async fn print(
     };
     if let Some(cursor) = cursor.map(|cursor| cursor.to_string()) {
         let next = context.invocation().command("get", &["--cursor", &cursor], &[]);
-        let text = format!("there are more keys than --limit allowed; the next page: {next}");
+        let text = format!("more keys exist than --limit allows; next page: {next}");
         context.notice(&text, &json!({ "cursor": cursor }));
     }
     Ok(())

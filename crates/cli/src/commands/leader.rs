@@ -46,7 +46,8 @@ async fn find(context: &CommandContext) -> Result<Leader, Failure> {
         term: leader.term,
     });
     leader.ok_or_else(|| match status.reports().next() {
-        Some(_) => Failure::new(Exit::NoLeader, "no server leads"),
+        Some(_) => Failure::new(Exit::NoLeader, "the cluster has no leader")
+            .hint("check the servers: kvctl status"),
         None => status.without_answer().into(),
     })
 }
@@ -56,7 +57,9 @@ async fn transfer(context: &CommandContext, args: TransferArgs) -> Result<(), Fa
     let before = find(context).await?;
     let asked = context.client().cluster().transfer_leadership(args.id.as_deref()).await;
     let transferred = asked.map_err(|error| match error.kind() {
-        ErrorKind::Unknown => Failure::from(error).detail("look: kvctl leader show"),
+        ErrorKind::Unknown => {
+            Failure::from(error).hint("check the current leader: kvctl leader show")
+        }
         _ => Failure::from(error),
     })?;
     let settled = context.until(async || {
@@ -64,14 +67,20 @@ async fn transfer(context: &CommandContext, args: TransferArgs) -> Result<(), Fa
         (now.term > before.term).then_some(now)
     });
     let Some(now) = settled.await else {
-        return Err(Failure::new(Exit::NoLeader, format!("{} did not win", transferred.to))
-            .detail("look: kvctl leader show"));
+        return Err(Failure::new(
+            Exit::NoLeader,
+            format!("{} did not win the election", transferred.to),
+        )
+        .hint("check the current leader: kvctl leader show"));
     };
     match who_won(&now, &transferred.to, args.id.as_deref()) {
         Won::TheTarget => {}
         Won::AnotherThanNamed(failure) => return Err(failure),
         Won::Another => {
-            context.note(&format!("{} was to lead, but another server won", transferred.to));
+            context.note(&format!(
+                "the transfer target was {}, but another server won the election",
+                transferred.to
+            ));
         }
     }
     context.confirm(&now)
@@ -94,7 +103,10 @@ fn who_won(now: &Leader, to: &str, named: Option<&str>) -> Won {
         _ if now.id == to => Won::TheTarget,
         None => Won::Another,
         Some(named) => {
-            let text = format!("{named} was to lead, but {} won, term {}", now.id, now.term);
+            let text = format!(
+                "the transfer target was {named}, but {} won the election in term {}",
+                now.id, now.term
+            );
             Won::AnotherThanNamed(Failure::new(Exit::Unexpected, text))
         }
     }

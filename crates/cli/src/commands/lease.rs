@@ -32,7 +32,7 @@ pub(super) async fn run(context: &CommandContext, command: LeaseCommand) -> Resu
         }
         LeaseCommand::KeepAlive { id, once: false } => {
             let guard = client.keep_alive(id).await?;
-            context.note(&format!("keeping lease {id} alive; Ctrl-C lets it expire"));
+            context.note(&format!("keeping lease {id} alive; press Ctrl-C to stop renewing it"));
             Err(guard.lost().await.into())
         }
         LeaseCommand::Revoke { id, request } => {
@@ -51,9 +51,8 @@ pub(super) async fn run(context: &CommandContext, command: LeaseCommand) -> Resu
 /// A lease that is not there ends `show` and `revoke` as a missing key ends `get` and `del`.
 fn not_found(error: Error) -> Failure {
     match error.kind() {
-        ErrorKind::LeaseLost => {
-            Failure::new(Exit::NotFound, error.to_string()).detail("all leases: kvctl lease list")
-        }
+        ErrorKind::LeaseLost => Failure::new(Exit::NotFound, error.to_string())
+            .hint("list the leases: kvctl lease list"),
         _ => error.into(),
     }
 }

@@ -138,8 +138,8 @@ async fn find(context: &CommandContext, id: Option<&str>) -> Result<ServerAddres
     let found = servers().find(|server| server.id.as_deref() == Some(id));
     found.cloned().ok_or_else(|| {
         let ids: Vec<&str> = servers().filter_map(|server| server.id.as_deref()).collect();
-        Failure::usage(format!("there is no server `{id}`"))
-            .detail(format!("servers: {}", ids.join(" ")))
+        Failure::usage(format!("unknown server `{id}`"))
+            .hint(format!("use one of: {}", ids.join(" ")))
     })
 }
 

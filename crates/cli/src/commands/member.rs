@@ -94,15 +94,19 @@ impl Members {
         let mut parts = Vec::new();
         if self.report.joint {
             parts.push(
-                "the members change: majorities of the old and the new ones are needed".to_owned(),
+                "membership change in progress: it requires a majority of both the old and the new \
+                 voters"
+                    .to_owned(),
             );
         } else if !self.report.members_committed {
-            parts.push("these members are not committed yet".to_owned());
+            parts.push("this membership is not committed yet".to_owned());
         }
         let lacking = self.commit_waits_for();
         if !lacking.is_empty() {
             let (next, lacking) = (self.report.commit + 1, lacking.join(" "));
-            parts.push(format!("entry {next} waits for enough of: {lacking}"));
+            parts.push(format!(
+                "entry {next} needs more acknowledgements to commit; waiting for: {lacking}"
+            ));
         }
         (!parts.is_empty()).then(|| parts.join("; "))
     }
@@ -125,7 +129,7 @@ fn feed_name(feed: Feed) -> &'static str {
     match feed {
         Feed::Probes => "probes",
         Feed::Entries => "entries",
-        Feed::Heartbeats => "heartbeats, it is silent",
+        Feed::Heartbeats => "heartbeats only (no response)",
         Feed::Snapshot => "needs a snapshot",
     }
 }
@@ -184,7 +188,10 @@ pub(crate) async fn run(context: &CommandContext, args: MemberArgs) -> Result<()
 async fn list(context: &CommandContext) -> Result<(), Failure> {
     let (report, leads) = find(context).await?;
     if !leads {
-        context.note(&format!("no server leads; this is what {} knows", report.node));
+        context.note(&format!(
+            "the cluster has no leader; showing the members known to {}",
+            report.node
+        ));
     }
     context.answer(&Members { report })
 }
@@ -204,7 +211,7 @@ async fn add(context: &CommandContext, args: AddArgs) -> Result<(), Failure> {
     let AddArgs { id, address, learner } = args;
     if learner {
         change(context, MemberChange::AddLearner { id: id.clone(), address }).await?;
-        return done(context, &id, "learns; it votes once it is promoted").await;
+        return done(context, &id, "is a learner; it does not vote until it is promoted").await;
     }
     change(context, MemberChange::AddVoter { id: id.clone(), address }).await?;
     until_it_votes(context, &id).await
@@ -220,7 +227,7 @@ async fn replace(context: &CommandContext, args: ReplaceArgs) -> Result<(), Fail
 async fn remove(context: &CommandContext, args: RemoveArgs) -> Result<(), Failure> {
     ask_if_it_is_needed(context, &args.id).await?;
     change(context, MemberChange::Remove { id: args.id.clone() }).await?;
-    done(context, &args.id, "is no member of the cluster any more; stop it").await
+    done(context, &args.id, "was removed from the cluster; you can stop it now").await
 }
 
 /// Asks before the removal of a server without which no other one could be lost.
@@ -243,11 +250,13 @@ async fn ask_if_it_is_needed(context: &CommandContext, id: &str) -> Result<(), F
         return Ok(());
     }
     let warning = format!(
-        "without {id} there are {voters} voters, {reachable} of them reachable and {needed} \
-         needed: the cluster could not lose one more"
+        "removing {id} leaves {voters} voters ({reachable} reachable, quorum {needed}): the \
+         cluster could not tolerate another failure"
     );
     if !context::can_ask() {
-        return Err(Failure::usage(warning).detail("nothing was changed; say --yes if it is meant"));
+        return Err(Failure::usage(warning)
+            .detail("nothing was changed")
+            .hint("add --yes to remove it anyway"));
     }
     context::ask(&format!("{warning}. Remove it?"), "nothing was changed").await
 }
@@ -257,7 +266,8 @@ async fn change(context: &CommandContext, change: MemberChange) -> Result<(), Fa
     match context.client().cluster().change_members(change).await {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::Unknown => {
-            Err(Failure::from(error).detail("look: kvctl member list"))
+            Err(Failure::from(error)
+                .hint("check whether the change was applied: kvctl member list"))
         }
         Err(error) => Err(Failure::from(error).detail("nothing was changed")),
     }
@@ -275,7 +285,8 @@ async fn until_it_votes(context: &CommandContext, id: &str) -> Result<(), Failur
                     if progress != seen {
                         let last = report.last;
                         context.note(&format!(
-                            "{id} catches up {matched} of {last}, gets {replication_state}"
+                            "{id} is catching up: entry {matched} of {last}, replication: \
+                             {replication_state}"
                         ));
                         (seen, moved) = (progress, Instant::now());
                     }
@@ -283,18 +294,19 @@ async fn until_it_votes(context: &CommandContext, id: &str) -> Result<(), Failur
                 PromotionProgress::Votes => return done(context, id, "votes").await,
                 PromotionProgress::Unsettled => {}
                 PromotionProgress::Gone => {
-                    let gone = format!("{id} was taken out again before it voted");
+                    let gone = format!("{id} was removed before it became a voter");
                     return Err(Failure::new(Exit::Refused, gone));
                 }
             }
         }
         if moved.elapsed() > context.timeout() {
-            let stuck = format!("{id} has not got on for {:?}", context.timeout());
+            let stuck = format!("{id} has made no progress for {:?}", context.timeout());
             return Err(Failure::new(Exit::TimedOut, stuck)
                 .detail(
-                    "it is a member and votes as soon as it has caught up and a majority says so",
+                    "it is a member, and becomes a voter once it has caught up and a majority \
+                     commits the promotion",
                 )
-                .detail("look: kvctl member list"));
+                .hint("check its progress: kvctl member list"));
         }
         tokio::time::sleep(FOLLOW_EVERY).await;
     }

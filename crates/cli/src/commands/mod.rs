@@ -72,7 +72,7 @@ pub(crate) async fn run_until(
         (None, true) => failure.repeated_by(line.typed()),
         (Some(value), true) => match line.with_piped(value) {
             Some(piped) => failure.repeated_by(piped),
-            None => failure.detail("give it the same input again").repeated_by(line.typed()),
+            None => failure.detail("the retry needs the same input").repeated_by(line.typed()),
         },
     })
 }
@@ -84,7 +84,7 @@ fn explained(context: &CommandContext, failure: Failure) -> Failure {
             context.client().cluster().why_no_leader().into_iter().fold(failure, Failure::detail)
         }
         Exit::LeaseLost if !context.fences().is_empty() => {
-            failure.detail("about fences, KVCTL_FENCE and --no-fence: kvctl help locks")
+            failure.hint("for fencing, KVCTL_FENCE and --no-fence, see: kvctl help locks")
         }
         _ => failure,
     }
@@ -124,8 +124,11 @@ async fn run(
         }
         Command::Version => context.print(&version()),
         Command::Lock(_) | Command::Elect(_) => {
-            Err(Failure::usage("lock and elect need a process of their own")
-                .verbatim(format!("in another terminal: {}", line.outside().typed().join(" "))))
+            Err(Failure::usage("lock and elect are not available in the interactive shell")
+                .verbatim(format!(
+                    "hint: run it in another terminal: {}",
+                    line.outside().typed().join(" ")
+                )))
         }
         Command::Serve(_)
         | Command::Wal(_)
@@ -133,8 +136,8 @@ async fn run(
         | Command::Demo(_)
         | Command::Shell
         | Command::Completions(_) => {
-            let what = "this works on the command line only, not in a shell of kvctl";
-            Err(Failure::usage(what).detail("what works here: kvctl help"))
+            let what = "this command is not available in the interactive shell";
+            Err(Failure::usage(what).hint("list the available commands: kvctl help"))
         }
     }
 }

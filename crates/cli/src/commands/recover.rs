@@ -30,7 +30,9 @@ pub(crate) fn run(global: &Global, args: RecoverArgs) -> Result<(), Failure> {
             config.data.check(id).map_err(|error| usage(error.to_string()))?;
             config.data.directory(id)
         }
-        (None, None) => return Err(Failure::usage("which directory? name it: --data DIR")),
+        (None, None) => {
+            return Err(Failure::usage("no data directory specified").hint("add --data DIR"));
+        }
     };
     let id = args.location.id.as_deref().map(NodeId::new).transpose();
     let id = id.map_err(|error| usage(error.to_string()))?;
@@ -117,20 +119,25 @@ fn ask_others(report: &RecoveryReport, data: &Path) -> Result<Option<String>, Fa
         let empty: Vec<String> = status.servers.iter().filter(is_empty).map(name).collect();
         return Ok((!empty.is_empty()).then(|| {
             format!(
-                "empty      {} answered, with an empty directory. If the disks there are only not \
-                 mounted, nothing is lost: mount them and start these servers again instead",
+                "warning    {} responded with an empty data directory. If the disks are only \
+                 unmounted, no data is lost: mount them and restart those servers instead",
                 empty.join(", ")
             )
         }));
     }
-    let what = format!("the old cluster is not gone: {} answered", alive.join(", "));
+    let what = format!("the old cluster is still running: {} responded", alive.join(", "));
     Err(Failure::new(Exit::Refused, what)
-        .detail("nothing was changed; if this server was only stopped, start it again:")
-        .detail(format!("kvctl serve --id {} --data {}", report.server.id, quoted(data)))
-        .detail("if the others refuse it then, they say how it comes back as a new one")
-        .detail(
-            "if its majority is lost for good all the same, stop what is left of it, or --force",
+        .detail("nothing was changed")
+        .hint(format!(
+            "if this server was only stopped, restart it: kvctl serve --id {} --data {}",
+            report.server.id,
+            quoted(data)
         ))
+        .detail(
+            "if the other servers then reject it, their error explains how to add it as a new \
+             member",
+        )
+        .hint("if the quorum is permanently lost, stop the remaining servers or add --force"))
 }
 
 /// Goes on only if the cluster's name was typed, or given together with `--yes`.
@@ -150,10 +157,10 @@ fn confirm(
     let report = recovery.report();
     let lines: Vec<String> = lines(report).into_iter().chain(empty).collect();
     if !can_ask() {
-        let what = "this cannot be undone, and nobody has confirmed it: nothing was changed";
+        let what = "recovery cannot be undone and requires confirmation; nothing was changed";
         let failure = lines.into_iter().fold(Failure::usage(what), Failure::detail);
-        return Err(failure.detail(format!(
-            "if it is meant: {again} --cluster {} --yes",
+        return Err(failure.hint(format!(
+            "to confirm, run: {again} --cluster {} --yes",
             quoted(&report.cluster)
         )));
     }
@@ -171,7 +178,7 @@ async fn ask_for_cluster(lines: &[String]) -> Result<String, Failure> {
     for line in lines {
         writeln!(stderr, "{line}")?;
     }
-    write!(stderr, "This cannot be undone. Type the name of the cluster to go on: ")?;
+    write!(stderr, "This cannot be undone. Type the cluster name to continue: ")?;
     stderr.flush()?;
     drop(stderr);
     let reading = tokio::task::spawn_blocking(|| {
@@ -197,41 +204,41 @@ fn lines(report: &RecoveryReport) -> Vec<String> {
             server.id, report.old_path
         ),
         match members.is_empty() {
-            true => "members    not known here".to_owned(),
+            true => "members    unknown".to_owned(),
             false => format!("members    {}", members.join(", ")),
         },
-        format!("kept       everything up to entry {}, term {}", kept.index, kept.term),
+        format!("kept       all entries up to {}, term {}", kept.index, kept.term),
     ];
     lines.push(match (report.snapshot, report.log) {
         (Some(snapshot), _) => {
-            format!("certain    entries up to {} were committed", snapshot.index)
+            format!("committed  entries up to {} are known to be committed", snapshot.index)
         }
         (None, _) => {
-            "certain    of no entry does this directory say that it was committed".to_owned()
+            "committed  this directory does not record which entries were committed".to_owned()
         }
     });
     let first = report.snapshot.map_or(1, |snapshot| snapshot.index.0 + 1);
     if first <= kept.index.0 {
         lines.push(format!(
-            "not known  which of entries {first} to {} were committed: those that were not are \
-             kept too, so a write that ended as unknown may turn out to be done",
+            "uncertain  entries {first} to {} are kept even if they were not committed, so a write \
+             with an unknown outcome may take effect",
             kept.index
         ));
     }
     lines.push(format!(
-        "lost       whatever the other servers had acknowledged behind entry {} or later than \
-         term {}; how much that is, nobody can tell here",
+        "lost       any writes that the other servers acknowledged after entry {} or after term \
+         {}; their number cannot be determined from this directory",
         kept.index, report.term
     ));
     lines.extend(report.losses.iter().map(|loss| format!("damaged    {loss}")));
     lines.push(format!(
-        "becomes    a cluster of {} alone, at {address}, with the id {}",
+        "result     a cluster with {} as its only member, at {address}, with the id {}",
         server.id, report.new_cluster
     ));
     lines.push(format!("skips      {} log indexes and revisions", report.gap));
     lines.push(format!(
-        "never      start the other servers with their old directories again: a majority of them \
-         would be the old {cluster}, and serve what is there"
+        "warning    never restart the other servers with their old data directories: a majority of \
+         them would form the old cluster {cluster} again and serve its data"
     ));
     lines
 }
@@ -250,10 +257,10 @@ impl Answer for RecoveryResult {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let RecoveryReport { server, address, .. } = &self.report;
         lines(&self.report).iter().try_for_each(|line| writeln!(out, "{line}"))?;
-        writeln!(out, "backup     all that was there is there still: {}", self.report.old_path)?;
+        writeln!(out, "backup     the previous data is kept in {}", self.report.old_path)?;
         writeln!(
             out,
-            "\n{} is a cluster of its own now. Start it as always, then add others:",
+            "\n{} is now a single-member cluster. Start it as usual, then add the other servers:",
             server.id
         )?;
         writeln!(
@@ -263,8 +270,7 @@ impl Answer for RecoveryResult {
         writeln!(out, "  kvctl -e {address} member add ID HOST:PORT")?;
         writeln!(
             out,
-            "Restart the programs that use it, too: those that knew the old cluster refuse the new \
-             one."
+            "Also restart client applications: clients of the old cluster reject the new one."
         )
     }
 
@@ -306,7 +312,7 @@ struct NotNeeded(String);
 
 impl Answer for NotNeeded {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "nothing to recover: {}; start it", self.0)
+        writeln!(out, "nothing to recover: {}; start the server normally", self.0)
     }
 
     fn json(&self) -> Value {
@@ -332,12 +338,11 @@ fn failure(error: ServeError, data: &Path) -> Failure {
     let failure = Failure::from_text(exit, &error.to_string());
     let failure = match &error {
         ServeError::QuorumLoss(QuorumLossError::NoServer { .. }) => {
-            failure.detail("--data wants the directory that the server was given")
+            failure.hint("set --data to the server's data directory")
         }
-        ServeError::QuorumLoss(QuorumLossError::Nothing { .. }) => {
-            failure.detail(format!("look at what is left: kvctl wal dump --data {}", quoted(data)))
-        }
+        ServeError::QuorumLoss(QuorumLossError::Nothing { .. }) => failure
+            .hint(format!("inspect the remaining records: kvctl wal dump --data {}", quoted(data))),
         _ => failure,
     };
-    failure.detail("nothing was recovered; what is in the directory counts as before")
+    failure.detail("nothing was recovered; the existing data in the directory remains in effect")
 }

@@ -67,7 +67,7 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
     match has_hung_up.get() {
         // This was not a request to end, so it is a failure: a service manager starts the server
         // again.
-        true => Err(Failure::new(Exit::Interrupted, "its terminal is gone")),
+        true => Err(Failure::new(Exit::Interrupted, "the terminal was closed")),
         false => Ok(()),
     }
 }
@@ -76,12 +76,18 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
 fn what_to_do(damage: Failure, data: &Path) -> Failure {
     let shown = quoted(data);
     damage
-        .detail(format!("data directory: {}; the log is left as it is", data.display()))
-        .detail("the other servers go on without this one for as long as a majority of them runs")
-        .detail(format!(
-            "if a majority is lost for good, save what this one has: kvctl recover --data {shown}"
+        .detail(format!("data directory: {}; the log was not modified", data.display()))
+        .detail(
+            "the cluster stays available without this server while a majority of the voters is \
+             running",
+        )
+        .hint(format!(
+            "if the quorum is permanently lost, recover from this server's data: kvctl recover \
+             --data {shown}"
         ))
-        .detail(format!("look at it: kvctl wal verify --data {shown}; more: kvctl help recovery"))
+        .hint(format!(
+            "check the log: kvctl wal verify --data {shown}; see also: kvctl help recovery"
+        ))
 }
 
 /// Takes the events of a server.
@@ -102,7 +108,9 @@ fn event_sink(
         }
     };
     let missing = |lines: u64| Event::Warning {
-        text: format!("{lines} lines of this story were dropped: nobody read them in time"),
+        text: format!(
+            "{lines} event lines were dropped because the output was not read fast enough"
+        ),
     };
     let print = move |event: &Event| event_writer.tell(line(event), |lines| line(&missing(lines)));
     let manager = ServiceManager::from_environment().unwrap_or_else(|text| {
@@ -222,12 +230,12 @@ impl From<ServeError> for Failure {
 /// Has this process end when its parent does, however that happens.
 fn end_with_parent(parent: u32) -> Result<(), Failure> {
     platform::end_with_parent().map_err(|error| {
-        Failure::new(Exit::Unexpected, format!("cannot follow the parent's life: {error}"))
+        Failure::new(Exit::Unexpected, format!("cannot monitor the parent process: {error}"))
     })?;
     // The parent may have ended before the line above; then this process has another one by now.
     let actual = getppid().map(Pid::as_raw_nonzero);
     if actual.and_then(|pid| u32::try_from(pid.get()).ok()) != Some(parent) {
-        return Err(Failure::usage(format!("process {parent} is not the parent of this one")));
+        return Err(Failure::usage(format!("process {parent} is not the parent of this process")));
     }
     Ok(())
 }

@@ -48,7 +48,7 @@ impl ServiceManager {
             return Ok(None);
         };
         ServiceManager::at(&name).map(Some).map_err(|error| {
-            format!("cannot tell the service manager at {name:?} (NOTIFY_SOCKET) anything: {error}")
+            format!("cannot notify the service manager at {name:?} (NOTIFY_SOCKET): {error}")
         })
     }
 
@@ -88,7 +88,9 @@ fn address(name: &OsStr) -> io::Result<SocketAddr> {
     match name.to_str().and_then(|name| name.strip_prefix('@')) {
         Some(name) => platform::abstract_address(name),
         None if Path::new(name).is_absolute() => SocketAddr::from_pathname(name),
-        None => Err(io::Error::new(io::ErrorKind::Unsupported, "neither a path nor an @name")),
+        None => {
+            Err(io::Error::new(io::ErrorKind::Unsupported, "expected an absolute path or @name"))
+        }
     }
 }
 
@@ -137,7 +139,7 @@ fn messages(event: &Event) -> Vec<String> {
         }
         Event::Raft { event: node::Event::BecameFollower { term, leader, .. }, .. } => match leader
         {
-            Some(leader) => format!("follows {leader} in term {term}"),
+            Some(leader) => format!("following {leader} in term {term}"),
             None => format!("no leader in term {term}"),
         },
         _ => return Vec::new(),

@@ -152,7 +152,9 @@ pub(crate) async fn run(context: &CommandContext) -> Result<(), Failure> {
     let clusters: BTreeSet<_> =
         status.reports().filter_map(|report| report.cluster_id.as_ref()).collect();
     if clusters.len() > 1 {
-        context.note("these are servers of different clusters; look at each by itself, with -e");
+        context.note(
+            "these servers belong to different clusters; use -e to query each cluster separately",
+        );
     }
     match status.reports().next() {
         Some(_) => Ok(()),
@@ -165,7 +167,7 @@ fn warnings(status: &ClusterStatus) -> Vec<String> {
     let mut told: Vec<(String, Vec<&str>)> = Vec::new();
     for report in status.reports() {
         let receiving = report.receiving.as_ref();
-        let receiving = receiving.map(|it| format!("receives {} from {}", it.progress, it.from));
+        let receiving = receiving.map(|it| format!("receiving {} from {}", it.progress, it.from));
         let warnings = report.warnings.iter().filter(|text| !is_about_a_servers_file(text));
         for text in receiving.into_iter().chain(warnings.cloned()) {
             match told.iter_mut().find(|(other, _)| *other == text) {
@@ -202,7 +204,7 @@ fn outdated(file: &Path, listed: &[Endpoint], status: &ClusterStatus) -> Option<
         Outdated::between(listed, members.clone().map(|it| (it.id.as_str(), it.address.as_str())))?;
     let answers = |member: &Member| status.reports().any(|report| report.node == member.id);
     let is_fine = members.clone().all(answers);
-    let fine = if is_fine { " The cluster is fine." } else { "" };
+    let fine = if is_fine { " The cluster is healthy." } else { "" };
     let advice = outdated.advice();
     Some(format!("{} is out of date: {outdated}.{fine} Update the file {advice}.", file.display()))
 }

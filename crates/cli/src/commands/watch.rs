@@ -53,10 +53,10 @@ pub(super) async fn run(context: &CommandContext, args: WatchArgs) -> Result<(),
             let ran =
                 run_command(context, program, arguments, change, &event_json(change, &args)).await;
             ran.map_err(|failure| match is_initial {
-                true => failure.detail("to go on, begin again with --initial"),
-                false => failure
-                    .field("revision", revision.0)
-                    .detail(format!("to go on with all events of its revision: --rev {revision}")),
+                true => failure.hint("to resume, restart the watch with --initial"),
+                false => failure.field("revision", revision.0).hint(format!(
+                    "to resume from the first event of that revision, use --rev {revision}"
+                )),
             })?;
         }
         is_initial = false;
@@ -88,7 +88,7 @@ async fn begin(context: &CommandContext, args: &WatchArgs) -> Result<Watcher, Fa
     let watcher = call.with_progress().report_outages().await?;
     context.note(&format!("watching {keys} from revision {}", watcher.revision().0 + 1));
     if args.keys.key.as_ref().is_some_and(|key| key.ends_with(b"/") || key.contains(&b'*')) {
-        context.note("that is one key; for all that begin so: --prefix, without a *");
+        context.note("this watches a single key; to watch a key prefix, use --prefix without a *");
     }
     Ok(watcher)
 }
@@ -100,20 +100,20 @@ async fn next(context: &CommandContext, watcher: &mut Watcher) -> Result<Events,
         match watcher.next().await {
             Ok(events) => {
                 if has_waited {
-                    context.note("the watch goes on; nothing was missed");
+                    context.note("the watch has resumed; no events were missed");
                 }
                 return Ok(events);
             }
             Err(error) if error.is_retryable() => {
                 if !std::mem::replace(&mut has_waited, true) {
-                    context.note(&format!("the watch waits: {error}"));
+                    context.note(&format!("the watch is reconnecting: {error}"));
                 }
             }
             Err(error) if error.kind() == ErrorKind::Compacted => {
                 let oldest = error.oldest_revision().unwrap_or_default();
                 return Err(Failure::from(error)
                     .field("oldest_revision", oldest.0)
-                    .detail("changes are missing; begin again with the present keys: --initial"));
+                    .hint("events were missed; to restart from the current keys, use --initial"));
             }
             Err(error) => return Err(error.into()),
         }
@@ -187,7 +187,7 @@ async fn run_command(
         0 => Ok(()),
         code => Err(Failure::new(
             Exit::OfCommand(code),
-            format!("{name} has failed for {}, {status}", visible(key)),
+            format!("{name} failed for {}, {status}", visible(key)),
         )),
     }
 }

@@ -167,7 +167,7 @@ async fn note_former_lease(context: &CommandContext, key: &Bytes, written: Revis
     {
         let key = output::visible_short(key);
         context.note(&format!(
-            "{key} no longer expires; --keep-lease would have left it on lease {id}"
+            "{key} no longer expires; --keep-lease would have kept it attached to lease {id}"
         ));
     }
 }
@@ -177,7 +177,7 @@ pub(crate) async fn del(context: &CommandContext, args: DelArgs) -> Result<(), F
     match (args.key.clone(), args.prefix.clone()) {
         (Some(key), _) => del_key(context, key, args).await,
         (None, Some(prefix)) => del_prefix(context, prefix, args.request).await,
-        (None, None) => Err(Failure::usage("del needs a key or --prefix")),
+        (None, None) => Err(Failure::usage("del requires a key or --prefix")),
     }
 }
 
@@ -213,14 +213,14 @@ async fn del_prefix(
     request: Option<RequestId>,
 ) -> Result<(), Failure> {
     if prefix.is_empty() && context.may_not_delete_all() {
-        let sentence = "an empty prefix stands for every key; say --yes if that is meant";
-        return Err(Failure::usage(sentence));
+        let sentence = "an empty prefix matches every key";
+        return Err(Failure::usage(sentence).hint("add --yes to delete all keys"));
     }
     let selection = Selection::Prefix(prefix.clone());
     if context.asks_before_deleting() {
         let counted = context.count(&selection, context.client().list(&prefix)).await?;
         let question = format!(
-            "delete {} beginning with `{}`?",
+            "delete {} with prefix `{}`?",
             keys_in_words(counted.found),
             output::visible_short(&prefix)
         );
@@ -264,7 +264,8 @@ pub(super) async fn read_ahead(
         let typed = file.map(|path| [b"@", path.as_os_str().as_bytes()].concat());
         match typed.and_then(|value| line.with_piped(&value)) {
             Some(piped) => failure.verbatim(format!(
-                "a value that begins with @ names a file; to store it as it is:  {}",
+                "hint: a value that starts with @ is read from a file; to store it literally, \
+                 run:  {}",
                 piped.join(" ")
             )),
             None => failure,
@@ -283,12 +284,12 @@ async fn read_value(context: &CommandContext, source: ValueSource) -> Result<Byt
             blocking(read).await.map_err(|error| Failure::file("read", &path, &error))
         }
         ValueSource::Stdin if context.stdin() == Stdin::Taken => {
-            Err(Failure::usage("`-` reads standard input, which the shell itself is reading")
-                .detail("use @FILE, or pipe the value into a command of its own"))
+            Err(Failure::usage("cannot read `-`: the shell is using standard input")
+                .hint("use @FILE, or pipe the value to kvctl outside the shell"))
         }
         ValueSource::Stdin => {
             if io::stdin().is_terminal() {
-                context.note("type the value, and end it with Ctrl-D");
+                context.note("type the value, then press Ctrl-D");
             }
             let read = || read_all(io::stdin().lock());
             blocking(read).await.map_err(|error| {
@@ -309,7 +310,7 @@ pub(super) fn read_all(from: impl Read) -> io::Result<Bytes> {
     let mut value = Vec::new();
     from.take(bytes_max + 1).read_to_end(&mut value)?;
     if value.len() as u64 > bytes_max {
-        let what = format!("it has more than the {bytes_max} bytes that a command can carry");
+        let what = format!("the value is too large (limit {bytes_max} bytes per command)");
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, what));
     }
     Ok(Bytes::from(value))

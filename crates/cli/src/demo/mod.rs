@@ -29,16 +29,16 @@ const DOT_COMMANDS: [&str; 9] =
     [".help", ".kill", ".log", ".pause", ".quit", ".resume", ".start", ".status", ".stop"];
 
 const DOT_HELP: &str = "\
-  .status           who leads, and how far everybody is
-  .kill ID          end a server at once, as a crash would
-  .stop ID          end it in good order: a leader hands over first
-  .start ID         start it again: it recovers and catches up
-  .pause ID         freeze a server, as a long stall would
-  .resume ID        let it go on
-  .log ID           the log of a server: index, term, command
-  .quit             end the demo; so does pressing Enter twice
-ID is s1, s2, ... or `leader`, which stands for whoever leads at the moment.
-Every other line is a command as in kvctl shell: set ana 4, get ana, show, help ...
+  .status           show the leader and each server's progress
+  .kill ID          kill a server immediately, to simulate a crash
+  .stop ID          stop a server gracefully; a leader transfers leadership first
+  .start ID         restart a server; it recovers its log and catches up
+  .pause ID         suspend a server, to simulate a long stall
+  .resume ID        resume a paused server
+  .log ID           show a server's log: index, term, command
+  .quit             exit the demo (or press Enter twice)
+ID is s1, s2, ... or `leader` for the current leader.
+Any other line runs as in kvctl shell: set ana 4, get ana, show, help ...
 ";
 
 /// `kvctl demo`.
@@ -72,17 +72,17 @@ fn banner(servers: &Servers) -> String {
     let first = addresses.first().map(|server| server.address.as_str()).unwrap_or_default();
     format!(
         "\n\
-         {} servers run on this machine, and each keeps a copy of the same data. One of\n\
-         them leads: it takes every change and sends it to the others. A change is done\n\
-         once a majority has it on disk, and then no single crash can undo it.\n\
-         The lines above say what they do, and when, in seconds: `help events` explains\n\
-         the words.\n\
+         {} servers are running on this machine, each with a copy of the same data. The\n\
+         leader receives every write and replicates it to the followers. A write is\n\
+         committed once a majority has it on disk, so it survives any single crash.\n\
+         The lines above are the servers' events, with times in seconds. `help events`\n\
+         explains them.\n\
          \n\
          Try: set ana 4, get ana, show, .status\n\
          Then: .kill leader, and watch the others elect a new one. More: .help\n\
          \n\
-         The first one listens on {first}. Enter twice ends the demo, and its data in\n\
-         {} goes away.\n\n",
+         The first server listens on {first}. Press Enter twice to exit; this deletes\n\
+         the data in {}.\n\n",
         addresses.len(),
         servers.directory().display()
     )
@@ -92,7 +92,8 @@ async fn wait_for_leader(context: &CommandContext) -> Result<(), Failure> {
     let start = Instant::now();
     while context.client().cluster().status().await.leader_id().is_none() {
         if start.elapsed() > ELECTION_PATIENCE {
-            return Err(Failure::new(Exit::NoLeader, "the servers have not elected a leader"));
+            return Err(Failure::new(Exit::NoLeader, "the servers have not elected a leader")
+                .hint("check the servers: .status"));
         }
         sleep(LOOK_INTERVAL).await;
     }
@@ -139,7 +140,7 @@ impl DotCommands for Demo {
             [".resume", name] => {
                 let id = resolve(context, name).await?;
                 self.servers.resume(&id)?;
-                context.print(&format!("{id} goes on\n"))?;
+                context.print(&format!("{id} resumed\n"))?;
             }
             [".log", name] => {
                 let id = resolve(context, name).await?;
@@ -149,11 +150,12 @@ impl DotCommands for Demo {
                 let paused = self.servers.paused().into_iter().next();
                 let meant = paused.filter(|_| *command == ".resume");
                 let example = format!("{command} {}", meant.as_deref().unwrap_or("s1"));
-                return Err(Failure::usage(format!("{command} needs a server: {example}")));
+                return Err(Failure::usage(format!("{command} requires a server id"))
+                    .hint(format!("for example: {example}")));
             }
             _ => {
-                return Err(Failure::usage(format!("`{}` is not understood", words.join(" ")))
-                    .detail("type .help"));
+                return Err(Failure::usage(format!("invalid command `{}`", words.join(" ")))
+                    .hint("list the commands: .help"));
             }
         }
         Ok(Flow::GoOn)
@@ -169,7 +171,7 @@ async fn wait_for_recovery(context: &CommandContext, id: &str) -> Result<(), Fai
     };
     while let Err(reason) = context.status_of(server).await {
         if start.elapsed() > RECOVERY_PATIENCE {
-            let what = format!("{id} was started and does not answer: {reason}");
+            let what = format!("{id} was started but does not respond: {reason}");
             return Err(Failure::new(Exit::Unreachable, what));
         }
         sleep(LOOK_INTERVAL).await;
@@ -185,5 +187,7 @@ async fn resolve(context: &CommandContext, name: &str) -> Result<String, Failure
     wait_for_leader(context).await?;
     let status = context.client().cluster().status().await;
     let leader = status.leader_id().map(str::to_owned);
-    leader.ok_or_else(|| Failure::new(Exit::NoLeader, "there is no leader at the moment"))
+    leader.ok_or_else(|| {
+        Failure::new(Exit::NoLeader, "the cluster has no leader").hint("check the servers: .status")
+    })
 }

@@ -59,9 +59,9 @@ impl Servers {
             Failure::new(Exit::Unexpected, format!("cannot {what}: {error}"))
         };
         let program = std::env::current_exe()
-            .map_err(|error| unexpected("find the program that is running", error))?;
+            .map_err(|error| unexpected("locate the kvctl executable", error))?;
         let directory = TempDir::with_prefix("kvctl-demo-")
-            .map_err(|error| unexpected("make a temporary directory", error))?;
+            .map_err(|error| unexpected("create a temporary directory", error))?;
         let servers: Vec<Server> = free_addresses(u16::from(count))?
             .into_iter()
             .zip(1..)
@@ -105,9 +105,9 @@ impl Servers {
         let server_events = self.server_events.clone();
         let server = self.server(id)?;
         if server.runs() {
-            let failure = Failure::usage(format!("{id} runs already"));
+            let failure = Failure::usage(format!("{id} is already running"));
             return Err(match server.life {
-                Life::Paused => failure.detail(format!("it is paused; let it go on: .resume {id}")),
+                Life::Paused => failure.hint(format!("it is paused; resume it: .resume {id}")),
                 Life::Runs | Life::Ended => failure,
             });
         }
@@ -156,7 +156,7 @@ impl Servers {
         let server = self.server(id)?;
         server.running()?;
         if server.life == Life::Paused {
-            return Err(Failure::usage(format!("{id} is paused already")));
+            return Err(Failure::usage(format!("{id} is already paused")));
         }
         server.signal(Signal::STOP, Life::Paused)
     }
@@ -167,7 +167,7 @@ impl Servers {
         let server = self.server(id)?;
         server.running()?;
         if server.life == Life::Runs {
-            let failure = Failure::usage(format!("{id} is not paused, it runs"));
+            let failure = Failure::usage(format!("{id} is not paused"));
             return Err(match paused.is_empty() {
                 true => failure,
                 false => failure.detail(format!("paused: {}", paused.join(" "))),
@@ -187,8 +187,8 @@ impl Servers {
     fn server(&mut self, id: &str) -> Result<&mut Server, Failure> {
         let ids: Vec<String> = self.servers.iter().map(|server| server.id.clone()).collect();
         self.servers.iter_mut().find(|server| server.id == id).ok_or_else(|| {
-            Failure::usage(format!("there is no server `{id}`"))
-                .detail(format!("servers: {} leader", ids.join(" ")))
+            Failure::usage(format!("unknown server `{id}`"))
+                .hint(format!("use one of: {} leader", ids.join(" ")))
         })
     }
 }
@@ -208,8 +208,8 @@ impl Server {
     fn running(&mut self) -> Result<(), Failure> {
         match self.runs() {
             true => Ok(()),
-            false => Err(Failure::usage(format!("{} does not run", self.id))
-                .detail(format!("start it: .start {}", self.id))),
+            false => Err(Failure::usage(format!("{} is not running", self.id))
+                .hint(format!("start it: .start {}", self.id))),
         }
     }
 
@@ -284,7 +284,7 @@ fn free_addresses(count: u16) -> Result<Vec<SocketAddrV4>, Failure> {
             return Ok(addresses);
         }
     }
-    Err(Failure::new(Exit::Unexpected, "found no loopback address with free ports"))
+    Err(Failure::new(Exit::Unexpected, "cannot find a loopback address with free ports"))
 }
 
 #[cfg(test)]

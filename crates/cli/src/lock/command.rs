@@ -49,17 +49,22 @@ pub(super) async fn run(
         let _ = terminal.restore();
     }
     let Some(end) = end else {
-        let died = Failure::new(Exit::Unexpected, format!("the {} has died", supervisor::NAME));
+        let died =
+            Failure::new(Exit::Unexpected, format!("the {} exited unexpectedly", supervisor::NAME));
         let failure = if lock.check().is_ok() { died } else { lost(lock) };
         return Err(failure.detail(match unkillable_descendant(&inherited) {
-            Some(process) => format!("process {process} is another user's, and STILL RUNS"),
-            None => "the command was ended".to_owned(),
+            Some(process) => {
+                format!("process {process} belongs to another user and is STILL RUNNING")
+            }
+            None => "the command was terminated".to_owned(),
         }));
     };
     match end {
         CommandEnd::Exited { code, left_behind } => {
             if left_behind > 0 {
-                context.note("what the command left running was ended; see: kvctl help locks");
+                context.note(
+                    "terminated the processes that the command left running; see: kvctl help locks",
+                );
             }
             if code == 0 { Ok(()) } else { Err(Failure::silent(Exit::OfCommand(code))) }
         }
@@ -69,7 +74,7 @@ pub(super) async fn run(
                 .field("started", false))
         }
         CommandEnd::LostBeforeStart => Err(not_started(lost(lock))),
-        CommandEnd::Lost => Err(lost(lock).detail("the command was ended")),
+        CommandEnd::Lost => Err(lost(lock).detail("the command was terminated")),
     }
 }
 
@@ -82,7 +87,7 @@ pub(super) fn not_started(failure: Failure) -> Failure {
 pub(super) fn lost(lock: &LockGuard) -> Failure {
     let late = || format!("lease {} could not be renewed in time", lock.lease().id());
     let cause = lock.check().err().map_or_else(late, |error| error.to_string());
-    Failure::new(Exit::LeaseLost, format!("the lock is lost: {cause}"))
+    Failure::new(Exit::LeaseLost, format!("the lock was lost: {cause}"))
 }
 
 /// Starts the supervisor, with the environment that the command is to have.

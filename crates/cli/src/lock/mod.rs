@@ -58,7 +58,8 @@ fn contend(
     args: &ContenderArgs,
 ) -> Result<(), Failure> {
     if args.command.is_empty() && std::env::args_os().next_back().is_some_and(|it| it == "--") {
-        return Err(Failure::usage("no command follows --; to hold the lock without one, omit it"));
+        return Err(Failure::usage("no command follows --")
+            .hint("to hold the lock without a command, omit --"));
     }
     let not_started = |failure: Failure| match args.command.is_empty() {
         true => failure,
@@ -80,7 +81,9 @@ fn contend(
         if result.as_ref().is_err_and(|failure| failure.exit() == Exit::LeaseLost) {
             let _ = timeout(LEAVE_TIMEOUT, lock.release()).await;
         } else if let Err(error) = lock.release().await {
-            context.note(&format!("the lock could not be released, and will expire: {error}"));
+            context.note(&format!(
+                "the lock could not be released and will expire with its lease: {error}"
+            ));
         }
         result
     })
@@ -93,7 +96,7 @@ async fn hold(
     signals: &mut SignalQueue,
 ) -> Result<(), Failure> {
     context.answer(lock)?;
-    context.note("held until Ctrl-C; to run a command instead, add: -- CMD");
+    context.note("holding the lock until Ctrl-C; to run a command instead, add: -- CMD");
     tokio::select! {
         biased;
         _ = lock.lost() => Err(command::lost(lock)),

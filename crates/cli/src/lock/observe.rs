@@ -26,7 +26,9 @@ pub(super) async fn run(
             if let Err(error) = &leader
                 && error.is_retryable()
             {
-                context.note(&format!("who leads is not known until the next line: {error}"));
+                context.note(&format!(
+                    "the leader is unknown until the next line is printed: {error}"
+                ));
             }
             while leader.as_ref().is_err_and(Error::is_retryable) {
                 leader = observer.changed().await;

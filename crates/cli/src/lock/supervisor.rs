@@ -180,7 +180,7 @@ fn supervise(command: Pid, mut deadlines: Deadlines, events: &Receiver<Event>) -
                 if reported.replace(process) != Some(process) {
                     let _ = writeln!(
                         io::stderr(),
-                        "kvctl: waiting for process {process} of another user"
+                        "kvctl: waiting for process {process}, which belongs to another user"
                     );
                 }
                 thread::sleep(UNKILLABLE_INTERVAL);

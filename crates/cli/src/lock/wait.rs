@@ -111,9 +111,9 @@ impl Waiter {
                 (Exit::TimedOut, format!("timed out waiting for the lock, held by {holder}"))
             }
             Some(WaitCause::OuterLock(own)) => {
-                let text = format!("this runs under {own}, and would wait for itself for ever");
+                let text = format!("deadlock: this command already runs under the lock {own}");
                 return Failure::new(Exit::Refused, text)
-                    .detail("give the inner lock another name");
+                    .hint("use a different name for the inner lock");
             }
             Some(WaitCause::Outage(error)) => return error.into(),
             None => return Failure::new(Exit::TimedOut, "timed out waiting for the cluster"),

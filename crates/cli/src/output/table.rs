@@ -136,7 +136,7 @@ impl Table {
         let gone: Vec<&str> =
             gone.filter_map(|column| self.names.get(column)).map(|it| &**it).collect();
         if !gone.is_empty() {
-            let text = format!("no room for {}; -o json has all", gone.join(", "));
+            let text = format!("hidden columns: {}; use -o json", gone.join(", "));
             lines.extend(wrap(&text, width.unwrap_or(USUAL_WIDTH)).into_iter().map(str::to_owned));
         }
         lines
@@ -269,8 +269,8 @@ mod tests {
 │ ana ┆ 4     │
 │ d   ┆ eight │
 └─────┴───────┘
-no room for version; -o
-json has all";
+hidden columns: version;
+use -o json";
         assert_eq!(keys().fitted(Some(24)), expected);
     }
 
@@ -284,7 +284,7 @@ json has all";
 │ s2 ┆ -      ┆ 127.0.0.1:10001 ┆ connection │
 │    ┆        ┆                 ┆ refused    │
 └────┴────────┴─────────────────┴────────────┘
-no room for term, snapshot; -o json has all";
+hidden columns: term, snapshot; use -o json";
         assert_eq!(servers().fitted(Some(50)), expected);
     }
 

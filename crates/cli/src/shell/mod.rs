@@ -48,10 +48,10 @@ impl DotCommands for NoDotCommands {
     }
 
     async fn run(&mut self, _: &CommandContext, words: &[String]) -> Result<Flow, Failure> {
-        let failure = Failure::usage("commands that begin with a dot exist in kvctl demo only");
+        let failure = Failure::usage("dot commands are available only in kvctl demo");
         let name = words.first().map(|word| word.trim_start_matches('.')).unwrap_or_default();
         let is_here = name == QUIT || args::command().find_subcommand(name).is_some();
-        Err(if is_here { failure.detail(format!("here that is {name}")) } else { failure })
+        Err(if is_here { failure.hint(format!("use `{name}`")) } else { failure })
     }
 }
 
@@ -110,7 +110,7 @@ pub(crate) async fn run(
                 return Ok(());
             }
             is_to_end = true;
-            writeln!(anstream::stderr(), "press Enter again to end")?;
+            writeln!(anstream::stderr(), "press Enter again to exit")?;
             continue;
         }
         is_to_end = false;
@@ -179,7 +179,8 @@ async fn carry_out(
             let dotted = dot_commands.names().iter().find(|name| name.get(1..) == Some(first));
             return Err(match (error.kind(), dotted) {
                 (ErrorKind::InvalidSubcommand, Some(dotted)) => {
-                    Failure::usage(format!("here that is {dotted}"))
+                    Failure::usage(format!("unknown command `{first}`"))
+                        .hint(format!("use `{dotted}`"))
                 }
                 (ErrorKind::InvalidSubcommand, None) => {
                     // It is that of the command line.

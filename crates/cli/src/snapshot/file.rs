@@ -20,7 +20,8 @@ use crate::quote::quoted;
 /// The directory that a file is in, and its name there.
 pub(super) fn split(path: &Path) -> Result<(&Path, &str), Failure> {
     let name = path.file_name().and_then(|name| name.to_str());
-    let name = name.ok_or_else(|| Failure::usage(format!("{} names no file", path.display())))?;
+    let name =
+        name.ok_or_else(|| Failure::usage(format!("{} is not a valid file name", path.display())))?;
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     Ok((parent.unwrap_or(Path::new(".")), name))
 }
@@ -36,8 +37,11 @@ fn open(path: &Path, piped: &str) -> Result<SnapshotFile, Failure> {
     let readable = std::fs::File::open(path).and_then(|file| file.metadata());
     let metadata = readable.map_err(|error| Failure::file("read", path, &error))?;
     if !metadata.is_file() {
-        return Err(Failure::new(Exit::Unexpected, format!("{} is no file", path.display()))
-            .detail(format!("a pipe is read as standard input: {piped}")));
+        return Err(Failure::new(
+            Exit::Unexpected,
+            format!("{} is not a regular file", path.display()),
+        )
+        .hint(format!("to read from a pipe, use standard input: {piped}")));
     }
     let disk = ReadOnlyDisk::open(parent).map_err(|error| Failure::file("read", path, &error))?;
     open_on(&*disk, name, path, piped)
@@ -50,12 +54,15 @@ fn open_on(disk: &dyn Disk, name: &str, path: &Path, piped: &str) -> Result<Snap
         let read = disk.open(name).and_then(|file| file.read_at(&mut head, 0));
         match FileKind::detect(&head) {
             _ if failure.exit() != Exit::Damaged => failure,
-            Some(FileKind::Snapshot) => failure.detail(
-                "it was cut short or changed, as a copy in text mode does; take another copy",
-            ),
-            Some(kind) => kind.explain(path, piped).into_iter().fold(failure, Failure::detail),
-            None if matches!(read, Ok(0)) => failure.detail("it is empty"),
-            None => failure.detail("snapshots are made by: kvctl snapshot save FILE"),
+            Some(FileKind::Snapshot) => failure
+                .detail("the file was truncated or modified, for example by a text-mode transfer")
+                .hint("use another copy of the snapshot"),
+            Some(kind) => {
+                let [what, next] = kind.explain(path, piped);
+                failure.detail(what).hint(next)
+            }
+            None if matches!(read, Ok(0)) => failure.detail("the file is empty"),
+            None => failure.hint("to create a snapshot, run: kvctl snapshot save FILE"),
         }
     })
 }
@@ -67,7 +74,7 @@ pub(super) fn open_checked(
 ) -> Result<(SnapshotFile, SnapshotSummary), Failure> {
     let file = open(path, piped)?;
     let summary = summary(&file, path).map_err(|failure| {
-        failure.detail(format!("all that is wrong with it: kvctl snapshot verify {}", quoted(path)))
+        failure.hint(format!("list all corrupt ranges: kvctl snapshot verify {}", quoted(path)))
     })?;
     Ok((file, summary))
 }
@@ -91,7 +98,7 @@ fn summary(file: &SnapshotFile, path: &Path) -> Result<SnapshotSummary, Failure>
         true => Ok(summary),
         false => {
             let what = format!(
-                "{}: the state is that at entry {}, the header says {index}",
+                "{}: the state is at entry {}, but the header specifies entry {index}",
                 path.display(),
                 summary.applied
             );
@@ -108,7 +115,8 @@ pub(super) fn inspect(format: Format, path: &Path) -> Result<(), Failure> {
     let described =
         Described { path: path.display().to_string(), metadata: file.metadata(), summary };
     print(format, &described)?;
-    read.map(|_| ()).map_err(|failure| failure.detail("all of it: kvctl snapshot verify"))
+    read.map(|_| ())
+        .map_err(|failure| failure.hint("list all corrupt ranges: kvctl snapshot verify"))
 }
 
 /// What was found.
@@ -124,7 +132,7 @@ impl Answer for VerifyReport {
             writeln!(out, "offset {offset}, {bytes} bytes: {what}")?;
         }
         match self.corrupt_ranges.is_empty() {
-            true => writeln!(out, "{} is whole, {} bytes", self.path, self.bytes),
+            true => writeln!(out, "{} is intact, {} bytes", self.path, self.bytes),
             false => Ok(()),
         }
     }
@@ -159,9 +167,9 @@ pub(super) fn verify(format: Format, path: &Path) -> Result<(), Failure> {
     match count {
         0 => Ok(()),
         CORRUPT_RANGES_MAX => {
-            let what = format!("{shown} is damaged in {count} places and more");
+            let what = format!("{shown} is corrupt in at least {count} places");
             Err(Failure::new(Exit::Damaged, what))
         }
-        count => Err(Failure::new(Exit::Damaged, format!("{shown} is damaged in {count} places"))),
+        count => Err(Failure::new(Exit::Damaged, format!("{shown} is corrupt in {count} places"))),
     }
 }

@@ -26,7 +26,9 @@ pub(crate) fn offline(global: &Global, command: SnapshotCommand) -> Result<(), F
         SnapshotCommand::Verify(args) => file::verify(global.output, &args.file),
         SnapshotCommand::Show(args) => show::show(global.output, args),
         SnapshotCommand::Restore(args) => restore::run(global, args),
-        SnapshotCommand::Save(_) => Err(Failure::usage("to save a snapshot takes a server")),
+        SnapshotCommand::Save(_) => {
+            Err(Failure::usage("saving a snapshot requires a running server"))
+        }
     }
 }
 
@@ -35,14 +37,15 @@ pub(crate) async fn run(context: &CommandContext, command: SnapshotCommand) -> R
     match command {
         SnapshotCommand::Save(args) => save::save(context, args).await,
         SnapshotCommand::Restore(_) => {
-            Err(Failure::usage("this works on the command line only, not in a shell of kvctl"))
+            Err(Failure::usage("this command is not available in the interactive shell"))
         }
         SnapshotCommand::Inspect(SnapshotFileArgs { file })
         | SnapshotCommand::Verify(SnapshotFileArgs { file })
         | SnapshotCommand::Show(SnapshotShowArgs { file, .. })
             if unnamed::is_meant(&file) && context.stdin() == Stdin::Taken =>
         {
-            Err(Failure::usage("`-` is standard input, which the shell itself is reading"))
+            Err(Failure::usage("cannot read `-`: the shell is using standard input")
+                .hint("specify a file instead"))
         }
         SnapshotCommand::Inspect(args) => file::inspect(context.format(), &args.file),
         SnapshotCommand::Verify(args) => file::verify(context.format(), &args.file),

@@ -23,7 +23,8 @@ use crate::runtime::block_on;
 use crate::signals::Signals;
 
 const UNCHANGED: &str = "nothing was restored";
-const UNFINISHED: &str = "no server starts on an unfinished restore; run this command again";
+const UNFINISHED: &str =
+    "the restore is incomplete, and a server cannot start from it; run this command again";
 
 /// `kvctl snapshot restore`.
 pub(super) fn run(global: &Global, args: RestoreArgs) -> Result<(), Failure> {
@@ -32,8 +33,9 @@ pub(super) fn run(global: &Global, args: RestoreArgs) -> Result<(), Failure> {
         tokio::select! {
             biased;
             // The process may end at any point, as it may by a power cut.
-            _ = signals.next() => Err(Failure::interrupted().detail(
-                "run this command again; if it then finds the directory not empty, it had finished"
+            _ = signals.next() => Err(Failure::interrupted().hint(
+                "run this command again; if it reports that the directory is not empty, the \
+                 restore had completed"
             )),
             report = restore(global, args) => report,
         }
@@ -85,16 +87,16 @@ fn options(config: &Config, args: &RestoreArgs) -> Result<RestoreOptions, Failur
         (None, Ok(server)) => server.address.clone(),
         (None, Err(error)) => {
             return Err(Failure::from_text(Exit::Usage, &error.to_string())
-                .detail("or say where others reach it: --addr HOST:PORT"));
+                .hint("to specify the server's address directly, add --addr HOST:PORT"));
         }
     };
     let cluster = args.cluster.clone().unwrap_or_else(|| config.cluster.clone());
     match &config.source {
         Source::File(path) if cluster != config.cluster => {
             let (path, named) = (path.display(), &config.cluster);
-            Err(Failure::usage(format!("--cluster is {cluster}, but {path} names {named}"))
-                .detail("a server with that file would refuse the restored directory")
-                .detail("leave --cluster out, or name the new cluster's file: --config FILE"))
+            Err(Failure::usage(format!("--cluster is {cluster}, but {path} specifies {named}"))
+                .detail("a server that uses this file would reject the restored directory")
+                .hint("omit --cluster, or specify the new cluster's configuration: --config FILE"))
         }
         _ => Ok(RestoreOptions { cluster, id, address }),
     }
@@ -139,22 +141,27 @@ async fn check_no_cluster_runs(
     }
     running.sort();
     let Some(first) = running.first().map(quoted) else { return Ok(()) };
-    let what = format!("a cluster named {} runs at {}", wanted.cluster, running.join(", "));
+    let what =
+        format!("a cluster named {} is already running at {}", wanted.cluster, running.join(", "));
     Err(Failure::new(Exit::Refused, what)
-        .detail(format!("{UNCHANGED}: it would be a second cluster of that name"))
-        .detail(format!("restore on one server only; the others start empty, with --join {first}"))
-        .detail(format!(
-            "to put lost keys back: kvctl snapshot show FILE PREFIX | kvctl -e {first} import - \
-             --if-absent"
+        .detail(format!("{UNCHANGED}: restoring would create a second cluster with the same name"))
+        .hint(format!("restore on one server only; start the others empty, with --join {first}"))
+        .hint(format!(
+            "to restore only missing keys, run: kvctl snapshot show FILE PREFIX | kvctl -e {first} \
+             import - --if-absent"
         ))
-        .detail("to replace that cluster, stop its servers first; for a copy beside it: --force"))
+        .hint(
+            "to replace that cluster, stop its servers first; to create a separate copy, add \
+             --force",
+        ))
 }
 
 fn failure(error: ServeError, consequence: &str) -> Failure {
     let refused = Failure::from_text(Exit::Refused, &error.to_string());
     match error {
         ServeError::QuorumLoss(QuorumLossError::NotEmpty { .. }) => refused
-            .detail(format!("{UNCHANGED}; move the directory away, or name another: --data DIR")),
+            .detail(format!("{UNCHANGED}"))
+            .hint("move the directory away, or specify another one: --data DIR"),
         ServeError::QuorumLoss(QuorumLossError::DataDir(DataDirError::InUse { .. })) => {
             refused.detail(UNCHANGED)
         }
@@ -185,9 +192,15 @@ impl Answer for RestoreReport {
         writeln!(out, "directory (move its old one away), then add it:")?;
         self.next.join.iter().flatten().try_for_each(|line| writeln!(out, "  {line}"))?;
         if self.next.start.ends_with("--insecure") {
-            writeln!(out, "--insecure lets every machine that reaches a server read and write.")?;
+            writeln!(
+                out,
+                "--insecure allows any host that can reach a server to read and write data."
+            )?;
         }
-        writeln!(out, "\nRestart the programs that knew the old cluster: they refuse the new one.")
+        writeln!(
+            out,
+            "\nRestart client applications: clients of the old cluster reject the new one."
+        )
     }
 
     fn json(&self) -> Value {

@@ -40,8 +40,10 @@ pub(super) async fn save(context: &CommandContext, args: SaveArgs) -> Result<(),
 /// What it is goes to stderr, since the snapshot itself goes to stdout.
 async fn save_to_stdout(context: &CommandContext, stale: bool) -> Result<(), Failure> {
     if io::stdout().is_terminal() {
-        return Err(Failure::usage("a snapshot is no text for a terminal; nothing was saved")
-            .detail("kvctl snapshot save - | gzip > FILE"));
+        return Err(Failure::usage(
+            "cannot write a binary snapshot to a terminal; nothing was saved",
+        )
+        .hint("redirect the output: kvctl snapshot save - | gzip > FILE"));
     }
     let file = Unnamed::new()?;
     let disk = Arc::clone(&file);
@@ -76,7 +78,7 @@ async fn receive(
         bytes += state.len() as u64;
         if bytes >> 28 > told {
             told = bytes >> 28;
-            context.note(&format!("{} MiB from {}", bytes >> 20, stream.server()));
+            context.note(&format!("received {} MiB from {}", bytes >> 20, stream.server()));
         }
     }
     writer.finish(stream.hash().unwrap_or_default()).map_err(|error| failure(path, error))?;
@@ -88,8 +90,9 @@ async fn receive(
 }
 
 fn taken(path: &Path) -> Failure {
-    Failure::new(Exit::Refused, format!("{} exists already", path.display()))
-        .detail("nothing was saved; choose another name, or move it away")
+    Failure::new(Exit::Refused, format!("{} already exists", path.display()))
+        .detail("nothing was saved")
+        .hint("choose another name, or move the existing file")
 }
 
 fn failure(path: &Path, error: SnapshotError) -> Failure {
@@ -98,9 +101,10 @@ fn failure(path: &Path, error: SnapshotError) -> Failure {
             taken(path)
         }
         SnapshotError::Write { source, .. } => {
-            Failure::file("save the snapshot to", path, &source).detail("nothing is left of it")
+            Failure::file("save the snapshot to", path, &source).detail("no partial file was kept")
         }
         error => Failure::from_text(Exit::Damaged, &error.to_string())
-            .detail("what was saved is not what the server sent; save it again"),
+            .detail("the saved data differs from what the server sent")
+            .hint("save the snapshot again"),
     }
 }

@@ -38,8 +38,10 @@ impl Unnamed {
     pub(super) fn of_stdin() -> Result<Arc<Unnamed>, Failure> {
         let mut stdin = io::stdin().lock();
         if stdin.is_terminal() {
-            return Err(Failure::usage("`-` is standard input, and that is a terminal")
-                .detail("gunzip -c FILE | kvctl snapshot verify -"));
+            return Err(Failure::usage("cannot read `-`: standard input is a terminal").hint(
+                "pipe a snapshot to the command, for example: gunzip -c FILE | kvctl snapshot \
+                 verify -",
+            ));
         }
         let unnamed = Unnamed::new()?;
         io::copy(&mut stdin, &mut &*unnamed.file).map_err(|error| no_room(&error))?;
@@ -59,15 +61,15 @@ impl Unnamed {
         let copied = copying.await.map_err(io::Error::other).and_then(|copied| copied);
         copied.map_err(|error| {
             let what = format!("cannot write the snapshot to standard output: {error}");
-            Failure::new(Exit::Unexpected, what).detail("what was written is not all of it")
+            Failure::new(Exit::Unexpected, what).detail("the output is incomplete")
         })
     }
 }
 
 fn no_room(error: &io::Error) -> Failure {
     let directory = std::env::temp_dir();
-    let what = format!("cannot keep the snapshot in {} meanwhile: {error}", directory.display());
-    Failure::new(Exit::Unexpected, what).detail("TMPDIR names another directory")
+    let what = format!("cannot buffer the snapshot in {}: {error}", directory.display());
+    Failure::new(Exit::Unexpected, what).hint("set TMPDIR to use another directory")
 }
 
 /// What this disk does not do.

@@ -241,7 +241,7 @@ fn line(record: &Record, offset: u64) -> Line {
         Record::Metadata(metadata) => Line::new("promise", offset, format::promise(Some(metadata)))
             .with("hard_state", format::promise_json(Some(metadata))),
         Record::Truncate(keep) => {
-            let words = format!("entries above {} are cut", keep.index);
+            let words = format!("entries after {} are truncated", keep.index);
             Line::new("truncate", offset, words).at(*keep)
         }
         Record::Prefix { start, first_sequence } => {
@@ -255,7 +255,7 @@ fn line(record: &Record, offset: u64) -> Line {
         }
         Record::Link { start, last, first_sequence, metadata } => {
             let promise = format::promise(metadata.as_ref());
-            let words = format!("goes on after {}; promised {promise}", last.index);
+            let words = format!("continues after {}; hard state: {promise}", last.index);
             Line::new("link", offset, words)
                 .at(*last)
                 .with("start", format::position_json(*start))
@@ -263,13 +263,13 @@ fn line(record: &Record, offset: u64) -> Line {
                 .with("hard_state", format::promise_json(metadata.as_ref()))
         }
         Record::Reset { position, metadata } => {
-            let words = format!("the log is emptied and goes on after {}", position.index);
+            let words = format!("the log is reset and continues after {}", position.index);
             Line::new("reset", offset, words)
                 .at(*position)
                 .with("hard_state", format::promise_json(metadata.as_ref()))
         }
         Record::Seal { last, .. } => Line::new("seal", offset, "the segment is full").at(*last),
-        Record::Close => Line::new("close", offset, "the log was closed in good order"),
+        Record::Close => Line::new("close", offset, "the log was closed cleanly"),
     }
 }
 

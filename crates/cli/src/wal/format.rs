@@ -29,7 +29,7 @@ pub(super) fn entry(tag: u8, term: u64, payload: &Bytes) -> String {
             }
             Err(error) => error.to_string(),
         },
-        None => format!("no server writes entries of kind {tag}"),
+        None => format!("unknown entry kind {tag}"),
     }
 }
 
@@ -85,10 +85,10 @@ pub(super) fn row(first: Position, last: Position) -> String {
 pub(super) fn lost(lost: &LostRange) -> String {
     let first = Position { index: lost.after.index.saturating_add(1), term: lost.after.term };
     match (lost.through, lost.term_max) {
-        (Some(0), _) => "no entry, but perhaps promises".to_owned(),
+        (Some(0), _) => "no entries, but possibly term and vote records".to_owned(),
         (Some(through), _) if through < first.index => format!(
-            "promises or cuts that were written after entry {}, and what they put in the place of \
-             entries up to {through}, if anything",
+            "any term, vote or truncation records written after entry {}, and any entries that \
+             replaced those up to {through}",
             lost.after.index
         ),
         (Some(through), Some(term)) => row(first, Position { index: through, term }),
@@ -139,9 +139,9 @@ mod tests {
         assert_eq!(lost(Some(7), Some(2)), "entries 5..=7 of terms 1..=2");
         assert_eq!(lost(Some(7), None), "entries 5..=7");
         assert_eq!(lost(None, None), "entries from 5 on, of terms from 1 on");
-        let replaced = "promises or cuts that were written after entry 4, and what they put in the \
-                        place of entries up to 3, if anything";
+        let replaced = "any term, vote or truncation records written after entry 4, and any \
+                        entries that replaced those up to 3";
         assert_eq!(lost(Some(3), Some(1)), replaced);
-        assert_eq!(lost(Some(0), Some(1)), "no entry, but perhaps promises");
+        assert_eq!(lost(Some(0), Some(1)), "no entries, but possibly term and vote records");
     }
 }

@@ -39,8 +39,8 @@ impl LogLocation {
         let path = server_around(&given).unwrap_or(given);
         let disk = ReadOnlyDisk::open(&path).map_err(|error| {
             let what = match error.kind() {
-                io::ErrorKind::NotFound => "there is no such directory".to_owned(),
-                io::ErrorKind::NotADirectory => "it is not a directory".to_owned(),
+                io::ErrorKind::NotFound => "no such directory".to_owned(),
+                io::ErrorKind::NotADirectory => "not a directory".to_owned(),
                 _ => error.to_string(),
             };
             Failure::new(Exit::Unexpected, format!("{}: {what}", path.display()))
@@ -57,9 +57,9 @@ impl LogLocation {
         }
         let report = DataDirReport::read(&*disk).map_err(|error| home_failure(error, &path))?;
         let Some(mut report) = report else {
-            let what = format!("{} holds neither a server's data nor a log", path.display());
+            let what = format!("{} is not a data directory or a log directory", path.display());
             return Err(Failure::new(Exit::Unexpected, what)
-                .detail("name the directory that the server was given, or the one of its log"));
+                .hint("set --data to the server's data directory or to its log directory"));
         };
         let log = report.log.clone();
         let lost = std::mem::take(&mut report.lost);
@@ -69,13 +69,13 @@ impl LogLocation {
     /// Looks into the log.
     pub(super) fn inspect(&self) -> Result<Inspector, Failure> {
         let Some(log) = &self.log else {
-            let what = format!("{} holds no log yet", self.path.display());
+            let what = format!("{} contains no log yet", self.path.display());
             return Err(match self.lost.first() {
                 Some(lost) => {
                     let failure = Failure::from_text(Exit::Damaged, &lost.to_string());
                     match self.id() {
                         Some(id) => failure.way_back(id.as_str()),
-                        None => failure.detail("more: kvctl help recovery"),
+                        None => failure.hint("see: kvctl help recovery"),
                     }
                 }
                 None => Failure::new(Exit::Unexpected, what)
@@ -121,7 +121,7 @@ fn path(global: &Global, args: &LogLocationArgs) -> Result<PathBuf, Failure> {
         return Ok(data.clone());
     }
     let Some(id) = &args.id else {
-        return Err(Failure::usage("which log? name its directory: --data DIR"));
+        return Err(Failure::usage("no data directory specified").hint("add --data DIR"));
     };
     let usage =
         |error: kvstore::config::ConfigError| Failure::from_text(Exit::Usage, &error.to_string());
@@ -153,10 +153,10 @@ fn server_around(path: &Path) -> Option<PathBuf> {
 
 /// The failure of a directory that is in use.
 fn in_use(path: &Path) -> Failure {
-    let what =
-        format!("{} is in use by a running server, or by another wal command", path.display());
+    let what = format!("{} is in use by a running server or another wal command", path.display());
     Failure::new(Exit::Unexpected, what)
-        .detail("nothing was done; stop the server first, or wait until the other one has ended")
+        .detail("nothing was changed")
+        .hint("stop the server, or wait for the other command to finish")
 }
 
 /// An error of a server's directory, as a command fails with it.

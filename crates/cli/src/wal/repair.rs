@@ -46,20 +46,20 @@ pub(super) fn run(global: &Global, args: &RepairArgs) -> Result<(), Failure> {
             }
             if can_ask() && !global.yes {
                 let question = account.lines().join("\n  ");
-                let question = format!("{question}\nGive this up for good?");
+                let question = format!("{question}\nPermanently discard this data?");
                 block_on(ask(&question, "nothing was changed"))?;
             }
             RepairSession::open(location)?.give_up(&account)?
         }
     };
     if is_identity_damaged {
-        let step = "left to the next start: one of the two copies of the identity is damaged";
+        let step = "one of the two copies of the identity is corrupt; the next start repairs it";
         done.steps.push(step.to_owned());
     }
     let exit_result = done.exit_result(&path, id.as_ref(), unhelped);
     let ended = super::conclude(global, &done, exit_result);
     if let (Ok(()), Some(_), Some(id), false) = (&ended, &done.backup, &id, global.quiet) {
-        let what = format!("what is left of the log can be read, and {id} does not start with it");
+        let what = format!("the remaining log is readable, but {id} cannot start from it");
         let way = Failure::new(Exit::Ok, what).way_back(id.as_str());
         // If stderr is gone, the user cannot be told.
         let _ = writeln!(anstream::stderr(), "kvctl: {way}");
@@ -72,11 +72,12 @@ fn plan(location: &LogLocation) -> Result<Plan, Failure> {
     let plan = location.inspect_as_a_start_does()?.plan_salvage().map_err(|error| {
         location
             .failure(error)
-            .detail("not even a part of this log can be made to open; nothing was changed")
-            .detail(format!("what can be read of it: kvctl wal dump --data {}", location.typed()))
+            .detail("no part of this log can be salvaged; nothing was changed")
+            .hint(format!("show the readable records: kvctl wal dump --data {}", location.typed()))
     })?;
     plan.ok_or_else(|| {
-        Failure::new(Exit::Unexpected, "the log has changed meanwhile; nothing was done")
+        Failure::new(Exit::Unexpected, "the log changed during the repair; nothing was repaired")
+            .hint("run the command again")
     })
 }
 
@@ -102,25 +103,30 @@ impl Repaired {
     ) -> Result<(), Failure> {
         let who = id.map_or("this server".to_owned(), |id| id.to_string());
         if self.lost_payloads > 0 {
-            let failure = Failure::new(Exit::Damaged, "what is left cannot be repaired here");
+            let failure =
+                Failure::new(Exit::Damaged, "the remaining corruption cannot be repaired locally");
             let failure = failure
                 .detail(
-                    "index, term and checksum of each entry are known, so their places are kept",
+                    "the index, term and checksum of each affected entry are known, so the entries \
+                     keep their positions",
                 )
                 .detail(
-                    "only the other servers, or a copy of this directory, can have their payloads",
+                    "their payloads can be restored only from other servers or from a copy of this \
+                     directory",
                 );
             return Err(match (&self.backup, &unhelped) {
-                (None, None) => failure.detail(format!(
-                    "start {who}, and it asks the others; more: kvctl help recovery"
+                (None, None) => failure.hint(format!(
+                    "start {who} to fetch them from the other servers; see also: kvctl help \
+                     recovery"
                 )),
                 // It does not start.
-                _ => failure.detail("more: kvctl help recovery"),
+                _ => failure.hint("see: kvctl help recovery"),
             });
         }
         let Some(lost) = unhelped else { return Ok(()) };
         let failure = Failure::from_text(Exit::Damaged, &lost);
-        let failure = failure.detail(format!("no repair of {} gives that back", path.display()));
+        let failure =
+            failure.detail(format!("repairing {} cannot restore the lost history", path.display()));
         Err(match id {
             Some(id) => failure.way_back(id.as_str()),
             None => failure,
@@ -184,7 +190,7 @@ impl RepairSession {
         let data_dir = base.unwrap_or(data_dir);
         let log = server.as_ref().and_then(|server| server.log.clone());
         let gone =
-            || Failure::new(Exit::Unexpected, format!("{}: the log is gone", path.display()));
+            || Failure::new(Exit::Unexpected, format!("{}: the log is missing", path.display()));
         let log = log.ok_or_else(gone)?;
         let log_path = PathBuf::from(log.path(""));
         let inspector = Inspector::open(log).map_err(|error| log_failure(error, &path))?;
@@ -204,16 +210,18 @@ impl RepairSession {
         if let Some(torn) = torn {
             let size = output::size(torn.bytes);
             steps.push(format!(
-                "removed a last write that was not whole: segment {}, offset {}, {size}",
+                "removed an incomplete last write: segment {}, offset {}, {size}",
                 torn.segment, torn.offset
             ));
         }
         steps.extend(places.iter().map(|(segment, offset)| {
-            format!("made again what was rotten: segment {segment}, offset {offset}")
+            format!("rebuilt corrupt bytes: segment {segment}, offset {offset}")
         }));
-        steps.extend(removed.iter().map(|segment| {
-            format!("removed segment {segment}: the log does not need it any more")
-        }));
+        steps.extend(
+            removed
+                .iter()
+                .map(|segment| format!("removed segment {segment}: it is no longer needed")),
+        );
         let lost = lost_payloads(health);
         let lost_payloads = lost.len();
         steps.extend(lost);
@@ -231,10 +239,14 @@ impl RepairSession {
         let salvage = salvage.map_err(|error| self.not_given_up(error, &backup))?;
         steps.extend(account.lines());
         let health = self.inspector.verify().map_err(|error| self.failure(error))?;
-        steps.extend(salvage.aside.iter().map(|path| format!("put aside: {path}")));
+        steps.extend(salvage.aside.iter().map(|path| format!("moved aside: {path}")));
         steps.push(match &self.id {
-            Some(id) => format!("{id} is marked as having lost history and does not start with it"),
-            None => "the log is marked as having lost history: no server starts with it".to_owned(),
+            Some(id) => {
+                format!("{id} is marked as having lost history and cannot start from this log")
+            }
+            None => {
+                "the log is marked as having lost history: no server can start from it".to_owned()
+            }
         });
         let lost = lost_payloads(&health);
         let lost_payloads = lost.len();
@@ -251,8 +263,8 @@ impl RepairSession {
             }
         };
         failure
-            .detail(format!("a copy of the log as it was: {}", backup.display()))
-            .detail("nothing is lost by running the same command again, and it goes on from here")
+            .detail(format!("backup of the original log: {}", backup.display()))
+            .hint("run the same command again; it resumes safely")
     }
 
     /// Copies the log beside itself, under the first name that is free, unless there is such a copy
@@ -263,7 +275,7 @@ impl RepairSession {
         };
         let log = fs::canonicalize(&self.log_path).map_err(failed)?;
         let (Some(parent), Some(name)) = (log.parent(), log.file_name()) else {
-            let what = format!("{} has nothing beside it to copy to", log.display());
+            let what = format!("cannot back up {}: it has no parent directory", log.display());
             return Err(Failure::new(Exit::Unexpected, what));
         };
         let synced = || fs::File::open(parent).and_then(|parent| parent.sync_all());
@@ -276,7 +288,7 @@ impl RepairSession {
             }
             if self.is_copy(&finished) {
                 synced().map_err(failed)?;
-                let step = format!("the log as it was is copied already: {}", finished.display());
+                let step = format!("the original log is already backed up: {}", finished.display());
                 return Ok((finished, step));
             }
             number = number.saturating_add(1);
@@ -299,7 +311,7 @@ impl RepairSession {
             0 => String::new(),
             bytes => format!(", with zeros for {} that cannot be read", output::size(bytes)),
         };
-        let step = format!("copied the log as it was to {}{gaps}", finished.display());
+        let step = format!("backed up the original log to {}{gaps}", finished.display());
         Ok((finished, step))
     }
 
@@ -316,7 +328,8 @@ fn is_unwritable(error: &io::Error) -> bool {
 
 fn unwritable(path: &Path, error: &io::Error) -> Failure {
     Failure::file("write to", path, error)
-        .detail("nothing was changed; make it writable, or repair a copy of it")
+        .detail("nothing was changed")
+        .hint("make it writable, or repair a copy of it")
 }
 
 /// One line for each entry whose payload is lost.
@@ -334,13 +347,14 @@ fn lost_payloads(health: &Health) -> Vec<String> {
 }
 
 fn not_backed_up(error: &BackupError, parent: &Path) -> Failure {
-    let failure =
-        Failure::new(Exit::Unexpected, format!("the log cannot be copied first: {error}"))
-            .detail("nothing was changed");
+    let failure = Failure::new(
+        Exit::Unexpected,
+        format!("cannot back up the log before the repair: {error}"),
+    )
+    .detail("nothing was changed");
     match error {
-        BackupError::NoSpace { .. } => {
-            failure.detail(format!("make room in {}, and run it again", parent.display()))
-        }
+        BackupError::NoSpace { .. } => failure
+            .hint(format!("free up space in {}, then run the command again", parent.display())),
         _ => failure,
     }
 }
@@ -372,21 +386,21 @@ impl<'a> Account<'a> {
         let rows: Vec<String> =
             given_up.iter().map(|(first, last)| format::row(*first, *last)).collect();
         let with_it = match rows.is_empty() {
-            true => "nothing that can still be read".to_owned(),
-            false => format!("{}, which can still be read", rows.join(", ")),
+            true => "no readable entries".to_owned(),
+            false => format!("{} (still readable)", rows.join(", ")),
         };
         let left = format::entries(*start, *last);
         let OpenError::Corrupt { segment, offset, damage, lost, .. } = damage else {
             return vec![damage.to_string()];
         };
         let mut lines = vec![
-            format!("lost already: {}", format::lost(&self.all_lost(lost))),
-            format!("given up with that: {with_it}"),
-            format!("left: entries {left}"),
-            format!("because {segment} is damaged at offset {offset}: {damage}"),
+            format!("already lost: {}", format::lost(&self.all_lost(lost))),
+            format!("also discarded: {with_it}"),
+            format!("remaining: entries {left}"),
+            format!("cause: {segment} is corrupt at offset {offset}: {damage}"),
         ];
         if *is_begun {
-            lines.push("this was begun and interrupted; what is left to do is to finish it".into());
+            lines.push("an earlier repair was interrupted and must be completed".into());
         }
         lines
     }
@@ -397,7 +411,7 @@ impl<'a> Account<'a> {
         // The same words when it is run again.
         let (what, why) = lines.split_at_checked(3).unwrap_or((&lines, &[]));
         let why = why.get(..1).unwrap_or(why);
-        let copy = format!("a copy of the log as it was: {}", backup.display());
+        let copy = format!("backup of the original log: {}", backup.display());
         format!("{}\n{}\n{copy}", what.join("; "), why.join("; "))
     }
 
@@ -427,10 +441,13 @@ impl<'a> Account<'a> {
         let failure =
             self.lines().into_iter().fold(Failure::new(Exit::Damaged, what), Failure::detail);
         failure
-            .detail(format!(
-                "to copy the log beside itself and give it up: kvctl wal repair --data {typed} \
-                 --accept-data-loss"
+            .hint(format!(
+                "to back up the log and discard these entries, run: kvctl wal repair --data \
+                 {typed} --accept-data-loss"
             ))
-            .detail("either way the server comes back only as a new member: kvctl help recovery")
+            .detail(
+                "in either case, the server can rejoin only as a new member; see: kvctl help \
+                 recovery",
+            )
     }
 }

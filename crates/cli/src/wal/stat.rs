@@ -16,10 +16,9 @@ use crate::output::{self, Answer, Table};
 pub(super) fn run(global: &Global, args: &LogLocationArgs) -> Result<(), Failure> {
     let location = LogLocation::find(global, args)?;
     let summary = location.inspect()?.summarize().map_err(|error| {
-        location.failure(error).detail(format!(
-            "what is whole and what is not: kvctl wal verify --data {}",
-            location.typed()
-        ))
+        location
+            .failure(error)
+            .hint(format!("check the whole log: kvctl wal verify --data {}", location.typed()))
     })?;
     super::print(global, &Stat { location, summary })
 }
@@ -114,14 +113,15 @@ impl Answer for Stat {
         };
         let shown: Vec<String> =
             shown.iter().map(|first| format!("{} from {}", first.term, first.index)).collect();
-        let more = if more > 0 { format!("{more} earlier ones, ") } else { String::new() };
+        let more = if more > 0 { format!("{more} earlier terms, ") } else { String::new() };
         writeln!(out, "terms      {more}{}", shown.join(", "))?;
         let bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
         writeln!(out, "segments   {}, {}", segments.len(), output::size(bytes))?;
         let typed = self.location.typed();
         writeln!(
             out,
-            "checked    only both ends of each; all of it: kvctl wal verify --data {typed}"
+            "checked    only the ends of each segment; for a full check: kvctl wal verify --data \
+             {typed}"
         )?;
         self.table(out)
     }

@@ -93,36 +93,41 @@ impl Verified {
         let typed = location.typed();
         match self.condition {
             Condition::Clean => Ok(()),
-            Condition::Torn => Err(Failure::new(Exit::Torn, "the last write is not whole")
-                .detail("cut short when it was written, or damaged since: nothing tells which")
-                .detail(format!(
-                    "the next start removes it; now: kvctl wal repair --data {typed}"
+            Condition::Torn => Err(Failure::new(Exit::Torn, "the last write is incomplete")
+                .detail(
+                    "it was either interrupted or corrupted later; the two cases cannot be \
+                     distinguished",
+                )
+                .hint(format!(
+                    "the next start removes it; to remove it now, run: kvctl wal repair --data \
+                     {typed}"
                 ))),
             Condition::Damaged => {
                 let place_count = match self.problems.len() {
                     1 => "in one place".to_owned(),
                     count => format!("in {count} places"),
                 };
-                let what = format!("{} is damaged {place_count}", self.directory);
+                let what = format!("{} is corrupt {place_count}", self.directory);
                 let failure = Failure::new(Exit::Damaged, what);
                 let is_marked = !location.lost.is_empty();
                 let failure = match location.id() {
-                    _ if is_marked && self.log.is_none() && location.log.is_some() => failure
-                        .detail(format!(
-                            "the repair is to be run again, and to give up what is lost: kvctl \
-                             wal repair --data {typed} --accept-data-loss"
-                        )),
-                    Some(id) if is_marked => failure.way_back(id.as_str()),
-                    _ if is_marked => failure.detail(format!(
-                        "no repair gives that back; what is left: kvctl wal dump --data {typed}"
-                    )),
-                    Some(id) if self.only_payloads_are_lost() => failure
-                        .detail(format!("start {id}, and it asks the other servers for them")),
-                    _ => {
-                        failure.detail(format!("what can be done: kvctl wal repair --data {typed}"))
+                    _ if is_marked && self.log.is_none() && location.log.is_some() => {
+                        failure.hint(format!(
+                            "to finish the repair and discard the lost entries, run: kvctl wal \
+                             repair --data {typed} --accept-data-loss"
+                        ))
                     }
+                    Some(id) if is_marked => failure.way_back(id.as_str()),
+                    _ if is_marked => failure.hint(format!(
+                        "the lost history cannot be restored; show the remaining records: kvctl \
+                         wal dump --data {typed}"
+                    )),
+                    Some(id) if self.only_payloads_are_lost() => failure.hint(format!(
+                        "start {id} to fetch the lost payloads from the other servers"
+                    )),
+                    _ => failure.hint(format!("run: kvctl wal repair --data {typed}")),
                 };
-                Err(failure.detail("more: kvctl help recovery"))
+                Err(failure.detail("see also: kvctl help recovery"))
             }
         }
     }
@@ -164,7 +169,7 @@ fn verify(global: &Global, location: &LogLocation) -> Result<Verified, Failure> 
         let promise = summary.metadata.as_ref();
         let is_read = promise.is_some_and(|it| decode_hard_state(it.as_bytes()).is_ok());
         if !is_read {
-            let words = format!("the log says no term and vote: {}", format::promise(promise));
+            let words = format!("the log has no valid term and vote: {}", format::promise(promise));
             let json = json!({ "kind": "lost_history", "message": words });
             verified.condition = Condition::Damaged;
             verified.problems.push(Problem { words, json });
@@ -206,8 +211,7 @@ fn read_directory(location: &LogLocation) -> Verified {
     verified.cluster =
         server.initial_cluster.as_ref().map(|initial_cluster| initial_cluster.name.clone());
     if server.is_identity_damaged {
-        let words = "one of the two copies of the identity is damaged; the next start writes it \
-                     again"
+        let words = "one of the two copies of the identity is corrupt; the next start repairs it"
             .to_owned();
         let json = json!({ "kind": "mendable", "path": "identity", "message": words });
         verified.problems.push(Problem { words, json });
@@ -226,8 +230,8 @@ fn torn_problem(location: &LogLocation, torn: &TornTail) -> Problem {
     let TornTail { segment, offset, bytes, after } = *torn;
     let first = after.index.saturating_add(1);
     let words = format!(
-        "segment {segment}, offset {offset}: the last write is not whole ({}); it may have held \
-         entries from {first} on",
+        "segment {segment}, offset {offset}: the last write is incomplete ({}); it may have \
+         contained entries from {first} on",
         output::size(bytes)
     );
     let json = json!({
@@ -263,7 +267,8 @@ fn problem(location: &LogLocation, finding: &Finding) -> Problem {
         }
         Finding::Mendable { segment, offset } => {
             let words = format!(
-                "segment {segment}, offset {offset}: rotten, but other bytes say what it was"
+                "segment {segment}, offset {offset}: corrupt, but can be rebuilt from redundant \
+                 data"
             );
             let json = json!({
                 "kind": "mendable",

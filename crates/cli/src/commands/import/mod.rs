@@ -58,7 +58,10 @@ pub(super) async fn run(
     }
     let lines = pipeline.next_line - args.from_line;
     if pipeline.next_line == 1 {
-        context.note("the input is empty; if an export wrote it, check its prefix and exit code");
+        context.note(
+            "the input is empty; if it came from an export, check the export's prefix and exit \
+             code",
+        );
     }
     let summary = ImportSummary { counts, lines, is_dry_run: args.dry_run };
     if args.dry_run { context.answer(&summary) } else { context.confirm(&summary) }
@@ -107,9 +110,9 @@ async fn confirm(
             replaced => format!("{} would change existing keys", line_count(replaced)),
         }
     } else {
-        "A pipe cannot be checked first, and may change existing keys".to_owned()
+        "Piped input cannot be checked in advance and may change existing keys".to_owned()
     };
-    ask(&format!("{what}. Go on?"), "--if-absent leaves existing keys as they are").await
+    ask(&format!("{what}. Continue?"), "use --if-absent to keep existing keys unchanged").await
 }
 
 fn progress_bar(context: &CommandContext, step: &'static str, lines: Option<u64>) -> ProgressBar {
@@ -144,13 +147,13 @@ fn stopped(
         _ => Exit::Unexpected,
     };
     let done = match next_line - 1 {
-        last if last < args.from_line => "no line is known to be written".to_owned(),
-        last if last == args.from_line => format!("line {last} is written"),
-        last => format!("lines {} to {last} are written", args.from_line),
+        last if last < args.from_line => "no lines are known to have been written".to_owned(),
+        last if last == args.from_line => format!("line {last} was written"),
+        last => format!("lines {} to {last} were written", args.from_line),
     };
     let rest = match failure.exit() {
-        Exit::Usage if !pipeline.has_unanswered() => "no later line is",
-        _ => "some later lines may be, and can be written again",
+        Exit::Usage if !pipeline.has_unanswered() => "no later lines were written",
+        _ => "some later lines may have been written, and it is safe to import them again",
     };
     let from_line = format!("--from-line {next_line}");
     let fences = Vec::from_iter(context.fences().iter().map(|it| quoted(format!("--fence={it}"))));
@@ -159,16 +162,19 @@ fn stopped(
     let (how, command) = match args.file == Path::new("-") {
         true => {
             let program = context.invocation().program_outside();
-            ("give it the whole input again", format!("{program} import - {}", options.join(" ")))
+            (
+                "to resume, pipe the complete input to",
+                format!("{program} import - {}", options.join(" ")),
+            )
         }
         false => {
             let file = args.file.as_os_str().as_bytes();
-            ("go on", context.invocation().command("import", &options, &[file]))
+            ("to resume, run", context.invocation().command("import", &options, &[file]))
         }
     };
     Failure::from_text(exit, &failure.to_string())
         .detail(format!("{done}; {rest}"))
-        .verbatim(format!("{how}: {command}"))
+        .verbatim(format!("hint: {how}: {command}"))
         .field("next_line", next_line)
 }
 

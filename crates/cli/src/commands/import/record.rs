@@ -27,7 +27,7 @@ pub(super) fn parse(line: &str, limits: &CommandLimits) -> Result<Record, String
         return Ok(Record::Blank);
     }
     let Value::Object(mut fields) = serde_json::from_str(line).map_err(syntax_error)? else {
-        return Err("it is no JSON object".to_owned());
+        return Err("expected a JSON object".to_owned());
     };
     let key = take_key(&mut fields, "key")?;
     let value = take_value(&mut fields)?;
@@ -37,8 +37,8 @@ pub(super) fn parse(line: &str, limits: &CommandLimits) -> Result<Record, String
     // Such a field may change what the others mean: Consul's `flags` come with values in base64.
     if let Some(name) = fields.keys().find(|name| !IGNORED_FIELDS.contains(&name.as_str())) {
         return Err(format!(
-            "the field `{}` is unknown; if a later version wrote it, import it with that \
-             version, else remove the field",
+            "unknown field `{}`\nhint: remove the field, or import the file with the release that \
+             exported it",
             visible_short(name.as_bytes())
         ));
     }
@@ -49,7 +49,7 @@ pub(super) fn parse(line: &str, limits: &CommandLimits) -> Result<Record, String
         [("key", key.len(), limits.key_bytes_max), ("value", value.len(), limits.value_bytes_max)];
     match sizes.into_iter().find(|(_, bytes, max)| *bytes as u64 > u64::from(*max)) {
         Some((name, bytes, max)) => {
-            Err(format!("the {name} has {bytes} bytes, more than {max} ({name}_bytes_max)"))
+            Err(format!("the {name} is too large: {bytes} bytes (limit {max}, {name}_bytes_max)"))
         }
         None => Ok(Record::Set { key, value }),
     }
@@ -57,11 +57,11 @@ pub(super) fn parse(line: &str, limits: &CommandLimits) -> Result<Record, String
 
 fn syntax_error(error: serde_json::Error) -> String {
     if error.is_eof() {
-        return "its JSON does not end: the input is cut short, or an object has several lines \
-                (`jq -c .` joins them)"
+        return "incomplete JSON: the input is truncated, or an object spans several lines\nhint: \
+            to put each object on one line, use `jq -c .`"
             .to_owned();
     }
-    format!("it is not JSON: {}", error.to_string().replace(" line 1 column", " column"))
+    format!("invalid JSON: {}", error.to_string().replace(" line 1 column", " column"))
 }
 
 /// Null, zero and the empty string are what tools write for a key without a lease.

@@ -45,10 +45,11 @@ impl Source {
             let opened = tokio::task::spawn_blocking(|| File::open(path)).await;
             opened.map_err(io::Error::other).flatten().map_err(failed)?
         } else if context.stdin() == Stdin::Taken {
-            return Err(Failure::usage("`-` is standard input, which the shell itself is reading"));
+            return Err(Failure::usage("cannot read `-`: the shell is using standard input")
+                .hint("specify a file: kvctl import FILE"));
         } else if io::stdin().is_terminal() {
-            return Err(Failure::usage("`-` is standard input, and that is a terminal")
-                .detail("name a file: kvctl import FILE"));
+            return Err(Failure::usage("cannot read `-`: standard input is a terminal")
+                .hint("specify a file: kvctl import FILE"));
         } else {
             io::stdin().as_fd().try_clone_to_owned().map_err(failed)?.into()
         };
@@ -110,8 +111,7 @@ impl Source {
             let parsed = match lines.next_line() {
                 Ok(None) if is_skipped => {
                     let (from, last) = (self.from_line, *number - 1);
-                    let what =
-                        format!("--from-line is {from}, but the input ends with line {last}");
+                    let what = format!("--from-line is {from}, but the input ends at line {last}");
                     return Err(Failure::usage(what));
                 }
                 Ok(None) => return Ok(None),
@@ -132,10 +132,10 @@ impl Source {
         match FileKind::detect(head).filter(|kind| number == 1 && *kind != FileKind::JsonLines) {
             Some(kind) => {
                 let [what, next] = kind.explain(&self.path, "kvctl import -");
-                Failure::usage(format!("{name} is not JSON lines: {what}")).detail(next)
+                Failure::usage(format!("{name} is not in JSON Lines format: {what}")).hint(next)
             }
-            None => Failure::new(Exit::Usage, format!("{name}, line {number}: {why}"))
-                .detail(r#"a line looks like this: {"key":"ana","value":"4"}"#),
+            None => Failure::from_text(Exit::Usage, &format!("{name}, line {number}: {why}"))
+                .hint(r#"each line must look like this: {"key":"ana","value":"4"}"#),
         }
     }
 }

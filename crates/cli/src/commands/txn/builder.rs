@@ -61,7 +61,9 @@ impl Builder {
         let text = match self.txn.validate(&CommandLimits::default()) {
             Ok(()) => return Ok(()),
             Err(Invalid::ListTooLong { list, .. }) => {
-                format!("`{list}` has more than {TXN_LIST_MAX} entries; split the transaction")
+                format!(
+                    "`{list}` has more than {TXN_LIST_MAX} entries\nhint: split the transaction"
+                )
             }
             Err(invalid) => invalid.to_string(),
         };
@@ -70,17 +72,17 @@ impl Builder {
 
     /// In a script an empty prefix is more often a variable that was not set.
     pub(super) fn refuse_deleting_all(&self) -> Result<(), Mistake> {
-        let text = "an empty prefix stands for every key; say --yes if that is meant";
+        let text = "an empty prefix matches every key\nhint: add --yes to delete all keys";
         self.deletes_all_at.map_or(Ok(()), |offset| Err(Mistake::new(offset, text)))
     }
 
     pub(super) fn finish(self) -> Result<Transaction, Mistake> {
         if self.txn == Transaction::default() {
-            let text = "the transaction is empty; write an operation, such as: set KEY VALUE";
+            let text = "the transaction is empty\nhint: add an operation, such as: set KEY VALUE";
             return Err(Mistake::new(0, text));
         }
         match self.first_else_at.filter(|_| self.txn.comparisons.is_empty()) {
-            Some(offset) => Err(Mistake::new(offset, "`else` can never run; add an `if`")),
+            Some(offset) => Err(Mistake::new(offset, "`else` can never run\nhint: add an `if`")),
             None => Ok(self.txn),
         }
     }
@@ -98,16 +100,18 @@ pub(super) struct GetOptions {
 impl GetOptions {
     pub(super) fn into_operation(self, keys: Keys) -> Result<TxnOperation, &'static str> {
         if matches!(keys, Keys::Key(_)) && self != GetOptions::default() {
-            return Err("a get of one key has no options; name a prefix or a range");
+            return Err("a single-key get takes no options\nhint: specify a prefix or a range");
         }
         let content = match self {
             GetOptions { limit: Some(0), .. } => {
-                return Err("a limit is at least 1; leave it out to read all keys");
+                return Err("the limit must be at least 1\nhint: omit it to read all keys");
             }
             GetOptions { count: true, limit: None, keys_only: false, reverse: false } => {
                 Content::CountOnly
             }
-            GetOptions { count: true, .. } => return Err("a count takes no other option"),
+            GetOptions { count: true, .. } => {
+                return Err("count cannot be combined with other options");
+            }
             GetOptions { keys_only: true, .. } => Content::KeysOnly,
             GetOptions { .. } => Content::KeysAndValues,
         };
@@ -125,13 +129,16 @@ pub(super) fn relation(sign: &str) -> Result<Relation, String> {
         "" => return Err("expected one of = != < >".to_owned()),
         ">=" | "=>" | "≥" => "for `>= 5` write `> 4`",
         "<=" | "=<" | "≤" => "for `<= 5` write `< 6`",
-        _ => "write one of them",
+        _ => "use one of these operators",
     };
-    Err(format!("there is no `{}`, only = != < >; {remedy}", visible_short(sign.as_bytes())))
+    Err(format!(
+        "unknown operator `{}`, expected one of = != < >\nhint: {remedy}",
+        visible_short(sign.as_bytes())
+    ))
 }
 
 pub(super) fn lease_id(text: &str) -> Result<u64, &'static str> {
-    u64::from_str_radix(text, 16).map_err(|_| "a lease id is hexadecimal; 0 stands for no lease")
+    u64::from_str_radix(text, 16).map_err(|_| "a lease id must be hexadecimal, or 0 for no lease")
 }
 
 /// The options of a set about its lease, as they were written.
@@ -153,7 +160,9 @@ impl LeaseOptions {
                 let ttl = Ttl::at_least(crate::args::parse_ttl(&ttl)?);
                 Ok(SetLease::New(ttl.ok_or("the TTL is out of range")?))
             }
-            _ => Err("a set takes a TTL, or a lease, or keeps its lease; choose one".to_owned()),
+            _ => Err("a set accepts only one lease option: a TTL, a lease id, or keeping the \
+                current lease"
+                .to_owned()),
         }
     }
 }

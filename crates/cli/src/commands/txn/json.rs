@@ -32,7 +32,7 @@ struct Document<'a> {
 
 pub(super) fn parse(text: &str) -> Result<Builder, Mistake> {
     if let Some(rest) = text.trim_start().strip_prefix('[') {
-        let expected = r#"a transaction is one object: {"if": [...], "then": [...]}"#;
+        let expected = r#"a transaction must be one object: {"if": [...], "then": [...]}"#;
         return Err(Mistake::new(text.len() - rest.len() - 1, expected));
     }
     let document: Document<'_> = serde_json::from_str(text).map_err(|it| located(text, 0, &it))?;
@@ -63,7 +63,10 @@ fn located(part: &str, start: usize, error: &serde_json::Error) -> Mistake {
     let text = error.to_string();
     let text = text.rsplit_once(" at line ").map_or(text.as_str(), |(text, _)| text);
     let remedy = match error.is_syntax() {
-        true => "; JSON has straight double quotes, no comments and no comma before ] or }",
+        true => {
+            "\nhint: JSON requires straight double quotes, and allows no comments or trailing \
+             commas"
+        }
         false => "",
     };
     Mistake::new(start + offset, text.replace(char::is_control, " ") + remedy)
@@ -106,7 +109,7 @@ fn operation(mut fields: Fields) -> Result<TxnOperation, String> {
         Some("set" | "put") => {
             fields.refuse_unknown(&["value", "value_b64", "ttl", "lease", "keep_lease"])?;
             let Keys::Key(key) = fields.take_keys()? else {
-                return Err("a set writes one key; name it in `key`".to_owned());
+                return Err("a set writes a single key\nhint: specify it in `key`".to_owned());
             };
             let options = LeaseOptions {
                 ttl: fields
@@ -126,7 +129,7 @@ fn operation(mut fields: Fields) -> Result<TxnOperation, String> {
             fields.refuse_unknown(&[])?;
             fields.take_keys().map(TxnOperation::Delete)
         }
-        _ => Err(r#"an operation needs "op": "get", "set" or "del""#.to_owned()),
+        _ => Err(r#"an operation requires "op": "get", "set" or "del""#.to_owned()),
     }
 }
 
@@ -155,7 +158,7 @@ impl Fields {
     }
 
     fn take_number(&mut self, name: &str) -> Result<Option<u64>, String> {
-        self.take(name, "a whole number without quotes, such as 17")
+        self.take(name, "an integer without quotes, such as 17")
     }
 
     fn take_flag(&mut self, name: &str) -> Result<bool, String> {
@@ -171,7 +174,7 @@ impl Fields {
             (Some(key), None, None, None) => Ok(Keys::Key(key?)),
             (None, Some(prefix), None, None) => Ok(Keys::Prefix(prefix?)),
             (None, None, Some(from), Some(to)) => Ok(Keys::range(from?..to?)),
-            _ => Err("name the keys by one of `key`, `prefix`, or `from` with `to`".to_owned()),
+            _ => Err("expected exactly one of `key`, `prefix`, or `from` with `to`".to_owned()),
         }
     }
 }

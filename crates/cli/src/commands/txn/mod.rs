@@ -44,7 +44,7 @@ pub(super) async fn run(
     let done = tokio::select! {
         done = call => done.map_err(Failure::from),
         () = given_up => {
-            let text = "interrupted: the transaction was under way, its outcome is unknown";
+            let text = "interrupted: the transaction was in flight and its outcome is unknown";
             Err(Failure::new(Exit::Interrupted, text).request(request.to_string()))
         }
     };
@@ -102,7 +102,7 @@ fn conclude(
         true => (Exit::ConditionFailed, "nothing was written"),
         false => (Exit::ElseRan, "`else` ran"),
     };
-    let failure = Failure::new(exit, format!("the conditions do not hold: {effect}"));
+    let failure = Failure::new(exit, format!("transaction condition failed: {effect}"));
     Err(match results::print(context, &txn.otherwise, done) {
         Err(unprinted) if unprinted.exit() != Exit::Ok => failure.detail(unprinted.to_string()),
         _ => failure,

@@ -44,12 +44,13 @@ pub(super) fn parse(name: &Word<'_>, scanner: &mut Scanner<'_>) -> Result<TxnOpe
         "if" | "then" | "else" | "elif" => {
             "is out of place: a transaction has one `if`, one `then` and one `else`, in this order"
         }
-        "fi" | "end" | "endif" | "begin" | "commit" | "kvctl" => "is not needed; remove it",
+        "fi" | "end" | "endif" | "begin" | "commit" | "kvctl" => "is not needed\nhint: remove it",
         other if other.starts_with("```") || other.starts_with("//") || other.starts_with("/*") => {
-            "is no operation; remove the line: comments begin with #, and JSON has none"
+            "is not an operation\nhint: remove the line; comments start with #, and JSON allows no \
+             comments"
         }
-        "cas" => "is no operation; write: if value(KEY) = OLD then set KEY NEW",
-        _ => "is no operation; write get, set or del, and quote a value that contains ;",
+        "cas" => "is not an operation\nhint: use: if value(KEY) = OLD then set KEY NEW",
+        _ => "is not an operation\nhint: use get, set or del, and quote a value that contains ;",
     }))
 }
 
@@ -69,8 +70,8 @@ fn set(name: &Word<'_>, mut arguments: Arguments<'_>) -> Result<TxnOperation, Mi
     let (key, value) = (arguments.operands.pop_front(), arguments.operands.pop_front());
     let Some((key, value)) = key.zip(value) else {
         return Err(name.mistake(
-            "needs a key and a value in its line; quote one that is empty, is `else` or begins \
-             with #",
+            "requires a key and a value on the same line\nhint: quote a key or value that is \
+             empty, is `else` or starts with #",
         ));
     };
     arguments.refuse_surplus()?;
@@ -90,23 +91,25 @@ fn set(name: &Word<'_>, mut arguments: Arguments<'_>) -> Result<TxnOperation, Mi
 fn read_value(word: Word<'_>) -> Result<Bytes, Mistake> {
     let problem = match word.text.strip_prefix('@').filter(|path| !path.is_empty()) {
         None if word.text != "-" => return Ok(word.into_bytes()),
-        None => "cannot read standard input in a transaction; use @FILE".to_owned(),
+        None => "cannot read standard input in a transaction\nhint: use @FILE".to_owned(),
         Some(_) if !word.typed.starts_with('@') => {
-            "may be a file or a value; for a file, put the @ before the quote".to_owned()
+            "is ambiguous: it could be a file or a value\nhint: to read a file, put the @ before \
+             the quote"
+                .to_owned()
         }
         Some(path) => match read_file(path) {
             Ok(value) => return Ok(value),
             Err(error) => format!("names a file that cannot be read: {error}"),
         },
     };
-    Err(word.mistake(&format!("{problem}; to store it as it is, add --literal")))
+    Err(word.mistake(&format!("{problem}\nhint: to store the text literally, add --literal")))
 }
 
 /// A repetition of the transaction reads the file again, which a pipe does not allow.
 fn read_file(path: &str) -> io::Result<Bytes> {
     match fs::metadata(path)?.is_file() {
         true => read_all(File::open(path)?),
-        false => Err(io::Error::other("it is no regular file")),
+        false => Err(io::Error::other("not a regular file")),
     }
 }
 
@@ -140,12 +143,12 @@ impl<'a> Arguments<'a> {
             if values.len() != count {
                 return Err(word.mistake(match count {
                     0 => "takes no value",
-                    1 => "needs a value behind it",
-                    _ => "needs two keys behind it: FROM TO",
+                    1 => "requires a value",
+                    _ => "requires two keys: FROM TO",
                 }));
             }
             if arguments.options.insert(name, values).is_some() {
-                return Err(word.mistake("is given twice; remove one"));
+                return Err(word.mistake("is specified twice\nhint: remove one"));
             }
         }
         arguments.operands.extend(words);
@@ -161,13 +164,13 @@ impl<'a> Arguments<'a> {
             (Some(key), None, None) => Ok(Keys::Key(key.into_bytes())),
             (None, Some([prefix]), None) => Ok(Keys::prefix(&prefix.text)),
             (None, None, Some([from, to])) => Ok(Keys::range(&from.text..&to.text)),
-            _ => Err(name.mistake("needs exactly one of KEY, --prefix P and --range FROM TO")),
+            _ => Err(name.mistake("requires exactly one of KEY, --prefix P or --range FROM TO")),
         }
     }
 
     fn refuse_surplus(&self) -> Result<(), Mistake> {
-        let text = "is one word too many; quote a key or value with blanks, and put ; or a line \
-                    break between operations";
+        let text = "is an unexpected argument\nhint: quote a key or value that contains spaces, \
+            and separate operations with ; or a line break";
         self.operands.front().map_or(Ok(()), |word| Err(word.mistake(text)))
     }
 }
@@ -175,12 +178,14 @@ impl<'a> Arguments<'a> {
 fn unknown_option(word: &Word<'_>, name: &str, known: Options) -> Mistake {
     let known: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
     let remedy = match name {
-        "--if-absent" => "write: if version(KEY) = 0 then ...",
-        "--if-rev" => "write: if mod_revision(KEY) = N then ...",
-        "--if-value" => "write: if value(KEY) = VALUE then ...",
-        "--fence" | "--no-fence" => "it is about the whole transaction; give it to txn",
-        "--rev" | "--stale" | "--cursor" => "a transaction reads the present; use kvctl get",
-        _ => &format!("quote it if it is data; options: {}", known.join(" ")),
+        "--if-absent" => "use: if version(KEY) = 0 then ...",
+        "--if-rev" => "use: if mod_revision(KEY) = N then ...",
+        "--if-value" => "use: if value(KEY) = VALUE then ...",
+        "--fence" | "--no-fence" => "it applies to the whole transaction, so pass it to txn",
+        "--rev" | "--stale" | "--cursor" => {
+            "a transaction always reads the current revision; use kvctl get"
+        }
+        _ => &format!("quote it if it is data; valid options: {}", known.join(" ")),
     };
-    word.mistake(&format!("is no option here; {remedy}"))
+    word.mistake(&format!("is not a valid option here\nhint: {remedy}"))
 }

@@ -64,7 +64,7 @@ pub(super) fn print(
             _ => context.answer(&*answer)?,
         }
         if matches!(result, OpResult::List(page) if page.has_more) {
-            context.note("there are more keys than --limit allowed");
+            context.note("more keys exist than --limit allows");
         }
     }
     Ok(())
@@ -92,6 +92,11 @@ fn answer<'a>(
             Box::new(WriteAnswer::deleted_key(key, deleted.clone()))
         }
         (_, OpResult::Delete(deleted)) => Box::new(WriteAnswer::deleted_keys(deleted.clone())),
-        _ => return Err(Failure::new(Exit::Unexpected, "a result does not fit its operation")),
+        _ => {
+            return Err(Failure::new(
+                Exit::Unexpected,
+                "the server returned a result that does not match its operation",
+            ));
+        }
     })
 }

@@ -35,7 +35,9 @@ impl Word<'_> {
     }
 
     pub(super) fn number(&self) -> Result<u64, Mistake> {
-        self.text.parse().map_err(|_| self.mistake("is no whole number; write one such as 17"))
+        self.text.parse().map_err(|_| {
+            self.mistake("is not a non-negative integer\nhint: use a number such as 17")
+        })
     }
 
     pub(super) fn into_bytes(self) -> Bytes {
@@ -120,17 +122,19 @@ impl<'a> Scanner<'a> {
             match self.take_char_if(|it| !it.is_whitespace() && it != ';' && !ends.contains(it)) {
                 None => break,
                 Some(quote @ ('\'' | '"')) => self.quoted(quote, &mut text).ok_or_else(|| {
-                    before.mistake(format!("the quote {quote} is not closed; add the second one"))
+                    before.mistake(format!(
+                        "the quote {quote} is not closed\nhint: add the closing quote"
+                    ))
                 })?,
                 Some('\\') => {
-                    let lone = || before.mistake("the input ends in a backslash; remove it");
+                    let lone = || before.mistake("the input ends in a backslash\nhint: remove it");
                     let escaped = self.take_char_if(|_| true).ok_or_else(lone)?;
                     text.extend((escaped != '\n').then_some(escaped));
                 }
                 Some(curly) if CURLY_QUOTES.contains(curly) => {
                     return Err(before.mistake(format!(
-                        "{curly} is a curly quote; write ' or \" in its place, or around it if it \
-                         is data"
+                        "{curly} is a curly quote\nhint: replace it with ' or \", or quote it if \
+                         it is data"
                     )));
                 }
                 Some(other) => text.push(other),

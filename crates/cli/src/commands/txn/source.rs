@@ -13,6 +13,7 @@ use super::{json, text};
 use crate::args::TxnArgs;
 use crate::commands::TypedCommand;
 use crate::context::{CommandContext, Stdin};
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::text_lines::{TextError, TextLines};
 
@@ -44,20 +45,24 @@ impl Source {
         }
         if let Some(path) = args.file.filter(|path| path != Path::new("-")) {
             let file = File::open(&path).map_err(|error| {
-                Failure::file("read", &path, &error)
-                    .detail("without a file: kvctl txn --text 'set a 1; set b 2'")
+                Failure::file("read", &path, &error).hint(
+                    "to pass the transaction inline, use: kvctl txn --text 'set a 1; set b 2'",
+                )
             })?;
             // /dev/stdin may lead to a regular file.
             let is_consumed = !path.is_file() || path.starts_with("/dev");
             return empty(&path.display().to_string(), is_consumed).filled(file);
         }
         if context.stdin() == Stdin::Taken {
-            return Err(Failure::usage("the shell itself is reading standard input").detail(
-                "name a file, or write one line: txn if value(a) = 1 then set a 2; get b",
+            return Err(Failure::usage(
+                "cannot read the transaction: the shell is using standard input",
+            )
+            .hint(
+                "specify a file, or write it on one line: txn if value(a) = 1 then set a 2; get b",
             ));
         }
         if io::stdin().is_terminal() {
-            context.note("type the transaction (kvctl help txn), and end it with Ctrl-D");
+            context.note("type the transaction (see kvctl help txn), then press Ctrl-D");
         }
         empty("standard input", true).filled(io::stdin())
     }
@@ -75,7 +80,10 @@ impl Source {
                     self.text.extend([line.as_str(), "\n"]);
                 }
                 Ok(Some(_)) | Err(TextError::TooLong(_)) => {
-                    break format!("the input has more than {INPUT_BYTES_MAX} bytes; split it");
+                    break format!(
+                        "the input is larger than {INPUT_BYTES_MAX} bytes\nhint: split the \
+                         transaction"
+                    );
                 }
                 Err(TextError::Io(error)) => {
                     return Err(Failure::file("read", Path::new(&self.name), &error));
@@ -104,11 +112,11 @@ impl Source {
         let [left, right] = [before.rsplit('\n').next(), after.lines().next()]
             .map(|part| part.unwrap_or_default().replace(char::is_control, " "));
         let (line, column) = (before.split('\n').count(), left.chars().count() + 1);
-        let failure =
-            Failure::usage(format!("{}, line {line}, column {column}: {text}", self.name))
-                .field("line", line)
-                .field("column", column)
-                .detail("nothing was sent; the syntax: kvctl help txn");
+        let message = format!("{}, line {line}, column {column}: {text}", self.name);
+        let failure = Failure::from_text(Exit::Usage, &message)
+            .field("line", line)
+            .field("column", column)
+            .detail("nothing was sent; for the syntax, see: kvctl help txn");
         let marker = format!("| {}^", " ".repeat(left.width()));
         match left.width() + right.width() {
             1..=SHOWN_COLUMNS_MAX => failure.verbatim(format!("| {left}{right}")).verbatim(marker),
@@ -127,9 +135,12 @@ impl Source {
         }
         match self.save() {
             Ok(path) => failure
-                .detail(format!("the input is saved in {}; delete it afterwards", path.display()))
+                .detail(format!(
+                    "the input was saved to {}; delete the file after the retry",
+                    path.display()
+                ))
                 .repeated_by(line.with_operands(&[path]).typed()),
-            Err(_) => failure.detail("give it the same input again").repeated_by(line.typed()),
+            Err(_) => failure.detail("the retry needs the same input").repeated_by(line.typed()),
         }
     }
 

@@ -15,8 +15,8 @@ use super::operation::{self, Arguments};
 use super::scanner::{Scanner, Word};
 
 const SEPARATORS: &str = "\n;";
-const ETCDCTL: &str = "blank lines do not separate the parts as in etcdctl; write: \
-                       if COMPARISON and COMPARISON then OPERATIONS else OPERATIONS";
+const ETCDCTL: &str = "hint: unlike in etcdctl, blank lines do not separate the parts; use: if \
+    COMPARISON and COMPARISON then OPERATIONS else OPERATIONS";
 
 /// Reads the right side of a comparison.
 type OperandParser = fn(Word<'_>) -> Result<Operand, Mistake>;
@@ -45,10 +45,12 @@ pub(super) fn parse(text: &str) -> Result<Builder, Mistake> {
 /// comparisons that would pass here, and both branches would run.
 fn refuse_etcdctl(text: &str, start: Scanner<'_>) -> Result<(), Mistake> {
     if { start }.word("(")?.is_some_and(|name| operand_parser(&name).is_some()) {
-        return Err(start.mistake(format!("`if` is missing before the comparison; {ETCDCTL}")));
+        return Err(start.mistake(format!("`if` is missing before the comparison\n{ETCDCTL}")));
     }
     if text.starts_with('\n') && text.trim().lines().any(|line| line.trim().is_empty()) {
-        return Err(start.mistake(format!("to run all operations, begin with `then`; {ETCDCTL}")));
+        return Err(start.mistake(format!(
+            "ambiguous blank lines: to run all operations, start with `then`\n{ETCDCTL}"
+        )));
     }
     Ok(())
 }
@@ -64,12 +66,13 @@ fn conditions(scanner: &mut Scanner<'_>, builder: &mut Builder) -> Result<(), Mi
         }
         if let Some(or) = scanner.keyword(&["or", "||"]) {
             return Err(or.mistake(
-                "is not supported: all comparisons must hold; use two transactions, or join the \
-                 opposite comparisons with `and` and swap the branches",
+                "is not supported: all comparisons must be true\nhint: use two transactions, or \
+                 negate the comparisons, join them with `and` and swap the branches",
             ));
         }
         if scanner.keyword(&["and", "&&"]).is_none() {
-            let text = "expected `and` or `then`; a value with blanks or parentheses is quoted";
+            let text =
+                "expected `and` or `then`\nhint: quote a value that contains spaces or parentheses";
             return Err(scanner.mistake(text));
         }
     }
@@ -77,8 +80,8 @@ fn conditions(scanner: &mut Scanner<'_>, builder: &mut Builder) -> Result<(), Mi
 
 fn comparison(scanner: &mut Scanner<'_>) -> Result<Comparison, Mistake> {
     let expected = scanner.mistake(
-        "expected a comparison such as value(KEY) = VALUE; there are value, version, \
-         create_revision, mod_revision and lease; a key exists if version(KEY) > 0",
+        "expected a comparison such as value(KEY) = VALUE\nhint: compare value, version, \
+         create_revision, mod_revision or lease; to test that a key exists, use version(KEY) > 0",
     );
     let Some(name) = scanner.word("(")? else { return Err(expected) };
     scanner.skip("");
@@ -90,7 +93,7 @@ fn comparison(scanner: &mut Scanner<'_>) -> Result<Comparison, Mistake> {
         scanner.skip("\n");
     }
     if !scanner.accept(")") {
-        return Err(name.mistake("lacks its `)`; a key with ( ) ; or # is quoted"));
+        return Err(name.mistake("has no closing `)`\nhint: quote a key that contains ( ) ; or #"));
     }
     let keys = Arguments::read(words, operation::SELECTION)?.take_keys(&name)?;
     scanner.skip("\n");
@@ -98,7 +101,8 @@ fn comparison(scanner: &mut Scanner<'_>) -> Result<Comparison, Mistake> {
     let sign = scanner.take_while(|it| "=!<>~≤≥≠".contains(it));
     let relation = builder::relation(sign).map_err(|text| at_sign.mistake(text))?;
     let missing = scanner.mistake(
-        "nothing to compare with; quote a value that is empty, is a keyword or begins with #",
+        "expected a value to compare with\nhint: quote a value that is empty, is a keyword or \
+         starts with #",
     );
     scanner.skip("\n");
     let word = scanner.word("()")?.filter(|it| !it.is_one_of(&["and", "&&", "then", "else"]));
