@@ -11,7 +11,7 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// No message of this direction has this kind number.
-    #[error("no message has the kind {kind:#04x} here")]
+    #[error("unexpected message kind {kind:#04x}")]
     UnknownKind {
         /// The kind byte of the frame.
         kind: u8,
@@ -25,7 +25,7 @@ pub enum DecodeError {
         why: String,
     },
     /// The message ended before its body did.
-    #[error("{bytes} bytes are left over after {what}")]
+    #[error("{bytes} unexpected bytes after {what}")]
     TrailingBytes {
         /// Which message it was.
         what: &'static str,
@@ -43,7 +43,7 @@ pub enum DecodeError {
         bytes_max: u32,
     },
     /// The first bytes of a handshake are not `KVCT`: the other side speaks something else.
-    #[error("the other side does not speak this protocol: it does not begin with KVCT")]
+    #[error("the peer does not use the kvctl protocol: its handshake does not begin with KVCT")]
     WrongMagic,
 }
 

@@ -215,13 +215,13 @@ mod tests {
         let contradiction = |what| Some(RestoreError::Contradiction(what));
         assert_eq!(objection(|_| {}), None);
         let swapped = objection(|records| records.swap(1, 2));
-        assert_eq!(swapped, contradiction("keys do not ascend"));
+        assert_eq!(swapped, contradiction("keys are not in ascending order"));
         // The last number of a key is how often it was written.
         let written_often = objection(|records| *records[1].last_mut().unwrap() = 9);
-        let more = "a key was changed more often than there were changes";
+        let more = "a key has an impossible version or revision";
         assert_eq!(written_often, contradiction(more));
         // A head ends with the last entry, the revision, and whether a session was ever forgotten.
-        let above = "numbers above that of the last entry";
+        let above = "the header has counters that exceed the last applied index";
         let changes = objection(|records| *records[0].iter_mut().nth_back(1).unwrap() = 3);
         assert_eq!(changes, contradiction(above));
         let sessions = objection(|records| {

@@ -135,7 +135,9 @@ impl ServerEvents {
         };
         let waited = self.changed.wait_timeout_while(self.state(), PATIENCE, waiting);
         drop(waited);
-        found.ok_or_else(|| Error::unexpected(format!("{what} did not come in {PATIENCE:?}")))
+        found.ok_or_else(|| {
+            Error::unexpected(format!("timed out after {PATIENCE:?} waiting for {what}"))
+        })
     }
 }
 
@@ -150,7 +152,9 @@ impl Cluster {
         loop {
             match Cluster::try_start(servers) {
                 Err(StartError::PortTaken) if tries < STARTS_MAX => tries += 1,
-                Err(StartError::PortTaken) => return Err(Error::unexpected("no port stays free")),
+                Err(StartError::PortTaken) => {
+                    return Err(Error::unexpected("cannot find a free port"));
+                }
                 Err(StartError::Other(error)) => return Err(error),
                 Ok(cluster) => return Ok(cluster),
             }
@@ -159,7 +163,7 @@ impl Cluster {
 
     fn try_start(servers: u16) -> Result<Cluster, StartError> {
         let directory = TempDir::with_prefix("kvstore-test-");
-        let directory = directory.map_err(|error| failed("make a directory", &error))?;
+        let directory = directory.map_err(|error| failed("create a directory", &error))?;
         let addresses = free_addresses(servers).map_err(|error| failed("find a port", &error))?;
         let entries = addresses.into_iter().zip(1..);
         let config = Config {
@@ -222,7 +226,7 @@ impl Cluster {
     pub fn kill(&mut self, id: &str) -> Result<(), Error> {
         let running = self.servers.iter_mut().find(|server| server.id == id);
         let running = running.and_then(|server| server.running.take());
-        let running = running.ok_or_else(|| Error::usage(format!("no server {id} runs")))?;
+        let running = running.ok_or_else(|| Error::usage(format!("server {id} is not running")))?;
         drop(running);
         let mut state = self.events.state();
         state.listening.retain(|listening| listening != id);
@@ -262,7 +266,7 @@ impl Cluster {
             server.running = Some(run(options, &self.events)?);
         }
         let count = self.servers.len();
-        let failed = self.events.wait_for("a server that listens", |state| {
+        let failed = self.events.wait_for("a server to start listening", |state| {
             let failed = state.failed.take();
             (failed.is_some() || state.listening.len() == count).then_some(failed)
         });
@@ -280,7 +284,7 @@ impl Cluster {
                 Err(StartError::PortTaken)
             }
             Some((id, error)) => {
-                Err(StartError::Other(Error::unexpected(format!("{id} does not start: {error}"))))
+                Err(StartError::Other(Error::unexpected(format!("{id} failed to start: {error}"))))
             }
         }
     }

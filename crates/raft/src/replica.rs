@@ -135,7 +135,7 @@ pub enum Fatal {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogEntriesError {
     /// The payload of this one is damaged. The other servers are asked for it.
-    #[error("entry {0} is damaged on this server's disk; the other servers are asked for it")]
+    #[error("entry {0} is damaged on this server's disk; requesting it from the other servers")]
     Damaged(Index),
     /// The log cannot be read. The replica ends.
     #[error("{0}")]

@@ -161,8 +161,8 @@ pub trait StateMachine: Sized + Send + 'static {
 /// A committed command that this program cannot decode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the committed entry {index} cannot be decoded ({reason}); another version of this program \
-     proposed it, so run that version"
+    "cannot decode committed entry {index} ({reason}); run the version of this program that \
+     proposed it"
 )]
 pub struct Undecodable {
     /// The entry.

@@ -305,7 +305,7 @@ fn a_disk_that_fails_or_is_full_leaves_the_old_cluster_and_says_why() {
     let full = disk.fork();
     full.set_room(Some(full.used() + 1000));
     let told = rescue(&full, 2000).expect_err("there is no room");
-    assert!(told.to_string().contains("room"), "{told}");
+    assert!(told.to_string().contains("no space"), "{told}");
     full.set_room(None);
     assert!(contents(&full, |file| is_old(file) || file == "identity") == before);
     assert!(contents(&full, |file| file.starts_with("recovered-")).is_empty(), "and no rest");
@@ -339,7 +339,7 @@ fn spoil(disk: &SimDisk, file: &str, what: &[u8]) {
 fn a_damaged_directory_gives_what_can_be_proved_and_says_what_cannot() {
     type Harm = fn(&SimDisk);
     let harms: [(&str, Harm, u64, &str); 7] = [
-        ("identity", |disk| assert!(disk.destroy("identity")), 4, "identity is gone"),
+        ("identity", |disk| assert!(disk.destroy("identity")), 4, "identity file is missing"),
         ("rot", |disk| assert!(disk.corrupt("identity", |it| it.fill(7))), 4, "both copies"),
         ("founding", |disk| assert!(disk.destroy("founding")), 4, "founding"),
         (
@@ -357,13 +357,13 @@ fn a_damaged_directory_gives_what_can_be_proved_and_says_what_cannot() {
                 }))
             },
             0,
-            "nothing of it can be served",
+            "no data can be recovered",
         ),
         (
             "log",
             |disk| assert!(disk.destroy(&segment(disk, "log/"))),
             0,
-            "neither its log nor a snapshot",
+            "neither the log nor a snapshot",
         ),
     ];
     for (story, harm, kept, words) in harms {
@@ -404,12 +404,12 @@ fn a_snapshot_serves_alone_where_the_log_is_gone_or_does_not_go_on_from_it() {
         if harm.contains("log") {
             let report = told.expect("the snapshot is whole");
             assert_eq!((report.kept.index, report.snapshot), (Index(4), Some(report.kept)));
-            assert!(report.losses.join("; ").contains("log is gone"), "{:?}", report.losses);
+            assert!(report.losses.join("; ").contains("log is missing"), "{:?}", report.losses);
             assert_eq!(start(&disk).expect("a whole directory").3.len(), 3);
         } else {
             let error = told.expect_err("the log begins behind it");
             let text = error.to_string();
-            assert!(text.contains("begins behind entry 4"), "{text}");
+            assert!(text.contains("starts after entry 4"), "{text}");
         }
     }
 }
@@ -457,7 +457,7 @@ fn a_recovery_that_makes_no_sense_is_refused_and_changes_nothing() {
 fn without_its_identity_the_latest_recovery_is_recovered_and_nothing_is_removed() {
     type Harm = fn(&SimDisk);
     let harms: [(&str, Harm); 4] = [
-        ("the identity is gone", |disk| assert!(disk.destroy("identity"))),
+        ("the identity file is missing", |disk| assert!(disk.destroy("identity"))),
         ("it is rotten", |disk| assert!(disk.corrupt("identity", |it| it.fill(7)))),
         ("so are the marks", |disk| {
             assert!(disk.destroy("identity") && disk.destroy("identity.before-1"));
@@ -483,7 +483,10 @@ fn without_its_identity_the_latest_recovery_is_recovered_and_nothing_is_removed(
         let report = report.expect("a disk that works");
         let now = contents(&disk, is_kept);
         assert!(before.iter().all(|file| now.contains(file)), "{story}: something was removed");
-        assert!(report.losses.join("; ").contains("which recovery counts"), "{story}");
+        assert!(
+            report.losses.join("; ").contains("record of the active recovery is lost"),
+            "{story}"
+        );
         let (member, _, _, commands) = start(&disk).expect("a whole directory");
         assert_eq!(member.incarnation, Incarnation(2000), "{story}");
         assert_eq!(commands, ["a", "b", "c", "d", "e"].map(Bytes::from), "{story}");

@@ -535,7 +535,7 @@ fn an_entry_larger_than_a_record_is_ignored_and_told() {
     replica.step(append(member(2), 2, (1, 1), vec![entry(record + 1)]));
     run(&mut replica);
     let ignored =
-        |event: &Event| matches!(event, Event::Ignored { reason, .. } if reason.contains("larger"));
+        |event: &Event| matches!(event, Event::Ignored { reason, .. } if reason.contains("large"));
     assert!(replica.take_events().iter().any(ignored));
     assert_eq!(replica.status().last, Index(1));
     replica.step(append(member(2), 2, (1, 1), vec![entry(record)]));

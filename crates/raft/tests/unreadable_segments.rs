@@ -273,7 +273,10 @@ fn the_note_is_durable_or_the_error_says_that_it_is_not() {
     disk.inject(0, Some(wal::sim_disk::OperationKind::Create), wal::sim_disk::Fault::ENOSPC);
     let error = read_until_it_fails(&mut loaded, 2);
     assert!(matches!(error, LogError::NotNoted { .. }), "{error}");
-    assert!(error.is_damage() && error.to_string().contains("could not be noted"), "{error}");
+    assert!(
+        error.is_damage() && error.to_string().contains("for the next start also failed"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -331,7 +334,7 @@ fn a_log_that_was_exchanged_is_refused_with_what_to_do() {
     let error = start(&own).map(|_| ()).expect_err("it is another server's log");
     assert!(matches!(error, DataDirError::LostHistory { .. }) && error.is_damage(), "{error}");
     let text = error.to_string();
-    for part in ["00000008", "00000007", "exchanged", "put the right one back"] {
+    for part in ["00000008", "00000007", "exchanged", "restore the correct"] {
         assert!(text.contains(part), "{text}");
     }
     assert!(own.corrupt(FIRST, |bytes| *bytes = ours));

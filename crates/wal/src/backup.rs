@@ -28,7 +28,10 @@ pub struct Backup {
 #[derive(Debug, Error)]
 pub enum BackupError {
     /// It would not fit; nothing was copied.
-    #[error("a copy and what salvaging may need take {bytes} bytes, there is room for {room}")]
+    #[error(
+        "no space: the backup and the salvage need up to {bytes} bytes, but only {room} are \
+         available"
+    )]
     NoSpace {
         /// What is needed.
         bytes: u64,

@@ -76,7 +76,7 @@ impl CheckedReader {
             self.inconsistency = Some(io::Error::new(error.kind(), error.to_string()));
         }
         if self.refused.len() >= REFUSED_MAX {
-            let text = format!("more than {REFUSED_MAX} pieces of the log could not be read");
+            let text = format!("more than {REFUSED_MAX} regions of the log could not be read");
             self.inconsistency = Some(io::Error::other(text));
             return;
         }
@@ -93,8 +93,10 @@ impl CheckedReader {
         let mut inside = self.refused.range((file, begin)..(file, end));
         if let Some(((_, begin), refused)) = inside.find(|(_, it)| it.end <= end) {
             let why = refused.error();
-            let what =
-                format!("what stands at {begin} could not be read ({why}), and then it could");
+            let what = format!(
+                "inconsistent reads at offset {begin}: a read failed ({why}), and a later read \
+                 succeeded"
+            );
             self.inconsistency = Some(io::Error::other(what));
         }
     }

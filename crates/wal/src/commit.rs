@@ -34,7 +34,7 @@ pub struct Flush {
 
 /// A flush that was run.
 #[derive(Debug)]
-#[must_use = "the log goes on only when the flush is brought back"]
+#[must_use = "the log makes no progress until the finished flush is returned to it"]
 pub struct FlushDone {
     work: FlushPlan,
     result: Result<(), Failure>,

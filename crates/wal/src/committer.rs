@@ -244,7 +244,7 @@ impl Drop for PanicGuard<'_> {
             return;
         }
         if let Some(wal) = &mut self.shared.lock().wal {
-            let cause = io::Error::other("a thread that serves the log panicked");
+            let cause = io::Error::other("a log writer thread panicked");
             let failure = Failure::new("serve", wal.path(), cause);
             wal.poison.get_or_insert(failure);
         }

@@ -115,7 +115,7 @@ pub struct Metadata {
 
 /// Metadata longer than [`METADATA_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("metadata of {bytes} bytes is longer than {METADATA_MAX}")]
+#[error("the metadata is too large: {bytes} bytes (limit {METADATA_MAX})")]
 pub struct MetadataTooLong {
     /// The length that was asked for.
     pub bytes: usize,

@@ -60,13 +60,13 @@ impl Failure {
 #[derive(Debug, Error)]
 pub enum CreateError {
     /// There is a log here already; nothing was touched.
-    #[error("{path} already holds a log; open it, or choose an empty directory")]
+    #[error("{path} already contains a log; open it, or choose an empty directory")]
     Exists {
         /// A segment of that log, or its directory.
         path: String,
     },
     /// Another process, or another owner in this one, has the directory.
-    #[error("{path} is locked by another owner of this log")]
+    #[error("{path} is locked: the log is already in use")]
     Locked {
         /// The lock file.
         path: String,
@@ -83,13 +83,13 @@ pub enum CreateError {
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// There is no segment at all. Whoever knows that there was a log must treat this as loss.
-    #[error("{path} holds no log")]
+    #[error("{path} contains no log")]
     NoLog {
         /// The directory.
         path: String,
     },
     /// Another process, or another owner in this one, has the directory.
-    #[error("{path} is locked by another owner of this log")]
+    #[error("{path} is locked: the log is already in use")]
     Locked {
         /// The lock file.
         path: String,
@@ -103,10 +103,9 @@ pub enum OpenError {
     /// The end of the log cannot be read, and nothing says what was written there last. Nothing
     /// was touched; trying again is safe, and may succeed if the medium recovers.
     #[error(
-        "{failure}, at offset {offset}, where the log ends: whether something was acknowledged \
-         there last cannot be told, so the log neither ends here nor goes on; if the medium does \
-         not recover, copy what can be read to another one, or give this log up and rebuild from \
-         another replica"
+        "{failure}, at offset {offset}: the end of the log is unreadable and may contain \
+         acknowledged writes, so the log cannot be opened. If the disk does not recover, copy the \
+         readable data to another disk, or discard this log and rebuild from another replica"
     )]
     UnreadableEnd {
         /// The first offset that cannot be trusted.
@@ -116,8 +115,8 @@ pub enum OpenError {
     },
     /// The log is whole, and is not the one that was asked for. Nothing was touched.
     #[error(
-        "{path} is of the log {found}, not of the log {expected}: its directory was exchanged, or \
-         a segment of another log was put into it; put the right one back"
+        "{path} belongs to log {found}, not log {expected}: the directory was swapped, or it \
+         contains a segment of another log; restore the correct files"
     )]
     OtherLog {
         /// The directory, or a segment in it.
@@ -128,7 +127,10 @@ pub enum OpenError {
         expected: LogId,
     },
     /// The segment was written by a version of this crate that this one does not know.
-    #[error("{segment} has format version {version}, features {features:#x}; use a newer program")]
+    #[error(
+        "{segment} has unsupported format version {version}, features {features:#x}; use a newer \
+         program"
+    )]
     Unsupported {
         /// The segment's path.
         segment: String,
@@ -140,8 +142,8 @@ pub enum OpenError {
     /// A salvage was interrupted between the log as it was and the log that it was to leave.
     /// [`Inspector::salvage`](crate::Inspector::salvage) finishes it.
     #[error(
-        "{path}: a salvage of this log was interrupted; it does not open before the salvage is run \
-         again and has finished"
+        "{path}: a salvage of this log was interrupted; run the salvage again before opening the \
+         log"
     )]
     HalfSalvaged {
         /// The directory.
@@ -150,7 +152,7 @@ pub enum OpenError {
     /// Bytes that were durable are gone, and with them history: nothing was touched.
     #[error(
         "{segment} is damaged at offset {offset}: {damage}; lost: {lost}; restore the file from a \
-         copy, or give this log up and rebuild from another replica"
+         backup, or discard this log and rebuild from another replica"
     )]
     Corrupt {
         /// The segment's path.
@@ -219,16 +221,16 @@ impl fmt::Display for Damage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Damage::Missing => "the file is missing",
-            Damage::Length => "the file does not have the length that it was made with",
-            Damage::SegmentHeader => "the segment header is not the one that was written",
-            Damage::Link => "the link to the segment before is not whole",
-            Damage::Chain => "the link does not continue the segment before",
-            Damage::BatchHeader => "a batch header is not whole",
-            Damage::Splice => "a batch does not continue the one before it",
-            Damage::Directory => "the directory of a batch is not whole",
-            Damage::Malformed => "a whole directory is not one that this format allows",
-            Damage::Unreadable => "the medium cannot be read",
-            Damage::BelowFloor => "the log ends below an index that was durable",
+            Damage::Length => "the file size has changed since the segment was created",
+            Damage::SegmentHeader => "the segment header is corrupt",
+            Damage::Link => "the link to the previous segment is corrupt",
+            Damage::Chain => "the link does not match the previous segment",
+            Damage::BatchHeader => "a batch header is corrupt",
+            Damage::Splice => "a batch does not follow the previous batch",
+            Damage::Directory => "a batch directory is corrupt",
+            Damage::Malformed => "a batch directory has a valid checksum but invalid content",
+            Damage::Unreadable => "the disk cannot be read",
+            Damage::BelowFloor => "the log ends before an index that was durable",
         })
     }
 }
@@ -255,22 +257,22 @@ impl fmt::Display for LostRange {
             Some(0) => {
                 return write!(
                     formatter,
-                    "metadata or truncations written after {after}, no entry"
+                    "metadata or truncations written after {after}, but no entries"
                 );
             }
             Some(through) if through < first => {
                 return write!(
                     formatter,
-                    "metadata or truncations written after {after}, and what they put in the \
-                     place of entries up to {through}, if anything"
+                    "metadata or truncations written after {after}, and any entries that replaced \
+                     those up to {through}"
                 );
             }
             Some(through) => write!(formatter, "entries {first}..={through}")?,
-            None => write!(formatter, "entries from {first} on")?,
+            None => write!(formatter, "entries from {first} onward")?,
         }
         match self.term_max {
             Some(term_max) => write!(formatter, " of terms {}..={term_max}", after.term),
-            None => write!(formatter, " of terms from {}", after.term),
+            None => write!(formatter, " of term {} or later", after.term),
         }
     }
 }
@@ -290,7 +292,7 @@ pub enum AppendError {
         found: Position,
     },
     /// A truncation outside of what the log holds.
-    #[error("cannot keep entries through {truncate_after}: the log holds {start}..={last}")]
+    #[error("cannot keep entries through {truncate_after}: the log contains {start}..={last}")]
     TruncateOutOfRange {
         /// What was asked for.
         truncate_after: u64,
@@ -300,13 +302,13 @@ pub enum AppendError {
         last: u64,
     },
     /// A reset to a position whose next index does not exist.
-    #[error("cannot continue after {position}: indexes end there")]
+    #[error("cannot continue after {position}: the maximum index is reached")]
     ResetOutOfRange {
         /// What was asked for.
         position: Position,
     },
     /// One payload is larger than `record_bytes_max`.
-    #[error("the payload of entry {index} has {bytes} bytes, more than {max}")]
+    #[error("the payload of entry {index} is too large: {bytes} bytes (limit {max})")]
     RecordTooLarge {
         /// The entry.
         index: u64,
@@ -316,7 +318,7 @@ pub enum AppendError {
         max: u64,
     },
     /// All of it together is larger than `batch_bytes_max`; split it.
-    #[error("the append takes {bytes} bytes, more than one batch of {max}")]
+    #[error("the append is too large for one batch: {bytes} bytes (limit {max})")]
     BatchTooLarge {
         /// Its size.
         bytes: u64,
@@ -324,7 +326,7 @@ pub enum AppendError {
         max: u64,
     },
     /// The medium is full. Not a byte was written; drop a prefix, or free space elsewhere.
-    #[error("no space: the append takes {bytes} bytes, there is room for {room}")]
+    #[error("no space: the append needs {bytes} bytes, but only {room} are available")]
     NoSpace {
         /// What was asked for.
         bytes: u64,
@@ -336,13 +338,13 @@ pub enum AppendError {
     Stopped,
     /// What is queued fills a batch while another one is being written; the append may be
     /// repeated when the flush that is out has been finished.
-    #[error("a commit is running, and {bytes} bytes more do not fit into the batch behind it")]
+    #[error("a commit is in progress, and the next batch has no room for {bytes} more bytes")]
     InFlight {
         /// What was asked for.
         bytes: u64,
     },
     /// The next segment could not be made; the log itself is unharmed and the call may be repeated.
-    #[error("cannot make the next segment: {0}")]
+    #[error("cannot create the next segment: {0}")]
     Successor(#[source] Failure),
 }
 
@@ -357,13 +359,13 @@ pub enum WalError {
     #[error("the log was stopped")]
     Stopped,
     /// A flush is out; it must be finished first.
-    #[error("a commit is running elsewhere")]
+    #[error("another commit is in progress")]
     InFlight,
     /// The flush that was brought back is not the one that is out. Nothing was changed.
-    #[error("the flush that was brought back is not one that this log waits for")]
+    #[error("the completed flush is not the one that this log is waiting for")]
     ForeignFlush,
     /// A prefix removal that reaches beyond the last entry.
-    #[error("cannot drop entries through {through}: the last one is {last}")]
+    #[error("cannot drop entries through {through}: the last entry is {last}")]
     PrefixOutOfRange {
         /// What was asked for.
         through: u64,
@@ -385,7 +387,7 @@ pub enum WalError {
 #[derive(Debug, Error)]
 pub enum ReadError {
     /// The entry was dropped with a prefix, or lies before a reset.
-    #[error("entry {index} is gone: the log starts after {start}")]
+    #[error("entry {index} is no longer in the log, which starts after {start}")]
     Dropped {
         /// What was asked for.
         index: u64,
@@ -393,7 +395,7 @@ pub enum ReadError {
         start: u64,
     },
     /// The entry does not exist yet.
-    #[error("entry {index} is beyond the last one, {last}")]
+    #[error("entry {index} is beyond the last entry, {last}")]
     BeyondEnd {
         /// What was asked for.
         index: u64,
@@ -448,10 +450,10 @@ pub enum RepairError {
     #[error("the log is poisoned: {0}")]
     Poisoned(#[source] Failure),
     /// That entry is not among the damaged ones.
-    #[error("entry {0} is not damaged, or not held")]
+    #[error("entry {0} is not damaged, or is not in the log")]
     NotLost(Position),
     /// The payload is not the one that was written: its length or checksum differs.
-    #[error("the payload offered for entry {0} is not the one that was written")]
+    #[error("the replacement payload for entry {0} does not match the original")]
     WrongPayload(Position),
     /// The segment could not be read.
     #[error(transparent)]

@@ -19,7 +19,7 @@ pub(crate) const OPEN_FILES_MAX: usize = 32;
 /// A file could not be opened again, for want of descriptors or memory perhaps. That says nothing
 /// about what is in it.
 #[derive(Debug, thiserror::Error)]
-#[error("the file cannot be opened again: {0}")]
+#[error("cannot reopen the file: {0}")]
 struct NotOpened(io::Error);
 
 /// Whether an error of reading is one of opening.

@@ -166,7 +166,7 @@ impl CreateSegment {
         let temporary = temporary_name(self.header.sequence, self.attempt);
         let path = self.disk.path(&temporary);
         let result = self.write(&temporary).map_err(|error| {
-            CreateSegmentError::File(Failure::new("make the segment", path, error))
+            CreateSegmentError::File(Failure::new("create the segment", path, error))
         });
         let result = result.and_then(|spare| self.give_name(&temporary, spare));
         if result.is_err() {
@@ -201,7 +201,7 @@ impl CreateSegment {
         let named = self
             .disk
             .rename_new(temporary, &segment_name(spare.sequence))
-            .map_err(|error| failed("name the segment", error))
+            .map_err(|error| failed("rename the segment", error))
             .and_then(|()| {
                 uninterrupted(|| self.disk.sync())
                     .map_err(|error| failed("sync the directory of", error))

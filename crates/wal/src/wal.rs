@@ -330,7 +330,7 @@ pub(crate) fn remove_temporaries(disk: &dyn Disk) -> Result<(), Failure> {
 fn draw_log_id(disk: &dyn Disk) -> Result<LogId, Failure> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| {
-        Failure::new("draw an identity for", disk.path(""), io::Error::other(error.to_string()))
+        Failure::new("generate a log id for", disk.path(""), io::Error::other(error.to_string()))
     })?;
     Ok(LogId(u128::from_le_bytes(bytes)))
 }

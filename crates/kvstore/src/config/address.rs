@@ -15,7 +15,7 @@ const DEFAULT_PORT: u16 = 10_000;
 
 /// Why a text is not an address, and what to type instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it {problem}; {remedy}")]
+#[error("the address {problem}; {remedy}")]
 pub struct InvalidAddress {
     /// What is wrong, as the rest of a sentence about the text.
     pub(super) problem: &'static str,
@@ -30,8 +30,8 @@ pub struct InvalidAddress {
 pub fn parse_address(text: &str) -> Result<String, InvalidAddress> {
     read(text.trim()).map_err(|problem| {
         let remedy = match guess(text) {
-            Some(meant) => format!("write {meant}"),
-            None => format!("write HOST:PORT, such as {DEFAULT_ADDRESS} or [::1]:{DEFAULT_PORT}"),
+            Some(meant) => format!("use {meant}"),
+            None => format!("use HOST:PORT, such as {DEFAULT_ADDRESS} or [::1]:{DEFAULT_PORT}"),
         };
         InvalidAddress { problem, remedy }
     })
@@ -41,9 +41,9 @@ fn read(text: &str) -> Result<String, &'static str> {
     match text {
         "" => return Err("is empty"),
         _ if text.contains("://") => return Err("is a URL"),
-        _ if text.contains(char::is_whitespace) => return Err("has a space in it"),
-        _ if text.contains(',') => return Err("has a comma in it"),
-        _ if text.contains(['"', '\'']) => return Err("has a quotation mark in it"),
+        _ if text.contains(char::is_whitespace) => return Err("contains a space"),
+        _ if text.contains(',') => return Err("contains a comma"),
+        _ if text.contains(['"', '\'']) => return Err("contains a quotation mark"),
         _ if text.contains(['/', '?', '#']) => return Err("has a path"),
         _ if is_number(text.strip_prefix(':').unwrap_or(text)) => return Err("has no host"),
         _ => {}
@@ -142,24 +142,24 @@ mod tests {
 
     #[test]
     fn a_mistake_is_answered_with_what_to_type() {
-        let form = "write HOST:PORT, such as 127.0.0.1:10000 or [::1]:10000";
+        let form = "use HOST:PORT, such as 127.0.0.1:10000 or [::1]:10000";
         for (typed, problem, remedy) in [
             ("", "is empty", form),
-            ("http://kv1:10000", "is a URL", "write kv1:10000"),
-            ("https://ana@kv1/v1?a=b", "is a URL", "write kv1:10000"),
+            ("http://kv1:10000", "is a URL", "use kv1:10000"),
+            ("https://ana@kv1/v1?a=b", "is a URL", "use kv1:10000"),
             ("http://", "is a URL", form),
-            ("kv1:10000/", "has a path", "write kv1:10000"),
-            ("kv1/v1", "has a path", "write kv1:10000"),
-            ("kv1", "has no port", "write kv1:10000"),
-            ("kv1:", "has no port", "write kv1:10000"),
-            ("::1", "has no port", "write [::1]:10000"),
-            ("[fe80::1]", "has no port", "write [fe80::1]:10000"),
-            (":10001", "has no host", "write 127.0.0.1:10001"),
-            ("10001", "has no host", "write 127.0.0.1:10001"),
-            ("kv1: 10001", "has a space in it", "write kv1:10001"),
-            ("kv1:1 kv2:1", "has a space in it", form),
-            ("kv1:1,kv2:1", "has a comma in it", form),
-            ("\"kv1:10001", "has a quotation mark in it", "write kv1:10001"),
+            ("kv1:10000/", "has a path", "use kv1:10000"),
+            ("kv1/v1", "has a path", "use kv1:10000"),
+            ("kv1", "has no port", "use kv1:10000"),
+            ("kv1:", "has no port", "use kv1:10000"),
+            ("::1", "has no port", "use [::1]:10000"),
+            ("[fe80::1]", "has no port", "use [fe80::1]:10000"),
+            (":10001", "has no host", "use 127.0.0.1:10001"),
+            ("10001", "has no host", "use 127.0.0.1:10001"),
+            ("kv1: 10001", "contains a space", "use kv1:10001"),
+            ("kv1:1 kv2:1", "contains a space", form),
+            ("kv1:1,kv2:1", "contains a comma", form),
+            ("\"kv1:10001", "contains a quotation mark", "use kv1:10001"),
             ("kv1:0", "needs a port from 1 to 65535", form),
             ("kv1:65536", "needs a port from 1 to 65535", form),
             ("kv1:http", "needs a port from 1 to 65535", form),

@@ -55,7 +55,7 @@ impl DataTemplate {
     pub fn check(&self, id: &str) -> Result<Option<String>, ConfigError> {
         let place =
             self.place.clone().unwrap_or(ConfigLocation { path: self.directory(id), line: None });
-        judge(&self.path, &self.directory(id), place, "only {id} is replaced")
+        judge(&self.path, &self.directory(id), place, "only {id} is expanded")
     }
 }
 
@@ -69,11 +69,11 @@ pub(crate) fn check_directory(directory: &Path) -> Result<Option<String>, Config
     let text = directory.to_string_lossy();
     match text.contains("{id}") && !holds_data(directory) {
         true => {
-            let problem = "{id} is replaced in the configuration file only".to_owned();
-            let remedy = "write the id of the server".to_owned();
+            let problem = "{id} is expanded only in the configuration file".to_owned();
+            let remedy = "use the id of the server instead".to_owned();
             Err(ConfigError::Invalid { place, problem, remedy })
         }
-        false => judge(&text, directory, place, "nothing is replaced here"),
+        false => judge(&text, directory, place, "variables are not expanded here"),
     }
 }
 
@@ -86,16 +86,16 @@ fn judge(
     let Some(found) = find_unreplaced(path) else { return Ok(None) };
     if holds_data(directory) {
         return Ok(Some(format!(
-            "{} is the data directory, with {found} in its very name: {rule}. It holds data, so it \
-             is used",
+            "the name of the data directory {} contains a literal {found} ({rule}); the directory \
+             is used because it already contains data",
             std::path::absolute(directory).unwrap_or(directory.to_owned()).display()
         )));
     }
-    let problem = format!("\"{path}\" has {found} in it, and {rule}");
+    let problem = format!("\"{path}\" contains {found}, but {rule}");
     let variable = |name: &str| std::env::var(name).ok();
     let remedy = match replaced(path, variable) {
-        Some(meant) => format!("write the whole path: \"{meant}\""),
-        None => "write the whole path, such as \"/var/lib/kvctl/{id}\"".to_owned(),
+        Some(meant) => format!("use the full path: \"{meant}\""),
+        None => "use the full path, such as \"/var/lib/kvctl/{id}\"".to_owned(),
     };
     Err(ConfigError::Invalid { place, problem, remedy })
 }

@@ -19,8 +19,8 @@ pub(super) fn decode(path: &Path, bytes: Vec<u8>) -> Result<String, ConfigError>
         let decoded = encoding.decode(&bytes);
         let broken = || {
             let problem =
-                format!("the file is in {}, and not all of it can be read", encoding.name);
-            invalid(None, problem, "save it again, as UTF-8")
+                format!("the file is encoded in {} and contains invalid characters", encoding.name);
+            invalid(None, problem, "save the file as UTF-8")
         };
         return decoded.map(|text| plain_lines(&text)).ok_or_else(broken);
     }
@@ -31,14 +31,14 @@ pub(super) fn decode(path: &Path, bytes: Vec<u8>) -> Result<String, ConfigError>
         let line = before.iter().filter(|byte| **byte == b'\n').count() as u64 + 1;
         let byte = bytes.get(at).copied().unwrap_or_default();
         let problem = format!(
-            "the file is not in UTF-8: the byte {byte:#04x} is none of its characters; in Latin-1 \
-             (Windows-1252) it is {:?}",
+            "the file is not valid UTF-8: invalid byte {byte:#04x}, which is {:?} in Latin-1 \
+             (Windows-1252)",
             in_windows_1252(byte)
         );
         invalid(
             Some(line),
             problem,
-            "save the file as UTF-8, which editors offer under \"Save as\"",
+            "save the file as UTF-8 (most editors offer this under \"Save as\")",
         )
     })?;
     Ok(plain_lines(&text))
@@ -58,7 +58,10 @@ fn plain_lines(text: &str) -> String {
 /// it: it looks right, so that no complaint about the syntax helps.
 pub(super) fn find_copied(line: &str) -> Option<(String, &'static str)> {
     if line.trim_start().starts_with("```") {
-        return Some(("``` is no part of the file".to_owned(), "remove the lines that begin so"));
+        return Some((
+            "``` is a Markdown code fence, not TOML".to_owned(),
+            "remove the lines that begin with ```",
+        ));
     }
     let plain = |it: char| match it {
         '“' | '”' | '„' | '‟' | '«' | '»' | '＂' | '‘' | '’' | '‚' => {
@@ -70,8 +73,12 @@ pub(super) fn find_copied(line: &str) -> Option<(String, &'static str)> {
         _ => None,
     };
     let (found, looks) = line.chars().find_map(|it| Some((it, plain(it)?)))?;
-    let problem = format!("U+{:04X} only looks like {looks}", u32::from(found));
-    Some((problem, "type that place again; it came with a copy"))
+    let problem =
+        format!("unexpected character U+{:04X}, which looks like {looks}", u32::from(found));
+    Some((
+        problem,
+        "retype this part of the line; the character was probably pasted from another document",
+    ))
 }
 
 /// An encoding with more than one byte for each character.
@@ -174,13 +181,15 @@ mod tests {
     fn a_file_in_a_code_page_is_refused_with_its_line_and_the_character() {
         assert_eq!(
             decoded(b"cluster = \"demo\"\n# f\xfcr Ana\n".to_vec()).unwrap_err(),
-            "kv.toml:2: the file is not in UTF-8: the byte 0xfc is none of its characters; in \
-             Latin-1 (Windows-1252) it is 'ü'; save the file as UTF-8, which editors offer under \
-             \"Save as\""
+            "kv.toml:2: the file is not valid UTF-8: invalid byte 0xfc, which is 'ü' in Latin-1 \
+             (Windows-1252); save the file as UTF-8 (most editors offer this under \"Save as\")"
         );
         let quoted = decoded(b"cluster = \x93demo\x94\n".to_vec()).unwrap_err();
         assert!(quoted.contains("0x93") && quoted.contains('“'), "{quoted}");
         let cut = decoded(b"\xff\xfec\0l".to_vec()).unwrap_err();
-        assert!(cut.starts_with("kv.toml: the file is in UTF-16, and not all"), "{cut}");
+        assert!(
+            cut.starts_with("kv.toml: the file is encoded in UTF-16 and contains invalid"),
+            "{cut}"
+        );
     }
 }

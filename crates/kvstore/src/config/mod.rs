@@ -176,7 +176,7 @@ pub struct Limits {
 pub enum ConfigError {
     /// The file cannot be read.
     #[error(
-        "cannot read the configuration {}: {source}; name another with --config",
+        "cannot read the configuration file {}: {source}; use --config to specify another file",
         path.display()
     )]
     Unreadable {
@@ -295,11 +295,14 @@ impl Config {
             Source::File(path) => {
                 let meant = read::closest(id, &ids);
                 let meant = meant.map_or(String::new(), |id| format!("did you mean {id}? "));
-                (path.display().to_string(), format!("{meant}it lists {}", ids.join(", ")))
+                (
+                    path.display().to_string(),
+                    format!("{meant}the configured servers are {}", ids.join(", ")),
+                )
             }
             Source::Default => (
-                "the cluster of one that runs without a configuration".to_owned(),
-                format!("use s1, or write the servers into {CONFIG_FILE}"),
+                "the default single-server configuration".to_owned(),
+                format!("use s1, or list the servers in {CONFIG_FILE}"),
             ),
         };
         Err(ConfigError::UnknownServer { id: id.to_owned(), origin, remedy })
@@ -310,7 +313,8 @@ impl Config {
 fn name_missing_target(path: &Path, error: io::Error) -> io::Error {
     match std::fs::read_link(path) {
         Ok(target) if error.kind() == io::ErrorKind::NotFound => {
-            let what = format!("it is a link to {}, which does not exist", target.display());
+            let what =
+                format!("it is a symbolic link to {}, which does not exist", target.display());
             io::Error::new(error.kind(), what)
         }
         _ => error,

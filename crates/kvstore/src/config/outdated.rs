@@ -47,8 +47,8 @@ impl Outdated {
         let moved = self.moved.iter().map(|(id, _)| id.clone());
         let found: Vec<String> = self.joined.iter().cloned().chain(moved).collect();
         match found.is_empty() {
-            true => format!("so that clients do not look for {}", and(&self.removed)),
-            false => format!("so that clients find {}", and(&found)),
+            true => format!("so that clients do not try to connect to {}", and(&self.removed)),
+            false => format!("so that clients can find {}", and(&found)),
         }
     }
 }
@@ -95,15 +95,15 @@ mod tests {
         assert_eq!(told(&FILE), "up to date");
         assert_eq!(
             told(&[("s1", "h:1"), ("s2", "h:2"), ("s5", "h:5")]),
-            "s5 joined, s3 was removed; so that clients find s5"
+            "s5 joined, s3 was removed; so that clients can find s5"
         );
         assert_eq!(
             told(&[("s1", "h:1")]),
-            "s2 and s3 were removed; so that clients do not look for s2 and s3"
+            "s2 and s3 were removed; so that clients do not try to connect to s2 and s3"
         );
         assert_eq!(
             told(&[("s1", "h:1"), ("s2", "h:9"), ("s3", "h:3")]),
-            "s2 is at h:9; so that clients find s2"
+            "s2 is at h:9; so that clients can find s2"
         );
     }
 

@@ -93,7 +93,7 @@ pub(super) fn config(path: &Path, text: &str) -> Result<Config, ConfigError> {
             return file.error(error.span(), problem, remedy);
         }
         let problem = error.message().lines().collect::<Vec<_>>().join(", ");
-        file.error(error.span(), problem, "the file is in the TOML format, see https://toml.io")
+        file.error(error.span(), problem, "the file must be valid TOML; see https://toml.io")
     })?;
     let root = Table::new(file, "the file", root.get_ref(), &ROOT_KEYS)?;
     let defaults = Config::default();
@@ -138,34 +138,38 @@ fn servers(root: &Table<'_>) -> Result<(Vec<ServerEntry>, ListenAddresses), Conf
     };
     let listed = value.get_ref().as_array();
     let listed = listed.ok_or_else(|| {
-        root.file.error(Some(span.clone()), "the servers are not a list of tables", remedy)
+        root.file.error(Some(span.clone()), "\"server\" must be an array of tables", remedy)
     })?;
     if listed.len() > SERVERS_MAX {
-        let problem = format!("{} servers are listed", listed.len());
-        let remedy = format!("a cluster has at most {SERVERS_MAX}, and three or five serve best");
+        let problem = format!("too many servers: {}", listed.len());
+        let remedy = format!("the limit is {SERVERS_MAX}, and three or five are recommended");
         return Err(root.file.error(Some(span.clone()), problem, remedy));
     }
     let (mut servers, mut listen): (Vec<ServerEntry>, _) = (Vec::new(), BTreeMap::new());
     for value in listed {
         let Some(table) = value.get_ref().as_table() else {
-            return Err(root.file.error(Some(value.span()), "a server is not a table", remedy));
+            return Err(root.file.error(Some(value.span()), "each server must be a table", remedy));
         };
         let server = Table::new(root.file, "[[server]]", table, &SERVER_KEYS)?;
         let place = || Some(value.span());
         let id = server.name("id", NODE_ID_BYTES_MAX)?.ok_or_else(|| {
-            root.file.error(place(), "a server has no id", "add for example: id = \"s1\"")
+            root.file.error(place(), "a server has no id", "add an id, for example: id = \"s1\"")
         })?;
         let address = address(&server, "addr")?.ok_or_else(|| {
             let problem = format!("server {id} has no address");
-            root.file.error(place(), problem, "add for example: addr = \"127.0.0.1:10000\"")
+            root.file.error(
+                place(),
+                problem,
+                "add an address, for example: addr = \"127.0.0.1:10000\"",
+            )
         })?;
         if servers.iter().any(|other| other.id == id) {
-            let problem = format!("the id {id} is given to two servers");
-            return Err(server.error("id", problem, "give every server an id of its own"));
+            let problem = format!("two servers have the same id {id}");
+            return Err(server.error("id", problem, "give each server a unique id"));
         }
         if let Some(other) = servers.iter().find(|other| other.address == address) {
             let problem = format!("{id} and {} have the same address {address}", other.id);
-            return Err(server.error("addr", problem, "give every server an address of its own"));
+            return Err(server.error("addr", problem, "give each server a unique address"));
         }
         if let Some(own) = self::address(&server, "listen")? {
             listen.insert(id.clone(), own);
@@ -188,13 +192,15 @@ fn address(server: &Table<'_>, key: &str) -> Result<Option<String>, ConfigError>
 }
 
 fn data(node: &Table<'_>) -> Result<Option<DataTemplate>, ConfigError> {
-    let remedy = "write a directory, such as \"./data/{id}\"";
+    let remedy = "specify a directory, such as \"./data/{id}\"";
     match node.text("data")? {
         None => Ok(None),
-        Some("") => Err(node.error("data", "the data directory is empty", remedy)),
-        Some(path) if path.trim() != path => {
-            Err(node.error("data", "the data directory begins or ends with a space", remedy))
-        }
+        Some("") => Err(node.error("data", "the path of the data directory is empty", remedy)),
+        Some(path) if path.trim() != path => Err(node.error(
+            "data",
+            "the path of the data directory begins or ends with a space",
+            remedy,
+        )),
         Some(path) => Ok(Some(DataTemplate::new(path, node.place("data")))),
     }
 }
@@ -203,8 +209,8 @@ fn raft_config(raft: &Table<'_>, defaults: RaftConfig) -> Result<RaftConfig, Con
     let heartbeat = raft.quantity("heartbeat", units::duration, units::DURATION_REMEDY)?;
     let heartbeat = heartbeat.unwrap_or(defaults.heartbeat);
     if !HEARTBEATS.contains(&heartbeat) {
-        let problem = format!("a heartbeat of {heartbeat:?} makes no sense");
-        let remedy = format!("use {:?} to {:?}", HEARTBEATS.start(), HEARTBEATS.end());
+        let problem = format!("a heartbeat interval of {heartbeat:?} is out of range");
+        let remedy = format!("use a value from {:?} to {:?}", HEARTBEATS.start(), HEARTBEATS.end());
         return Err(raft.error("heartbeat", problem, remedy));
     }
 
@@ -214,22 +220,23 @@ fn raft_config(raft: &Table<'_>, defaults: RaftConfig) -> Result<RaftConfig, Con
     if *election.start() < shortest {
         let key = if raft.entries.contains_key("election") { "election" } else { "heartbeat" };
         let problem = format!(
-            "an election timeout of {:?} is too short for a heartbeat of {heartbeat:?}",
+            "an election timeout of {:?} is too short for a heartbeat interval of {heartbeat:?}",
             election.start()
         );
-        let remedy = format!("begin the range of `election` at {shortest:?} or above");
+        let remedy = format!("set the lower bound of `election` to at least {shortest:?}");
         return Err(raft.error(key, problem, remedy));
     }
     if *election.end() > ELECTION_MAX {
-        let problem = format!("an election timeout of {:?} makes no sense", election.end());
-        let remedy = format!("end the range at {ELECTION_MAX:?} or below");
+        let problem = format!("an election timeout of {:?} is too long", election.end());
+        let remedy = format!("set the upper bound of `election` to at most {ELECTION_MAX:?}");
         return Err(raft.error("election", problem, remedy));
     }
     // Servers that time out together split the vote; the wider the range, the rarer that is.
     let widest = *election.start() + *election.start() / 4;
     if *election.end() < widest {
-        let problem = "the range of election timeouts is too narrow, votes would split";
-        let remedy = format!("end it at {widest:?} or above, twice its beginning is usual");
+        let problem = "the election timeout range is too narrow and would cause split votes";
+        let remedy =
+            format!("set the upper bound to at least {widest:?}; twice the lower bound is typical");
         return Err(raft.error("election", problem, remedy));
     }
 
@@ -239,7 +246,7 @@ fn raft_config(raft: &Table<'_>, defaults: RaftConfig) -> Result<RaftConfig, Con
         Some("unsafe-never") => Fsync::UnsafeNever,
         Some(other) => {
             let problem = format!("fsync cannot be \"{other}\"");
-            let remedy = "write \"always\", or \"unsafe-never\" where losing data is no loss";
+            let remedy = "use \"always\", or \"unsafe-never\" if data loss is acceptable";
             return Err(raft.error("fsync", problem, remedy));
         }
     };
@@ -262,7 +269,7 @@ fn wal_config(wal: &Table<'_>, defaults: WalConfig) -> Result<WalConfig, ConfigE
         Some("thread") => WalIo::Thread,
         Some(other) => {
             let problem = format!("disk cannot be \"{other}\"");
-            let remedy = "write \"inline\", or \"thread\" where the disk is sometimes slow";
+            let remedy = "use \"inline\", or \"thread\" if the disk is sometimes slow";
             return Err(wal.error("disk", problem, remedy));
         }
     };
@@ -274,7 +281,7 @@ fn history_config(
     defaults: HistoryConfig,
 ) -> Result<HistoryConfig, ConfigError> {
     let age = |text: &str| units::age(text).filter(|age| age.as_secs() >= 1);
-    let remedy = "write a whole number with s, m, h or d, such as \"7d\", and at least \"1s\"";
+    let remedy = "use an integer with the unit s, m, h or d, such as \"7d\"; the minimum is \"1s\"";
     Ok(HistoryConfig {
         age_max: history.quantity("age", age, remedy)?.unwrap_or(defaults.age_max),
         bytes_max: history.size("size", HISTORY_BYTES)?.unwrap_or(defaults.bytes_max),
@@ -315,7 +322,7 @@ impl<'a> Table<'a> {
                 let problem = format!("unknown key \"{key}\" in {name}");
                 let remedy = match closest(key, known) {
                     Some(meant) => format!("did you mean \"{meant}\"?"),
-                    None => format!("there are: {}", known.join(", ")),
+                    None => format!("valid keys: {}", known.join(", ")),
                 };
                 return Err(file.error(Some(span), problem, remedy));
             }
@@ -330,8 +337,8 @@ impl<'a> Table<'a> {
         match value.get_ref().as_table() {
             Some(table) => Table::new(self.file, key, table, known).map(Some),
             None => {
-                let remedy = format!("write [{key}] on a line of its own, its keys below");
-                Err(self.error(key, format!("\"{key}\" is a table"), remedy))
+                let remedy = format!("put [{key}] on its own line, followed by its keys");
+                Err(self.error(key, format!("\"{key}\" must be a table"), remedy))
             }
         }
     }
@@ -341,8 +348,8 @@ impl<'a> Table<'a> {
         match value.get_ref().as_str() {
             Some(text) => Ok(Some(text)),
             None => {
-                let problem = format!("\"{key}\" is not a text");
-                Err(self.error(key, problem, "write it in quotation marks"))
+                let problem = format!("\"{key}\" must be a string");
+                Err(self.error(key, problem, "put the value in quotation marks"))
             }
         }
     }
@@ -352,8 +359,8 @@ impl<'a> Table<'a> {
         match value.get_ref().as_bool() {
             Some(flag) => Ok(Some(flag)),
             None => {
-                let problem = format!("\"{key}\" in {} is neither true nor false", self.name);
-                Err(self.error(key, problem, "write true or false, without quotation marks"))
+                let problem = format!("\"{key}\" in {} must be a boolean", self.name);
+                Err(self.error(key, problem, "use true or false, without quotation marks"))
             }
         }
     }
@@ -362,7 +369,7 @@ impl<'a> Table<'a> {
     fn name(&self, key: &str, bytes_max: usize) -> Result<Option<String>, ConfigError> {
         let Some(name) = self.text(key)? else { return Ok(None) };
         let Err(remedy) = check_name(name, bytes_max) else { return Ok(Some(name.to_owned())) };
-        let problem = format!("\"{name}\" cannot be the {key} of anything");
+        let problem = format!("invalid value \"{name}\" for \"{key}\"");
         Err(self.error(key, problem, remedy))
     }
 
@@ -404,8 +411,8 @@ impl<'a> Table<'a> {
     fn number(&self, key: &str, allowed: RangeInclusive<u64>) -> Result<Option<u64>, ConfigError> {
         let Some((_, value)) = self.entries.get(key) else { return Ok(None) };
         let Some(number) = integer(value) else {
-            let problem = format!("\"{key}\" in {} is not a whole number", self.name);
-            return Err(self.error(key, problem, "write digits, without quotation marks"));
+            let problem = format!("\"{key}\" in {} must be an integer", self.name);
+            return Err(self.error(key, problem, "use digits, without quotation marks"));
         };
         self.within(key, Some(number), allowed, |number| number.to_string())
     }

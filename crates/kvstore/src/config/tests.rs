@@ -91,10 +91,10 @@ fn a_misspelt_key_is_answered_with_the_closest() {
         ),
         (
             "[backup]\nkeep = \"1h\"",
-            "kv.toml:9: unknown key \"backup\" in the file; \
-             there are: cluster, server, node, raft, wal, limits, history",
+            "kv.toml:9: unknown key \"backup\" in the file; valid keys: cluster, server, node, \
+             raft, wal, limits, history",
         ),
-        ("raft = 1", "kv.toml:9: unknown key \"raft\" in [[server]]; there are: id, addr, listen"),
+        ("raft = 1", "kv.toml:9: unknown key \"raft\" in [[server]]; valid keys: id, addr, listen"),
     ]);
 }
 
@@ -103,42 +103,42 @@ fn timing_that_cannot_work_is_refused() {
     check_mistakes(&[
         (
             "[raft]\nheartbeat = \"50\"",
-            "kv.toml:10: \"heartbeat\" in raft cannot be \"50\"; \
-             write a whole number with ms, s, m or h, such as \"50ms\"",
+            "kv.toml:10: \"heartbeat\" in raft cannot be \"50\"; use an integer with the unit ms, \
+             s, m or h, such as \"50ms\"",
         ),
         (
             "[raft]\nheartbeat = 50",
-            "kv.toml:10: \"heartbeat\" in raft cannot be 50; \
-             write a whole number with ms, s, m or h, such as \"50ms\"",
+            "kv.toml:10: \"heartbeat\" in raft cannot be 50; use an integer with the unit ms, s, \
+             m or h, such as \"50ms\"",
         ),
         (
             "[raft]\nheartbeat = \"1ms\"",
-            "kv.toml:10: a heartbeat of 1ms makes no sense; use 10ms to 10s",
+            "kv.toml:10: a heartbeat interval of 1ms is out of range; use a value from 10ms to 10s",
         ),
         (
             "[raft]\nheartbeat = \"200ms\"",
-            "kv.toml:10: an election timeout of 500ms is too short for a heartbeat of 200ms; \
-             begin the range of `election` at 1s or above",
+            "kv.toml:10: an election timeout of 500ms is too short for a heartbeat interval of \
+             200ms; set the lower bound of `election` to at least 1s",
         ),
         (
             "[raft]\n\nelection = \"200ms..1s\"",
-            "kv.toml:11: an election timeout of 200ms is too short for a heartbeat of 50ms; \
-             begin the range of `election` at 250ms or above",
+            "kv.toml:11: an election timeout of 200ms is too short for a heartbeat interval of \
+             50ms; set the lower bound of `election` to at least 250ms",
         ),
         (
             "[raft]\nelection = \"1s..1s\"",
-            "kv.toml:10: the range of election timeouts is too narrow, votes would split; \
-             end it at 1.25s or above, twice its beginning is usual",
+            "kv.toml:10: the election timeout range is too narrow and would cause split votes; \
+             set the upper bound to at least 1.25s; twice the lower bound is typical",
         ),
         (
             "[raft]\nelection = \"1s..9999999999h\"",
-            "kv.toml:10: an election timeout of 35999999996400s makes no sense; \
-             end the range at 3600s or below",
+            "kv.toml:10: an election timeout of 35999999996400s is too long; set the upper bound \
+             of `election` to at most 3600s",
         ),
         (
             "[raft]\nelection = \"1s\"",
-            "kv.toml:10: \"election\" in raft cannot be \"1s\"; \
-             write the shortest and the longest, such as \"500ms..1s\"",
+            "kv.toml:10: \"election\" in raft cannot be \"1s\"; use a range MIN..MAX, such as \
+             \"500ms..1s\"",
         ),
         (
             "[raft]\nsnapshot_every = \"1KiB\"",
@@ -151,13 +151,13 @@ fn timing_that_cannot_work_is_refused() {
         ),
         (
             "[raft]\nfsync = \"never\"",
-            "kv.toml:10: fsync cannot be \"never\"; \
-             write \"always\", or \"unsafe-never\" where losing data is no loss",
+            "kv.toml:10: fsync cannot be \"never\"; use \"always\", or \"unsafe-never\" if data \
+             loss is acceptable",
         ),
         (
             "[wal]\ndisk = \"beside\"",
-            "kv.toml:10: disk cannot be \"beside\"; \
-             write \"inline\", or \"thread\" where the disk is sometimes slow",
+            "kv.toml:10: disk cannot be \"beside\"; use \"inline\", or \"thread\" if the disk is \
+             sometimes slow",
         ),
     ]);
 }
@@ -167,8 +167,8 @@ fn a_size_or_number_is_answered_with_how_to_write_it() {
     check_mistakes(&[
         (
             "[wal]\nsegment = \"64MB\"",
-            "kv.toml:10: \"segment\" in wal cannot be \"64MB\"; \
-             write a whole number with B, KiB, MiB or GiB, such as \"64MiB\"",
+            "kv.toml:10: \"segment\" in wal cannot be \"64MB\"; use an integer with the unit B, \
+             KiB, MiB or GiB, such as \"64MiB\"",
         ),
         (
             "[wal]\nsegment = \"2GiB\"",
@@ -180,13 +180,13 @@ fn a_size_or_number_is_answered_with_how_to_write_it() {
         ),
         (
             "[limits]\nconnections = \"many\"",
-            "kv.toml:10: \"connections\" in limits is not a whole number; \
-             write digits, without quotation marks",
+            "kv.toml:10: \"connections\" in limits must be an integer; use digits, without \
+             quotation marks",
         ),
         (
             "[limits]\nconnections = -1",
-            "kv.toml:10: \"connections\" in limits is not a whole number; \
-             write digits, without quotation marks",
+            "kv.toml:10: \"connections\" in limits must be an integer; use digits, without \
+             quotation marks",
         ),
     ]);
 }
@@ -196,39 +196,40 @@ fn servers_that_would_take_each_others_place_are_refused() {
     check_mistakes(&[
         (
             "[[server]]\nid = \"s1\"\naddr = \"127.0.0.1:10003\"",
-            "kv.toml:10: the id s1 is given to two servers; give every server an id of its own",
+            "kv.toml:10: two servers have the same id s1; give each server a unique id",
         ),
         (
             "[[server]]\nid = \"s3\"\naddr = \"127.0.0.1:10000\"",
-            "kv.toml:11: s3 and s1 have the same address 127.0.0.1:10000; \
-             give every server an address of its own",
+            "kv.toml:11: s3 and s1 have the same address 127.0.0.1:10000; give each server a \
+             unique address",
         ),
         (
             "[[server]]\nid = \"s 3\"\naddr = \"127.0.0.1:10003\"",
-            "kv.toml:10: \"s 3\" cannot be the id of anything; use 1 to 32 letters, digits, \
-             \'-\', \'_\' and \'.\', and begin with a letter or digit",
+            "kv.toml:10: invalid value \"s 3\" for \"id\"; use 1 to 32 letters, digits, \'-\', \
+             \'_\' and \'.\', and begin with a letter or digit",
         ),
         (
             "[[server]]\nid = \"../../etc\"\naddr = \"127.0.0.1:10003\"",
-            "kv.toml:10: \"../../etc\" cannot be the id of anything; use 1 to 32 letters, digits, \
+            "kv.toml:10: invalid value \"../../etc\" for \"id\"; use 1 to 32 letters, digits, \
              \'-\', \'_\' and \'.\', and begin with a letter or digit",
         ),
         (
             "[[server]]\nid = \"s3\"\naddr = \"127.0.0.1\"",
-            "kv.toml:11: \"127.0.0.1\" has no port; write 127.0.0.1:10000",
+            "kv.toml:11: \"127.0.0.1\" has no port; use 127.0.0.1:10000",
         ),
         (
             "[[server]]\nid = \"s3\"\naddr = \"127.0.0.1:0\"",
-            "kv.toml:11: \"127.0.0.1:0\" needs a port from 1 to 65535; \
-             write HOST:PORT, such as 127.0.0.1:10000 or [::1]:10000",
+            "kv.toml:11: \"127.0.0.1:0\" needs a port from 1 to 65535; use HOST:PORT, such as \
+             127.0.0.1:10000 or [::1]:10000",
         ),
         (
             "[[server]]\nid = \"s3\"\naddr = \"kv_3:10000\"\nlisten = \"http://kv_3\"",
-            "kv.toml:12: \"http://kv_3\" is a URL; write kv_3:10000",
+            "kv.toml:12: \"http://kv_3\" is a URL; use kv_3:10000",
         ),
         (
             "[[server]]\nid = \"s3\"",
-            "kv.toml:9: server s3 has no address; add for example: addr = \"127.0.0.1:10000\"",
+            "kv.toml:9: server s3 has no address; add an address, for example: addr = \
+             \"127.0.0.1:10000\"",
         ),
     ]);
 }
@@ -241,20 +242,19 @@ fn a_file_without_the_essentials_says_what_to_write() {
     );
     assert_eq!(
         parse("cluster = \"demo\"\nraft = 1\n"),
-        Err("kv.toml: no servers are listed; add for each server:\n\
-             [[server]]\nid = \"s1\"\naddr = \"127.0.0.1:10000\""
+        Err("kv.toml: no servers are listed; add for each server:\n[[server]]\nid = \"s1\"\naddr \
+             = \"127.0.0.1:10000\""
             .into())
     );
     let broken = parse("cluster = \"demo\n").unwrap_err();
     assert!(broken.starts_with("kv.toml:1: "), "{broken}");
-    assert!(broken.ends_with("; the file is in the TOML format, see https://toml.io"), "{broken}");
+    assert!(broken.ends_with("; the file must be valid TOML; see https://toml.io"), "{broken}");
     let crowd: String = (0..16)
         .map(|number| format!("[[server]]\nid = \"s{number}\"\naddr = \"h:{}\"\n", 1000 + number))
         .collect();
     assert_eq!(
         parse(&format!("cluster = \"demo\"\n{crowd}")),
-        Err("kv.toml:2: 16 servers are listed; \
-             a cluster has at most 15, and three or five serve best"
+        Err("kv.toml:2: too many servers: 16; the limit is 15, and three or five are recommended"
             .into())
     );
 }
@@ -264,15 +264,19 @@ fn what_came_with_a_copy_and_looks_right_is_named() {
     check_mistakes(&[
         (
             "[node]\ndata = “/srv/{id}”",
-            "kv.toml:10: U+201C only looks like a quotation mark; \
-             type that place again; it came with a copy",
+            "kv.toml:10: unexpected character U+201C, which looks like a quotation mark; retype \
+             this part of the line; the character was probably pasted from another document",
         ),
         (
             "[node]\ndata =\u{a0}\"/srv/{id}\"",
-            "kv.toml:10: U+00A0 only looks like a space; \
-             type that place again; it came with a copy",
+            "kv.toml:10: unexpected character U+00A0, which looks like a space; retype this part \
+             of the line; the character was probably pasted from another document",
         ),
-        ("```", "kv.toml:9: ``` is no part of the file; remove the lines that begin so"),
+        (
+            "```",
+            "kv.toml:9: ``` is a Markdown code fence, not TOML; remove the lines that begin with \
+             ```",
+        ),
     ]);
 }
 
@@ -281,15 +285,14 @@ fn a_data_directory_is_not_what_a_shell_would_make_of_it() {
     for (data, found) in [("~/kv/{id}", "~"), ("$HOME/{id}", "$HOME"), ("/srv/{ID}", "{ID}")] {
         let config = with(&format!("[node]\ndata = \"{data}\"")).unwrap();
         let error = config.data.check("s1").unwrap_err().to_string();
-        let begin =
-            format!("kv.toml:10: \"{data}\" has {found} in it, and only {{id}} is replaced");
+        let begin = format!("kv.toml:10: \"{data}\" contains {found}, but only {{id}} is expanded");
         assert!(error.starts_with(&begin), "{error}");
     }
     assert_eq!(with("[node]\ndata = \"/srv/{id}\"").unwrap().data.check("s1").unwrap(), None);
     check_mistakes(&[(
         "[node]\ndata = \" /srv/{id}\"",
-        "kv.toml:10: the data directory begins or ends with a space; \
-         write a directory, such as \"./data/{id}\"",
+        "kv.toml:10: the path of the data directory begins or ends with a space; specify a \
+         directory, such as \"./data/{id}\"",
     )]);
 }
 
@@ -311,7 +314,7 @@ fn a_link_to_a_file_that_is_gone_is_no_missing_configuration() {
     let directory = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink("gone.toml", directory.path().join(CONFIG_FILE)).unwrap();
     let error = Config::discover_from(None, None, directory.path()).unwrap_err().to_string();
-    assert!(error.contains("a link to gone.toml, which does not exist"), "{error}");
+    assert!(error.contains("a symbolic link to gone.toml, which does not exist"), "{error}");
 }
 
 #[test]
@@ -320,8 +323,8 @@ fn a_file_says_whether_its_cluster_exists() {
     assert!(with("[node]\ncluster_exists = true").unwrap().cluster_exists());
     check_mistakes(&[(
         "[node]\ncluster_exists = \"yes\"",
-        "kv.toml:10: \"cluster_exists\" in node is neither true nor false; \
-         write true or false, without quotation marks",
+        "kv.toml:10: \"cluster_exists\" in node must be a boolean; use true or false, without \
+         quotation marks",
     )]);
 }
 
@@ -342,12 +345,12 @@ fn an_unknown_server_is_answered_with_those_there_are() {
     assert_eq!(config.server("s2").unwrap().address, "127.0.0.1:10001");
     assert_eq!(
         config.server("s9").unwrap_err().to_string(),
-        "no server has the id \"s9\" in kv.toml; did you mean s2? it lists s1, s2"
+        "no server has the id \"s9\" in kv.toml; did you mean s2? the configured servers are s1, s2"
     );
     assert_eq!(
         Config::default().server("s2").unwrap_err().to_string(),
-        "no server has the id \"s2\" in the cluster of one that runs without a configuration; \
-         use s1, or write the servers into kv.toml"
+        "no server has the id \"s2\" in the default single-server configuration; use s1, or list \
+         the servers in kv.toml"
     );
 }
 

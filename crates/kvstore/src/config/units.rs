@@ -18,12 +18,12 @@ const DURATION_UNITS_MS: [(&str, u64); 4] =
 
 /// How sizes are to be written.
 pub(super) const SIZE_REMEDY: &str =
-    "write a whole number with B, KiB, MiB or GiB, such as \"64MiB\"";
+    "use an integer with the unit B, KiB, MiB or GiB, such as \"64MiB\"";
 /// How durations are to be written.
 pub(super) const DURATION_REMEDY: &str =
-    "write a whole number with ms, s, m or h, such as \"50ms\"";
+    "use an integer with the unit ms, s, m or h, such as \"50ms\"";
 /// How ranges of durations are to be written.
-pub(super) const RANGE_REMEDY: &str = "write the shortest and the longest, such as \"500ms..1s\"";
+pub(super) const RANGE_REMEDY: &str = "use a range MIN..MAX, such as \"500ms..1s\"";
 
 /// The bytes that `text` stands for.
 pub(super) fn size(text: &str) -> Option<u64> {
@@ -47,14 +47,14 @@ pub(super) fn age(text: &str) -> Option<Duration> {
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let unit = text.trim().trim_start_matches(|it: char| it.is_ascii_digit());
     match duration(text) {
-        Some(Duration::ZERO) => Err("a duration must be longer than nothing".to_owned()),
+        Some(Duration::ZERO) => Err("a duration must be greater than zero".to_owned()),
         Some(time) if time.as_millis() <= u128::from(u32::MAX) => Ok(time),
-        Some(_) => Err("that is longer than 49 days".to_owned()),
+        Some(_) => Err("the duration is too long (limit 49 days)".to_owned()),
         None if unit.is_empty() => Err("a duration needs a unit: 500ms, 5s, 2m".to_owned()),
         None if DURATION_UNITS_MS.iter().any(|(name, _)| *name == unit.trim()) => {
-            Err("write it like 500ms, 5s or 2m".to_owned())
+            Err("use an integer and a unit, such as 500ms, 5s or 2m".to_owned())
         }
-        None => Err(format!("`{unit}` is no unit of time: use ms, s, m or h")),
+        None => Err(format!("unknown time unit `{unit}`; use ms, s, m or h")),
     }
 }
 

@@ -55,7 +55,7 @@ impl PeerSession {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeError {
     /// The other one means another server.
-    #[error("this is {me}, not {meant}; check the addresses in your file")]
+    #[error("this server is {me}, not {meant}; check the addresses in the configuration file")]
     OtherServer {
         /// Who was asked.
         me: NodeId,
@@ -63,7 +63,7 @@ pub enum HandshakeError {
         meant: String,
     },
     /// The clusters have different names.
-    #[error("this is a server of cluster {ours:?}, not of {theirs:?}")]
+    #[error("this server belongs to cluster {ours:?}, not {theirs:?}")]
     OtherName {
         /// The name of this server's cluster.
         ours: String,
@@ -75,8 +75,8 @@ pub enum HandshakeError {
     InvalidId(#[from] InvalidNodeId),
     /// The clusters have the same name, and are two.
     #[error(
-        "this is another cluster {name:?} than that of {peer}; keep the directories of both until \
-         it is known which one counts"
+        "this server and {peer} belong to different clusters that are both named {name:?}; keep \
+         the data directories of both until you know which cluster to use"
     )]
     OtherCluster {
         /// Their name.
@@ -85,12 +85,12 @@ pub enum HandshakeError {
         peer: NodeId,
     },
     /// The other one is called like this server.
-    #[error("two servers are called {0}; each needs an id of its own")]
+    #[error("two servers have the same id {0}; give each server a unique id")]
     SameId(NodeId),
     /// The other one's program cannot apply the log.
     #[error(
         "{peer} runs a kvctl that is too old for this cluster, which is at feature level {level}; \
-         start {peer} with the newer program"
+         upgrade kvctl on {peer}"
     )]
     Outdated {
         /// The other server.
@@ -100,8 +100,8 @@ pub enum HandshakeError {
     },
     /// The other one's directory is an older copy of what it was.
     #[error(
-        "{} was rolled back: {}; put its newest directory back, or empty it, then: kvctl member \
-         replace {}",
+        "{} was rolled back: {}; restore its latest data directory, or empty it and run `kvctl \
+         member replace {}`",
         member.id,
         rollback_evidence(*epoch, *seen),
         member.id
@@ -148,7 +148,10 @@ pub fn read_hello(frame: &Frame) -> Result<(u16, Role), Refused> {
         .map_err(|error| Refused::new(RefusedReason::WrongMagic, error.to_string()))?;
     let version = VersionRange::OURS.common(theirs).ok_or_else(|| {
         let ours = VersionRange::OURS;
-        let text = format!("this server speaks protocol versions {ours}, you speak {theirs}");
+        let text = format!(
+            "incompatible protocol versions: this server supports {ours}, the other side supports \
+             {theirs}"
+        );
         Refused::new(RefusedReason::Version, text)
     })?;
     let hello = Hello::decode_body(&frame.body)
@@ -161,11 +164,11 @@ pub fn read_hello(frame: &Frame) -> Result<(u16, Role), Refused> {
 pub fn rollback_evidence(now: DirEpoch, seen: DirEpoch) -> String {
     let (boot, seen_boot) = (now.boot_id.boot, seen.boot_id.boot);
     if boot < seen_boot {
-        format!("this is its start {boot}, and its start {seen_boot} was seen")
+        format!("it reports boot {boot}, but boot {seen_boot} was already seen")
     } else if boot == seen_boot && now.boot_id.nonce != seen.boot_id.nonce {
-        format!("this is its start {boot}, and another start {boot} was seen")
+        format!("it reports boot {boot}, but a different boot {boot} was already seen")
     } else {
-        format!("it knows of term {}, and was heard in term {}", now.term, seen.term)
+        format!("it reports term {}, but was already seen in term {}", now.term, seen.term)
     }
 }
 
@@ -220,14 +223,17 @@ impl LocalServer<'_> {
     ) -> Result<PeerSession, String> {
         let id = NodeId::new(&welcome.node).ok();
         let Some(id) = id.filter(|id| meant.is_none_or(|meant| meant == *id)) else {
-            return Err(format!("{} answers at its address {address}", welcome.node));
+            return Err(format!(
+                "a different server, {}, responds at its address {address}",
+                welcome.node
+            ));
         };
         if !self.may_share_name(&welcome.cluster) {
             return Err(format!("it belongs to cluster {:?}", welcome.cluster));
         }
         if !self.may_share_cluster(welcome.cluster_id) {
-            let text = "it belongs to another cluster of the same name; keep the directories of \
-                        both until it is known which one counts";
+            let text = "it belongs to another cluster with the same name; keep the data \
+                        directories of both until you know which cluster to use";
             return Err(text.to_owned());
         }
         let member = Member { id, incarnation: Incarnation(welcome.incarnation) };

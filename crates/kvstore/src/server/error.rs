@@ -29,8 +29,8 @@ pub enum ServeError {
     },
     /// A server that joins must say where the others reach it.
     #[error(
-        "where is {id}? The configuration does not list it, so say at which address the other \
-         servers reach it: --addr HOST:PORT"
+        "{id} has no address because the configuration does not list it; use --addr HOST:PORT to \
+         specify where the other servers can reach it"
     )]
     NoAddress {
         /// The server.
@@ -38,8 +38,8 @@ pub enum ServeError {
     },
     /// The configuration does not list a server that has a directory.
     #[error(
-        "{unlisted}\n{} is its directory: if it joined its cluster later, start it with the line \
-         that joined it (--join and --addr), or write it into the file",
+        "{unlisted}\n{} is its data directory; if the server joined an existing cluster, start it \
+         with the same --join and --addr options, or add it to the configuration file",
         .path.display()
     )]
     JoinedLater {
@@ -50,8 +50,8 @@ pub enum ServeError {
     },
     /// Other machines can reach the address, and the operator did not say `--insecure`.
     #[error(
-        "{address} can be reached from other machines, and this server neither encrypts nor asks \
-         who is there; let it listen on 127.0.0.1, or say --insecure if the network is yours alone"
+        "{address} is reachable from other machines, and this server has no encryption or \
+         authentication; listen on 127.0.0.1, or use --insecure if the network is trusted"
     )]
     Exposed {
         /// The address.
@@ -59,10 +59,11 @@ pub enum ServeError {
     },
     /// This server had lost its directory and founded its cluster a second time.
     #[error(
-        "{peer} belongs to another cluster {cluster:?}, which knows {id} by another disk: {id} \
-         lost its directory, and founded a cluster anew before it heard of the other one. Nothing \
-         that it acknowledged since is known there. Move {} away and start {id} with --join and \
-         the address of {peer}, then: kvctl member replace {id}",
+        "{peer} belongs to another cluster named {cluster:?}, which lists {id} with a different \
+         data directory. {id} lost its data directory and bootstrapped a new cluster before it \
+         reached the existing one. The existing cluster has none of the writes that {id} has \
+         acknowledged since. Move {} away, start {id} with --join and the address of {peer}, then \
+         run `kvctl member replace {id}`",
         .path.display()
     )]
     FoundedAgain {
@@ -77,8 +78,8 @@ pub enum ServeError {
     },
     /// A command that is let in would not fit into the log.
     #[error(
-        "[wal] segment is {segment_bytes} bytes, but requests may have {command_bytes_max}; make \
-         it more than twice that, or lower [limits] request"
+        "[wal] segment ({segment_bytes} bytes) must be more than twice the maximum request size \
+         ({command_bytes_max} bytes); raise [wal] segment or lower [limits] request"
     )]
     SegmentTooSmall {
         /// The size of a segment.
@@ -101,13 +102,13 @@ pub enum ServeError {
     #[error(transparent)]
     QuorumLoss(#[from] QuorumLossError),
     /// What is on the disk does not hang together.
-    #[error("the data directory cannot be right: {0}")]
+    #[error("the data directory is inconsistent: {0}")]
     Restore(#[from] RestoreError),
     /// The replica had to stop.
-    #[error("stopped, to be safe: {0}")]
+    #[error("stopped after a fatal error: {0}")]
     Fatal(#[from] Fatal),
     /// The operating system gave no random numbers.
-    #[error("the operating system gives no random numbers: {0}")]
+    #[error("cannot get random numbers from the operating system: {0}")]
     Random(String),
     /// The event loop could not be made.
     #[error("cannot start: {0}")]
@@ -139,8 +140,12 @@ impl ServeError {
 
 fn hint(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::AddrInUse => "; another program, or this server already, uses the port",
-        io::ErrorKind::AddrNotAvailable => "; no network interface of this machine has it",
+        io::ErrorKind::AddrInUse => {
+            "; the port is in use by another program or another instance of this server"
+        }
+        io::ErrorKind::AddrNotAvailable => {
+            "; no network interface on this machine has that address"
+        }
         _ => "",
     }
 }

@@ -209,12 +209,13 @@ fn timing(raft: &RaftConfig) -> Timing {
 fn warnings(options: &ServeOptions) -> Vec<String> {
     let mut warnings = Vec::new();
     if options.config.raft.fsync == Fsync::UnsafeNever {
-        warnings.push(
-            "fsync is \"unsafe-never\": a power cut loses writes that were acknowledged".into(),
-        );
+        warnings
+            .push("fsync is \"unsafe-never\": a power failure can lose acknowledged writes".into());
     }
     if options.exposure == Exposure::Insecure {
-        warnings.push("--insecure: whoever reaches the port can read and write everything".into());
+        warnings.push(
+            "--insecure: any client that can reach the port can read and write all data".into(),
+        );
     }
     warnings
 }

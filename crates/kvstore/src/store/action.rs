@@ -85,7 +85,7 @@ pub enum Rejection {
     #[error("the comparisons cover more than {COMPARED_KEYS_MAX} keys; compare smaller ranges")]
     TooManyKeysCompared,
     /// The level was not raised before this entry.
-    #[error("the cluster's feature level is too low for this; see: kvctl help upgrade")]
+    #[error("the cluster's feature level is too low for this request; see `kvctl help upgrade`")]
     LevelTooLow,
     /// The fence at this place among those of a transaction does not hold.
     #[error("the lock is no longer held, so nothing was written")]
@@ -97,10 +97,13 @@ pub enum Rejection {
     #[error("there is no such key, so it has no lease to keep; it may have expired")]
     NoLeaseToKeep,
     /// The id that a grant asks for is taken.
-    #[error("lease {0} exists already; choose another id, or none")]
+    #[error("lease {0} already exists; choose another id, or omit the id")]
     LeaseExists(LeaseId),
     /// The store has as many leases as it may.
-    #[error("the store has {LEASES_MAX} leases, its limit; revoke some, or let keys share one")]
+    #[error(
+        "too many leases (limit {LEASES_MAX}); revoke unused leases, or attach several keys to \
+         one lease"
+    )]
     TooManyLeases,
 }
 

@@ -105,7 +105,9 @@ pub enum Undecodable {
     #[error("the command is empty")]
     Empty,
     /// Another encoding than this build knows.
-    #[error("the command has version {version}; this build knows up to version {ACTION_VERSION}")]
+    #[error(
+        "unsupported command version {version}; this build supports versions up to {ACTION_VERSION}"
+    )]
     Version {
         /// The version of the command.
         version: u8,
@@ -147,7 +149,7 @@ pub enum Invalid {
     #[error(transparent)]
     Undecodable(#[from] Undecodable),
     /// A key without a byte.
-    #[error("the key is empty; a key has at least one byte")]
+    #[error("the key is empty; a key must have at least one byte")]
     KeyEmpty,
     /// A part of it is too long.
     #[error("the {part} is too large: {bytes} bytes, limit {bytes_max}")]
@@ -160,7 +162,9 @@ pub enum Invalid {
         bytes_max: u32,
     },
     /// The client says that it has the answer to the very request that it makes.
-    #[error("sequence {sequence} is below {lowest_unanswered}, the lowest still unanswered")]
+    #[error(
+        "sequence {sequence} is below the session's lowest in-flight sequence, {lowest_unanswered}"
+    )]
     AckAboveSequence {
         /// The sequence of the command.
         sequence: u64,
@@ -184,7 +188,7 @@ pub enum Invalid {
         key: String,
     },
     /// A range ends before it begins.
-    #[error("the range from `{from}` to `{to}` is reversed; name the lower key first")]
+    #[error("the range from `{from}` to `{to}` is reversed; put the lower key first")]
     RangeReversed {
         /// Its beginning.
         from: String,
@@ -192,7 +196,7 @@ pub enum Invalid {
         to: String,
     },
     /// A client has sent what only a leader proposes.
-    #[error("only a leader proposes this command")]
+    #[error("only the leader can propose this command")]
     NotForClients,
 }
 
@@ -262,7 +266,7 @@ fn decode_action(input: &[u8]) -> Result<Box<Action>, DecodeError> {
     let action = codec::exact("a command", input)?;
     let checked = match &action {
         Action::RaiseLevel(level) if *level > FeatureLevel::SUPPORTED => {
-            Err(format!("this program does not have feature level {level}"))
+            Err(format!("this build does not support feature level {level}"))
         }
         Action::Txn(txn) => txn.check_written_once().map_err(|error| error.to_string()),
         _ => Ok(()),
@@ -295,9 +299,7 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
         false => check_size("key", key, limits.key_bytes_max),
     };
     let check_condition = |condition| match condition {
-        Condition::Value(value) => {
-            check_size("value to compare with", value, limits.value_bytes_max)
-        }
+        Condition::Value(value) => check_size("comparison value", value, limits.value_bytes_max),
         Condition::None | Condition::Absent | Condition::ModRevision(_) => Ok(()),
     };
 

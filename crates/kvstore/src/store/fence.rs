@@ -22,7 +22,7 @@ pub struct Fence {
 
 /// Text that is no [`Fence`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a fence is KEY:TOKEN as a lock gives them, such as jobs/694d7f3a1c20b85e:17")]
+#[error("expected a fence in the form KEY:TOKEN from a lock, such as jobs/694d7f3a1c20b85e:17")]
 #[non_exhaustive]
 pub struct ParseFenceError;
 

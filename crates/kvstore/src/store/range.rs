@@ -91,7 +91,7 @@ impl Keys {
             }),
             // The first key behind the longest one has one byte more.
             Keys::Range(from, to) => to.iter().chain([from]).try_for_each(|end| {
-                check_size("end of a range", end, limits.key_bytes_max.saturating_add(1))
+                check_size("range end", end, limits.key_bytes_max.saturating_add(1))
             }),
         }
     }

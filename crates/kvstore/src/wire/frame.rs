@@ -117,7 +117,7 @@ pub struct Frame {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The frame says that it is longer than this side accepts.
-    #[error("a frame of {frame_bytes} bytes, where at most {frame_bytes_max} are accepted")]
+    #[error("frame too large: {frame_bytes} bytes (limit {frame_bytes_max})")]
     TooLong {
         /// The size of the whole frame.
         frame_bytes: u64,
@@ -125,13 +125,13 @@ pub enum FrameError {
         frame_bytes_max: u32,
     },
     /// The frame says that it is shorter than its own header.
-    #[error("a frame that says its length is {length}, where the shortest has {LENGTH_OVERHEAD}")]
+    #[error("frame too short: its length field is {length} (minimum {LENGTH_OVERHEAD} bytes)")]
     TooShort {
         /// The length field.
         length: u32,
     },
     /// The content is not what was sent.
-    #[error("a frame with the checksum {stored:#010x} whose content has {computed:#010x}")]
+    #[error("frame checksum mismatch: stored {stored:#010x}, computed {computed:#010x}")]
     Checksum {
         /// The checksum in the frame.
         stored: u32,

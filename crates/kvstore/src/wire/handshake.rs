@@ -393,7 +393,7 @@ fn take_versions(rest: &mut &[u8]) -> Result<VersionRange, DecodeError> {
 
 fn check_node_id(what: &'static str, id: &str) -> Result<(), DecodeError> {
     if id.len() > NODE_ID_BYTES_MAX {
-        let why = format!("a server id of {} bytes, limit {NODE_ID_BYTES_MAX}", id.len());
+        let why = format!("server id too long: {} bytes (limit {NODE_ID_BYTES_MAX})", id.len());
         return Err(DecodeError::Malformed { what, why });
     }
     Ok(())
@@ -401,7 +401,7 @@ fn check_node_id(what: &'static str, id: &str) -> Result<(), DecodeError> {
 
 /// Refuses the id of a server that is longer than one can be.
 pub(crate) fn check_id(id: &str) -> Result<(), DecodeError> {
-    codec::within("id of a server", id.as_bytes(), NODE_ID_BYTES_MAX as u32)
+    codec::within("server id", id.as_bytes(), NODE_ID_BYTES_MAX as u32)
 }
 
 /// Refuses an address that is longer than one can be.
@@ -412,7 +412,8 @@ pub(crate) fn check_address(address: &str) -> Result<(), DecodeError> {
 /// Refuses the name of a cluster that is longer than one can be.
 pub(super) fn check_cluster_name(what: &'static str, name: &str) -> Result<(), DecodeError> {
     if name.len() > CLUSTER_NAME_BYTES_MAX {
-        let why = format!("a cluster name of {} bytes, limit {CLUSTER_NAME_BYTES_MAX}", name.len());
+        let why =
+            format!("cluster name too long: {} bytes (limit {CLUSTER_NAME_BYTES_MAX})", name.len());
         return Err(DecodeError::Malformed { what, why });
     }
     Ok(())

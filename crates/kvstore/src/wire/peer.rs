@@ -284,8 +284,9 @@ pub fn decode_keeping(
 /// What others say of themselves is remembered, so its texts are limited.
 fn check_bootstrap_status(bootstrap_status: &BootstrapStatus) -> Result<(), DecodeError> {
     // Configurations with longer addresses than there can be are not decoded.
-    let check_initial_cluster =
-        |initial_cluster: &InitialCluster| check_cluster_name("a charter", &initial_cluster.name);
+    let check_initial_cluster = |initial_cluster: &InitialCluster| {
+        check_cluster_name("an initial cluster configuration", &initial_cluster.name)
+    };
     match bootstrap_status {
         BootstrapStatus::Joining { address } => check_address(address),
         BootstrapStatus::Member(cluster_info) => {

@@ -381,7 +381,7 @@ impl Message for Scan {
         };
         let mut checked = Ok(());
         scan.each_bytes(|bytes| {
-            let within = codec::within("key of the scan", bytes, BOUND_BYTES_MAX);
+            let within = codec::within("scan key", bytes, BOUND_BYTES_MAX);
             checked = std::mem::replace(&mut checked, Ok(())).and(within);
         });
         checked.map(|()| scan)

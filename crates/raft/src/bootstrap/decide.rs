@@ -53,12 +53,12 @@ pub enum KnownAs {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
     /// The servers of the file cannot be the members of a cluster.
-    #[error("the servers of the configuration file cannot found a cluster: {0}")]
+    #[error("cannot bootstrap a cluster from the servers in the configuration file: {0}")]
     InvalidMembers(ConfigurationError),
     /// The other server's file differs.
     #[error(
-        "{peer} has another server list or cluster name in its configuration file; all servers \
-         must start with the same file"
+        "{peer} has a different server list or cluster name in its configuration file; start all \
+         servers with the same file"
     )]
     ServerListDiffers {
         /// The other server.
@@ -67,7 +67,7 @@ pub enum BootstrapError {
     /// The founded cluster has another name.
     #[error(
         "{peer} belongs to cluster {found:?}, but this server's configuration names {wanted:?}; \
-         start it with the configuration of its own cluster"
+         start this server with the configuration of its own cluster"
     )]
     ClusterNameDiffers {
         /// The other server.
@@ -79,10 +79,10 @@ pub enum BootstrapError {
     },
     /// Its directory is from before it agreed.
     #[error(
-        "the cluster of {peer} was founded with this very directory of {me}, and it does not know \
-         of it: it is an older copy, and what {me} promised since is lost; put its newest \
-         directory back, or move this one away, start {me} with --join, then: kvctl member \
-         replace {me}"
+        "the data directory of {me} is an older copy: the cluster of {peer} was bootstrapped with \
+         it, but it has no record of that, so the votes and entries that {me} has stored since \
+         are lost. Restore the latest directory, or move this one away, start {me} with --join \
+         and run `kvctl member replace {me}`"
     )]
     OutdatedDataDir {
         /// The other server.
@@ -92,10 +92,10 @@ pub enum BootstrapError {
     },
     /// A server changed its incarnation after pairs were agreed on.
     #[error(
-        "{wiped} lost its data directory while the cluster was being founded. {me} has stored \
-         nothing yet: remove its data directory, and start it again. Do the same with every other \
-         server that says this of itself; one that says that the cluster is founded keeps its own, \
-         and the others then say how they come in"
+        "{wiped} lost its data directory during bootstrap. {me} has stored no data yet: remove \
+         its data directory and restart it. Do the same on every other server that reports this \
+         error. If a server reports that it has bootstrapped the cluster, keep its directory; the \
+         other servers then print how to join it"
     )]
     PeerWiped {
         /// The server that did.

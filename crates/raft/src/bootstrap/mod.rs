@@ -146,7 +146,7 @@ mod founders {
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         if configuration.is_joint() || !configuration.learners().is_empty() {
-            return Err(ser::Error::custom("a cluster is founded with voters alone"));
+            return Err(ser::Error::custom("the initial configuration must contain only voters"));
         }
         configuration.voters().serialize(serializer)
     }

@@ -79,10 +79,10 @@ impl Config {
     /// What is wrong with the settings, if anything.
     pub(super) fn check(&self) -> Result<(), String> {
         if self.heartbeat_ticks == 0 {
-            return Err("a heartbeat needs at least one tick".into());
+            return Err("the heartbeat interval must be at least one tick".into());
         }
         if self.heartbeat_ticks.max(self.election_ticks_max) > Self::TICKS_MAX {
-            return Err(format!("a time may have at most {} ticks", Self::TICKS_MAX));
+            return Err(format!("a timeout is too long (limit {} ticks)", Self::TICKS_MAX));
         }
         if self.election_ticks_min < 2 * self.heartbeat_ticks {
             return Err(format!(
@@ -91,19 +91,19 @@ impl Config {
             ));
         }
         if self.election_ticks_max < self.election_ticks_min {
-            return Err("the longest election timeout is shorter than the shortest".into());
+            return Err("the maximum election timeout is less than the minimum".into());
         }
         // Of each of these at least one byte, or nothing would ever move.
         let needed = [
-            ("a command", self.command_bytes_max),
-            ("a message", self.message_bytes_max),
-            ("what is in flight to one", self.in_flight_bytes_max),
-            ("what is in flight to all", self.in_flight_total_bytes_max),
-            ("what is not committed", self.uncommitted_bytes_max),
-            ("what is applied at once", self.apply_bytes_max),
+            ("command_bytes_max", self.command_bytes_max),
+            ("message_bytes_max", self.message_bytes_max),
+            ("in_flight_bytes_max", self.in_flight_bytes_max),
+            ("in_flight_total_bytes_max", self.in_flight_total_bytes_max),
+            ("uncommitted_bytes_max", self.uncommitted_bytes_max),
+            ("apply_bytes_max", self.apply_bytes_max),
         ];
         match needed.iter().find(|(_, bytes_max)| *bytes_max == 0) {
-            Some((what, _)) => Err(format!("{what} must be allowed some bytes")),
+            Some((what, _)) => Err(format!("{what} must be greater than zero")),
             None => Ok(()),
         }
     }

@@ -297,7 +297,7 @@ impl Node {
             }
             Message::Append { previous, entries, commit, heartbeat_seq } => {
                 if let Role::Leader(_) = self.role {
-                    let reason = "it leads in the same term";
+                    let reason = "it claims to be a second leader in the same term";
                     self.events.push(Event::Ignored { from, reason });
                     return;
                 }
@@ -315,7 +315,7 @@ impl Node {
             Message::HeartbeatAck { heartbeat_seq } => self.on_heartbeat_ack(from, heartbeat_seq),
             Message::SnapshotOffer { snapshot } => {
                 if let Role::Leader(_) = self.role {
-                    let reason = "it leads in the same term";
+                    let reason = "it claims to be a second leader in the same term";
                     self.events.push(Event::Ignored { from, reason });
                     return;
                 }

@@ -66,10 +66,12 @@ impl DurableState {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     /// The log does not hang together.
-    #[error("the log cannot be right: {0}")]
+    #[error("the log is inconsistent: {0}")]
     Log(String),
     /// The hard state is older than the log.
-    #[error("the hard state is of term {term}, but the log ends at {last}: its promises are lost")]
+    #[error(
+        "the stored term is {term}, but the log ends at {last}: the latest term and vote are lost"
+    )]
     TermLost {
         /// The term of the hard state.
         term: Term,
@@ -77,7 +79,7 @@ pub enum RestoreError {
         last: Position,
     },
     /// The log does not go on where the snapshot ends.
-    #[error("the log, from {start} to {last}, does not hold the end of the snapshot, {snapshot}")]
+    #[error("the log ({start} to {last}) does not contain the snapshot's last entry, {snapshot}")]
     Snapshot {
         /// The end of the snapshot.
         snapshot: Position,
@@ -88,7 +90,9 @@ pub enum RestoreError {
     },
     /// The settings name another member, or another start of it, than the directory belongs to. A
     /// server that speaks as what it is not can vote twice.
-    #[error("the directory is that of {found} in its start {found_boot}, not of {wanted}, {boot}")]
+    #[error(
+        "the data directory belongs to {found} (boot {found_boot}), not {wanted} (boot {boot})"
+    )]
     OtherMember {
         /// Whose directory it is.
         found: Member,
@@ -119,7 +123,8 @@ impl Node {
         let log = Log::restore(start, runs, last, recent);
         log.check().map_err(RestoreError::Log)?;
         if let Some(stray) = corrupt.iter().find(|corrupt| !log.holds(corrupt.position)) {
-            let what = format!("{} is damaged, but the log does not hold it", stray.position);
+            let what =
+                format!("entry {} is marked as damaged, but is not in the log", stray.position);
             return Err(RestoreError::Log(what));
         }
         if hard_state.term < last.term {

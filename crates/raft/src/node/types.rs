@@ -81,7 +81,7 @@ pub struct NodeId {
 /// Why a name cannot be a [`NodeId`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{name:?} cannot name a server: use 1 to {max} ASCII letters, digits, '-', '_' or '.'",
+    "invalid server id {name:?}: use 1 to {max} ASCII letters, digits, '-', '_' or '.'",
     max = NodeId::BYTES_MAX
 )]
 pub struct InvalidNodeId {
@@ -140,7 +140,7 @@ impl<'de> Deserialize<'de> for NodeId {
         impl de::Visitor<'_> for Visitor {
             type Value = NodeId;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("the name of a server")
+                f.write_str("a server id")
             }
             fn visit_str<E: de::Error>(self, name: &str) -> Result<NodeId, E> {
                 NodeId::new(name).map_err(E::custom)

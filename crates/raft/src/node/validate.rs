@@ -26,7 +26,7 @@ impl Node {
     /// to go.
     fn check_leap(&self, term: Term) -> Result<(), &'static str> {
         if term.0 > self.hard_state.term.0.saturating_add(TERM_LEAP_MAX) {
-            return Err("its term is too far beyond this server's to be true");
+            return Err("its term is implausibly far ahead of this server's term");
         }
         Ok(())
     }
@@ -38,13 +38,13 @@ impl Node {
             |entry: &Entry| entry.payload.bytes.len() as u64 > self.config.command_bytes_max;
         match message {
             Message::RepairRequest { positions } if positions.len() > POSITIONS_MAX => {
-                Err("it asks for more entries than one question may")
+                Err("it requests more entries than the limit for one request")
             }
             Message::Append { entries, .. }
                 if entries.bytes() > self.config.command_bytes_max
                     && entries.iter().any(too_large) =>
             {
-                Err("an entry is larger than this server's log takes: its segments are too small")
+                Err("an entry is too large for this server's log segments")
             }
             _ => Ok(()),
         }
@@ -55,7 +55,7 @@ impl Node {
 fn check_envelope(envelope: &Envelope, me: Member) -> Result<(), &'static str> {
     let Envelope { from, to, term, message } = envelope;
     if *to != me {
-        return Err("it was meant for another member, or for an earlier life of this one");
+        return Err("it is addressed to another member or to an earlier incarnation");
     }
     if *from == me {
         return Err("it came from this server itself");
@@ -70,7 +70,7 @@ fn check_envelope(envelope: &Envelope, me: Member) -> Result<(), &'static str> {
         }
         Message::Append { previous, entries, commit, .. } => {
             if previous.index.0 > COUNTER_MAX {
-                return Err("its index is beyond all counting");
+                return Err("its index is out of range");
             }
             check_entries(*previous, entries, *term)?;
             ((*commit).max(previous.index), &[previous.term])
@@ -82,7 +82,9 @@ fn check_envelope(envelope: &Envelope, me: Member) -> Result<(), &'static str> {
         Message::AppendRejected { previous, hint } => ((*previous).max(hint.index), &[hint.term]),
         Message::SnapshotOffer { snapshot } => {
             if snapshot.position.term > *term || snapshot.position.index == Index(0) {
-                return Err("its snapshot cannot be: it stands for nothing, or for a later term");
+                return Err(
+                    "its snapshot is invalid: it is empty or has a later term than the message",
+                );
             }
             (snapshot.position.index, &[])
         }
@@ -95,7 +97,7 @@ fn check_envelope(envelope: &Envelope, me: Member) -> Result<(), &'static str> {
         | Message::ReadIndexRequest { .. } => (Index(0), &[]),
     };
     if highest.0 > COUNTER_MAX || terms.iter().chain([term]).any(|term| term.0 > COUNTER_MAX) {
-        return Err("its term or index is beyond all counting");
+        return Err("its term or index is out of range");
     }
     Ok(())
 }
@@ -110,12 +112,12 @@ fn check_entries(previous: Position, entries: &[Entry], term: Term) -> Result<()
     let mut last = previous;
     for entry in entries {
         if entry.index != last.index.next() || entry.term < last.term {
-            return Err("its entries do not follow each other");
+            return Err("its entries are not consecutive");
         }
         last = entry.position();
     }
     if last.term > term {
-        return Err("it has entries of a term later than its own");
+        return Err("it contains entries with a later term than the message");
     }
     Ok(())
 }

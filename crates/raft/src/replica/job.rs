@@ -62,7 +62,7 @@ pub(super) enum JobResult<M: StateMachine> {
 
 impl<M: StateMachine> Job<M> {
     /// Does the work. It may take as long as reading or writing the whole state.
-    #[must_use = "the replica goes on only when the job is brought back"]
+    #[must_use = "the replica makes no progress until the finished job is returned to it"]
     pub fn run(self) -> JobDone<M> {
         let Self { store, kind } = self;
         let result = match kind {

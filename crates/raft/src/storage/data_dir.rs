@@ -172,7 +172,7 @@ impl DataDir {
         let path = self.active_dir.path(rollback_reports::NAME);
         let io = |source| DataDirError::Io { path: path.clone(), source };
         rollback_reports::write(self.active_dir.as_ref(), rollback_reports).map_err(io)?;
-        let what = format!("{by} says: {account}");
+        let what = format!("{by} reports: {account}");
         if rollback_reports.reports.len() >= others.min(2) {
             return self.mark_rolled_back(&what);
         }
@@ -283,7 +283,8 @@ impl DataDir {
         let path = self.active_dir.path(LOG);
         let io = |source| DataDirError::Io { path: path.clone(), source };
         if wal::Wal::exists(log.as_ref()).map_err(io)? && LogStore::was_used(&log, options)? {
-            let what = "there is a log, but the identity file says that none was made".to_string();
+            let what =
+                "a log exists, but the identity file records that none was created".to_string();
             return Err(DataDirError::LostHistory { path, what });
         }
         for leftover in log.list().map_err(io)? {
@@ -351,7 +352,7 @@ pub(super) fn write_initial_cluster(
         let mut bytes = postcard::to_stdvec(initial_cluster).map_err(io::Error::other)?;
         bytes.extend_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
         if bytes.len() as u64 > INITIAL_CLUSTER_BYTES_MAX {
-            let why = "what the cluster is said to have been founded with is too long to be true";
+            let why = "the initial cluster configuration is too large";
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         wal::disk::write_all_at(file, &bytes, 0)
@@ -407,7 +408,7 @@ pub(super) fn find_active_dir(disk: &dyn Disk) -> Result<Option<Arc<dyn Disk>>, 
     match disk.subdirectory(&name) {
         Ok(active_dir) => Ok(Some(active_dir)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let what = "the identity says that this directory counts, and it is gone".to_string();
+            let what = "the identity file refers to this directory, but it is missing".to_string();
             Err(DataDirError::LostHistory { path: disk.path(&name), what })
         }
         Err(source) => Err(io(&name)(source)),
@@ -427,7 +428,7 @@ pub fn check_data_loss_marker(disk: &dyn Disk, log: Option<&dyn Disk>) -> Result
         if let Some(account) = note {
             let account = account.lines().next().unwrap_or_default();
             let what = format!(
-                "a repair gave up a part of its log, or it was found to be rolled back ({account})"
+                "a repair discarded part of the log, or the directory was rolled back ({account})"
             );
             return Err(DataDirError::LostHistory { path, what });
         }
@@ -465,19 +466,19 @@ pub(super) fn find_identity(
     let what = if log.map_or(Ok(false), wal::Wal::exists).map_err(io)? {
         "a log"
     } else if has_file(|name| name == INITIAL_CLUSTER) {
-        "a founding charter"
+        "an initial cluster configuration"
     } else if has_file(|name| name == peer_epochs::NAME) {
-        "a file of what was seen of other servers"
+        "a peer epochs file"
     } else if has_file(|name| name.starts_with(REPLACED_IDENTITY_PREFIX))
         || directories.iter().any(|name| name.starts_with(RECOVERY_DIR_PREFIX))
     {
-        "a recovery"
+        "a quorum-loss recovery"
     } else if has_snapshots().map_err(io)? {
         "a snapshot"
     } else {
         return Ok(None);
     };
-    let what = format!("there is {what} but no identity file");
+    let what = format!("found {what} but no identity file");
     Err(DataDirError::LostHistory { path: disk.path(""), what })
 }
 
@@ -493,7 +494,9 @@ pub(super) fn find_initial_cluster(
     };
     let initial_cluster = read_initial_cluster(disk)?;
     if initial_cluster.cluster_id() != cluster {
-        let what = "it is not what this server agreed to".to_string();
+        let what =
+            "the initial cluster configuration does not match the cluster id in the identity file"
+                .to_string();
         return Err(DataDirError::LostHistory { path: disk.path(INITIAL_CLUSTER), what });
     }
     Ok(Some(initial_cluster))
@@ -513,7 +516,7 @@ pub(super) fn read_initial_cluster(disk: &dyn Disk) -> Result<InitialCluster, Da
     let bytes = read(file.as_ref()).map_err(|error| damaged(&error.to_string()))?;
     let (body, checksum) = bytes.split_last_chunk::<4>().ok_or_else(|| damaged("it is empty"))?;
     if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
-        return Err(damaged("its checksum is wrong"));
+        return Err(damaged("checksum mismatch"));
     }
     postcard::from_bytes(body).map_err(|error| damaged(&error.to_string()))
 }

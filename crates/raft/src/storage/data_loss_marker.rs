@@ -24,7 +24,7 @@ const FIRST_LINE: &str = "lost history, version 1\n";
 #[derive(Debug, Error)]
 pub enum SalvageLogError {
     /// The note could not be left; the log was not touched.
-    #[error("cannot note that history was lost in {path}: {source}")]
+    #[error("cannot write the lost-history marker {path}: {source}")]
     Note {
         /// The directory.
         path: String,

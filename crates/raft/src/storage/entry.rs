@@ -25,7 +25,8 @@ pub fn entry_kind(tag: u8) -> Option<EntryKind> {
 }
 
 pub(super) fn kind_of(tag: u8, index: Index) -> Result<EntryKind, LogError> {
-    entry_kind(tag).ok_or_else(|| LogError::InvalidContent(format!("entry {index} has kind {tag}")))
+    entry_kind(tag)
+        .ok_or_else(|| LogError::InvalidContent(format!("entry {index} has unknown kind {tag}")))
 }
 
 pub(super) fn from_wal(entry: wal::Entry) -> Result<Entry, LogError> {

@@ -40,7 +40,9 @@ pub fn decode_hard_state(bytes: &[u8]) -> Result<HardState, LogError> {
         };
         Some(HardState { term: Term(u64::from_le_bytes(*term)), vote })
     };
-    decoded().ok_or_else(|| LogError::InvalidContent(format!("{bytes:02x?} is no term and vote")))
+    decoded().ok_or_else(|| {
+        LogError::InvalidContent(format!("invalid term and vote record: {bytes:02x?}"))
+    })
 }
 
 #[cfg(test)]

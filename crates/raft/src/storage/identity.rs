@@ -134,8 +134,8 @@ pub enum IdentityError {
     },
     /// Another version of the program wrote it.
     #[error(
-        "{path}: the identity file has version {version}, this program knows version {VERSION}; \
-         use the one that wrote it"
+        "{path}: unsupported identity file version {version} (this program supports version \
+         {VERSION}); use the program that wrote it"
     )]
     Version {
         /// The file.

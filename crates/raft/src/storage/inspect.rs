@@ -88,7 +88,7 @@ impl DataDirReport {
             };
             let what = match found {
                 _ if report.log.is_none() => {
-                    "there is an identity, but the log is gone".to_string()
+                    "the identity file exists, but the log is missing".to_string()
                 }
                 Some(found) if found != expected => other_log(found, expected),
                 _ => return Ok(Some(report)),

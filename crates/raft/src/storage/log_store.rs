@@ -100,7 +100,7 @@ pub enum LogError {
     #[error(transparent)]
     Repair(#[from] wal::RepairError),
     /// Entries could not be read back, nor could it be noted where.
-    #[error("{cause}; and that could not be noted for the next start: {source}")]
+    #[error("{cause}; recording this for the next start also failed: {source}")]
     NotNoted {
         /// What ended the server.
         cause: Box<LogError>,
@@ -108,7 +108,7 @@ pub enum LogError {
         source: io::Error,
     },
     /// The log is whole, but what it says makes no sense.
-    #[error("the log is whole but cannot be understood: {0}")]
+    #[error("the log has valid checksums but invalid content: {0}")]
     InvalidContent(String),
 }
 
@@ -337,7 +337,7 @@ impl LogStore {
     pub(super) fn hard_state(&self) -> Result<HardState, LogError> {
         match self.wal.metadata() {
             Some(metadata) => decode_hard_state(metadata.as_bytes()),
-            None => Err(LogError::InvalidContent("it holds no term and no vote".into())),
+            None => Err(LogError::InvalidContent("it has no term and vote record".into())),
         }
     }
 

@@ -128,12 +128,12 @@ impl PeerEpochs {
                 let newest = slots.into_iter().flatten().max_by_key(|(sequence, _)| *sequence);
                 let file_problem = match (&newest, rotten) {
                     (None, _) => Some(format!(
-                        "{path} is damaged: which starts of other servers were seen is forgotten, \
-                         so a directory of theirs that was rolled back may go unnoticed"
+                        "{path} is damaged: the recorded boots of other servers are lost, so a \
+                         rollback of their data directories may go undetected"
                     )),
                     (Some(_), 1) => Some(format!(
-                        "one half of {path} is damaged: the start of another server that was seen \
-                         last may be forgotten"
+                        "one half of {path} is damaged: the most recently recorded boot of \
+                         another server may be lost"
                     )),
                     _ => None,
                 };
@@ -157,8 +157,8 @@ impl PeerEpochs {
 
     fn in_memory(path: &str, error: &io::Error) -> Self {
         let file_problem = format!(
-            "{path}: {error}; which starts of other servers are seen is remembered only until \
-             this one stops"
+            "{path}: {error}; the boots of other servers are recorded only in memory until this \
+             server stops"
         );
         Self { file_problem: Some(file_problem), ..Self::default() }
     }

@@ -87,7 +87,7 @@ impl SnapshotWriter {
     fn end(&self, writer: StateWriter, hash: [u8; 16]) -> Result<SnapshotId, SnapshotError> {
         let id = writer.finish().map_err(|source| self.failed(source))?;
         if id.hash != hash {
-            let what = "it did not arrive as it was sent: its hash is another one".to_string();
+            let what = "hash mismatch: the snapshot was corrupted in transit".to_string();
             return Err(SnapshotError::Damaged { path: self.disk.path(&self.name), what });
         }
         let named = self.disk.rename_new(&self.temporary, &self.name);
@@ -221,8 +221,8 @@ impl SnapshotFile {
         for (place, which) in [(0, "first"), (bytes.saturating_sub(SECTOR), "second")] {
             let told = match SnapshotHeader::read_at(self.file.as_ref(), place, bytes) {
                 Ok(HeaderStatus::Whole(header)) if header == self.header => continue,
-                Ok(HeaderStatus::Whole(_)) => "it differs from the other one".to_string(),
-                Ok(HeaderStatus::Version(version)) => format!("its version is {version}"),
+                Ok(HeaderStatus::Whole(_)) => "it differs from the other header".to_string(),
+                Ok(HeaderStatus::Version(version)) => format!("unsupported version {version}"),
                 Err(what) => what,
             };
             let offset = if place == 0 { 0 } else { bytes.saturating_sub(state_offset) };
@@ -245,7 +245,7 @@ impl SnapshotFile {
             block.resize(to_size(bytes), 0);
             let told = match read_exact_at(self.file.as_ref(), &mut block, offset) {
                 Err(error) => Some(error.to_string()),
-                Ok(()) if !check_block(number, &block) => Some("its checksum is wrong".into()),
+                Ok(()) if !check_block(number, &block) => Some("checksum mismatch".into()),
                 Ok(()) => None,
             };
             let corrupt_range =
@@ -255,7 +255,7 @@ impl SnapshotFile {
             (offset, number, left) = (offset + bytes, number + 1, left - content);
         }
         if corrupt_ranges.len() == before && hasher.finish() != hash {
-            let what = "the hash of the state is not the one in the header".to_string();
+            let what = "the hash of the state does not match the header".to_string();
             let bytes = offset - self.header.state_offset();
             corrupt_ranges.push(CorruptRange { offset: self.header.state_offset(), bytes, what });
         }
@@ -326,7 +326,7 @@ mod tests {
     fn a_file_that_is_there_stays_and_what_does_not_become_one_goes() {
         let disk = SimDisk::new();
         let error = save(&disk, [0; 16]).unwrap_err();
-        assert!(error.to_string().contains("did not arrive as it was sent"), "{error}");
+        assert!(error.to_string().contains("corrupted in transit"), "{error}");
         assert_eq!(disk.files(), Vec::<String>::new());
         disk.disk().create("file").unwrap();
         let error = save(&disk, hash()).unwrap_err();
@@ -382,12 +382,12 @@ mod tests {
         let id = save(&disk, hash()).unwrap();
         assert!(disk.corrupt("file", |bytes| bytes.truncate(100_000)));
         let error = SnapshotFile::open(disk.disk().as_ref(), "file").unwrap_err();
-        let words = format!("it has 100000 bytes and should have {}", id.bytes);
+        let words = format!("its size is 100000 bytes, expected {}", id.bytes);
         assert!(error.to_string().contains(&words), "{error}");
         for content in [&b""[..], b"something else"] {
             assert!(disk.corrupt("file", |bytes| *bytes = content.to_vec()));
             let error = SnapshotFile::open(disk.disk().as_ref(), "file").unwrap_err();
-            assert!(error.to_string().contains("this is no snapshot"), "{error}");
+            assert!(error.to_string().contains("not a snapshot file"), "{error}");
         }
     }
 }

@@ -52,7 +52,7 @@ pub enum SnapshotError {
         what: String,
     },
     /// The machine had no file descriptor or no memory left to open it. That says nothing about it.
-    #[error("{path} cannot be opened now: {source}")]
+    #[error("{path} cannot be opened at the moment: {source}")]
     Exhausted {
         /// The file.
         path: String,
@@ -60,10 +60,7 @@ pub enum SnapshotError {
         source: io::Error,
     },
     /// Another version of the program wrote it.
-    #[error(
-        "{path}: the snapshot has version {version}, which this program does not know; \
-         use the one that wrote it"
-    )]
+    #[error("{path}: unsupported snapshot version {version}; use the program that wrote it")]
     Version {
         /// The file.
         path: String,
@@ -79,7 +76,7 @@ pub enum SnapshotError {
         source: io::Error,
     },
     /// Its server stops.
-    #[error("the server stops")]
+    #[error("the server is shutting down")]
     Stopped,
 }
 
@@ -101,7 +98,7 @@ impl StopFlag {
 
     pub(super) fn check(&self) -> io::Result<()> {
         match self.is_raised() {
-            true => Err(io::Error::other("the server stops")),
+            true => Err(io::Error::other("the server is shutting down")),
             false => Ok(()),
         }
     }
@@ -174,7 +171,7 @@ impl SnapshotHeader {
             bytes >= SECTOR && read_exact_at(file, &mut begin, place).is_err() || begin == *MAGIC
         };
         if !places.clone().any(may_be_one) {
-            return Err(damaged("this is no snapshot, or both of its headers are gone".into()));
+            return Err(damaged("not a snapshot file, or both of its headers are lost".into()));
         }
         for place in places {
             match Self::read_at(file, place, bytes) {
@@ -197,12 +194,12 @@ impl SnapshotHeader {
             return Ok(HeaderStatus::Version(raw.version));
         }
         if raw.id.bytes != bytes {
-            return Err(format!("it has {bytes} bytes and should have {}", raw.id.bytes));
+            return Err(format!("its size is {bytes} bytes, expected {}", raw.id.bytes));
         }
         let is_sound = raw.configuration_bytes <= CONFIGURATION_BYTES_MAX
             && BLOCK_BYTES.contains(&raw.block_bytes);
         if !is_sound {
-            return Err("its header makes no sense".into());
+            return Err("its header is invalid".into());
         }
         let padded = padded(raw.configuration_bytes);
         let place = match place {
@@ -221,7 +218,7 @@ impl SnapshotHeader {
         let header = Self { id, configuration, state_bytes, block_bytes, state_version };
         match header.file_bytes() == Some(bytes) {
             true => Ok(HeaderStatus::Whole(header)),
-            false => Err("its lengths contradict each other".into()),
+            false => Err("its length fields are inconsistent".into()),
         }
     }
 }
@@ -460,12 +457,12 @@ impl<'a> StateReader<'a> {
     pub(super) fn finish(mut self) -> io::Result<SnapshotHeader> {
         let rest = io::copy(&mut self, &mut io::sink())?;
         if rest > 0 {
-            return Err(damage(format!("{rest} bytes are left over behind the state")));
+            return Err(damage(format!("{rest} unexpected bytes after the state")));
         }
         let hash = std::mem::take(&mut self.hash).finish();
         match hash == self.header.id.hash {
             true => Ok(self.header),
-            false => Err(damage("its hash is wrong".into())),
+            false => Err(damage("hash mismatch".into())),
         }
     }
 

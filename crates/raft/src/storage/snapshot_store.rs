@@ -166,7 +166,9 @@ impl SnapshotStore {
         let found = self.verify(stored)?;
         match found == id {
             true => Ok(id),
-            false => Err(self.damaged(stored, "it does not read as it was written".into())),
+            false => {
+                Err(self.damaged(stored, "it failed verification after it was written".into()))
+            }
         }
     }
 
@@ -230,7 +232,9 @@ impl SnapshotStore {
         let stored = self.find(id)?;
         match self.verify(stored)? == id {
             true => Ok(()),
-            false => Err(self.damaged(stored, "another snapshot has its name".into())),
+            false => {
+                Err(self.damaged(stored, "a different snapshot has the same file name".into()))
+            }
         }
     }
 
@@ -249,7 +253,8 @@ impl SnapshotStore {
             Ok(Ok((reader.finish()?, machine)))
         })??;
         if header.id.position != stored.position || machine.applied() != stored.position.index {
-            let what = format!("it is of {}, not of {}", header.id.position, stored.position);
+            let what =
+                format!("it ends at entry {}, expected {}", header.id.position, stored.position);
             return Err(self.damaged(stored, what));
         }
         Ok((header, machine))
@@ -324,7 +329,7 @@ impl SnapshotStore {
         let of = |origin| Stored { position: id.position, origin };
         let is_it = |stored: &Stored| self.header(*stored).is_ok_and(|header| header.id == id);
         let found = [Origin::Own, Origin::Received].map(of).into_iter().find(is_it);
-        found.ok_or_else(|| self.damaged(of(Origin::Own), "it is gone, or damaged".into()))
+        found.ok_or_else(|| self.damaged(of(Origin::Own), "it is missing or damaged".into()))
     }
 
     /// Begins to receive a snapshot, or goes on where an earlier attempt ended. Returns how much

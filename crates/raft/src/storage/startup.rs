@@ -218,7 +218,7 @@ impl DataDir {
         if chosen.stored.origin == Origin::Received || never_synced {
             return Ok(());
         }
-        let what = format!("it lacks the entry {position}, which a snapshot was made of");
+        let what = format!("entry {position}, the last entry of a snapshot, is missing");
         Err(DataDirError::Log(LogError::InvalidContent(what)))
     }
 

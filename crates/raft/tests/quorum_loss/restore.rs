@@ -116,7 +116,7 @@ fn an_unfinished_restore_cannot_be_recovered() {
 #[test]
 fn an_index_that_would_overflow_is_refused() {
     let error = restore(&SimDisk::new(), &saved(), u64::MAX).expect_err("it is too high");
-    assert!(error.to_string().contains("no log can go on"), "{error}");
+    assert!(error.to_string().contains("too large to continue"), "{error}");
 }
 
 #[test]

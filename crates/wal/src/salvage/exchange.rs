@@ -98,8 +98,8 @@ impl Exchange {
                 Err(OpenError::Unsupported { segment: path, version, features: 0 })
             }
             None => {
-                let what = "neither copy of the list in it is whole; the files *.lost.* beside it \
-                            are those that were to be put aside";
+                let what = "both copies of the salvage file list are corrupt; the *.lost.* files \
+                            in the same directory are the ones that were to be set aside";
                 let error = io::Error::new(io::ErrorKind::InvalidData, what);
                 Err(Failure::new("read", &path, error).into())
             }

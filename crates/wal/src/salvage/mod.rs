@@ -84,7 +84,7 @@ impl Inspector {
             if left == (plan.start, plan.last) {
                 return Ok(());
             }
-            Err(self.changed("what would be left is not what was planned; nothing was done"))
+            Err(self.changed("the result would differ from the salvage plan; nothing was changed"))
         })
     }
 
@@ -218,7 +218,9 @@ impl Inspector {
             made.ends() == draft.left.ends() && made.plan.lost == draft.left.plan.lost
         });
         if !is_as_meant {
-            return Err(self.changed("what was made does not read as it was meant to"));
+            return Err(
+                self.changed("the salvaged files failed verification after they were written")
+            );
         }
         exchange.write(disk)?;
         Ok(exchange)

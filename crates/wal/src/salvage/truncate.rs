@@ -150,7 +150,7 @@ impl Truncator {
     fn take_away(&self, sequence: u64) -> Result<(), Failure> {
         let name = segment_name(sequence);
         let removed = self.disk.remove(&name);
-        removed.map_err(|error| Failure::new("put aside", self.disk.path(&name), error))
+        removed.map_err(|error| Failure::new("set aside", self.disk.path(&name), error))
     }
 
     /// Fills a segment that was cut short up with zeros, so that what stands before the cut counts.

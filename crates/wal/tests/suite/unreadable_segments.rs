@@ -76,7 +76,7 @@ fn a_log_that_is_not_the_one_asked_for_is_refused_and_left_alone() {
     let other = Options { log_id: Some(LogId(2)), ..create.clone() };
     match Wal::open(medium.disk(), other, OpenChecks::default()) {
         Err(error @ OpenError::OtherLog { found: LogId(1), expected: LogId(2), .. }) => {
-            assert!(error.is_damage() && error.to_string().contains("put the right one back"));
+            assert!(error.is_damage() && error.to_string().contains("restore the correct files"));
         }
         opened => panic!("{:?}", opened.map(|(_, recovery)| recovery)),
     }

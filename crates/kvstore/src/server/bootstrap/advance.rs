@@ -165,8 +165,8 @@ impl Server {
         }
         if let Some(damage) = &recovered.log_findings.discarded {
             self.warn_of_start(format!(
-                "the oldest part of the log was damaged ({damage}) and is discarded; a snapshot \
-                 covers it"
+                "discarded the oldest part of the log because it is damaged ({damage}); a \
+                 snapshot covers those entries"
             ));
         }
         let clock = clock_since(self.started.into_std());
@@ -184,8 +184,8 @@ impl Server {
 
     fn warn_of_repaired_identity(&mut self, data_dir: &DataDir) {
         if data_dir.identity_was_repaired() {
-            let text = "one of the two copies of this server's identity was damaged; it was \
-                        written again";
+            let text = "one of the two copies of this server's identity was damaged and has been \
+                        rewritten";
             self.warn_of_start(text.to_owned());
         }
         if let Some(problem) = data_dir.peer_epochs().file_problem() {

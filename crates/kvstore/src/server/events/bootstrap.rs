@@ -11,7 +11,7 @@ use crate::server::text::shell_word;
 pub(super) fn waiting(missing: &[NodeId]) -> Description {
     event("waiting")
         .field("missing", missing)
-        .line("waiting", format!("for {} to found the cluster with", Names(missing)))
+        .line("waiting", format!("for {} to bootstrap the cluster", Names(missing)))
 }
 
 pub(super) fn stuck(reason: &str) -> Description {
@@ -33,16 +33,16 @@ pub(super) fn joining(cluster: &ClusterToJoin) -> Description {
 }
 
 pub(super) fn admitted(cluster: &str, by: NodeId) -> Description {
-    event("admitted")
-        .field("cluster", cluster)
-        .field("by", by)
-        .line("admitted", format!("to cluster {cluster:?} by {by}; it belongs to it from now on"))
+    event("admitted").field("cluster", cluster).field("by", by).line(
+        "admitted",
+        format!("to cluster {cluster:?} by {by}; this server now belongs to that cluster"),
+    )
 }
 
 pub(super) fn founded(cluster: &str, members: &[NodeId], data: &str) -> Description {
     event("founded").field("cluster", cluster).field("members", members).field("data", data).line(
         "founded",
-        format!("a NEW cluster in {data}, of {}; its id is {cluster}", Names(members)),
+        format!("a NEW cluster in {data} with members {}; cluster id {cluster}", Names(members)),
     )
 }
 
@@ -50,7 +50,7 @@ pub(super) fn join_requested(server: NodeId, address: &str) -> Description {
     event("knocks")
         .field("waiting", server)
         .field("address", address)
-        .line("knocks", format!("{server} at {address} waits to be taken into the cluster"))
+        .line("knocks", format!("{server} at {address} is waiting to be added to the cluster"))
 }
 
 pub(super) fn peer_refused(peer: NodeId, reason: &str) -> Description {
@@ -80,16 +80,17 @@ impl fmt::Display for JoinInstructions<'_> {
         match known_as {
             KnownAs::NotListed => write!(
                 f,
-                "cluster {name:?} does not list {id}; to take it in: kvctl member add {id} {}",
+                "cluster {name:?} does not list {id}; to add it, run: kvctl member add {id} {}",
                 shell_word(address)
             ),
             KnownAs::OtherIncarnation => write!(
                 f,
-                "cluster {name:?} knows {id} by another disk. If that one is not mounted, mount it \
-                 and start {id} again; if it is lost: kvctl member replace {id}"
+                "cluster {name:?} lists {id} with a different data directory. If its disk is not \
+                 mounted, mount it and restart {id}. If the data is lost, run `kvctl member \
+                 replace {id}`"
             ),
             KnownAs::Member => {
-                write!(f, "cluster {name:?} lists {id}; its leader will send the log")
+                write!(f, "cluster {name:?} lists {id}; waiting for the leader to send the log")
             }
         }
     }

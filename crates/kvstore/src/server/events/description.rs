@@ -165,7 +165,7 @@ pub(super) struct Names<'a>(pub(super) &'a [NodeId]);
 impl fmt::Display for Names<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
-            return f.write_str("nobody");
+            return f.write_str("no server");
         }
         for (number, id) in self.0.iter().enumerate() {
             write!(f, "{}{id}", if number == 0 { "" } else { " " })?;

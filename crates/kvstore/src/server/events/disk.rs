@@ -10,7 +10,9 @@ pub(super) fn slow(write: Duration) -> Description {
     let ms = milliseconds(write);
     event("disk-slow").field("write_ms", write).line(
         "slow disk",
-        format!("a write takes {ms} ms or more; it does not lead until one is in time again"),
+        format!(
+            "a write took at least {ms} ms; this server will not lead until the disk is fast again"
+        ),
     )
 }
 
@@ -18,20 +20,22 @@ pub(super) fn recovered(write: Duration) -> Description {
     let ms = milliseconds(write);
     event("disk-in-time")
         .field("write_ms", write)
-        .line("disk", format!("in time again: a write took {ms} ms"))
+        .line("disk", format!("latency is back to normal: a write took {ms} ms"))
 }
 
 pub(super) fn full(free_bytes: u64) -> Description {
     event("disk-full").field("room_bytes", free_bytes).line(
         "full disk",
-        format!("{free_bytes} bytes are left for entries; it takes none until there is more"),
+        format!(
+            "{free_bytes} bytes left for log entries; new entries are refused until space is freed"
+        ),
     )
 }
 
 pub(super) fn space_freed(bytes: u64) -> Description {
     event("disk-has-room")
         .field("room_bytes", bytes)
-        .line("disk", format!("has room again: {bytes} bytes for entries"))
+        .line("disk", format!("space is available again: {bytes} bytes for log entries"))
 }
 
 pub(super) fn damage(damage: &DamageEvent, tick: Duration) -> Description {
@@ -52,7 +56,10 @@ fn found(entries: u64, first: Index, last: Index, asked: &[NodeId]) -> Descripti
         .field("asked", asked)
         .line(
             "damaged",
-            format!("{entries} of entries {first}..{last}; asking {} for them", Names(asked)),
+            format!(
+                "{entries} entries in the range {first}..{last}; requesting them from {}",
+                Names(asked)
+            ),
         )
 }
 
@@ -73,8 +80,8 @@ fn unrecoverable(entries: u64, first: Index) -> Description {
     event("irreparable").field("entries", entries).field("first", first).line(
         "irreparable",
         format!(
-            "{entries} entries from {first} on are damaged, and nobody who answered has them; \
-             asking again (if none ever will: kvctl help recovery)"
+            "{entries} entries starting at {first} are damaged, and no server that responded has \
+             them; retrying (if no copy exists, see `kvctl help recovery`)"
         ),
     )
 }

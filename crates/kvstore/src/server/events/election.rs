@@ -9,11 +9,10 @@ use super::description::{Description, Names, event, milliseconds};
 
 pub(super) fn pre_vote_started(term: Term, silent: Duration, asked: &[NodeId]) -> Description {
     let (ms, others) = (milliseconds(silent), Names(asked));
-    event("asks")
-        .field("term", term)
-        .field("silent_ms", silent)
-        .field("asked", asked)
-        .line("pre-vote", format!("no leader for {ms} ms: would {others} elect it in term {term}?"))
+    event("asks").field("term", term).field("silent_ms", silent).field("asked", asked).line(
+        "pre-vote",
+        format!("no leader for {ms} ms; requesting pre-votes for term {term} from {others}"),
+    )
 }
 
 pub(super) fn election_started(
@@ -23,13 +22,16 @@ pub(super) fn election_started(
     asked: &[NodeId],
 ) -> Description {
     let is_transfer = reason == CampaignReason::Transfer;
-    let chosen = if is_transfer { ", chosen by the leader" } else { "" };
+    let chosen = if is_transfer { " (leadership transfer)" } else { "" };
     event("candidate")
         .field("term", term)
         .field("silent_ms", silent)
         .field("by_transfer", is_transfer)
         .field("asked", asked)
-        .line("candidate", format!("in term {term}{chosen}: asks {} for their votes", Names(asked)))
+        .line(
+            "candidate",
+            format!("in term {term}{chosen}: requesting votes from {}", Names(asked)),
+        )
 }
 
 pub(super) fn vote_request_answered(
@@ -41,9 +43,9 @@ pub(super) fn vote_request_answered(
     let reason = refusal.map(|refusal| Refusal(refusal).to_string());
     let (label, answer) = match (kind, &refusal) {
         (VoteKind::Vote, None) => ("vote", "for"),
-        (VoteKind::Vote, Some(_)) => ("vote", "not for"),
-        (VoteKind::PreVote, None) => ("pre-vote", "would vote for"),
-        (VoteKind::PreVote, Some(_)) => ("pre-vote", "would not vote for"),
+        (VoteKind::Vote, Some(_)) => ("vote", "denied to"),
+        (VoteKind::PreVote, None) => ("pre-vote", "granted to"),
+        (VoteKind::PreVote, Some(_)) => ("pre-vote", "denied to"),
     };
     let because = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     event("vote")
@@ -67,15 +69,17 @@ pub(super) fn vote_received(
         .field("binding", kind == VoteKind::Vote)
         .field("granted", granted);
     match (kind, granted) {
-        (VoteKind::Vote, true) => described.line("vote", format!("from {voter} in term {term}")),
+        (VoteKind::Vote, true) => {
+            described.line("vote", format!("received from {voter} in term {term}"))
+        }
         (VoteKind::Vote, false) => {
-            described.line("vote", format!("refused by {voter} in term {term}"))
+            described.line("vote", format!("denied by {voter} in term {term}"))
         }
         (VoteKind::PreVote, true) => {
-            described.line("pre-vote", format!("{voter} would vote for it in term {term}"))
+            described.line("pre-vote", format!("received from {voter} in term {term}"))
         }
         (VoteKind::PreVote, false) => {
-            described.line("pre-vote", format!("{voter} would not vote for it in term {term}"))
+            described.line("pre-vote", format!("denied by {voter} in term {term}"))
         }
     }
 }
@@ -106,17 +110,17 @@ pub(super) fn became_follower(
 }
 
 pub(super) fn leader_crashed(leader: NodeId, term: Term) -> Description {
-    event("leader-gone")
-        .field("leader", leader)
-        .field("term", term)
-        .line("leader gone", format!("{leader}, leader of term {term}: its process has ended"))
+    event("leader-gone").field("leader", leader).field("term", term).line(
+        "leader gone",
+        format!("the process of {leader}, the leader of term {term}, has exited"),
+    )
 }
 
 pub(super) fn cannot_campaign(blocker: CampaignBlocker) -> Description {
     let reason = Blocker(blocker).to_string();
     event("waits")
         .field("reason", reason.as_str())
-        .line("waits", format!("no leader, but it does not ask for votes: {reason}"))
+        .line("waits", format!("no leader, but this server cannot start an election: {reason}"))
 }
 
 pub(super) fn stepped_down(term: Term, reason: StepDown) -> Description {
@@ -130,20 +134,21 @@ pub(super) fn stepped_down(term: Term, reason: StepDown) -> Description {
 pub(super) fn transfer_begun(to: NodeId) -> Description {
     event("hands-over")
         .field("to", to)
-        .line("hands over", format!("to {to}, which is to lead; writes wait until it does"))
+        .line("hands over", format!("leadership to {to}; writes wait until the transfer completes"))
 }
 
 pub(super) fn transfer_timed_out(to: NodeId) -> Description {
-    event("keeps-leading")
-        .field("to", to)
-        .line("leads on", format!("{to} did not take over within an election timeout"))
+    event("keeps-leading").field("to", to).line(
+        "transfer",
+        format!("timed out: {to} did not become leader within an election timeout"),
+    )
 }
 
 pub(super) fn writes_resumed(term: u64, stopped: Duration) -> Description {
     event("writes-resumed")
         .field("term", term)
         .field("stopped_ms", stopped)
-        .line("failover", format!("writes stopped for {} ms", milliseconds(stopped)))
+        .line("failover", format!("writes were unavailable for {} ms", milliseconds(stopped)))
 }
 
 struct Refusal(VoteRefusal);
@@ -151,14 +156,15 @@ struct Refusal(VoteRefusal);
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            VoteRefusal::HasLeader(leader) => write!(f, "{leader} leads and is heard"),
-            VoteRefusal::VotedFor(other) => write!(f, "{other} has this vote"),
+            VoteRefusal::HasLeader(leader) => write!(f, "the leader {leader} is still active"),
+            VoteRefusal::VotedFor(other) => write!(f, "already voted for {other}"),
             VoteRefusal::LogBehind { theirs, mine } => write!(
                 f,
-                "its log is behind: its last entry is {} of term {}, here it is {} of term {}",
+                "the candidate's log is behind: it ends at entry {} of term {}, and this server's \
+                 log ends at entry {} of term {}",
                 theirs.index, theirs.term, mine.index, mine.term
             ),
-            VoteRefusal::StaleTerm(term) => write!(f, "term {term} has begun"),
+            VoteRefusal::StaleTerm(term) => write!(f, "a newer term, {term}, has started"),
         }
     }
 }
@@ -168,10 +174,10 @@ struct Blocker(CampaignBlocker);
 impl fmt::Display for Blocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            CampaignBlocker::Learner => write!(f, "it is a learner, which has no vote"),
-            CampaignBlocker::NotListed => write!(f, "it is no member of the cluster"),
+            CampaignBlocker::Learner => write!(f, "it is a learner and cannot vote"),
+            CampaignBlocker::NotListed => write!(f, "it is not a member of the cluster"),
             CampaignBlocker::NoState => {
-                write!(f, "it has no state to serve, and waits for a snapshot")
+                write!(f, "it has no usable state and is waiting for a snapshot")
             }
             CampaignBlocker::Damaged(entries) => {
                 write!(f, "{entries} entries of its log are damaged")
@@ -186,12 +192,16 @@ struct StepDownReason(StepDown);
 impl fmt::Display for StepDownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            StepDown::LaterTerm(term) => write!(f, "term {term} has begun"),
-            StepDown::NoQuorum => write!(f, "a majority has not answered for an election timeout"),
-            StepDown::SlowDisk => write!(f, "a write keeps the disk for an election timeout"),
-            StepDown::NotAVoter => write!(f, "this server does not vote"),
-            StepDown::Damaged => write!(f, "an entry that it had not applied is damaged"),
-            StepDown::NoSpace => write!(f, "a majority has no space for its entries"),
+            StepDown::LaterTerm(term) => write!(f, "a newer term, {term}, has started"),
+            StepDown::NoQuorum => {
+                write!(f, "no response from a majority within an election timeout")
+            }
+            StepDown::SlowDisk => write!(f, "a disk write took longer than an election timeout"),
+            StepDown::NotAVoter => write!(f, "this server is not a voter"),
+            StepDown::Damaged => write!(f, "an unapplied log entry is damaged"),
+            StepDown::NoSpace => {
+                write!(f, "a majority of the voters has no disk space for new entries")
+            }
         }
     }
 }

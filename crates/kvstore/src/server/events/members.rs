@@ -16,21 +16,22 @@ pub(super) fn changed(index: Index, configuration: &Configuration) -> Descriptio
         .field("voters", ids(configuration.voters()))
         .field("outgoing", ids(configuration.outgoing()))
         .field("learners", Field::Servers(learners.collect()))
-        .line("members", format!("from entry {index} on: {}", Members(configuration)))
+        .line("members", format!("as of entry {index}: {}", Members(configuration)))
 }
 
 pub(super) fn removed(index: Index) -> Description {
     event("removed")
         .field("index", index)
-        .line("removed", format!("this server is no member of the cluster since entry {index}"))
+        .line("removed", format!("this server was removed from the cluster at entry {index}"))
 }
 
 pub(super) fn relocated(from: &str, to: &str) -> Description {
     let text = match from == to {
-        true => "other servers are elsewhere than the cluster lists them".to_owned(),
+        true => "the addresses of other servers have changed".to_owned(),
         false => format!("from {from} to {to}"),
     };
-    let text = format!("{text}; this server counts again once the cluster lists it anew");
+    let text =
+        format!("{text}; this server counts toward a quorum again once the membership is updated");
     event("relocated").field("from", from).field("to", to).line("relocated", text)
 }
 
@@ -44,15 +45,17 @@ impl fmt::Display for Members<'_> {
         };
         write!(f, "{}", Names(&names(self.0.voters())))?;
         if self.0.is_joint() {
-            write!(f, ", together with {}", Names(&names(self.0.outgoing())))?;
+            write!(f, ", joint with {}", Names(&names(self.0.outgoing())))?;
         }
         for learner in self.0.learners() {
             write!(f, ", {} ", learner.member.id)?;
             match learner.plan {
-                LearnerPlan::Stay => write!(f, "learns")?,
-                LearnerPlan::Promote { replaces: None } => write!(f, "learns and will vote")?,
+                LearnerPlan::Stay => write!(f, "is a learner")?,
+                LearnerPlan::Promote { replaces: None } => {
+                    write!(f, "is a learner and will become a voter")?
+                }
                 LearnerPlan::Promote { replaces: Some(old) } => {
-                    write!(f, "learns and will replace {old}")?;
+                    write!(f, "is a learner and will replace {old}")?;
                 }
             }
         }

@@ -276,18 +276,18 @@ mod tests {
             })),
         ];
         let expected = [
-            "recovered   its log in 2 ms: term 6, 9 entries, snapshot at 0",
-            "listening   on 127.0.0.1:10000, data ./data/s1",
+            "recovered   the log in 2 ms: term 6, 9 entries, snapshot at 0",
+            "listening   on 127.0.0.1:10000, data directory ./data/s1",
             "follower    in term 6, without a leader; election timeout 730 ms",
-            "pre-vote    no leader for 735 ms: would s2 s3 s4 elect it in term 7?",
-            "pre-vote    would vote for s1 in term 7",
-            "candidate   in term 7: asks s2 s3 s4 for their votes",
-            "vote        not for s1 in term 7: s2 has this vote",
-            "vote        from s2 in term 7",
+            "pre-vote    no leader for 735 ms; requesting pre-votes for term 7 from s2 s3 s4",
+            "pre-vote    granted to s1 in term 7",
+            "candidate   in term 7: requesting votes from s2 s3 s4",
+            "vote        denied to s1 in term 7: already voted for s2",
+            "vote        received from s2 in term 7",
             "LEADER      of term 7: has 3 of 4 votes (s1 s2 s3)",
-            "failover    writes stopped for 31 ms",
-            "catches up  lacks entries 2..9, which s1 sends",
-            "damaged     12 of entries 100..111; asking s2 s3 for them",
+            "failover    writes were unavailable for 31 ms",
+            "catches up  receiving missing entries 2..9 from s1",
+            "damaged     12 entries in the range 100..111; requesting them from s2 s3",
             "repaired    12 entries from s2 in 10 ms",
         ];
         assert_eq!(lines, expected);

@@ -15,7 +15,7 @@ pub(super) fn recovered(term: u64, entries: u64, snapshot: u64, took: Duration) 
         .field("took_ms", took)
         .line(
             "recovered",
-            format!("its log in {ms} ms: term {term}, {entries} entries, snapshot at {snapshot}"),
+            format!("the log in {ms} ms: term {term}, {entries} entries, snapshot at {snapshot}"),
         )
 }
 
@@ -23,8 +23,8 @@ pub(super) fn torn_tail(segment: u64, offset: u64, bytes: u64) -> Description {
     event("torn-tail").field("segment", segment).field("offset", offset).field("bytes", bytes).line(
         "torn tail",
         format!(
-            "segment {segment} at {offset}, {bytes} bytes: the last write is not whole, cut short \
-             or damaged since; it is discarded"
+            "discarded {bytes} bytes at offset {offset} of segment {segment}: the last write is \
+             incomplete or damaged"
         ),
     )
 }
@@ -33,17 +33,20 @@ pub(super) fn listening(address: &str, listens_on: &[SocketAddr], data: &str) ->
     let listens_on: Vec<String> = listens_on.iter().map(ToString::to_string).collect();
     let place = match listens_on.as_slice() {
         [only] if only == address => address.to_owned(),
-        _ => format!("{}, reached at {address}", listens_on.join(" and ")),
+        _ => format!("{}, advertised as {address}", listens_on.join(" and ")),
     };
     event("listening")
         .field("address", address)
         .field("listen", listens_on.join(","))
         .field("data", data)
-        .line("listening", format!("on {place}, data {data}"))
+        .line("listening", format!("on {place}, data directory {data}"))
 }
 
 pub(super) fn level_raised(level: FeatureLevel) -> Description {
-    let text = format!("level {level}: history, txn, leases; an older kvctl cannot serve here");
+    let text = format!(
+        "level {level} enables history, transactions and leases; older kvctl versions can no \
+         longer run in this cluster"
+    );
     event("feature-level").field("level", u64::from(level.0)).line("features", text)
 }
 
@@ -55,14 +58,14 @@ pub(super) fn reload_requested(signal: &str) -> Description {
     event("reload").field("signal", signal).line(
         "reload",
         format!(
-            "asked for by {signal}; nothing changes, for the configuration is read at the start \
-             only"
+            "{signal} ignored: the configuration is read only at startup; restart the server to \
+             apply changes"
         ),
     )
 }
 
 pub(super) fn stopping() -> Description {
-    event("stopping").line("stopping", "asked to; finishing what is in flight")
+    event("stopping").line("stopping", "shutdown requested; finishing in-flight requests")
 }
 
 pub(super) fn stopped() -> Description {

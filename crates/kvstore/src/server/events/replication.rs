@@ -9,14 +9,14 @@ pub(super) fn follower_lags(follower: NodeId, from: Index, to: Index) -> Descrip
         .field("follower", follower)
         .field("from", from)
         .field("to", to)
-        .line("lags", format!("{follower} lacks entries {from}..{to}, which it is sent"))
+        .line("lags", format!("{follower} is missing entries {from}..{to}; sending them"))
 }
 
 pub(super) fn follower_caught_up(follower: NodeId, at: Index) -> Description {
     event("caught-up")
         .field("follower", follower)
         .field("at", at)
-        .line("caught up", format!("{follower} has every entry up to {at}"))
+        .line("caught up", format!("{follower} has all entries up to {at}"))
 }
 
 pub(super) fn catching_up(leader: NodeId, from: Index, to: Index) -> Description {
@@ -24,27 +24,32 @@ pub(super) fn catching_up(leader: NodeId, from: Index, to: Index) -> Description
         .field("leader", leader)
         .field("from", from)
         .field("to", to)
-        .line("catches up", format!("lacks entries {from}..{to}, which {leader} sends"))
+        .line("catches up", format!("receiving missing entries {from}..{to} from {leader}"))
 }
 
 pub(super) fn snapshot_offered(follower: NodeId, index: Index) -> Description {
     event("needs-snapshot").field("follower", follower).field("index", index).line(
         "lags",
-        format!("{follower} lacks entries that are gone; it is sent the snapshot at {index}"),
+        format!(
+            "{follower} needs entries that are no longer in the log; sending the snapshot at \
+             {index}"
+        ),
     )
 }
 
 pub(super) fn snapshot_installed(index: Index) -> Description {
     event("installed")
         .field("index", index)
-        .line("snapshot", format!("at {index} is installed; the log goes on from there"))
+        .line("snapshot", format!("at {index} installed; replication continues from that index"))
 }
 
 pub(super) fn truncated(after: Index, last: Index) -> Description {
     let first = after.next();
     event("truncated").field("after", after).field("last", last).line(
         "truncated",
-        format!("entries {first}..{last}: they were never committed, and the leader has others"),
+        format!(
+            "entries {first}..{last}: they were never committed and conflict with the leader's log"
+        ),
     )
 }
 

@@ -15,11 +15,11 @@ pub(super) fn describe(it: &SnapshotEvent) -> Description {
             .field("log_from", *log_from)
             .line("snapshot", {
                 let (size, ms) = (Size(*bytes), milliseconds(*took));
-                format!("at {index}, {size} in {ms} ms; log now from {log_from}")
+                format!("at {index}, {size} in {ms} ms; the log now starts at {log_from}")
             }),
         SnapshotEvent::NotWritten { reason } => event("snapshot-failed")
             .field("reason", reason.as_str())
-            .line("snapshot", format!("could not be written, will be tried again: {reason}")),
+            .line("snapshot", format!("could not be written (will retry): {reason}")),
         SnapshotEvent::Sending { to, index, offset, bytes } => event("sending")
             .field("to", *to)
             .field("index", *index)
@@ -29,7 +29,7 @@ pub(super) fn describe(it: &SnapshotEvent) -> Description {
                 let (done, size) = (Size(*offset), Size(*bytes));
                 match offset {
                     0 => format!("the snapshot at {index}, {size}, to {to}"),
-                    _ => format!("the snapshot at {index} to {to} again, from {done} of {size} on"),
+                    _ => format!("the snapshot at {index} to {to}, resuming at {done} of {size}"),
                 }
             }),
         SnapshotEvent::Sent { to, index, bytes } => event("sent")
@@ -46,9 +46,9 @@ pub(super) fn describe(it: &SnapshotEvent) -> Description {
                 let (done, size) = (Size(*offset), Size(*bytes));
                 match offset {
                     0 => format!("the snapshot at {index}, {size}, from {from}"),
-                    _ => format!(
-                        "the snapshot at {index} from {from} again, from {done} of {size} on"
-                    ),
+                    _ => {
+                        format!("the snapshot at {index} from {from}, resuming at {done} of {size}")
+                    }
                 }
             }),
         SnapshotEvent::Received { index, bytes, took } => event("received")
@@ -57,14 +57,14 @@ pub(super) fn describe(it: &SnapshotEvent) -> Description {
             .field("took_ms", *took)
             .line("received", {
                 let (size, ms) = (Size(*bytes), milliseconds(*took));
-                format!("the snapshot at {index}, {size}; checked and read in {ms} ms")
+                format!("the snapshot at {index}, {size}; verified and loaded in {ms} ms")
             }),
         SnapshotEvent::NotReceived { reason } => event("receiving-failed")
             .field("reason", reason.as_str())
-            .line("receiving", format!("a snapshot failed, will be tried again: {reason}")),
+            .line("receiving", format!("a snapshot failed (will retry): {reason}")),
         SnapshotEvent::Damaged { reason } => event("snapshot-damaged")
             .field("reason", reason.as_str())
-            .line("damaged", format!("a snapshot; another one is written: {reason}")),
+            .line("damaged", format!("snapshot file, writing a new one: {reason}")),
     }
 }
 
@@ -102,9 +102,9 @@ mod tests {
         ];
         let lines = events.map(|event| Event::Snapshot { event }.to_string());
         let expected = [
-            "snapshot    at 120034, 63 MB in 410 ms; log now from 118001",
+            "snapshot    at 120034, 63 MB in 410 ms; the log now starts at 118001",
             "sending     the snapshot at 120034, 63 MB, to s3",
-            "receiving   the snapshot at 120034 from s1 again, from 20 MB of 63 MB on",
+            "receiving   the snapshot at 120034 from s1, resuming at 20 MB of 63 MB",
         ];
         assert_eq!(lines, expected);
     }

@@ -74,8 +74,8 @@ impl Bound {
     pub(crate) fn warnings(&self, listen: &str, address: &str, exposure: Exposure) -> Vec<String> {
         let taken = self.taken.iter().map(|taken| {
             format!(
-                "another program uses {taken}, which is {listen} too: who dials that name may \
-                 reach it instead of this server"
+                "another program listens on {taken}, which {listen} also resolves to; connections \
+                 to that name may reach that program instead of this server"
             )
         });
         let hidden = match exposure {
@@ -108,8 +108,8 @@ fn hidden_name(listens_on: &[SocketAddr], listen: &str) -> Option<String> {
     let is_meant = listen.starts_with("localhost:") || listen.parse::<SocketAddr>().is_ok();
     (!is_meant).then(|| {
         format!(
-            "{listen} is {first} on this machine, where no other machine reaches it: let it listen \
-             on 0.0.0.0:{}, by --listen or \"listen\" in the configuration",
+            "{listen} resolves to {first}, which other machines cannot reach; listen on \
+             0.0.0.0:{} with --listen or \"listen\" in the configuration",
             first.port()
         )
     })
@@ -124,9 +124,9 @@ fn unreachable_address(listens_on: &[SocketAddr], address: &str) -> Option<Strin
     let is_exposed = listens_on.iter().any(|it| !it.ip().is_loopback());
     (means_itself && is_exposed).then(|| {
         format!(
-            "clients and servers on other machines are told to reach this server at {address}, \
-             which is their own machine: make \"addr\" its host name, and \"listen\" the address \
-             on which it listens"
+            "this server advertises {address}, which clients and servers on other machines \
+             resolve to their own machine; set \"addr\" to this server's host name and \"listen\" \
+             to the address to listen on"
         )
     })
 }
@@ -183,7 +183,7 @@ mod tests {
     fn a_name_that_only_its_own_machine_reaches_is_found() {
         let hidden = hidden_name(&addresses(&["127.0.1.1:1"]), "kv1:1").unwrap();
         assert!(
-            hidden.contains("kv1:1 is 127.0.1.1:1") && hidden.contains("0.0.0.0:1"),
+            hidden.contains("kv1:1 resolves to 127.0.1.1:1") && hidden.contains("0.0.0.0:1"),
             "{hidden}"
         );
         assert_eq!(hidden_name(&addresses(&["127.0.1.1:1", "10.0.0.1:1"]), "kv1:1"), None);

@@ -69,8 +69,8 @@ impl ClientLimit {
         let needed = u64::from(*configured) + RESERVED_FILES;
         self.is_short_of_files().then(|| {
             format!(
-                "{} can be connected at a time, not {configured}, for this process may open only \
-                 {open_files_max} files: start it with `ulimit -n {needed}` \
+                "at most {} can connect instead of the configured {configured}, because the open \
+                 file limit is {open_files_max}; start the server with `ulimit -n {needed}` \
                  (systemd: LimitNOFILE={needed}), or set [limits] connections = {clients_max}",
                 self.clients()
             )
@@ -82,12 +82,13 @@ impl ClientLimit {
         let (clients, open_files_max) = (self.clients(), self.open_files_max);
         match self.is_short_of_files() {
             true => format!(
-                "this server has {clients}, and no more fit into the {open_files_max} \
-                 files that it may open; close some, or start it with a higher `ulimit -n`"
+                "too many connections: the open file limit of {open_files_max} allows only \
+                 {clients}; close some connections, or restart the server with a higher `ulimit \
+                 -n`"
             ),
             false => format!(
-                "this server has {clients}, as many as it may have; close some, or \
-                 raise [limits] connections"
+                "too many connections: the limit is {clients}; close some connections, or raise \
+                 [limits] connections"
             ),
         }
     }
@@ -100,8 +101,8 @@ pub(crate) fn file_size_warning() -> Option<String> {
     let _ = setrlimit(Resource::Fsize, Rlimit { current: maximum, maximum });
     let bytes_max = getrlimit(Resource::Fsize).current?;
     Some(format!(
-        "no file of this process may be larger than {bytes_max} bytes, and segments of the log and \
-         snapshots may need to be; start it with `ulimit -f unlimited` (systemd: \
+        "the file size limit of this process is {bytes_max} bytes, which log segments and \
+         snapshots may exceed; start the server with `ulimit -f unlimited` (systemd: \
          LimitFSIZE=infinity)"
     ))
 }
@@ -130,6 +131,8 @@ mod tests {
     fn one_client_fits_whatever_the_system_says() {
         let limit = ClientLimit::new(4096, 100);
         assert_eq!(limit.clients_max, 1);
-        assert!(limit.warning().is_some_and(|text| text.starts_with("1 client can be connected")));
+        assert!(
+            limit.warning().is_some_and(|text| text.starts_with("at most 1 client can connect"))
+        );
     }
 }

@@ -79,8 +79,8 @@ impl PeerConnection {
     pub(super) fn other_program_warning(&self) -> Option<String> {
         let (program, id, address) = (self.other_program.get()?, self.to.id, &self.to.address);
         Some(format!(
-            "{program} answers at {address}, where {id} should listen; stop that program and start \
-             {id}, or correct the address of {id}"
+            "{program} responds at {address}, where {id} should listen; stop that program and \
+             start {id}, or correct the address of {id}"
         ))
     }
 

@@ -62,7 +62,7 @@ pub(super) async fn read_snapshots(
     let check = |message: &PeerMessage| match message {
         PeerMessage::Snapshot { .. } => Ok(()),
         PeerMessage::Raft { .. } | PeerMessage::BootstrapStatus(_) => {
-            Err(io::Error::other("only snapshots are spoken of on this connection"))
+            Err(io::Error::other("this connection accepts only snapshot messages"))
         }
     };
     read_each(server, connection, input, check).await.map(|_| ())
@@ -108,7 +108,7 @@ async fn read_each(
             });
             let message = decoded.map_err(|error| {
                 let from = connection.session.member;
-                let text = format!("{from} sent a message that cannot be read: {error}");
+                let text = format!("cannot decode a message from {from}: {error}");
                 server.borrow().emit(&Event::Warning { text });
                 io::Error::other(error)
             })?;
@@ -183,9 +183,9 @@ impl Server {
                 self.on_other_cluster(*peer, hello);
                 if self.was_recovered {
                     text = format!(
-                        "this is a cluster {name:?} that was recovered from another; if that has \
-                         lost its majority for good, move the directory of {peer} away and start \
-                         it with --join {}",
+                        "cluster {name:?} was recovered from another; if that one has permanently \
+                         lost its majority, move the directory of {peer} away and start it with \
+                         --join {}",
                         self.settings.address
                     );
                 }

@@ -111,16 +111,19 @@ async fn announce(server: SharedServer, address: String) {
 
 /// Holds one connection for as long as it lasts; returns why there was none.
 async fn announce_once(server: &SharedServer, address: &str) -> Option<String> {
-    let nobody_answers = || "nobody answers there; asked again until somebody does".to_owned();
+    let nobody_answers = || "no response from that address; retrying".to_owned();
     let other_program = |program| {
-        format!("{program} answers there; correct the address, or start a member of the cluster")
+        format!(
+            "{program} responds at that address; correct the address, or start a cluster member \
+             there"
+        )
     };
     let Handshaken { socket, session, mut input, .. } =
         match dial::connect(server, None, address, Purpose::Raft).await {
             Ok(handshaken) => handshaken,
             Err(ConnectError::Refused(why) | ConnectError::RolledBack(why)) => return Some(why),
             Err(ConnectError::NobodyListens) => {
-                return Some("nobody listens there; asked again until somebody does".into());
+                return Some("nothing is listening at that address; retrying".into());
             }
             Err(ConnectError::OtherProgram(program)) => return Some(other_program(program)),
             Err(ConnectError::NoAnswer(socket)) => {

@@ -168,13 +168,13 @@ impl Server {
         match &self.phase {
             Phase::Bootstrapping(runner) => match runner.step() {
                 NextStep::FindCluster | NextStep::RequestJoin(_) => {
-                    let waits = || format!("{id} waits to be taken into the cluster");
+                    let waits = || format!("{id} is waiting to be added to the cluster");
                     Some(self.missing_data_warning().unwrap_or_else(waits))
                 }
                 _ => None,
             },
             Phase::Running(_) => {
-                self.was_removed().then(|| format!("{id} is no member of the cluster any more"))
+                self.was_removed().then(|| format!("{id} is no longer a member of the cluster"))
             }
             Phase::Stopped => None,
         }

@@ -32,7 +32,7 @@ impl fmt::Display for OtherProgram {
             Self::Http => "an HTTP server",
             Self::Tls => "a TLS server",
             Self::Ssh => "an SSH server",
-            Self::Unrecognised => "something that is no kvctl server",
+            Self::Unrecognised => "a program other than kvctl",
         })
     }
 }

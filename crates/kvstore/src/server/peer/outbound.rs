@@ -180,17 +180,17 @@ async fn serve(
         Some(EpochCheck::Implausible { seen }) => Some((
             PeerWarning::Implausible,
             format!(
-                "what answers for {id} at {address} says that this is its start {}, where {} was \
-                 the last; it is not listened to",
+                "ignoring the server that responds as {id} at {address}: it reports boot {}, \
+                 which is implausible after boot {}",
                 session.epoch.boot_id.boot, seen.boot_id.boot
             ),
         )),
         Some(EpochCheck::RolledBack { seen }) => Some((
             PeerWarning::RolledBack,
             format!(
-                "{id} runs on a data directory that was rolled back: {}; nothing is sent to it. \
-                 Put its newest directory back, or start it with an empty one and --join, then: \
-                 kvctl member replace {id}",
+                "{id} runs on a data directory that was rolled back: {}. No messages are sent to \
+                 it. Restore its latest directory, or start it with an empty directory and \
+                 --join, then run `kvctl member replace {id}`",
                 rollback_evidence(session.epoch, seen)
             ),
         )),
@@ -228,7 +228,10 @@ fn update_peer_warnings(server: &SharedServer, member: Member, timing: Timing) {
         server.clear_peer_warning(member, PeerWarning::TimingMismatch);
     } else {
         let id = member.id;
-        let text = format!("{id} has other times for heartbeat or election than this server");
+        let text = format!(
+            "{id} and this server have different heartbeat or election settings; use the same \
+             values on all servers"
+        );
         server.warn_about_peer(member, PeerWarning::TimingMismatch, text);
     }
 }

@@ -110,7 +110,7 @@ async fn search(server: &SharedServer) -> Result<(), ServeError> {
         // It is asked for again.
         let (id, has_leader) = (server.borrow().me.id, server.borrow().has_leader());
         if !has_leader {
-            let text = format!("{id} does not take its place yet: {error}");
+            let text = format!("{id} cannot rejoin the cluster yet: {error}");
             server.borrow_mut().emit_relocation_warning(text);
         }
     }
@@ -196,14 +196,14 @@ impl Server {
             (relocation.is_copy, is_original_heard, self.listing())
         {
             return Some(format!(
-                "{id} also runs at {from}: this directory is a copy, and does not count; stop one \
-                 of the two"
+                "{id} is also running at {from}; this data directory is a copy and does not count \
+                 toward a quorum; stop one of the two servers"
             ));
         }
         if relocation.missed_since.is_some() && !relocation.is_copy {
             let address = &self.settings.address;
             return Some(format!(
-                "{id} has moved to {address}; the cluster lists it there within seconds"
+                "{id} has moved to {address}; the membership will be updated within seconds"
             ));
         }
         let is_late = relocation.ready_since.is_some_and(|since| since.elapsed() > READY_WITHIN);
@@ -211,8 +211,8 @@ impl Server {
         (is_late && !unready.is_empty()).then(|| {
             let unready = unready.join(", ");
             format!(
-                "servers have moved, and {unready} does not find them: write all new addresses \
-                 into the configuration file there, and start {unready} again"
+                "servers have moved, and {unready} cannot reach them; put all new addresses in \
+                 the configuration file of {unready}, then restart {unready}"
             )
         })
     }

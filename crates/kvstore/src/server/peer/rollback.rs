@@ -77,10 +77,10 @@ impl Server {
     pub(crate) fn rollback_report(&self) -> Option<String> {
         let reports = &self.data_dir()?.rollback_reports()?.reports;
         let by: Vec<&str> = reports.iter().map(|it| it.by.as_str()).collect();
-        let by = if by.is_empty() { "somebody".to_owned() } else { by.join(" and ") };
+        let by = if by.is_empty() { "another server".to_owned() } else { by.join(" and ") };
         Some(format!(
-            "{by} took the directory of {} for an older copy of what it was: it serves nobody and \
-             does not vote; see {}/accused",
+            "{by} reported that the data directory of {} was rolled back to an older copy; this \
+             server does not serve clients or vote; see {}/accused",
             self.me.id,
             self.settings.data.display()
         ))

@@ -92,7 +92,7 @@ impl Peers {
         if self.snapshot_connection_count < INCOMING_MAX {
             return Ok(());
         }
-        let text = "this server has as many connections for snapshots as it may have";
+        let text = format!("too many snapshot connections (limit {INCOMING_MAX})");
         Err(Refused::new(RefusedReason::TooManyConnections, text))
     }
 }

@@ -69,8 +69,8 @@ impl Server {
     fn warn_of_unverified(&mut self, peer: &PeerSession, at: &ServerAddr) {
         let (ServerAddr { id, address }, boot) = (at, peer.epoch.boot_id.boot);
         let text = format!(
-            "{id} connects and says that it is its start {boot}, but does not answer as such at \
-             {address}, its address in the cluster; nothing that it says counts"
+            "ignoring a connection that claims to be {id} in boot {boot}: this could not be \
+             verified at {address}, the address of {id} in the cluster"
         );
         self.warn_about_peer(peer.member, PeerWarning::Unverified, text);
     }

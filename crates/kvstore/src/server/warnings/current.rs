@@ -52,9 +52,9 @@ impl Server {
     /// A server of another cluster of the same name knows this one by another disk.
     pub(crate) fn note_other_cluster(&mut self, server: NodeId) {
         let text = format!(
-            "{server} belongs to another cluster that is also called {:?} and knows {} by another \
-             disk: one of the two clusters is left over, or was founded because the other was \
-             lost; stop that one, after looking at what it holds",
+            "{server} belongs to another cluster that is also named {:?} and lists {} with a \
+             different data directory. One of the two clusters is obsolete, or was bootstrapped \
+             after the other was lost. Check its data, then stop it",
             self.settings.cluster, self.me.id
         );
         if self.warnings.other_cluster().is_none() {
@@ -128,15 +128,15 @@ impl Server {
         let status = replica.status();
         if status.damaged > 0 {
             texts.push(format!(
-                "{} entries of its log are damaged on its disk; it asks the others for them",
+                "{} log entries are damaged on disk; requesting them from the other servers",
                 status.damaged
             ));
         }
         if status.state_machine == StateMachineStatus::Missing {
-            texts.push("it has no state to serve, and waits for a snapshot".to_owned());
+            texts.push("the server has no usable state and is waiting for a snapshot".to_owned());
         }
         if status.campaign_blocker == Some(CampaignBlocker::SlowDisk) {
-            let text = "its disk is slow; it does not lead before a write is in time";
+            let text = "the disk is slow; the server will not lead until the disk is fast again";
             texts.push(text.to_owned());
         }
         texts.extend(self.disk_problem());
@@ -151,8 +151,9 @@ impl Server {
         let (id, address) = (self.me.id, shell_word(&self.settings.address));
         let since = self.warnings.removed_since()?;
         Some(format!(
-            "{id} is no member of the cluster since entry {since}: stop it; to bring it back, \
-             start it with an empty directory and --join, then: kvctl member add {id} {address}"
+            "{id} was removed from the cluster at entry {since}; stop it. To add it again, start \
+             it with an empty data directory and --join, then run `kvctl member add {id} \
+             {address}`"
         ))
     }
 
@@ -170,8 +171,8 @@ impl Server {
             members.iter().map(|(member, address)| (member.id.as_str(), *address)),
         )?;
         Some(format!(
-            "the configuration file is out of date: {outdated}; the cluster goes by its own list; \
-             update the file {}",
+            "the configuration file is out of date: {outdated}; the cluster uses its own member \
+             list; update the file {}",
             outdated.advice()
         ))
     }
@@ -205,7 +206,8 @@ impl Server {
             return None;
         }
         Some(format!(
-            "it has no leader and hears nothing from {}; servers must reach each other there",
+            "no leader, and no messages from {}; check that the servers can reach each other at \
+             these addresses",
             unheard.join(", ")
         ))
     }

@@ -19,8 +19,8 @@ impl Server {
     pub(crate) fn no_space(&self) -> String {
         let cause = self.disk_space().map(|space| format!(": {}", DoesNotFit(space)));
         format!(
-            "no space on the disk of {}, at {}{}. Deletes still work, and give space back: kvctl \
-             del. Or free some space there",
+            "no space on the disk of {}, at {}{}. Free disk space, or delete keys with `kvctl \
+             del` (deletes still work)",
             self.me.id,
             self.settings.data_path().display(),
             cause.unwrap_or_default()
@@ -35,8 +35,8 @@ impl Server {
         }
         let space = self.disk_space().filter(|space| space.shortage.is_some())?;
         Some(format!(
-            "the disk of {}, at {}, is nearly full: {}. Soon it will take nothing but deletes; \
-             free some space there, or delete keys that are not needed",
+            "the disk of {}, at {}, is nearly full: {}. The server will soon accept only deletes; \
+             free disk space, or delete unneeded keys",
             self.me.id,
             self.settings.data_path().display(),
             DoesNotFit(space)
@@ -73,12 +73,12 @@ impl fmt::Display for DoesNotFit {
         let free = ByteSize(free);
         match shortage {
             Some(SpaceShortage::Segment { bytes }) => {
-                write!(f, "{free} are free, the next segment of the log takes {}", ByteSize(bytes))
+                write!(f, "{free} free, and the next log segment needs {}", ByteSize(bytes))
             }
             Some(SpaceShortage::Snapshot { bytes }) => {
-                write!(f, "{free} are free, the next snapshots may take {}", ByteSize(bytes))
+                write!(f, "{free} free, and the next snapshots may need {}", ByteSize(bytes))
             }
-            None => write!(f, "{free} are free"),
+            None => write!(f, "{free} free"),
         }
     }
 }
@@ -92,11 +92,11 @@ mod tests {
         let space = |shortage| DoesNotFit(DiskSpace { free: 3 << 20, shortage }).to_string();
         assert_eq!(
             space(Some(SpaceShortage::Snapshot { bytes: 34 << 20 })),
-            "3 MiB are free, the next snapshots may take 34 MiB"
+            "3 MiB free, and the next snapshots may need 34 MiB"
         );
         assert_eq!(
             space(Some(SpaceShortage::Segment { bytes: 64 << 20 })),
-            "3 MiB are free, the next segment of the log takes 64 MiB"
+            "3 MiB free, and the next log segment needs 64 MiB"
         );
     }
 }

@@ -25,10 +25,10 @@ impl Server {
         let age = Duration::from_secs(seconds_since_1970().saturating_sub(created_at));
         (age < NEW_FOR).then(|| {
             format!(
-                "founded a NEW cluster in {}, {} ago. If it was to be one that existed, stop its \
-                 servers: their data is in another directory, or on a disk that is not mounted. If \
-                 it is right, write cluster_exists = true below [node] in the configuration, \
-                 for the next start",
+                "bootstrapped a NEW cluster in {}, {} ago. If you expected an existing cluster, \
+                 stop the servers: their data is in another directory or on an unmounted disk. \
+                 Otherwise, set cluster_exists = true under [node] in the configuration before \
+                 the next start",
                 self.settings.data_path().display(),
                 RoundedTime(age)
             )
@@ -50,11 +50,11 @@ impl Server {
             && step == NextStep::FindCluster;
         waits.then(|| {
             format!(
-                "{} is empty, but the cluster exists (cluster_exists in the configuration), so \
-                 {id} founds none and waits. If its disk is not mounted, or its data is in another \
-                 directory, mend that and start {id} again. If its data is lost, start the other \
-                 servers, then: kvctl member replace {id}. Only to begin a new, empty cluster, \
-                 remove cluster_exists",
+                "{} is empty, but cluster_exists is set in the configuration, so {id} waits \
+                 instead of bootstrapping a cluster. If its disk is not mounted or its data is in \
+                 another directory, fix that and restart {id}. If its data is lost, start the \
+                 other servers, then run `kvctl member replace {id}`. Remove cluster_exists only \
+                 to create a new, empty cluster",
                 data.display()
             )
         })

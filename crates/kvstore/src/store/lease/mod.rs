@@ -25,7 +25,9 @@ pub struct LeaseId(NonZeroU64);
 
 /// Text that is no [`LeaseId`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the id of a lease has up to 16 hexadecimal digits and is not 0, such as 694d7f3a1c20b85e")]
+#[error(
+    "a lease id must be a nonzero number of up to 16 hexadecimal digits, such as 694d7f3a1c20b85e"
+)]
 #[non_exhaustive]
 pub struct ParseLeaseIdError;
 

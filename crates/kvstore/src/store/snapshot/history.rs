@@ -25,7 +25,9 @@ impl HistoryLoader {
     ) -> Result<(), RestoreError> {
         let is_kept = version.state().mod_revision >= start.changes_from;
         if is_kept != (version.change() > 0) || version.is_tombstone() && !is_kept {
-            return Err(RestoreError::Contradiction("a version does not fit the history's start"));
+            return Err(RestoreError::Contradiction(
+                "a key version is inconsistent with the start of the history",
+            ));
         }
         if is_kept {
             self.changes.push((version.change(), version.clone(), None));
@@ -58,7 +60,7 @@ impl HistoryLoader {
         let mut revision = Revision(0);
         for (number, after, before) in self.changes {
             if number != history.next_change() || after.state().mod_revision < revision {
-                return Err(RestoreError::Contradiction("changes are missing, or out of order"));
+                return Err(RestoreError::Contradiction("changes are missing or out of order"));
             }
             revision = after.state().mod_revision;
             history.record(after, before);

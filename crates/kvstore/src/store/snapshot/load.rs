@@ -77,10 +77,10 @@ impl SnapshotCounter {
 
     fn read<'r>(&mut self, record: &'r [u8]) -> Result<Parsed<'r>, RestoreError> {
         let Some((&kind, body)) = record.split_first() else {
-            return contradiction("a record without a kind");
+            return contradiction("a record has no kind");
         };
         if self.is_complete {
-            return contradiction("something behind the end");
+            return contradiction("a record follows the end record");
         }
         let level = self.level();
         let has_history = level >= FeatureLevel::HISTORY;
@@ -94,12 +94,12 @@ impl SnapshotCounter {
             (KEY | TOMBSTONE, Some(summary)) if kind == KEY || has_history => {
                 let (key, change) = read_key(body, level)?;
                 if key.state.mod_revision > summary.revision || summary.sessions > 0 {
-                    return contradiction("a key out of order, or of a later revision");
+                    return contradiction("a key is out of order or has a future revision");
                 }
                 check_version(kind, key.state, key.value, key.lease)?;
                 let (last_kind, last_key) = &mut self.last_key;
                 if (kind, key.key) <= (*last_kind, last_key) {
-                    return contradiction("keys do not ascend");
+                    return contradiction("keys are not in ascending order");
                 }
                 summary.keys += u64::from(kind == KEY);
                 *last_kind = kind;
@@ -124,20 +124,20 @@ impl SnapshotCounter {
                     false => read_session(body, Applied::Reply)?,
                 };
                 if session.last_used > summary.applied {
-                    return contradiction("a session was used in the future");
+                    return contradiction("a session was last used at a future index");
                 }
                 summary.sessions += 1;
                 Ok(Parsed::Session(session))
             }
             (END, Some(summary)) => {
-                let end: End = codec::exact("the end", body)?;
+                let end: End = codec::exact("the end record", body)?;
                 if (end.keys, end.sessions) != (summary.keys, summary.sessions) {
                     return contradiction("keys or sessions are missing");
                 }
                 self.is_complete = true;
                 Ok(Parsed::End(end))
             }
-            _ => contradiction("a record of another kind was expected"),
+            _ => contradiction("unexpected record kind"),
         }
     }
 
@@ -149,7 +149,7 @@ impl SnapshotCounter {
     /// What there is, once the last record was taken.
     pub fn finish(self) -> Result<SnapshotSummary, RestoreError> {
         let summary = self.summary.filter(|_| self.is_complete);
-        summary.ok_or(RestoreError::Contradiction("the end is missing"))
+        summary.ok_or(RestoreError::Contradiction("the end record is missing"))
     }
 }
 
@@ -188,7 +188,7 @@ fn check_version(
         (state.create_revision.0, state.version, value.len(), lease) == (0, 0, 0, None);
     match kind != TOMBSTONE && state.is_possible() || kind != KEY && is_tombstone {
         true => Ok(()),
-        false => contradiction("a key was changed more often than there were changes"),
+        false => contradiction("a key has an impossible version or revision"),
     }
 }
 
@@ -222,7 +222,7 @@ impl SnapshotLoader {
     fn add(&mut self, parsed: Parsed<'_>) -> Result<(), RestoreError> {
         let Some(store) = &mut self.store else {
             let Parsed::Head(store) = parsed else {
-                return contradiction("a record before it was refused");
+                return contradiction("an earlier record was rejected");
             };
             self.store = Some(store);
             return Ok(());
@@ -231,13 +231,13 @@ impl SnapshotLoader {
         match (parsed, keyspace.history().map(History::start)) {
             (Parsed::Lease(lease), _) => {
                 if lease.grant.index > store.applied || !keyspace.leases_mut().insert(lease) {
-                    return contradiction("a lease stands twice, or was granted in the future");
+                    return contradiction("a lease is duplicated or was granted at a future index");
                 }
             }
             (Parsed::Key(entry @ EntryRef { key, lease, .. }, change), start) => {
                 if let Some(id) = lease {
                     if keyspace.leases().get(id).is_none() || key.is_empty() {
-                        return contradiction("a key is on a lease that cannot have it");
+                        return contradiction("a key is attached to an invalid lease");
                     }
                     keyspace.leases_mut().move_key(key, None, lease);
                 }
@@ -249,7 +249,7 @@ impl SnapshotLoader {
                 if !record.is_tombstone() {
                     self.keys.push(record);
                 } else if keyspace.get(key).is_some() {
-                    return contradiction("a key is there, and deleted");
+                    return contradiction("a key is both present and deleted");
                 } else if let Some(history) = keyspace.history_mut() {
                     history.restore_tombstone(record);
                 }
@@ -260,7 +260,7 @@ impl SnapshotLoader {
             (Parsed::Minute(from, minute), _) => keyspace.mark_minute(from, minute),
             (Parsed::Session(session), _) => {
                 if !store.sessions.restore(session) {
-                    return contradiction("a session stands twice");
+                    return contradiction("a session is duplicated");
                 }
             }
             (Parsed::End(end), _) => {
@@ -269,11 +269,11 @@ impl SnapshotLoader {
                     std::mem::take(&mut self.history).finish(history)?;
                 }
                 if end.digest != store.hash() {
-                    return contradiction("the digest is another one");
+                    return contradiction("digest mismatch");
                 }
             }
             (Parsed::Head(_), _) | (Parsed::Older(..), None) => {
-                return contradiction("a record of another kind was expected");
+                return contradiction("unexpected record kind");
             }
         }
         Ok(())
@@ -282,21 +282,21 @@ impl SnapshotLoader {
     /// The store, once its last record was taken.
     pub fn finish(self) -> Result<Store, RestoreError> {
         self.counter.finish()?;
-        self.store.ok_or(RestoreError::Contradiction("a record was refused"))
+        self.store.ok_or(RestoreError::Contradiction("a record was rejected"))
     }
 }
 
 fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
-    let (head, start): (Head, Option<HistoryStart>) = match codec::take("the head", body)?.0 {
-        BASE_VERSION => (codec::exact("the head", body)?, None),
+    let (head, start): (Head, Option<HistoryStart>) = match codec::take("the header", body)?.0 {
+        BASE_VERSION => (codec::exact("the header", body)?, None),
         HISTORY_VERSION | LEASES_VERSION => {
-            codec::exact("the head", body).map(|(head, it)| (head, Some(it)))?
+            codec::exact("the header", body).map(|(head, it)| (head, Some(it)))?
         }
         version => return Err(RestoreError::Version(version)),
     };
     // An entry raises the revision by one at most, and a session starts below its first entry.
     if head.revision.0 > head.applied || head.evicted_start_max > Some(head.applied) {
-        return contradiction("numbers above that of the last entry");
+        return contradiction("the header has counters that exceed the last applied index");
     }
     let limits = StoreLimits {
         live_bytes_max: head.live_bytes_max,
@@ -313,7 +313,7 @@ fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
     if let Some(start @ HistoryStart { compacted, .. }) = start {
         let possible = [HistoryStart::at(compacted), HistoryStart::after(compacted)];
         if compacted > head.revision || !possible.contains(&start) {
-            return contradiction("the history begins where it cannot");
+            return contradiction("the start of the history is invalid");
         }
         let has_leases = head.version == LEASES_VERSION;
         store.level = if has_leases { FeatureLevel::LEASES } else { FeatureLevel::HISTORY };

@@ -112,10 +112,10 @@ pub enum RestoreError {
     #[error(transparent)]
     Record(#[from] DecodeError),
     /// A newer build wrote it.
-    #[error("version {0} of the store's snapshots is unknown; a newer program wrote it")]
+    #[error("unsupported store snapshot version {0}; use the newer kvctl that wrote it")]
     Version(u16),
     /// The records are not those of one store, in their order.
-    #[error("the records do not make a store: {0}")]
+    #[error("invalid store snapshot: {0}")]
     Contradiction(&'static str),
 }
 

@@ -39,10 +39,10 @@ fn a_command_that_is_not_understood_changes_nothing() {
     let hash = log.store.hash();
     for (bytes, why) in [
         (&b""[..], "the command is empty"),
-        (b"\x03\x00", "the command has version 3; this build knows up to version 2"),
-        (b"\x02\x00\x00\x09", "the body of a command is malformed: this program does not have"),
+        (b"\x03\x00", "unsupported command version 3; this build supports versions up to 2"),
+        (b"\x02\x00\x00\x09", "the body of a command is malformed: this build does not support"),
         (b"\x01\x00\x07", "the body of a command is malformed"),
-        (b"\x01\x00\x02\x01a!", "1 bytes are left over after a command"),
+        (b"\x01\x00\x02\x01a!", "1 unexpected bytes after a command"),
         (b"\x01\x00\x02\xff\xff\xff\xff\x0fa", "the body of a command is malformed"),
     ] {
         let error = log.store.apply(2, &Bytes::from_static(bytes)).unwrap_err();
@@ -62,7 +62,10 @@ fn the_door_names_the_limit() {
     let refused = |text: &str| Err(text.to_owned());
 
     assert_eq!(check(None, set("four", "sixsix")), Ok(()));
-    assert_eq!(check(None, set("", "x")), refused("the key is empty; a key has at least one byte"));
+    assert_eq!(
+        check(None, set("", "x")),
+        refused("the key is empty; a key must have at least one byte")
+    );
     assert_eq!(check(None, set("fives", "")), refused("the key is too large: 5 bytes, limit 4"));
     assert_eq!(
         check(None, set("k", "7 bytes")),
@@ -76,7 +79,7 @@ fn the_door_names_the_limit() {
     let compare = Condition::Value(b"7 bytes");
     assert_eq!(
         check(None, set_if("k", "v", compare)),
-        refused("the value to compare with is too large: 7 bytes, limit 6")
+        refused("the comparison value is too large: 7 bytes, limit 6")
     );
     let compare = Condition::Value(b"sixsix");
     assert_eq!(
@@ -86,7 +89,7 @@ fn the_door_names_the_limit() {
     let tag = SessionTag { sequence: 3, lowest_unanswered: 4, ..TAG };
     assert_eq!(
         check(Some(tag), delete("k")),
-        refused("sequence 3 is below 4, the lowest still unanswered")
+        refused("sequence 3 is below the session's lowest in-flight sequence, 4")
     );
     assert!(matches!(validate(b"GET / HTTP/1.1", &limits), Err(Invalid::Undecodable(_))));
 }

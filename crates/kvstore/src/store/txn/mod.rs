@@ -235,7 +235,7 @@ impl Transaction {
         for comparison in comparisons {
             comparison.keys.validate(limits)?;
             if let Operand::Value(value) = &comparison.operand {
-                check_size("value to compare with", value, limits.value_bytes_max)?;
+                check_size("comparison value", value, limits.value_bytes_max)?;
             }
         }
         fences.iter().try_for_each(|it| Keys::Key(it.key.clone()).validate(limits))?;

@@ -112,9 +112,9 @@ impl ErrorReply {
     /// The refusal of a request that needs a feature level. `cause` names the members that lack it.
     pub fn level_too_low(needed: FeatureLevel, cause: &str) -> ErrorReply {
         let text = format!(
-            "this needs feature level {needed} on every member: {cause}\n\
-             start each with this kvctl, or remove it; the level then rises by itself\n\
-             all that hold it back: kvctl status; more: kvctl help upgrade"
+            "this request needs feature level {needed} on every member: {cause}\nupgrade or \
+             remove those members; the level then rises automatically\nrun `kvctl status` to list \
+             them, or see `kvctl help upgrade`"
         );
         ErrorReply::nothing_happened(ErrorCode::UnknownKind, text)
     }
@@ -134,8 +134,8 @@ impl ErrorReply {
     /// The refusal of a server that waited for a leader in vain.
     pub fn no_leader(server: ServerState, leader: Option<LeaderHint>) -> ErrorReply {
         let text = match &leader {
-            Some(leader) => format!("no leader; the last one heard from is {leader}"),
-            None => "no leader, and none was ever heard from".to_owned(),
+            Some(leader) => format!("no leader; the last known leader is {leader}"),
+            None => "no leader; this server has not heard from one yet".to_owned(),
         };
         let outcome = RequestOutcome::NothingHappened;
         ErrorReply { code: ErrorCode::NoLeader, outcome, server: Some(server), leader, text }

@@ -271,7 +271,7 @@ impl Message for ScanChunk {
                 ScanContent::Count(count)
             }
             Some(_) => {
-                let why = "it has a number of keys, and keys too".to_owned();
+                let why = "it has both a key count and keys".to_owned();
                 return Err(DecodeError::Malformed { what: "ScanChunk", why });
             }
         };
@@ -290,7 +290,7 @@ impl Message for KeysChunk {
     fn decode_body(body: &Bytes) -> Result<KeysChunk, DecodeError> {
         let (ChunkHead { end, revision, count }, mut rest) = codec::take("KeysChunk", body)?;
         if count.is_some() {
-            return Err(DecodeError::malformed("KeysChunk", "it has a number of keys"));
+            return Err(DecodeError::malformed("KeysChunk", "it has an unexpected key count"));
         }
         let mut entries = Vec::new();
         while !rest.is_empty() {

@@ -78,10 +78,7 @@ fn a_frame_over_the_limit_is_refused_by_its_first_four_bytes() {
 
     let mut input = BytesMut::from(&u32::MAX.to_le_bytes()[..]);
     let error = frame::decode(&mut input, FRAME_BYTES_MAX).unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        "a frame of 4294967299 bytes, where at most 2101248 are accepted"
-    );
+    assert_eq!(error.to_string(), "frame too large: 4294967299 bytes (limit 2101248)");
 }
 
 #[test]

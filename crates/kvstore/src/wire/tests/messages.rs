@@ -312,7 +312,7 @@ fn a_handshake_is_checked() {
     };
     assert_eq!(read(&name(64)), Ok(name(64)));
     let error = read(&name(65)).unwrap_err().to_string();
-    assert_eq!(error, "the body of Hello is malformed: a cluster name of 65 bytes, limit 64");
+    assert_eq!(error, "the body of Hello is malformed: cluster name too long: 65 bytes (limit 64)");
     let wrong = Bytes::from_static(b"GET / HTTP/1.1");
     assert_eq!(Hello::decode_body(&wrong), Err(DecodeError::WrongMagic));
 }

@@ -215,11 +215,11 @@ impl Node {
         match self.repair.offer(from, entry) {
             OfferResult::Accepted if unreadable => {
                 self.repair.found.remove(&entry.index);
-                let reason = "a configuration that was lost here cannot be read";
+                let reason = "its copy of a damaged configuration entry cannot be decoded";
                 self.events.push(Event::Ignored { from, reason });
             }
             OfferResult::Mismatch => {
-                let reason = "what it says of a lost entry is not what was written here";
+                let reason = "its copy of a damaged entry does not match the original";
                 self.events.push(Event::Ignored { from, reason });
             }
             OfferResult::Accepted | OfferResult::NotWanted => {}

@@ -19,28 +19,31 @@ use crate::node::types::{Index, Member, NodeId, Position};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// Only a leader has it to give.
-    #[error("not the leader{}", .leader.map(|id| format!("; {id} is")).unwrap_or_default())]
+    #[error(
+        "not the leader{}",
+        .leader.map(|id| format!("; the leader is {id}")).unwrap_or_default()
+    )]
     NotLeader {
         /// The leader of this term, as far as it is known.
         leader: Option<NodeId>,
     },
     /// It has it.
-    #[error("{0} leads already")]
+    #[error("{0} is already the leader")]
     AlreadyLeads(NodeId),
     /// One at a time.
-    #[error("leadership is being handed to {to} already")]
+    #[error("a leadership transfer to {to} is already in progress")]
     Pending {
         /// The target of the transfer that is under way.
         to: NodeId,
     },
     /// No such server.
-    #[error("{0} is no member of this cluster")]
+    #[error("{0} is not a member of this cluster")]
     Unknown(NodeId),
     /// A leader that does not vote, or soon will not, would have to transfer leadership itself.
-    #[error("{0} does not vote, so it cannot lead")]
+    #[error("{0} is not a voter, so it cannot become the leader")]
     NotAVoter(NodeId),
     /// There is only this server.
-    #[error("there is no other server that votes")]
+    #[error("the cluster has no other voter")]
     NobodyElse,
 }
 

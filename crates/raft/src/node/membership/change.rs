@@ -46,23 +46,23 @@ pub enum Change {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// One change at a time.
-    #[error("another change of the membership is under way; wait until it is finished")]
+    #[error("another membership change is in progress; wait until it finishes")]
     Pending,
     /// Until a leader has committed an entry of its own term, a change of an earlier leader that it
     /// does not know may be under way (Ongaro, raft-dev, 2015-07-10).
-    #[error("this leader has just been elected and has committed nothing yet; try again")]
+    #[error("the new leader has not committed an entry in its term yet; try again")]
     TermNotCommitted,
     /// No such server.
-    #[error("{0} is no member of this cluster")]
+    #[error("{0} is not a member of this cluster")]
     Unknown(NodeId),
     /// It is what it shall become.
-    #[error("{0} is a member of this cluster already")]
+    #[error("{0} is already a member of this cluster")]
     AlreadyMember(NodeId),
     /// Its promotion needs nothing but time.
-    #[error("{0} will vote as soon as it has caught up")]
+    #[error("{0} will become a voter as soon as it has caught up")]
     PromotionPending(NodeId),
     /// The cluster knows this server by another directory.
-    #[error("this cluster knows {0} by another disk; replace that one")]
+    #[error("{0} has a new data directory; run `kvctl member replace {0}`")]
     OtherIncarnation(NodeId),
     /// Another server is about to take its place.
     #[error("{by} is about to replace {old}; replace or remove {by} instead")]
@@ -73,22 +73,22 @@ pub enum ChangeError {
         by: NodeId,
     },
     /// A cluster without voters could never decide anything again.
-    #[error("nobody would be left to vote")]
+    #[error("the change would leave the cluster without voters")]
     NoVotersLeft,
     /// A limit.
-    #[error("a cluster has at most {members_max} members")]
+    #[error("too many members (limit {members_max})")]
     TooMany {
         /// The limit.
         members_max: u32,
     },
     /// A limit.
-    #[error("an address has 1 to {bytes_max} bytes")]
+    #[error("an address must be 1 to {bytes_max} bytes long")]
     Address {
         /// The limit.
         bytes_max: u32,
     },
     /// The lists would contradict each other.
-    #[error("impossible: {0}")]
+    #[error("invalid membership change: {0}")]
     Contradiction(ConfigurationError),
 }
 

@@ -68,25 +68,25 @@ pub struct Configuration {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigurationError {
     /// A version that this program does not know.
-    #[error("configuration version {0} is unknown; a newer program wrote it")]
+    #[error("unsupported configuration version {0}; use the newer program that wrote it")]
     Version(u8),
     /// Not a configuration at all.
-    #[error("not a configuration: {0}")]
+    #[error("invalid configuration: {0}")]
     Malformed(String),
     /// The same server stands in one of its lists twice.
-    #[error("server {0} stands in the configuration twice")]
+    #[error("server {0} appears twice in the configuration")]
     Twice(Member),
     /// The same member votes and only learns.
-    #[error("server {0} is both a voter and a learner of the configuration")]
+    #[error("server {0} is both a voter and a learner in the configuration")]
     VoterAndLearner(Member),
     /// A limit.
-    #[error("a cluster has at most {members_max} members")]
+    #[error("too many members (limit {members_max})")]
     TooMany {
         /// The limit.
         members_max: u32,
     },
     /// A limit.
-    #[error("{member} listens at an address of {bytes} bytes; it may have {bytes_max}")]
+    #[error("the address of {member} is too long: {bytes} bytes (limit {bytes_max})")]
     Address {
         /// Whose address it is.
         member: Member,
@@ -283,7 +283,7 @@ impl Configuration {
     pub fn decode(bytes: &[u8]) -> Result<Self, ConfigurationError> {
         let malformed = |error: postcard::Error| ConfigurationError::Malformed(error.to_string());
         let Some((&version, body)) = bytes.split_first() else {
-            return Err(ConfigurationError::Malformed("no bytes".into()));
+            return Err(ConfigurationError::Malformed("it is empty".into()));
         };
         let (parts, rest) = match version {
             Self::VOTERS_ONLY => {
@@ -294,7 +294,7 @@ impl Configuration {
             version => return Err(ConfigurationError::Version(version)),
         };
         if !rest.is_empty() {
-            return Err(ConfigurationError::Malformed("bytes follow it".into()));
+            return Err(ConfigurationError::Malformed("it has trailing bytes".into()));
         }
         Self::from_parts(parts)
     }

@@ -112,7 +112,7 @@ impl Node {
         for entry in entries.iter().skip(known) {
             if entry.kind == EntryKind::Configuration {
                 let Ok(configuration) = Configuration::decode(&entry.payload.bytes) else {
-                    let reason = "a configuration in its append cannot be read";
+                    let reason = "it contains a configuration entry that cannot be decoded";
                     self.events.push(Event::Ignored { from, reason });
                     return false;
                 };

@@ -45,7 +45,7 @@ impl Log {
             let follows = run.index > previous.index && run.term > previous.term
                 || number == 0 && run.index == self.start.index.next();
             if !follows || run.term < previous.term {
-                return Err(format!("the run of term {} cannot follow {previous}", run.term));
+                return Err(format!("the entries of term {} cannot follow {previous}", run.term));
             }
             previous = *run;
         }
@@ -54,19 +54,28 @@ impl Log {
                 return Err(format!("the log ends at {} but has no entries", self.last));
             }
             Some(run) if run.index != self.start.index.next() => {
-                return Err(format!("the log starts at {} but its entries at {run}", self.start));
+                return Err(format!(
+                    "the log starts at {}, but its entries start at {run}",
+                    self.start
+                ));
             }
             _ => {}
         }
         if previous.term != self.last.term || previous.index > self.last.index {
-            return Err(format!("the log ends at {} but its last run is {previous}", self.last));
+            return Err(format!(
+                "the log ends at {}, but its last term starts at {previous}",
+                self.last
+            ));
         }
         let recent = self.window.iter().map(|batch| batch.len() as u64).sum::<u64>();
         let mut expected = Index(self.last.index.0.saturating_sub(recent));
         for entry in self.window.iter().flatten() {
             expected = expected.next();
             if entry.index != expected || self.term(entry.index) != Some(entry.term) {
-                return Err(format!("entry {} does not belong at {expected}", entry.position()));
+                return Err(format!(
+                    "found entry {} where {expected} was expected",
+                    entry.position()
+                ));
             }
         }
         Ok(())

@@ -13,13 +13,16 @@ use crate::node::{FetchPurpose, Node};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Only a leader takes proposals.
-    #[error("not the leader{}", .leader.map(|id| format!("; {id} is")).unwrap_or_default())]
+    #[error(
+        "not the leader{}",
+        .leader.map(|id| format!("; the leader is {id}")).unwrap_or_default()
+    )]
     NotLeader {
         /// The leader of this term, as far as it is known.
         leader: Option<NodeId>,
     },
     /// A command is larger than the log takes.
-    #[error("too large: a command has {bytes} bytes, at most {bytes_max} are taken")]
+    #[error("the command is too large: {bytes} bytes (limit {bytes_max})")]
     TooLarge {
         /// Its size.
         bytes: u64,
@@ -27,7 +30,7 @@ pub enum ProposeError {
         bytes_max: u64,
     },
     /// The disk has no space for it.
-    #[error("no space: the batch takes {bytes} bytes, the disk has room for {free_bytes}")]
+    #[error("no space: the batch needs {bytes} bytes, but only {free_bytes} are available")]
     NoSpace {
         /// What the batch takes.
         bytes: u64,
@@ -35,7 +38,7 @@ pub enum ProposeError {
         free_bytes: u64,
     },
     /// So much is waiting to be committed that this batch does not fit beside it.
-    #[error("overloaded: {bytes} bytes wait to be committed, {bytes_max} may")]
+    #[error("overloaded: too many uncommitted bytes: {bytes} (limit {bytes_max})")]
     Overloaded {
         /// What waits.
         bytes: u64,
@@ -43,7 +46,7 @@ pub enum ProposeError {
         bytes_max: u64,
     },
     /// Leadership is being transferred, for an election timeout at most.
-    #[error("leadership is being handed to {to}; try again in a moment")]
+    #[error("a leadership transfer to {to} is in progress; try again shortly")]
     Transferring {
         /// Who is about to lead.
         to: NodeId,

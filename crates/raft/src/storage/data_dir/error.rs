@@ -22,7 +22,7 @@ pub enum DataDirError {
     },
     /// Another process runs on it.
     #[error(
-        "{path}: another server runs on this data directory, or a tool reads it; stop that first"
+        "{path}: the data directory is in use by another server or tool; stop that process first"
     )]
     InUse {
         /// The lock.
@@ -30,8 +30,8 @@ pub enum DataDirError {
     },
     /// It belongs to another server.
     #[error(
-        "{path}: this data directory belongs to server {found}, not {wanted}; start it as \
-         {found}, or give {wanted} a directory of its own"
+        "{path}: this data directory belongs to server {found}, not {wanted}; start the server as \
+         {found}, or use a separate directory for {wanted}"
     )]
     OtherServer {
         /// The directory.
@@ -61,9 +61,9 @@ pub enum DataDirError {
     /// part of its log. However far it caught up, it could still vote twice in one term, or deny
     /// an entry that it acknowledged. So it is as if wiped, and comes back only as another member.
     #[error(
-        "{path}: {what}; what this server promised is not known, so it must neither vote nor \
-         acknowledge, and does not start: it has lost history, and comes back only as a new \
-         member with an empty directory"
+        "{path}: {what}. The server has lost history: it cannot safely vote or acknowledge \
+         entries, so it does not start. It can rejoin only as a new member with an empty data \
+         directory"
     )]
     LostHistory {
         /// The file or directory.
@@ -73,9 +73,10 @@ pub enum DataDirError {
     },
     /// Another server takes the directory for an older copy, and nobody else has said so yet.
     #[error(
-        "{what}; no second member says so yet. Until one does, this server serves nobody and does \
-         not vote: start it to have the others asked. If the directory was never put back from a \
-         copy, find out who answers there, and remove {path}"
+        "{what}; no second member has confirmed this yet. Until the report is resolved, this \
+         server does not serve clients or vote; start it so that it can check with the other \
+         members. If the directory was never restored from a copy, find out which server sent the \
+         report, then remove {path}"
     )]
     ReportedRolledBack {
         /// The file that keeps it from taking part.
@@ -113,11 +114,11 @@ impl From<LogError> for DataDirError {
                 DataDirError::LostHistory { path, what }
             }
             LogError::Open(wal::OpenError::HalfSalvaged { path }) => {
-                let what = "a repair that gives up a part of its log was interrupted".to_string();
+                let what = "a repair that discards part of the log was interrupted".to_string();
                 DataDirError::LostHistory { path, what }
             }
             LogError::Open(wal::OpenError::NoLog { path }) => {
-                let what = "there is an identity, but the log is gone".to_string();
+                let what = "the identity file exists, but the log is missing".to_string();
                 DataDirError::LostHistory { path, what }
             }
             LogError::Open(wal::OpenError::OtherLog { path, found, expected }) => {
@@ -131,16 +132,16 @@ impl From<LogError> for DataDirError {
 /// What to say of a log that is not the server's own.
 pub(in super::super) fn other_log(found: LogId, expected: LogId) -> String {
     format!(
-        "it holds the log {found}, but this server's own is {expected}: the directory was \
-         exchanged, or copied from another server; put the right one back, if there is one"
+        "it contains log {found}, but this server's log is {expected}: the directory was swapped \
+         or copied from another server; restore the correct directory if it still exists"
     )
 }
 
 /// The cause in a [`DataDirError::Io`]: that enum is released, and gets no new variant.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "a restore into this directory did not finish, so it holds no cluster; run the same \
-     `kvctl snapshot restore` again, or empty the directory to do without the snapshot"
+    "a snapshot restore into this directory did not finish; run the same `kvctl snapshot restore` \
+     again, or empty the directory to start without the snapshot"
 )]
 pub(super) struct UnfinishedRestore;
 

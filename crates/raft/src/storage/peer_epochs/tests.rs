@@ -210,7 +210,11 @@ fn without_room_for_the_file_it_is_remembered_in_memory_and_told() {
     let medium = SimDisk::new();
     medium.set_room(Some(100));
     let mut peer_epochs = PeerEpochs::open(medium.disk().as_ref());
-    assert!(peer_epochs.file_problem().is_some_and(|it| it.contains("only until this one stops")));
+    assert!(
+        peer_epochs
+            .file_problem()
+            .is_some_and(|it| it.contains("only in memory until this server stops"))
+    );
     record(&mut peer_epochs, member("s2", 1), 4);
     assert_eq!(
         record(&mut peer_epochs, member("s2", 1), 3),

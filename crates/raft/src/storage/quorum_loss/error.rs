@@ -13,13 +13,13 @@ use crate::state_machine::Undecodable;
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumLossError {
     /// It is no server's.
-    #[error("{path}: this is no server's data directory")]
+    #[error("{path}: not a server data directory")]
     NoServer {
         /// The directory.
         path: String,
     },
     /// It belongs to another cluster than was said.
-    #[error("{path}: this directory belongs to cluster {found:?}, not to {given:?}")]
+    #[error("{path}: this directory belongs to cluster {found:?}, not {given:?}")]
     OtherCluster {
         /// The directory.
         path: String,
@@ -29,7 +29,7 @@ pub enum QuorumLossError {
         given: String,
     },
     /// Something that the new cluster needs cannot be read in it.
-    #[error("{path}: {what} cannot be read in it; say it: {option}")]
+    #[error("{path}: cannot read {what} from this directory; specify it with {option}")]
     Unknown {
         /// The directory.
         path: String,
@@ -39,9 +39,7 @@ pub enum QuorumLossError {
         option: &'static str,
     },
     /// It never had anything to serve.
-    #[error(
-        "{path}: {id} was not yet a working member of any cluster, so this directory holds nothing"
-    )]
+    #[error("{path}: nothing to recover: {id} was never an active member of a cluster")]
     NeverServed {
         /// The directory.
         path: String,
@@ -49,7 +47,7 @@ pub enum QuorumLossError {
         id: NodeId,
     },
     /// All that its cluster needs is in it.
-    #[error("{path}: {id} is the only voter of its cluster and its directory is whole")]
+    #[error("{path}: {id} is the only voter of its cluster and its data directory is intact")]
     NotNeeded {
         /// The directory.
         path: String,
@@ -57,7 +55,7 @@ pub enum QuorumLossError {
         id: NodeId,
     },
     /// Nothing in it can be served.
-    #[error("{path}: nothing of it can be served: {why}")]
+    #[error("{path}: no data can be recovered: {why}")]
     Nothing {
         /// The directory.
         path: String,
@@ -79,10 +77,10 @@ pub enum QuorumLossError {
     #[error(transparent)]
     Undecodable(#[from] Undecodable),
     /// The server cannot be a cluster as it was described.
-    #[error("no cluster can be made of it: {0}")]
+    #[error("cannot create the new cluster: {0}")]
     Members(#[from] ConfigurationError),
     /// Its log cannot be copied to be worked on.
-    #[error("the log cannot be copied to be read: {0}")]
+    #[error("cannot make a working copy of the log: {0}")]
     Copy(#[from] BackupError),
 }
 

@@ -256,7 +256,7 @@ impl OldServer {
             }
             (member, wanted) => member.map(|member| member.id).or(wanted),
         };
-        let id = id.ok_or_else(|| unknown("the name of its server", "--id ID"))?;
+        let id = id.ok_or_else(|| unknown("the server id", "--id ID"))?;
         let stage = identity.as_ref().map(|identity| identity.stage);
         if stage.is_some_and(|stage| !matches!(stage, Stage::Member { .. })) {
             return Err(QuorumLossError::NeverServed { path, id });
@@ -274,8 +274,7 @@ impl OldServer {
             (Some(initial_cluster), _) => Some(initial_cluster.name.clone()),
             (None, given) => given.clone(),
         };
-        let cluster =
-            cluster.ok_or_else(|| unknown("the name of its cluster", "--cluster NAME"))?;
+        let cluster = cluster.ok_or_else(|| unknown("the cluster name", "--cluster NAME"))?;
         note_data_loss_marker(active_dir.as_ref(), &mut losses)?;
         // Without an identity nothing says what counts, so nothing that is there is touched.
         let latest = identity.map_or(recoveries.highest, |identity| identity.recovery);
@@ -307,7 +306,7 @@ impl OldServer {
         let address = address.or_else(|| surviving.members.address_of(self.id).map(str::to_string));
         let address = address.ok_or_else(|| QuorumLossError::Unknown {
             path: self.path.clone(),
-            what: "where its server listens",
+            what: "the server address",
             option: "--addr HOST:PORT",
         })?;
 
@@ -365,7 +364,7 @@ fn find_identity(
             Err(error) => return Err(error.into()),
         }
     } else {
-        losses.push(format!("{}: its identity is gone", disk.path(NAME)));
+        losses.push(format!("{}: the identity file is missing", disk.path(NAME)));
     }
     Ok(None)
 }
@@ -409,7 +408,7 @@ impl Recoveries {
         };
         let latest = match self.marked.last() {
             Some(marked) if !self.made.contains(marked) => {
-                let why = format!("{} is gone", disk.path(&recovery_directory(*marked)));
+                let why = format!("{} is missing", disk.path(&recovery_directory(*marked)));
                 return Err(QuorumLossError::Nothing { path: disk.path(""), why });
             }
             Some(marked) => Some((*marked, open(*marked)?)),
@@ -431,7 +430,7 @@ impl Recoveries {
         };
         Ok(latest.map(|(number, active_dir)| {
             losses.push(format!(
-                "{}: nothing says any more which recovery counts; the latest is recovered",
+                "{}: the record of the active recovery is lost; using the latest recovery",
                 disk.path(&recovery_directory(number))
             ));
             active_dir
@@ -449,7 +448,7 @@ fn note_data_loss_marker(
     for disk in [active_dir, log.as_ref()] {
         if let Some(report) = read_data_loss_marker(disk).map_err(io)? {
             let report = report.lines().next().unwrap_or_default();
-            losses.push(format!("a repair gave up a part of its log ({report})"));
+            losses.push(format!("a repair discarded part of the log ({report})"));
         }
     }
     Ok(())

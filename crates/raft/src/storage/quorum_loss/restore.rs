@@ -97,7 +97,9 @@ fn read_state<M: StateMachine>(
         let machine = M::restore(input)?;
         match machine.applied() == position.index {
             true => Ok(machine),
-            false => Err(io::Error::other("its state is not of the entry that its header names")),
+            false => Err(io::Error::other(
+                "the applied index of the state does not match the snapshot header",
+            )),
         }
     })?;
     // A stale snapshot may be older than the first entry, and only index 0 has term 0.

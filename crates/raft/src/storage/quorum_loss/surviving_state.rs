@@ -59,7 +59,7 @@ impl<M: StateMachine> SurvivingState<M> {
             let fetch = Fetch { id: FetchId(0), from, to: last, bytes_max: PORTION_BYTES };
             match log.read(&fetch)? {
                 ReadBack::Entries(entries) if entries.is_empty() => {
-                    let what = format!("entry {from} is nowhere in it");
+                    let what = format!("entry {from} is missing");
                     return Err(LogError::InvalidContent(what).into());
                 }
                 ReadBack::Entries(entries) => {
@@ -69,15 +69,15 @@ impl<M: StateMachine> SurvivingState<M> {
                     position, kind: EntryKind::Configuration, ..
                 }) => {
                     // The state does not depend on who the members were.
-                    let what = format!("entry {position}, a list of members, is damaged");
+                    let what = format!("entry {position}, a membership configuration, is damaged");
                     self.losses.push(what);
                     self.machine.advance(position.index);
                     self.position = position;
                 }
                 ReadBack::Lost(CorruptEntry { position, .. }) => {
                     self.losses.push(format!(
-                        "the command of entry {position} is damaged, so it and what lies behind \
-                         it, up to entry {last}, cannot be applied"
+                        "the command in entry {position} is damaged, so the entries from there to \
+                         entry {last} cannot be applied"
                     ));
                     return Ok(());
                 }
@@ -122,12 +122,12 @@ impl RecoverySource<'_> {
                 SurvivingState::of(empty(), Position::default(), founders)
             }
             (None, Some(start)) => {
-                let snapshots = "no snapshot that it goes on from can be read";
-                let why = format!("its log begins behind entry {start}, and {snapshots}");
+                let snapshots = "no readable snapshot covers the earlier entries";
+                let why = format!("the log starts after entry {start}, and {snapshots}");
                 return Err(nothing(explained(why, &losses)));
             }
             (None, None) => {
-                let why = "neither its log nor a snapshot can be read".to_string();
+                let why = "neither the log nor a snapshot can be read".to_string();
                 return Err(nothing(explained(why, &losses)));
             }
         };
@@ -139,8 +139,8 @@ impl RecoverySource<'_> {
                 surviving.apply(log)?;
             } else if last.index > surviving.position.index {
                 surviving.losses.push(format!(
-                    "the log, which has the entries behind {start} up to {last}, does not go on \
-                     from the newest snapshot that can be read, which ends at entry {}",
+                    "the log (entries after {start}, up to {last}) does not continue from the \
+                     newest readable snapshot, which ends at entry {}",
                     surviving.position
                 ));
             }
@@ -148,7 +148,10 @@ impl RecoverySource<'_> {
             surviving.term = promised.max(last.term).max(surviving.position.term);
         }
         match surviving.position.index {
-            Index(0) => Err(nothing(explained("it holds no entry".to_string(), &surviving.losses))),
+            Index(0) => Err(nothing(explained(
+                "the directory contains no entries".to_string(),
+                &surviving.losses,
+            ))),
             _ => Ok(surviving),
         }
     }
@@ -184,7 +187,7 @@ impl RecoverySource<'_> {
         let original = match Inspector::open(log) {
             Ok(original) => original,
             Err(OpenError::NoLog { path }) => {
-                losses.push(format!("{path}: the log is gone"));
+                losses.push(format!("{path}: the log is missing"));
                 return Ok(None);
             }
             Err(OpenError::Locked { path }) => return Err(DataDirError::InUse { path }.into()),
@@ -197,7 +200,7 @@ impl RecoverySource<'_> {
             match copy.plan_salvage() {
                 Ok(plan) => losses.extend(plan.as_ref().map(|plan| self.described(plan))),
                 Err(_) => {
-                    losses.push(format!("nothing of the log can be read: {damage}"));
+                    losses.push(format!("no part of the log can be read: {damage}"));
                     return Ok(None);
                 }
             }
@@ -222,13 +225,13 @@ impl RecoverySource<'_> {
         let damage =
             damage.replace(&self.scratch.path(""), &self.active_dir.path(&format!("{LOG}/")));
         let mut text = format!(
-            "its log is damaged: {damage}; what is left of it is the entries behind {} up to {}",
+            "the log is damaged: {damage}; the entries after {} and up to {} remain",
             start.index, last.index
         );
         for (first, last) in given_up {
             let (first, last) = (first.index, last.index);
             text.push_str(&format!(
-                "; entries {first} to {last} are there, but not what leads to them"
+                "; entries {first} to {last} are present, but the entries before them are missing"
             ));
         }
         text

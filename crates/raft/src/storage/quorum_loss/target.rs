@@ -117,7 +117,7 @@ impl RecoveryTarget {
         let InitialState { mut machine, mut position, term, gap } = state;
         let index = position.index.0.saturating_add(gap.entries);
         if index.max(term.0) > COUNTER_MAX {
-            let why = format!("no log can go on behind entry {position}");
+            let why = format!("the index or term is too large to continue after entry {position}");
             return Err(QuorumLossError::Nothing { path: self.path(), why });
         }
         position.index = Index(index);
@@ -143,7 +143,7 @@ impl RecoveryTarget {
         let basis = SnapshotBasis::Own(position.index);
         let (log, _) = LogStore::open(Arc::clone(&self.log), &options, basis, &none)?;
         if log.start() != position || log.hard_state()?.term < term {
-            let what = "the new log does not read as it was written".to_string();
+            let what = "the new log failed verification after it was written".to_string();
             return Err(LogError::InvalidContent(what).into());
         }
         log.close()?;
