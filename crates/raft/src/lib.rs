@@ -1,173 +1,212 @@
-//! Raft turns one deterministic state machine into a replicated one: a group of servers that
-//! together behave like a single server that does not fail, as long as a majority of them lives.
-//! This crate is both the protocol and everything around it that makes it durable. Its main goal
-//! is the algorithm's own: to be understood. The rest of this page teaches it; section numbers
-//! are those of Diego Ongaro's dissertation, "Consensus: Bridging Theory and Practice" (2014).
+//! The Raft consensus algorithm, with durable storage.
 //!
-//! # The idea
+//! Raft replicates a deterministic state machine across a group of servers. The group behaves like
+//! one reliable server as long as a majority of the servers is running. This crate implements the
+//! protocol and the storage that makes it durable. Like Raft itself, its main goal is
+//! understandability.
 //!
-//! Every server keeps a *log*: a sequence of entries, each a command. If all servers apply the
-//! same commands in the same order to the same deterministic machine, they end in the same state.
-//! So the whole problem is to agree on one log although servers crash, restart, and cannot tell a
-//! slow network from a dead peer.
+//! This page explains the algorithm. Section numbers refer to Diego Ongaro's dissertation,
+//! "Consensus: Bridging Theory and Practice" (2014).
 //!
-//! Raft makes agreement simple by choosing a *leader*. Only the leader adds entries; the others,
-//! its *followers*, copy what it sends. Time is cut into *terms*, numbered from 1, and each term
-//! has at most one leader. A server that sees a later term than its own knows that its view is old
-//! and follows the later one. That single comparison, made in one place
-//! (`Node::step`), settles most disputes.
+//! # Overview
 //!
-//! # Electing a leader (3.4)
+//! Every server keeps a *log*: a sequence of entries, each of which contains a command. If all
+//! servers apply the same commands in the same order to the same deterministic state machine, they
+//! reach the same state. The problem is therefore to agree on one log, even though servers crash,
+//! restart, and cannot distinguish a slow network from a failed peer.
 //!
-//! A leader sends heartbeats. A follower that hears none for its *election timeout* would like to
-//! lead. It first asks the others whether they would vote for it (a *pre-vote*, 9.6), since
-//! a server that cannot win should not disturb those that work. If a majority would, it raises its
-//! term, votes for itself, and asks for votes in earnest. Each server gives one vote per term, to
-//! the first who asks and whose log is *at least as up to date* as its own: the later last term
-//! wins, and between equal terms the longer log (3.6.1). Whoever gets a majority leads. Two
-//! majorities always share a server, and that server gave only one vote: so a term has at most one
-//! leader. Timeouts are random, so that two servers rarely ask at the same time; if they do and
-//! split the votes, another term decides.
+//! Raft simplifies agreement by electing a *leader*. Only the leader adds entries. The other
+//! servers, its *followers*, replicate them. Time is divided into *terms*, numbered from 1, and
+//! each term has at most one leader. A server that sees a term later than its own knows that it is
+//! out of date, and becomes a follower in the later term. This comparison is made in one place
+//! (`Node::step`) and resolves most conflicts.
 //!
-//! A server that still hears from its leader votes for nobody else (*leader stickiness*, 4.2.3),
-//! and a leader that hears from no majority for an election timeout steps down (6.2). The two
-//! belong together: stickiness to a leader that cannot work would stop the cluster.
+//! # Leader election (3.4)
 //!
-//! The election timeout is the last resort. When the leader's process ends, the kernel closes its
-//! connections. Followers that are refused when they dial its address then do not wait for the
-//! timeout ([`Node::on_leader_crashed`](node::Node::on_leader_crashed)). Losing a leader costs
+//! The leader sends heartbeats. A follower that receives none within its *election timeout* tries
+//! to become the leader:
+//!
+//! 1. It asks the other servers whether they would vote for it. This *pre-vote* (9.6) prevents a
+//!    server that cannot win from disrupting a working cluster.
+//! 2. If a majority agrees, it increments its term, votes for itself, and requests votes. It is now
+//!    a *candidate*.
+//! 3. If a majority votes for it, it becomes the leader.
+//!
+//! Each server grants one vote per term. It votes for the first candidate whose log is *at least as
+//! up to date* as its own. The log whose last entry has the later term is more up to date. If those
+//! terms are equal, the longer log is more up to date (3.6.1).
+//!
+//! Any two majorities have a server in common, and that server votes only once, so a term has at
+//! most one leader. Election timeouts are randomized, so two servers rarely start an election at
+//! the same time. If they do and the vote is split, a new election follows in a later term.
+//!
+//! A server that still receives messages from its leader does not vote for another server (*leader
+//! stickiness*, 4.2.3). A leader that gets no response from a majority within an election timeout
+//! steps down (6.2). The first rule needs the second: otherwise followers could stay with a leader
+//! that cannot commit, and the cluster would be unavailable.
+//!
+//! Followers do not always have to wait for the election timeout. When the leader's process exits,
+//! the kernel closes its connections. A follower whose attempt to reconnect is refused starts an
+//! election early ([`Node::on_leader_crashed`](node::Node::on_leader_crashed)). Failover then takes
 //! milliseconds.
 //!
-//! # Copying the log (3.5)
+//! # Log replication (3.5)
 //!
-//! With each batch of entries the leader names the *position*, index and term, of the entry just
-//! before. A follower that does not hold that very entry refuses, and says where its log may
-//! agree; the leader goes back and tries there. A follower that does hold it takes the new entries,
-//! removing its own only from the first that conflicts on. By induction, two logs that hold the
-//! same position are the same up to it: this is *log matching*.
+//! With each batch of entries, the leader sends the *position* (index and term) of the preceding
+//! entry. A follower that does not have that entry rejects the batch and returns a hint of where
+//! the two logs may match. The leader retries from there. A follower that has the entry appends the
+//! batch. If one of its own entries conflicts with the batch, it first removes that entry and all
+//! later ones.
 //!
-//! # Committing (3.6.2)
+//! By induction, two logs that contain the same position are identical up to that position. This
+//! property is called *log matching*.
 //!
-//! An entry of the leader's own term that a majority holds durably is *committed*: it will never
-//! be lost. For whoever wants to lead later needs votes from a majority, that majority shares a
-//! server with the one that holds the entry, and that server refuses a log that lacks it. An entry
-//! of an *older* term is not safe by being on a majority, since a server with a later last term
-//! could still win and replace it (figure 3.7; the script `commit_only_own_term.txt` tells that
-//! story). It becomes committed together with the first entry of the new term that does, which is
-//! why every leader begins by appending an empty one. Committed entries are applied, in order, and
-//! then the client hears.
+//! # Committing entries (3.6.2)
 //!
-//! # Reading without writing (6.4)
+//! An entry of the leader's current term is *committed* once a majority has stored it durably. A
+//! committed entry is never lost. Every later leader needs votes from a majority, that majority
+//! includes a server that has the entry, and that server does not vote for a candidate whose log
+//! lacks it.
 //!
-//! A leader may answer a read from its own state only if it still leads; a later leader might have
-//! committed something newer. So it records its commit index and sends a new sequence number with
-//! its appends. It answers when a majority has acknowledged that number and the recorded index is
-//! applied. Followers ask the leader for such an index and answer from their own state. No clock is
-//! involved.
+//! An entry of an *earlier* term is not safe just because a majority has stored it. A server whose
+//! last entry has a later term could still win an election and overwrite it (figure 3.7; the test
+//! script `commit_only_own_term.txt` shows this case). Such an entry is committed together with the
+//! first entry of the current term. For this reason, every new leader starts by appending an empty
+//! entry.
 //!
-//! # Changing the members (chapter 4)
+//! Committed entries are applied to the state machine in order. The client then receives its
+//! response.
 //!
-//! Who votes is itself an entry of the log, a *configuration*, and counts from the moment it is
-//! appended. Going from one set of voters to another in one step would be unsafe: while some know
-//! the old set and some the new one, each could find a majority of its own. So every change goes
-//! through a *joint* configuration, in which a decision needs a majority of the old voters *and*
-//! one of the new. When that is committed, no old majority can decide alone any more, and the
-//! leader appends the new configuration, which needs only itself. If it dies meanwhile, the next
-//! leader finds the joint configuration in its log and goes on; if the joint configuration was on
-//! too few servers, it is truncated and never was. One change follows another, and none begins
-//! before its leader has committed an entry of its own term.
+//! # Linearizable reads (6.4)
 //!
-//! A new server has to copy the whole log before it is of any use, so it first *learns*: it gets
-//! everything and counts nowhere. That it is to vote, and whom it replaces, stands in the
-//! configuration too; so any leader that sees it caught up promotes it. A server that lost its
-//! disk forgot what it promised and is another member from then on: it learns under its new
-//! incarnation, and one change takes out its old self as it lets the new one vote.
+//! A leader may serve a read from its own state only if it is still the leader, because a newer
+//! leader might have committed more entries. To confirm this, it records its commit index as the
+//! *read index* and sends a new sequence number with its append messages. It serves the read once a
+//! majority has acknowledged that number and the read index is applied. A follower requests a read
+//! index from the leader and then serves the read from its own state. Reads write nothing to the
+//! log and do not depend on clocks.
 //!
-//! A leader may remove itself. It counts among the old voters as long as they must agree, and
-//! nowhere afterwards, yet it goes on leading until a successor holds its log. Conversely a server
-//! that its newest configuration does not let vote may be the only one that holds that
-//! configuration; then it must be elected, so that the others get it. Like the leader that goes it
-//! counts itself nowhere and hands over.
+//! # Membership changes (chapter 4)
 //!
-//! # Transferring leadership (3.10)
+//! The set of voters is stored in a log entry called a *configuration*, which takes effect as soon
+//! as it is appended. Switching directly from one set of voters to another would be unsafe: while
+//! some servers use the old set and others use the new one, each group could form its own majority.
+//! Every change therefore uses *joint consensus*:
 //!
-//! A leader transfers leadership by refusing proposals until its successor holds all of its log and
-//! all of that is committed, and then telling it to campaign. Servers that hear from the old leader
-//! would refuse their votes, so the vote request says that the leader asked for it. It is an
-//! election like any other: if the successor does not make it, nothing has happened but a pause.
+//! 1. The leader appends a *joint* configuration, in which every decision needs a majority of the
+//!    old voters *and* a majority of the new voters.
+//! 2. Once the joint configuration is committed, the old voters can no longer decide alone. The
+//!    leader appends the new configuration, which needs only a majority of the new voters.
 //!
-//! # Forgetting the past (chapter 5)
+//! If the leader fails during a change, the next leader finds the joint configuration in its log
+//! and completes the change. If the joint configuration reached too few servers, it may be
+//! truncated instead, and the change has no effect. Only one change runs at a time, and a leader
+//! starts none until it has committed an entry of its own term.
 //!
-//! A log cannot grow for ever. From time to time a server writes down its state machine, a
-//! *snapshot*, and lets go of the log up to there. Each does so by itself, from a picture of the
-//! state that later commands do not change, and nobody waits for it. A follower that needs what the
-//! leader has let go of is offered the snapshot, fetches it beside the ordinary messages, makes it
-//! durable, and goes on with the log behind it.
+//! A new server must copy the whole log before it is useful, so it joins as a *learner*. A learner
+//! receives all entries but does not count toward any quorum. The configuration also records
+//! whether the learner will become a voter and which member it replaces, so any leader can promote
+//! it once it has caught up.
 //!
-//! # What must be durable, and when
+//! A server that loses its disk also loses its votes and acknowledged entries, so it returns as a
+//! different member with a new *incarnation*. It joins as a learner. A single change then removes
+//! the old incarnation and promotes the new one.
 //!
-//! A server may promise only what it will remember. Term and vote are written before a vote is
-//! sent, entries before they are acknowledged, and a candidate's own vote before it asks for
-//! others. Most real bugs of Raft systems are breaches of this, so here it cannot be broken from
-//! outside: the [`Node`](node::Node) hands out a write ([`Append`](node::Append)) and keeps
-//! everything that rests on it until it is told that the write is durable.
+//! A leader may remove itself. It counts as one of the old voters during joint consensus and toward
+//! no quorum afterwards, but it remains the leader until a successor has its whole log. Conversely,
+//! a server that is not a voter in its latest configuration may be the only server that has that
+//! configuration. It must then be elected so that it can replicate the configuration. Like a leader
+//! that removes itself, it does not count its own vote, and it then transfers leadership.
 //!
-//! A disk can also be slow, or hang. A leader whose write takes as long as an election timeout
-//! stops leading, and does not ask to lead again before a write is in time: else it could keep
-//! others from electing a leader with its heartbeats, and answer no client.
+//! # Leadership transfer (3.10)
 //!
-//! # When the disk forgets
+//! To transfer leadership, the leader rejects new proposals until the successor has its whole log
+//! and all of that log is committed. It then tells the successor to start an election. Leader
+//! stickiness would make the other servers deny their votes, so the vote request states that the
+//! leader requested the election. In every other respect this is a normal election. If the
+//! successor does not win, the only effect is a pause in writes.
 //!
-//! Disks lose what they were given: a bit flips, a sector cannot be read any more. A server that
-//! took its log to end there, or that simply copied a leader's, could deny an entry which it had
-//! acknowledged, and a majority would rest on it no longer. So it matters *what* is lost. The log
-//! keeps index, term and checksum of every entry apart from its bytes. If only bytes are lost, the
-//! server knows everything that it promised: it votes, and counts the lost entries as present when
-//! logs are compared, but acknowledges and applies only below the first of them, does not
-//! campaign, and asks the others, leader or not, for exactly those entries. If more is lost, it
-//! cannot know what it promised. It does not start, as if its disk had been wiped.
+//! # Snapshots and log compaction (chapter 5)
 //!
-//! When a majority has lost everything, nobody can say any more what it had acknowledged. Then a
-//! person may make another cluster out of what one server still has; see
-//! [`QuorumLossRecovery`](storage::QuorumLossRecovery). No server does that by itself.
+//! The log cannot grow without limit. Each server periodically writes its state machine to a
+//! *snapshot* and discards the log entries that the snapshot covers. Servers do this independently
+//! and in the background, from an immutable view of the state.
+//!
+//! If a follower needs entries that the leader has discarded, the leader offers it the snapshot.
+//! The follower fetches the snapshot separately from the normal messages, makes it durable, and
+//! continues with the entries after it.
+//!
+//! # Durability
+//!
+//! A server must make its state durable before it sends a message that depends on that state. It
+//! writes its term and vote before it grants a vote, and it writes entries before it acknowledges
+//! them. A candidate writes its own vote before it requests others. Most bugs in real Raft systems
+//! violate this rule, so the API enforces it: [`Node`](node::Node) returns a write
+//! ([`Append`](node::Append)) and holds back everything that depends on it until the caller reports
+//! that the write is durable.
+//!
+//! A disk can also be slow or hang. A leader steps down if a write takes as long as an election
+//! timeout, and it does not start another election until a write completes in time. Otherwise its
+//! heartbeats could prevent the election of a new leader while it serves no clients.
+//!
+//! # Disk corruption
+//!
+//! Disks can lose data, for example through a flipped bit or an unreadable sector. A server that
+//! truncated its log at the corrupt entry, or that simply copied the leader's log, could deny an
+//! entry that it had acknowledged. That entry might then no longer be on a majority. Recovery
+//! therefore depends on what is lost. The log stores the index, term and checksum of every entry
+//! separately from its payload.
+//!
+//! - **If only payloads are corrupt**, the server still knows which entries it acknowledged. It
+//!   votes, and it counts the damaged entries as present when it compares logs. It acknowledges and
+//!   applies entries only below the first damaged one, and it does not start elections. It requests
+//!   the damaged entries from the other servers, both the leader and the followers.
+//! - **If more is lost**, the server cannot know what it acknowledged or how it voted. It does not
+//!   start, and must be treated as if its disk had been wiped.
+//!
+//! If a majority of the servers loses all data, it is no longer possible to determine which writes
+//! were acknowledged. An operator can then create a new cluster from the data of one server; see
+//! [`QuorumLossRecovery`](storage::QuorumLossRecovery). This never happens automatically.
 //!
 //! # Guarantees
 //!
-//! - *Election safety*: at most one leader per term.
-//! - *Log matching*: two logs with the same position are identical up to it.
+//! - *Election safety*: each term has at most one leader.
+//! - *Log matching*: two logs that contain the same position are identical up to that position.
 //! - *Leader completeness*: a committed entry is in the log of every later leader.
-//! - *State machine safety*: no two servers apply different commands at one index.
-//! - *Durability*: what was acknowledged is on the disks of a majority.
-//! - *One outcome*: each proposal ends once, as committed, refused (it never entered the log) or
-//!   unknown; each read ends once, confirmed or not; so do changes of the members and transfers.
+//! - *State machine safety*: no two servers apply different commands at the same index.
+//! - *Durability*: an acknowledged write is on the disks of a majority.
+//! - *One outcome*: each proposal completes exactly once, as committed, refused (it never entered
+//!   the log) or unknown. Each read completes exactly once, as confirmed or not confirmed.
+//!   Membership changes and leadership transfers also complete exactly once.
 //!
-//! # Using it
+//! # Usage
 //!
-//! Implement [`StateMachine`] and [`Transport`], open a [`DataDir`](storage::DataDir), and give a
-//! [`Driver`] what comes. `examples/counter.rs` is a whole program: three servers, one of which
-//! dies.
+//! Implement [`StateMachine`] and [`Transport`], open a [`DataDir`](storage::DataDir), and pass
+//! incoming messages and requests to a [`Driver`]. `examples/counter.rs` is a complete program that
+//! runs three servers, one of which fails.
 //!
 //! # Reading order
 //!
-//! 1. [`node`]: the protocol. Pure: no clock, thread, file or socket.
-//! 2. [`storage`]: the data directory; who a server is, and its log.
-//! 3. [`bootstrap`]: how servers with empty directories become a cluster, or join one.
-//! 4. [`replica`]: node, log, snapshots and state machine in one; still without clock or thread.
-//! 5. [`driver`]: the replica in real time.
+//! 1. [`node`]: the protocol, as a pure state machine without clocks, threads, files or sockets.
+//! 2. [`storage`]: the data directory, which contains the server's identity and its log.
+//! 3. [`bootstrap`]: how servers with empty data directories create a cluster or join one.
+//! 4. [`replica`]: combines the node, log, snapshots and state machine, still without clocks or
+//!    threads.
+//! 5. [`driver`]: runs the replica in real time.
 //!
-//! # Deliberately not done
+//! # Non-goals
 //!
-//! - Reads by lease, without a quorum: they rest on clocks that agree.
-//! - Forwarding or repeating a proposal inside: whoever proposed decides what to do next, knowing
-//!   the outcome.
-//! - Changing the members one server at a time, without a joint phase (4.2): one mechanism for
-//!   every change is easier to trust than two.
-//! - Sending a snapshot to a server that another one could feed from its log: what a follower lacks
-//!   always comes from its leader, and only damaged entries come from anybody.
-//! - Several groups in one, or one split in two: a cluster has one log.
+//! - Lease-based reads without a quorum. They depend on synchronized clocks.
+//! - Forwarding or retrying proposals inside this crate. The caller receives the outcome and
+//!   decides what to do next.
+//! - Single-server membership changes without joint consensus (4.2). One mechanism for all changes
+//!   is easier to verify than two.
+//! - Catching up a follower from another follower's log instead of from the leader's snapshot.
+//!   Missing entries always come from the leader. Only damaged entries may come from any server.
+//! - Multiple Raft groups, or splitting a group. A cluster has one log.
 //!
-//! What of the dissertation is followed to the letter, what is not, and which test holds each rule,
-//! is in `docs/RAFT.md`.
+//! `docs/RAFT.md` lists where this crate follows the dissertation, where it differs, and which test
+//! covers each rule.
 
 pub mod bootstrap;
 mod compat;

@@ -1,52 +1,58 @@
-//! A segmented write-ahead log that tells damage from a torn end.
+//! A segmented write-ahead log (WAL) that distinguishes corruption from a torn write.
 //!
-//! # The story
+//! # Overview
 //!
-//! A program that promises to remember something writes it to a log, waits until the medium has
-//! it, and only then says so. [`Wal`] is such a log for numbered entries, each with a term, and
-//! for one small record of metadata of which only the newest counts. Appends are
-//! [staged](Wal::stage), merge into one batch, and are [committed](Wal::commit) with one write and
-//! one fdatasync, however many they are.
+//! A program that must not lose a write appends it to a log, waits until it is on disk, and only
+//! then acknowledges it. [`Wal`] is such a log. It stores numbered entries, each with a term, and
+//! one small metadata record, of which only the latest version is in effect.
 //!
-//! # What it promises
+//! The log uses group commit. Appends are [staged](Wal::stage) and merged into one batch. A
+//! [commit](Wal::commit) makes the batch durable with one write and one `fdatasync`, regardless of
+//! how many appends it contains.
 //!
-//! - **Committed is durable.** When `commit` has returned a ticket, everything staged up to it
-//!   survives a power cut. A batch is recovered whole or not at all.
-//! - **Damage is not an end.** A log that ends early because the power went is opened and goes on.
-//!   A log that ends early although something later proves that more was durable is refused, or
-//!   opened with a list of what is missing.
-//! - **A failed write is final.** After a failed write or sync the log takes nothing more; nothing
-//!   is retried, because a retried fsync succeeds without having written anything.
-//! - **Space is known beforehand.** Segments are filled with zeros before they are used. What
-//!   cannot be taken is refused before a byte is written.
+//! # Guarantees
 //!
-//! # What it leaves to others
+//! - **Committed writes are durable.** Once `commit` returns a ticket, everything staged up to that
+//!   ticket survives a power failure. A batch is recovered completely or not at all.
+//! - **Corruption is not mistaken for the end of the log.** If a power failure interrupted the last
+//!   write, the log opens and accepts new writes. If later data proves that the missing part was
+//!   durable, the log either fails to open or opens with a list of what is missing.
+//! - **A failed write is fatal.** After a failed write or sync, the log is poisoned and accepts no
+//!   more writes. Nothing is retried, because a retried `fsync` can succeed without writing
+//!   anything.
+//! - **Disk space is allocated in advance.** Segments are filled with zeros before use. An append
+//!   that does not fit is rejected before any of it is written.
 //!
-//! It does not know what the entries mean, has no network, no clock, no executor, and starts no
-//! thread but for [`Committer`], whose purpose that is. It does not recycle segments, compress, or
-//! encrypt. A lost *last* batch cannot be told from a torn one; no local format can.
-//! [`Wal::close`] makes a mark that spares an orderly stop this doubt.
+//! # Limitations
 //!
-//! # Where to read
+//! - The log does not interpret entries, and it uses no network, clock or async executor. Only
+//!   [`Committer`] starts threads.
+//! - It does not recycle segments, and it does not compress or encrypt data.
+//! - Corruption of the *last* batch cannot be distinguished from a torn write. No local file format
+//!   can do that. [`Wal::close`] writes a marker that removes this ambiguity after a clean
+//!   shutdown.
 //!
-//! [`entry`](Entry) and [`options`](Options) say what goes in. `segment`, `record` and `batch` are
-//! the format, which docs/WAL_FORMAT.md draws byte by byte. `segment_state` is what the records of
-//! a segment amount to, and `terms` which terms they have. `staged`, `append`, `active` and
-//! `commit` write them, `capacity` says how much fits, `preallocate` creates the segments that they
-//! go to, and [`Committer`] writes for many threads. `reader` reads entries back from where `index`
-//! says that they are, and `file_cache` keeps few files open for that.
+//! # Reading order
 //!
-//! Opening goes from `inventory` (which files there are) over `scan` (how far one segment is
-//! intact) and `search` (what stands behind that) to `open`: its `read_segments` says which
-//! segments make up the log, its `classify` what is damage and what a torn tail. They read through
-//! `checked_reader`, which notices a disk that gives two answers.
-//!
-//! `repair` and `scrub` deal with damage while the log runs. [`Inspector`] looks at a log that
-//! nobody uses, puts it in order, and backs it up. `salvage` makes one open again that does not: it
-//! tries on an `overlay` what to `truncate`, and then replaces whole files in one `exchange`.
-//!
-//! All of it stands on [`disk`], which tests replace with `sim_disk`, and tools that must not touch
-//! anything with [`ReadOnlyDisk`], which reads sealed segments through a `mapped_file`.
+//! 1. **Input.** [`entry`](Entry) and [`options`](Options) define what the caller passes in.
+//! 2. **File format.** `segment`, `record` and `batch` implement the format, which
+//!    `docs/WAL_FORMAT.md` specifies byte by byte. `segment_state` is the state that results from
+//!    the records of a segment, and `terms` tracks their terms.
+//! 3. **Write path.** `staged`, `append`, `active` and `commit` write records. `capacity`
+//!    calculates how much fits, and `preallocate` creates new segments. [`Committer`] commits on
+//!    behalf of multiple threads.
+//! 4. **Read path.** `index` locates entries, `reader` reads them, and `file_cache` limits the
+//!    number of open files.
+//! 5. **Crash recovery.** `inventory` lists the files, `scan` finds the intact prefix of a segment,
+//!    and `search` looks for valid data after that prefix. In `open`, `read_segments` determines
+//!    which segments form the log, and `classify` distinguishes corruption from a torn tail. These
+//!    modules read through `checked_reader`, which detects inconsistent reads from the disk.
+//! 6. **Repair.** `repair` and `scrub` handle corruption while the log is open. [`Inspector`]
+//!    inspects, repairs and backs up a log that is not in use. `salvage` makes a corrupt log usable
+//!    again: it tests on an `overlay` what to `truncate`, and then replaces whole files in one
+//!    `exchange`.
+//! 7. **Disk access.** All I/O goes through [`disk`]. Tests use `sim_disk`. Tools that must not
+//!    modify the log use [`ReadOnlyDisk`], which reads sealed segments through a `mapped_file`.
 
 mod active;
 mod append;
