@@ -175,7 +175,7 @@ pub(crate) enum Command {
     /// Discard the history before a revision
     #[command(visible_alias = "compaction")]
     Compact(CompactArgs),
-    /// Manage leases, which delete their keys unless they are kept alive
+    /// Manage leases, which make keys expire unless they are kept alive
     Lease(LeaseArgs),
     /// Acquire a distributed lock and run a command while holding it
     Lock(LockArgs),
