@@ -92,10 +92,34 @@ fn dependencies_point_down_only() {
 }
 
 #[test]
-fn no_file_of_the_server_imports_one_that_needs_it() {
-    let violations = tidy::import_circles(&rust(), "crates/kvstore/src/server/");
+fn no_file_imports_one_that_needs_it() {
+    let files = rust();
+    let cycles = |folder| tidy::import_circles(&files, &format!("crates/kvstore/src/{folder}/"));
+    let violations: Vec<Violation> =
+        ["server", "client", "api"].into_iter().flat_map(cycles).collect();
     let report: Vec<String> = violations.iter().map(ToString::to_string).collect();
     assert!(report.is_empty(), "{} violations:\n{}", report.len(), report.join("\n"));
+}
+
+/// The check for cycles does not follow the re-exports of a folder's `mod.rs`. An import through
+/// them could hide a cycle, or make the transport depend on the facade that is exported there.
+#[test]
+fn the_client_imports_its_own_items_from_the_files_that_define_them() {
+    check(&rust(), |file| {
+        let Some(path) = file.path().strip_prefix("crates/kvstore/src/") else { return Vec::new() };
+        let parts: Vec<&str> = path.trim_end_matches("/mod.rs").split('/').collect();
+        let (folder, depth) = (parts[0], parts.len() - 1);
+        if !["client", "api"].contains(&folder) || depth == 0 || parts[1] == "tests" {
+            return Vec::new();
+        }
+        let roots = ["super::".repeat(depth), format!("crate::{folder}::"), "crate::".to_owned()];
+        file.check_product(|line| {
+            let imported = line.strip_prefix("use ")?;
+            let rest = roots.iter().find_map(|root| imported.strip_prefix(root))?;
+            let is_item = rest.starts_with(|first: char| !first.is_ascii_lowercase());
+            is_item.then(|| "imports through a re-export; name the defining module".to_owned())
+        })
+    });
 }
 
 #[test]

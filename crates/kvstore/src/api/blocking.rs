@@ -15,7 +15,7 @@
 //!
 //! Connections are served by one thread that all clients of the process share.
 
-use crate::Error;
+use super::error::Error;
 use std::sync::{Mutex, PoisonError};
 use std::{future, io, thread};
 use tokio::runtime::{Builder, Handle};

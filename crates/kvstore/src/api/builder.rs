@@ -1,7 +1,8 @@
 //! How a client is set up.
 
-use super::{Client, Error};
-use crate::client::{self, ClientOptions, Endpoint, Redirect, RetryLimit};
+use super::client::Client;
+use super::error::Error;
+use crate::client::{Endpoint, Redirect, RetryLimit, Settings, Transport};
 use crate::config::{Config, ConfigError, Source, parse_address, parse_duration};
 use std::ffi::OsString;
 use std::time::Duration;
@@ -10,6 +11,34 @@ use std::time::Duration;
 const ENDPOINTS_VARIABLE: &str = "KVCTL_ENDPOINTS";
 /// The variable that says how long a call may take.
 const TIMEOUT_VARIABLE: &str = "KVCTL_TIMEOUT";
+
+/// Connecting.
+impl Client {
+    /// A client of the cluster to which these servers belong: `host:port`, several with commas
+    /// between them. One that can be reached is enough, since it names the others. Nothing is
+    /// connected before the first call.
+    ///
+    /// # Errors
+    /// An address is not `host:port`.
+    pub fn connect(endpoints: impl AsRef<str>) -> Result<Client, Error> {
+        Client::builder().endpoints([endpoints.as_ref()]).build()
+    }
+
+    /// A client that finds its cluster as `kvctl` does: by `KVCTL_ENDPOINTS`, else by the
+    /// configuration file that `KVCTL_CONFIG` names, else by `./kv.toml`, else at
+    /// `127.0.0.1:10000`. `KVCTL_TIMEOUT` says how long a call may take.
+    ///
+    /// # Errors
+    /// A variable or the file is wrong.
+    pub fn from_env() -> Result<Client, Error> {
+        ClientBuilder::from_env()?.build()
+    }
+
+    /// A client with options.
+    pub fn builder() -> ClientBuilder {
+        ClientBuilder::default()
+    }
+}
 
 /// The options of a [`Client`], each with a default.
 ///
@@ -23,17 +52,10 @@ const TIMEOUT_VARIABLE: &str = "KVCTL_TIMEOUT";
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct ClientBuilder {
-    options: ClientOptions,
-    retry_limit: RetryLimit,
-}
-
-impl Default for ClientBuilder {
-    fn default() -> ClientBuilder {
-        ClientBuilder { options: ClientOptions::default(), retry_limit: RetryLimit::Unlimited }
-    }
+    options: Settings,
 }
 
 impl ClientBuilder {
@@ -73,7 +95,7 @@ impl ClientBuilder {
 
     /// The servers of a configuration, and the name of their cluster.
     pub fn from_config(config: &Config) -> ClientBuilder {
-        ClientBuilder { options: ClientOptions::from(config), ..ClientBuilder::default() }
+        ClientBuilder { options: Settings::from(config) }
     }
 
     /// Servers to begin with, each as `host:port`, or several in one text with commas between them.
@@ -106,7 +128,7 @@ impl ClientBuilder {
     /// Calls fail after one attempt to connect to each server, instead of trying again until their
     /// time is over. Where servers answer, and none of them leads, calls still take all their time.
     pub fn fail_fast(mut self) -> Self {
-        self.retry_limit = RetryLimit::OneAttempt;
+        self.options.retry_limit = RetryLimit::OneAttempt;
         self
     }
 
@@ -121,12 +143,11 @@ impl ClientBuilder {
     /// # Errors
     /// An address is not `host:port`, there is none at all, or the timeout is zero.
     pub fn build(self) -> Result<Client, Error> {
-        let ClientBuilder { mut options, retry_limit } = self;
+        let ClientBuilder { mut options } = self;
         for endpoint in &mut options.endpoints {
             endpoint.address = address("the address", &endpoint.address)?;
         }
-        let inner = client::Client::with_retry_limit(options, retry_limit)?;
-        Ok(Client { inner, fences: Vec::new() })
+        Ok(Client { transport: Transport::new(options)?, fences: Vec::new() })
     }
 }
 
@@ -139,11 +160,5 @@ fn address(origin: &str, text: &str) -> Result<String, Error> {
 impl From<ConfigError> for Error {
     fn from(error: ConfigError) -> Error {
         Error::usage(error.to_string())
-    }
-}
-
-impl From<String> for Endpoint {
-    fn from(address: String) -> Endpoint {
-        Endpoint { id: None, address }
     }
 }

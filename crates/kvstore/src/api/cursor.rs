@@ -1,6 +1,6 @@
 //! Where the next page of a list begins, as a value that can leave the program.
 
-use super::Error;
+use super::error::Error;
 use crate::client::Scan;
 use crate::wire::Message;
 use crate::wire::query::{PinnedRevision, ScanAt};

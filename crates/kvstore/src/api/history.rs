@@ -1,12 +1,29 @@
 //! Calls that read the history, and the one that discards it.
 
-use super::{Client, Error, KeyValue, Pending};
-use crate::client::{self, WriteOptions};
+use super::client::{Client, Pending};
+use super::error::Error;
+use super::read::KeyValue;
+use super::results::store_answer;
+use crate::client::{Transport, WriteOptions};
 use crate::store::command::CommandLimits;
 use crate::store::{Action, HistoryPage, HistoryPosition, KeyVersion, Keys, Revision};
+use crate::wire::Consistency;
 use crate::wire::query::{QuerySubject, StoreAnswer};
-use crate::wire::{Consistency, Response};
 use std::time::{Duration, SystemTime};
+
+/// History.
+impl Client {
+    /// Reads the changes of a key, or of [many](Keys), as far back as the cluster keeps them.
+    pub fn history(&self, keys: impl Into<Keys>) -> History {
+        History::new(self, keys.into())
+    }
+
+    /// Discards the history below a revision. A cluster does that by itself, by age and size. A
+    /// revision that is compacted already is no error.
+    pub fn compact(&self, revision: Revision) -> Compact {
+        Compact::new(self, revision)
+    }
+}
 
 /// One change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +63,7 @@ impl Change {
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct History {
-    client: client::Client,
+    client: Transport,
     keys: Keys,
     from: Option<Revision>,
     limit: u64,
@@ -55,8 +72,8 @@ pub struct History {
 }
 
 impl History {
-    pub(super) fn new(client: &Client, keys: Keys) -> History {
-        let (client, consistency) = (client.inner.clone(), Consistency::Linearizable);
+    fn new(client: &Client, keys: Keys) -> History {
+        let (client, consistency) = (client.transport.clone(), Consistency::Linearizable);
         History { client, keys, from: None, limit: u64::MAX, consistency, timeout: None }
     }
 
@@ -169,14 +186,14 @@ impl HistoryStream {
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Compact {
-    client: client::Client,
+    client: Transport,
     revision: Revision,
     options: WriteOptions,
 }
 
 impl Compact {
-    pub(super) fn new(client: &Client, revision: Revision) -> Compact {
-        Compact { client: client.inner.clone(), revision, options: WriteOptions::default() }
+    fn new(client: &Client, revision: Revision) -> Compact {
+        Compact { client: client.transport.clone(), revision, options: WriteOptions::default() }
     }
 
     /// How long this call may take.
@@ -198,14 +215,5 @@ impl IntoFuture for Compact {
                 _ => Err(Error::wrong_answer_to_write()),
             }
         })
-    }
-}
-
-/// What the store has answered, unless it has rejected the request.
-pub(super) fn store_answer(response: Response) -> Result<StoreAnswer, Error> {
-    let Response::Store(answer) = response else { return Err(Error::wrong_answer()) };
-    match *answer {
-        StoreAnswer::Rejected(rejection) => Err(rejection.into()),
-        answer => Ok(answer),
     }
 }

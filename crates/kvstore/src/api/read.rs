@@ -1,8 +1,11 @@
 //! Calls that read.
 
-use super::history::store_answer;
-use super::{Client, Cursor, Error, IntoBytes, IntoRange, Pending};
-use crate::client::{self, Rest, Scan, ScanStream, ScannedKeys};
+use super::bytes::{IntoBytes, IntoRange};
+use super::client::{Client, Pending};
+use super::cursor::Cursor;
+use super::error::Error;
+use super::results::store_answer;
+use crate::client::{KeyStream, Scan, ScannedKeys, Transport, found_by_get};
 use crate::store::{KeyState, KeyVersion, LeaseId, Revision};
 use crate::wire::Consistency;
 use crate::wire::query::{PinnedRevision, QuerySubject};
@@ -11,6 +14,36 @@ use crate::wire::response;
 use bytes::Bytes;
 use std::str::Utf8Error;
 use std::time::Duration;
+
+/// Reads.
+impl Client {
+    /// Reads a key. Everything that was acknowledged to any client before is visible.
+    pub fn get(&self, key: impl IntoBytes) -> Get {
+        Get::new(self, key.into_bytes())
+    }
+
+    /// Reads the keys that begin with a prefix, with their values, in ascending order: all of them,
+    /// unless a [limit](List::limit) is given. An empty prefix stands for all keys.
+    pub fn list(&self, prefix: impl IntoBytes) -> List {
+        List::prefix(self, prefix.into_bytes())
+    }
+
+    /// Reads the keys of a range, such as `"a".."f"` or `"a"..`, with their values, in ascending
+    /// order.
+    pub fn list_range(&self, keys: impl IntoRange) -> List {
+        List::range(self, keys)
+    }
+
+    /// Reads the next page of a list, at the revision of its first one.
+    pub fn list_from(&self, cursor: &Cursor) -> List {
+        List::from_cursor(self, cursor)
+    }
+
+    /// Counts the keys that begin with a prefix.
+    pub fn count(&self, prefix: impl IntoBytes) -> Count {
+        self.list(prefix).count()
+    }
+}
 
 /// A key with its value, as it was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +101,7 @@ impl From<response::Entry> for KeyValue {
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Get {
-    client: client::Client,
+    client: Transport,
     key: Bytes,
     at: Option<Revision>,
     consistency: Consistency,
@@ -76,9 +109,9 @@ pub struct Get {
 }
 
 impl Get {
-    pub(super) fn new(client: &Client, key: Bytes) -> Get {
+    fn new(client: &Client, key: Bytes) -> Get {
         let consistency = Consistency::Linearizable;
-        Get { client: client.inner.clone(), key, at: None, consistency, timeout: None }
+        Get { client: client.transport.clone(), key, at: None, consistency, timeout: None }
     }
 
     /// Reads the key as it was at this revision. If the history does not reach back so far, the
@@ -115,7 +148,7 @@ impl Get {
                 Box::pin(client.query(subject, consistency, timeout)).await?
             }
         };
-        let (read, lease) = match client::found_by_get(answer) {
+        let (read, lease) = match found_by_get(answer) {
             Ok(found) => found,
             Err(other) => return store_answer(*other).and(Err(Error::wrong_answer())),
         };
@@ -153,7 +186,7 @@ impl IntoFuture for Get {
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct List {
-    client: client::Client,
+    client: Transport,
     scan: Scan,
     at: Option<PinnedRevision>,
     timeout: Option<Duration>,
@@ -184,7 +217,7 @@ impl Page {
     /// What a list has found from `start` on.
     fn new(found: ScannedKeys, start: Cursor) -> Page {
         let entries: Vec<_> = found.entries.into_iter().map(KeyValue::from).collect();
-        let has_more = found.rest == Rest::Some;
+        let has_more = found.has_more;
         let cursor = has_more.then(|| start.after(entries.last().map(|last| &last.key)));
         Page { entries, revision: found.revision, has_more, cursor }
     }
@@ -200,18 +233,23 @@ impl IntoIterator for Page {
 }
 
 impl List {
-    pub(super) fn prefix(client: &Client, prefix: Bytes) -> List {
-        List { client: client.inner.clone(), scan: Scan::prefix(prefix), at: None, timeout: None }
+    fn prefix(client: &Client, prefix: Bytes) -> List {
+        List {
+            client: client.transport.clone(),
+            scan: Scan::prefix(prefix),
+            at: None,
+            timeout: None,
+        }
     }
 
-    pub(super) fn range(client: &Client, range: impl IntoRange) -> List {
+    fn range(client: &Client, range: impl IntoRange) -> List {
         let (from, to) = range.into_range();
         let scan = Scan::of(Selection::Range { from, to });
-        List { client: client.inner.clone(), scan, at: None, timeout: None }
+        List { client: client.transport.clone(), scan, at: None, timeout: None }
     }
 
-    pub(super) fn from_cursor(client: &Client, Cursor { scan, at }: &Cursor) -> List {
-        List { client: client.inner.clone(), scan: scan.clone(), at: Some(*at), timeout: None }
+    fn from_cursor(client: &Client, Cursor { scan, at }: &Cursor) -> List {
+        List { client: client.transport.clone(), scan: scan.clone(), at: Some(*at), timeout: None }
     }
 
     /// At most so many keys.
@@ -290,7 +328,7 @@ impl IntoFuture for List {
 /// Keys as they arrive: [`List::stream`].
 #[derive(Debug)]
 pub struct ListStream {
-    inner: ScanStream,
+    inner: KeyStream,
     /// The keys that have not been taken yet.
     rest: Cursor,
 }
@@ -301,7 +339,7 @@ impl ListStream {
     /// # Errors
     /// The rest will not come. What came is right, but not all.
     pub async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
-        let Some(entry) = self.inner.next_with_lease().await? else { return Ok(None) };
+        let Some(entry) = self.inner.next().await? else { return Ok(None) };
         self.rest.scan.after = Some(entry.key.clone());
         Ok(Some(entry.into()))
     }
@@ -317,7 +355,7 @@ impl ListStream {
     /// # Errors
     /// They will not all come.
     pub async fn collect(self) -> Result<Page, Error> {
-        Ok(Page::new(self.inner.collect_with_leases().await?, self.rest))
+        Ok(Page::new(self.inner.collect().await?, self.rest))
     }
 
     /// Whether there are more keys than the limit allowed. Known behind the last key.

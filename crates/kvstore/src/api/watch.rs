@@ -1,7 +1,10 @@
 //! The call that follows the changes of keys.
 
-use super::history::store_answer;
-use super::{Change, ChangeKind, Client, Error, ErrorKind, KeyValue, Pending};
+use super::client::{Client, Pending};
+use super::error::{Error, ErrorKind};
+use super::history::{Change, ChangeKind};
+use super::read::KeyValue;
+use super::results::store_answer;
 use crate::store::command::CommandLimits;
 use crate::store::watch::{WatchBuffer, WatchFilter, WatchPage};
 use crate::store::{HistoryPosition, KeyVersion, Keys, Revision};
@@ -16,6 +19,14 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// While events come, a server must show so often that it is up to date.
 const CONFIRM_EVERY: Duration = Duration::from_secs(2);
+
+/// Watches.
+impl Client {
+    /// Follows the changes of a key, or of [many](Keys), from now on.
+    pub fn watch(&self, keys: impl Into<Keys>) -> Watch {
+        Watch::new(self, keys.into())
+    }
+}
 
 /// Begins to watch keys: [`Client::watch`]. Once it is awaited, no later change is missed.
 ///
@@ -52,7 +63,7 @@ pub struct Events {
 }
 
 impl Watch {
-    pub(super) fn new(client: &Client, keys: Keys) -> Watch {
+    fn new(client: &Client, keys: Keys) -> Watch {
         let filter = WatchFilter { keys, puts: true, deletes: true, previous: false };
         let (client, since, timeout) = (client.clone(), None, None);
         Watch { client, filter, since, initial: false, progress: false, outages: false, timeout }
@@ -115,7 +126,7 @@ impl Watch {
             return Err(Error::usage("a watch cannot have both initial keys and a start revision"));
         }
         let now = self.page(None, Consistency::Linearizable, self.timeout).await?.next.revision;
-        self.client.inner.discover_members().await;
+        self.client.transport.discover_members().await;
         let initial = if self.initial { Some(self.present_keys().await?) } else { None };
         let after_initial = initial.as_ref().map(|it| Revision(it.revision.0.saturating_add(1)));
         let buffer = WatchBuffer::new(after_initial.or(self.since).unwrap_or(now));
@@ -141,7 +152,7 @@ impl Watch {
         consistency: Consistency,
         timeout: Option<Duration>,
     ) -> Pending<WatchPage> {
-        let (client, filter) = (self.client.inner.clone(), self.filter.clone());
+        let (client, filter) = (self.client.transport.clone(), self.filter.clone());
         Box::pin(async move {
             match store_answer(client.watch(filter, from, consistency, timeout).await?)? {
                 StoreAnswer::Events(page) => Ok(page),

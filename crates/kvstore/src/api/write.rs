@@ -1,6 +1,10 @@
 //! Calls that write. One with a lease or a fence is sent as a transaction.
 
-use super::{Client, Compare, Error, ErrorKind, IntoBytes, Op, OpResult, Pending, SetOp};
+use super::bytes::IntoBytes;
+use super::client::{Client, Pending};
+use super::error::{Error, ErrorKind};
+use super::results::{Deleted, Written};
+use super::txn::{Compare, Op, OpResult, SetOp, Txn};
 use crate::client::{RequestId, WriteOptions};
 use crate::store::txn::Relation;
 use crate::store::{
@@ -8,6 +12,25 @@ use crate::store::{
 };
 use bytes::Bytes;
 use std::time::Duration;
+
+/// Writes.
+impl Client {
+    /// Gives a key a value. A key has 1 byte to 4 KiB, a value at most 1 MiB, unless the servers'
+    /// configuration allows less.
+    pub fn set(&self, key: impl IntoBytes, value: impl IntoBytes) -> Set {
+        Set::new(self, key.into_bytes(), value.into_bytes())
+    }
+
+    /// Deletes a key. An absent one is no error; [`Deleted::keys`] is then 0.
+    pub fn delete(&self, key: impl IntoBytes) -> Delete {
+        Delete::new(self, key.into_bytes())
+    }
+
+    /// Deletes all keys that begin with a prefix. An empty prefix stands for all keys.
+    pub fn delete_prefix(&self, prefix: impl IntoBytes) -> DeletePrefix {
+        DeletePrefix::new(self, prefix.into_bytes())
+    }
+}
 
 /// What must hold of a key for a write to it.
 #[derive(Clone, Debug, Default)]
@@ -56,22 +79,8 @@ pub struct Set {
     options: WriteOptions,
 }
 
-/// What a [`Set`] did.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Written {
-    /// The revision of this write, which is now the `mod_revision` of the key.
-    pub revision: Revision,
-    /// The revision at which the key came into being, since it was last absent.
-    pub create_revision: Revision,
-    /// How many writes the key has seen since then; 1 for a new key.
-    pub version: u64,
-    /// The lease with which the key expires.
-    pub lease: Option<LeaseId>,
-}
-
 impl Set {
-    pub(super) fn new(client: &Client, key: Bytes, value: Bytes) -> Set {
+    fn new(client: &Client, key: Bytes, value: Bytes) -> Set {
         let (client, options) = (client.clone(), WriteOptions::default());
         Set { client, set: Op::set(key, value), condition: WriteCondition::None, options }
     }
@@ -138,7 +147,7 @@ impl Set {
             };
         }
         let operation = Operation::Set { key: &set.key, value: &set.value, condition };
-        let reply = client.inner.write(operation, options).await?;
+        let reply = client.transport.write(operation, options).await?;
         match reply.outcome {
             Outcome::Set(KeyState { create_revision, version, .. }) => {
                 Ok(Written { revision: reply.revision, create_revision, version, lease: None })
@@ -167,18 +176,8 @@ pub struct Delete {
     options: WriteOptions,
 }
 
-/// What a [`Delete`] or a [`DeletePrefix`] did.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Deleted {
-    /// How many keys are gone; 0 if there was nothing to delete.
-    pub keys: u64,
-    /// The revision of the whole store after this.
-    pub revision: Revision,
-}
-
 impl Delete {
-    pub(super) fn new(client: &Client, key: Bytes) -> Delete {
+    fn new(client: &Client, key: Bytes) -> Delete {
         let (client, options) = (client.clone(), WriteOptions::default());
         Delete { client, key, condition: WriteCondition::None, options }
     }
@@ -222,7 +221,7 @@ impl IntoFuture for Delete {
                 );
             }
             let operation = Operation::Delete { key: &key, condition };
-            deleted(client.inner.write(operation, options).await?)
+            deleted(client.transport.write(operation, options).await?)
         })
     }
 }
@@ -237,7 +236,7 @@ pub struct DeletePrefix {
 }
 
 impl DeletePrefix {
-    pub(super) fn new(client: &Client, prefix: Bytes) -> DeletePrefix {
+    fn new(client: &Client, prefix: Bytes) -> DeletePrefix {
         DeletePrefix { client: client.clone(), prefix, options: WriteOptions::default() }
     }
 
@@ -268,7 +267,7 @@ impl IntoFuture for DeletePrefix {
                 );
             }
             let operation = Operation::DeletePrefix { prefix: &prefix };
-            deleted(client.inner.write(operation, options).await?)
+            deleted(client.transport.write(operation, options).await?)
         })
     }
 }
@@ -284,7 +283,7 @@ fn as_txn(
 ) -> Pending<OpResult> {
     let mut txn = client.txn().then(write);
     txn.options = options;
-    let with_else = |txn: super::Txn| txn.otherwise(Op::get(key).keys_only());
+    let with_else = |txn: Txn| txn.otherwise(Op::get(key).keys_only());
     let txn = match condition {
         Condition::None => txn,
         Condition::Absent => with_else(txn).when(Compare::absent(key)),

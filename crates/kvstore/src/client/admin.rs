@@ -1,20 +1,93 @@
-//! What operators do to a cluster: they change who belongs to it, and who leads.
+//! Administrative calls: status, logs, membership changes and leadership transfers.
 
 use super::call::{Call, CallKind};
-use super::error::ClientError;
-use super::{Client, diagnose};
+use super::diagnose;
+use super::endpoint::Endpoint;
+use super::error::{ClientError, ServerCondition};
+use super::server_pool::{RetryLimit, ServerChoice};
+use super::status::{ClusterStatus, ServerStatus};
+use super::transport::Transport;
+use crate::store::FeatureLevel;
 use crate::wire::Response;
 use crate::wire::admin::{Change, Changed, MemberChange, Transfer, Transferred};
-use crate::wire::request::Request;
+use crate::wire::query::{FeatureReport, Features, StoreAnswer};
+use crate::wire::request::{Log, Request};
+use crate::wire::response::{LogEntries, StatusReport};
 
-impl Client {
+impl Transport {
+    /// Asks all known servers about themselves at the same time, and those that these know of.
+    /// Needs no leader.
+    pub(crate) async fn cluster_status(&self) -> ClusterStatus {
+        let patience = diagnose::STATUS_TIMEOUT.min(self.inner.options.timeout);
+        let found = diagnose::status_of_all(&self.inner.pool, patience).await.into_iter();
+        let mut servers: Vec<ServerStatus> = found
+            .map(|(endpoint, report)| ServerStatus { endpoint, report: report.map(Box::new) })
+            .collect();
+        servers.sort_by(|left, right| left.endpoint.id.cmp(&right.endpoint.id));
+        ClusterStatus { servers }
+    }
+
+    /// What the servers said about why none of them leads, a line for each reason, when they were
+    /// asked for the latest [`ClientError::NoLeader`]. There may be nothing beyond what that says.
+    pub(crate) fn why_no_leader(&self) -> Vec<String> {
+        self.inner.diagnoses.latest().map(|found| found.reasons).unwrap_or_default()
+    }
+
+    /// Asks one server about itself, with or without a leader.
+    pub(crate) async fn status(
+        &self,
+        endpoint: &Endpoint,
+    ) -> Result<StatusReport, ServerCondition> {
+        let index = self.inner.find(endpoint)?;
+        let patience = diagnose::STATUS_TIMEOUT.min(self.inner.options.timeout);
+        diagnose::status(&self.inner.pool, index, patience).await
+    }
+
+    /// Reads at most `limit` entries of one server's log from the index `from` on, in words.
+    pub(crate) async fn log(
+        &self,
+        endpoint: &Endpoint,
+        from: u64,
+        limit: u32,
+    ) -> Result<LogEntries, ServerCondition> {
+        let index = self.inner.find(endpoint)?;
+        let request = Request::Log(Log { timeout_ms: 0, from, limit });
+        match diagnose::ask(&self.inner.pool, index, request, self.inner.options.timeout).await? {
+            Response::LogEntries(entries) => Ok(entries),
+            other => Err(diagnose::unexpected(other)),
+        }
+    }
+
+    /// Asks one server about feature levels and its history.
+    pub(crate) async fn features(
+        &self,
+        server: &Endpoint,
+    ) -> Result<FeatureReport, ServerCondition> {
+        let index = self.inner.find(server)?;
+        let patience = diagnose::STATUS_TIMEOUT.min(self.inner.options.timeout);
+        let reach = self.inner.pool.reach(ServerChoice::Only(index), None, RetryLimit::OneAttempt);
+        if let Ok(Ok(pooled)) = tokio::time::timeout(patience, reach).await
+            && pooled.connection.welcome.level == FeatureLevel::BASE
+        {
+            return Ok(FeatureReport::default());
+        }
+        let request = Request::Features(Features { timeout_ms: 0 });
+        match diagnose::ask(&self.inner.pool, index, request, patience).await? {
+            Response::Store(answer) if let StoreAnswer::Features(report) = *answer => Ok(report),
+            other => Err(diagnose::unexpected(other)),
+        }
+    }
+
     /// Changes who belongs to the cluster. While another change is under way, or a server that is
     /// to be taken in is not there yet, this waits. It returns once the change is committed; a new
     /// server that is meant to vote does so later, when it has caught up.
     ///
     /// # Errors
     /// [`ClientError::InDoubt`] if the leader did not answer: the members tell what became of it.
-    pub async fn change_members(&self, change: MemberChange) -> Result<Changed, ClientError> {
+    pub(crate) async fn change_members(
+        &self,
+        change: MemberChange,
+    ) -> Result<Changed, ClientError> {
         let request = Request::Change(Change { timeout_ms: 0, change });
         match self.administer(request).await? {
             Response::Changed(changed) => Ok(changed),
@@ -27,7 +100,10 @@ impl Client {
     ///
     /// # Errors
     /// It was refused, the new leader did not take over in time, or no server answered.
-    pub async fn transfer_leadership(&self, to: Option<&str>) -> Result<Transferred, ClientError> {
+    pub(crate) async fn transfer_leadership(
+        &self,
+        to: Option<&str>,
+    ) -> Result<Transferred, ClientError> {
         let to = to.map(str::to_owned);
         let request = Request::Transfer(Transfer { timeout_ms: 0, to });
         match self.administer(request).await? {

@@ -2,7 +2,6 @@
 //! callers leave in one write and their answers come back in one read: a caller pays for a place
 //! in a buffer and for being woken, not for a task or a system call of its own.
 
-use super::connection_task::ConnectionTask;
 use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::VersionRange;
 use crate::wire::{Answer, ClusterClaim, FrameError, Hello, Refused, RefusedReason, Role, Welcome};
@@ -227,16 +226,8 @@ impl RequestQueue {
 }
 
 impl Connection {
-    /// Takes a connection into use: from here on a task of its own moves its bytes.
-    pub(super) fn start(link: Handshaken) -> Arc<Connection> {
-        let Handshaken { stream, welcome, input } = link;
-        let connection = Arc::new(Connection {
-            welcome,
-            queue: Mutex::new(RequestQueue::default()),
-            space_freed: Notify::new(),
-        });
-        tokio::spawn(ConnectionTask::new(Arc::clone(&connection), stream, input));
-        connection
+    pub(super) fn new(welcome: Welcome) -> Connection {
+        Connection { welcome, queue: Mutex::default(), space_freed: Notify::new() }
     }
 
     pub(super) fn queue(&self) -> MutexGuard<'_, RequestQueue> {

@@ -2,7 +2,7 @@
 //! read what has come, wake those who waited, and by the time it runs again all their new requests
 //! stand in one buffer.
 
-use super::connection::{ANSWER_BYTES_MAX, Connection};
+use super::connection::{ANSWER_BYTES_MAX, Connection, Handshaken};
 use crate::wire::frame::{self, Frame};
 use crate::wire::request;
 use bytes::{Buf, BytesMut};
@@ -22,13 +22,20 @@ const MISSED_KEEPALIVES_MAX: u32 = 3;
 /// The id of the requests that ask for a sign of life. No call waits for their answers.
 const KEEPALIVE_ID: u64 = 0;
 
+/// Spawns the task that performs the I/O of a new connection.
+pub(super) fn start(Handshaken { stream, welcome, input }: Handshaken) -> Arc<Connection> {
+    let connection = Arc::new(Connection::new(welcome));
+    tokio::spawn(ConnectionTask::new(Arc::clone(&connection), stream, input));
+    connection
+}
+
 /// The task of one connection.
 ///
 /// It gives up a server that is silent although it owes answers: one whose machine is gone or
 /// whose process was stopped would otherwise hold every request until its deadline. Any frame
 /// counts as a sign of life, so a server may take its time for each single answer.
 #[derive(Debug)]
-pub(super) struct ConnectionTask {
+struct ConnectionTask {
     connection: Arc<Connection>,
     stream: TcpStream,
     input: BytesMut,
@@ -60,11 +67,7 @@ enum Running {
 }
 
 impl ConnectionTask {
-    pub(super) fn new(
-        connection: Arc<Connection>,
-        stream: TcpStream,
-        input: BytesMut,
-    ) -> ConnectionTask {
+    fn new(connection: Arc<Connection>, stream: TcpStream, input: BytesMut) -> ConnectionTask {
         let silence = Silence {
             timer: Box::pin(tokio::time::sleep(KEEPALIVE_INTERVAL)),
             running: Running::No,

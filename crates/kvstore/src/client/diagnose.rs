@@ -1,11 +1,10 @@
 //! Asking servers about themselves: for a status, and for errors that tell how each server was
 //! found.
 
-use super::Inner;
 use super::connection::{ConnectError, NoAnswer, Sent};
+use super::endpoint::Endpoint;
 use super::error::{ServerCondition, ServerReport};
-use super::options::Endpoint;
-use super::server_pool::{PooledConnection, RetryLimit, ServerChoice, ServerIndex};
+use super::server_pool::{PooledConnection, RetryLimit, ServerChoice, ServerIndex, ServerPool};
 use super::status::{ClusterStatus, ServerStatus};
 use crate::wire::Response;
 use crate::wire::request::{self, Request};
@@ -42,32 +41,32 @@ pub(super) struct Diagnosis {
 const LATE_SHARE: u32 = 4;
 
 /// Remembers the members that a server names.
-pub(super) fn learn_members(inner: &Inner, report: Option<&StatusReport>) {
+pub(super) fn learn_members(pool: &ServerPool, report: Option<&StatusReport>) {
     for member in report.iter().flat_map(|report| &report.members) {
         let (id, address) = (Some(member.id.clone()), member.address.clone());
         // If the directory is full, no further server is asked.
-        let _ = inner.pool.find_or_add(&Endpoint { id, address });
+        let _ = pool.find_or_add(&Endpoint { id, address });
     }
 }
 
 /// Asks all servers how they are, at the same time, and those that they name as members. They come
 /// in the order in which they are known.
 pub(super) async fn status_of_all(
-    inner: &Arc<Inner>,
+    pool: &Arc<ServerPool>,
     patience: Duration,
 ) -> Vec<(Endpoint, Result<StatusReport, ServerCondition>)> {
     let begun = Instant::now();
     let (mut asking, mut found) = (JoinSet::new(), Vec::new());
     let (mut asked, mut unanswered) = (0, BTreeSet::new());
     loop {
-        let known = inner.pool.endpoints();
+        let known = pool.endpoints();
         for index in asked..known.len() {
-            let inner = Arc::clone(inner);
+            let pool = Arc::clone(pool);
             let patience = match asked {
                 0 => patience,
                 _ => patience.saturating_sub(begun.elapsed()).max(patience / LATE_SHARE),
             };
-            asking.spawn(async move { (index, status(&inner, index, patience).await) });
+            asking.spawn(async move { (index, status(&pool, index, patience).await) });
             unanswered.insert(index);
         }
         asked = known.len();
@@ -76,17 +75,17 @@ pub(super) async fn status_of_all(
         unanswered.remove(&index);
         found.push((index, status));
         // One whose id is not known yet may be a member under another address.
-        let known = inner.pool.endpoints();
+        let known = pool.endpoints();
         if unanswered.iter().all(|index| known.get(*index).is_some_and(|it| it.id.is_some())) {
             for (_, report) in &found {
-                learn_members(inner, report.as_ref().ok());
+                learn_members(pool, report.as_ref().ok());
             }
         }
     }
     found.sort_by_key(|(index, _)| *index);
     let found = found.into_iter().map(|(_, status)| status);
     // The endpoints are read again, because a server that answers tells its id.
-    inner.pool.endpoints().into_iter().zip(found).collect()
+    pool.endpoints().into_iter().zip(found).collect()
 }
 
 /// The latest diagnosis, which is made once for all calls that need it.
@@ -96,6 +95,35 @@ pub(super) struct Diagnoses {
 }
 
 impl Diagnoses {
+    /// How all servers are, for an error to tell.
+    pub(super) async fn diagnose(&self, pool: &Arc<ServerPool>, patience: Duration) -> Diagnosis {
+        let mut found = self.join_diagnosis(pool, patience);
+        let found = found.wait_for(Option::is_some).await.ok().and_then(|found| found.clone());
+        match found {
+            Some(found) => found,
+            // Its runtime has ended, and this caller has another one.
+            None => ask_all(pool, patience).await,
+        }
+    }
+
+    /// The diagnosis that is under way, or was just now.
+    fn join_diagnosis(
+        &self,
+        pool: &Arc<ServerPool>,
+        patience: Duration,
+    ) -> watch::Receiver<Option<Diagnosis>> {
+        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(shared) = latest.as_ref().filter(|shared| shared.is_for(patience)) {
+            return shared.found.clone();
+        }
+        let (tell, found) = watch::channel(None);
+        let pool = Arc::clone(pool);
+        // A task of its own: the caller that began it may leave before the others.
+        tokio::spawn(async move { tell.send_replace(Some(ask_all(&pool, patience).await)) });
+        *latest = Some(Shared { begun: Instant::now(), patience, found: found.clone() });
+        found
+    }
+
     /// What the latest diagnosis found, if it is complete.
     pub(super) fn latest(&self) -> Option<Diagnosis> {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -118,33 +146,8 @@ impl Shared {
     }
 }
 
-/// How all servers are, for an error to tell.
-pub(super) async fn diagnose(inner: &Arc<Inner>, patience: Duration) -> Diagnosis {
-    let mut found = join_diagnosis(inner, patience);
-    let found = found.wait_for(Option::is_some).await.ok().and_then(|found| found.clone());
-    match found {
-        Some(found) => found,
-        // Its runtime has ended, and this caller has another one.
-        None => ask_all(inner, patience).await,
-    }
-}
-
-/// The diagnosis that is under way, or was just now.
-fn join_diagnosis(inner: &Arc<Inner>, patience: Duration) -> watch::Receiver<Option<Diagnosis>> {
-    let mut latest = inner.diagnoses.latest.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(shared) = latest.as_ref().filter(|shared| shared.is_for(patience)) {
-        return shared.found.clone();
-    }
-    let (tell, found) = watch::channel(None);
-    let inner = Arc::clone(inner);
-    // A task of its own: the caller that began it may leave before the others.
-    tokio::spawn(async move { tell.send_replace(Some(ask_all(&inner, patience).await)) });
-    *latest = Some(Shared { begun: Instant::now(), patience, found: found.clone() });
-    found
-}
-
-async fn ask_all(inner: &Arc<Inner>, patience: Duration) -> Diagnosis {
-    let found = status_of_all(inner, patience).await;
+async fn ask_all(pool: &Arc<ServerPool>, patience: Duration) -> Diagnosis {
+    let found = status_of_all(pool, patience).await;
     let leads = |(index, (_, status)): (ServerIndex, &(Endpoint, Result<StatusReport, _>))| {
         let report = status.as_ref().ok().filter(|report| report.role == ServerRole::Leader)?;
         Some((report.term, index))
@@ -160,11 +163,11 @@ async fn ask_all(inner: &Arc<Inner>, patience: Duration) -> Diagnosis {
 
 /// Asks one server how it is.
 pub(super) async fn status(
-    inner: &Arc<Inner>,
+    pool: &Arc<ServerPool>,
     index: ServerIndex,
     patience: Duration,
 ) -> Result<StatusReport, ServerCondition> {
-    match ask(inner, index, Request::Status(request::Status { timeout_ms: 0 }), patience).await? {
+    match ask(pool, index, Request::Status(request::Status { timeout_ms: 0 }), patience).await? {
         Response::Status(report) => Ok(*report),
         other => Err(unexpected(other)),
     }
@@ -172,13 +175,13 @@ pub(super) async fn status(
 
 /// Asks one server something that is not about the cluster's data, and no other.
 pub(super) async fn ask(
-    inner: &Arc<Inner>,
+    pool: &Arc<ServerPool>,
     index: ServerIndex,
     request: Request,
     patience: Duration,
 ) -> Result<Response, ServerCondition> {
     let mut sent = Sent::No;
-    let asking = ask_until_answered(inner, index, request, patience, &mut sent);
+    let asking = ask_until_answered(pool, index, request, patience, &mut sent);
     let answer = timeout(patience, asking).await;
     answer.unwrap_or_else(|_| {
         Err(match sent {
@@ -189,7 +192,7 @@ pub(super) async fn ask(
 }
 
 async fn ask_until_answered(
-    inner: &Arc<Inner>,
+    pool: &Arc<ServerPool>,
     index: ServerIndex,
     mut request: Request,
     patience: Duration,
@@ -199,9 +202,9 @@ async fn ask_until_answered(
     let mut lost = ServerCondition::Failed("cannot be reached".to_owned());
     // A connection may have ended unnoticed since it was used the last time, so one is not enough.
     for _ in 0..2 {
-        let reach = inner.pool.reach(ServerChoice::Only(index), None, RetryLimit::OneAttempt).await;
+        let reach = pool.reach(ServerChoice::Only(index), None, RetryLimit::OneAttempt).await;
         let Ok(PooledConnection { connection, .. }) = reach else {
-            return Err(match inner.pool.last_failure(index) {
+            return Err(match pool.last_failure(index) {
                 Some(ConnectError::TimedOut(after)) => ServerCondition::TimedOut(after),
                 Some(error @ ConnectError::Refused(_)) => {
                     ServerCondition::Refused(error.to_string())
@@ -241,7 +244,7 @@ async fn ask_until_answered(
 }
 
 /// A server answered another question than the one that was asked.
-pub(super) fn unexpected(response: Response) -> ServerCondition {
+pub(crate) fn unexpected(response: Response) -> ServerCondition {
     ServerCondition::Unanswered(format!(
         "sent an unexpected response of kind {:#04x}",
         response.kind().0

@@ -1,7 +1,7 @@
 //! How a call can fail. The one question that matters to a caller, whether something can have
 //! happened, is answered by every variant.
 
-use super::options::Endpoint;
+use super::endpoint::Endpoint;
 use super::session::RequestId;
 use crate::store::Refusal;
 use crate::wire::response::ServerRole;
@@ -172,12 +172,6 @@ impl fmt::Display for ServerReport {
             write!(formatter, "{id} ")?;
         }
         write!(formatter, "{}  {}", self.endpoint.address, self.condition)
-    }
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.id.as_ref().unwrap_or(&self.address))
     }
 }
 

@@ -1,30 +1,25 @@
-//! How a client is set up, and what can be chosen for a single call.
+//! The settings of a transport, and the options of a single write.
 
+use super::endpoint::Endpoint;
 use super::error::ClientError;
+use super::server_pool::RetryLimit;
 use super::session::RequestId;
 use crate::config::Config;
 use std::time::Duration;
 
-/// How a client finds and treats its cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientOptions {
-    /// Servers to begin with; one that can be reached is enough, the others are learned of.
-    pub endpoints: Vec<Endpoint>,
-    /// The name of the cluster. A server of another one is not talked to.
-    pub cluster: Option<String>,
-    /// How long a call may take altogether.
-    pub timeout: Duration,
-    /// Whether calls are led to the leader.
-    pub redirect: Redirect,
-}
-
-/// Where a server is, and which one it is if that is known.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
-    /// The server's id. One that answers with another id is not talked to.
-    pub id: Option<String>,
-    /// Where others reach it, as `host:port`.
-    pub address: String,
+/// The settings of a transport. Unlike the released [`ClientOptions`](super::ClientOptions), this
+/// type can gain fields.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    /// The initial servers. The others are discovered from them.
+    pub(crate) endpoints: Vec<Endpoint>,
+    /// The name of the cluster that servers must belong to.
+    pub(crate) cluster: Option<String>,
+    /// The default timeout of a call, including its retries.
+    pub(crate) timeout: Duration,
+    pub(crate) redirect: Redirect,
+    /// When calls give up on unreachable servers.
+    pub(crate) retry_limit: RetryLimit,
 }
 
 /// What to do when the server that was asked does not lead.
@@ -53,36 +48,28 @@ pub struct WriteOptions {
     pub timeout: Option<Duration>,
 }
 
-impl Default for ClientOptions {
-    /// One server on 127.0.0.1:10000, five seconds for each call.
-    fn default() -> ClientOptions {
-        ClientOptions {
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
             endpoints: vec![Endpoint::from("127.0.0.1:10000")],
             cluster: None,
             timeout: Duration::from_secs(5),
             redirect: Redirect::Follow,
+            retry_limit: RetryLimit::Unlimited,
         }
     }
 }
 
-impl From<&str> for Endpoint {
-    fn from(address: &str) -> Endpoint {
-        Endpoint { id: None, address: address.to_owned() }
-    }
-}
-
-impl From<&Config> for ClientOptions {
-    /// All servers of a configuration, and the name of their cluster.
-    fn from(config: &Config) -> ClientOptions {
-        let servers = config.servers.iter();
-        let endpoints = servers.map(|server| Endpoint {
+impl From<&Config> for Settings {
+    fn from(config: &Config) -> Settings {
+        let endpoints = config.servers.iter().map(|server| Endpoint {
             id: Some(server.id.clone()),
             address: server.address.clone(),
         });
-        ClientOptions {
+        Settings {
             endpoints: endpoints.collect(),
             cluster: Some(config.cluster.clone()),
-            ..ClientOptions::default()
+            ..Settings::default()
         }
     }
 }

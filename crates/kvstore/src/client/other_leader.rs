@@ -8,10 +8,9 @@
 //! left counts as one that did not answer, so after that only an answer to the write itself makes
 //! the call's outcome certain. A change of the members has no session, and waits where it is.
 
+use super::attempts::Retry;
 use super::call::{Call, CallKind};
-use super::diagnose;
 use super::options::Redirect;
-use super::outcome::Retry;
 use super::server_pool::{PooledConnection, ServerIndex};
 use crate::wire::Request;
 use std::pin::pin;
@@ -51,7 +50,7 @@ impl Call<'_> {
         let mut since = asked;
         loop {
             sleep_until(since + pooled.election_time()).await;
-            let found = diagnose::diagnose(self.inner, self.diagnosis_time()).await;
+            let found = self.inner.diagnose(self.diagnosis_time()).await;
             if let Some(leader) = found.leader.filter(|leader| *leader != pooled.index) {
                 return leader;
             }

@@ -1,12 +1,15 @@
 //! Names for writes that are sent later.
 
 use super::call::check_runtime;
+use super::diagnose;
+use super::error::ClientError;
 use super::server_pool::ServerChoice;
-use super::{Client, ClientError, RequestId, diagnose};
+use super::session::RequestId;
+use super::transport::Transport;
 use std::pin::pin;
 use tokio::time::timeout;
 
-impl Client {
+impl Transport {
     /// Reserves the name of a write that is not sent yet.
     pub(crate) async fn reserve_request(&self) -> Result<RequestId, ClientError> {
         check_runtime()?;
@@ -21,7 +24,7 @@ impl Client {
                 Err(ClientError::Invalid(text.to_owned()))
             }
             Ok(None) | Err(_) => {
-                let found = diagnose::diagnose(&self.inner, diagnosis_time).await;
+                let found = self.inner.diagnose(diagnosis_time).await;
                 Err(ClientError::without_server(found.servers))
             }
         }
@@ -36,7 +39,8 @@ impl Client {
         loop {
             let mut space_freed = pin!(sessions.space_freed.notified());
             space_freed.as_mut().enable();
-            let reach = self.inner.pool.reach(ServerChoice::Any, None, self.inner.retry_limit);
+            let reach =
+                self.inner.pool.reach(ServerChoice::Any, None, self.inner.options.retry_limit);
             let pooled = reach.await.ok()?;
             match sessions.reserve(pooled.connection.welcome.commit) {
                 Ok(Some(request)) => return Some(Ok(request)),

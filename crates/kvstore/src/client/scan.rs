@@ -1,22 +1,20 @@
 //! Scans. The answer to a scan may be larger than memory, so it comes on a connection of its own,
 //! which stands still when its reader does, and holds up no other call.
 
-use super::Client;
 use super::call::{Call, CallKind, TIMEOUT_MAX};
-use super::connection::{self, ANSWER_BYTES_MAX, ConnectError, Handshaken};
+use super::diagnose;
 use super::error::ClientError;
-use super::outcome::Retry;
-use super::server_pool::PooledConnection;
+use super::stream_link::{Interrupted, StreamLink};
+use super::transport::Transport;
 use crate::store::{KeyVersion, Rejection, Revision};
+use crate::wire::Response;
 use crate::wire::query::{PinnedRevision, ScanAt, StoreAnswer};
 use crate::wire::request::{self, Consistency, Content, Order, Request, Route, Selection};
-use crate::wire::response::{ChunkEnd, Entry, KeysChunk, ScanChunk, ScanContent};
-use crate::wire::{Response, frame};
-use bytes::{Bytes, BytesMut};
+use crate::wire::response::{ChunkEnd, KeysChunk, ScanChunk, ScanContent};
+use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Between the end of a connection and the next attempt to read all keys.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
@@ -40,7 +38,7 @@ pub struct Scan {
 
 /// The answer to a scan, as it arrives. All of it is of one revision.
 #[derive(Debug)]
-pub struct ScanStream {
+pub(crate) struct KeyStream {
     link: StreamLink,
     entries: VecDeque<KeyVersion>,
     revision: Revision,
@@ -52,35 +50,14 @@ pub struct ScanStream {
     timeout: Duration,
 }
 
-/// The whole answer to a scan.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ScanResult {
-    /// The revision of the store that was read.
-    pub revision: Revision,
-    /// The keys, in the order of the scan; none if they were only to be counted.
-    pub entries: Vec<Entry>,
-    /// How many keys there are, or were returned; never more than the limit.
-    pub count: u64,
-    /// Whether there are more keys than the limit allowed.
-    pub rest: Rest,
-}
-
-/// A [`ScanResult`] whose keys have their leases.
+/// The complete result of a scan.
 #[derive(Debug)]
 pub(crate) struct ScannedKeys {
     pub(crate) revision: Revision,
     pub(crate) entries: Vec<KeyVersion>,
     pub(crate) count: u64,
-    pub(crate) rest: Rest,
-}
-
-/// Whether there are more keys behind the last one of a scan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rest {
-    /// No.
-    None,
-    /// Yes; a scan that goes on after the last key returns them.
-    Some,
+    /// Whether more keys exist than the limit allowed.
+    pub(crate) has_more: bool,
 }
 
 /// Why a scan has failed.
@@ -90,18 +67,6 @@ pub(crate) enum ScanError {
     Client(#[from] ClientError),
     /// Its revision cannot be read.
     Rejected(#[from] Rejection),
-}
-
-/// The connection that delivers a scan, or a snapshot.
-#[derive(Debug)]
-pub(super) struct StreamLink {
-    link: Handshaken,
-}
-
-/// How the delivery of a scan, or of a snapshot, was interrupted.
-pub(super) enum Interrupted {
-    Lost(String),
-    TimedOut,
 }
 
 impl Scan {
@@ -145,23 +110,14 @@ impl Scan {
     }
 }
 
-impl Client {
-    /// Reads many keys as of one revision. The stream holds a connection until it is dropped.
-    pub async fn scan(&self, scan: Scan) -> Result<ScanStream, ClientError> {
-        self.scan_within(scan, None, None).await.map_err(|error| match error {
-            ScanError::Client(error) => error,
-            ScanError::Rejected(rejection) => ClientError::Invalid(rejection.to_string()),
-        })
-    }
-
-    /// The same, perhaps at a revision, and with a limit of its own for the first part and for each
-    /// that follows.
+impl Transport {
+    /// Starts a scan, optionally at a revision. The timeout applies to each chunk of the response.
     pub(crate) async fn scan_within(
         &self,
         scan: Scan,
         at: Option<PinnedRevision>,
         timeout: Option<Duration>,
-    ) -> Result<ScanStream, ScanError> {
+    ) -> Result<KeyStream, ScanError> {
         let (timeout, limit) = (self.inner.timeout(timeout)?, scan.limit);
         let scan = scan.into_request(self.inner.route());
         let request = match at {
@@ -178,14 +134,14 @@ impl Client {
                 return Err(rejection.into());
             }
             other => {
-                let text = super::diagnose::unexpected(other).to_string();
+                let text = diagnose::unexpected(other).to_string();
                 return Err(ClientError::Invalid(text).into());
             }
         };
         let no_link = || ClientError::Invalid("the scan has no connection".to_owned());
         let (link, KeysChunk { revision, end, entries }) =
             (call.take_stream().ok_or_else(no_link)?, first);
-        Ok(ScanStream { link, entries: entries.into(), revision, count, limit, end, timeout })
+        Ok(KeyStream { link, entries: entries.into(), revision, count, limit, end, timeout })
     }
 }
 
@@ -203,7 +159,7 @@ fn with_leases(response: Response) -> Response {
     }
 }
 
-impl Client {
+impl Transport {
     /// Reads many keys and keeps them all, within one limit. If the connection breaks off, they are
     /// read again.
     pub(crate) async fn scan_all(
@@ -218,8 +174,8 @@ impl Client {
             let left = deadline.saturating_duration_since(Instant::now()).max(AGAIN_AFTER);
             let stream = self.scan_within(scan.clone(), at, Some(left)).await?;
             let pinned = stream.pinned();
-            let server = stream.link.link.welcome.node.clone();
-            match timeout_at(deadline, stream.collect_with_leases()).await {
+            let server = stream.link.server();
+            match timeout_at(deadline, stream.collect()).await {
                 Ok(Ok(found)) => return Ok((found, pinned)),
                 Ok(Err(_)) if Instant::now() + AGAIN_AFTER < deadline => sleep(AGAIN_AFTER).await,
                 Ok(Err(error)) => return Err(error.into()),
@@ -232,9 +188,9 @@ impl Client {
     }
 }
 
-impl ScanStream {
+impl KeyStream {
     /// The revision of the store that is read.
-    pub fn revision(&self) -> Revision {
+    pub(crate) fn revision(&self) -> Revision {
         self.revision
     }
 
@@ -244,12 +200,8 @@ impl ScanStream {
         PinnedRevision { revision: self.revision, cluster }
     }
 
-    /// The next key; `None` behind the last one. After an error there is nothing more.
-    pub async fn next(&mut self) -> Result<Option<Entry>, ClientError> {
-        Ok(self.next_with_lease().await?.map(Entry::from))
-    }
-
-    pub(crate) async fn next_with_lease(&mut self) -> Result<Option<KeyVersion>, ClientError> {
+    /// Returns the next key, or `None` after the last one or after an error.
+    pub(crate) async fn next(&mut self) -> Result<Option<KeyVersion>, ClientError> {
         loop {
             if let Some(entry) = self.entries.pop_front() {
                 return Ok(Some(entry));
@@ -268,28 +220,20 @@ impl ScanStream {
         self.end == ChunkEnd::LimitReached
     }
 
-    /// Reads to the end and keeps everything.
-    pub async fn collect(self) -> Result<ScanResult, ClientError> {
-        let ScannedKeys { revision, entries, count, rest } = self.collect_with_leases().await?;
-        let entries = entries.into_iter().map(Entry::from).collect();
-        Ok(ScanResult { revision, entries, count, rest })
-    }
-
-    pub(crate) async fn collect_with_leases(mut self) -> Result<ScannedKeys, ClientError> {
+    pub(crate) async fn collect(mut self) -> Result<ScannedKeys, ClientError> {
         let mut entries = Vec::new();
-        while let Some(entry) = self.next_with_lease().await? {
+        while let Some(entry) = self.next().await? {
             entries.push(entry);
         }
         let limit = self.limit.unwrap_or(u64::MAX);
         let count = self.count.unwrap_or(entries.len() as u64);
-        let is_more = self.end == ChunkEnd::LimitReached || count > limit;
-        let rest = if is_more { Rest::Some } else { Rest::None };
+        let has_more = self.end == ChunkEnd::LimitReached || count > limit;
         let count = count.min(limit);
-        Ok(ScannedKeys { revision: self.revision, entries, count, rest })
+        Ok(ScannedKeys { revision: self.revision, entries, count, has_more })
     }
 
     async fn next_entries(&mut self) -> Result<(ChunkEnd, Vec<KeyVersion>), ClientError> {
-        let server = self.link.link.welcome.node.clone();
+        let server = self.link.server();
         let failed = |why| ClientError::ReadTimeout { server, timeout: self.timeout, why };
         match self.link.response(self.timeout).await.map(with_leases) {
             Ok(Response::KeysChunk(KeysChunk { revision, end, entries }))
@@ -302,86 +246,5 @@ impl ScanStream {
             Err(Interrupted::Lost(why)) => Err(failed(why)),
             Err(Interrupted::TimedOut) => Err(failed("the scan did not complete".into())),
         }
-    }
-}
-
-impl Call<'_> {
-    /// Opens a connection for the scan or the snapshot, asks, and waits for the first part of the
-    /// answer.
-    pub(super) async fn open_stream(
-        &self,
-        pooled: &PooledConnection,
-        mut request: Request,
-    ) -> Result<Response, Retry> {
-        let Some((endpoint, expected)) = self.inner.pool.target(pooled.index) else {
-            return Err(Retry::OtherServer);
-        };
-        let patience = super::server_pool::CONNECT_TIMEOUT;
-        let link = connection::connect(&endpoint.address, &expected, patience).await;
-        let mut link = StreamLink {
-            link: link.map_err(|error: ConnectError| {
-                self.attempts().why = error.to_string();
-                self.lost()
-            })?,
-        };
-        request.set_timeout_ms(self.patience_ms(pooled));
-        let mut out = BytesMut::new();
-        request.encode(&mut out, 1).map_err(|error| Retry::too_long(&error))?;
-
-        self.attempts().in_flight = Some(pooled.server());
-        let sent = link.link.stream.write_all(&out).await;
-        let answer = match sent {
-            Ok(()) => {
-                let answer = link.response(self.remaining());
-                let answer = self.unless_another_leads(pooled, Instant::now(), answer).await;
-                answer.inspect_err(|_| self.attempts().in_flight = None)?
-            }
-            Err(error) => Err(Interrupted::Lost(format!("cannot send: {error}"))),
-        };
-        match answer {
-            Ok(response) => {
-                let mut attempts = self.attempts();
-                attempts.in_flight = None;
-                attempts.stream_link = Some(Box::new(link));
-                Ok(response)
-            }
-            Err(Interrupted::Lost(why)) => {
-                self.attempts().in_flight = None;
-                Err(self.unanswered(pooled, why))
-            }
-            // The caller's deadline ends the call; the request stays in flight until then.
-            Err(Interrupted::TimedOut) => std::future::pending().await,
-        }
-    }
-}
-
-impl StreamLink {
-    /// The server that delivers.
-    #[cfg(feature = "server")]
-    pub(super) fn server(&self) -> String {
-        self.link.welcome.node.clone()
-    }
-
-    /// The next answer, if it comes within `patience`.
-    pub(super) async fn response(&mut self, patience: Duration) -> Result<Response, Interrupted> {
-        let Handshaken { stream, input, .. } = &mut self.link;
-        let read = async {
-            loop {
-                let decoded = frame::decode(input, ANSWER_BYTES_MAX);
-                let garbage = |error: &dyn std::error::Error| {
-                    Interrupted::Lost(format!("the server sent a malformed response: {error}"))
-                };
-                if let Some(frame) = decoded.map_err(|error| garbage(&error))? {
-                    return Response::decode(&frame).map_err(|error| garbage(&error));
-                }
-                let lost = "connection lost before the response";
-                match stream.read_buf(input).await {
-                    Ok(0) => return Err(Interrupted::Lost(lost.into())),
-                    Ok(_) => {}
-                    Err(error) => return Err(Interrupted::Lost(format!("{lost}: {error}"))),
-                }
-            }
-        };
-        timeout(patience, read).await.unwrap_or(Err(Interrupted::TimedOut))
     }
 }

@@ -6,7 +6,8 @@
 //! client that is shared by several runtimes has a connection to a server in each of them.
 
 use super::connection::{self, ConnectError, Connection, Expected};
-use super::options::Endpoint;
+use super::connection_task;
+use super::endpoint::Endpoint;
 use crate::wire::LeaderHint;
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -299,7 +300,8 @@ impl ServerPool {
                 if let Some(server) = state.servers.get_mut(index) {
                     server.endpoint.id = Some(link.welcome.node.clone());
                     server.failures = 0;
-                    *server.connection_in(runtime) = ConnectionState::Live(Connection::start(link));
+                    *server.connection_in(runtime) =
+                        ConnectionState::Live(connection_task::start(link));
                 }
             }
             Err(error) => state.failed(index, runtime, error),

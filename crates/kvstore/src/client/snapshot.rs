@@ -2,9 +2,10 @@
 //! a connection of its own, as a scan does, a part at a time.
 
 use super::call::{Call, CallKind};
+use super::diagnose;
 use super::error::ClientError;
-use super::scan::{Interrupted, StreamLink};
-use super::{Client, diagnose};
+use super::stream_link::{Interrupted, StreamLink};
+use super::transport::Transport;
 use crate::wire::Response;
 use crate::wire::request::{Consistency, Request};
 use crate::wire::snapshot::{SnapshotPart, SnapshotRequest};
@@ -24,12 +25,15 @@ pub struct SnapshotStream {
     timeout: Duration,
 }
 
-impl Client {
+impl Transport {
     /// Reads the whole state.
     ///
     /// # Errors
     /// No server could answer.
-    pub async fn snapshot(&self, consistency: Consistency) -> Result<SnapshotStream, ClientError> {
+    pub(crate) async fn snapshot(
+        &self,
+        consistency: Consistency,
+    ) -> Result<SnapshotStream, ClientError> {
         let timeout = self.inner.options.timeout;
         let route = self.inner.route();
         let request = Request::Snapshot(SnapshotRequest { timeout_ms: 0, consistency, route });

@@ -1,10 +1,8 @@
 //! The cluster as its members see it: every server is asked about itself, and together they tell
 //! who leads.
 
-use super::Client;
-use super::diagnose::{self, STATUS_TIMEOUT};
+use super::endpoint::Endpoint;
 use super::error::{ClientError, ServerCondition, ServerReport};
-use super::options::Endpoint;
 use crate::store::Revision;
 use crate::wire::response::{Member, MemberKind, ServerRole, StatusReport};
 
@@ -22,26 +20,6 @@ pub struct ServerStatus {
     pub endpoint: Endpoint,
     /// What it says of itself, or why it does not.
     pub report: Result<Box<StatusReport>, ServerCondition>,
-}
-
-impl Client {
-    /// Asks all known servers about themselves at the same time, and those that these know of.
-    /// Needs no leader.
-    pub async fn cluster_status(&self) -> ClusterStatus {
-        let patience = STATUS_TIMEOUT.min(self.inner.options.timeout);
-        let found = diagnose::status_of_all(&self.inner, patience).await.into_iter();
-        let mut servers: Vec<ServerStatus> = found
-            .map(|(endpoint, report)| ServerStatus { endpoint, report: report.map(Box::new) })
-            .collect();
-        servers.sort_by(|left, right| left.endpoint.id.cmp(&right.endpoint.id));
-        ClusterStatus { servers }
-    }
-
-    /// What the servers said about why none of them leads, a line for each reason, when they were
-    /// asked for the latest [`ClientError::NoLeader`]. There may be nothing beyond what that says.
-    pub fn why_no_leader(&self) -> Vec<String> {
-        self.inner.diagnoses.latest().map(|found| found.reasons).unwrap_or_default()
-    }
 }
 
 /// Whether a member's vote counts at the moment.

@@ -1,9 +1,10 @@
 //! A lease that a task renews, and whose holder learns when it is lost.
 
 use super::clock::{holder_clock, sleep_until};
-use super::{keep_alive, revoke};
-use crate::api::{Error, ErrorKind, RETRY_AFTER};
-use crate::client::{self, WriteOptions};
+use super::requests::{keep_alive, revoke};
+use crate::api::client::RETRY_AFTER;
+use crate::api::error::{Error, ErrorKind};
+use crate::client::{Transport, WriteOptions};
 use crate::holder::LeaseValidity;
 use crate::store::LeaseId;
 use std::time::Duration;
@@ -41,7 +42,7 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 #[must_use = "the lease is renewed only while its guard exists"]
 pub struct LeaseGuard {
-    client: client::Client,
+    client: Transport,
     id: LeaseId,
     state: watch::Sender<LeaseState>,
     renewing: JoinHandle<()>,
@@ -85,7 +86,7 @@ impl LeaseState {
 
 impl LeaseGuard {
     pub(super) fn start(
-        client: client::Client,
+        client: Transport,
         id: LeaseId,
         validity: LeaseValidity,
         on_drop: OnDrop,
@@ -187,7 +188,7 @@ impl Drop for LeaseGuard {
 }
 
 /// Sends keep-alives until the lease is lost.
-async fn renew(client: client::Client, id: LeaseId, state: watch::Sender<LeaseState>) {
+async fn renew(client: Transport, id: LeaseId, state: watch::Sender<LeaseState>) {
     client.discover_members().await;
     loop {
         let due = state.borrow().validity.renew_at();

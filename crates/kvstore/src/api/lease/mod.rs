@@ -2,19 +2,21 @@
 
 mod clock;
 mod guard;
+mod requests;
 
 pub use self::clock::holder_clock;
 pub use self::guard::LeaseGuard;
 pub(super) use self::guard::LossReporter;
 
 use self::guard::OnDrop;
-use super::history::store_answer;
-use super::{Client, Deleted, Error, Pending};
-use crate::client::{self, RequestId, WriteOptions};
+use self::requests::{ask, first_keep_alive, grant, keep_alive, revoke};
+use super::client::{Client, Pending};
+use super::error::Error;
+use super::results::Deleted;
+use crate::client::{RequestId, Transport, WriteOptions};
 use crate::holder::LeaseValidity;
-use crate::store::{Action, LeaseId, Ttl};
-use crate::wire::lease::{LeasePage, LeaseStatus, LeaseSubject};
-use crate::wire::query::StoreAnswer;
+use crate::store::{LeaseId, Ttl};
+use crate::wire::lease::{LeaseStatus, LeaseSubject};
 use bytes::Bytes;
 use std::fmt;
 use std::time::Duration;
@@ -43,12 +45,12 @@ pub struct LeaseCall<T> {
 impl<T> LeaseCall<T> {
     fn new<F>(
         client: &Client,
-        run: impl FnOnce(client::Client, WriteOptions) -> F + Send + Sync + 'static,
+        run: impl FnOnce(Transport, WriteOptions) -> F + Send + Sync + 'static,
     ) -> LeaseCall<T>
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let (client, options) = (client.inner.clone(), WriteOptions::default());
+        let (client, options) = (client.transport.clone(), WriteOptions::default());
         LeaseCall { options, start: Box::new(move |options| Box::pin(run(client, options))) }
     }
 
@@ -176,51 +178,4 @@ impl From<LeaseStatus> for LeaseInfo {
 pub(super) fn check_ttl(ttl: Duration) -> Result<Ttl, Error> {
     let wrong = || Error::usage(format!("a TTL of {ttl:?} is not between 1 second and 136 years"));
     Ttl::at_least(ttl).ok_or_else(wrong)
-}
-
-async fn grant(client: &client::Client, ttl: Ttl, options: WriteOptions) -> Result<LeaseId, Error> {
-    match store_answer(client.act(&Action::Grant(None, ttl), options).await?)? {
-        StoreAnswer::Granted(id) => Ok(id),
-        _ => Err(Error::wrong_answer_to_write()),
-    }
-}
-
-async fn revoke(
-    client: &client::Client,
-    id: LeaseId,
-    options: WriteOptions,
-) -> Result<Deleted, Error> {
-    match store_answer(client.act(&Action::Revoke(id), options).await?)? {
-        StoreAnswer::Revoked(revision, keys) => Ok(Deleted { keys, revision }),
-        _ => Err(Error::wrong_answer_to_write()),
-    }
-}
-
-async fn keep_alive(
-    client: &client::Client,
-    id: LeaseId,
-    timeout: Option<Duration>,
-) -> Result<LeaseStatus, Error> {
-    let mut page = ask(client, LeaseSubject::KeepAlive(id), timeout).await?;
-    page.leases.pop().ok_or_else(Error::wrong_answer)
-}
-
-async fn first_keep_alive(
-    client: &client::Client,
-    id: LeaseId,
-    timeout: Option<Duration>,
-) -> Result<LeaseValidity, Error> {
-    let sent = holder_clock();
-    Ok(LeaseValidity::new(keep_alive(client, id, timeout).await?.ttl, sent))
-}
-
-async fn ask(
-    client: &client::Client,
-    subject: LeaseSubject,
-    timeout: Option<Duration>,
-) -> Result<LeasePage, Error> {
-    match store_answer(client.lease(subject, timeout).await?)? {
-        StoreAnswer::Leases(page) => Ok(page),
-        _ => Err(Error::wrong_answer()),
-    }
 }

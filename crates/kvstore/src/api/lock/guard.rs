@@ -1,8 +1,11 @@
 //! A lock that is held.
 
-use super::{Contender, key_is_gone};
-use crate::api::lease::LossReporter;
-use crate::api::{Client, Error, IntoBytes, LeaseGuard, RETRY_AFTER, Set};
+use super::contender::{Contender, key_is_gone};
+use crate::api::bytes::IntoBytes;
+use crate::api::client::{Client, RETRY_AFTER};
+use crate::api::error::Error;
+use crate::api::lease::{LeaseGuard, LossReporter};
+use crate::api::write::Set;
 use crate::store::{Fence, Revision};
 use tokio::task::JoinSet;
 

@@ -1,15 +1,20 @@
 //! Locks and elections, which are the same queue of keys: `holder.rs` has its rules.
 //! This file waits in the queue, `guard.rs` holds the lock, and `observe.rs` looks on.
 
+mod contender;
 mod guard;
 mod observe;
 
 pub use self::guard::LockGuard;
 pub use self::observe::Observer;
 
-use super::{
-    Client, Error, ErrorKind, IntoBytes, KeyValue, LeaseGuard, OpResult, Page, Pending, RETRY_AFTER,
-};
+use self::contender::{Contender, key_is_gone};
+use super::bytes::IntoBytes;
+use super::client::{Client, Pending};
+use super::error::{Error, ErrorKind};
+use super::lease::LeaseGuard;
+use super::read::{KeyValue, Page};
+use super::txn::OpResult;
 use crate::holder::{self, QueueEntry, QueuePosition};
 use crate::store::command::Words;
 use crate::store::{Fence, LeaseId, Revision};
@@ -61,12 +66,6 @@ pub struct Lock {
     ttl: Duration,
     waits_for_cluster: bool,
     on_wait: Option<OnWait>,
-}
-
-/// A contender whose key is in the queue.
-struct Contender {
-    lease: LeaseGuard,
-    fence: Fence,
 }
 
 /// Locks and elections. They use the keys of etcd's `concurrency` package.
@@ -271,32 +270,9 @@ impl Lock {
     }
 }
 
-impl Client {
-    /// Waits until a key may have changed after the revision `seen`.
-    async fn wait_for_change(&self, key: &Bytes, seen: Revision) -> Result<(), Error> {
-        loop {
-            let watch = self.watch(key).after(seen);
-            match async { watch.await?.next().await }.await {
-                Ok(_) => return Ok(()),
-                Err(error) if error.kind() == ErrorKind::Compacted => {
-                    // Where no history is kept, this comes to polling.
-                    tokio::time::sleep(RETRY_AFTER).await;
-                    return Ok(());
-                }
-                Err(error) => self.wait_out(error).await?,
-            }
-        }
-    }
-}
-
 /// Takes a contender's key out of the queue. If that fails, it goes when the lease expires.
 async fn leave(lease: LeaseGuard) {
     let _ = tokio::time::timeout(LEAVE_TIMEOUT, lease.revoke()).await;
-}
-
-fn key_is_gone(own: &Fence) -> Error {
-    let text = format!("the key `{}` was deleted, or its lease has ended", Words(&own.key));
-    Error::new(ErrorKind::LeaseLost, text)
 }
 
 impl IntoFuture for Lock {

@@ -1,6 +1,10 @@
 //! Follows who leads an election.
 
-use crate::api::{ChangeKind, Client, Error, ErrorKind, KeyValue, Watch, Watcher};
+use crate::api::client::Client;
+use crate::api::error::{Error, ErrorKind};
+use crate::api::history::ChangeKind;
+use crate::api::read::KeyValue;
+use crate::api::watch::{Watch, Watcher};
 use crate::store::Keys;
 use bytes::Bytes;
 use std::collections::BTreeMap;

@@ -4,9 +4,11 @@ mod parts;
 
 pub use self::parts::{Compare, GetOp, Op, SetOp};
 
-use super::history::store_answer;
-use super::{Client, Deleted, Error, ErrorKind, KeyValue, Page, Pending, Written};
-use crate::client::{self, RequestId, WriteOptions};
+use super::client::{Client, Pending};
+use super::error::{Error, ErrorKind};
+use super::read::{KeyValue, Page};
+use super::results::{Deleted, Written, store_answer};
+use crate::client::{RequestId, Transport, WriteOptions};
 use crate::store::command::CommandLimits;
 use crate::store::txn::{
     Branch, OperationResult, ResultsPage, Transaction, TxnOperation, TxnOutcome,
@@ -16,6 +18,14 @@ use crate::wire::query::{QuerySubject, StoreAnswer};
 use crate::wire::request::Content;
 use crate::wire::{Consistency, Response};
 use std::time::Duration;
+
+/// Transactions.
+impl Client {
+    /// Compares, reads and writes several keys at once.
+    pub fn txn(&self) -> Txn {
+        Txn::new(self)
+    }
+}
 
 /// A transaction: [`Client::txn`]. If all comparisons hold, the operations of [`then`](Txn::then)
 /// run, else those of [`otherwise`](Txn::otherwise): atomically, at one revision. Each of the three
@@ -43,7 +53,7 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Txn {
-    client: client::Client,
+    client: Transport,
     txn: Transaction,
     /// What is wrong with one of the operations.
     mistake: Option<Error>,
@@ -97,9 +107,14 @@ impl TxnResponse {
 }
 
 impl Txn {
-    pub(super) fn new(client: &Client) -> Txn {
+    fn new(client: &Client) -> Txn {
         let txn = Transaction { fences: client.fences.clone(), ..Transaction::default() };
-        Txn { client: client.inner.clone(), txn, mistake: None, options: WriteOptions::default() }
+        Txn {
+            client: client.transport.clone(),
+            txn,
+            mistake: None,
+            options: WriteOptions::default(),
+        }
     }
 
     /// Takes all three lists in the form of the protocol.

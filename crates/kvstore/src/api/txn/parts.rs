@@ -1,7 +1,8 @@
 //! What transactions are made of: comparisons and operations.
 
+use crate::api::bytes::{IntoBytes, IntoRange};
+use crate::api::error::Error;
 use crate::api::lease::check_ttl;
-use crate::api::{Error, IntoBytes, IntoRange};
 use crate::store::txn::{Comparison, Operand, Relation, TxnOperation};
 use crate::store::{Keys, LeaseId, Revision, SetLease};
 use crate::wire::request::{Content, Order};

@@ -11,10 +11,12 @@ mod sessions;
 mod sharing;
 
 use super::*;
-use crate::store::{KeyState, Outcome, Refusal, Revision, SessionTag, command::Command};
-use crate::wire::request::Write;
-use crate::wire::response::{ErrorReply, Found, LeaderHint, ServerRole, ServerState};
-use crate::wire::{ErrorCode, RequestOutcome};
+use crate::store::command::Command;
+use crate::store::{Condition, KeyState, Operation, Outcome, Refusal, Reply, Revision, SessionTag};
+use crate::wire::request::{Get, Write};
+use crate::wire::response::{ErrorReply, Found, LeaderHint, ServerRole, ServerState, Value};
+use crate::wire::{Consistency, ErrorCode, Request, RequestOutcome, Response, Route};
+use bytes::Bytes;
 use fake::{Fake, Peer};
 use std::time::Duration;
 

@@ -55,7 +55,7 @@ async fn a_client_may_name_every_write() {
     let machine = Machine::new(StoreLimits::default());
     let story = async {
         for n in 1..=5000 {
-            let id = client.reserve_request().await.unwrap();
+            let id = client.transport.reserve_request().await.unwrap();
             if let Err(error) = client.write(A, named(id)).await {
                 panic!("write {n}: definite={} {error}", error.is_definite());
             }
@@ -70,7 +70,7 @@ async fn a_name_that_is_used_twice_at_a_time_does_not_hide_a_write() {
     let client = client(&[&s1], PATIENCE);
     let machine = Machine::new(StoreLimits::default());
     let story = async {
-        let id = client.reserve_request().await.unwrap();
+        let id = client.transport.reserve_request().await.unwrap();
         machine.refuse.set(1);
         let other = async {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -93,7 +93,7 @@ async fn a_name_that_another_process_used_first_does_not_hide_its_write() {
     limits.sessions.sessions_max = 1;
     let machine = Machine::new(limits);
     let story = async {
-        let id = owner.reserve_request().await.unwrap();
+        let id = owner.transport.reserve_request().await.unwrap();
         worker.write(A, named(id)).await.unwrap();
         worker.set("b", "1").await.unwrap();
         owner.write(A, named(id)).await
@@ -109,7 +109,7 @@ async fn a_name_outlives_a_refusal() {
     let client = client(&[&s1], SHORT);
     let machine = Machine::new(StoreLimits::default());
     let story = async {
-        let id = client.reserve_request().await.unwrap();
+        let id = client.transport.reserve_request().await.unwrap();
         machine.refuse.set(1000);
         let refused = client.write(A, named(id)).await.unwrap_err();
         assert!(refused.is_definite(), "{refused:?}");

@@ -1,0 +1,62 @@
+//! The single requests from which the lease calls and the guard are built.
+
+use super::clock::holder_clock;
+use crate::api::error::Error;
+use crate::api::results::{Deleted, store_answer};
+use crate::client::{Transport, WriteOptions};
+use crate::holder::LeaseValidity;
+use crate::store::{Action, LeaseId, Ttl};
+use crate::wire::lease::{LeasePage, LeaseStatus, LeaseSubject};
+use crate::wire::query::StoreAnswer;
+use std::time::Duration;
+
+pub(super) async fn grant(
+    client: &Transport,
+    ttl: Ttl,
+    options: WriteOptions,
+) -> Result<LeaseId, Error> {
+    match store_answer(client.act(&Action::Grant(None, ttl), options).await?)? {
+        StoreAnswer::Granted(id) => Ok(id),
+        _ => Err(Error::wrong_answer_to_write()),
+    }
+}
+
+pub(super) async fn revoke(
+    client: &Transport,
+    id: LeaseId,
+    options: WriteOptions,
+) -> Result<Deleted, Error> {
+    match store_answer(client.act(&Action::Revoke(id), options).await?)? {
+        StoreAnswer::Revoked(revision, keys) => Ok(Deleted { keys, revision }),
+        _ => Err(Error::wrong_answer_to_write()),
+    }
+}
+
+pub(super) async fn keep_alive(
+    client: &Transport,
+    id: LeaseId,
+    timeout: Option<Duration>,
+) -> Result<LeaseStatus, Error> {
+    let mut page = ask(client, LeaseSubject::KeepAlive(id), timeout).await?;
+    page.leases.pop().ok_or_else(Error::wrong_answer)
+}
+
+pub(super) async fn first_keep_alive(
+    client: &Transport,
+    id: LeaseId,
+    timeout: Option<Duration>,
+) -> Result<LeaseValidity, Error> {
+    let sent = holder_clock();
+    Ok(LeaseValidity::new(keep_alive(client, id, timeout).await?.ttl, sent))
+}
+
+pub(super) async fn ask(
+    client: &Transport,
+    subject: LeaseSubject,
+    timeout: Option<Duration>,
+) -> Result<LeasePage, Error> {
+    match store_answer(client.lease(subject, timeout).await?)? {
+        StoreAnswer::Leases(page) => Ok(page),
+        _ => Err(Error::wrong_answer()),
+    }
+}

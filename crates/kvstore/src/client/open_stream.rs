@@ -1,0 +1,61 @@
+//! One attempt at a request whose response arrives on a dedicated connection.
+
+use super::attempts::Retry;
+use super::call::Call;
+use super::connection::{self, ConnectError};
+use super::server_pool::{CONNECT_TIMEOUT, PooledConnection};
+use super::stream_link::{Interrupted, StreamLink};
+use crate::wire::{Request, Response};
+use bytes::BytesMut;
+use tokio::io::AsyncWriteExt;
+use tokio::time::Instant;
+
+impl Call<'_> {
+    /// Opens a connection for the scan or the snapshot, asks, and waits for the first part of the
+    /// answer.
+    pub(super) async fn open_stream(
+        &self,
+        pooled: &PooledConnection,
+        mut request: Request,
+    ) -> Result<Response, Retry> {
+        let Some((endpoint, expected)) = self.inner.pool.target(pooled.index) else {
+            return Err(Retry::OtherServer);
+        };
+        let patience = CONNECT_TIMEOUT;
+        let link = connection::connect(&endpoint.address, &expected, patience).await;
+        let mut link = StreamLink {
+            link: link.map_err(|error: ConnectError| {
+                self.attempts().why = error.to_string();
+                self.lost()
+            })?,
+        };
+        request.set_timeout_ms(self.patience_ms(pooled));
+        let mut out = BytesMut::new();
+        request.encode(&mut out, 1).map_err(|error| Retry::too_long(&error))?;
+
+        self.attempts().in_flight = Some(pooled.server());
+        let sent = link.link.stream.write_all(&out).await;
+        let answer = match sent {
+            Ok(()) => {
+                let answer = link.response(self.remaining());
+                let answer = self.unless_another_leads(pooled, Instant::now(), answer).await;
+                answer.inspect_err(|_| self.attempts().in_flight = None)?
+            }
+            Err(error) => Err(Interrupted::Lost(format!("cannot send: {error}"))),
+        };
+        match answer {
+            Ok(response) => {
+                let mut attempts = self.attempts();
+                attempts.in_flight = None;
+                attempts.stream_link = Some(Box::new(link));
+                Ok(response)
+            }
+            Err(Interrupted::Lost(why)) => {
+                self.attempts().in_flight = None;
+                Err(self.unanswered(pooled, why))
+            }
+            // The caller's deadline ends the call; the request stays in flight until then.
+            Err(Interrupted::TimedOut) => std::future::pending().await,
+        }
+    }
+}
