@@ -1,4 +1,5 @@
-//! Calls for programs without tokio.
+//! Blocking calls, for programs without a tokio runtime. Import [`Wait`], and write `.wait()`
+//! instead of `.await`.
 //!
 //! ```no_run
 //! use kvstore::Client;
@@ -13,19 +14,19 @@
 //! }
 //! ```
 //!
-//! Connections are served by one thread that all clients of the process share.
+//! One background thread performs the I/O and the keep-alives of all blocking calls in the process.
 
 use super::error::Error;
 use std::sync::{Mutex, PoisonError};
 use std::{future, io, thread};
 use tokio::runtime::{Builder, Handle};
 
-/// Adds [`wait`](Wait::wait) to every call.
+/// Adds the [`wait`](Wait::wait) method to every call.
 pub trait Wait<T>: IntoFuture<Output = Result<T, Error>> {
-    /// Waits for the answer on this thread.
+    /// Runs the call and blocks the current thread until it completes.
     ///
     /// # Errors
-    /// Those of the call, and that this process can have no further thread.
+    /// The call failed, or a thread could not be started.
     fn wait(self) -> Result<T, Error>;
 }
 

@@ -14,33 +14,32 @@ const TIMEOUT_VARIABLE: &str = "KVCTL_TIMEOUT";
 
 /// Connecting.
 impl Client {
-    /// A client of the cluster to which these servers belong: `host:port`, several with commas
-    /// between them. One that can be reached is enough, since it names the others. Nothing is
-    /// connected before the first call.
+    /// Creates a client from a comma-separated list of `host:port` addresses. One reachable server
+    /// is enough, because the client discovers the others. The first call opens the connection.
     ///
     /// # Errors
-    /// An address is not `host:port`.
+    /// An address is not of the form `host:port`.
     pub fn connect(endpoints: impl AsRef<str>) -> Result<Client, Error> {
         Client::builder().endpoints([endpoints.as_ref()]).build()
     }
 
-    /// A client that finds its cluster as `kvctl` does: by `KVCTL_ENDPOINTS`, else by the
-    /// configuration file that `KVCTL_CONFIG` names, else by `./kv.toml`, else at
-    /// `127.0.0.1:10000`. `KVCTL_TIMEOUT` says how long a call may take.
+    /// Creates a client that finds its cluster as `kvctl` does. It uses the first of:
+    /// `KVCTL_ENDPOINTS`, the configuration file named by `KVCTL_CONFIG`, `./kv.toml`, and
+    /// `127.0.0.1:10000`. `KVCTL_TIMEOUT` sets the default timeout.
     ///
     /// # Errors
-    /// A variable or the file is wrong.
+    /// An environment variable or the configuration file is invalid.
     pub fn from_env() -> Result<Client, Error> {
         ClientBuilder::from_env()?.build()
     }
 
-    /// A client with options.
+    /// Returns a builder for a client with custom options.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
 }
 
-/// The options of a [`Client`], each with a default.
+/// Configures a [`Client`]. Every option has a default.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -59,11 +58,11 @@ pub struct ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// The options that the environment and the configuration file of `kvctl` give, as
-    /// [`Client::from_env`] takes them.
+    /// Reads the options from the environment and the configuration file, as [`Client::from_env`]
+    /// does.
     ///
     /// # Errors
-    /// A variable or the file is wrong.
+    /// An environment variable or the configuration file is invalid.
     pub fn from_env() -> Result<ClientBuilder, Error> {
         let variable = |name| std::env::var_os(name).filter(|value: &OsString| !value.is_empty());
         let mut builder = match variable(ENDPOINTS_VARIABLE) {
@@ -93,14 +92,14 @@ impl ClientBuilder {
         Ok(builder)
     }
 
-    /// The servers of a configuration, and the name of their cluster.
+    /// Uses the servers and the cluster name of a configuration.
     pub fn from_config(config: &Config) -> ClientBuilder {
         ClientBuilder { options: Settings::from(config) }
     }
 
-    /// Servers to begin with, each as `host:port`, or several in one text with commas between them.
-    /// One that can be reached is enough, since it names the others. The default is
-    /// `127.0.0.1:10000`.
+    /// Sets the initial servers. Each item is a `host:port` address or a comma-separated list of
+    /// them. One reachable server is enough, because the client discovers the others. The default
+    /// is `127.0.0.1:10000`.
     pub fn endpoints<E: Into<Endpoint>>(mut self, endpoints: impl IntoIterator<Item = E>) -> Self {
         let one_by_one = |Endpoint { id, address }: Endpoint| {
             let addresses = address.split(',').map(str::to_owned);
@@ -112,36 +111,37 @@ impl ClientBuilder {
         self
     }
 
-    /// The name of the cluster. Servers of another one are not talked to.
+    /// Sets the expected cluster name. The client rejects servers of other clusters.
     pub fn cluster(mut self, name: impl Into<String>) -> Self {
         self.options.cluster = Some(name.into());
         self
     }
 
-    /// How long a call may take, all attempts together, unless it says otherwise itself. The
-    /// default is 5 seconds; [`Duration::MAX`] is no limit.
+    /// Sets the default timeout of a call, including its retries. The default is 5 seconds.
+    /// [`Duration::MAX`] disables the timeout.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = timeout;
         self
     }
 
-    /// Calls fail after one attempt to connect to each server, instead of trying again until their
-    /// time is over. Where servers answer, and none of them leads, calls still take all their time.
+    /// Makes a call fail after one connection attempt per server, instead of retrying until the
+    /// timeout. If servers are reachable but have no leader, the call still waits until the
+    /// timeout.
     pub fn fail_fast(mut self) -> Self {
         self.options.retry_limit = RetryLimit::OneAttempt;
         self
     }
 
-    /// Only the first server is ever asked, and answers only while it leads.
+    /// Sends all requests to the first server only. Requests fail if that server is not the leader.
     pub fn no_redirect(mut self) -> Self {
         self.options.redirect = Redirect::Never;
         self
     }
 
-    /// The client. Nothing is connected before its first call.
+    /// Creates the client. The first call opens the connection.
     ///
     /// # Errors
-    /// An address is not `host:port`, there is none at all, or the timeout is zero.
+    /// An address is not of the form `host:port`, there are no addresses, or the timeout is zero.
     pub fn build(self) -> Result<Client, Error> {
         let ClientBuilder { mut options } = self;
         for endpoint in &mut options.endpoints {

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use std::borrow::Cow;
 use std::ops::{Range, RangeFrom, RangeFull, RangeInclusive, RangeTo};
 
-/// A key or a value: text or bytes, owned or borrowed. What is owned is not copied.
+/// Converts text or bytes into a key or value. Owned data is not copied.
 pub trait IntoBytes {
-    /// The bytes.
+    /// Performs the conversion.
     fn into_bytes(self) -> Bytes;
 }
 
@@ -60,7 +60,7 @@ impl IntoBytes for Cow<'_, [u8]> {
 
 /// A range of keys: `"a".."f"`, `"a"..="f"`, `"a"..`, `.."f"` or `..`.
 pub trait IntoRange {
-    /// The first key that may be in it, and the first one behind it.
+    /// Returns the inclusive start and the exclusive end of the range.
     fn into_range(self) -> (Bytes, Option<Bytes>);
 }
 

@@ -12,27 +12,26 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The future of a call.
 pub(super) type Pending<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
-/// A client of one cluster: cheap to clone, and meant to be shared.
+/// A client for one cluster. It is cheap to clone and meant to be shared.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), kvstore::Error> {
 /// let kv = kvstore::Client::connect("10.0.0.1:10000,10.0.0.2:10000")?;
 /// kv.set("flags/dark", "on").await?;
 /// if let Some(flag) = kv.get("flags/dark").await? {
-///     // Writes only if the key is as it was read.
+///     // Writes only if the key has not changed since the read.
 ///     kv.set("flags/dark", "off").if_revision(flag.mod_revision).await?;
 /// }
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// All clones use one connection to each server and send their requests without waiting for each
-/// other. The client finds the leader, follows it when it changes, and tries again until a call has
-/// taken as long as it may, 5 seconds unless said otherwise. A write that is tried twice is applied
-/// once.
+/// All clones pipeline their requests over one connection per server. The client finds the leader,
+/// follows leader changes, and retries until the timeout of the call (5 seconds by default). A
+/// retried write is applied at most once.
 ///
-/// Calls run on the tokio runtime in which they are awaited, which needs I/O and time
-/// (`enable_all`). Several runtimes can share a client. Programs without one use
+/// Calls run on the tokio runtime that awaits them, which needs the I/O and time drivers
+/// (`enable_all`). Several runtimes can share a client. Programs without a runtime use
 /// [`blocking`](crate::blocking).
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -43,9 +42,9 @@ pub struct Client {
 
 /// Fencing and request IDs.
 impl Client {
-    /// The same client with one more fence. Its sets, deletes and transactions happen only while
-    /// all its fences hold; otherwise they fail with [`LeaseLost`](ErrorKind::LeaseLost). Revokes
-    /// and compactions are not fenced. A set of a fence's own key leaves that on its lease.
+    /// Returns a client with an additional fence. Its sets, deletes and transactions are applied
+    /// only while all its fences hold, and otherwise fail with [`LeaseLost`](ErrorKind::LeaseLost).
+    /// Revokes and compactions are not fenced. Setting a fence's own key keeps that key's lease.
     #[must_use]
     pub fn fenced(&self, fence: Fence) -> Client {
         let mut fenced = self.clone();
@@ -55,9 +54,11 @@ impl Client {
         fenced
     }
 
-    /// A name for a write that is not sent yet. A web server whose caller hangs up drops the future
-    /// of the write, and never learns what became of it. With the name it can send the write again,
-    /// also from another process: the two are applied once altogether.
+    /// Reserves a request ID for a write that has not been sent yet.
+    ///
+    /// If the future of a write is dropped, as in a web server whose caller disconnects, the
+    /// outcome of the write is unknown. With the ID, any process can retry the write, and it is
+    /// applied at most once.
     ///
     /// ```no_run
     /// # async fn example(kv: kvstore::Client) -> Result<(), kvstore::Error> {
@@ -67,18 +68,18 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// The name is good until this client has begun some 4,000 other writes. After that a write
-    /// under it is not applied, and ends as [unknown](ErrorKind::Unknown). Once another process
-    /// knows the name, an error that says that nothing happened speaks of this call alone.
+    /// The ID is valid until this client has started about 4,000 other writes. A later write with
+    /// the ID is not applied, and fails with [`Unknown`](ErrorKind::Unknown). If another process
+    /// also uses the ID, [`Error::nothing_happened`] describes only this call.
     ///
     /// # Errors
-    /// No server could be reached: a name contains how far the log has come.
+    /// No server could be reached. The ID contains the cluster's commit index.
     pub async fn request_id(&self) -> Result<RequestId, Error> {
         Ok(self.transport.reserve_request().await?)
     }
 
-    /// The writes of this client that ended as [unknown](ErrorKind::Unknown), or whose future was
-    /// dropped before it ended, oldest first. They are kept until some 4,000 others have begun.
+    /// Returns the IDs of this client's writes that failed with [`Unknown`](ErrorKind::Unknown) or
+    /// whose future was dropped, oldest first. An ID is kept for about 4,000 later writes.
     #[must_use]
     pub fn unknown_writes(&self) -> Vec<RequestId> {
         self.transport.unknown_writes()

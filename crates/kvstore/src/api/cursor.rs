@@ -12,12 +12,14 @@ use std::str::FromStr;
 /// The first byte of a cursor, which lets its form change.
 const VERSION: u8 = 1;
 
-/// The rest of a list: its keys, order, page size and revision, and the last key that was read.
-/// [`Client::list_from`](crate::Client::list_from) goes on there, through any server of the same
-/// cluster, until that revision is compacted. Servers keep nothing for it.
+/// A position in a paginated list: its range, order, page size, revision and last key read.
 ///
-/// It prints as hexadecimal digits, and `parse` reads them. It is neither secret nor signed: a
-/// service that hands cursors to untrusted callers lets them read any keys.
+/// [`Client::list_from`](crate::Client::list_from) continues the list through any server of the
+/// same cluster, until the revision is compacted. Servers keep no state for a cursor.
+///
+/// A cursor converts to and from hexadecimal text with `to_string` and `parse`. It is neither
+/// encrypted nor signed: a service that accepts cursors from untrusted callers lets them read any
+/// key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
     pub(super) scan: Scan,
@@ -37,7 +39,7 @@ impl Cursor {
         self
     }
 
-    /// Whether the list is without values.
+    /// Returns whether the list omits values.
     #[must_use]
     pub fn is_keys_only(&self) -> bool {
         self.scan.content == Content::KeysOnly

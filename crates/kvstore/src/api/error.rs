@@ -6,17 +6,17 @@ use crate::store::{Refusal, Rejection, Revision};
 use crate::wire::ErrorCode;
 use std::fmt;
 
-/// Why a call failed.
+/// The error of a call.
 ///
-/// It prints as one line; [`details`](Error::details) has what is known of each server.
-/// [`kind`](Error::kind) is for decisions:
+/// It displays as one line. [`details`](Error::details) adds the state of each server. Use
+/// [`kind`](Error::kind) to handle specific errors:
 ///
 /// ```no_run
 /// # use kvstore::{Client, ErrorKind};
 /// # async fn example(kv: Client) -> Result<(), kvstore::Error> {
 /// match kv.set("owner", "ana").if_absent().await {
-///     Ok(_) => println!("it is ours"),
-///     Err(error) if error.kind() == ErrorKind::ConditionFailed => println!("too late"),
+///     Ok(_) => println!("created"),
+///     Err(error) if error.kind() == ErrorKind::ConditionFailed => println!("exists"),
 ///     Err(error) => return Err(error),
 /// }
 /// # Ok(())
@@ -48,54 +48,57 @@ enum Retryable {
     No,
 }
 
-/// The kinds of errors. Their [names](ErrorKind::name) are those of `kvctl`'s exit codes.
+/// The category of an [`Error`]. The [names](ErrorKind::name) match those of `kvctl`'s exit codes.
 ///
-/// | kind | what happened | HTTP status that fits |
-/// |---|---|---|
-/// | `Usage` | the call or the client's options make no sense; nothing | 500 |
-/// | `ConditionFailed` | the condition of a write does not hold; nothing | 412 |
-/// | `Compacted` | the history does not reach back to the revision; nothing | 410 |
-/// | `LeaseLost` | a lease has ended, or a fence does not hold; nothing | 409 |
-/// | `Refused` | a server refused; nothing | 503, or as below |
-/// | `Unreachable` | no server could be reached; nothing | 503 |
-/// | `NoLeader` | servers answered, but none leads; nothing | 503 |
-/// | `TimedOut` | a read was not answered in time; nothing | 504 |
-/// | `Unknown` | a write was sent and not answered: it may have been applied, or may yet be | 504 |
-/// | `Unexpected` | something that has no kind of its own; nothing | 500 |
+/// | Kind | Cause | Applied | HTTP status |
+/// |---|---|---|---|
+/// | `Usage` | invalid arguments or client options | no | 500 |
+/// | `ConditionFailed` | the condition of a write is false | no | 412 |
+/// | `Compacted` | the revision has been compacted | no | 410 |
+/// | `LeaseLost` | a lease has ended, or a fence does not hold | no | 409 |
+/// | `Refused` | a server refused the request | no | 503, or see below |
+/// | `Unreachable` | no server could be reached | no | 503 |
+/// | `NoLeader` | servers responded, but there is no leader | no | 503 |
+/// | `TimedOut` | a read timed out | no | 504 |
+/// | `Unknown` | a write was sent, but no response arrived | possibly, now or later | 504 |
+/// | `Unexpected` | any other failure | no | 500 |
 ///
-/// A refusal fits 429 if the server has too much to do, 413 if the value is too large, and 400 if
-/// the key is empty or the revision in the future. [`Error::http_status`] knows.
+/// For `Refused`, [`Error::http_status`] returns 429 if the server is overloaded, 413 if the value
+/// is too large, 409 if a request ID was reused for a different write, and 400 if the key is empty
+/// or the revision is in the future.
 ///
-/// An error of [`TxnResponse::results`](crate::TxnResponse::results) has one of these kinds too,
-/// but its transaction was carried out. So was a write with a lease or a fence that ends as
-/// `Compacted`: it was repeated under its id after its revision had left the history.
+/// In two cases a write was applied despite the table. An error from
+/// [`TxnResponse::results`](crate::TxnResponse::results) belongs to a committed transaction. A
+/// write with a lease or a fence fails with `Compacted` if it is retried with its request ID after
+/// its revision was compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// Something that has no kind of its own, such as a process that can have no further thread.
+    /// A failure that fits no other kind, such as a thread that could not be started.
     Unexpected,
-    /// The call or the client's options make no sense.
+    /// The arguments of the call or the options of the client are invalid.
     Usage,
-    /// No server could be reached, and nothing was sent.
+    /// No server could be reached. Nothing was sent.
     Unreachable,
-    /// The condition of a write does not hold, and nothing was written.
+    /// The condition of a write is false. Nothing was written.
     ConditionFailed,
-    /// A server refused, and nothing happened.
+    /// A server refused the request. It had no effect.
     Refused,
-    /// Servers answered, and none of them leads.
+    /// Servers responded, but there is no leader.
     NoLeader,
-    /// A write was sent and its answer never came: it may have been applied, or may yet be.
+    /// A write was sent, but no response arrived. It may have been applied, or may be applied
+    /// later.
     Unknown,
-    /// A read was not answered in time.
+    /// A read timed out.
     TimedOut,
-    /// The history does not reach back to the revision.
+    /// The requested revision has been compacted.
     Compacted,
     /// A lease has ended or could not be renewed, or a fence does not hold. Nothing was written.
     LeaseLost,
 }
 
 impl ErrorKind {
-    /// The name, as `kvctl -o json` prints it.
+    /// Returns the name that `kvctl -o json` prints.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -214,53 +217,54 @@ impl Error {
         self
     }
 
-    /// What kind of error it is.
+    /// Returns the category of the error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.data.kind
     }
 
-    /// The HTTP status that a web service can answer with, as the table of [`ErrorKind`] says.
+    /// Returns a suitable HTTP status code for a web service. See the table in [`ErrorKind`].
     #[must_use]
     pub fn http_status(&self) -> u16 {
         self.data.http_status
     }
 
-    /// Whether it is certain that the call had no effect and will have none.
+    /// Returns `true` if the call certainly had no effect and will have none.
     #[must_use]
     pub fn nothing_happened(&self) -> bool {
         self.kind() != ErrorKind::Unknown && !self.data.is_after_txn
     }
 
-    /// Whether the same call can be made again as it is: nothing happened, and the cause may pass.
-    /// A write of unknown outcome can be repeated under its [name](Error::request_id).
+    /// Returns `true` if the call had no effect and the cause may be temporary, so that it can be
+    /// retried unchanged. To retry a write with an unknown outcome, use its
+    /// [request ID](Error::request_id).
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.data.retryable == Retryable::Yes
     }
 
-    /// The name of the write whose outcome is unknown. Made again with
-    /// [`request_id`](crate::Set::request_id), it is applied once altogether.
+    /// Returns the ID of a write whose outcome is unknown. Pass it to
+    /// [`Set::request_id`](crate::Set::request_id) to retry the write; it is applied at most once.
     #[must_use]
     pub fn request_id(&self) -> Option<RequestId> {
         self.data.request
     }
 
-    /// At which revision the key was last changed, if the condition of a write to it does not hold;
-    /// `None` if there is no such key, or if this is another kind of error.
+    /// Returns the key's current `mod_revision` if the condition of a write failed. Returns `None`
+    /// if the key does not exist, and for other kinds of errors.
     #[must_use]
     pub fn found_revision(&self) -> Option<Revision> {
         self.data.found_revision
     }
 
-    /// The oldest revision for which the call would be answered, if the error is of the kind
+    /// Returns the oldest revision that the call could use, if the kind is
     /// [`Compacted`](ErrorKind::Compacted).
     #[must_use]
     pub fn oldest_revision(&self) -> Option<Revision> {
         self.data.oldest_revision
     }
 
-    /// What is known beside the one line: how each server was found, for example.
+    /// Returns additional lines, such as the state of each server.
     #[must_use]
     pub fn details(&self) -> &[String] {
         &self.data.details

@@ -13,13 +13,13 @@ use std::time::{Duration, SystemTime};
 
 /// History.
 impl Client {
-    /// Reads the changes of a key, or of [many](Keys), as far back as the cluster keeps them.
+    /// Reads the retained changes of a key, or of a [prefix or range](Keys).
     pub fn history(&self, keys: impl Into<Keys>) -> History {
         History::new(self, keys.into())
     }
 
-    /// Discards the history below a revision. A cluster does that by itself, by age and size. A
-    /// revision that is compacted already is no error.
+    /// Discards the history before a revision. The cluster also compacts automatically, by age and
+    /// size. Compacting an already compacted revision succeeds.
     pub fn compact(&self, revision: Revision) -> Compact {
         Compact::new(self, revision)
     }
@@ -31,20 +31,21 @@ impl Client {
 pub struct Change {
     /// Whether the key was written or deleted.
     pub kind: ChangeKind,
-    /// The key afterwards; its `mod_revision` is the revision of the change. After a delete the
-    /// value is empty, and version and create revision are 0.
+    /// The key after the change; `mod_revision` is the revision of the change. After a delete, the
+    /// value is empty, and `version` and `create_revision` are 0.
     pub entry: KeyValue,
-    /// The key before, if it was there and a watch has [asked](crate::Watch::with_previous).
+    /// The key before the change, if it existed and the watch used
+    /// [`with_previous`](crate::Watch::with_previous).
     pub previous: Option<KeyValue>,
-    /// The beginning of the minute in which the change was made, by the leader's clock.
+    /// The time of the change by the leader's clock, rounded down to the minute.
     pub time: Option<SystemTime>,
 }
 
-/// What a [`Change`] did.
+/// The type of a [`Change`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ChangeKind {
-    /// The key got a value.
+    /// The key was set.
     Put,
     /// The key was deleted.
     Delete,
@@ -59,7 +60,7 @@ impl Change {
     }
 }
 
-/// Reads the changes of some keys, oldest first: [`Client::history`].
+/// A call that reads changes, oldest first. Created by [`Client::history`].
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct History {
@@ -77,35 +78,35 @@ impl History {
         History { client, keys, from: None, limit: u64::MAX, consistency, timeout: None }
     }
 
-    /// Only changes at this revision and later. If some of them are gone, the error is of the kind
-    /// [`Compacted`](crate::ErrorKind::Compacted).
+    /// Returns only changes at or after this revision. Fails with
+    /// [`Compacted`](crate::ErrorKind::Compacted) if some of them have been compacted.
     pub fn since(mut self, revision: Revision) -> History {
         self.from = Some(revision);
         self
     }
 
-    /// At most so many changes: the oldest.
+    /// Returns at most this many changes, starting with the oldest.
     pub fn limit(mut self, changes: u64) -> History {
         self.limit = changes;
         self
     }
 
-    /// Reads the history as some server has it, which may lack the latest changes. Needs no leader.
+    /// Reads from any server, without a leader. The latest changes may be missing.
     pub fn stale(mut self) -> History {
         self.consistency = Consistency::Stale;
         self
     }
 
-    /// How long each request may take. A long history takes many.
+    /// Sets the timeout of each request. A long history takes several requests.
     pub fn timeout(mut self, timeout: Duration) -> History {
         self.timeout = Some(timeout);
         self
     }
 
-    /// Gives the changes one by one, for more than fit into memory.
+    /// Returns the changes one at a time, for results that do not fit in memory.
     ///
     /// # Errors
-    /// No server could answer, or the revision is compacted or in the future.
+    /// No server could serve the request, or the revision is compacted or in the future.
     pub async fn stream(self) -> Result<HistoryStream, Error> {
         self.keys.validate(&CommandLimits::default()).map_err(Error::invalid)?;
         let from = self.from.map(HistoryPosition::start_of);
@@ -141,7 +142,7 @@ impl IntoFuture for History {
     }
 }
 
-/// Changes as they arrive: [`History::stream`]. It ends at the revision at which it was opened.
+/// A stream of changes, up to the revision at which it was opened. Created by [`History::stream`].
 #[derive(Debug)]
 pub struct HistoryStream {
     call: History,
@@ -152,10 +153,11 @@ pub struct HistoryStream {
 }
 
 impl HistoryStream {
-    /// The next change; `None` after the last one.
+    /// Returns the next change, or `None` after the last one.
     ///
     /// # Errors
-    /// No server could answer, or a compaction has overtaken the stream. What came is right.
+    /// No server could serve the request, or the remaining changes have been compacted. The changes
+    /// already returned are valid.
     pub async fn next(&mut self) -> Result<Option<Change>, Error> {
         while self.call.limit > 0 {
             if let Some(change) = self.changes.next() {
@@ -169,20 +171,21 @@ impl HistoryStream {
         Ok(None)
     }
 
-    /// The first revision whose changes the cluster had when the stream was opened.
+    /// Returns the oldest revision in the history when the stream was opened.
     #[must_use]
     pub fn oldest_revision(&self) -> Revision {
         self.oldest
     }
 
-    /// The revision of the whole store when the stream was opened.
+    /// Returns the store revision when the stream was opened.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.through
     }
 }
 
-/// Discards history: [`Client::compact`]. Gives the oldest revision that can be read afterwards.
+/// A call that discards history, and returns the oldest revision that remains readable. Created by
+/// [`Client::compact`].
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Compact {
@@ -196,7 +199,7 @@ impl Compact {
         Compact { client: client.transport.clone(), revision, options: WriteOptions::default() }
     }
 
-    /// How long this call may take.
+    /// Sets the timeout of this call.
     pub fn timeout(mut self, timeout: Duration) -> Compact {
         self.options.timeout = Some(timeout);
         self

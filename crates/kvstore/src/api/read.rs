@@ -17,68 +17,68 @@ use std::time::Duration;
 
 /// Reads.
 impl Client {
-    /// Reads a key. Everything that was acknowledged to any client before is visible.
+    /// Reads a key. The read is linearizable: it sees every write acknowledged before it started.
     pub fn get(&self, key: impl IntoBytes) -> Get {
         Get::new(self, key.into_bytes())
     }
 
-    /// Reads the keys that begin with a prefix, with their values, in ascending order: all of them,
-    /// unless a [limit](List::limit) is given. An empty prefix stands for all keys.
+    /// Reads the keys with a prefix, and their values, in ascending order. Returns all of them
+    /// unless a [limit](List::limit) is set. An empty prefix matches all keys.
     pub fn list(&self, prefix: impl IntoBytes) -> List {
         List::prefix(self, prefix.into_bytes())
     }
 
-    /// Reads the keys of a range, such as `"a".."f"` or `"a"..`, with their values, in ascending
+    /// Reads the keys in a range, such as `"a".."f"` or `"a"..`, and their values, in ascending
     /// order.
     pub fn list_range(&self, keys: impl IntoRange) -> List {
         List::range(self, keys)
     }
 
-    /// Reads the next page of a list, at the revision of its first one.
+    /// Reads the next page of a list, at the revision of its first page.
     pub fn list_from(&self, cursor: &Cursor) -> List {
         List::from_cursor(self, cursor)
     }
 
-    /// Counts the keys that begin with a prefix.
+    /// Counts the keys with a prefix.
     pub fn count(&self, prefix: impl IntoBytes) -> Count {
         self.list(prefix).count()
     }
 }
 
-/// A key with its value, as it was read.
+/// A key with its value and metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyValue {
     /// The key.
     pub key: Bytes,
-    /// The value; empty if only keys were asked for.
+    /// The value; empty if only keys were requested.
     pub value: Bytes,
-    /// The revision of the latest write to the key: what [`if_revision`](crate::Set::if_revision)
-    /// takes.
+    /// The revision of the latest write to the key. Pass it to
+    /// [`if_revision`](crate::Set::if_revision) for a compare-and-swap.
     pub mod_revision: Revision,
-    /// The revision at which the key came into being, since it was last absent.
+    /// The revision at which the key was most recently created.
     pub create_revision: Revision,
-    /// How many writes the key has seen since then; 1 for a new key.
+    /// The number of writes to the key since it was created; 1 for a new key.
     pub version: u64,
-    /// The lease with which the key expires.
+    /// The lease that the key is attached to.
     pub lease: Option<LeaseId>,
 }
 
-/// What was read, and the revision of the whole store at which that was so.
+/// The result of a read, with the store revision at which it was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AtRevision<T> {
-    /// What was read.
+    /// The result.
     pub found: T,
-    /// The revision of the whole store.
+    /// The store revision.
     pub revision: Revision,
 }
 
 impl KeyValue {
-    /// The value as text.
+    /// Returns the value as text.
     ///
     /// # Errors
-    /// It is not UTF-8.
+    /// The value is not valid UTF-8.
     pub fn text(&self) -> Result<&str, Utf8Error> {
         std::str::from_utf8(&self.value)
     }
@@ -97,7 +97,7 @@ impl From<response::Entry> for KeyValue {
     }
 }
 
-/// Reads a key: [`Client::get`]. Gives `None` if there is no such key.
+/// A call that reads a key, and returns `None` if it does not exist. Created by [`Client::get`].
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Get {
@@ -114,30 +114,29 @@ impl Get {
         Get { client: client.transport.clone(), key, at: None, consistency, timeout: None }
     }
 
-    /// Reads the key as it was at this revision. If the history does not reach back so far, the
-    /// error is of the kind [`Compacted`](crate::ErrorKind::Compacted).
+    /// Reads the key at an earlier revision. Fails with [`Compacted`](crate::ErrorKind::Compacted)
+    /// if that revision has been compacted.
     pub fn at_revision(mut self, revision: Revision) -> Get {
         self.at = Some(revision);
         self
     }
 
-    /// Reads the key as some server has it, which may be out of date. Needs no leader.
+    /// Reads from any server, without a leader. The result may be out of date.
     pub fn stale(mut self) -> Get {
         self.consistency = Consistency::Stale;
         self
     }
 
-    /// How long this call may take.
+    /// Sets the timeout of this call.
     pub fn timeout(mut self, timeout: Duration) -> Get {
         self.timeout = Some(timeout);
         self
     }
 
-    /// Reads the key, and says at which revision of the whole store. That is known also where there
-    /// is no such key.
+    /// Reads the key and also returns the store revision, even if the key does not exist.
     ///
     /// # Errors
-    /// Those of any read.
+    /// The same errors as when the call is awaited.
     pub async fn with_revision(self) -> Result<AtRevision<Option<KeyValue>>, Error> {
         let Get { client, key, at, consistency, timeout } = self;
         let answer = match at {
@@ -167,8 +166,9 @@ impl IntoFuture for Get {
     }
 }
 
-/// Reads many keys: [`Client::list`] and [`Client::list_range`]. They are all of one revision, and
-/// so are the pages that a [`Cursor`] leads to:
+/// A call that reads many keys. Created by [`Client::list`] and [`Client::list_range`].
+///
+/// All keys are read at one revision, including the later pages that a [`Cursor`] points to:
 ///
 /// ```no_run
 /// # async fn example(kv: kvstore::Client) -> Result<(), kvstore::Error> {
@@ -192,23 +192,23 @@ pub struct List {
     timeout: Option<Duration>,
 }
 
-/// The keys that a [`List`] has found.
+/// The result of a [`List`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Page {
-    /// The keys, in the order that was asked for.
+    /// The keys, in the requested order.
     pub entries: Vec<KeyValue>,
-    /// The revision of the whole store that was read.
+    /// The store revision at which the keys were read.
     pub revision: Revision,
     /// Whether there are more keys than the limit allowed.
     pub has_more: bool,
-    /// Where the next page begins, for [`Client::list_from`]; `None` on the last page, and in a
-    /// transaction.
+    /// The start of the next page, for [`Client::list_from`]. It is `None` on the last page and in
+    /// transaction results.
     pub cursor: Option<Cursor>,
 }
 
 impl Page {
-    /// The key behind which the next page begins; `None` if there is none.
+    /// Returns the last key of the page, or `None` if the page is empty.
     #[must_use]
     pub fn last_key(&self) -> Option<&Bytes> {
         self.entries.last().map(|entry| &entry.key)
@@ -252,60 +252,61 @@ impl List {
         List { client: client.transport.clone(), scan: scan.clone(), at: Some(*at), timeout: None }
     }
 
-    /// At most so many keys.
+    /// Returns at most this many keys.
     pub fn limit(mut self, keys: u64) -> List {
         self.scan.limit = Some(keys);
         self
     }
 
-    /// Only keys behind this one, which need not exist: the last key of the page before.
+    /// Starts after this key, such as the last key of the previous page. The key need not exist.
     pub fn after(mut self, key: impl IntoBytes) -> List {
         self.scan.after = Some(key.into_bytes());
         self
     }
 
-    /// In descending order.
+    /// Returns the keys in descending order.
     pub fn descending(mut self) -> List {
         self.scan.order = Order::Descending;
         self
     }
 
-    /// Without values.
+    /// Omits the values.
     pub fn keys_only(mut self) -> List {
         self.scan.content = Content::KeysOnly;
         self
     }
 
-    /// Reads the keys as they were at this revision. If the history does not reach back so far, the
-    /// error is of the kind [`Compacted`](crate::ErrorKind::Compacted).
+    /// Reads the keys at an earlier revision. Fails with [`Compacted`](crate::ErrorKind::Compacted)
+    /// if that revision has been compacted.
     pub fn at_revision(mut self, revision: Revision) -> List {
         self.at = Some(PinnedRevision { revision, cluster: None });
         self
     }
 
-    /// Reads the keys as some server has them, which may be out of date. Needs no leader.
+    /// Reads from any server, without a leader. The result may be out of date.
     pub fn stale(mut self) -> List {
         self.scan.consistency = Consistency::Stale;
         self
     }
 
-    /// How long this call may take; for a [stream](List::stream), how long it may wait for more.
+    /// Sets the timeout of this call. For a [stream](List::stream), it applies to each wait for
+    /// more keys.
     pub fn timeout(mut self, timeout: Duration) -> List {
         self.timeout = Some(timeout);
         self
     }
 
-    /// Counts the keys instead of reading them: never more than the limit.
+    /// Counts the keys, up to the limit, instead of reading them.
     pub fn count(mut self) -> Count {
         self.scan.content = Content::CountOnly;
         Count { list: self }
     }
 
-    /// Gives the keys one by one as they arrive, for more than fit into memory. The stream has a
-    /// connection of its own until it is dropped.
+    /// Returns the keys one at a time, for results that do not fit in memory. The stream uses a
+    /// dedicated connection until it is dropped.
     ///
     /// # Errors
-    /// No server could answer.
+    /// The same errors as when the call is awaited.
     pub async fn stream(self) -> Result<ListStream, Error> {
         let inner = self.client.scan_within(self.scan.clone(), self.at, self.timeout).await?;
         Ok(ListStream { rest: Cursor::new(self.scan, inner.pinned()), inner })
@@ -325,7 +326,7 @@ impl IntoFuture for List {
     }
 }
 
-/// Keys as they arrive: [`List::stream`].
+/// A stream of keys. Created by [`List::stream`].
 #[derive(Debug)]
 pub struct ListStream {
     inner: KeyStream,
@@ -334,44 +335,46 @@ pub struct ListStream {
 }
 
 impl ListStream {
-    /// The next key; `None` behind the last one.
+    /// Returns the next key, or `None` after the last one.
     ///
     /// # Errors
-    /// The rest will not come. What came is right, but not all.
+    /// The stream was interrupted. The keys already returned are valid, and
+    /// [`cursor`](Self::cursor) continues after them.
     pub async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
         let Some(entry) = self.inner.next().await? else { return Ok(None) };
         self.rest.scan.after = Some(entry.key.clone());
         Ok(Some(entry.into()))
     }
 
-    /// Where the list goes on after the keys that were taken: for the next page, or after an error.
+    /// Returns the position after the keys returned so far. Use it to read the next page, or to
+    /// resume after an error.
     #[must_use]
     pub fn cursor(&self) -> Cursor {
         self.rest.clone().after(self.rest.scan.after.as_ref())
     }
 
-    /// The keys that have not been taken yet.
+    /// Reads all remaining keys into memory.
     ///
     /// # Errors
-    /// They will not all come.
+    /// The stream was interrupted.
     pub async fn collect(self) -> Result<Page, Error> {
         Ok(Page::new(self.inner.collect().await?, self.rest))
     }
 
-    /// Whether there are more keys than the limit allowed. Known behind the last key.
+    /// Returns whether more keys exist than the limit allowed. Valid only after the last key.
     #[must_use]
     pub fn has_more(&self) -> bool {
         self.inner.has_more()
     }
 
-    /// The revision of the whole store that is read.
+    /// Returns the store revision at which the keys are read.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.inner.revision()
     }
 }
 
-/// Counts keys: [`Client::count`] and [`List::count`].
+/// A call that counts keys. Created by [`Client::count`] and [`List::count`].
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Count {
@@ -379,25 +382,25 @@ pub struct Count {
 }
 
 impl Count {
-    /// Counts the keys that there were at this revision.
+    /// Counts the keys at an earlier revision.
     pub fn at_revision(self, revision: Revision) -> Count {
         Count { list: self.list.at_revision(revision) }
     }
 
-    /// Counts the keys as some server has them, which may be out of date. Needs no leader.
+    /// Reads from any server, without a leader. The result may be out of date.
     pub fn stale(self) -> Count {
         Count { list: self.list.stale() }
     }
 
-    /// How long this call may take.
+    /// Sets the timeout of this call.
     pub fn timeout(self, timeout: Duration) -> Count {
         Count { list: self.list.timeout(timeout) }
     }
 
-    /// Counts the keys, and says at which revision of the whole store.
+    /// Counts the keys and also returns the store revision.
     ///
     /// # Errors
-    /// Those of any read.
+    /// The same errors as when the call is awaited.
     pub async fn with_revision(self) -> Result<AtRevision<u64>, Error> {
         let List { client, scan, at, timeout } = self.list;
         let (counted, _) = client.scan_all(scan, at, timeout).await?;

@@ -5,27 +5,27 @@ use crate::store::{LeaseId, Revision};
 use crate::wire::Response;
 use crate::wire::query::StoreAnswer;
 
-/// What a [`Set`] did.
+/// The result of a [`Set`](crate::Set).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Written {
     /// The revision of this write, which is now the `mod_revision` of the key.
     pub revision: Revision,
-    /// The revision at which the key came into being, since it was last absent.
+    /// The revision at which the key was most recently created.
     pub create_revision: Revision,
-    /// How many writes the key has seen since then; 1 for a new key.
+    /// The number of writes to the key since it was created; 1 for a new key.
     pub version: u64,
-    /// The lease with which the key expires.
+    /// The lease that the key is attached to.
     pub lease: Option<LeaseId>,
 }
 
-/// What a [`Delete`] or a [`DeletePrefix`] did.
+/// The result of a [`Delete`](crate::Delete) or a [`DeletePrefix`](crate::DeletePrefix).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deleted {
-    /// How many keys are gone; 0 if there was nothing to delete.
+    /// The number of keys that were deleted.
     pub keys: u64,
-    /// The revision of the whole store after this.
+    /// The store revision after the delete.
     pub revision: Revision,
 }
 

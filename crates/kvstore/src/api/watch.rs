@@ -22,13 +22,14 @@ const CONFIRM_EVERY: Duration = Duration::from_secs(2);
 
 /// Watches.
 impl Client {
-    /// Follows the changes of a key, or of [many](Keys), from now on.
+    /// Watches a key, or a [prefix or range](Keys), for changes.
     pub fn watch(&self, keys: impl Into<Keys>) -> Watch {
         Watch::new(self, keys.into())
     }
 }
 
-/// Begins to watch keys: [`Client::watch`]. Once it is awaited, no later change is missed.
+/// A call that starts a watch. Created by [`Client::watch`]. Once the call has completed, the
+/// [`Watcher`] receives every later change.
 ///
 /// ```no_run
 /// # async fn example(kv: kvstore::Client) -> Result<(), kvstore::Error> {
@@ -56,9 +57,9 @@ pub struct Watch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Events {
-    /// The revision. A watch [`after`](Watch::after) it goes on without a gap.
+    /// The revision. A watch started [`after`](Watch::after) it resumes without a gap.
     pub revision: Revision,
-    /// All that the watch has asked for; none in a [progress](Watch::with_progress) notice.
+    /// The changes that match the watch; empty in a [progress](Watch::with_progress) notification.
     pub changes: Vec<Change>,
 }
 
@@ -69,52 +70,53 @@ impl Watch {
         Watch { client, filter, since, initial: false, progress: false, outages: false, timeout }
     }
 
-    /// Begins with the changes of this revision instead of now. It may lie in the future; 0 is now.
+    /// Starts with the changes of this revision, which may be in the future. 0 means now.
     pub fn since(mut self, revision: Revision) -> Watch {
         self.since = Some(revision).filter(|revision| revision.0 > 0);
         self
     }
 
-    /// Begins after this revision: that of a read, of [`Events`], or of [`Watcher::revision`].
+    /// Starts after this revision, such as that of a read, of [`Events`], or of
+    /// [`Watcher::revision`].
     pub fn after(self, revision: Revision) -> Watch {
         self.since(Revision(revision.0.saturating_add(1)))
     }
 
-    /// The first [`Events`] have the present keys as puts, even if there are none; the changes
-    /// follow without a gap. Not together with [`since`](Watch::since).
+    /// Delivers the current keys as puts in the first [`Events`], even if there are none. Later
+    /// changes follow without a gap. Cannot be combined with [`since`](Watch::since).
     pub fn initial(mut self) -> Watch {
         self.initial = true;
         self
     }
 
-    /// Only puts, or only deletes.
+    /// Delivers only puts, or only deletes.
     pub fn only(mut self, kind: ChangeKind) -> Watch {
         self.filter.puts = kind == ChangeKind::Put;
         self.filter.deletes = kind == ChangeKind::Delete;
         self
     }
 
-    /// Fills [`Change::previous`].
+    /// Includes [`Change::previous`] in each change.
     pub fn with_previous(mut self) -> Watch {
         self.filter.previous = true;
         self
     }
 
-    /// Every two to four seconds without an event, gives [`Events`] without changes: the watcher
-    /// has seen everything up to their revision.
+    /// Delivers [`Events`] without changes every two to four seconds while the watch is idle. Such
+    /// a notification means that all changes up to its revision have been delivered.
     pub fn with_progress(mut self) -> Watch {
         self.progress = true;
         self
     }
 
-    /// Lets [`Watcher::next`] also return the [retryable](Error::is_retryable) errors that it
-    /// otherwise waits out. The next call goes on, and misses nothing.
+    /// Makes [`Watcher::next`] return [retryable](Error::is_retryable) errors instead of retrying
+    /// silently. Calling `next` again resumes without a gap.
     pub fn report_outages(mut self) -> Watch {
         self.outages = true;
         self
     }
 
-    /// How long the beginning of the watch may take.
+    /// Sets the timeout for starting the watch.
     pub fn timeout(mut self, timeout: Duration) -> Watch {
         self.timeout = Some(timeout);
         self
@@ -171,9 +173,11 @@ impl IntoFuture for Watch {
     }
 }
 
-/// A watch that has begun: every revision once, in order. It goes on through another server by
-/// itself, and shares the connections of its client. One that is read slowly costs the servers
-/// nothing, as long as the history reaches back to it. Dropping it ends the watch.
+/// An active watch. It delivers each revision once, in order. Dropping it ends the watch.
+///
+/// A watcher shares its client's connections, and switches to another server if its server fails.
+/// Servers buffer nothing for a slow watcher: it catches up from the history, unless that has been
+/// compacted.
 pub struct Watcher {
     call: Watch,
     initial: Option<Events>,
@@ -187,13 +191,13 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Waits for the next revision with events, also while no server can be reached. Dropping the
-    /// future, as `select!` does, loses nothing.
+    /// Waits for the next revision with matching changes, and keeps waiting while the cluster is
+    /// unreachable. This method is cancel safe.
     ///
     /// # Errors
-    /// [`Compacted`](ErrorKind::Compacted): the history does not reach back to the watcher; begin
-    /// again with [`initial`](Watch::initial). Or no server of the cluster can be reached and
-    /// another cluster answers in its place, as after a restore.
+    /// [`Compacted`](ErrorKind::Compacted) if undelivered changes have been compacted; start a new
+    /// watch with [`initial`](Watch::initial). [`Unreachable`](ErrorKind::Unreachable) if another
+    /// cluster has replaced this one at its addresses, for example after a restore.
     pub async fn next(&mut self) -> Result<Events, Error> {
         if let Some(initial) = self.initial.take() {
             return Ok(initial);
@@ -244,8 +248,8 @@ impl Watcher {
         if self.call.outages { Err(error) } else { Ok(()) }
     }
 
-    /// The revision up to which all changes were returned; at first, that before the watch. With
-    /// [`initial`](Watch::initial) that is the revision of the keys which are still to be taken.
+    /// Returns the revision up to which all changes have been delivered. For a new watcher, this is
+    /// the revision before its start; with [`initial`](Watch::initial), that of the initial keys.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.buffer.delivered()

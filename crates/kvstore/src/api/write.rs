@@ -15,18 +15,18 @@ use std::time::Duration;
 
 /// Writes.
 impl Client {
-    /// Gives a key a value. A key has 1 byte to 4 KiB, a value at most 1 MiB, unless the servers'
-    /// configuration allows less.
+    /// Sets the value of a key. A key is 1 byte to 4 KiB and a value at most 1 MiB, unless the
+    /// server configuration sets lower limits.
     pub fn set(&self, key: impl IntoBytes, value: impl IntoBytes) -> Set {
         Set::new(self, key.into_bytes(), value.into_bytes())
     }
 
-    /// Deletes a key. An absent one is no error; [`Deleted::keys`] is then 0.
+    /// Deletes a key. If the key does not exist, the call succeeds and [`Deleted::keys`] is 0.
     pub fn delete(&self, key: impl IntoBytes) -> Delete {
         Delete::new(self, key.into_bytes())
     }
 
-    /// Deletes all keys that begin with a prefix. An empty prefix stands for all keys.
+    /// Deletes all keys with a prefix. An empty prefix matches all keys.
     pub fn delete_prefix(&self, prefix: impl IntoBytes) -> DeletePrefix {
         DeletePrefix::new(self, prefix.into_bytes())
     }
@@ -66,10 +66,10 @@ impl WriteCondition {
     }
 }
 
-/// Gives a key a value: [`Client::set`].
+/// A call that sets a key. Created by [`Client::set`].
 ///
-/// A condition that does not hold is an error of the kind
-/// [`ConditionFailed`](ErrorKind::ConditionFailed), so that `?` does not pass over it.
+/// A failed condition is returned as a [`ConditionFailed`](ErrorKind::ConditionFailed) error, so
+/// that it cannot be ignored by accident.
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Set {
@@ -85,14 +85,14 @@ impl Set {
         Set { client, set: Op::set(key, value), condition: WriteCondition::None, options }
     }
 
-    /// Writes only if the key was last changed at this revision: the `mod_revision` of an
-    /// [`KeyValue`](crate::KeyValue) that was read.
+    /// Writes only if the key's [`mod_revision`](crate::KeyValue::mod_revision) equals this
+    /// revision.
     pub fn if_revision(mut self, revision: Revision) -> Set {
         self.condition.and(WriteCondition::Revision(revision));
         self
     }
 
-    /// Writes only if there is no such key.
+    /// Writes only if the key does not exist.
     pub fn if_absent(mut self) -> Set {
         self.condition.and(WriteCondition::Absent);
         self
@@ -104,34 +104,35 @@ impl Set {
         self
     }
 
-    /// Lets the key expire after this time, rounded up to whole seconds. It gets a new lease, which
-    /// [`Written::lease`] names and which also ends with its last key. Without this or one of the
-    /// next two options, a set takes the key off its lease.
+    /// Makes the key expire after this time, rounded up to whole seconds. The key is attached to a
+    /// new lease, [`Written::lease`], which also ends when it has no keys left.
+    ///
+    /// Without `ttl`, [`lease`](Self::lease) or [`keep_lease`](Self::keep_lease), a set detaches
+    /// the key from its lease.
     pub fn ttl(self, ttl: Duration) -> Set {
         Set { set: self.set.ttl(ttl), ..self }
     }
 
-    /// Puts the key on this lease. If that has ended, the error is
-    /// [`LeaseLost`](ErrorKind::LeaseLost).
+    /// Attaches the key to a lease. Fails with [`LeaseLost`](ErrorKind::LeaseLost) if the lease has
+    /// ended.
     pub fn lease(self, id: LeaseId) -> Set {
         Set { set: self.set.lease(id), ..self }
     }
 
-    /// Leaves the key on its lease. A missing key may have expired, and is not created again: the
-    /// error is [`LeaseLost`](ErrorKind::LeaseLost).
+    /// Keeps the key's current lease. Fails with [`LeaseLost`](ErrorKind::LeaseLost) if the key
+    /// does not exist, so that an expired key is not recreated.
     pub fn keep_lease(self) -> Set {
         Set { set: self.set.keep_lease(), ..self }
     }
 
-    /// The name of this write: one that was [asked for](Client::request_id), or that of an earlier
-    /// attempt whose [outcome is unknown](Error::request_id). All attempts under one name are
-    /// applied once altogether.
+    /// Sets the request ID: one from [`Client::request_id`], or [`Error::request_id`] of an earlier
+    /// attempt. The write is applied at most once across all attempts with the same ID.
     pub fn request_id(mut self, id: RequestId) -> Set {
         self.options.request = Some(id);
         self
     }
 
-    /// How long this call may take.
+    /// Sets the timeout of this call.
     pub fn timeout(mut self, timeout: Duration) -> Set {
         self.options.timeout = Some(timeout);
         self
@@ -166,7 +167,7 @@ impl IntoFuture for Set {
     }
 }
 
-/// Deletes a key: [`Client::delete`].
+/// A call that deletes a key. Created by [`Client::delete`].
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Delete {
@@ -182,7 +183,7 @@ impl Delete {
         Delete { client, key, condition: WriteCondition::None, options }
     }
 
-    /// Deletes the key only if it was last changed at this revision.
+    /// Deletes the key only if its `mod_revision` equals this revision.
     pub fn if_revision(mut self, revision: Revision) -> Delete {
         self.condition.and(WriteCondition::Revision(revision));
         self
@@ -194,13 +195,13 @@ impl Delete {
         self
     }
 
-    /// The name of this write, as for [`Set::request_id`].
+    /// Sets the request ID. See [`Set::request_id`].
     pub fn request_id(mut self, id: RequestId) -> Delete {
         self.options.request = Some(id);
         self
     }
 
-    /// How long this call may take.
+    /// Sets the timeout of this call.
     pub fn timeout(mut self, timeout: Duration) -> Delete {
         self.options.timeout = Some(timeout);
         self
@@ -226,7 +227,7 @@ impl IntoFuture for Delete {
     }
 }
 
-/// Deletes many keys at once: [`Client::delete_prefix`].
+/// A call that atomically deletes all keys with a prefix. Created by [`Client::delete_prefix`].
 #[derive(Clone, Debug)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct DeletePrefix {
@@ -240,13 +241,13 @@ impl DeletePrefix {
         DeletePrefix { client: client.clone(), prefix, options: WriteOptions::default() }
     }
 
-    /// The name of this write, as for [`Set::request_id`].
+    /// Sets the request ID. See [`Set::request_id`].
     pub fn request_id(mut self, id: RequestId) -> DeletePrefix {
         self.options.request = Some(id);
         self
     }
 
-    /// How long this call may take.
+    /// Sets the timeout of this call.
     pub fn timeout(mut self, timeout: Duration) -> DeletePrefix {
         self.options.timeout = Some(timeout);
         self

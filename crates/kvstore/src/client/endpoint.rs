@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-/// Where a server is, and which one it is if that is known.
+/// The address of a server, and its ID if known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// The server's id. One that answers with another id is not talked to.
+    /// The expected server ID. The client rejects a server that reports a different one.
     pub id: Option<String>,
-    /// Where others reach it, as `host:port`.
+    /// The address, as `host:port`.
     pub address: String,
 }
 

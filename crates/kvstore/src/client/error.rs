@@ -9,98 +9,99 @@ use crate::wire::{ErrorCode, LeaderHint};
 use std::fmt;
 use std::time::Duration;
 
-/// Why a call failed.
+/// The error of a call. Each variant states whether the call can have had an effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// A server refused. Nothing happened.
+    /// A server refused the request. It had no effect.
     #[error("{text}")]
     Refused {
-        /// The kind of reason.
+        /// The error code.
         code: ErrorCode,
-        /// The reason, for a human.
+        /// The error message.
         text: String,
         /// The server that refused.
         server: String,
-        /// The last leader that it heard from.
+        /// The last leader known to that server.
         leader: Option<LeaderHint>,
     },
-    /// The state machine refused. Nothing happened.
+    /// The state machine refused the write. It had no effect.
     #[error("{0}")]
     StoreRefused(Refusal),
-    /// Servers answered, but no leader was found among them until the deadline. Nothing happened.
-    /// [`Client::why_no_leader`](super::Client::why_no_leader) has what they say about it.
+    /// Servers responded, but no leader was found before the timeout. The call had no effect.
+    /// [`Client::why_no_leader`](super::Client::why_no_leader) returns the reported reasons.
     #[error("{}", no_leader(.servers, *.needed))]
     NoLeader {
-        /// What is known of every member that votes; of every server if none lists the members.
+        /// The state of each voter, or of each known server if none reported the membership.
         servers: Vec<ServerReport>,
-        /// How many must work together for a leader.
+        /// The quorum size.
         needed: u32,
     },
     /// No server could be reached. Nothing was sent.
     #[error("cannot reach any server{}", list(.servers))]
     Unreachable {
-        /// What is known of every server.
+        /// The state of each server.
         servers: Vec<ServerReport>,
     },
-    /// Servers were reached, and would not talk to this client. Nothing was sent.
+    /// Every reachable server rejected the connection. Nothing was sent.
     #[error("every reachable server rejected the connection{}", list(.servers))]
     Unwelcome {
-        /// What is known of every server.
+        /// The state of each server.
         servers: Vec<ServerReport>,
     },
-    /// A write was sent, and may or may not have happened, or happen later. It can be repeated
-    /// under its name, and is then applied once altogether.
+    /// A write was sent, but no response arrived. It may have been applied, or may be applied
+    /// later. A retry with its request ID is applied at most once.
     #[error(
         "outcome unknown: {}{why}; retry with request ID {request} to apply it at most once",
         sent(.sent_to)
     )]
     Unknown {
-        /// The name of the write.
+        /// The ID of the write.
         request: RequestId,
-        /// The servers that may have seen it in this call; none if only an earlier one sent it.
+        /// The servers that may have received the write in this call; empty if only an earlier call
+        /// sent it.
         sent_to: Vec<String>,
-        /// Why there is no answer.
+        /// Why no response arrived.
         why: String,
     },
-    /// A change of the cluster was sent, and may or may not have happened, or happen later. The
-    /// members tell; asking again without looking is not safe.
+    /// A membership change was sent, but no response arrived. It may have been applied, or may be
+    /// applied later. Check the member list before retrying.
     #[error("outcome unknown: {}{why}; check the member list before retrying", sent(.sent_to))]
     InDoubt {
-        /// The servers that may have seen it.
+        /// The servers that may have received the request.
         sent_to: Vec<String>,
-        /// Why there is no answer.
+        /// Why no response arrived.
         why: String,
     },
-    /// A read was sent and not answered in time. Reads change nothing.
+    /// A read timed out. Reads have no effect.
     #[error("no response from {server} within {} ms: {why}", .timeout.as_millis())]
     ReadTimeout {
-        /// The server that was asked last.
+        /// The last server that was tried.
         server: String,
-        /// How long the call could take.
+        /// The timeout of the call.
         timeout: Duration,
-        /// Why there is no answer, as far as is known.
+        /// Why no response arrived, if known.
         why: String,
     },
-    /// The request cannot be sent: it does not fit into a frame. Nothing happened.
+    /// The request exceeds the maximum frame size. Nothing was sent.
     #[error("the request is too large: {bytes} bytes, limit {bytes_max}")]
     TooLarge {
-        /// How large it is.
+        /// The size of the request.
         bytes: u64,
-        /// How large it may be.
+        /// The maximum size.
         bytes_max: u64,
     },
-    /// The client was set up or used in a way that makes no sense. Nothing happened.
+    /// The arguments of the call or the options of the client are invalid. The call had no effect.
     #[error("{0}")]
     Invalid(String),
 }
 
 impl ClientError {
-    /// Whether it is certain that the call had no effect and will have none.
+    /// Returns `true` if the call certainly had no effect and will have none.
     pub fn is_definite(&self) -> bool {
         !matches!(self, ClientError::Unknown { .. } | ClientError::InDoubt { .. })
     }
 
-    /// No server serves this client, and none could be reached that might.
+    /// Returns `Unwelcome` if any of the servers rejected the client, and `Unreachable` otherwise.
     pub fn without_server(servers: Vec<ServerReport>) -> ClientError {
         let refused =
             |report: &ServerReport| matches!(report.condition, ServerCondition::Refused(_));
@@ -111,32 +112,32 @@ impl ClientError {
     }
 }
 
-/// What is known of one server.
+/// The state of one server, as reported in an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerReport {
-    /// Which one.
+    /// The server.
     pub endpoint: Endpoint,
-    /// How it was found.
+    /// Its state.
     pub condition: ServerCondition,
 }
 
-/// How a server was found.
+/// The result of contacting a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerCondition {
-    /// It answered.
+    /// The server responded.
     Ok {
-        /// What it is.
+        /// Its role.
         role: ServerRole,
         /// Its term.
         term: u64,
     },
-    /// It could not be reached. Nothing was sent.
+    /// The server could not be reached. Nothing was sent.
     Failed(String),
-    /// It did not accept a connection in time. Nothing was sent.
+    /// The connection attempt timed out. Nothing was sent.
     TimedOut(Duration),
-    /// It was reached, and refused to talk or to answer. Nothing happened.
+    /// The server rejected the connection or the request. The request had no effect.
     Refused(String),
-    /// It was asked, and its answer never came or made no sense.
+    /// The request was sent, but the response was missing or malformed.
     Unanswered(String),
 }
 

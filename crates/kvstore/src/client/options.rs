@@ -22,12 +22,12 @@ pub(crate) struct Settings {
     pub(crate) retry_limit: RetryLimit,
 }
 
-/// What to do when the server that was asked does not lead.
+/// What the client does when it reaches a server that is not the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Redirect {
-    /// Ask the one that does.
+    /// Retry the request on the leader.
     Follow,
-    /// Fail. Only the first endpoint is ever asked, and reads too are served only if it leads.
+    /// Fail. The client uses only the first endpoint, and reads also require it to be the leader.
     Never,
 }
 
@@ -39,12 +39,12 @@ pub(super) fn check_timeout(timeout: Duration) -> Result<Duration, ClientError> 
     }
 }
 
-/// What can be chosen for a single write.
+/// The options of a single write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// The name of an earlier attempt at the same write, whose outcome is unknown.
+    /// The ID of an earlier attempt at the same write, whose outcome is unknown.
     pub request: Option<RequestId>,
-    /// How long this write may take, if not as long as any.
+    /// The timeout of this write, if it differs from the client's.
     pub timeout: Option<Duration>,
 }
 

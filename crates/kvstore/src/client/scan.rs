@@ -19,20 +19,20 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// Between the end of a connection and the next attempt to read all keys.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
-/// Which keys to read, and how.
+/// The parameters of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scan {
-    /// Which keys.
+    /// The keys to read.
     pub selection: Selection,
-    /// How much of each key.
+    /// Whether to return keys and values, only keys, or only a count.
     pub content: Content,
-    /// Which way to go.
+    /// The sort order.
     pub order: Order,
-    /// At most so many keys; `None` for all of them.
+    /// The maximum number of keys; `None` for no limit.
     pub limit: Option<u64>,
-    /// Go on behind this key: the last one of an earlier scan.
+    /// Starts the scan after this key, such as the last key of an earlier scan.
     pub after: Option<Bytes>,
-    /// How fresh the answer must be.
+    /// The consistency level of the read.
     pub consistency: Consistency,
 }
 
@@ -70,17 +70,18 @@ pub(crate) enum ScanError {
 }
 
 impl Scan {
-    /// All keys that begin with `prefix`, with their values, upwards.
+    /// Reads all keys with a prefix, and their values, in ascending order.
     pub fn prefix(prefix: impl Into<Bytes>) -> Scan {
         Scan::of(Selection::Prefix(prefix.into()))
     }
 
-    /// The keys from `from` on, up to but without `to`, with their values, upwards.
+    /// Reads the keys from `from` (inclusive) to `to` (exclusive), and their values, in ascending
+    /// order.
     pub fn range(from: impl Into<Bytes>, to: Option<Bytes>) -> Scan {
         Scan::of(Selection::Range { from: from.into(), to })
     }
 
-    /// The selected keys, with their values, upwards.
+    /// Reads the selected keys and their values in ascending order.
     pub fn of(selection: Selection) -> Scan {
         Scan {
             selection,

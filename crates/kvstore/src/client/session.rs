@@ -9,14 +9,15 @@ use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// The name of one write. A write that is repeated under its name is applied once altogether.
+/// The ID of one write. A write that is retried with its ID is applied at most once.
 ///
-/// It prints as `session:sequence` in hexadecimal and decimal, and parses back.
+/// It converts to and from text of the form `session:sequence`, with the session in hexadecimal and
+/// the sequence in decimal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId {
-    /// The session that it was first sent in.
+    /// The session in which the write was first sent.
     pub session: SessionId,
-    /// Its number in that session.
+    /// The sequence number within that session.
     pub sequence: u64,
 }
 
@@ -28,7 +29,7 @@ impl RequestId {
     }
 }
 
-/// A text that names no request.
+/// The error for text that is not a valid [`RequestId`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("\"{0}\" is not a request ID; expected SESSION:SEQUENCE, such as 5f2c...:17")]
 pub struct RequestIdError(String);

@@ -13,7 +13,8 @@ use bytes::Bytes;
 use raft::node::{Configuration, Index, Position, SnapshotPoint, Term};
 use std::time::Duration;
 
-/// The state of a cluster at one moment, as it arrives. It holds a connection until it is dropped.
+/// A snapshot of the cluster's state, as it arrives. It uses a dedicated connection until it is
+/// dropped.
 #[derive(Debug)]
 pub struct SnapshotStream {
     link: StreamLink,
@@ -58,28 +59,29 @@ impl Transport {
 }
 
 impl SnapshotStream {
-    /// What the state stands for.
+    /// Returns the log position and the membership of the snapshot.
     #[must_use]
     pub fn point(&self) -> &SnapshotPoint {
         &self.point
     }
 
-    /// The server that sends it.
+    /// Returns the ID of the server that sends the snapshot.
     #[must_use]
     pub fn server(&self) -> &str {
         &self.server
     }
 
-    /// The hash of the state, as its server computed it; `None` before all of it has come.
+    /// Returns the hash of the state as computed by the server, or `None` until all data has
+    /// arrived.
     #[must_use]
     pub fn hash(&self) -> Option<[u8; 16]> {
         self.hash
     }
 
-    /// The next bytes of the state; `None` behind the last ones.
+    /// Returns the next chunk of the state, or `None` after the last one.
     ///
     /// # Errors
-    /// The rest will not come.
+    /// The transfer was interrupted.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         if self.hash.is_some() {
             return Ok(None);

@@ -6,19 +6,19 @@ use super::error::{ClientError, ServerCondition, ServerReport};
 use crate::store::Revision;
 use crate::wire::response::{Member, MemberKind, ServerRole, StatusReport};
 
-/// What every known server says of itself, at about the same time.
+/// The status of every known server, requested at about the same time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterStatus {
-    /// The servers, in the order of their ids; those whose id is not known come first.
+    /// The servers, sorted by ID. Servers with an unknown ID come first.
     pub servers: Vec<ServerStatus>,
 }
 
-/// A server, and what it answered.
+/// The status of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerStatus {
-    /// Which one.
+    /// The server.
     pub endpoint: Endpoint,
-    /// What it says of itself, or why it does not.
+    /// Its status, or the reason why none was received.
     pub report: Result<Box<StatusReport>, ServerCondition>,
 }
 
@@ -37,7 +37,7 @@ fn report_of(server: &ServerStatus) -> ServerReport {
 }
 
 impl ClusterStatus {
-    /// The error of a call that needs one server that answers, where none does.
+    /// Returns the error to report when no server responded.
     pub fn without_answer(&self) -> ClientError {
         let report = |server: &ServerStatus| {
             let condition = server.report.as_ref().err()?.clone();
@@ -76,8 +76,8 @@ impl ClusterStatus {
         (voters, needed(stay.count()))
     }
 
-    /// What the voters say about why none of them leads. Nothing if too few answer: that is reason
-    /// enough.
+    /// Returns the voters' warnings that explain why there is no leader. The list is empty if fewer
+    /// than a quorum responded, since that is the reason.
     pub fn why_no_leader(&self) -> Vec<String> {
         let (voters, needed) = self.voters();
         let answers = |voter: &&ServerReport| matches!(voter.condition, ServerCondition::Ok { .. });
@@ -97,13 +97,13 @@ impl ClusterStatus {
         said.collect()
     }
 
-    /// What those that answered say.
+    /// Returns the reports of the servers that responded.
     pub fn reports(&self) -> impl Iterator<Item = &StatusReport> {
         self.servers.iter().filter_map(|server| server.report.as_deref().ok())
     }
 
-    /// The report of the leader: of those that say they lead, the one of the highest term. There
-    /// is none if a server has heard of a higher term, in which none leads yet.
+    /// Returns the report of the leader with the highest term. Returns `None` if any server is in a
+    /// later term that has no leader yet.
     pub fn leader(&self) -> Option<&StatusReport> {
         let leaders = self.reports().filter(|report| report.role == ServerRole::Leader);
         let latest = leaders.max_by_key(|report| report.term)?;
@@ -115,7 +115,7 @@ impl ClusterStatus {
         self.leader().map(|report| report.node.as_str())
     }
 
-    /// A server that plays this part. One that says that it leads does so only in the latest term.
+    /// Returns a server with this role. Only the leader of the latest term counts as a leader.
     pub fn find(&self, role: ServerRole) -> Option<&Endpoint> {
         let node = match role {
             ServerRole::Leader => self.leader_id()?,
@@ -126,17 +126,17 @@ impl ClusterStatus {
         self.servers.iter().find(is_it).map(|server| &server.endpoint)
     }
 
-    /// The highest term that any server has heard of; 0 if none answered.
+    /// Returns the highest term of any server, or 0 if none responded.
     pub fn term(&self) -> u64 {
         self.reports().map(|report| report.term).max().unwrap_or(0)
     }
 
-    /// The latest revision that any server has; 0 if none answered.
+    /// Returns the highest revision of any server, or 0 if none responded.
     pub fn revision(&self) -> Revision {
         self.reports().map(|report| report.revision).max().unwrap_or(Revision(0))
     }
 
-    /// The name of the cluster, if any server answered.
+    /// Returns the cluster name, if any server responded.
     pub fn cluster(&self) -> Option<&str> {
         self.reports().next().map(|report| report.cluster.as_str())
     }

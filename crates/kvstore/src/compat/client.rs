@@ -13,16 +13,17 @@ use crate::wire::response::{Entry, LogEntries, StatusReport, Value};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// How a client finds and treats its cluster.
+/// The options of a [`Client`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientOptions {
-    /// Servers to begin with; one that can be reached is enough, the others are learned of.
+    /// The initial servers. One reachable server is enough, because the client discovers the
+    /// others.
     pub endpoints: Vec<Endpoint>,
-    /// The name of the cluster. A server of another one is not talked to.
+    /// The expected cluster name. The client rejects servers of other clusters.
     pub cluster: Option<String>,
-    /// How long a call may take altogether.
+    /// The timeout of a call, including its retries.
     pub timeout: Duration,
-    /// Whether calls are led to the leader.
+    /// Whether the client follows redirects to the leader.
     pub redirect: Redirect,
 }
 
@@ -77,7 +78,7 @@ impl Client {
         }
     }
 
-    /// Gives a key a value.
+    /// Sets the value of a key.
     pub async fn set(
         &self,
         key: impl AsRef<[u8]>,
@@ -88,13 +89,13 @@ impl Client {
         self.transport.write(operation, WriteOptions::default()).await
     }
 
-    /// Removes a key. That there was none is no error; the reply tells.
+    /// Deletes a key. If the key does not exist, the call succeeds and reports 0 deleted keys.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Reply, ClientError> {
         let operation = Operation::Delete { key: key.as_ref(), condition: Condition::None };
         self.transport.write(operation, WriteOptions::default()).await
     }
 
-    /// Removes all keys that begin with a prefix.
+    /// Deletes all keys with a prefix.
     pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<Reply, ClientError> {
         let operation = Operation::DeletePrefix { prefix: prefix.as_ref() };
         self.transport.write(operation, WriteOptions::default()).await
@@ -216,24 +217,24 @@ impl ScanStream {
     }
 }
 
-/// The whole answer to a scan.
+/// The complete result of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScanResult {
-    /// The revision of the store that was read.
+    /// The store revision at which the keys were read.
     pub revision: Revision,
-    /// The keys, in the order of the scan; none if they were only to be counted.
+    /// The keys in scan order; empty if they were only counted.
     pub entries: Vec<Entry>,
-    /// How many keys there are, or were returned; never more than the limit.
+    /// The number of keys counted or returned, up to the limit.
     pub count: u64,
     /// Whether there are more keys than the limit allowed.
     pub rest: Rest,
 }
 
-/// Whether there are more keys behind the last one of a scan.
+/// Whether more keys follow the last key of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rest {
-    /// No.
+    /// No keys follow.
     None,
-    /// Yes; a scan that goes on after the last key returns them.
+    /// More keys follow. A scan that starts after the last key returns them.
     Some,
 }

@@ -16,7 +16,8 @@ use tokio::task::JoinHandle;
 /// new leader.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A lease that renews itself, five times in each TTL: [`Client::lease`](crate::Client::lease).
+/// Keeps a lease alive by renewing it five times per TTL. Created by
+/// [`Client::lease`](crate::Client::lease).
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -32,13 +33,15 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// # }
 /// ```
 ///
-/// The lease counts as lost when the cluster says so, or when almost a TTL has passed since the
-/// last answered keep-alive was sent: before it can expire. A lost lease is never renewed again.
-/// A revoke by another client is noticed with the next keep-alive.
+/// The guard considers the lease lost when the cluster reports that it has ended, or when almost
+/// one TTL has passed since the last acknowledged keep-alive was sent. The holder therefore learns
+/// of the loss before the lease can expire. A lost lease is never renewed. A revoke by another
+/// client is detected at the next keep-alive.
 ///
-/// A task on the runtime that made the guard does the renewing, so that runtime must not be
-/// blocked. A program that is about to end calls [`revoke`](Self::revoke): dropping only starts it,
-/// and for a guard from [`keep_alive`](crate::Client::keep_alive) only stops the renewing.
+/// The keep-alives are sent by a task on the runtime that created the guard, so do not block that
+/// runtime. Call [`revoke`](Self::revoke) before the program exits, because dropping the guard only
+/// starts the revoke in the background. Dropping a guard from
+/// [`keep_alive`](crate::Client::keep_alive) only stops the keep-alives.
 #[derive(Debug)]
 #[must_use = "the lease is renewed only while its guard exists"]
 pub struct LeaseGuard {
@@ -97,20 +100,20 @@ impl LeaseGuard {
         LeaseGuard { client, id, state, renewing, runtime, on_drop }
     }
 
-    /// The id, for [`Set::lease`](crate::Set::lease).
+    /// Returns the lease ID, for [`Set::lease`](crate::Set::lease).
     #[must_use]
     pub fn id(&self) -> LeaseId {
         self.id
     }
 
-    /// How much longer the lease cannot expire, even without another keep-alive; zero once it is
-    /// lost.
+    /// Returns how long the lease is guaranteed not to expire, even without another keep-alive.
+    /// Returns zero once the lease is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.state.borrow().remaining()
     }
 
-    /// Asks whether the lease still holds, without a request.
+    /// Checks that the lease is still valid, without sending a request.
     ///
     /// # Errors
     /// [`LeaseLost`](ErrorKind::LeaseLost), with the cause.
@@ -126,8 +129,8 @@ impl LeaseGuard {
         }))
     }
 
-    /// Waits until the lease is lost, and gives the error of [`check`](Self::check). The future may
-    /// be dropped, as `select!` does.
+    /// Waits until the lease is lost, and returns the error of [`check`](Self::check). This method
+    /// is cancel safe.
     pub async fn lost(&self) -> Error {
         let mut changes = self.state.subscribe();
         loop {
@@ -141,10 +144,10 @@ impl LeaseGuard {
         }
     }
 
-    /// Ends the lease and deletes its keys. One that has ended before is no error.
+    /// Revokes the lease and deletes its keys. Succeeds if the lease has already ended.
     ///
     /// # Errors
-    /// The cluster did not answer. The lease is no longer renewed, and expires.
+    /// The cluster did not respond. The lease is no longer renewed and will expire.
     pub async fn revoke(mut self) -> Result<(), Error> {
         self.renewing.abort();
         let revoked = revoke(&self.client, self.id, WriteOptions::default()).await;
@@ -155,8 +158,8 @@ impl LeaseGuard {
         }
     }
 
-    /// Stops renewing, and leaves the lease to expire or to another
-    /// [`keep_alive`](crate::Client::keep_alive).
+    /// Stops the keep-alives without revoking the lease. The lease expires unless another
+    /// [`keep_alive`](crate::Client::keep_alive) takes over.
     pub fn detach(mut self) -> LeaseId {
         self.on_drop = OnDrop::LetExpire;
         self.id

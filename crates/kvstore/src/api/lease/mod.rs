@@ -21,21 +21,21 @@ use bytes::Bytes;
 use std::fmt;
 use std::time::Duration;
 
-/// A lease as the leader has seen it.
+/// The state of a lease, as reported by the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeaseInfo {
-    /// Its id.
+    /// The lease ID.
     pub id: LeaseId,
-    /// The time that a keep-alive gives it.
+    /// The time to live that each keep-alive restores.
     pub ttl: Duration,
-    /// What was left of that. A holder relies on [`LeaseGuard::remaining`] instead.
+    /// The remaining time on the leader. A holder should use [`LeaseGuard::remaining`] instead.
     pub remaining: Duration,
-    /// The keys on it, ascending. Only [`Client::lease_info`] reads them.
+    /// The attached keys in ascending order. Only [`Client::lease_info`] fills this field.
     pub keys: Vec<Bytes>,
 }
 
-/// A call about leases that gives a `T`.
+/// A lease call that returns a `T`.
 #[must_use = "a call does nothing until it is awaited"]
 pub struct LeaseCall<T> {
     options: WriteOptions,
@@ -54,7 +54,7 @@ impl<T> LeaseCall<T> {
         LeaseCall { options, start: Box::new(move |options| Box::pin(run(client, options))) }
     }
 
-    /// How long each request of this call may take.
+    /// Sets the timeout of each request of this call.
     pub fn timeout(mut self, timeout: Duration) -> LeaseCall<T> {
         self.options.timeout = Some(timeout);
         self
@@ -62,7 +62,7 @@ impl<T> LeaseCall<T> {
 }
 
 impl LeaseCall<LeaseId> {
-    /// The name of this grant, as for [`Set::request_id`](crate::Set::request_id).
+    /// Sets the request ID of this grant. See [`Set::request_id`](crate::Set::request_id).
     pub fn request_id(mut self, id: RequestId) -> Self {
         self.options.request = Some(id);
         self
@@ -70,7 +70,7 @@ impl LeaseCall<LeaseId> {
 }
 
 impl LeaseCall<Deleted> {
-    /// The name of this revoke, as for [`Set::request_id`](crate::Set::request_id).
+    /// Sets the request ID of this revoke. See [`Set::request_id`](crate::Set::request_id).
     pub fn request_id(mut self, id: RequestId) -> Self {
         self.options.request = Some(id);
         self
@@ -95,7 +95,7 @@ impl<T> fmt::Debug for LeaseCall<T> {
 /// Leases. A TTL is rounded up to whole seconds. A call for a lease that does not exist fails with
 /// [`LeaseLost`](crate::ErrorKind::LeaseLost).
 impl Client {
-    /// Makes a lease that renews itself until its guard is dropped, and is revoked then.
+    /// Grants a lease and keeps it alive. Dropping the guard revokes the lease.
     pub fn lease(&self, ttl: Duration) -> LeaseCall<LeaseGuard> {
         LeaseCall::new(self, async move |client, options| {
             let (ttl, sent) = (check_ttl(ttl)?, holder_clock());
@@ -109,7 +109,7 @@ impl Client {
         })
     }
 
-    /// Renews a lease that exists until the guard is dropped. Then it is left to expire.
+    /// Keeps an existing lease alive. After the guard is dropped, the lease expires normally.
     pub fn keep_alive(&self, id: LeaseId) -> LeaseCall<LeaseGuard> {
         LeaseCall::new(self, async move |client, options| {
             let validity = first_keep_alive(&client, id, options.timeout).await?;
@@ -117,26 +117,27 @@ impl Client {
         })
     }
 
-    /// Makes a lease that nothing renews.
+    /// Grants a lease without keeping it alive.
     pub fn grant_lease(&self, ttl: Duration) -> LeaseCall<LeaseId> {
         LeaseCall::new(self, async move |client, options| {
             grant(&client, check_ttl(ttl)?, options).await
         })
     }
 
-    /// Resets the time of a lease to its TTL.
+    /// Sends one keep-alive, which resets the remaining time of a lease to its TTL.
     pub fn keep_alive_once(&self, id: LeaseId) -> LeaseCall<LeaseInfo> {
         LeaseCall::new(self, async move |client, options| {
             Ok(keep_alive(&client, id, options.timeout).await?.into())
         })
     }
 
-    /// Ends a lease, and deletes its keys in one revision.
+    /// Revokes a lease and deletes its keys in one revision.
     pub fn revoke_lease(&self, id: LeaseId) -> LeaseCall<Deleted> {
         LeaseCall::new(self, async move |client, options| revoke(&client, id, options).await)
     }
 
-    /// Reads a lease with its keys. Many keys come in pages, which are not of one revision.
+    /// Reads a lease and its keys. A long key list is read in pages, which may reflect different
+    /// revisions.
     pub fn lease_info(&self, id: LeaseId) -> LeaseCall<LeaseInfo> {
         LeaseCall::new(self, async move |client, options| {
             let mut keys: Vec<Bytes> = Vec::new();

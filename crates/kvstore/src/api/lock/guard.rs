@@ -9,12 +9,12 @@ use crate::api::write::Set;
 use crate::store::{Fence, Revision};
 use tokio::task::JoinSet;
 
-/// A lock that is held, or an election that is led, until the guard is dropped or the lock is
-/// [lost](Self::lost).
+/// A held lock, or the leadership of an election. It lasts until the guard is dropped or the lock
+/// is [lost](Self::lost).
 ///
-/// A holder can be paused between any two steps and lose the lock meanwhile. So it writes through
-/// [`client`](Self::client), and gives the [token](Self::fence) to other systems that can check it.
-/// What [`LeaseGuard`] says of runtimes and of dropping holds here too.
+/// A holder can be paused at any point and lose the lock without noticing. Write through
+/// [`client`](Self::client), and pass the [fencing token](Self::fence) to external systems that can
+/// check it. The notes on runtimes and dropping in [`LeaseGuard`] also apply.
 #[derive(Debug)]
 #[must_use = "the lock is released when its guard is dropped"]
 pub struct LockGuard {
@@ -33,24 +33,25 @@ impl LockGuard {
         LockGuard { client: client.fenced(fence.clone()), fence, lease, _watching: watching }
     }
 
-    /// A client whose writes happen only while this lock is held: see [`Client::fenced`].
+    /// Returns a client whose writes are applied only while this lock is held. See
+    /// [`Client::fenced`].
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// The holder's key and its token.
+    /// Returns the holder's key and fencing token.
     #[must_use]
     pub fn fence(&self) -> &Fence {
         &self.fence
     }
 
-    /// The lease of the lock. Other keys on it go with the lock.
+    /// Returns the lock's lease. Other keys attached to it are deleted when the lock is released.
     pub fn lease(&self) -> &LeaseGuard {
         &self.lease
     }
 
-    /// Asks whether the lock is still held, without a request.
+    /// Checks that the lock is still held, without sending a request.
     ///
     /// # Errors
     /// [`LeaseLost`](crate::ErrorKind::LeaseLost), with the cause.
@@ -58,8 +59,9 @@ impl LockGuard {
         self.lease.check()
     }
 
-    /// Waits until the lock is lost. If its lease runs out, that is before another contender can
-    /// have it. If its key is deleted or its lease revoked, it is shortly after.
+    /// Waits until the lock is lost. If the lease expires, this returns before another contender
+    /// can acquire the lock. If the key is deleted or the lease is revoked, it returns shortly
+    /// afterwards.
     pub async fn lost(&self) -> Error {
         self.lease.lost().await
     }
@@ -69,11 +71,11 @@ impl LockGuard {
         self.client.set(&self.fence.key, value).lease(self.lease.id())
     }
 
-    /// Gives the lock to the next contender; in an election, resigns. A lock that was lost before
-    /// is no error here: [`check`](Self::check) tells.
+    /// Releases the lock, or resigns from the election. Succeeds if the lock was already lost; use
+    /// [`check`](Self::check) to detect that.
     ///
     /// # Errors
-    /// The cluster did not answer. The lock is then free after its TTL.
+    /// The cluster did not respond. The lock is released when its lease expires.
     pub async fn release(self) -> Result<(), Error> {
         self.lease.revoke().await
     }

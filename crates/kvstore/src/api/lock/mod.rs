@@ -30,33 +30,34 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type OnWait = Arc<dyn Fn(WaitStatus<'_>) + Send + Sync>;
 
-/// Why a contender waits: [`Lock::on_wait`].
+/// The reason why a contender is waiting. Passed to [`Lock::on_wait`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum WaitStatus<'a> {
-    /// These keys are ahead of its own, the holder's first.
+    /// These keys are ahead in the queue. The first is the holder's.
     Behind(&'a [KeyValue]),
-    /// It cannot join the queue at the moment, and tries again.
+    /// The contender could not join the queue, and will retry.
     Outage(&'a Error),
 }
 
-/// Waits for a lock, or to lead: [`Client::lock`], [`Client::campaign`].
+/// A call that acquires a lock or campaigns in an election. Created by [`Client::lock`] and
+/// [`Client::campaign`].
 ///
 /// ```no_run
 /// # async fn example(kv: kvstore::Client) -> Result<(), kvstore::Error> {
 /// let lock = kv.lock("locks/report").await?;
-/// // The store refuses the writes of this client once the lock is another's.
+/// // The store refuses this client's writes once the lock is lost.
 /// lock.client().set("report/latest", "42").await?;
 /// lock.release().await
 /// # }
 /// ```
 ///
-/// Contenders get the lock in the order in which they came. Once in the queue, a contender outlasts
-/// outages of the cluster; if it loses its lease, it joins the queue again. Dropping the future
-/// leaves the queue. A lock is not reentrant. Each request has the client's timeout.
+/// Contenders acquire the lock in order of arrival. A queued contender keeps waiting through
+/// cluster outages, and rejoins the queue if it loses its lease. Dropping the future leaves the
+/// queue. Locks are not reentrant. Each request uses the client's timeout.
 ///
-/// All keys below `NAME/` belong to the lock. One without a lease would hold it for ever, so the
-/// call is then [refused](ErrorKind::Refused).
+/// All keys under `NAME/` belong to the lock. A key without a lease there would hold the lock
+/// forever, so the call fails with [`Refused`](ErrorKind::Refused).
 #[derive(Clone)]
 #[must_use = "a call does nothing until it is awaited"]
 pub struct Lock {
@@ -68,15 +69,15 @@ pub struct Lock {
     on_wait: Option<OnWait>,
 }
 
-/// Locks and elections. They use the keys of etcd's `concurrency` package.
+/// Locks and elections. They use the same key layout as etcd's `concurrency` package.
 impl Client {
-    /// Waits until this program holds the lock of this name.
+    /// Acquires the named lock, and waits if another contender holds it.
     pub fn lock(&self, name: impl IntoBytes) -> Lock {
         self.campaign(name, Bytes::new())
     }
 
-    /// Waits until this program leads the election of this name. That is a lock with a value, such
-    /// as an address, which others can [observe](Client::observe).
+    /// Waits to become the leader of the named election. An election is a lock with a value, such
+    /// as an address, that others can [observe](Client::observe).
     pub fn campaign(&self, name: impl IntoBytes, value: impl IntoBytes) -> Lock {
         let (name, value) = (name.into_bytes(), value.into_bytes());
         Lock {
@@ -89,10 +90,10 @@ impl Client {
         }
     }
 
-    /// Follows who leads an election, or holds a lock.
+    /// Follows the leader of an election, or the holder of a lock.
     ///
     /// # Errors
-    /// No server could answer, or the name is empty.
+    /// No server could serve the request, or the name is empty.
     pub async fn observe(&self, name: impl IntoBytes) -> Result<Observer, Error> {
         Observer::start(self.clone(), checked_prefix(&name.into_bytes())?).await
     }
@@ -106,37 +107,37 @@ fn checked_prefix(name: &[u8]) -> Result<Bytes, Error> {
 }
 
 impl Lock {
-    /// The TTL of a lock, unless the call has another.
+    /// The default TTL of a lock's lease.
     pub const DEFAULT_TTL: Duration = Duration::from_secs(15);
 
-    /// The TTL of the lease: how long a dead holder keeps the lock.
+    /// Sets the TTL of the lease, which determines how long a crashed holder keeps the lock.
     pub fn ttl(self, ttl: Duration) -> Lock {
         Lock { ttl, ..self }
     }
 
-    /// Also waits out an outage at the start. Otherwise the call fails then, like any other.
+    /// Keeps retrying if the cluster is unavailable at the start. By default the call then fails.
     pub fn wait_for_cluster(self) -> Lock {
         Lock { waits_for_cluster: true, ..self }
     }
 
-    /// Calls `notify` whenever a wait begins.
+    /// Calls `notify` each time the contender starts to wait.
     pub fn on_wait(self, notify: impl Fn(WaitStatus<'_>) + Send + Sync + 'static) -> Lock {
         Lock { on_wait: Some(Arc::new(notify)), ..self }
     }
 
-    /// Takes the lock if it is free; `None` if it would have to wait.
+    /// Acquires the lock if it is free, and returns `None` otherwise.
     ///
     /// # Errors
-    /// Those of awaiting the call.
+    /// The same errors as when the call is awaited.
     pub async fn try_acquire(self) -> Result<Option<LockGuard>, Error> {
         self.acquire_until(ready(())).await
     }
 
-    /// Waits until `give_up` ends, such as a `tokio::time::sleep`; then leaves the queue and gives
-    /// `None`. The first attempt is made in any case.
+    /// Waits for the lock until `give_up` completes, then leaves the queue and returns `None`. Pass
+    /// `tokio::time::sleep` for a timeout. At least one attempt is always made.
     ///
     /// # Errors
-    /// Those of awaiting the call.
+    /// The same errors as when the call is awaited.
     pub async fn acquire_until(
         self,
         give_up: impl Future<Output = ()>,

@@ -9,7 +9,7 @@ use crate::store::Keys;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// The leaders of an election, one after the other: [`Client::observe`].
+/// Follows the leader of an election. Created by [`Client::observe`].
 ///
 /// ```no_run
 /// # async fn example(kv: kvstore::Client) -> Result<(), kvstore::Error> {
@@ -49,19 +49,21 @@ impl Observer {
         })
     }
 
-    /// Lets [`changed`](Self::changed) also return the [retryable](Error::is_retryable) errors that
-    /// it otherwise waits out. After an outage the leader is given again, even if it is the same.
+    /// Makes [`changed`](Self::changed) return [retryable](Error::is_retryable) errors instead of
+    /// retrying silently. After an outage the leader is reported again, even if it is unchanged.
     #[must_use]
     pub fn report_outages(self) -> Observer {
         Observer { reports_outages: true, ..self }
     }
 
-    /// The first call gives the present leader's key, or `None` if there is no leader. Each later
-    /// one waits until the leader or its value changes, also while no server can be reached. The
-    /// key's `create_revision` is the leader's token. Dropping the future loses nothing.
+    /// Returns the leader's key, or `None` if there is no leader. The key's `create_revision` is
+    /// the leader's fencing token.
+    ///
+    /// The first call returns the current leader. Later calls wait until the leader or its value
+    /// changes, and keep waiting while the cluster is unreachable. This method is cancel safe.
     ///
     /// # Errors
-    /// Another cluster answers in the place of this one, as after a restore.
+    /// Another cluster has replaced this one at its addresses, for example after a restore.
     pub async fn changed(&mut self) -> Result<Option<KeyValue>, Error> {
         loop {
             let events = match self.watcher.next().await {

@@ -21,15 +21,17 @@ use std::time::Duration;
 
 /// Transactions.
 impl Client {
-    /// Compares, reads and writes several keys at once.
+    /// Starts a transaction, which compares, reads and writes several keys atomically.
     pub fn txn(&self) -> Txn {
         Txn::new(self)
     }
 }
 
-/// A transaction: [`Client::txn`]. If all comparisons hold, the operations of [`then`](Txn::then)
-/// run, else those of [`otherwise`](Txn::otherwise): atomically, at one revision. Each of the three
-/// lists has at most 128 entries.
+/// A transaction. Created by [`Client::txn`].
+///
+/// If all comparisons are true, the [`then`](Txn::then) operations run; if not, the
+/// [`otherwise`](Txn::otherwise) operations run. They run atomically, at one revision. Each of the
+/// three lists holds at most 128 entries.
 ///
 /// ```no_run
 /// use kvstore::{Compare, Op, OpResult, Relation};
@@ -60,18 +62,18 @@ pub struct Txn {
     pub(super) options: WriteOptions,
 }
 
-/// What a [`Txn`] did. Comparisons that do not hold are no error.
+/// The result of a [`Txn`]. A false comparison is not an error.
 #[derive(Clone, Debug)]
 #[must_use = "`succeeded` says whether the comparisons held"]
 pub struct TxnResponse {
-    /// Whether all comparisons held, so that `then` ran.
+    /// Whether all comparisons were true, so that `then` ran.
     pub succeeded: bool,
-    /// The revision of the whole store afterwards: that of all its changes, if it made any.
+    /// The store revision after the transaction. All its changes have this revision.
     pub revision: Revision,
     results: Result<Vec<OpResult>, Error>,
 }
 
-/// What one operation of a transaction gave: the same as the single call.
+/// The result of one operation in a transaction. It matches the result of the equivalent call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OpResult {
@@ -88,19 +90,19 @@ pub enum OpResult {
 }
 
 impl TxnResponse {
-    /// One result for each operation that ran.
+    /// Returns one result for each operation that ran.
     ///
     /// # Errors
-    /// The transaction is done, but a compaction came before its results were read, or no server
-    /// gave a later page of them.
+    /// The transaction committed, but its results were compacted before they were read, or a later
+    /// page of them could not be fetched.
     pub fn results(&self) -> Result<&[OpResult], Error> {
         self.results.as_deref().map_err(Error::clone)
     }
 
-    /// The same, owned.
+    /// Returns the results by value.
     ///
     /// # Errors
-    /// Those of [`results`](Self::results).
+    /// See [`results`](Self::results).
     pub fn into_results(self) -> Result<Vec<OpResult>, Error> {
         self.results
     }
@@ -129,27 +131,26 @@ impl Txn {
         self
     }
 
-    /// Adds an operation that runs if all comparisons hold.
+    /// Adds an operation that runs if all comparisons are true.
     pub fn then(mut self, operation: impl Into<Op>) -> Txn {
         self.txn.then.extend(operation.into().0.map_err(|error| self.mistake = Some(error)));
         self
     }
 
-    /// Adds an operation that runs if one does not.
+    /// Adds an operation that runs if any comparison is false.
     pub fn otherwise(mut self, operation: impl Into<Op>) -> Txn {
         self.txn.otherwise.extend(operation.into().0.map_err(|error| self.mistake = Some(error)));
         self
     }
 
-    /// The name of this write, as for [`Set::request_id`](crate::Set::request_id). A repetition
-    /// gives what the first attempt has read.
+    /// Sets the request ID. See [`Set::request_id`](crate::Set::request_id). A retry returns the
+    /// results of the attempt that was applied.
     pub fn request_id(mut self, id: RequestId) -> Txn {
         self.options.request = Some(id);
         self
     }
 
-    /// How long this call may take. Results over many keys come in pages, which may each take as
-    /// long.
+    /// Sets the timeout of this call. Large results are fetched in pages, each with this timeout.
     pub fn timeout(mut self, timeout: Duration) -> Txn {
         self.options.timeout = Some(timeout);
         self

@@ -10,12 +10,12 @@ use bytes::Bytes;
 use std::time::Duration;
 
 impl Keys {
-    /// All keys that begin with a prefix; all keys there are, if it is empty.
+    /// Selects all keys with a prefix. An empty prefix matches all keys.
     pub fn prefix(prefix: impl IntoBytes) -> Keys {
         Keys::Prefix(prefix.into_bytes())
     }
 
-    /// The keys of a range, such as `"a".."f"` or `"a"..`.
+    /// Selects the keys in a range, such as `"a".."f"` or `"a"..`.
     pub fn range(range: impl IntoRange) -> Keys {
         let (from, to) = range.into_range();
         Keys::Range(from, to)
@@ -28,12 +28,12 @@ impl<K: IntoBytes> From<K> for Keys {
     }
 }
 
-/// A condition of a transaction, on one key or on [many](Keys); then it must hold of each.
+/// A condition of a transaction. On a [prefix or range](Keys), it must be true for every key.
 ///
-/// A missing key has version, revisions and lease 0, and no comparison of its value holds, not even
-/// [`NotEqual`](Relation::NotEqual). A range without a key is compared like a missing key. All
-/// comparisons of a transaction may cover 10,000 keys; [`exists`](Compare::exists) and
-/// [`absent`](Compare::absent) take a range of any size.
+/// A missing key has a version, revisions and lease of 0. Every comparison of its value is false,
+/// even [`NotEqual`](Relation::NotEqual). An empty range is compared like a missing key. The
+/// comparisons of one transaction may cover up to 10,000 keys in total; [`exists`](Compare::exists)
+/// and [`absent`](Compare::absent) accept a range of any size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare(pub(super) Comparison);
 
@@ -47,7 +47,7 @@ impl Compare {
         Compare::new(keys, relation, Operand::Value(value.into_bytes()))
     }
 
-    /// Compares how often the key was written since it was created.
+    /// Compares the number of writes to the key since it was created.
     pub fn version(keys: impl Into<Keys>, relation: Relation, version: u64) -> Compare {
         Compare::new(keys, relation, Operand::Version(version))
     }
@@ -66,46 +66,46 @@ impl Compare {
         Compare::new(keys, relation, Operand::ModRevision(revision))
     }
 
-    /// Compares the key's lease; `None` stands for a key without one.
+    /// Compares the key's lease. `None` means no lease.
     pub fn lease(keys: impl Into<Keys>, relation: Relation, lease: Option<LeaseId>) -> Compare {
         Compare::new(keys, relation, Operand::Lease(lease.map_or(0, LeaseId::get)))
     }
 
-    /// The key exists; of many, at least one.
+    /// True if the key exists, or if a range contains at least one key.
     pub fn exists(keys: impl Into<Keys>) -> Compare {
         Compare::version(keys, Relation::Greater, 0)
     }
 
-    /// There is no such key; of many, none.
+    /// True if the key does not exist, or if a range is empty.
     pub fn absent(keys: impl Into<Keys>) -> Compare {
         Compare::version(keys, Relation::Equal, 0)
     }
 }
 
-/// An operation of a transaction. It sees what the operations before it wrote. For a list of
-/// operations, a [`GetOp`] or a [`SetOp`] becomes one by `.into()`.
+/// An operation in a transaction. It sees the writes of earlier operations. Convert a [`GetOp`] or
+/// [`SetOp`] with `.into()` to keep different operations in one list.
 #[derive(Clone, Debug)]
 pub struct Op(pub(super) Result<TxnOperation, Error>);
 
 impl Op {
-    /// Reads one key, or [many](Keys) in ascending order.
+    /// Reads a key, or a [prefix or range](Keys) in ascending order.
     pub fn get(keys: impl Into<Keys>) -> GetOp {
         let (order, content) = (Order::Ascending, Content::KeysAndValues);
         GetOp { keys: keys.into(), order, content, limit: None }
     }
 
-    /// Gives a key a value. A branch may set a key once, and not also delete it.
+    /// Sets the value of a key. A branch may set each key only once, and may not also delete it.
     pub fn set(key: impl IntoBytes, value: impl IntoBytes) -> SetOp {
         SetOp { key: key.into_bytes(), value: value.into_bytes(), lease: Ok(SetLease::None) }
     }
 
-    /// Deletes one key, or [many](Keys).
+    /// Deletes a key, or a [prefix or range](Keys).
     pub fn delete(keys: impl Into<Keys>) -> Op {
         Op(Ok(TxnOperation::Delete(keys.into())))
     }
 }
 
-/// A read in a transaction, with its options: [`Op::get`].
+/// A read in a transaction. Created by [`Op::get`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct GetOp {
@@ -116,22 +116,22 @@ pub struct GetOp {
 }
 
 impl GetOp {
-    /// At most so many keys.
+    /// Returns at most this many keys.
     pub fn limit(self, keys: u64) -> GetOp {
         GetOp { limit: Some(keys), ..self }
     }
 
-    /// In descending order.
+    /// Returns the keys in descending order.
     pub fn descending(self) -> GetOp {
         GetOp { order: Order::Descending, ..self }
     }
 
-    /// Without values.
+    /// Omits the values.
     pub fn keys_only(self) -> GetOp {
         GetOp { content: Content::KeysOnly, ..self }
     }
 
-    /// Counts the keys instead of reading them: never more than the limit.
+    /// Counts the keys, up to the limit, instead of reading them.
     pub fn count(self) -> GetOp {
         GetOp { content: Content::CountOnly, ..self }
     }
@@ -143,7 +143,8 @@ impl From<GetOp> for Op {
     }
 }
 
-/// A write in a transaction, with its options: [`Op::set`]. They are those of [`Set`](crate::Set).
+/// A write in a transaction. Created by [`Op::set`]. Its options match those of
+/// [`Set`](crate::Set).
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct SetOp {
@@ -153,17 +154,17 @@ pub struct SetOp {
 }
 
 impl SetOp {
-    /// Puts the key on a new lease. The sets of a transaction that have the same TTL share it.
+    /// Attaches the key to a new lease. Sets with the same TTL in one transaction share the lease.
     pub fn ttl(self, ttl: Duration) -> SetOp {
         SetOp { lease: check_ttl(ttl).map(SetLease::New), ..self }
     }
 
-    /// Puts the key on this lease.
+    /// Attaches the key to a lease.
     pub fn lease(self, id: LeaseId) -> SetOp {
         SetOp { lease: Ok(SetLease::Existing(id)), ..self }
     }
 
-    /// Leaves the key on its lease.
+    /// Keeps the key's current lease.
     pub fn keep_lease(self) -> SetOp {
         SetOp { lease: Ok(SetLease::Keep), ..self }
     }
