@@ -44,3 +44,8 @@ pub use self::results::{Deleted, Written};
 pub use self::txn::{Compare, GetOp, Op, OpResult, SetOp, Txn, TxnResponse};
 pub use self::watch::{Events, Watch, Watcher};
 pub use self::write::{Delete, DeletePrefix, Set};
+
+/// Runs the examples of the Rust client guide as doctests.
+#[cfg(all(doctest, feature = "testing"))]
+#[doc = include_str!("../../../../docs/RUST_CLIENT.md")]
+struct Guide;
