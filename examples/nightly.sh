@@ -1,14 +1,15 @@
 #!/bin/sh
-# Runs a job on only one of the machines whose cron starts it:
+# Runs a daily job on only one of the machines whose cron starts it:
 #
 #     0 3 * * *  KVCTL_ENDPOINTS=kv1:10000,kv2:10000 nightly.sh report /usr/local/bin/report
 #
-# A lock alone is not enough. It keeps two jobs from running at the same time, but is free again
-# when the first has ended: a machine that has waited, or whose clock is late, runs the job again.
-# So the first machine claims the day with a key, which outlasts the job and then expires.
+# A lock is not enough. It prevents concurrent runs, but it is released when the first job exits,
+# so a machine that waited or whose clock is behind would run the job again. Instead, the first
+# machine claims the date with a key that outlives the job and then expires.
 #
-# That is at most once: if the machine dies during the job, no other takes over. All machines need
-# the same time zone, and a second job another NAME. In a crontab itself, % is written \%.
+# The job runs at most once: if the machine fails during the job, no other machine takes over.
+# All machines must use the same time zone, and each job needs its own NAME. If you put the kvctl
+# command directly in a crontab, escape % as \%.
 set -u
 [ $# -ge 2 ] || { echo "usage: $0 NAME COMMAND..." >&2; exit 2; }
 name=$1
@@ -16,6 +17,6 @@ shift
 
 error=$(kvctl set "cron/$name/$(date +%F)" "$(uname -n)" --if-absent --ttl 20h 2>&1) && exec "$@"
 code=$?
-[ $code = 5 ] && exit 0 # Another machine has the day.
+[ $code = 5 ] && exit 0 # Another machine claimed this date.
 echo "the job was not started: $error" >&2
 exit $code

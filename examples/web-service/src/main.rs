@@ -1,4 +1,4 @@
-//! Feature flags over HTTP, kept in a kvctl cluster:
+//! An HTTP service that stores feature flags in a kvctl cluster:
 //!
 //! ```text
 //! KVCTL_ENDPOINTS=127.0.0.1:10000 cargo run
@@ -62,7 +62,7 @@ async fn list(State(kv): State<Client>) -> Result<String, Failure> {
     Ok(names)
 }
 
-/// An error of the store, as this service answers it.
+/// A store error, which is converted to an HTTP response.
 struct Failure(Error);
 
 impl From<Error> for Failure {
