@@ -1,0 +1,160 @@
+//! The help topics. Each is a part of the manual in `docs/`, embedded at build time.
+
+use super::markdown::{self, Renderer};
+use crate::exit::Exit;
+
+/// A page of the manual.
+struct Page {
+    file: &'static str,
+    text: &'static str,
+}
+
+macro_rules! page {
+    ($file:literal) => {
+        Page { file: $file, text: include_str!(concat!("../../../../docs/", $file)) }
+    };
+}
+
+static GUIDE: Page = page!("GUIDE.md");
+static OPERATIONS: Page = page!("OPERATIONS.md");
+static CONFIGURATION: Page = page!("CONFIGURATION.md");
+static LIMITS: Page = page!("LIMITS.md");
+
+/// What `kvctl help NAME` prints. A topic that is named after a command follows its help.
+pub(super) struct Topic {
+    pub(super) name: &'static str,
+    pub(super) about: &'static str,
+    page: &'static Page,
+    /// The title of a second-level section, or `None` for the whole page.
+    section: Option<&'static str>,
+}
+
+impl Page {
+    const fn whole(&'static self, name: &'static str, about: &'static str) -> Topic {
+        Topic { name, about, page: self, section: None }
+    }
+
+    const fn part(
+        &'static self,
+        section: &'static str,
+        name: &'static str,
+        about: &'static str,
+    ) -> Topic {
+        Topic { name, about, page: self, section: Some(section) }
+    }
+}
+
+/// The topics, in the order in which they are listed.
+pub(super) static TOPICS: [Topic; 20] = [
+    GUIDE.part("Keys and values", "keys", "keys, revisions, conditional writes and pagination"),
+    GUIDE.part("Transactions", "txn", "transactions, as text and as JSON"),
+    GUIDE.part("History and compaction", "history", "earlier revisions and compaction"),
+    GUIDE.part("Watches", "watch", "streaming changes, and running a command for each"),
+    GUIDE.part("Leases", "lease", "keys that expire, and how to renew them"),
+    GUIDE.part("Locks and elections", "locks", "lock guarantees, fencing and leader election"),
+    GUIDE.part("Consistency", "consistency", "durability, linearizable reads and stale reads"),
+    GUIDE.part("Retries and timeouts", "retries", "timeouts, and how to retry a write safely"),
+    GUIDE.part("Output formats", "output", "output formats and JSON fields"),
+    GUIDE.part("Exit codes", "exit-codes", "exit codes and error names for scripts"),
+    CONFIGURATION.whole("config", "the configuration file and environment variables"),
+    LIMITS.whole("limits", "size limits, the storage quota and timeouts"),
+    OPERATIONS.part("Running a cluster", "cluster", "starting and deploying a cluster"),
+    OPERATIONS.part("Running as a service", "service", "systemd, signals and resource limits"),
+    OPERATIONS.part("Membership", "membership", "adding, removing and replacing servers"),
+    OPERATIONS.part("Backup and restore", "backup", "backup, restore, export and import"),
+    OPERATIONS.part("Upgrade", "upgrade", "rolling upgrades, feature levels and downgrades"),
+    OPERATIONS.part("Recovery", "recovery", "crashes, corruption and quorum loss"),
+    OPERATIONS.part("Full disk and quota", "disk", "a full disk and the storage quota"),
+    OPERATIONS.part("Events", "events", "the events that servers log"),
+];
+
+impl Topic {
+    /// The topic as plain text, in lines of at most `width` characters.
+    pub(super) fn render(&self, width: usize) -> String {
+        let reference = |target: &str| self.reference(target);
+        let mut source = self.source().to_owned();
+        if self.name == "exit-codes" {
+            // `Exit` is the source of this table. The guide has a generated copy.
+            source.truncate(source.find("\n|").unwrap_or(source.len()));
+            source.extend(["\n", &exit_code_table()]);
+        }
+        Renderer { width, reference: &reference }.render(&source)
+    }
+
+    fn source(&self) -> &'static str {
+        match self.section {
+            Some(title) => markdown::section(self.page.text, title).unwrap_or_default(),
+            None => self.page.text,
+        }
+    }
+
+    /// Where a reader in a terminal finds the target of a link: another topic, or a file of the
+    /// repository. Returns `None` for a target within this topic.
+    fn reference(&self, target: &str) -> Option<String> {
+        let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
+        let file = if file.is_empty() { self.page.file } else { file };
+        let contains_target = |topic: &&Topic| {
+            topic.page.file == file
+                && (topic.section.is_none()
+                    || markdown::anchors(topic.source()).any(|it| it == anchor))
+        };
+        match TOPICS.iter().find(contains_target) {
+            Some(topic) if topic.name == self.name => None,
+            Some(topic) => Some(format!("`kvctl help {}`", topic.name)),
+            None => Some(file.strip_prefix("../").map_or(format!("docs/{file}"), str::to_owned)),
+        }
+    }
+}
+
+fn exit_code_table() -> String {
+    let row =
+        |exit: Exit| format!("| {} | `{}` | {} |\n", exit.code(), exit.name(), exit.meaning());
+    format!("| Code | Name | Meaning |\n|---|---|---|\n{}", Exit::ALL.map(row).concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{GUIDE, OPERATIONS, TOPICS, exit_code_table};
+
+    #[test]
+    fn every_section_of_the_guides_is_a_topic() {
+        for page in [&GUIDE, &OPERATIONS] {
+            let sections = page.text.lines().filter_map(|line| line.strip_prefix("## "));
+            let topics = TOPICS.iter().filter(|topic| topic.page.file == page.file);
+            let topics: Vec<_> = topics.filter_map(|topic| topic.section).collect();
+            assert_eq!(sections.collect::<Vec<_>>(), topics, "{}", page.file);
+        }
+    }
+
+    #[test]
+    fn topics_fit_a_terminal_and_have_no_markup() {
+        for topic in &TOPICS {
+            for line in topic.render(80).lines() {
+                assert!(line.chars().count() <= 80, "{}: too long: {line}", topic.name);
+                let markup = ["```", "](", "**", "<!--", "|-", "##"];
+                assert!(!markup.iter().any(|it| line.contains(it)), "{}: {line}", topic.name);
+            }
+        }
+    }
+
+    #[test]
+    fn a_link_becomes_the_command_that_shows_its_target() {
+        let topic = TOPICS.iter().find(|topic| topic.name == "history").unwrap();
+        for (target, expected) in [
+            ("#compaction", None),
+            ("#fencing", Some("`kvctl help locks`")),
+            ("OPERATIONS.md#feature-levels", Some("`kvctl help upgrade`")),
+            ("LIMITS.md", Some("`kvctl help limits`")),
+            ("BENCHMARKS.md#watchers", Some("docs/BENCHMARKS.md")),
+            ("../examples/reload.sh", Some("examples/reload.sh")),
+        ] {
+            assert_eq!(topic.reference(target).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn the_exit_code_table_in_the_guide_is_current() {
+        let table = exit_code_table();
+        assert!(GUIDE.text.ends_with(&table), "replace the last table of docs/GUIDE.md:\n{table}");
+    }
+}
