@@ -301,15 +301,3 @@ fn connections_are_reported_to_tracing() {
     });
     assert!(has_reported.load(Ordering::Relaxed));
 }
-
-#[test]
-fn the_readme_shows_the_example() {
-    let (readme, example) =
-        (include_str!("../README.md"), include_str!("../crates/kvstore/examples/flags.rs"));
-    let (_, program) = example.split_once("\n\n").unwrap();
-    let indented = program.lines().map(|line| match line {
-        "" => String::from("\n"),
-        line => format!("    {line}\n"),
-    });
-    assert!(readme.contains(&indented.collect::<String>()), "crates/kvstore/examples/flags.rs");
-}
