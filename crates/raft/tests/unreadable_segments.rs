@@ -334,7 +334,7 @@ fn a_log_that_was_exchanged_is_refused_with_what_to_do() {
     let error = start(&own).map(|_| ()).expect_err("it is another server's log");
     assert!(matches!(error, DataDirError::LostHistory { .. }) && error.is_damage(), "{error}");
     let text = error.to_string();
-    for part in ["00000008", "00000007", "exchanged", "restore the correct"] {
+    for part in ["00000008", "00000007", "swapped", "restore the correct"] {
         assert!(text.contains(part), "{text}");
     }
     assert!(own.corrupt(FIRST, |bytes| *bytes = ours));
