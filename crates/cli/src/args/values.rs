@@ -117,7 +117,7 @@ mod tests {
             ("", "remove any extra comma"),
             ("h:1 h:2", "write h:1,h:2"),
             ("h:1; h:2", "write h:1,h:2"),
-            ("http://h:1", "it is a URL; write h:1"),
+            ("http://h:1", "is a URL; use h:1"),
         ] {
             let error = listed_address(wrong).unwrap_err();
             assert!(error.ends_with(remedy), "{wrong:?}: {error}");
