@@ -26,7 +26,7 @@ struct Arguments {
     /// Beside those that are named, so many others.
     #[arg(long, requires = "by")]
     some: Option<usize>,
-    /// What decides which those are, such as the hash of a commit.
+    /// A text, such as a commit hash, that selects those bugs and the first seed.
     #[arg(long, value_name = "TEXT")]
     by: Option<String>,
     /// Show instead what each invariant is good for: what escapes without it.
@@ -35,7 +35,7 @@ struct Arguments {
     /// List the bugs, and what each of them breaks.
     #[arg(long)]
     list: bool,
-    /// The first seed; a fresh one if none is given.
+    /// The first seed. The default is derived from --by, or is random without that option.
     #[arg(long)]
     seed: Option<u64>,
     /// Within so many seconds of processor time each must be noticed.
@@ -96,7 +96,7 @@ fn run(arguments: &Arguments) -> Result<bool, Trouble> {
     std::fs::create_dir_all(scratch.join("tree")).map_err(trouble)?;
     let scratch = scratch.canonicalize().map_err(trouble)?;
     let tree = Tree::new(repository.canonicalize().map_err(trouble)?, scratch);
-    let first = arguments.seed.unwrap_or_else(hunt::fresh_seed);
+    let first = arguments.seed.unwrap_or_else(|| hunt::first_seed(arguments.by.as_deref()));
     let planted = match arguments.one_by_one {
         true => Planted::one_by_one(&tree, bugs)?,
         // All of them, whichever are looked for: so the copy seldom changes.

@@ -19,7 +19,7 @@ pub enum Catcher {
     Log,
     /// What must hold for any bytes that are decoded.
     Decoders,
-    /// The simulator, with seeds that nobody has seen before.
+    /// The simulator, with seeds that change from commit to commit.
     Simulator,
     /// Every schedule of a small cluster.
     Search,

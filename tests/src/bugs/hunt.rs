@@ -13,6 +13,7 @@ use super::build::{Build, Site};
 use super::catcher::{Catch, Catcher, Kind, Ladder, Seeds};
 use super::patch::Bug;
 use super::tree::Tree;
+use crate::sim::repeat::seed_of;
 
 /// Within so many seconds of processor time a bug must be noticed, if nobody says otherwise.
 /// Building does not count.
@@ -65,11 +66,16 @@ impl Hunt {
     }
 }
 
-/// A seed from which nobody has begun before. Seeds are counted up from it.
+/// The seed from which the simulator counts up. It is derived from `by`, such as a commit hash, so
+/// that a run can be reproduced. Without that text it is random.
 #[must_use]
-pub fn fresh_seed() -> u64 {
-    // A number that people can still read out to each other.
-    RandomState::new().hash_one("seed") >> 24
+pub fn first_seed(by: Option<&str>) -> u64 {
+    match by {
+        // `sim --by` starts at `seed_of(by)`. The suffix makes this run try other seeds.
+        Some(by) => seed_of(&format!("{by} bugs")),
+        // The shift keeps the number short enough to read.
+        None => RandomState::new().hash_one("seed") >> 24,
+    }
 }
 
 /// Has the product as it is looked at by every catcher that will look for one of the bugs. Those
@@ -255,4 +261,15 @@ pub fn choose(bugs: Vec<Bug>, count: usize, by: &str) -> Vec<Bug> {
     chosen.truncate(count);
     chosen.sort_by(|one, other| one.name.cmp(&other.name));
     chosen
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_seed_follows_from_the_commit() {
+        assert_eq!(first_seed(Some("one")), first_seed(Some("one")));
+        assert_ne!(first_seed(Some("one")), first_seed(Some("two")));
+    }
 }
