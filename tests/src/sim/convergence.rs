@@ -220,7 +220,8 @@ impl World {
     }
 
     /// One voter does not hear the leader for a while, though all others do, and then hears it
-    /// again. It asks for votes, and the leader leads on.
+    /// again. It asks for votes, and the leader leads on, unless a learner replaces the leader in
+    /// that time.
     fn miss_the_leader(&mut self) -> Result<(), Broken> {
         let Some(leader) = self.leader() else { return Ok(()) };
         let Some(node) = self.servers[leader].node() else { return Ok(()) };
@@ -239,11 +240,17 @@ impl World {
         if !self.is_quorum(&rest) {
             return Ok(());
         }
+        let successors = successors_of(node);
         let now = self.now();
         self.trace.tell(now, || format!("s{} does not hear s{}", deaf + 1, leader + 1));
         self.cut((leader, deaf), DEAF_MICROS);
         while self.now() < now + DEAF_MICROS + HEARD_MICROS {
             self.step()?;
+        }
+        // The cluster is at rest as soon as a learner has applied everything, which is just before
+        // the leader promotes it. A leader that is replaced by that promotion must step down.
+        if self.servers[leader].node().is_some_and(|node| is_replaced(node, &successors)) {
+            return Ok(());
         }
         self.checks.missed += 1;
         let leads_on = self.servers[leader].process.as_ref().is_some_and(Process::leads);
@@ -395,4 +402,17 @@ impl World {
         );
         self.checks.switches.judge(Err(Broken::new("cold restart", what)))
     }
+}
+
+/// The learners that are to replace this server when they have caught up.
+fn successors_of(node: &Node) -> Vec<Member> {
+    let plan = LearnerPlan::Promote { replaces: Some(node.me()) };
+    let learners = node.configuration().learners().iter();
+    learners.filter(|learner| learner.plan == plan).map(|learner| learner.member).collect()
+}
+
+/// Whether one of `successors` has become a voter, and this server has ceased to be one.
+fn is_replaced(node: &Node, successors: &[Member]) -> bool {
+    let configuration = node.configuration();
+    !configuration.is_voter(node.me()) && successors.iter().any(|it| configuration.is_voter(*it))
 }
