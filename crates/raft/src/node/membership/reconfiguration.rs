@@ -201,6 +201,7 @@ impl Node {
             self.append_configuration(final_configuration);
             return;
         }
+        // A leader of an earlier release commits the list of new voters before it confirms it.
         if self.has_replaced_all_voters() {
             let same = self.membership.current().clone();
             self.append_configuration(same);

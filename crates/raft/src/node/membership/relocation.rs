@@ -11,13 +11,19 @@
 //! and the leader has the newest log of all. It begins its term with an entry that lists the new
 //! members. Nothing is committed before all of them hold it: otherwise an older copy of one
 //! directory could be in another such list, and each list would have a majority of its own. Then
-//! the leader writes the same list once more, and from that entry on a majority decides.
+//! the leader confirms the list by appending it a second time. A server that holds the confirmation
+//! needs only a majority.
+//!
+//! The first entry to be committed is the confirmation or a later one. The commit index is not
+//! durable, so after a restart only the confirmation proves that all voters held the list. If the
+//! list were committed without it, a cluster that has acknowledged writes could still need every
+//! voter for its next election, and the loss of one server would stop it.
 
 use crate::node::Node;
 use crate::node::membership::{Configuration, Voter};
 use crate::node::replication::Progress;
 use crate::node::role::Role;
-use crate::node::types::{Incarnation, NodeId};
+use crate::node::types::{Incarnation, Index, NodeId};
 
 impl Node {
     /// Goes on as another incarnation of this server, as a follower without a leader. Before this
@@ -58,25 +64,43 @@ impl Node {
         self.append_configuration(replacements);
     }
 
-    /// Whether some voter does not hold the list by which all voters before them were replaced. A
-    /// leader commits nothing until all do.
-    pub(in crate::node) fn lacks_replacements(&self) -> bool {
+    /// Whether the newest configuration replaced all voters, and this server has no proof that all
+    /// of the new voters hold it.
+    pub(in crate::node) fn has_unconfirmed_replacements(&self) -> bool {
+        self.membership.index() > self.commit && self.has_replaced_all_voters()
+    }
+
+    /// Appends the list of new voters a second time, if this server leads and all of them hold it.
+    ///
+    /// The list is not committed yet, but it can no longer be overwritten, and both entries name
+    /// the same voters. So this is safe although two configurations are then uncommitted.
+    pub(in crate::node) fn confirm_replacements(&mut self) {
+        if self.all_voters_hold_replacements() {
+            self.append_configuration(self.membership.current().clone());
+        }
+    }
+
+    /// Whether the newest configuration is a confirmation, and `index` comes before it. No other
+    /// configuration equals its predecessor: every change passes through a joint configuration.
+    pub(in crate::node) fn precedes_confirmation(&self, index: Index) -> bool {
+        index < self.membership.index() && self.membership.current() == self.membership.before()
+    }
+
+    /// Whether this server leads, and knows that every voter holds the newest configuration.
+    fn all_voters_hold_replacements(&self) -> bool {
         let index = self.membership.index();
         let Role::Leader(leader) = &self.role else { return false };
-        if index <= self.commit || !self.has_replaced_all_voters() {
-            return false;
-        }
         // An entry of an older term can still be overwritten, though all hold it (3.6.2).
         let needed = index.max(leader.term_start);
         let holds = |voter: &Voter| match leader.progress.get(&voter.member) {
             Some(progress) => progress.matched() >= needed,
             None => voter.member == self.config.me && self.verified_index() >= needed,
         };
-        !self.membership.current().voters().iter().all(holds)
+        self.membership.current().voters().iter().all(holds)
     }
 
     /// Whether the newest configuration has no member in common with the one before it, and was not
-    /// repeated yet.
+    /// confirmed yet.
     pub(in crate::node) fn has_replaced_all_voters(&self) -> bool {
         let (current, before) = (self.membership.current(), self.membership.before());
         let is_new = |voter: &Voter| !before.contains(voter.member);
@@ -101,7 +125,7 @@ impl Node {
     /// reached then, there is no leader, and the voters can be replaced again.
     pub fn can_decide(&self, is_there: impl Fn(&Voter) -> bool) -> bool {
         let current = self.membership.current();
-        match self.membership.index() > self.commit && self.has_replaced_all_voters() {
+        match self.has_unconfirmed_replacements() {
             true => current.voters().iter().all(is_there),
             false => current.quorum().has(is_there),
         }

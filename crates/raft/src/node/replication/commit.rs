@@ -12,8 +12,8 @@ impl Node {
     /// before it is then committed too. An entry of an older term is never committed by counting
     /// (3.6.2, figure 3.7).
     pub(in crate::node) fn advance_commit(&mut self) {
-        if self.lacks_replacements() {
-            return;
+        if self.has_unconfirmed_replacements() {
+            return self.confirm_replacements();
         }
         let verified_index = self.verified_index();
         let me = self.config.me;
@@ -25,6 +25,9 @@ impl Node {
             None => 0,
         };
         let reached = Index(self.membership.current().quorum().reached(matched).unwrap_or(0));
+        if self.precedes_confirmation(reached) {
+            return;
+        }
         if reached > self.commit && self.log.term(reached) == Some(self.hard_state.term) {
             self.commit_to(reached);
             if cfg!(debug_assertions) {
