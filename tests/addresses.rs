@@ -93,12 +93,12 @@ fn localhost_is_served_at_every_address_that_it_has() {
 fn who_may_reach_a_server_depends_on_where_it_listens() {
     let cluster = Cluster::new(KVCTL, 1);
     let run = cluster.kvctl(&["serve", "--id", "s1", "--listen", "0.0.0.0:10000"]).expect_code(2);
-    assert!(run.stderr.contains("0.0.0.0:10000 can be reached from other"), "{}", run.stderr);
+    assert!(run.stderr.contains("0.0.0.0:10000 is reachable from other"), "{}", run.stderr);
     let text = std::fs::read_to_string(cluster.config()).unwrap();
     let text = text.replace("\n[node]", "listen = \"0.0.0.0:10000\"\n\n[node]");
     std::fs::write(cluster.config(), text).unwrap();
     let run = cluster.kvctl(&["serve", "--id", "s1"]).expect_code(2);
-    assert!(run.stderr.contains("0.0.0.0:10000 can be reached from other"), "{}", run.stderr);
+    assert!(run.stderr.contains("0.0.0.0:10000 is reachable from other"), "{}", run.stderr);
 }
 
 #[test]
@@ -124,6 +124,6 @@ fn an_address_that_is_none_has_the_same_answer_everywhere() {
     std::fs::write(cluster.config(), text.replace(&address, url)).unwrap();
     answers.push(cluster.kvctl(&["get", "a"]).expect_code(2).stderr);
     for answer in answers {
-        assert!(answer.contains("is a URL; write kv_1:1"), "{answer}");
+        assert!(answer.contains("is a URL; use kv_1:1"), "{answer}");
     }
 }

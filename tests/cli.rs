@@ -149,7 +149,7 @@ fn a_write_whose_outcome_is_unknown_ends_with_8_and_can_be_repeated_safely() {
     let found = cluster.kvctl(&["get", "a", "-o", "json"]).expect_code(0).json();
     assert_eq!(found["version"], 2, "four attempts were one write");
     let run = cluster.kvctl(&["set", "a", "other", "--request", request]).expect_code(6);
-    assert!(run.stderr.contains("for another write"), "{}", run.stderr);
+    assert!(run.stderr.contains("for a different write"), "{}", run.stderr);
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn what_makes_no_sense_is_refused_at_once() {
     for wrong in ["", "10.0.0.1", "http://10.0.0.1:10000", "a:1,,b:2", "a:0"] {
         let error = Client::connect(wrong).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Usage, "{wrong}");
-        assert!(error.to_string().contains("; write "), "{error}");
+        assert!(error.to_string().contains("; use "), "{error}");
     }
     let timeless = Client::builder().timeout(Duration::ZERO).build();
     assert_eq!(kind(timeless), ErrorKind::Usage);

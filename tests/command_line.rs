@@ -185,7 +185,7 @@ fn the_line_that_repeats_a_write_of_unknown_outcome_works_as_printed() {
     ] {
         cluster.kvctl(&["del", "--prefix", "k"]).expect_code(0);
         let told = unknown(&cluster, typed);
-        let repeat = told.split_once("cannot be applied twice:  ").expect(&told).1;
+        let repeat = told.split_once("applied at most once):  ").expect(&told).1;
         let repeat = repeat.split("\n  in line").next().unwrap();
         // The time that was given was meant to be too short.
         let repeat = repeat.replace("300ms", "10s");
@@ -206,12 +206,12 @@ fn a_value_that_begins_with_an_at_sign_can_be_stored_as_the_message_says() {
     for value in ["@daily", "@every 5m", "@it's $HOME"] {
         let words = ["-e", &address, "set", "-o", "text", "k", value, "--if-absent"];
         let told = run(clean_command(KVCTL), &words, b"").expect_code(1).stderr;
-        let line = printed(&told, "to store it as it is:  ");
+        let line = printed(&told, "to store it literally, run:  ");
         shell.run(&line, elsewhere.path()).expect_code(0);
         shell.run(&line, elsewhere.path()).expect_code(5);
         assert_eq!(cluster.kvctl(&["get", "k"]).stdout, format!("{value}\n"), "{line}");
         let told = cluster.kvctl(&["cas", "k", value, value]).expect_code(1).stderr;
-        let line = printed(&told, "to store it as it is:  ");
+        let line = printed(&told, "to store it literally, run:  ");
         shell.run(&line, cluster.directory()).expect_code(0);
         cluster.kvctl(&["del", "k"]).expect_code(0);
     }
@@ -229,7 +229,7 @@ fn a_recovery_is_confirmed_with_all_that_was_asked_for() {
     let address = free_addresses(1)[0].to_string();
     let arguments = ["recover", "--data", data.to_str().unwrap(), "--addr", &address, "--force"];
     let told = cluster.kvctl(&arguments).expect_code(2).stderr;
-    let line = printed(&told, "if it is meant: ");
+    let line = printed(&told, "to confirm, run: ");
     let done = Shell::new().run(&format!("{line} -o json"), cluster.directory()).expect_code(0);
     assert_eq!(done.json()["address"], address.as_str(), "{line}");
 }
@@ -267,7 +267,7 @@ fn a_server_that_waits_prints_the_line_that_takes_it_in() {
     let mut cluster = Cluster::started(KVCTL, 1);
     let id = cluster.start_joining();
     let event = cluster.server(&id).events().wait_for_event("joining", LIMIT);
-    let line = printed(event["story"].as_str().unwrap(), "to take it in: ");
+    let line = printed(event["story"].as_str().unwrap(), "to add it, run: ");
     let elsewhere = TempDir::new().unwrap();
     Shell::new().run(&line, elsewhere.path()).expect_code(0);
     let members = cluster.kvctl(&["member", "list", "-o", "json"]).expect_code(0).json();
@@ -333,7 +333,7 @@ fn a_snapshot_goes_through_a_pipe() {
     in_shell("gunzip -c a.gz | head -c 700 | kvctl snapshot verify -").expect_code(10);
     assert!(!cluster.directory().join("-").exists());
     let full = in_shell("kvctl snapshot save - > /dev/full").expect_code(1);
-    assert!(full.stderr.contains("not all of it"), "{}", full.stderr);
+    assert!(full.stderr.contains("the output is incomplete"), "{}", full.stderr);
 }
 
 #[test]

@@ -115,8 +115,8 @@ fn servers_that_reach_clients_and_not_each_other_say_so() {
     cluster.cut_off(&["s1", "s2", "s3"]);
     let address = |id: &str| cluster.server(id).proxy().address();
     let reason = format!(
-        "s1: it has no leader and hears nothing from s2 at {}, s3 at {}; servers must reach each \
-         other there",
+        "s1: no leader, and no messages from s2 at {}, s3 at {}; check that the servers can reach \
+         each other at these addresses",
         address("s2"),
         address("s3")
     );
@@ -125,7 +125,7 @@ fn servers_that_reach_clients_and_not_each_other_say_so() {
         let run = cluster.kvctl(&["get", "a", "--timeout", "2s"]);
         run.stderr.contains(&reason).then(|| run.expect_code(7).stderr)
     });
-    let head = "kvctl: no leader: 3 of 3 servers reachable, but none of them was elected\n";
+    let head = "kvctl: no leader: 3 of 3 servers reachable, but none was elected\n";
     assert!(told.starts_with(head), "{told}");
 }
 

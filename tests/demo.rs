@@ -278,14 +278,14 @@ fn only_a_second_empty_line_ends_the_demo() {
     let mut demo = AtTerminal::start();
     for _ in 0..2 {
         demo.type_line("");
-        demo.wait_for("press Enter again to end");
+        demo.wait_for("press Enter again to exit");
         demo.wait_for("demo> ");
         demo.type_line("set a 1");
         demo.wait_for("a set to 1");
         demo.wait_for("demo> ");
     }
     demo.type_line("");
-    demo.wait_for("press Enter again to end");
+    demo.wait_for("press Enter again to exit");
     demo.type_line("");
     let status = eventually("the demo's end", LIMIT, || demo.child.try_wait().unwrap());
     assert_eq!(status.code(), Some(0));
@@ -300,9 +300,9 @@ fn at_the_prompt_hints_name_what_works_there() {
         ("set a -h", "put -- before it: set a -- -h"),
         ("set a -- -h", "a set to -h"),
         ("kill leader", "hint: use `.kill`"),
-        ("ttl a", "then: lease show ID"),
+        ("ttl a", "then run lease show ID"),
         ("lock x", "in another terminal: kvctl -e 127."),
-        ("kvctl get a", "leave that word out: get KEY"),
+        ("kvctl get a", "omit this word: get KEY"),
         ("set a @daily", "printf %s @daily | kvctl -e 127."),
         ("help set", "  set leader me --if-absent"),
         (".status x", "list the commands: .help"),

@@ -19,7 +19,7 @@ fn a_read_that_was_sent_and_not_answered_ends_with_124() {
         shell.say(line);
         let (code, told) = shell.end();
         assert_eq!(code, Some(124), "{told}");
-        assert!(told.contains("no answer from s1"), "{told}");
+        assert!(told.contains("no response from s1"), "{told}");
         assert!(told.contains(&format!("in line 2: {line}")), "{told}");
     }
 }

@@ -128,8 +128,8 @@ fn a_cursor_goes_on_at_its_revision_through_any_server_of_its_cluster() {
     }
     assert_eq!(done(&cluster, &format!("{next} --limit 5")).stdout, "b\na/1\n");
     assert_says(&with_changes(1, ""), &next, 6, "another cluster");
-    assert_says(&cluster, &next[..next.len() - 2], 2, "not all of one");
-    assert_says(&cluster, &format!("{next} --prefix a"), 2, "a cursor knows its keys");
+    assert_says(&cluster, &next[..next.len() - 2], 2, "invalid or incomplete cursor");
+    assert_says(&cluster, &format!("{next} --prefix a"), 2, "a cursor already sets the range");
     done(&cluster, "compact 8");
     assert_says(&cluster, &next, 13, "without --cursor");
 }

@@ -61,7 +61,7 @@ fn a_new_server_waits_says_what_to_type_and_votes_once_it_was_named() {
     // The line that joined it starts it again, and it is who it was.
     cluster.server_mut(&id).kill();
     let told = cluster.kvctl(&["serve", "--id", &id]).expect_code(2).stderr;
-    assert!(told.contains("the line that joined it"), "{told}");
+    assert!(told.contains("the same --join and --addr options"), "{told}");
     cluster.start(&id);
     cluster.server(&id).events().wait_for_event("recovered", LIMIT);
     cluster.wait_until_level(LIMIT);
@@ -80,7 +80,7 @@ fn a_new_server_that_asks_where_nobody_listens_says_so_and_goes_on() {
     let warning = cluster.server(&id).events().wait_for_event("warning", LIMIT);
     let address = cluster.server("s1").address().to_string();
     let told = warning["text"].to_string();
-    assert!(told.contains(&address) && told.contains("nobody listens"), "{told}");
+    assert!(told.contains(&address) && told.contains("nothing is listening"), "{told}");
     cluster.start("s1");
     cluster.server(&id).events().wait_for_event("joining", LIMIT);
 }
@@ -95,7 +95,7 @@ fn servers_that_cannot_found_a_cluster_say_why_in_their_status_too() {
     cluster.start("s2");
     cluster.server("s2").events().wait_for_event("stuck", LIMIT);
     let status = cluster.kvctl_at(cluster.server("s2").address(), &["status"]);
-    assert!(status.stderr.contains("another server list"), "{status:?}");
+    assert!(status.stderr.contains("a different server list"), "{status:?}");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn a_learner_does_not_vote_until_it_is_promoted() {
     cluster.wait_until_level(LIMIT);
     assert_eq!(parts(&cluster, &id), ["learner"]);
     let to_it = cluster.kvctl(&["leader", "transfer", &id]).expect_code(6);
-    assert!(to_it.stderr.contains("does not vote"), "{}", to_it.stderr);
+    assert!(to_it.stderr.contains("is not a voter"), "{}", to_it.stderr);
 
     // The one voter needs nobody.
     cluster.server(&id).pause();
@@ -137,7 +137,7 @@ fn a_server_that_lost_its_disk_is_refused_and_then_replaced_by_itself() {
     cluster.kvctl(&["member", "replace", &wiped, "--timeout", "20s"]).expect_code(0);
     assert_eq!(parts(&cluster, &wiped), ["voter"]);
     cluster.wait_until_level(LIMIT);
-    assert!(!cluster.server(&wiped).events().lines().join("\n").contains("two servers are"));
+    assert!(!cluster.server(&wiped).events().lines().join("\n").contains("have the same id"));
     let leader = cluster.leader();
     let mut others = ["s1", "s2", "s3"].into_iter().filter(|id| *id != leader && *id != wiped);
     cluster.server_mut(others.next().expect("a third server")).kill();
@@ -227,7 +227,7 @@ fn a_directory_that_was_turned_back_is_known_also_after_all_were_stopped() {
     cluster.start_all();
     let refused = cluster.server(&turned).events().wait_for_event("refused", LIMIT);
     let remedy = format!(" member replace {turned}");
-    for part in ["was rolled back", "put its newest directory back", &remedy] {
+    for part in ["was rolled back", "restore its latest data directory", &remedy] {
         assert!(story(&refused).contains(part), "{refused}");
     }
     assert_eq!(cluster.server_mut(&turned).wait().code(), Some(10), "it does not stay");
@@ -374,7 +374,7 @@ fn a_server_that_was_away_while_it_was_removed_is_told() {
     cluster.start(&removed);
     let events = cluster.server(&removed).events();
     let told = events.wait_for("a word on the removal", LIMIT, |event| {
-        event["event"] == "warning" && story(event).contains("is no member of the cluster since")
+        event["event"] == "warning" && story(event).contains("was removed from the cluster at")
     });
     assert!(story(&told).contains(&format!(" member add {removed}")), "{told}");
     cluster.kvctl(&["set", "in", "peace"]).expect_code(0);
@@ -457,9 +457,9 @@ fn a_lone_founder_that_founded_again_stops_when_it_hears_of_its_cluster() {
     cluster.server("s2").events().wait_for_event("listening", LIMIT);
     assert_eq!(cluster.server_mut("s1").wait().code(), Some(6));
     let told = cluster.server("s1").events().lines().join("\n");
-    assert!(told.contains("founded a cluster anew"), "{told}");
+    assert!(told.contains("bootstrapped a new cluster"), "{told}");
     let told = cluster.server("s2").events().lines().join("\n");
-    assert!(!told.contains("empty directory"), "its directory is all that is left: {told}");
+    assert!(!told.contains("an empty "), "its directory is all that is left: {told}");
     // What the others have is served again when a majority of them runs.
     cluster.start("s3");
     let address = cluster.server("s2").address();

@@ -99,7 +99,7 @@ fn a_removal_that_leaves_no_room_for_a_failure_wants_to_be_meant() {
     remove(&mut cluster, &follower);
     assert_eq!(voters(&cluster).len(), 2);
     let unknown = cluster.kvctl(&["member", "remove", "s9", "--yes"]).expect_code(6);
-    assert!(unknown.stderr.contains("s9 is no member of this cluster"), "{}", unknown.stderr);
+    assert!(unknown.stderr.contains("s9 is not a member of this cluster"), "{}", unknown.stderr);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_file_that_does_not_list_the_members_of_today_is_said_to_be_out_of_date_once
     let told = status(&cluster, "KVCTL_CONFIG", &file);
     let expected = format!(
         "kvctl: {file} is out of date: s4 joined, {follower} was removed. The cluster is healthy. \
-         Update the file so that clients find s4.\n"
+         Update the file so that clients can find s4.\n"
     );
     assert_eq!(told, expected);
     let address = cluster.server("s4").address().to_string();
@@ -135,11 +135,11 @@ fn leadership_goes_where_it_is_sent() {
     let shown = cluster.kvctl(&["leader", "show", "-o", "json"]).expect_code(0).json();
     assert_eq!(shown["leader"], follower.as_str());
     let run = cluster.kvctl(&["leader", "transfer", &follower]).expect_code(6);
-    assert!(run.stderr.contains("leads already"), "{}", run.stderr);
+    assert!(run.stderr.contains("is already the leader"), "{}", run.stderr);
     cluster.kvctl(&["leader", "transfer"]).expect_code(0);
     assert_ne!(cluster.leader(), follower, "somebody else leads");
     let run = cluster.kvctl(&["leader", "transfer", "s9"]).expect_code(6);
-    assert!(run.stderr.contains("s9 is no member"), "{}", run.stderr);
+    assert!(run.stderr.contains("s9 is not a member"), "{}", run.stderr);
     drop(leader);
 }
 

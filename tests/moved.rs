@@ -136,7 +136,7 @@ fn a_copy_beside_its_original_takes_no_place() {
     cluster.wait_until_level(LIMIT);
     let before = listed(&cluster, "s3").expect("s3 is a member");
     let copy = cluster.start_copy_of("s3");
-    let text = format!("s3 also runs at {}", cluster.server("s3").address());
+    let text = format!("s3 is also running at {}", cluster.server("s3").address());
     copy.events().wait_for("a word on the original", LIMIT, |event| {
         event["event"] == "warning" && event["text"].to_string().contains(&text)
     });

@@ -103,7 +103,7 @@ fn a_status_says_on_the_first_day_where_the_new_cluster_is() {
         command.current_dir(directory.path());
         run(command, &["status"], b"")
     };
-    let words = format!("founded a NEW cluster in {}", data.display());
+    let words = format!("bootstrapped a NEW cluster in {}", data.display());
     eventually("the status to say so", LIMIT, || {
         let status = status();
         format!("{}{}", status.stdout, status.stderr).contains(&words).then_some(())

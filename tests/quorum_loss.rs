@@ -156,7 +156,7 @@ fn a_damaged_survivor_says_what_it_lost_and_serves_what_is_left() {
     assert!(told.stderr.contains("--id ID"), "{}", told.stderr);
     let done = recover(&data, &[&MEANT[..], &["--id", "s1"]].concat()).expect_code(0).json();
     let losses = done["losses"].to_string();
-    assert!(losses.contains("identity is gone"), "{losses}");
+    assert!(losses.contains("identity file is missing"), "{losses}");
     assert_eq!(done["old_incarnation"], Value::Null);
     cluster.start("s1");
     wait_for_keys(&cluster, "s1", KEYS);
@@ -180,7 +180,7 @@ fn a_damaged_survivor_says_what_it_lost_and_serves_what_is_left() {
     let told = recover(&data, &MEANT).expect_code(10);
     let error: Value = serde_json::from_str(&told.stderr).expect("JSON was asked for");
     let message = error["error"]["message"].as_str().expect("a message");
-    assert!(message.contains("nothing of it can be served: its log begins behind"), "{message}");
+    assert!(message.contains("no data can be recovered: the log starts after"), "{message}");
 }
 
 #[test]
@@ -208,10 +208,10 @@ fn a_recovered_log_that_is_repaired_with_loss_keeps_its_server_from_starting() {
     let mut command = clean_command(KVCTL);
     command.arg("--config").arg(cluster.config());
     let told = run(command, &["serve", "--id", "s1"], b"").expect_code(10).stderr;
-    assert!(told.contains("a repair gave up a part of its log"), "{told}");
+    assert!(told.contains("a repair discarded part of the log"), "{told}");
     // The snapshot still has all that was there before.
     let done = recover(&data, &MEANT).expect_code(0).json();
-    assert!(done["losses"].to_string().contains("a repair gave up"), "{done}");
+    assert!(done["losses"].to_string().contains("a repair discarded"), "{done}");
     cluster.start("s1");
     let kept = eventually("s1 to serve", LIMIT, || keys_at(&cluster, "s1", &[]));
     assert!((KEYS..KEYS + 5).contains(&kept), "{kept} keys");
@@ -264,7 +264,7 @@ fn a_recovery_that_is_not_meant_or_makes_no_sense_changes_nothing() {
     let mut cluster = filled();
     let data = data_of(&cluster, "s1");
     let in_use = recover(&data, &MEANT).expect_code(6);
-    assert!(in_use.stderr.contains("stop that first"), "{}", in_use.stderr);
+    assert!(in_use.stderr.contains("stop that process first"), "{}", in_use.stderr);
     cluster.kill_all();
     let before = files(&data);
 
@@ -289,7 +289,7 @@ fn a_recovery_that_is_not_meant_or_makes_no_sense_changes_nothing() {
     assert!(!nowhere.exists(), "it is not made");
     fs::create_dir(&nowhere).expect("it can be made");
     let told = recover(&nowhere, &MEANT).expect_code(2);
-    assert!(told.stderr.contains("no server's data directory"), "{}", told.stderr);
+    assert!(told.stderr.contains("not a server data directory"), "{}", told.stderr);
     assert_eq!(fs::read_dir(&nowhere).expect("it is there").count(), 0);
     recover(cluster.config(), &MEANT).expect_code(1);
 

@@ -196,7 +196,7 @@ fn service_manager() {
     let ready = manager.wait_for("READY=1");
     let address = cluster.server("s1").address();
     assert!(ready.contains(&format!("STATUS=listening on {address}")), "{ready}");
-    manager.wait_for("STATUS=waiting for s2 s3 to found the cluster with");
+    manager.wait_for("STATUS=waiting for s2 s3 to bootstrap the cluster");
     server.signal(Signal::HUP);
     manager.wait_for("RELOADING=1");
     manager.wait_for("READY=1");
@@ -252,7 +252,10 @@ fn few_open_files() {
         event["text"].as_str().is_some_and(|text| text.contains("ulimit -n"))
     });
     let text = warning["text"].as_str().expect("a text");
-    assert!(text.starts_with("3 clients can be connected at a time, not 4096"), "{text}");
+    assert!(
+        text.starts_with("at most 3 clients can connect instead of the configured 4096"),
+        "{text}"
+    );
     let address = cluster.server("s1").address();
     let clients: Vec<Raw> = (0..3).map(|_| Raw::welcomed(address)).collect();
     let mut one_more = Raw::connect(address);

@@ -62,7 +62,7 @@ fn a_saved_snapshot_has_all_that_was_acknowledged_whichever_server_gives_it() {
         assert!(text.contains(words), "{words} is missing: {text}");
     }
     let text = cluster.kvctl(&["snapshot", "verify", "a.snapshot"]).expect_code(0).stdout;
-    assert!(text.starts_with("a.snapshot is whole"), "{text}");
+    assert!(text.starts_with("a.snapshot is intact"), "{text}");
 
     // Nobody writes: a second one is of the same state, and equal states make equal files.
     cluster.kvctl(&["snapshot", "save", "b.snapshot"]).expect_code(0);
@@ -138,7 +138,7 @@ fn a_damaged_file_is_told_from_a_whole_one_with_the_place() {
         }
     }
     let told = look(&cluster, "verify", "damaged.snapshot").stderr;
-    assert!(told.contains(&format!("has {} bytes and should have {length}", length - 1)), "{told}");
+    assert!(told.contains(&format!("is {} bytes, expected {length}", length - 1)), "{told}");
     fs::write(&damaged, [&whole[..], b"more"].concat()).unwrap();
     look(&cluster, "verify", "damaged.snapshot").expect_code(10);
     look(&cluster, "verify", "kv.toml").expect_code(10);

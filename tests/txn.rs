@@ -255,7 +255,10 @@ fn a_repetition_works_as_printed_and_gives_the_first_reads() {
         assert_eq!(repeat(&cluster, &told).expect_code(9).stdout, expected);
         printed(&cluster, &format!("compact {}", later.json()["revision"]));
         let late = repeat(&cluster, &told).expect_code(9);
-        assert!(late.stdout.is_empty() && late.stderr.contains("reads are compacted"), "{late:?}");
+        assert!(
+            late.stdout.is_empty() && late.stderr.contains("results were compacted"),
+            "{late:?}"
+        );
         cluster.kvctl(&["get", "counter"]).expect_code(4);
     }
 }

@@ -62,9 +62,9 @@ fn invented_names_leave_no_trace_in_the_status() {
         assert!(introduce(&cluster, "s1", Role::Peer(hello)).answer().is_some());
     }
     let run = cluster.kvctl(&["status"]).expect_code(0);
-    assert!(!run.stderr.contains("other times"), "{}", run.stderr);
+    assert!(!run.stderr.contains("different heartbeat"), "{}", run.stderr);
     let told = cluster.server("s1").events().lines().join("\n");
-    assert!(!told.contains("other times"), "nor in the story");
+    assert!(!told.contains("different heartbeat"), "nor in the story");
 }
 
 #[test]
@@ -107,11 +107,11 @@ fn a_word_of_another_cluster_stops_no_server_and_is_told_once() {
     cluster.kvctl(&["set", "a", "1", "--timeout", "20s"]).expect_code(0);
     for id in ["s1", "s2", "s3"] {
         let told = cluster.server(id).events().lines();
-        let said = "x belongs to another cluster that is also called";
+        let said = "x belongs to another cluster that is also named";
         assert_eq!(told.iter().filter(|line| line.contains(said)).count(), 1, "{told:?}");
     }
     let run = cluster.kvctl(&["status"]).expect_code(0);
-    assert!(run.stderr.contains("knows s1 by another disk"), "{}", run.stderr);
+    assert!(run.stderr.contains("lists s1 with a different data directory"), "{}", run.stderr);
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn another_program_in_the_place_of_a_server_is_named_until_that_server_runs() {
     let programs: [fn(&mut TcpStream); 2] = [speaks_first, reads_lines];
     for (serve, name) in programs.into_iter().zip(["an SSH server", "an HTTP server"]) {
         let program = OtherProgram::start(address, serve);
-        let text = format!("{name} answers at {address}, where s3 should listen");
+        let text = format!("{name} responds at {address}, where s3 should listen");
         cluster.server("s1").events().wait_for(&text, LIMIT, |event| {
             event["event"] == "warning" && event["text"].to_string().contains(&text)
         });
@@ -314,7 +314,7 @@ fn a_copy_of_a_server_that_ran_elsewhere_is_soon_forgotten() {
     cluster.wait_until_level(LIMIT);
     let mut copy = cluster.start_copy_of("s3");
 
-    let text = "nothing that it says counts";
+    let text = "could not be verified";
     cluster.server("s1").events().wait_for(text, LIMIT, |event| {
         event["event"] == "warning" && event["text"].to_string().contains(text)
     });

@@ -321,13 +321,13 @@ fn lost_history_is_given_up_only_when_that_is_asked_for_and_the_server_never_vot
     assert_eq!(records(&data).last().unwrap()["index"], number(&entry["index"]) - 1);
     let marked = finding(&data, 10);
     assert_eq!(marked["kind"], "lost_history");
-    assert!(marked["message"].as_str().unwrap().contains("a repair gave up a part of its log"));
+    assert!(marked["message"].as_str().unwrap().contains("a repair discarded part of the log"));
     wal("repair", &data, &[]).expect_code(10);
 
     let before = trace(&data);
     cluster.start("s1");
     assert_eq!(cluster.server_mut("s1").wait().code(), Some(10));
-    for expected in ["gave up", "must neither vote", "member replace s1"] {
+    for expected in ["discarded", "cannot safely vote", "member replace s1"] {
         // What it said last may be read after its end was seen.
         eventually(&format!("{expected:?} on stderr"), LIMIT, || {
             let told = cluster.server("s1").events().lines().join("\n");

@@ -19,7 +19,7 @@ fn a_damaged_cut_foreign_or_later_file_is_refused_with_the_reason() {
     let lines: Vec<&[u8]> = RELEASED.split(|byte| *byte == b'\n').collect();
     let files = [
         (flipped, 10, "block 0 is damaged"),
-        (with_header_byte(48, 0), 10, "its hash is wrong"),
+        (with_header_byte(48, 0), 10, "hash mismatch"),
         (with_header_byte(8, 99), 1, "version 99"),
         (with_header_byte(10, 98), 1, "version 98"),
         (RELEASED[..2000].to_vec(), 10, "truncated"),
@@ -27,7 +27,7 @@ fn a_damaged_cut_foreign_or_later_file_is_refused_with_the_reason() {
         (lines.join(&b"\r\n"[..]), 10, "text-mode"),
         (RELEASED.iter().flat_map(|byte| [*byte, 0]).collect(), 10, "re-encoded"),
         (Vec::new(), 10, "the file is empty"),
-        (b"hello".to_vec(), 10, "no snapshot"),
+        (b"hello".to_vec(), 10, "not a snapshot"),
         (br#"{"key":"a","value":"1"}"#.to_vec(), 10, "kvctl import bad"),
         (b"\x1f\x8b\x08\0".to_vec(), 10, "gunzip -c bad | kvctl snapshot"),
         ([&[0; 16][..], b"\xed\xda\x0c\xed"].concat(), 10, "an etcd snapshot"),

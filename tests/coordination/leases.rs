@@ -73,7 +73,7 @@ fn a_set_with_a_ttl_is_done_once_however_late_it_is_repeated() {
     let set = format!("kvctl set a 1 --if-absent --ttl 1h --request {id}");
     assert_eq!(output(&cluster, &set), output(&cluster, &set));
     output(&cluster, "kvctl compact $(kvctl set b 1 -o value)");
-    cluster.sh(&set).expect_text(0, "done at revision 2");
+    cluster.sh(&set).expect_text(0, "committed at revision 2");
     assert_eq!(output(&cluster, "kvctl lease list -o value | wc -l"), "1");
 }
 
@@ -81,7 +81,7 @@ fn a_set_with_a_ttl_is_done_once_however_late_it_is_repeated() {
 fn an_export_leaves_out_keys_on_a_lease_and_a_restore_gives_them_their_full_time() {
     let (cluster, mut restored) = (started(1), stopped(1));
     output(&cluster, "kvctl set a 1 --ttl 1h && kvctl set b 2");
-    assert_eq!(cluster.sh("kvctl export").expect_text(0, "left out 1 key").json()["key"], "b");
+    assert_eq!(cluster.sh("kvctl export").expect_text(0, "skipped 1 key").json()["key"], "b");
     let imported = output(&cluster, "kvctl show -o jsonl | kvctl import -");
     assert!(imported.contains("1 with a lease skipped"), "{imported}");
     let remaining = |cluster: &Cluster| {
