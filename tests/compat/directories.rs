@@ -46,4 +46,11 @@ kept! {
     a_recovered_server_goes_on "recovered"
     a_server_that_could_not_read_its_disk_looks_at_it_and_goes_on "suspect"
     a_repair_that_was_killed_is_finished "half-repaired"
+    earlier_revisions_can_be_read_and_watched "history"
+    retried_transactions_return_their_stored_results "transactions"
+    leases_keep_their_keys_and_fences "leases"
+    a_member_that_has_moved_votes_at_its_new_address "moved"
+    a_restored_cluster_continues "restored"
+    a_saved_snapshot_can_be_restored "saved"
+    exported_lines_can_be_imported "exported"
 }

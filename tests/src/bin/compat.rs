@@ -18,7 +18,13 @@ struct Arguments {
 enum Command {
     /// Upgrade a cluster of that version, one server after the other: in part, back again, and
     /// whole, while clients of both versions write and read
-    Upgrade(Old),
+    Upgrade {
+        #[command(flatten)]
+        old: Old,
+        /// The binary to upgrade to [default: the present sources, which this program includes]
+        #[arg(long, value_name = "FILE")]
+        to: Option<PathBuf>,
+    },
     /// Have that version write data directories, and keep them in `tests/compat`
     Record {
         #[command(flatten)]
@@ -41,14 +47,17 @@ struct Old {
 
 impl Old {
     fn program(&self) -> Result<PathBuf, String> {
-        self.program.clone().map_or_else(|| program::of_commit(&self.commit), Ok)
+        let Some(path) = &self.program else { return program::of_commit(&self.commit) };
+        // Commands run in other directories.
+        path.canonicalize().map_err(|why| format!("cannot find {}: {why}", path.display()))
     }
 }
 
 fn run(command: &Command) -> Result<(), String> {
     match command {
-        Command::Upgrade(old) => {
-            let new = std::env::current_exe().map_err(|why| why.to_string())?;
+        Command::Upgrade { old, to } => {
+            let new = to.as_ref().map_or_else(std::env::current_exe, std::fs::canonicalize);
+            let new = new.map_err(|why| format!("cannot find the new binary: {why}"))?;
             upgrade::upgrade(&old.program()?, &new)
         }
         Command::Record { old, only } => {

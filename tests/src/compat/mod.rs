@@ -5,10 +5,12 @@
 //! questions about them, [`replay`] asks the same of another program, and [`upgrade`] exchanges one
 //! running server after the other.
 
+pub mod features;
 pub mod history;
 pub mod kept;
 pub mod program;
 pub mod record;
+mod record_features;
 pub mod replay;
 pub mod traffic;
 pub mod upgrade;

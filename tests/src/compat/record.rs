@@ -16,7 +16,8 @@ use kvstore::wire::request::{Request, Route, Write};
 use tempfile::TempDir;
 
 use super::kept::keep;
-use super::replay::{ReservedCluster, STEPS, in_common, kept_at, play};
+use super::record_features as features;
+use super::replay::{ReservedCluster, STEPS, in_common, kept_at, look, play};
 use crate::cluster::{Cluster, Raw, clean_command, eventually};
 use crate::rot::flip;
 
@@ -35,7 +36,7 @@ pub struct Sample {
 }
 
 /// Everything that a release keeps.
-pub const SAMPLES: [Sample; 8] = [
+pub const SAMPLES: [Sample; 15] = [
     Sample { name: "alone", servers: (1, 1), make: alone },
     Sample { name: "compacted", servers: (1, 1), make: compacted },
     Sample { name: "joined", servers: (3, 4), make: joined },
@@ -44,6 +45,13 @@ pub const SAMPLES: [Sample; 8] = [
     Sample { name: "recovered", servers: (3, 1), make: recovered },
     Sample { name: "suspect", servers: (1, 1), make: suspect },
     Sample { name: "half-repaired", servers: (1, 1), make: half_repaired },
+    Sample { name: "history", servers: (1, 1), make: features::history },
+    Sample { name: "transactions", servers: (1, 1), make: features::transactions },
+    Sample { name: "leases", servers: (1, 1), make: features::leases },
+    Sample { name: "moved", servers: (3, 3), make: features::moved },
+    Sample { name: "restored", servers: (1, 1), make: features::restored },
+    Sample { name: "saved", servers: (1, 1), make: features::saved },
+    Sample { name: "exported", servers: (1, 1), make: features::exported },
 ];
 
 /// Keeps what a program writes in `tests/compat`, under the name of its commit: what has this name,
@@ -82,13 +90,6 @@ pub fn record(program: &Path, commit: &str, only: Option<&str>) -> Result<(), St
         eprintln!("{}", kept.display());
     }
     Ok(())
-}
-
-/// Asks for what stands in a stopped server's directory.
-fn look(id: &str) -> String {
-    let commands = ["verify", "stat", "dump"];
-    let lines = commands.map(|it| format!("run wal {it} --data $DIR/{id} -o json\n"));
-    lines.concat()
 }
 
 /// Starts a server that is alone, asks for all it has, has it write, and lets it come back.

@@ -6,6 +6,7 @@
 //! start s1 s2 s3              starts them, and waits for a leader
 //! run get ana -o json         runs `kvctl`; $DIR is the directory
 //!   0 {"key":"ana", ...}      how it ended: the exit code, and what it printed
+//! lines export                like `run`, for output with one JSON object on each line
 //! kill s1                     ends a server, as a power failure would
 //! ends s3 10                  waits for a server to end by itself, with this code
 //! ```
@@ -27,7 +28,7 @@ pub const STEPS: &str = "steps.txt";
 pub const EXTRA: &str = "[raft]\nsnapshot_every = \"64KiB\"\n\n[wal]\nsegment = \"64KiB\"\n\n\
                          [limits]\nvalue = \"8KiB\"\nrequest = \"16KiB\"\n";
 /// What no two runs have in common where servers elect a leader and write.
-const VOLATILE: [&str; 10] = [
+const VOLATILE: [&str; 11] = [
     "commit",
     "commit_waits_for",
     "gets",
@@ -35,6 +36,7 @@ const VOLATILE: [&str; 10] = [
     "last",
     "leader",
     "matched",
+    "remaining_seconds",
     "sending",
     "state",
     "term",
@@ -83,6 +85,13 @@ pub fn play(program: &str, kept: &Path, steps: &str) -> String {
     played
 }
 
+/// The steps that inspect the data directory of a stopped server.
+pub(super) fn look(id: &str) -> String {
+    let commands = ["verify", "stat", "dump"];
+    let lines = commands.map(|it| format!("run wal {it} --data $DIR/{id} -o json\n"));
+    lines.concat()
+}
+
 /// Does one step; returns what came of it if that is to be noted.
 fn step(cluster: &mut Cluster, line: &str) -> Option<String> {
     let (verb, words) = line.split_once(' ').expect("a verb, and what it is about");
@@ -102,13 +111,16 @@ fn step(cluster: &mut Cluster, line: &str) -> Option<String> {
             assert_eq!(code.map(|code| code.to_string()).as_deref(), words.get(1).copied());
             None
         }
-        "run" => {
+        "run" | "lines" => {
             let directory = cluster.directory().to_string_lossy().into_owned();
             let words: Vec<String> =
                 words.iter().map(|word| word.replace("$DIR", &directory)).collect();
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
             let run = cluster.kvctl(&words);
-            let printed = run.stdout.replace(&directory, "$DIR");
+            let mut printed = run.stdout.replace(&directory, "$DIR");
+            if verb == "lines" {
+                printed = format!("[{}]", printed.lines().collect::<Vec<_>>().join(","));
+            }
             let code = run.code.map_or("killed".to_owned(), |code| code.to_string());
             let is_running = cluster.servers().iter().any(Server::is_running);
             let volatile = if is_running { &VOLATILE[..] } else { &[] };

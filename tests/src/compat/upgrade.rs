@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::features::FeatureLoad;
 use super::replay::EXTRA;
 use super::traffic::Traffic;
 use crate::cluster::{Cluster, Settings, clean_command, eventually, run};
@@ -19,8 +20,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// Succeeds only if no earlier attempt has.
 const TXN: &[u8] = b"if version(txn/a) = 0\nthen set txn/a 1\nset txn/b 2\n";
 
-/// Upgrades all but one of a cluster of `old` servers, takes them back, and then upgrades all,
-/// which raises the feature level. Tells each step on the standard error.
+/// Upgrades all but one of a cluster of `old` servers, takes them back, and then upgrades all.
+/// Reports each step on standard error.
 ///
 /// # Errors
 /// What clients were told cannot all be true, or a log is damaged.
@@ -34,25 +35,10 @@ pub fn upgrade(old: &Path, new: &Path) -> Result<(), String> {
     cluster.leader();
     let traffic = Traffic::start(&[old, new, old, new], cluster.config());
     traffic.wait_for(ANSWERS);
-    exchange(&mut cluster, &["s1", "s2"], (new, "the new program"), &traffic);
-    eventually("the status to name the old member", LIMIT, || {
-        (cluster.status()?["held_back_by"] == json!(["s3"])).then_some(())
-    });
-    for leader in ["s3", "s1"] {
-        eventually("a transfer of leadership", LIMIT, || {
-            cluster.kvctl(&["leader", "transfer", leader]);
-            (cluster.leader() == leader).then_some(())
-        });
-        let refused = cluster.kvctl_with_input(&["txn", "-"], TXN).expect_code(6).stderr;
-        assert!(refused.contains("s3 runs an older kvctl"), "{refused}");
-        eprint!("a transaction while {leader} leads: {refused}");
+    match feature_level(old) {
+        0 => from_level_0(&mut cluster, old, new, &traffic),
+        _ => with_features(&mut cluster, old, new, &traffic),
     }
-    exchange(&mut cluster, &["s2", "s1"], (old, "the old program again"), &traffic);
-    exchange(&mut cluster, &["s3", "s2", "s1"], (new, "the new program"), &traffic);
-    cluster.server("s1").events().wait_for_event("feature-level", LIMIT);
-    let done = cluster.kvctl_with_input(&["txn", "-"], TXN).expect_code(0).stdout;
-    eprint!("the same transaction now:\n{done}");
-    keep_out(&mut cluster, old, new, &traffic);
     let (history, longest) = traffic.stop();
     let (operations, keys) = history.size();
     eprintln!("{operations} operations on {keys} keys; the longest took {longest:?}");
@@ -69,6 +55,61 @@ pub fn upgrade(old: &Path, new: &Path) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// The feature level that a program supports. The first release does not print one.
+fn feature_level(program: &Path) -> u32 {
+    let version = run(clean_command(&program.to_string_lossy()), &["version"], b"").stdout;
+    let level = version.lines().find_map(|line| line.strip_prefix("feature level "));
+    level.map_or(0, |level| level.parse().expect("a level is a number"))
+}
+
+fn transfer_leadership(cluster: &Cluster, to: &str) {
+    eventually("a transfer of leadership", LIMIT, || {
+        cluster.kvctl(&["leader", "transfer", to]);
+        (cluster.leader() == to).then_some(())
+    });
+}
+
+/// Upgrades from a release without transactions, which are refused until its last server is gone.
+fn from_level_0(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
+    exchange(cluster, &["s1", "s2"], (new, "the new program"), traffic);
+    eventually("the status to name the old member", LIMIT, || {
+        (cluster.status()?["held_back_by"] == json!(["s3"])).then_some(())
+    });
+    for leader in ["s3", "s1"] {
+        transfer_leadership(cluster, leader);
+        let refused = cluster.kvctl_with_input(&["txn", "-"], TXN).expect_code(6).stderr;
+        assert!(refused.contains("s3"), "{refused}");
+        eprint!("a transaction while {leader} leads: {refused}");
+    }
+    exchange(cluster, &["s2", "s1"], (old, "the old program again"), traffic);
+    exchange(cluster, &["s3", "s2", "s1"], (new, "the new program"), traffic);
+    cluster.server("s1").events().wait_for_event("feature-level", LIMIT);
+    let done = cluster.kvctl_with_input(&["txn", "-"], TXN).expect_code(0).stdout;
+    eprint!("the same transaction now:\n{done}");
+    keep_out(cluster, old, new, traffic);
+}
+
+/// Upgrades from a release with transactions, leases and watches, which clients of both versions
+/// use throughout.
+fn with_features(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
+    let loads =
+        [("old", old), ("new", new)].map(|(name, it)| FeatureLoad::start(name, it, cluster));
+    exchange(cluster, &["s1", "s2"], (new, "the new program"), traffic);
+    for leader in ["s3", "s1"] {
+        transfer_leadership(cluster, leader);
+        traffic.wait_for(ANSWERS);
+        eprintln!("{leader} led servers of both versions");
+    }
+    exchange(cluster, &["s2", "s1"], (old, "the old program again"), traffic);
+    exchange(cluster, &["s3", "s2", "s1"], (new, "the new program"), traffic);
+    // While the level is the same, a server can be downgraded even after a complete upgrade.
+    if feature_level(old) == feature_level(new) {
+        exchange(cluster, &["s2"], (old, "the old program again"), traffic);
+        cluster.use_program(&new.to_string_lossy());
+    }
+    loads.into_iter().for_each(FeatureLoad::finish);
 }
 
 /// After the level has risen the old program is still a client, and no server any more: neither a
