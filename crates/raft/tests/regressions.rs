@@ -11,7 +11,7 @@ use raft::bootstrap::InitialCluster;
 use raft::driver::{Clock, Driver, Input};
 use raft::node::{
     Config, Configuration, Entry, EntryKind, Envelope, Event, Incarnation, Index, Member, Message,
-    Node, NodeId, Payload, Position, ProposeError, ReadId, RestoreError, RoleName,
+    Node, NodeId, Payload, Position, ProposeError, ReadId, RestoreError, RoleName, SnapshotId,
     StateMachineStatus, Term, Voter,
 };
 use raft::replica::{Carried, Completion, Replica, SnapshotEnvelope, Token, Transport};
@@ -580,4 +580,20 @@ fn a_read_that_a_heartbeat_picks_up_ends() {
     node.on_durable(first.ticket, 0);
     (0..Config::TICKS_PER_HEARTBEAT).for_each(|_| node.tick());
     assert_eq!(node.drain().reads.len(), 1);
+}
+
+#[test]
+fn a_transfer_ends_when_a_new_leader_sends_the_entries() {
+    let (_data_dir, mut replica) = start(&SimDisk::new(), 3);
+    let entries = vec![empty_entry(2, 2), empty_entry(3, 2)];
+    let snapshot = SnapshotId { position: entries[1].position(), bytes: 10, hash: [7; 16] };
+    let message = Message::SnapshotOffer { snapshot };
+    let offer = Envelope { from: member(2), to: member(1), term: Term(2), message };
+    for (envelope, is_receiving) in [(offer, true), (append(member(3), 3, (1, 1), entries), false)]
+    {
+        replica.step(envelope);
+        run(&mut replica);
+        replica.tick();
+        assert_eq!(replica.receiving().is_some(), is_receiving);
+    }
 }

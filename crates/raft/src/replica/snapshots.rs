@@ -239,6 +239,9 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn tick_snapshots(&mut self) {
         self.snapshots.sender.tick();
         self.snapshots.receiver.tick();
+        // A new leader may have sent the entries instead. The transfer would never finish, and
+        // until it timed out this server would report that it is far behind.
+        self.snapshots.receiver.abandon_unless(|snapshot| self.node.is_of_use(snapshot.position));
         self.monitor_space();
     }
 

@@ -93,7 +93,7 @@ impl Node {
 
     /// Whether a snapshot at `position` would bring this server on. One that contradicts what is
     /// committed here came from no correct server.
-    fn is_of_use(&self, position: Position) -> bool {
+    pub(crate) fn is_of_use(&self, position: Position) -> bool {
         let holds = self.log.holds(position);
         let is_ahead = position.index > self.commit && !holds;
         is_ahead || holds && self.needs_snapshot() && position.index >= self.snapshot_needed_at()

@@ -228,6 +228,12 @@ impl Receiver {
         std::iter::once(allow).chain(self.write_if_due()).collect()
     }
 
+    /// Ends the transfer unless its snapshot is still of use, or is already being restored.
+    pub(crate) fn abandon_unless(&mut self, is_of_use: impl FnOnce(SnapshotId) -> bool) {
+        self.transfer
+            .take_if(|it| !matches!(it.phase, Phase::Finishing) && !is_of_use(it.snapshot));
+    }
+
     /// The transfer is over, well or not.
     pub(crate) fn end(&mut self, snapshot: SnapshotId) -> Option<Member> {
         let ended = self.transfer.take_if(|transfer| transfer.snapshot == snapshot);
