@@ -258,6 +258,11 @@ impl<M: StateMachine> Replica<M> {
         self.node.on_restarted(member);
     }
 
+    /// A client of `follower` waits for what is committed; see [`Node::expedite_commit`].
+    pub fn expedite_commit(&mut self, follower: Member) {
+        self.node.expedite_commit(follower);
+    }
+
     /// Goes on as another incarnation of this server; see [`Node::reincarnate`].
     pub fn reincarnate(&mut self, incarnation: Incarnation) {
         self.node.reincarnate(incarnation);

@@ -49,6 +49,16 @@ impl Node {
         self.log.append(Entry { index, term: self.hard_state.term, kind, payload }.into());
     }
 
+    /// Has a leader tell `follower` the current commit index as soon as the follower holds those
+    /// entries, instead of at the next tick. Call it when a client of that follower waits for them.
+    pub fn expedite_commit(&mut self, follower: Member) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(progress) = leader.progress.get_mut(&follower)
+        {
+            progress.await_commit(self.commit);
+        }
+    }
+
     /// Sends every follower what it lacks and may be sent now.
     pub(in crate::node) fn replicate(&mut self, trigger: SendTrigger) {
         let Role::Leader(leader) = &self.role else { return };
@@ -59,6 +69,7 @@ impl Node {
                 || progress.may_send(last, u64::MAX)
                 || progress.is_offer_due()
                 || progress.lacks_heartbeat(heartbeat_seq)
+                || progress.lacks_awaited_commit()
                 || trigger == SendTrigger::Tick && progress.lacks_commit(commit)
         };
         let behind = leader.progress.iter().filter(|(_, progress)| lacks(progress));
@@ -134,6 +145,7 @@ impl Node {
         let Role::Leader(leader) = &self.role else { return };
         let Some(progress) = leader.progress.get(&member) else { return };
         let due = progress.lacks_heartbeat(leader.pending_reads.heartbeat_seq())
+            || progress.lacks_awaited_commit()
             || trigger == SendTrigger::Tick && progress.lacks_commit(self.commit);
         if due {
             self.send_append(member, Entries::default());

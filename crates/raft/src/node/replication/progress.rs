@@ -42,6 +42,8 @@ pub(in crate::node) struct Progress {
     fetching: Option<FetchId>,
     /// The latest commit index that was sent to it.
     commit_sent: Index,
+    /// A client of the follower waits until it knows that this index is committed.
+    commit_awaited: Index,
     /// The latest heartbeat sequence number that was sent to it, and the latest that it
     /// acknowledged.
     seq_sent: u64,
@@ -72,6 +74,7 @@ impl Progress {
             in_flight_bytes: 0,
             fetching: None,
             commit_sent: Index(0),
+            commit_awaited: Index(0),
             seq_sent: 0,
             seq_acked: 0,
             silent_ticks: 0,
@@ -136,6 +139,16 @@ impl Progress {
     /// Whether it holds committed entries without knowing that they are committed.
     pub(in crate::node) fn lacks_commit(&self, commit: Index) -> bool {
         self.commit_sent < commit.min(self.matched)
+    }
+
+    /// A client of the follower waits until it knows that `index` is committed.
+    pub(in crate::node) fn await_commit(&mut self, index: Index) {
+        self.commit_awaited = self.commit_awaited.max(index);
+    }
+
+    /// The same as [`lacks_commit`](Self::lacks_commit), for the entries that a client waits for.
+    pub(in crate::node) fn lacks_awaited_commit(&self) -> bool {
+        self.lacks_commit(self.commit_awaited)
     }
 
     /// Whether it was sent a commit index of `commit` or above.
