@@ -96,7 +96,7 @@ fn no_file_imports_one_that_needs_it() {
     let files = rust();
     let cycles = |folder| tidy::import_circles(&files, &format!("crates/kvstore/src/{folder}/"));
     let violations: Vec<Violation> =
-        ["server", "client", "api"].into_iter().flat_map(cycles).collect();
+        ["server", "service", "frontend", "client", "api"].into_iter().flat_map(cycles).collect();
     let report: Vec<String> = violations.iter().map(ToString::to_string).collect();
     assert!(report.is_empty(), "{} violations:\n{}", report.len(), report.join("\n"));
 }

@@ -10,9 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use kvstore::service::{Attempt, Caller, ForwardMessage, ForwardedOperation};
+use kvstore::store::command::{Command, Condition, Operation};
 use kvstore::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use kvstore::wire::handshake::{Epoch, PeerHello, Refused, Timing, VersionRange, Welcome};
-use kvstore::wire::{Answer, ClusterClaim, Hello, RefusedReason, Role};
+use kvstore::wire::peer::Recipient;
+use kvstore::wire::{Answer, ClusterClaim, Hello, RefusedReason, Role, forward};
+use raft::node::{Boot, Incarnation};
 use verify::cluster::{Cluster, Raw, Settings, eventually};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
@@ -86,6 +90,35 @@ fn a_boot_that_somebody_made_up_does_not_keep_its_server_out() {
         cluster.wait_until_level(LIMIT);
         assert!(!cluster.server(&victim).data().join("lost-history").exists());
     }
+}
+
+#[test]
+fn a_write_that_an_unverified_peer_forwards_is_not_applied() {
+    let mut cluster = Cluster::started(KVCTL, 3);
+    let (leader, victim) = (cluster.leader(), cluster.follower());
+    let said = welcome(&cluster, &victim);
+    cluster.server_mut(&victim).stop();
+    let Welcome { incarnation, epoch, .. } = welcome(&cluster, &leader);
+    let to = Recipient { incarnation: Incarnation(incarnation), boot: Boot(epoch.boot) };
+    let operation = Operation::Set { key: b"forged", value: b"1", condition: Condition::None };
+    let request = ForwardMessage::Request {
+        attempt: Attempt { request: 1, number: 1 },
+        caller: Caller::Anonymous,
+        timeout_ms: 5000,
+        operation: ForwardedOperation::Write(Command { session: None, operation }.to_bytes()),
+    };
+    let mut bytes = BytesMut::new();
+    forward::encode(&mut bytes, to, &request).unwrap();
+    // A later start of a member, and a server that no list names.
+    let later_start = forged(&said, &leader, said.epoch.boot + 1);
+    for hello in [later_start.clone(), PeerHello { node: "x".to_owned(), ..later_start }] {
+        let mut raw = introduce(&cluster, &leader, Role::Peer(hello));
+        assert!(matches!(raw.answer(), Some(Answer::Welcome(_))));
+        raw.send(&bytes);
+        assert!(raw.next_frame().is_none(), "the leader closes the connection");
+    }
+    cluster.kvctl(&["set", "a", "1", "--timeout", "20s"]).expect_code(0);
+    assert!(!cluster.kvctl(&["show"]).expect_code(0).stdout.contains("forged"));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use kvstore::client::Redirect;
-use kvstore::config::{Config, Source, parse_address};
+use kvstore::config::{Config, FullConfig, Source, parse_address};
 use kvstore::{Client, Endpoint, Fence, Revision};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::Value;
@@ -342,7 +342,12 @@ fn has_input(input: &io::Stdin) -> io::Result<bool> {
 impl Global {
     /// Finds and reads the configuration.
     pub(crate) fn configuration(&self) -> Result<Config, Failure> {
-        Config::discover(self.config.as_deref()).map_err(|error| {
+        self.full_configuration().map(|config| config.base)
+    }
+
+    /// The same, with the settings that only a server needs.
+    pub(crate) fn full_configuration(&self) -> Result<FullConfig, Failure> {
+        FullConfig::discover(self.config.as_deref()).map_err(|error| {
             let failure = Failure::from_text(Exit::Usage, &error.to_string());
             match &self.config {
                 Some(_) if self.invocation.config.is_none() => {

@@ -1,54 +1,58 @@
 //! A linearizable key-value store, replicated with Raft.
 //!
-//! # The story
+//! # Using it from a program
 //!
-//! A client's write is a *command*. The server that leads checks it, has Raft replicate it, and
-//! applies it to the *store* once it is committed; every other server applies the same command at
-//! the same place in the log and ends in the same state. Each write that changes something raises
-//! the store's *revision* by one, and every answer carries the revision, so that two answers can be
-//! told apart in time. A read is confirmed by Raft without being written, and answered from the
-//! store of the server that was asked.
+//! Use [`Client`], or [`blocking`] in a program without tokio. The guide is `docs/RUST_CLIENT.md`.
+//!
+//! | cargo feature | provides |
+//! |---|---|
+//! | `client` | [`Client`] and [`blocking`] |
+//! | `server` | the [`server`] |
+//! | `testing` | servers that run inside a test's process |
+//! | `tracing` | events for connections and retries |
+//!
+//! The other modules are public for servers, tools and tests in other crates. [`client`] is the API
+//! of the first release, which remains supported.
+//!
+//! # How it works
+//!
+//! A client's write is a *command*. The leader validates it, replicates it with Raft, and applies it
+//! to the *store* once it is committed. Every other server applies the same command at the same log
+//! index and reaches the same state. Each write that changes something increments the store's
+//! *revision*, and every response carries the revision. A read is confirmed by Raft without a log
+//! entry, and is served from the store of the server that received it.
 //!
 //! # Guarantees
 //!
-//! - Reads and writes are linearizable, on every server, unless a stale read is asked for.
-//! - Each request ends as done, refused (nothing happened) or unknown. The client repeats an
-//!   unknown write under the same session and sequence, and it is applied at most once.
-//! - A lease does not expire within a TTL of its last answered keep-alive. A write with a fence
-//!   happens only while its lock is held.
-//! - Nothing invalid is ever proposed, and applying is total: a refusal is a result.
-//! - What a client or another server sends gives a typed error at worst, and bounded memory.
-//!
-//! # For programs
-//!
-//! A program needs [`Client`] alone, or [`blocking`] if it has no tokio. The cargo feature `client`
-//! is enough for both; `testing` adds servers in the process of a test, and `tracing` reports of
-//! connections and repetitions. All else here is public because servers, tools and tests live in
-//! other crates, and for programs of the first release, which use [`client`].
+//! - Reads and writes are linearizable on every server, unless the client requests a stale read.
+//! - A request succeeds, fails without effect, or has an unknown outcome. The client retries an
+//!   unknown write with the same session and sequence number, so it is applied at most once.
+//! - A lease does not expire within one TTL of its last acknowledged keep-alive. A fenced write is
+//!   applied only while its lock is held.
+//! - An invalid command is never proposed, and applying a command cannot fail.
+//! - Invalid input from a client or another server causes a typed error and uses bounded memory.
 //!
 //! # Reading order
 //!
-//! 1. [`store`]: what a command does. Deterministic: no clock, chance or hash-map order.
-//! 2. [`wire`]: frames and messages. No sockets.
-//! 3. [`peer_identity`]: whom servers believe when they meet. No sockets.
-//! 4. [`server`]: one event loop that joins clients, other servers and the replica.
-//! 5. [`client`]: finds the leader, repeats safely, says what is known. [`Client`] stands on it.
-//! 6. [`config`]: the one file that servers and clients share.
-//! 7. `lease_timers.rs` and `holder.rs`: the time of a lease at the leader, and at its holder.
+//! 1. [`store`]: what a command does. It is deterministic.
+//! 2. [`wire`]: frames and messages.
+//! 3. `service`: what a server does with a request, including forwarding it to the leader.
+//! 4. `frontend`: client connections, I/O threads and watches.
+//! 5. [`peer_identity`]: whether a server accepts the messages of another.
+//! 6. [`server`]: the event loop that joins the service, the peers and the replica.
+//! 7. [`client`]: the transport below [`Client`], which finds the leader and retries safely.
+//! 8. [`config`]: the file that servers and clients share.
 //!
-//! Servers that keep real data run on Linux, and all tests do. On macOS everything compiles, for
-//! trying it out and for clients; `server/platform.rs` has what differs there.
+//! # Limitations
 //!
-//! # Deliberately not done
-//!
-//! - Encryption and passwords: a server listens on loopback unless it is told that the network is
-//!   its owner's alone.
-//! - Forwarding a write from a follower to the leader: the client is told who leads, and so knows
-//!   what became of each attempt.
+//! - There is no TLS or authentication. A server listens only on loopback unless it is started with
+//!   `--insecure`.
+//! - Production servers and all tests run on Linux. On macOS the crate compiles, for clients and for
+//!   trying it out; `server/platform.rs` has the differences.
 
 #[cfg(all(feature = "server", not(unix)))]
 compile_error!(
-    "servers need Linux, or macOS to try them out; for a client alone: \
+    "servers need Linux, or macOS for trying them out; for the client only, use \
      default-features = false, features = [\"client\"]"
 );
 
@@ -56,28 +60,28 @@ compile_error!(
 mod api;
 #[cfg(feature = "client")]
 pub mod client;
-mod codec;
 mod compat;
 pub mod config;
-#[doc(hidden)]
-pub mod holder;
 #[cfg(feature = "server")]
 #[doc(hidden)]
-pub mod lease_timers;
+pub mod frontend;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod leader;
 #[cfg(feature = "server")]
 mod machine;
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub mod maintenance;
 #[cfg(feature = "server")]
 pub mod peer_identity;
 #[cfg(feature = "server")]
 pub mod server;
 #[cfg(feature = "server")]
-mod snapshot_keys;
+#[doc(hidden)]
+pub mod service;
 pub mod store;
 #[cfg(feature = "testing")]
 pub mod testing;
+#[cfg(feature = "server")]
+mod transport;
 pub mod wire;
 
 #[cfg(feature = "client")]
@@ -90,7 +94,7 @@ pub use api::{
 };
 #[cfg(feature = "client")]
 #[doc(hidden)]
-pub use api::{Cluster, holder_clock};
+pub use api::{Cluster, holder, holder_clock};
 #[cfg(feature = "client")]
 pub use client::{Endpoint, RequestId};
 #[cfg(feature = "server")]
@@ -100,6 +104,6 @@ pub use machine::read_state_version;
 pub use machine::read_summary;
 #[cfg(feature = "server")]
 #[doc(hidden)]
-pub use snapshot_keys::read_keys;
+pub use machine::snapshot_keys::read_keys;
 pub use store::txn::Relation;
 pub use store::{Fence, Keys, LeaseId, ParseFenceError, ParseLeaseIdError, Revision};

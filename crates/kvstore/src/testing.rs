@@ -16,6 +16,7 @@
 //! Nothing is synced to the disk, since no test survives a power cut; otherwise the servers do what
 //! `kvctl serve` does.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -27,7 +28,8 @@ use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use crate::config::{Config, Fsync, RaftConfig, ServerEntry, WalConfig};
-use crate::server::{self, Event, Exposure, ServeError, ServeOptions};
+use crate::frontend::Handle;
+use crate::server::{self, Event, Exposure, Launch, ServeError, ServeOptions};
 use crate::{Client, Error};
 
 /// How often other ports are tried, should a program take one before its server does.
@@ -43,6 +45,7 @@ pub struct Cluster {
     servers: Vec<TestServer>,
     events: Arc<ServerEvents>,
     client: Client,
+    io_threads: Option<u64>,
     // Declared behind the servers, which end before their data goes.
     directory: TempDir,
 }
@@ -82,6 +85,8 @@ struct ServerEvents {
 struct ClusterState {
     /// The servers that listen.
     listening: Vec<String>,
+    /// The handle of the latest start of each server.
+    handles: BTreeMap<String, Handle>,
     /// Who leads, and in which term.
     leader: Option<(u64, String)>,
     /// A server that did not start, and why.
@@ -148,9 +153,18 @@ impl Cluster {
     /// # Errors
     /// A server does not start.
     pub fn start(servers: u16) -> Result<Cluster, Error> {
+        Cluster::start_with_io_threads(servers, None)
+    }
+
+    /// The same as [`start`](Self::start), with `[node] io_threads`.
+    ///
+    /// # Errors
+    /// A server does not start.
+    #[doc(hidden)]
+    pub fn start_with_io_threads(servers: u16, io_threads: Option<u64>) -> Result<Cluster, Error> {
         let mut tries = 1;
         loop {
-            match Cluster::try_start(servers) {
+            match Cluster::try_start(servers, io_threads) {
                 Err(StartError::PortTaken) if tries < STARTS_MAX => tries += 1,
                 Err(StartError::PortTaken) => {
                     return Err(Error::unexpected("cannot find a free port"));
@@ -161,7 +175,7 @@ impl Cluster {
         }
     }
 
-    fn try_start(servers: u16) -> Result<Cluster, StartError> {
+    fn try_start(servers: u16, io_threads: Option<u64>) -> Result<Cluster, StartError> {
         let directory = TempDir::with_prefix("kvstore-test-");
         let directory = directory.map_err(|error| failed("create a directory", &error))?;
         let addresses = free_addresses(servers).map_err(|error| failed("find a port", &error))?;
@@ -185,7 +199,8 @@ impl Cluster {
         let endpoints = config.servers.iter().map(|server| server.address.as_str());
         let client = Client::builder().endpoints(endpoints).timeout(PATIENCE).build();
         let client = client.map_err(StartError::Other)?;
-        let mut cluster = Cluster { config, servers, events: Arc::default(), client, directory };
+        let events = Arc::default();
+        let mut cluster = Cluster { config, servers, events, client, io_threads, directory };
         cluster.start_all()?;
         Ok(cluster)
     }
@@ -210,13 +225,28 @@ impl Cluster {
     /// # Errors
     /// There is no leader, since too few servers run.
     pub fn kill_leader(&mut self) -> Result<String, Error> {
-        let running: Vec<String> = self.running().map(str::to_owned).collect();
-        let leader = self.events.wait_for("a leader", |state| {
-            let (_, leader) = state.leader.as_ref()?;
-            running.contains(leader).then(|| leader.clone())
-        })?;
+        let leader = self.leader()?;
         self.kill(&leader)?;
         Ok(leader)
+    }
+
+    /// Waits for a leader, and returns its id.
+    ///
+    /// # Errors
+    /// There is no leader, since too few servers run.
+    #[doc(hidden)]
+    pub fn leader(&self) -> Result<String, Error> {
+        self.events.wait_for("a leader", |state| {
+            let (_, leader) = state.leader.as_ref()?;
+            self.running().any(|id| id == leader).then(|| leader.clone())
+        })
+    }
+
+    /// The handle of the latest start of a server.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handle(&self, id: &str) -> Option<Handle> {
+        self.events.state().handles.get(id).cloned()
     }
 
     /// Kills a server, as `kill -9` would.
@@ -263,7 +293,8 @@ impl Cluster {
                 exposure: Exposure::LoopbackOnly,
                 is_temporary: true,
             };
-            server.running = Some(run(options, &self.events)?);
+            let launch = Launch { io_threads: self.io_threads, ..options.into() };
+            server.running = Some(run(launch, &self.events)?);
         }
         let count = self.servers.len();
         let failed = self.events.wait_for("a server to start listening", |state| {
@@ -301,13 +332,16 @@ fn failed(doing: &str, error: &io::Error) -> StartError {
 }
 
 /// Starts a server on a thread of its own.
-fn run(options: ServeOptions, events: &Arc<ServerEvents>) -> Result<Running, StartError> {
+fn run(mut launch: Launch, events: &Arc<ServerEvents>) -> Result<Running, StartError> {
     let (kill, killed) = oneshot::channel();
-    let (id, events) = (options.id.clone(), Arc::clone(events));
+    let (id, events) = (launch.options.id.clone(), Arc::clone(events));
+    let (noted, server) = (Arc::clone(&events), id.clone());
+    launch.on_start =
+        Some(Box::new(move |handle| drop(noted.state().handles.insert(server, handle))));
     let serve = move || {
         let (noted, server) = (Arc::clone(&events), id.clone());
         let sink = Arc::new(move |event: &Event| noted.note_event(&server, event));
-        if let Err(error) = server::serve_until_killed(options, sink, killed) {
+        if let Err(error) = server::serve_until_killed(launch, sink, killed) {
             events.note(|state| state.failed = Some((id, error)));
         }
     };

@@ -79,8 +79,12 @@ impl Agreement {
     /// Every command that was carried out, in order, with its answer. One that its session's
     /// account turned away was applied, and did nothing.
     pub fn commands(&self) -> impl Iterator<Item = (Index, &Bytes, Applied)> {
-        let carried_out = self.applied.iter().filter(|(_, (_, it))| refusal_of(*it).is_none());
-        carried_out.map(|(index, (command, reply))| (*index, command, *reply))
+        self.all_commands().filter(|(.., reply)| refusal_of(*reply).is_none())
+    }
+
+    /// The same, including the commands that a session refused.
+    pub fn all_commands(&self) -> impl Iterator<Item = (Index, &Bytes, Applied)> {
+        self.applied.iter().map(|(index, (command, reply))| (*index, command, *reply))
     }
 }
 

@@ -43,6 +43,7 @@ cases! {
     RenewedOnAFullDisk "lease_renewed_on_a_full_disk"
     KeepAliveWhileExpiring "lease_keep_alive_while_expiring"
     KeepAliveAtAFollower "lease_keep_alive_at_a_follower"
+    KeepAliveForwarded "lease_keep_alive_forwarded"
     Expired "lease_expired"
     ExpiredUnderANewLeader "lease_expired_under_a_new_leader"
     ExpiryProposedAgain "lease_expiry_proposed_again"

@@ -10,6 +10,7 @@ pub mod damage;
 pub mod durability;
 pub mod durable_prefix;
 pub mod elections;
+pub(crate) mod forwarding;
 pub mod leaders;
 pub(crate) mod leases;
 pub(crate) mod levels;
@@ -30,10 +31,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 65] = [
+pub const INVARIANTS: [&str; 67] = [
     "a contender gets its lock",
     "a damaged frame is refused",
     "a former holder does not write",
+    "a forwarded write is applied once",
+    "a forwarded write is reported truthfully",
     "a healthy leader leads on",
     "a leader counts entries of its own term",
     "a leader counts what it was told",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvstore::config::HistoryConfig;
-use kvstore::maintenance::LeaderState;
+use kvstore::leader::maintenance::LeaderState;
 use kvstore::store::Revision;
 
 use super::Broken;

@@ -57,12 +57,13 @@ impl Run {
 }
 
 /// A command that knows nothing of the machine's configuration, nor of how the tests were started.
+/// Only `KVCTL_IO_THREADS` is passed on, so that every suite can run in both modes.
 pub fn clean_command(program: &str) -> Command {
     static SIGNALS: Once = Once::new();
     SIGNALS.call_once(pass_on_no_ignored_signal);
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("KVCTL_") {
+        if name.to_string_lossy().starts_with("KVCTL_") && name != "KVCTL_IO_THREADS" {
             command.env_remove(name);
         }
     }

@@ -13,6 +13,7 @@ use crate::check::damage::Damage;
 use crate::check::durability::{Disks, Durability};
 use crate::check::durable_prefix::DurablePrefix;
 use crate::check::elections::Elections;
+use crate::check::forwarding::Forwarding;
 use crate::check::leaders::Leaders;
 use crate::check::leases::{Case, LeaseTimes};
 use crate::check::levels::Levels;
@@ -56,6 +57,7 @@ pub(super) struct Checks {
     damage: Damage,
     reads: Reads,
     pub(super) refusals: Refusals,
+    pub(super) forwarding: Forwarding,
     retirement: Retirement,
     transfers: Transfers,
     pub(super) model: StoreModel,
@@ -147,7 +149,7 @@ impl Checks {
             let level = self.model.bounds_at(Index(image.applied())).level();
             switches.judge(self.levels.on_snapshot(image, level))?;
         }
-        let store = &machine.store;
+        let store = machine.store();
         let is_due = self.looks_closely || store.applied().is_multiple_of(HASH_EVERY);
         if is_due && !commands.is_empty() {
             return self.on_state(store);

@@ -340,14 +340,14 @@ impl World {
         let waiting = self.clients.iter().filter(|client| !client.is_idle()).count();
         let owed = |server: &Server| {
             let (process, number) = (server.process.as_ref()?, server.number + 1);
-            let owed = (process.writes.len(), process.reads.len(), process.orders.len());
-            (owed != (0, 0, 0)).then(|| format!("s{number} {owed:?}"))
+            let owed = (process.service.requesters().count(), process.orders.len());
+            (owed != (0, 0)).then(|| format!("s{number} {owed:?}"))
         };
         let owed: Vec<String> = self.servers.iter().filter_map(owed).collect();
         let states: String = states.collect();
         let in_force: Vec<_> = self.budget.in_force().collect();
         format!(
-            "{waiting} clients wait; (writes, reads, orders) owed: {owed:?}{states}\n  \
+            "{waiting} clients wait; (requests, orders) owed: {owed:?}{states}\n  \
              in force: {in_force:?}"
         )
     }
@@ -356,7 +356,7 @@ impl World {
         for server in &self.servers {
             let process = server.process.as_ref();
             if let Some(machine) = process.and_then(|it| it.driver.replica().machine()) {
-                self.checks.on_state(&machine.store)?;
+                self.checks.on_state(machine.store())?;
             }
         }
         Ok(())
@@ -367,7 +367,7 @@ impl World {
     fn start_cold(&mut self, all: &[usize]) -> Result<(), Broken> {
         let leader = self.leader().and_then(|leader| self.servers[leader].process.as_ref());
         let machine = leader.and_then(|process| process.driver.replica().machine());
-        let Some(before) = machine.map(|machine| machine.store.image()) else { return Ok(()) };
+        let Some(before) = machine.map(|machine| machine.store().image()) else { return Ok(()) };
         for server in all {
             self.cut_power(*server);
         }
@@ -375,7 +375,7 @@ impl World {
         self.check_equal_states()?;
         let leader = self.leader().and_then(|leader| self.servers[leader].process.as_ref());
         let machine = leader.and_then(|process| process.driver.replica().machine());
-        let Some(after) = machine.map(|machine| &machine.store) else { return Ok(()) };
+        let Some(after) = machine.map(|machine| machine.store()) else { return Ok(()) };
         let mut before = before;
         let was_at = before.applied();
         for (index, command, _) in self.checks.agreement.commands() {

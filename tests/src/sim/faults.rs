@@ -9,6 +9,7 @@ use super::agenda::{MILLISECOND, SECOND};
 use super::client::Answer;
 use super::foreign_peers::ForeignPeer;
 use super::happening::Happening;
+use super::host::Waiter;
 use super::network::{ConnectionKey, Purpose};
 use super::plan::FaultKind;
 use super::rng::{RandomExt, Single};
@@ -112,10 +113,11 @@ impl World {
         self.note_disk_errors(server);
         self.servers[server].disk.clear_faults();
         let Some(process) = self.servers[server].process.take() else { return };
-        let reads = process.reads.into_values().map(|it| it.asked);
-        let reads = reads.chain(process.scans.into_values().map(|it| it.asked));
-        let writes = process.writes.into_values().map(|(asked, _)| asked);
-        let asked: Vec<_> = writes.chain(reads).collect();
+        let requests = process.service.requesters().filter_map(|waiter| match waiter {
+            Waiter::Client(asked, ..) => Some(*asked),
+            _ => None,
+        });
+        let asked: Vec<_> = requests.chain(process.scans.values().map(|it| it.asked)).collect();
         for asked in asked {
             self.answer(asked, Answer::Unknown);
         }

@@ -258,7 +258,8 @@ impl World {
         let it = &self.servers[server];
         let (Some(host), Some(up)) = (it.host(), self.network.up(way)) else { return false };
         if host.node.is_none()
-            && network::read(bytes.clone()).is_some_and(|message| host.counts_unverified(&message))
+            && let Some(network::Received::Peer(message)) = network::read(bytes.clone())
+            && host.counts_unverified(&message)
         {
             return false;
         }

@@ -63,4 +63,6 @@ pub(super) enum Happening {
     Holder { holder: usize, event: HolderEvent },
     /// A holder's request reaches a server.
     HolderRequest { server: usize, request: Box<HolderRequest> },
+    /// A client submits a write that its server forwards.
+    Forwarder,
 }

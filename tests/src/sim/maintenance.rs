@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use kvstore::maintenance::{LeaderState, Maintenance, has_applied_own_term};
+use kvstore::leader::maintenance::{LeaderState, Maintenance, has_applied_own_term};
 use kvstore::store::command::{Body, Decoded, level_of};
 use kvstore::store::{Action, FeatureLevel};
 use raft::driver::Input;
@@ -74,7 +74,7 @@ impl World {
         };
         let state = LeaderState {
             node: replica.node(),
-            store: &machine.store,
+            store: machine.store(),
             peers: &it.known_peers,
             inputs: &process.inbox,
             now: Duration::from_micros(it.clock.shown()),

@@ -4,15 +4,16 @@
 //!
 //! Read `happening` and `world` first: one event at a time. `server` is one server, `network`
 //! what lies between them, `dials` how they come to be connected and `wire` what they say to each
-//! other; `client` and `history` are those who use them, `service` what servers do for them,
-//! `operator` who looks after them. `faults` (with `damage`, `foreign_peers` and `coup`) is what
+//! other; `client` and `history` are those who use them, `requests` how they reach the service
+//! that `host` runs, `operator` who looks after them.
+//! `faults` (with `damage`, `foreign_peers` and `coup`) is what
 //! goes wrong, `plan` how often, and `budget` how much of it a cluster must bear; `checks` holds
 //! the invariants that are looked at after every event. A `run` ends with phases without faults
 //! (`ending`), in which all must come to rest.
 //!
 //! `maintenance` has upgrades and what leaders propose by themselves, `workload` the transactions
 //! and the reads of the past, `watchers` the clients that follow changes, `holders` those with
-//! leases and locks.
+//! leases and locks, `forwarders` those whose server forwards their writes.
 //!
 //! What happens in a run is data: `schedule` has its faults, requests and mishaps, `script` writes
 //! them down and reads them again, and `minimise` leaves out of a script what a failure does not
@@ -23,16 +24,19 @@ mod budget;
 mod checks;
 mod client;
 mod clock;
+mod commits;
 mod convergence;
 mod damage;
 mod diagram;
 mod exit;
 mod faults;
 mod foreign_peers;
+mod forwarders;
 mod handshakes;
 mod happening;
 mod history;
 mod holders;
+mod host;
 mod leader_isolation;
 mod maintenance;
 pub mod minimise;
@@ -43,12 +47,12 @@ mod plan;
 mod recording_store;
 pub mod repeat;
 pub mod report;
+mod requests;
 mod rng;
 mod run;
 mod schedule;
 pub mod script;
 mod server;
-mod service;
 mod trace;
 mod watchers;
 mod wire;

@@ -11,10 +11,12 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 use kvstore::peer_identity::PeerSession;
+use kvstore::service::ForwardMessage;
+use kvstore::wire::forward;
 use kvstore::wire::frame::{self, FRAME_BYTES_MAX};
 use kvstore::wire::peer::{self, PeerMessage, Recipient};
 use raft::bootstrap::BootstrapStatus;
-use raft::node::{Envelope, Message, Term};
+use raft::node::{Envelope, Member, Message, Term};
 use raft::replica::{Carried, SnapshotEnvelope, Transport};
 use wal::sim_disk::Random;
 
@@ -251,12 +253,13 @@ pub(super) enum Said {
     Raft(Envelope),
     Snapshot(SnapshotEnvelope),
     BootstrapStatus(BootstrapStatus),
+    Forward(Member, ForwardMessage),
 }
 
 impl Said {
     pub(super) fn purpose(&self) -> Purpose {
         match self {
-            Said::Raft(_) | Said::BootstrapStatus(_) => Purpose::Raft,
+            Said::Raft(_) | Said::BootstrapStatus(_) | Said::Forward(..) => Purpose::Raft,
             Said::Snapshot(_) => Purpose::Snapshots,
         }
     }
@@ -268,6 +271,7 @@ impl Said {
             Said::Raft(it) => peer::encode_raft(&mut bytes, to, it.term, &it.message),
             Said::Snapshot(it) => peer::encode_snapshot(&mut bytes, to, it.snapshot, &it.message),
             Said::BootstrapStatus(it) => peer::encode_bootstrap_status(&mut bytes, it),
+            Said::Forward(_, it) => forward::encode(&mut bytes, to, it),
         };
         encoded.expect("limits in bytes keep messages far below a frame");
         bytes
@@ -286,6 +290,7 @@ impl Said {
             Said::Raft(envelope) => envelope.message.name(),
             Said::Snapshot(envelope) => envelope.message.name(),
             Said::BootstrapStatus(_) => "Standing",
+            Said::Forward(..) => "Forward",
         }
     }
 }
@@ -326,10 +331,20 @@ impl Transport for Outbox {
     fn flush(&mut self) {}
 }
 
+/// What a frame carries.
+pub(super) enum Received {
+    Peer(PeerMessage),
+    Forward(Recipient, ForwardMessage),
+}
+
 /// What arrived, if it can be read.
-pub(super) fn read(mut bytes: BytesMut) -> Option<PeerMessage> {
+pub(super) fn read(mut bytes: BytesMut) -> Option<Received> {
     let frame = frame::decode(&mut bytes, FRAME_BYTES_MAX).ok().flatten()?;
-    peer::decode(&frame).ok()
+    if frame.kind != forward::FORWARD {
+        return peer::decode(&frame).ok().map(Received::Peer);
+    }
+    let (to, message) = forward::decode(&frame, |command| frame.body.slice_ref(command)).ok()?;
+    Some(Received::Forward(to, message))
 }
 
 /// The term in which an append was sent.

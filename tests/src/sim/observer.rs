@@ -1,6 +1,7 @@
 //! Whoever watches a run: sees after each event what has changed, and marks it for the diagram.
 //! Only runs that are watched pay for it.
 
+use kvstore::service::ForwardMessage;
 use kvstore::wire::peer::PeerMessage;
 use raft::node::{Message, Position, Term};
 use wal::sim_disk::Fault;
@@ -105,7 +106,8 @@ impl World {
         let (from, to) = frame.path();
         let is_current = self.network.up(frame.way).is_some_and(|up| up.number == frame.up.number);
         let (told, is_dull) = match network::read(frame.bytes.clone()) {
-            Some(message) => describe(&message),
+            Some(network::Received::Peer(message)) => describe(&message),
+            Some(network::Received::Forward(_, message)) => (describe_forward(&message), false),
             None => ("a frame that cannot be read".to_string(), false),
         };
         let (arrives, fate) = match () {
@@ -177,6 +179,14 @@ fn describe(message: &PeerMessage) -> (String, bool) {
             };
             (format!("{} term {term}{}", message.name(), details(message)), is_dull)
         }
+    }
+}
+
+fn describe_forward(message: &ForwardMessage) -> String {
+    match message {
+        ForwardMessage::Request { attempt, .. } => format!("forwards {attempt:?}"),
+        ForwardMessage::Failed(attempt, error) => format!("{attempt:?} failed: {error}"),
+        ForwardMessage::Lease(attempt, _) => format!("lease for {attempt:?}"),
     }
 }
 

@@ -61,6 +61,8 @@ pub(super) struct StorePlan {
     pub(super) watchers: usize,
     /// Clients with leases and locks.
     pub(super) holders: usize,
+    /// The mean time between two forwarded writes.
+    pub(super) forwards_every: u64,
 }
 
 impl StorePlan {
@@ -91,6 +93,7 @@ impl StorePlan {
             page: PageBudget { steps: rng.pick(&[1, 3, 20]), bytes: rng.pick(&[1, 150, 2000]) },
             watchers: rng.pick(&[0, 2, 3, 3]),
             holders: rng.pick(&[0, 4, 6, 6]),
+            forwards_every: rng.pick(&[NEVER, 20 * MILLISECOND, 80 * MILLISECOND]),
         }
     }
 

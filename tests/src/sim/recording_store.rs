@@ -4,6 +4,7 @@ use std::io::{self, Read, Write};
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use kvstore::service::Machine;
 use kvstore::store::{Applied, Store, StoreLimits};
 use raft::node::Index;
 use raft::{StateMachine, Undecodable};
@@ -28,17 +29,27 @@ pub(super) struct Recording {
 
 /// The production store and what it did since that was last asked.
 pub(super) struct RecordingStore {
-    pub(super) store: Store,
+    machine: Machine,
     recording: Mutex<Recording>,
 }
 
 impl RecordingStore {
     pub(super) fn new(limits: StoreLimits) -> RecordingStore {
-        RecordingStore { store: Store::new(limits), recording: Mutex::default() }
+        RecordingStore { machine: Machine::new(Store::new(limits)), recording: Mutex::default() }
+    }
+
+    pub(super) fn store(&self) -> &Store {
+        self.machine.store()
     }
 
     pub(super) fn take_recording(&self) -> Recording {
         std::mem::take(&mut self.recording.lock().expect("nobody panics with it"))
+    }
+}
+
+impl AsRef<Machine> for RecordingStore {
+    fn as_ref(&self) -> &Machine {
+        &self.machine
     }
 }
 
@@ -49,7 +60,7 @@ impl StateMachine for RecordingStore {
     const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<Applied, Undecodable> {
-        let reply = StateMachine::apply(&mut self.store, index, command)?;
+        let reply = StateMachine::apply(&mut self.machine, index, command)?;
         let applied = AppliedCommand { index, command: command.clone(), reply };
         self.recording.get_mut().expect("nobody panics with it").commands.push(applied);
         Ok(reply)
@@ -63,7 +74,7 @@ impl StateMachine for RecordingStore {
         let applied_log = &mut self.recording.get_mut().expect("nobody panics with it").commands;
         let commands: Vec<(Index, &Bytes)> = commands.collect();
         let mut answered = commands.iter();
-        self.store.apply_all(commands.iter().copied(), |reply| {
+        self.machine.apply_all(commands.iter().copied(), |reply| {
             let (index, command) = answered.next().expect("each command is answered once");
             applied_log.push(AppliedCommand {
                 index: *index,
@@ -75,16 +86,16 @@ impl StateMachine for RecordingStore {
     }
 
     fn advance(&mut self, index: Index) {
-        StateMachine::advance(&mut self.store, index);
+        StateMachine::advance(&mut self.machine, index);
     }
 
     fn applied(&self) -> Index {
-        StateMachine::applied(&self.store)
+        StateMachine::applied(&self.machine)
     }
 
     fn image(&self) -> Store {
-        self.recording.lock().expect("nobody panics with it").images.push(self.store.image());
-        self.store.image()
+        self.recording.lock().expect("nobody panics with it").images.push(self.machine.image());
+        self.machine.image()
     }
 
     fn state_version(image: &Store) -> u16 {
@@ -96,7 +107,7 @@ impl StateMachine for RecordingStore {
     }
 
     fn state_bytes_max(&self) -> Option<u64> {
-        self.store.state_bytes_max()
+        self.machine.state_bytes_max()
     }
 
     fn gives_space_back(command: &Bytes) -> bool {
@@ -105,6 +116,6 @@ impl StateMachine for RecordingStore {
 
     fn restore(input: &mut dyn Read) -> io::Result<RecordingStore> {
         let recording = Mutex::new(Recording { is_restored: true, ..Recording::default() });
-        Ok(RecordingStore { store: <Store as StateMachine>::restore(input)?, recording })
+        Ok(RecordingStore { machine: Machine::restore(input)?, recording })
     }
 }

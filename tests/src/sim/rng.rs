@@ -59,6 +59,8 @@ pub(super) enum Single {
     Watcher,
     /// A holder of leases, by its number.
     Holder,
+    /// A forwarded write, by its number.
+    Forwarder,
 }
 
 impl RngStreams {

@@ -167,6 +167,8 @@ impl World {
         self.end()?;
         let refused = self.checks.refusals.check(self.checks.agreement.commands());
         self.checks.switches.judge(refused)?;
+        let forwarded = self.checks.forwarding.check(self.checks.agreement.all_commands());
+        self.checks.switches.judge(forwarded)?;
         let carried_out =
             self.history.note_carried_out(self.checks.agreement.commands(), &self.checks.model);
         self.checks.switches.judge(carried_out)?;
@@ -186,6 +188,7 @@ impl World {
             faults,
             checks: checks
                 .chain(self.checks.watches.named())
+                .chain(self.checks.forwarding.named())
                 .chain(CaseCounts::named(&cases))
                 .collect(),
             answered: tally.answered,

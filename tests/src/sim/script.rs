@@ -121,6 +121,7 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
         ("page_bytes", Number(&mut store.page.bytes)),
         ("watchers", Count(&mut store.watchers)),
         ("holders", Count(&mut store.holders)),
+        ("forwards_every", Number(&mut store.forwards_every)),
     ]);
     fields
 }
@@ -233,6 +234,7 @@ impl Script {
         let Plan { network, disk, store, .. } = &self.plan;
         let are_few = (1..=SERVERS_MAX).contains(servers)
             && *clients <= CLIENTS_MAX
+            && store.forwards_every > 0
             && store.watchers.max(store.holders) <= CLIENTS_MAX
             && (1..=KEYS_MAX).contains(&place(*keys));
         if !are_few || *founders == 0 || founders > servers || *clients_per_session == 0 {

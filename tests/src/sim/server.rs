@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvstore::maintenance::Maintenance;
+use kvstore::leader::maintenance::Maintenance;
 use kvstore::peer_identity::{KnownPeers, LocalServer};
+use kvstore::service::{Service, ServiceOptions};
+use kvstore::store::command::CommandLimits;
 use kvstore::store::{FeatureLevel, Store, View};
 use kvstore::wire::handshake::Timing;
 use raft::bootstrap::{
@@ -25,11 +27,10 @@ use wal::sim_disk::{OperationKind, SimDisk};
 use crate::check::retention::RevisionTimes;
 
 use super::agenda::{MILLISECOND, Moment};
-use super::client::Sent;
 use super::clock::ServerClock;
 use super::exit::StartError;
 use super::history::Values;
-use super::holders::HolderRequest;
+use super::host::Waiter;
 use super::network::Outbox;
 use super::plan::Plan;
 use super::recording_store::RecordingStore;
@@ -40,6 +41,9 @@ const TICK_MICROS: u64 = 5 * MILLISECOND;
 
 /// Between the numbers of two lives of one server.
 const LIVES_APART: u64 = 16;
+
+/// The tokens of the operator begin here, above those of the service.
+const FIRST_NAME: u64 = 1 << 32;
 
 /// What takes a disk its time.
 const WRITE: Option<OperationKind> = Some(OperationKind::Write);
@@ -111,19 +115,11 @@ impl Asked {
 /// A scan that is being answered, part after part.
 pub(super) struct Scanning {
     pub(super) asked: Asked,
-    pub(super) view: View,
+    pub(super) view: Arc<View>,
     /// The next key, and the one at which it ends.
     pub(super) next: u64,
     pub(super) to: u64,
     pub(super) values: Values,
-}
-
-/// A read that is being confirmed.
-pub(super) struct Reading {
-    pub(super) asked: Asked,
-    pub(super) what: Sent,
-    /// What somebody took for committed when it came.
-    pub(super) committed: Index,
 }
 
 /// What runs.
@@ -139,8 +135,7 @@ pub(super) struct Process {
     pub(super) flush_planned: bool,
     /// The next turn is planned for this moment.
     pub(super) wake_at: Option<Moment>,
-    pub(super) writes: BTreeMap<Token, (Asked, Bytes)>,
-    pub(super) reads: BTreeMap<ReadId, Reading>,
+    pub(super) service: Service<Waiter>,
     pub(super) reads_answered: u64,
     pub(super) scans: BTreeMap<ReadId, Scanning>,
     /// Changes and transfers that somebody waits for, and commands of no client.
@@ -153,8 +148,6 @@ pub(super) struct Process {
     /// `None` in the older program.
     pub(super) maintenance: Option<Maintenance>,
     pub(super) revision_times: RevisionTimes,
-    /// By the numbers of their tokens and reads.
-    pub(super) holder_requests: BTreeMap<u64, HolderRequest>,
     /// When it was last elected, by its clock.
     pub(super) elected_at: Duration,
 }
@@ -165,7 +158,7 @@ impl Process {
     }
 
     pub(super) fn store(&self) -> Option<&Store> {
-        self.driver.replica().machine().map(|machine| &machine.store)
+        self.driver.replica().machine().map(RecordingStore::store)
     }
 
     /// The level of its cluster, as far as it has applied the log. The older program knows none.
@@ -196,14 +189,14 @@ impl Process {
 
     /// Whether somebody waits for it.
     pub(super) fn owes_answers(&self) -> bool {
-        let is_idle = self.writes.is_empty() && self.reads.is_empty() && self.scans.is_empty();
-        !(is_idle && self.orders.is_empty() && self.holder_requests.is_empty())
+        !(self.service.is_empty() && self.scans.is_empty() && self.orders.is_empty())
     }
 
     fn new(
         data_dir: DataDir,
         driver: Driver<RecordingStore>,
         maintenance: Option<Maintenance>,
+        nonce: u64,
     ) -> Process {
         let cluster_id = data_dir
             .initial_cluster()
@@ -220,17 +213,19 @@ impl Process {
             jobs_begun: 0,
             flush_planned: false,
             wake_at: None,
-            writes: BTreeMap::new(),
-            reads: BTreeMap::new(),
+            service: Service::new(ServiceOptions {
+                election_timeout: Duration::from_millis(TIMING.election_max_ms.into()),
+                limits: CommandLimits::default(),
+                nonce,
+            }),
             reads_answered: 0,
             scans: BTreeMap::new(),
             orders: BTreeMap::new(),
             seen,
             joiners: BTreeMap::new(),
-            named: 0,
+            named: FIRST_NAME,
             maintenance,
             revision_times: RevisionTimes::default(),
-            holder_requests: BTreeMap::new(),
             elected_at: Duration::ZERO,
         }
     }
@@ -440,7 +435,7 @@ impl Server {
         }
         let heartbeat = TICK * Config::TICKS_PER_HEARTBEAT;
         let maintenance = (!self.is_old).then(|| Maintenance::new(plan.store.history(), heartbeat));
-        Ok(Process::new(data_dir, driver, maintenance))
+        Ok(Process::new(data_dir, driver, maintenance, seed))
     }
 
     /// The loop stands still for as long as its disk writes. It looks at the watch before anything

@@ -4,13 +4,11 @@
 //!
 //! They begin when the level is raised. All that they do follows from the seed.
 
-use std::collections::BTreeMap;
-
+use kvstore::service::{Operation, ResponseBody, ServiceError};
 use kvstore::store::watch::{WatchFilter, WatchPage};
-use kvstore::store::{Applied, FeatureLevel, HistoryPosition, PageBudget, Rejection, Revision};
-use raft::driver::Input;
-use raft::node::{Index, ReadId};
-use raft::replica::Completion;
+use kvstore::store::{FeatureLevel, HistoryPosition, PageBudget, Rejection, Revision};
+use kvstore::wire::request::Consistency;
+use raft::node::Index;
 use wal::sim_disk::Random;
 
 use crate::check::Broken;
@@ -18,6 +16,7 @@ use crate::check::watches::{CATCHES_UP, CheckedBuffer, check_beginning, check_pa
 
 use super::agenda::{MILLISECOND, SECOND};
 use super::happening::Happening;
+use super::host::{REDIRECT, Waiter};
 use super::rng::{RandomExt, Single};
 use super::world::World;
 
@@ -35,8 +34,6 @@ const CATCH_UP_MAX: u64 = 30 * SECOND;
 #[derive(Default)]
 pub(super) struct Watchers {
     all: Vec<Watcher>,
-    /// The watcher and the timer that each read is for, by server, life and name.
-    reads: BTreeMap<(usize, u64, ReadId), (usize, u64)>,
     /// The run ends: watchers do not pause, and servers hold no request.
     are_hurried: bool,
 }
@@ -162,14 +159,12 @@ impl World {
         let it = &mut self.watchers.all[watcher];
         let (number, server) = (it.server, &mut self.servers[it.server]);
         (it.life, it.asked_at) = (server.life, self.checks.model.bounds().current);
-        if let Some(process) = server.process.as_mut().filter(|_| it.is_linearizable) {
-            let id = ReadId(process.next_name());
-            process.inbox.push(Input::Read(id));
+        if server.process.is_some() && it.is_linearizable {
             self.enter_stage(watcher, Stage::Confirming, WAIT_MICROS);
-            let Watcher { life, timer, .. } = self.watchers.all[watcher];
-            self.watchers.reads.insert((number, life, id), (watcher, timer));
-            self.wake(number);
-            return Ok(());
+            let waiter = Waiter::Watcher { watcher, timer: self.watchers.all[watcher].timer };
+            let (consistency, level) = (Consistency::Linearizable, FeatureLevel::HISTORY);
+            let read = Operation::Read { consistency, level };
+            return self.submit(number, waiter, (read, REDIRECT), WAIT_MICROS);
         }
         let (from, timer) = (it.buffer.as_ref().map(CheckedBuffer::position), it.timer);
         it.stage = Stage::Held(from);
@@ -182,19 +177,19 @@ impl World {
         Ok(())
     }
 
-    /// Takes the end of a read. False if it is not that of a watcher.
-    pub(super) fn complete_watch(&mut self, server: usize, read: &Completion<Applied>) -> bool {
-        use Completion::{ReadLost, ReadReady, ReadRefused};
-        let (ReadReady(id) | ReadLost(id, _) | ReadRefused(id, _)) = read else { return false };
-        let name = (server, self.servers[server].life, *id);
-        let Some((watcher, timer)) = self.watchers.reads.remove(&name) else { return false };
+    /// Takes the response to the linearizable read of a watcher.
+    pub(super) fn respond_to_watcher(
+        &mut self,
+        watcher: usize,
+        timer: u64,
+        result: &Result<ResponseBody, ServiceError>,
+    ) {
         let it = &mut self.watchers.all[watcher];
-        match read {
+        match result {
             _ if it.timer != timer => {}
-            ReadReady(_) => it.stage = Stage::Held(it.buffer.as_ref().map(CheckedBuffer::position)),
-            _ => self.retry_elsewhere(watcher),
+            Ok(_) => it.stage = Stage::Held(it.buffer.as_ref().map(CheckedBuffer::position)),
+            Err(_) => self.retry_elsewhere(watcher),
         }
-        true
     }
 
     /// A server has installed a snapshot, perhaps under requests that it holds.

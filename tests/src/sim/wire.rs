@@ -2,7 +2,8 @@
 //! decides is production code.
 
 use kvstore::peer_identity::{Decision, PeerSession};
-use kvstore::wire::peer::PeerMessage;
+use kvstore::service::ForwardMessage;
+use kvstore::wire::peer::{PeerMessage, Recipient};
 use raft::ClusterId;
 use raft::bootstrap::BootstrapStatus;
 use raft::driver::Input;
@@ -12,7 +13,7 @@ use raft::replica::SnapshotEnvelope;
 use crate::check::Broken;
 
 use super::happening::Happening;
-use super::network::{self, ConnectionKey, Purpose, Said, Speaker, Travelling, Up};
+use super::network::{self, ConnectionKey, Purpose, Received, Said, Speaker, Travelling, Up};
 use super::plan::FaultKind;
 use super::rng::RandomExt;
 use super::server::{Process, number_of};
@@ -103,6 +104,7 @@ impl World {
                 envelope.to
             }
             Said::Snapshot(envelope) => envelope.to,
+            Said::Forward(to, _) => *to,
             Said::BootstrapStatus(_) => return Ok(()),
         };
         let way = ((from, number_of(to.id)), said.purpose());
@@ -124,15 +126,22 @@ impl World {
         let calm = network::fates(&self.schedule.network.calm(), &mut self.rng.frame.clone());
         let mut fates = network::fates(&self.schedule.network, &mut self.rng.frame);
         let is_standing = matches!(said, Said::BootstrapStatus(_));
+        if fates != calm {
+            // Even if these fates are overridden below: drawing them has advanced the generator.
+            self.note_mishap_now();
+        }
         if is_standing {
             // It is said once, so it must come in order and cannot be lost but with its connection.
             fates = [Some(self.plan.network.delay_max), None];
+        }
+        if let Said::Forward(..) = said {
+            // TCP delivers nothing twice. Raft does not rely on that, but forwarding does.
+            fates[1] = None;
         }
         if fates[0].is_none() || fates[1].is_some() {
             self.note_fired(FaultKind::Message);
         }
         if fates != calm && !is_standing {
-            self.note_mishap_now();
             self.trace.note_fates(now, path, said.name(), fates);
         }
         for delay in fates.into_iter().flatten() {
@@ -217,6 +226,12 @@ impl World {
         if frame.is_damaged {
             return Err(accepted_damage());
         }
+        let message = match message {
+            Received::Peer(message) => message,
+            Received::Forward(to, message) => {
+                return self.take_forwarded(way, &frame.up, to, message);
+            }
+        };
         if is_current && let Some(term) = network::term_of_append(&message) {
             self.network.note_append(way, term);
         }
@@ -281,6 +296,34 @@ impl World {
             PeerMessage::Snapshot { snapshot, message, .. } => {
                 let envelope = SnapshotEnvelope { from: sender, to: me, snapshot, message };
                 self.hand_in(to, Input::Snapshot(envelope))
+            }
+        }
+    }
+
+    fn take_forwarded(
+        &mut self,
+        way: ConnectionKey,
+        up: &Up,
+        recipient: Recipient,
+        message: ForwardMessage,
+    ) -> Result<(), Broken> {
+        let (_, server) = way.0;
+        let Some((local, epochs, known_peers)) = self.servers[server].local_and_peers() else {
+            return Ok(());
+        };
+        let (from, me) = (up.caller.member, local.me);
+        match local.decide_forwarded(known_peers, epochs, &up.caller, recipient) {
+            Decision::Accept if up.life != self.servers[server].life => {
+                let what = format!("{me} takes what was forwarded to an earlier start of it");
+                Err(Broken::new("a message is for one life", what))
+            }
+            Decision::Accept => self.with_service(server, |service, host, now| {
+                service.on_forward_message(host, now, from, message);
+            }),
+            Decision::Ignore | Decision::StaleBoot => Ok(()),
+            Decision::Reconnect | Decision::Verify(_) => {
+                self.reset(way);
+                Ok(())
             }
         }
     }

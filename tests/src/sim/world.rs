@@ -13,6 +13,7 @@ use super::checks::Checks;
 use super::client::{Client, Session};
 use super::clock::ServerClock;
 use super::exit::{Cause, End, StartError};
+use super::forwarders::Forwarders;
 use super::happening::Happening;
 use super::history::History;
 use super::holders::Holders;
@@ -20,7 +21,7 @@ use super::maintenance::plan_upgrades;
 use super::network::{ConnectionKey, Network, Outbox};
 use super::observer::Observer;
 use super::operator::LOOK_EVERY;
-use super::plan::{DiskPlan, FaultKind, Plan};
+use super::plan::{DiskPlan, FaultKind, NEVER, Plan};
 use super::rng::{RandomExt, RngStreams, Single};
 use super::run::Watch;
 use super::schedule::Schedule;
@@ -42,6 +43,7 @@ pub(super) struct World {
     pub(super) sessions: Vec<Session>,
     pub(super) watchers: Watchers,
     pub(super) holders: Holders,
+    pub(super) forwarders: Forwarders,
     pub(super) history: History,
     pub(super) checks: Checks,
     pub(super) trace: Trace,
@@ -102,6 +104,9 @@ impl World {
             agenda.plan(Moment(planned_fault.at), Happening::PlannedFault(*planned_fault));
         }
         agenda.plan(Moment(LOOK_EVERY), Happening::Look);
+        if plan.store.forwards_every != NEVER {
+            agenda.plan(Moment(plan.store.forwards_every), Happening::Forwarder);
+        }
         World {
             schedule,
             agenda,
@@ -111,6 +116,7 @@ impl World {
             sessions: (0..plan.clients).map(|_| Session::default()).collect(),
             watchers: Watchers::default(),
             holders: Holders::default(),
+            forwarders: Forwarders::default(),
             history: History::default(),
             checks: Checks::new(&plan),
             trace: Trace::new(watch == Watch::Story),
@@ -222,9 +228,9 @@ impl World {
             Happening::Watcher { watcher, timer } => self.on_watcher_timer(watcher, timer),
             Happening::Holder { holder, event } => self.on_holder(holder, event),
             Happening::HolderRequest { server, request } => {
-                self.on_holder_request(server, *request);
-                Ok(())
+                self.on_holder_request(server, *request)
             }
+            Happening::Forwarder => self.on_forwarder(),
         }
     }
 
@@ -506,7 +512,7 @@ impl World {
             let micros = self.servers[server].write_micros();
             self.plan_in(micros, Happening::Flush { server, life });
         }
-        completions.into_iter().try_for_each(|completion| self.complete(server, completion))
+        self.complete(server, &events, completions)
     }
 
     fn on_elected(&mut self, server: usize) {

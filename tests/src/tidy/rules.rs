@@ -153,7 +153,7 @@ struct CrateRule {
     why: &'static str,
 }
 
-const CRATE_RULES: [CrateRule; 4] = [
+const CRATE_RULES: [CrateRule; 5] = [
     CrateRule {
         path: "crates/raft/src/node/",
         forbidden: &[
@@ -193,6 +193,27 @@ const CRATE_RULES: [CrateRule; 4] = [
             "crate::client",
         ],
         why: "every replica must reach the same state",
+    },
+    CrateRule {
+        path: "crates/kvstore/src/service/",
+        forbidden: &[
+            "HashMap",
+            "HashSet",
+            "Instant",
+            "SystemTime",
+            "std::thread",
+            "std::fs",
+            "std::net",
+            "std::env",
+            "std::io",
+            "tokio",
+            "getrandom",
+            "wire::frame",
+            "crate::frontend",
+            "crate::server",
+            "crate::transport",
+        ],
+        why: "the simulator must be able to run the service",
     },
     CrateRule {
         path: "crates/kvstore/src/wire/",

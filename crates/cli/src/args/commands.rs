@@ -284,6 +284,16 @@ pub(crate) struct ServeArgs {
     /// Allow listening on a non-loopback address, although there is no TLS or authentication
     #[arg(long)]
     pub(crate) insecure: bool,
+    /// Threads that serve client connections; 0 serves them on the event loop [default:
+    /// node.io_threads in the configuration]
+    #[arg(
+        long,
+        value_name = "N",
+        env = "KVCTL_IO_THREADS",
+        hide_env_values = true,
+        value_parser = clap::value_parser!(u64).range(0..=kvstore::config::IO_THREADS_MAX)
+    )]
+    pub(crate) io_threads: Option<u64>,
     /// Exit when the process with this PID exits; it must be the parent process
     #[arg(long, value_name = "PID", hide = true)]
     pub(crate) exit_with: Option<u32>,

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kvstore::server::{self, Event, Exposure, Field, ServeError, ServeOptions};
+use kvstore::config::FullConfig;
+use kvstore::server::{self, Event, Exposure, Field, Launch, ServeError, ServeOptions};
 use raft::node::RestoreError;
 use raft::storage::DataDirError;
 use rustix::process::{Pid, getppid};
@@ -30,7 +31,7 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
         end_with_parent(parent)?;
     }
     abort_on_panic();
-    let config = global.configuration()?;
+    let FullConfig { base: config, io_threads, .. } = global.full_configuration()?;
     // Commands that events name go to the cluster that this server joins.
     let invocation = Invocation { endpoints: args.join.clone(), ..global.invocation.clone() };
     let options = ServeOptions {
@@ -49,7 +50,9 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
     let (events, manager) = event_sink(args.id, invocation.clone(), Arc::clone(&event_writer));
     let has_hung_up = Cell::new(false);
     let shutdown = shutdown(early, Arc::clone(&events), &has_hung_up);
-    let served = server::serve(options, events, shutdown);
+    let mut launch = Launch::from(options);
+    launch.io_threads = args.io_threads.or(io_threads);
+    let served = server::serve_launch(launch, events, shutdown);
     event_writer.end();
     if let Some(manager) = manager.as_ref() {
         manager.end();

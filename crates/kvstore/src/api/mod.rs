@@ -23,6 +23,8 @@ mod write;
 mod txn;
 
 mod history;
+#[doc(hidden)]
+pub mod holder;
 mod watch;
 
 mod lease;

@@ -12,6 +12,7 @@
 //! [node]
 //! data = "./data/{id}"
 //! cluster_exists = false
+//! io_threads = 0
 //!
 //! [raft]
 //! heartbeat = "50ms"
@@ -76,6 +77,9 @@ pub const CONFIG_VARIABLE: &str = "KVCTL_CONFIG";
 pub const CONFIG_FILE: &str = "kv.toml";
 /// The most servers that a cluster can be founded with.
 pub const SERVERS_MAX: usize = 15;
+/// The maximum number of I/O threads.
+#[doc(hidden)]
+pub const IO_THREADS_MAX: u64 = 64;
 /// Where the single server listens if there is no configuration.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:10000";
 /// An election timeout below so many heartbeats would hold elections for one lost message.
@@ -98,6 +102,18 @@ pub struct Config {
     pub wal: WalConfig,
     /// What is refused at the door.
     pub limits: Limits,
+}
+
+/// Everything in a configuration file. Programs build a [`Config`] field by field, so it cannot
+/// grow; later settings are here.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct FullConfig {
+    /// The settings that released programs know.
+    pub base: Config,
+    /// Threads that serve client connections; `None` follows the number of cores.
+    pub io_threads: Option<u64>,
 }
 
 /// Where a configuration came from.
@@ -225,45 +241,63 @@ impl fmt::Display for ConfigLocation {
     }
 }
 
-impl Config {
-    /// Finds and reads the configuration: the named file, else the one that `KVCTL_CONFIG` names,
-    /// else `./kv.toml` if there is one, else a cluster of the single server s1.
-    pub fn discover(named: Option<&Path>) -> Result<Config, ConfigError> {
-        Config::discover_from(named, std::env::var_os(CONFIG_VARIABLE), Path::new(""))
+impl FullConfig {
+    /// See [`Config::discover`].
+    pub fn discover(named: Option<&Path>) -> Result<FullConfig, ConfigError> {
+        FullConfig::discover_from(named, std::env::var_os(CONFIG_VARIABLE), Path::new(""))
     }
 
     fn discover_from(
         named: Option<&Path>,
         variable: Option<OsString>,
         directory: &Path,
-    ) -> Result<Config, ConfigError> {
+    ) -> Result<FullConfig, ConfigError> {
         if let Some(path) = named {
-            return Config::load(path);
+            return FullConfig::load(path);
         }
         if let Some(path) = variable.filter(|path| !path.is_empty()) {
-            return Config::load(Path::new(&path));
+            return FullConfig::load(Path::new(&path));
         }
         let beside = directory.join(CONFIG_FILE);
         // A link that leads nowhere was meant to be a configuration.
         match std::fs::symlink_metadata(&beside) {
-            Ok(_) => Config::load(&beside),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Config::default()),
+            Ok(_) => FullConfig::load(&beside),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(FullConfig::default()),
             Err(source) => Err(ConfigError::Unreadable { path: beside, source }),
         }
     }
 
     /// Reads the configuration in a file.
-    pub fn load(path: &Path) -> Result<Config, ConfigError> {
+    fn load(path: &Path) -> Result<FullConfig, ConfigError> {
         let bytes = std::fs::read(path).map_err(|source| ConfigError::Unreadable {
             path: path.to_owned(),
             source: name_missing_target(path, source),
         })?;
-        Config::parse(path, &encoding::decode(path, bytes)?)
+        read::config(path, &encoding::decode(path, bytes)?)
+    }
+}
+
+impl From<Config> for FullConfig {
+    fn from(base: Config) -> FullConfig {
+        FullConfig { base, io_threads: None }
+    }
+}
+
+impl Config {
+    /// Finds and reads the configuration: the named file, else the one that `KVCTL_CONFIG` names,
+    /// else `./kv.toml` if there is one, else a cluster of the single server s1.
+    pub fn discover(named: Option<&Path>) -> Result<Config, ConfigError> {
+        FullConfig::discover(named).map(|config| config.base)
+    }
+
+    /// Reads the configuration in a file.
+    pub fn load(path: &Path) -> Result<Config, ConfigError> {
+        FullConfig::load(path).map(|config| config.base)
     }
 
     /// Reads the configuration in `text`, which errors speak of as the file at `path`.
     pub fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
-        read::config(path, text)
+        read::config(path, text).map(|config| config.base)
     }
 
     /// Whether the file says that the cluster was founded already: then no server founds another.

@@ -5,8 +5,9 @@ use super::address::{InvalidAddress, parse_address};
 use super::encoding::find_copied;
 use super::units::{self, GIBIBYTE, KIBIBYTE, Size};
 use super::{
-    Config, ConfigError, ConfigLocation, DataTemplate, ELECTION_HEARTBEATS_MIN, Fsync,
-    HistoryConfig, Limits, RaftConfig, SERVERS_MAX, ServerEntry, Source, WalConfig, WalIo,
+    Config, ConfigError, ConfigLocation, DataTemplate, ELECTION_HEARTBEATS_MIN, Fsync, FullConfig,
+    HistoryConfig, IO_THREADS_MAX, Limits, RaftConfig, SERVERS_MAX, ServerEntry, Source, WalConfig,
+    WalIo,
 };
 use crate::wire::handshake::{CLUSTER_NAME_BYTES_MAX, NODE_ID_BYTES_MAX};
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(3600);
 // What stands in the file outside of tables, and in each of its tables.
 const ROOT_KEYS: [&str; 7] = ["cluster", "server", "node", "raft", "wal", "limits", "history"];
 const SERVER_KEYS: [&str; 3] = ["id", "addr", "listen"];
-const NODE_KEYS: [&str; 2] = ["data", "cluster_exists"];
+const NODE_KEYS: [&str; 3] = ["data", "cluster_exists", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 2] = ["segment", "disk"];
 const HISTORY_KEYS: [&str; 3] = ["age", "size", "revisions"];
@@ -86,7 +87,7 @@ struct Table<'a> {
 }
 
 /// Reads the whole file.
-pub(super) fn config(path: &Path, text: &str) -> Result<Config, ConfigError> {
+pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError> {
     let file = File { path, text };
     let root = DeTable::parse(text).map_err(|error| {
         if let Some((problem, remedy)) = find_copied(file.line(error.span())) {
@@ -102,11 +103,13 @@ pub(super) fn config(path: &Path, text: &str) -> Result<Config, ConfigError> {
         file.error(None, "the cluster has no name", "begin the file with: cluster = \"demo\"")
     })?;
     let (servers, listen) = servers(&root)?;
+    let mut io_threads = None;
     let mut data = match root.table("node", &NODE_KEYS)? {
         None => defaults.data,
         Some(node) => {
             let mut data = data(&node)?.unwrap_or(defaults.data);
             data.cluster_exists = node.flag("cluster_exists")?.unwrap_or(false);
+            io_threads = node.number("io_threads", 0..=IO_THREADS_MAX)?;
             data
         }
     };
@@ -126,7 +129,11 @@ pub(super) fn config(path: &Path, text: &str) -> Result<Config, ConfigError> {
         None => defaults.limits,
         Some(limits) => limits_config(&limits, defaults.limits)?,
     };
-    Ok(Config { source: Source::File(path.to_owned()), cluster, servers, data, raft, wal, limits })
+    let source = Source::File(path.to_owned());
+    Ok(FullConfig {
+        base: Config { source, cluster, servers, data, raft, wal, limits },
+        io_threads,
+    })
 }
 
 /// The list of servers, and where those listen that are reached elsewhere. Ids and addresses must

@@ -313,7 +313,7 @@ fn a_directory_of_such_a_name_is_used_if_it_holds_data() {
 fn a_link_to_a_file_that_is_gone_is_no_missing_configuration() {
     let directory = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink("gone.toml", directory.path().join(CONFIG_FILE)).unwrap();
-    let error = Config::discover_from(None, None, directory.path()).unwrap_err().to_string();
+    let error = FullConfig::discover_from(None, None, directory.path()).unwrap_err().to_string();
     assert!(error.contains("a symbolic link to gone.toml, which does not exist"), "{error}");
 }
 
@@ -364,7 +364,7 @@ fn the_file_that_is_named_wins_over_the_variable_and_that_over_the_directory() {
     };
     let find = |named: Option<&Path>, variable: Option<&Path>| {
         let variable = variable.map(|path| path.as_os_str().to_owned());
-        Config::discover_from(named, variable, directory.path()).map(|config| config.cluster)
+        FullConfig::discover_from(named, variable, directory.path()).map(|it| it.base.cluster)
     };
     assert_eq!(find(None, None).unwrap(), "default", "nothing anywhere");
     write(CONFIG_FILE, "beside");

@@ -38,17 +38,8 @@ impl LocalServer<'_> {
         peer: &PeerSession,
         message: &PeerMessage,
     ) -> io::Result<Decision> {
-        if self.is_reported_rolled_back {
-            return Ok(Decision::Ignore);
-        }
-        if peer.level < self.level {
-            // The level has risen since it connected. The answer to its next hello says so.
-            return Ok(Decision::Reconnect);
-        }
-        if !epochs.is_latest(peer.member, peer.epoch.boot_id) {
-            // If that process still runs, the answer to its next hello says why it must stop.
-            let was_verified = known_peers.is_verified(self.cluster_id, peer);
-            return Ok(if was_verified { Decision::StaleBoot } else { Decision::Reconnect });
+        if let Some(decision) = self.reject_sender(known_peers, epochs, peer) {
+            return Ok(decision);
         }
         if !self.counts_unverified(message)
             && let Some(address) = known_peers.address_to_verify(self, peer)
@@ -82,6 +73,54 @@ impl LocalServer<'_> {
             }
             PeerMessage::Snapshot { .. } => Ok(Decision::Accept),
         }
+    }
+
+    /// Decides whether a forwarded request for `to`, or the response to one, is accepted from
+    /// `peer`. Like a Raft message, it must come from a verified start of a server of this cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn decide_forwarded(
+        &self,
+        known_peers: &KnownPeers,
+        epochs: &PeerEpochs,
+        peer: &PeerSession,
+        to: Recipient,
+    ) -> Decision {
+        if let Some(decision) = self.reject_sender(known_peers, epochs, peer) {
+            return decision;
+        }
+        if let Some(address) = known_peers.address_to_verify(self, peer) {
+            return Decision::Verify(address);
+        }
+        if self.node.is_none() || !self.is_recipient(to, peer.cluster) {
+            return Decision::Ignore;
+        }
+        match known_peers.is_verified(self.cluster_id, peer) {
+            true => Decision::Accept,
+            false => Decision::Reconnect,
+        }
+    }
+
+    /// The decision for all messages of `peer`, if none of them can be accepted.
+    fn reject_sender(
+        &self,
+        known_peers: &KnownPeers,
+        epochs: &PeerEpochs,
+        peer: &PeerSession,
+    ) -> Option<Decision> {
+        if self.is_reported_rolled_back {
+            return Some(Decision::Ignore);
+        }
+        if peer.level < self.level {
+            // The level has risen since it connected. The answer to its next hello says so.
+            return Some(Decision::Reconnect);
+        }
+        if !epochs.is_latest(peer.member, peer.epoch.boot_id) {
+            // If that process still runs, the answer to its next hello says why it must stop.
+            let was_verified = known_peers.is_verified(self.cluster_id, peer);
+            return Some(if was_verified { Decision::StaleBoot } else { Decision::Reconnect });
+        }
+        None
     }
 
     /// Whether a message counts before a dial has reached its sender. A server that may create a

@@ -8,6 +8,7 @@ use raft::storage::{DirEpoch, EpochCheck, PeerEpochs};
 
 use super::LocalServer;
 use crate::store::FeatureLevel;
+use crate::wire::PROTOCOL_VERSION_FORWARDING;
 use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::handshake::{
     Hello, PeerHello, Refused, RefusedReason, Role, VersionRange, Welcome,
@@ -26,6 +27,8 @@ pub struct PeerSession {
     /// The highest feature level that it can apply. Only a welcome says it; of a peer that has
     /// connected it is what its protocol version allows, and the dial that verifies it tells.
     pub level: FeatureLevel,
+    /// Its welcome has named a protocol version with forwarding.
+    accepts_forwarding: bool,
     /// A dial of this server has reached the same start of it.
     pub(super) is_verified: Cell<bool>,
     /// It is durable here that this start has been a member.
@@ -41,7 +44,23 @@ impl PeerSession {
         let (is_verified, is_recorded_as_member) = (Cell::new(false), Cell::new(false));
         let failed_address = RefCell::default();
         let level = FeatureLevel::SUPPORTED;
-        Self { member, epoch, cluster, level, is_verified, is_recorded_as_member, failed_address }
+        Self {
+            member,
+            epoch,
+            cluster,
+            level,
+            accepts_forwarding: false,
+            is_verified,
+            is_recorded_as_member,
+            failed_address,
+        }
+    }
+
+    /// Whether forwarded requests and their responses may be sent to a peer that was dialled.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accepts_forwarding(&self) -> bool {
+        self.accepts_forwarding
     }
 
     /// The recipient that messages to it must name.
@@ -237,7 +256,10 @@ impl LocalServer<'_> {
             return Err(text.to_owned());
         }
         let member = Member { id, incarnation: Incarnation(welcome.incarnation) };
-        let session = PeerSession::new(member, welcome.epoch.into(), welcome.cluster_id);
+        let session = PeerSession {
+            accepts_forwarding: welcome.version >= PROTOCOL_VERSION_FORWARDING,
+            ..PeerSession::new(member, welcome.epoch.into(), welcome.cluster_id)
+        };
         self.check_level(session, welcome.level).map_err(|error| error.to_string())
     }
 

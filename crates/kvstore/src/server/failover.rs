@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raft::node::{self, CampaignReason, RoleName, StepDown};
+use raft::node::{self, CampaignReason, RoleName};
 use tokio::time::Instant;
 
 use super::events::Event;
@@ -70,14 +70,6 @@ impl Failover {
             Event::WritesResumed { term: term.0, stopped: now.duration_since(lost) }
         })
     }
-}
-
-/// Whether this server stopped leading because a majority did not answer.
-pub(super) fn has_lost_quorum(events: &[node::Event]) -> bool {
-    let has_it = |it: &node::Event| {
-        matches!(it, node::Event::SteppedDown { reason: StepDown::NoQuorum, .. })
-    };
-    events.iter().any(has_it)
 }
 
 #[cfg(test)]

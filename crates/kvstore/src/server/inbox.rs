@@ -4,24 +4,44 @@ use std::sync::Arc;
 use std::vec::Drain;
 
 use raft::driver::Input;
+use raft::node::Member;
 use tokio::sync::Notify;
+
+use crate::service::ForwardMessage;
 
 /// What the next turn hands to the replica.
 pub(super) struct Inbox {
     inputs: Vec<Input>,
+    /// Messages for the service from verified peers.
+    forwarded: Vec<(Member, ForwardMessage)>,
+    /// The replica has something to do although there is no input.
+    requires_turn: bool,
     wake: Arc<Notify>,
 }
 
 impl Inbox {
     /// An inbox whose event loop waits for `wake`.
     pub(super) fn new(wake: Arc<Notify>) -> Self {
-        Self { inputs: Vec::new(), wake }
+        Self { inputs: Vec::new(), forwarded: Vec::new(), requires_turn: false, wake }
     }
 
     /// Adds something for the next turn. The loop is not woken for it: a task that adds much does
     /// that once.
     pub(super) fn push(&mut self, input: Input) {
         self.inputs.push(input);
+    }
+
+    pub(super) fn push_forwarded(&mut self, from: Member, message: ForwardMessage) {
+        self.forwarded.push((from, message));
+    }
+
+    pub(super) fn take_forwarded(&mut self) -> Vec<(Member, ForwardMessage)> {
+        std::mem::take(&mut self.forwarded)
+    }
+
+    /// Makes the inbox count as not empty until it is drained.
+    pub(super) fn require_turn(&mut self) {
+        self.requires_turn = true;
     }
 
     /// Has a turn taken soon.
@@ -39,10 +59,11 @@ impl Inbox {
     }
 
     pub(super) fn drain(&mut self) -> Drain<'_, Input> {
+        self.requires_turn = false;
         self.inputs.drain(..)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.inputs.is_empty()
+        self.inputs.is_empty() && !self.requires_turn
     }
 }

@@ -1,73 +1,80 @@
-//! The server: one process, one thread, one port. Clients and other servers connect to the same
-//! address and say in their first frame which they are.
+//! The server: one process and one port. Clients and other servers connect to the same address, and
+//! say in their first frame which they are.
 //!
-//! The thread runs one event loop. Tasks read sockets and fill an inbox; the loop hands the whole
-//! inbox to the replica in one turn, in which messages for followers leave first, then the disk
-//! writes, then everything that this made true is answered, each connection's answers in one write.
-//! A get or a write needs no task, channel or wake-up of its own; a scan or a snapshot has a task.
+//! The calling thread runs the event loop. Tasks read the sockets of peers into an inbox, and front
+//! ends queue the requests of clients. One turn of the loop passes all of that to the replica:
+//! messages for followers leave first, then the log is written, and then the responses go back to
+//! the front ends. With `[node] io_threads` above 0, other threads serve the clients' connections.
 //!
 //! `Server` owns parts, each with fields of its own:
 //!
-//! | part | folder or file | what it holds |
+//! | part | folder or file | contents |
 //! |---|---|---|
-//! | `clients` | `net/` | the connections of clients, and answers that wait to be written |
-//! | `requests` | `request/` | requests under way, one file for each kind |
-//! | `peers` | `peer/` | the other servers: connections, who they are, who wants to join |
-//! | `bootstrap` | `bootstrap/` | the way from an empty directory into a cluster |
+//! | `peers` | `peer/` | the other servers: connections, identities, requests to join |
+//! | `bootstrap` | `bootstrap/` | the steps from an empty directory into a cluster |
 //! | `phase` | `replica.rs` | the replica and its data directory, once there is a cluster |
-//! | `maintenance` | `../maintenance.rs` | what a leader proposes: level, minutes, compactions |
-//! | `warnings` | `warnings/` | what `kvctl status` warns of |
+//! | `maintenance` | `../leader/` | what a leader proposes: level, minutes, compactions, expiries |
+//! | `warnings` | `warnings/` | the warnings that `kvctl status` shows |
 //!
-//! Read `state.rs` first, then `event_loop.rs`, then `request/mod.rs`, which is the way of a
-//! request. Whether a message of another server counts is decided in
-//! [`peer_identity`](crate::peer_identity).
+//! Read `state.rs` first, then `event_loop.rs`. Requests are handled in `../service/`, for which
+//! `host.rs` implements the interface to the server. Whether a message of another server is
+//! accepted is decided in [`peer_identity`](crate::peer_identity).
 
 mod bootstrap;
 mod error;
 mod event_loop;
 mod events;
 mod failover;
+mod host;
 mod inbox;
-mod level;
+mod log;
+mod loop_timer;
+mod member_changes;
 mod net;
 mod options;
 mod peer;
 mod platform;
 mod quorum_loss;
 mod replica;
-mod request;
 mod scrub;
 mod snapshot_jobs;
 mod state;
+mod status;
 mod text;
 mod warnings;
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
+use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, LocalOptions};
+use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 pub use error::ServeError;
 pub use events::{EVENT_NAMES, Event, Field};
+#[doc(hidden)]
+pub use options::Launch;
 pub use options::{Exposure, ServeOptions};
 pub use quorum_loss::{Recovery, prepare_recovery};
 #[doc(hidden)]
 pub use quorum_loss::{Restored, check_restore_directory, restore};
 
 use self::error::Failures;
-use self::event_loop::LoopTimer;
+use self::event_loop::EventLoop;
+use self::loop_timer::LoopTimer;
 use self::net::bind::Bound;
 use self::net::process_limits::{self, ClientLimit};
 use self::options::Settings;
 use self::state::{Server, SharedServer};
+use crate::frontend::{PoolOptions, WorkerPool};
+use crate::service::{Service, ServiceOptions};
 
 /// Requests under way have so long to end once the server is asked to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -85,9 +92,22 @@ pub fn serve(
     events: Arc<dyn Fn(&Event) + Send + Sync>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
+    serve_launch(options.into(), events, shutdown)
+}
+
+/// The same as [`serve`], with all settings.
+///
+/// # Errors
+/// As for [`serve`].
+#[doc(hidden)]
+pub fn serve_launch(
+    launch: Launch,
+    events: Arc<dyn Fn(&Event) + Send + Sync>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
     // Do not wait for helper threads: looking up a name may take long, and the writing of a
     // snapshot has been asked to end.
-    run_on_this_thread(run(options, events, shutdown), Duration::ZERO)
+    run_on_this_thread(run(launch, events, shutdown), Duration::ZERO)
 }
 
 /// Runs a server on this thread until `killed` completes. It ends in the middle of whatever it
@@ -97,13 +117,13 @@ pub fn serve(
 /// As for [`serve`].
 #[cfg(feature = "testing")]
 pub(crate) fn serve_until_killed<T>(
-    options: ServeOptions,
+    launch: Launch,
     events: Arc<dyn Fn(&Event) + Send + Sync>,
     killed: impl Future<Output = T>,
 ) -> Result<(), ServeError> {
     let server = async {
         tokio::select! {
-            result = run(options, events, std::future::pending()) => result,
+            result = run(launch, events, std::future::pending()) => result,
             _ = killed => Ok(()),
         }
     };
@@ -116,25 +136,55 @@ fn run_on_this_thread(
     server: impl Future<Output = Result<(), ServeError>>,
     helpers_timeout: Duration,
 ) -> Result<(), ServeError> {
-    let runtime = Builder::new_current_thread()
-        .event_interval(TASKS_A_TURN)
-        // Helper threads write snapshots and read the disk again. The loop, which answers clients,
-        // is not to wait for a processor because of them.
-        .on_thread_start(platform::lower_thread_priority)
-        .enable_all()
-        .build_local(LocalOptions::default())
-        .map_err(ServeError::Runtime)?;
+    let runtime = local_runtime().map_err(ServeError::Runtime)?;
     let result = runtime.block_on(server);
     runtime.shutdown_timeout(helpers_timeout);
     result
 }
 
+/// The runtime of the event loop, or of an I/O thread.
+fn local_runtime() -> io::Result<LocalRuntime> {
+    Builder::new_current_thread()
+        .event_interval(TASKS_A_TURN)
+        // Helper threads write snapshots and scrub the log. The threads that serve clients must not
+        // wait for a processor because of them.
+        .on_thread_start(platform::lower_thread_priority)
+        .enable_all()
+        .build_local(LocalOptions::default())
+}
+
+/// Starts the workers, and makes the event loop that serves them.
+fn start_workers(
+    server: &SharedServer,
+    io_threads: u16,
+    wake: Arc<Notify>,
+) -> Result<(Rc<WorkerPool>, EventLoop), ServeError> {
+    let Server { settings, started, .. } = &*server.borrow();
+    let workers = WorkerPool::start(&PoolOptions {
+        io_threads,
+        started: started.into_std(),
+        limits: settings.limits,
+        heartbeat: Duration::from_millis(settings.timing.heartbeat_ms.into()),
+        wake_event_loop: Arc::clone(&wake),
+        runtime: local_runtime,
+    });
+    let workers = Rc::new(workers.map_err(ServeError::Runtime)?);
+    let service = Service::new(ServiceOptions {
+        election_timeout: settings.election_timeout_max(),
+        limits: settings.limits,
+        nonce: getrandom::u64()?,
+    });
+    let timer = LoopTimer::new(wake);
+    Ok((Rc::clone(&workers), EventLoop::new(Rc::clone(server), service, workers, timer)))
+}
+
 async fn run(
-    options: ServeOptions,
+    launch: Launch,
     events: Arc<dyn Fn(&Event) + Send + Sync>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let limit = ClientLimit::of_process(options.config.limits.connections_max);
+    let (io_threads, Launch { options, on_start, .. }) = (launch.io_threads(), launch);
+    let limit = ClientLimit::of_process(options.config.limits.connections_max, io_threads);
     let wake = Arc::new(Notify::new());
     let mut settings = Settings::new(&options, &wake)?;
     let bound = Bound::take(&settings.listen, options.exposure).await?;
@@ -158,6 +208,10 @@ async fn run(
     if is_over(shutdown.as_mut()).await {
         return server.borrow_mut().close();
     }
+    let (workers, mut event_loop) = start_workers(&server, io_threads, wake)?;
+    if let Some(on_start) = on_start {
+        on_start(workers.handle());
+    }
     let listeners = bound.listen().map_err(|source| ServeError::Listen {
         address: server.borrow().settings.listen.clone(),
         source,
@@ -167,27 +221,25 @@ async fn run(
     spawn_local(peer::outbound::follow_members(Rc::clone(&server)));
     spawn_local(peer::join::request_to_join(Rc::clone(&server)));
     spawn_local(peer::relocate::run(Rc::clone(&server)));
-    let mut accepting = net::listener::accept_all(&server, listeners, limit);
+    let mut accepting = net::listener::accept_all(&server, &workers, listeners, limit);
     spawn_local(end_discovery_after(discovery_time, Rc::clone(&server), failures.clone()));
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server), failures));
-    let mut timer = LoopTimer::new(wake);
     tokio::select! {
-        error = event_loop::run(&server, &mut timer) => return Err(error),
+        error = event_loop.run() => return Err(error),
         Some(error) = failed.recv() => return Err(error),
         () = shutdown => {}
     }
     accepting.abort_all();
     scrubbing.abort();
-    stop(&server, &mut timer).await
+    stop(&server, &mut event_loop).await
 }
 
 /// Stops in good order: another server leads, every client has its answer, the log is closed.
-async fn stop(server: &SharedServer, timer: &mut LoopTimer) -> Result<(), ServeError> {
+async fn stop(server: &SharedServer, event_loop: &mut EventLoop) -> Result<(), ServeError> {
     server.borrow().emit(&Event::Stopping);
-    event_loop::transfer_leadership(server, timer).await?;
-    server.borrow_mut().refuse_new_requests();
+    event_loop.transfer_leadership().await?;
     // What has not ended by then is unknown to its client, as after any lost connection.
-    if let Ok(result) = timeout(STOP_TIMEOUT, event_loop::drain(server, timer)).await {
+    if let Ok(result) = timeout(STOP_TIMEOUT, event_loop.drain()).await {
         result?;
     }
     server.borrow_mut().close()?;

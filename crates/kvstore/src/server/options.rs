@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use super::error::ServeError;
 use crate::config::{Config, Fsync, HistoryConfig, RaftConfig, Source, WalIo, check_directory};
+use crate::frontend::Handle;
 use crate::store::command::CommandLimits;
 use crate::wire::handshake::Timing;
 
@@ -34,6 +35,37 @@ pub struct ServeOptions {
     pub exposure: Exposure,
     /// Its data directory is removed when it ends, so it does not warn that its cluster is new.
     pub is_temporary: bool,
+}
+
+/// How a server is started, with everything that [`ServeOptions`] has no field for.
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Launch {
+    /// The options that released programs know.
+    pub options: ServeOptions,
+    /// `[node] io_threads`; `None` follows the number of cores.
+    pub io_threads: Option<u64>,
+    /// Receives the server's handle before the server listens.
+    pub on_start: Option<Box<dyn FnOnce(Handle) + Send>>,
+}
+
+impl From<ServeOptions> for Launch {
+    fn from(options: ServeOptions) -> Launch {
+        Launch { options, io_threads: None, on_start: None }
+    }
+}
+
+impl Launch {
+    /// The number of I/O threads. With one or two cores, passing requests between threads costs
+    /// more than it gains. Otherwise half of the cores are left to the event loop and its helpers.
+    pub(super) fn io_threads(&self) -> u16 {
+        const DEFAULT_MAX: u64 = 8;
+        let default = || match std::thread::available_parallelism().map_or(1, usize::from) {
+            ..=2 => 0,
+            cores => DEFAULT_MAX.min(cores as u64 / 2),
+        };
+        u16::try_from(self.io_threads.unwrap_or_else(default)).unwrap_or(u16::MAX)
+    }
 }
 
 /// Who may reach a server, which neither encrypts nor asks for a password.

@@ -11,11 +11,11 @@ use raft::storage::{DataDir, StartupState};
 
 use super::error::ServeError;
 use super::options::Settings;
-use crate::store::Store;
+use crate::service::Machine;
 
 /// What runs from the moment at which a server belongs to a cluster.
 pub(super) struct RunningReplica {
-    driver: Driver<Store>,
+    driver: Driver<Machine>,
     /// What the cluster was created with.
     initial_cluster: InitialCluster,
     /// The id that follows from it.
@@ -31,7 +31,7 @@ impl RunningReplica {
     pub(super) fn start(
         data_dir: DataDir,
         initial_cluster: InitialCluster,
-        recovered: StartupState<Store>,
+        recovered: StartupState<Machine>,
         settings: &Settings,
         clock: Clock,
     ) -> Result<Self, ServeError> {
@@ -52,7 +52,7 @@ impl RunningReplica {
         Ok(Self { driver, initial_cluster, cluster_id, commit_at_start, data_dir })
     }
 
-    pub(super) fn replica(&self) -> &Replica<Store> {
+    pub(super) fn replica(&self) -> &Replica<Machine> {
         self.driver.replica()
     }
 
@@ -60,7 +60,7 @@ impl RunningReplica {
         self.driver.replica().node()
     }
 
-    pub(super) fn driver_mut(&mut self) -> &mut Driver<Store> {
+    pub(super) fn driver_mut(&mut self) -> &mut Driver<Machine> {
         &mut self.driver
     }
 

@@ -10,7 +10,7 @@ use raft::storage::SnapshotFindings;
 
 use super::events::Event;
 use super::state::{Server, SharedServer};
-use crate::store::Store;
+use crate::service::Machine;
 
 impl Server {
     /// Warns of snapshots that the start found damaged.
@@ -29,11 +29,11 @@ impl Server {
         }
     }
 
-    fn take_job(&mut self) -> Option<Job<Store>> {
+    fn take_job(&mut self) -> Option<Job<Machine>> {
         self.running_mut()?.driver_mut().take_job()
     }
 
-    fn finish_job(&mut self, done: JobDone<Store>, took: Duration) {
+    fn finish_job(&mut self, done: JobDone<Machine>, took: Duration) {
         if let Some(running) = self.running_mut() {
             running.driver_mut().finish_job(done, took);
         }

@@ -23,15 +23,14 @@ use super::error::{Failures, ServeError};
 use super::events::{Event, EventSink};
 use super::failover::Failover;
 use super::inbox::Inbox;
-use super::net::Clients;
-use super::net::command_buffer::CommandBuffer;
 use super::options::Settings;
 use super::peer::Peers;
 use super::replica::RunningReplica;
-use super::request::Requests;
 use super::warnings::Warnings;
-use crate::maintenance::Maintenance;
-use crate::store::Store;
+use crate::leader::maintenance::Maintenance;
+use crate::service::Machine;
+use crate::store::{FeatureLevel, Store};
+use crate::transport::command_buffer::CommandBuffer;
 
 /// The server, as its tasks share it. No task keeps it borrowed over an await.
 pub(super) type SharedServer = Rc<RefCell<Server>>;
@@ -59,13 +58,15 @@ pub(super) struct Server {
     pub(super) phase: Phase,
     pub(super) bootstrap: BootstrapState,
     pub(super) peers: Peers,
-    pub(super) clients: Clients,
-    pub(super) requests: Requests,
+    /// When it last lost its leader, as the service has observed it.
+    pub(super) leaderless_since: Instant,
+    /// It accepts no more connections or requests.
+    pub(super) is_stopping: bool,
     pub(super) warnings: Warnings,
     pub(super) failover: Failover,
     pub(super) maintenance: Maintenance,
     pub(super) inbox: Inbox,
-    /// Where the commands of clients and of leaders are kept.
+    /// Where the commands that peers send are kept.
     pub(super) command_buffer: CommandBuffer,
     pub(super) failures: Failures,
     events: EventSink,
@@ -92,8 +93,8 @@ impl Server {
             phase: Phase::Bootstrapping(Box::new(settings.bootstrap_runner(data_dir))),
             bootstrap: BootstrapState::default(),
             peers: Peers::default(),
-            clients: Clients::default(),
-            requests: Requests::default(),
+            leaderless_since: Instant::now(),
+            is_stopping: false,
             warnings: Warnings::default(),
             failover: Failover::default(),
             maintenance: Maintenance::new(settings.history, heartbeat),
@@ -130,12 +131,21 @@ impl Server {
         }
     }
 
-    pub(super) fn replica(&self) -> Option<&Replica<Store>> {
+    pub(super) fn replica(&self) -> Option<&Replica<Machine>> {
         self.running().map(RunningReplica::replica)
     }
 
     pub(super) fn node(&self) -> Option<&Node> {
         self.running().map(RunningReplica::node)
+    }
+
+    pub(super) fn store(&self) -> Option<&Store> {
+        self.replica()?.machine().map(Machine::store)
+    }
+
+    /// The level of the cluster, as far as this server has applied the log.
+    pub(super) fn level(&self) -> FeatureLevel {
+        self.store().map_or(FeatureLevel::BASE, Store::level)
     }
 
     /// The data directory; `None` once it is closed.
@@ -174,13 +184,6 @@ impl Server {
             Phase::Running(running) => Some(BootstrapStatus::Member(running.cluster_info())),
             Phase::Stopped => None,
         }
-    }
-
-    /// Takes no more requests, and ends those that only wait for a leader.
-    pub(super) fn refuse_new_requests(&mut self) {
-        self.requests.begin_stop();
-        self.dispatch_waiting();
-        self.clients.flush();
     }
 
     /// Closes the log.

@@ -10,7 +10,7 @@ use super::lease::{Grant, LEASES_MAX, LeaseId, Ttl};
 use super::level::FeatureLevel;
 use super::reply::{Reply, Revision};
 use super::txn::{COMPARED_KEYS_MAX, Transaction, TxnOutcome};
-use crate::codec;
+use crate::store::codec;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -10,7 +10,7 @@
 use super::action::Action;
 use super::level::FeatureLevel;
 use super::txn::TXN_LIST_MAX;
-use crate::codec::{self, DecodeError};
+use crate::store::codec::{self, DecodeError};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Write as _};
@@ -272,6 +272,23 @@ fn decode_action(input: &[u8]) -> Result<Box<Action>, DecodeError> {
         _ => Ok(()),
     };
     checked.map(|()| Box::new(action)).map_err(|why| DecodeError::malformed("a command", why))
+}
+
+/// Whether a valid command belongs to a session. The byte after the version is the tag of an
+/// `Option`.
+#[cfg(feature = "server")]
+pub(crate) fn has_session(command: &[u8]) -> bool {
+    command.get(1) != Some(&0)
+}
+
+/// Puts a valid command that has no session into one.
+#[cfg(feature = "server")]
+pub(crate) fn with_session(command: &[u8], tag: SessionTag) -> Bytes {
+    let mut out = BytesMut::with_capacity(command.len() + 2 * size_of::<SessionTag>());
+    out.extend(command.first());
+    codec::append(&mut out, &Some(tag));
+    out.put_slice(command.get(2..).unwrap_or_default());
+    out.freeze()
 }
 
 /// The feature level that a client's command needs.

@@ -3,7 +3,7 @@
 
 use super::action::Applied;
 use super::reply::{EntryRef, KeyState, Outcome, Reply};
-use crate::codec;
+use crate::store::codec;
 use bytes::BytesMut;
 
 /// Numbers with well spread bits: the fractions of the golden ratio and of pi.

@@ -10,6 +10,7 @@
 //! safe, `snapshot` writes all of it down, and `state` ties them together.
 
 mod action;
+pub(crate) mod codec;
 pub mod command;
 mod fence;
 mod lease;
@@ -66,6 +67,6 @@ pub use snapshot::{
 #[cfg(feature = "server")]
 pub use state::{Store, StoreSize};
 #[cfg(feature = "server")]
-pub(crate) use tree::PREFETCHED_MAX;
+pub(crate) use tree::{PREFETCHED_MAX, TreePath};
 #[cfg(feature = "server")]
 pub use view::View;

@@ -142,6 +142,11 @@ impl Store {
         View { applied: self.applied, keyspace: self.keyspace.clone(), revision: self.revision() }
     }
 
+    /// The limits that it enforces.
+    pub(crate) fn limits(&self) -> StoreLimits {
+        self.limits
+    }
+
     /// Its leases.
     pub fn leases(&self) -> &Leases {
         self.keyspace.leases()

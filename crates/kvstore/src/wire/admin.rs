@@ -4,7 +4,7 @@
 
 use super::frame::{Kind, Message};
 use super::handshake::{check_address, check_id};
-use crate::codec::{self, DecodeError};
+use crate::store::codec::{self, DecodeError};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 

@@ -6,8 +6,8 @@
 
 use super::PROTOCOL_VERSION_LEVELS;
 use super::frame::{Kind, Message};
-use crate::codec::{self, DecodeError};
 use crate::store::FeatureLevel;
+use crate::store::codec::{self, DecodeError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -159,7 +159,12 @@ pub struct Welcome {
 
 /// The highest level that a program may have which speaks no later version than this.
 pub fn level_of_version(version: u16) -> FeatureLevel {
-    if version < PROTOCOL_VERSION_LEVELS { FeatureLevel::BASE } else { FeatureLevel::SUPPORTED }
+    // Released versions keep their level when this program gains a higher one.
+    match version {
+        ..PROTOCOL_VERSION_LEVELS => FeatureLevel::BASE,
+        PROTOCOL_VERSION_LEVELS => FeatureLevel::LEASES,
+        _ => FeatureLevel::SUPPORTED,
+    }
 }
 
 /// The part of a [`Welcome`] behind magic and version.

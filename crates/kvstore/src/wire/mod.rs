@@ -15,6 +15,9 @@
 //! Everything is written down byte by byte in `docs/WIRE_PROTOCOL.md`, whose examples a test reads.
 
 pub mod admin;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod forward;
 pub mod frame;
 pub mod handshake;
 pub mod lease;
@@ -28,7 +31,7 @@ pub mod snapshot;
 #[cfg(feature = "server")]
 mod tests;
 
-pub use crate::codec::DecodeError;
+pub use crate::store::codec::DecodeError;
 pub use frame::{Frame, FrameError, Kind, Message};
 pub use handshake::{
     Answer, ClusterClaim, Hello, PeerHello, Refused, RefusedReason, Role, Welcome,
@@ -39,6 +42,8 @@ pub use response::{ErrorCode, LeaderHint, RequestOutcome, Response};
 /// The first version of the protocol that this build speaks.
 pub const PROTOCOL_VERSION_MIN: u16 = 3;
 /// The latest version of the protocol that this build speaks.
-pub const PROTOCOL_VERSION_MAX: u16 = 4;
+pub const PROTOCOL_VERSION_MAX: u16 = 5;
 /// The first version that has feature levels, and the messages of [`query`].
 pub const PROTOCOL_VERSION_LEVELS: u16 = 4;
+/// The first version in which servers forward requests to the leader.
+pub const PROTOCOL_VERSION_FORWARDING: u16 = 5;

@@ -10,7 +10,7 @@ mod tests;
 
 use super::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind};
 use super::handshake::{ADDRESS_BYTES_MAX, check_address, check_cluster_name};
-use crate::codec::{self, DecodeError, Raw};
+use crate::store::codec::{self, DecodeError, Raw};
 use bytes::{Bytes, BytesMut};
 use raft::bootstrap::{BootstrapStatus, InitialCluster};
 use raft::node::{

@@ -3,7 +3,7 @@
 use super::frame::{Kind, Message};
 use super::lease::{LeasePage, LeaseRequest};
 use super::request::{Consistency, Route, Scan};
-use crate::codec::{self, DecodeError, Raw};
+use crate::store::codec::{self, DecodeError, Raw};
 use crate::store::txn::{ResultsPage, ResultsPosition, Transaction, TxnOutcome};
 use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::{

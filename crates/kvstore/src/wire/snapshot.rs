@@ -3,7 +3,7 @@
 
 use super::frame::{self, FRAME_BYTES_MAX, FrameError, Kind, Message};
 use super::request::{Consistency, Route};
-use crate::codec::{self, DecodeError, Raw};
+use crate::store::codec::{self, DecodeError, Raw};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 

@@ -2,11 +2,11 @@
 //! pause, die and have clocks of their own. They begin when the level is raised, and all that they
 //! do follows from the seed.
 //!
-//! `holder` decides, `writes` draws what it writes, and `service` is what servers do for it. This
+//! `holder` decides, `writes` draws what it writes, and `requests` is their front end. This
 //! file carries requests and answers, and shows both to the checks.
 
 mod holder;
-mod service;
+mod requests;
 mod writes;
 
 use bytes::Bytes;

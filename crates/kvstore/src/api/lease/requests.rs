@@ -2,9 +2,9 @@
 
 use super::clock::holder_clock;
 use crate::api::error::Error;
+use crate::api::holder::LeaseValidity;
 use crate::api::results::{Deleted, store_answer};
 use crate::client::{Transport, WriteOptions};
-use crate::holder::LeaseValidity;
 use crate::store::{Action, LeaseId, Ttl};
 use crate::wire::lease::{LeasePage, LeaseStatus, LeaseSubject};
 use crate::wire::query::StoreAnswer;

@@ -15,7 +15,7 @@ use super::error::{Error, ErrorKind};
 use super::lease::LeaseGuard;
 use super::read::{KeyValue, Page};
 use super::txn::OpResult;
-use crate::holder::{self, QueueEntry, QueuePosition};
+use crate::api::holder::{self, QueueEntry, QueuePosition};
 use crate::store::command::Words;
 use crate::store::{Fence, LeaseId, Revision};
 use bytes::Bytes;

@@ -16,6 +16,7 @@ use crate::server::peer::dial::CONNECT_TIMEOUT;
 use crate::server::replica::{RunningReplica, clock_since};
 use crate::server::state::{Phase, Server};
 use crate::server::warnings::new_cluster;
+use crate::service::Machine;
 use crate::store::{Store, StoreLimits};
 
 impl Settings {
@@ -147,7 +148,8 @@ impl Server {
         self.bootstrap.cluster_created_at = data_dir.founded_at();
         self.warn_of_repaired_identity(&data_dir);
         let start = Instant::now();
-        let recovered = data_dir.load(&self.settings.log, || Store::new(StoreLimits::default()))?;
+        let empty = || Machine::new(Store::new(StoreLimits::default()));
+        let recovered = data_dir.load(&self.settings.log, empty)?;
         self.emit(&Event::Recovered {
             term: recovered.state.hard_state.term.0,
             entries: recovered.log_findings.entries,
@@ -172,12 +174,11 @@ impl Server {
         let clock = clock_since(self.started.into_std());
         let running = RunningReplica::start(data_dir, cluster, recovered, &self.settings, clock)?;
         self.phase = Phase::Running(Box::new(running));
-        self.requests.on_replica_started();
+        self.leaderless_since = Instant::now();
         self.peers.on_members_changed();
         // Connections made before have not said which cluster this server belongs to.
         self.peers.reconnect();
         self.bootstrap.joined.notify_waiters();
-        self.dispatch_waiting();
         self.inbox.wake();
         Ok(())
     }

@@ -3,7 +3,7 @@
 //! in. A connection without a handshake is closed when its place is needed: the oldest of the
 //! address that has most of them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -13,12 +13,15 @@ use tokio::sync::Notify;
 use super::process_limits::{
     ClientLimit, MEMBER_CONNECTIONS_MAX, PENDING_HANDSHAKES_MAX, UNKNOWN_SERVER_CONNECTIONS_MAX,
 };
+use crate::frontend::{Permit, Permits};
 
 /// The places that there are, and who has them.
 #[derive(Debug)]
 pub(super) struct ConnectionLimits {
     limit: ClientLimit,
-    taken: [Rc<Cell<u32>>; 3],
+    clients: Permits,
+    members: Permits,
+    unknown_servers: Permits,
     /// Connections that have not said what they are, the oldest first.
     pending: RefCell<VecDeque<Rc<PendingHandshake>>>,
 }
@@ -41,21 +44,15 @@ pub(super) struct PendingHandshake {
     pub(super) evicted: Notify,
 }
 
-/// Keeps a place for as long as it is held.
-#[derive(Debug)]
-pub(super) struct ConnectionPermit {
-    taken: Rc<Cell<u32>>,
-}
-
-impl Drop for ConnectionPermit {
-    fn drop(&mut self) {
-        self.taken.set(self.taken.get().saturating_sub(1));
-    }
-}
-
 impl ConnectionLimits {
     pub(super) fn new(limit: ClientLimit) -> Self {
-        Self { limit, taken: Default::default(), pending: RefCell::default() }
+        Self {
+            limit,
+            clients: Permits::new(limit.clients_max),
+            members: Permits::new(MEMBER_CONNECTIONS_MAX),
+            unknown_servers: Permits::new(UNKNOWN_SERVER_CONNECTIONS_MAX),
+            pending: RefCell::default(),
+        }
     }
 
     /// A client or a server has connected and said nothing yet.
@@ -63,7 +60,7 @@ impl ConnectionLimits {
         let connection = Rc::new(PendingHandshake { address, evicted: Notify::new() });
         let mut pending = self.pending.borrow_mut();
         pending.push_back(Rc::clone(&connection));
-        let clients = u64::from(self.taken(ConnectionKind::Client).get());
+        let clients = u64::from(self.clients.taken());
         let places = u64::from(self.limit.clients_max) + u64::from(PENDING_HANDSHAKES_MAX);
         if clients + pending.len() as u64 > places
             && let Some(at) = eviction_candidate(&pending)
@@ -79,18 +76,13 @@ impl ConnectionLimits {
         self.pending.borrow_mut().retain(|other| !Rc::ptr_eq(other, who));
     }
 
-    /// A place for a guest, if there is one.
-    pub(super) fn admit(&self, kind: ConnectionKind) -> Option<ConnectionPermit> {
-        let places = match kind {
-            ConnectionKind::Client => self.limit.clients_max,
-            ConnectionKind::Member => MEMBER_CONNECTIONS_MAX,
-            ConnectionKind::UnknownServer => UNKNOWN_SERVER_CONNECTIONS_MAX,
-        };
-        let taken = self.taken(kind);
-        (taken.get() < places).then(|| {
-            taken.set(taken.get() + 1);
-            ConnectionPermit { taken: Rc::clone(taken) }
-        })
+    /// A permit for a connection of this kind, unless their limit is reached.
+    pub(super) fn admit(&self, kind: ConnectionKind) -> Option<Permit> {
+        match kind {
+            ConnectionKind::Client => self.clients.try_acquire(),
+            ConnectionKind::Member => self.members.try_acquire(),
+            ConnectionKind::UnknownServer => self.unknown_servers.try_acquire(),
+        }
     }
 
     /// Why a connection is refused when all places of its kind are taken.
@@ -98,17 +90,8 @@ impl ConnectionLimits {
         match kind {
             ConnectionKind::Client => self.limit.refusal(),
             ConnectionKind::Member | ConnectionKind::UnknownServer => {
-                "this server has as many connections of other servers as it may have".to_owned()
+                "this server has reached its limit of connections from other servers".to_owned()
             }
-        }
-    }
-
-    fn taken(&self, kind: ConnectionKind) -> &Rc<Cell<u32>> {
-        let [clients, members, unknown_servers] = &self.taken;
-        match kind {
-            ConnectionKind::Client => clients,
-            ConnectionKind::Member => members,
-            ConnectionKind::UnknownServer => unknown_servers,
         }
     }
 }

@@ -10,18 +10,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
-use super::buffered_socket::BufferedSocket;
-use super::client_connection::ClientConnection;
-use super::client_reader;
-use super::connection_limits::{
-    ConnectionKind, ConnectionLimits, ConnectionPermit, PendingHandshake,
-};
+use super::connection_limits::{ConnectionKind, ConnectionLimits, PendingHandshake};
 use super::process_limits::ClientLimit;
+use crate::frontend::{NewClient, Permit, WorkerPool};
 use crate::peer_identity::{PeerSession, read_hello};
 use crate::server::peer;
 use crate::server::platform;
 use crate::server::state::SharedServer;
 use crate::store::FeatureLevel;
+use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, Frame, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role, level_of_version};
 
@@ -34,18 +31,25 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Accepts connections on every listener, for as long as the tasks are kept.
 pub(crate) fn accept_all(
     server: &SharedServer,
+    workers: &Rc<WorkerPool>,
     listeners: Vec<TcpListener>,
     limit: ClientLimit,
 ) -> JoinSet<()> {
     let limits = Rc::new(ConnectionLimits::new(limit));
     let mut tasks = JoinSet::new();
     for listener in listeners {
-        tasks.spawn_local(accept(Rc::clone(server), listener, Rc::clone(&limits)));
+        let (server, workers) = (Rc::clone(server), Rc::clone(workers));
+        tasks.spawn_local(accept(server, workers, listener, Rc::clone(&limits)));
     }
     tasks
 }
 
-async fn accept(server: SharedServer, listener: TcpListener, limits: Rc<ConnectionLimits>) {
+async fn accept(
+    server: SharedServer,
+    workers: Rc<WorkerPool>,
+    listener: TcpListener,
+    limits: Rc<ConnectionLimits>,
+) {
     loop {
         let Ok((socket, address)) = listener.accept().await else {
             // Nothing is wrong with the listener itself: wait for files to be closed.
@@ -53,10 +57,11 @@ async fn accept(server: SharedServer, listener: TcpListener, limits: Rc<Connecti
             continue;
         };
         let pending = limits.add_pending(address.ip());
-        let (server, limits) = (Rc::clone(&server), Rc::clone(&limits));
+        let (server, workers) = (Rc::clone(&server), Rc::clone(&workers));
+        let limits = Rc::clone(&limits);
         spawn_local(async move {
             // A connection that ends badly concerns its other end alone.
-            let _ = shake_hands(&server, socket, &limits, &pending).await;
+            let _ = shake_hands(&server, &workers, socket, &limits, &pending).await;
             limits.handshake_done(&pending);
         });
     }
@@ -83,14 +88,15 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
 /// The time also runs while the other side's buffer is full because its program does not read
 /// (`tcp(7)`, `TCP_USER_TIMEOUT`), and begins anew when that has room for a good part of what
 /// waits. A client that reads 10 kB a second makes such room in time. One that reads next to
-/// nothing of a large answer loses its connection, as [`ClientConnection`] has it for answers of
-/// many frames. Small answers fit into the buffers, so a client that only stands still keeps its
+/// nothing of a large answer loses its connection, as it does when it stops reading a scan or a
+/// snapshot. Small answers fit into the buffers, so a client that only stands still keeps its
 /// connection.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(30);
 
 /// Reads the first frame, answers it, and serves the client or peer that sent it.
 async fn shake_hands(
     server: &SharedServer,
+    workers: &WorkerPool,
     socket: TcpStream,
     limits: &ConnectionLimits,
     pending: &Rc<PendingHandshake>,
@@ -112,10 +118,10 @@ async fn shake_hands(
         }),
         Err(error) => Err(Refused::new(
             RefusedReason::WrongMagic,
-            format!("this is a kvctl server, and that was no kvctl handshake: {error}"),
+            format!("this is a kvctl server, and the connection sent no kvctl handshake: {error}"),
         )),
     };
-    let (version, accepted, _permit) = match accepted {
+    let (version, accepted, permit) = match accepted {
         Ok(accepted) => accepted,
         Err(refused) => {
             let _ = socket.append(|out| frame::encode(out, 0, &refused, HANDSHAKE_FRAME_BYTES_MAX));
@@ -128,7 +134,13 @@ async fn shake_hands(
         .append(|out| frame::encode(out, 0, &welcome, HANDSHAKE_FRAME_BYTES_MAX))
         .map_err(io::Error::other)?;
     socket.flush();
-    serve(server, accepted, socket, input).await
+    match accepted {
+        Accepted::Client(level) => workers.serve(NewClient { socket, input, level, permit }),
+        Accepted::Peer(session) => peer::inbound::serve(server, socket, session, input).await,
+        Accepted::Snapshots(session) => {
+            peer::snapshots::serve(server, socket, session, input).await
+        }
+    }
 }
 
 /// A permit for a connection of that kind, unless there are too many.
@@ -136,7 +148,7 @@ fn admit(
     server: &SharedServer,
     limits: &ConnectionLimits,
     accepted: &Accepted,
-) -> Result<ConnectionPermit, Refused> {
+) -> Result<Permit, Refused> {
     let kind = match accepted {
         Accepted::Client(_) => ConnectionKind::Client,
         Accepted::Peer(peer) | Accepted::Snapshots(peer) => {
@@ -148,26 +160,6 @@ fn admit(
     };
     let refused = || Refused::new(RefusedReason::TooManyConnections, limits.refusal(kind));
     limits.admit(kind).ok_or_else(refused)
-}
-
-/// Serves a client or a peer until its connection ends.
-async fn serve(
-    server: &SharedServer,
-    accepted: Accepted,
-    socket: BufferedSocket,
-    input: BytesMut,
-) -> io::Result<()> {
-    match accepted {
-        Accepted::Client(level) => {
-            let client = ClientConnection::new(socket, level);
-            client_reader::serve(server, &client, input).await;
-            Ok(())
-        }
-        Accepted::Peer(session) => peer::inbound::serve(server, socket, session, input).await,
-        Accepted::Snapshots(session) => {
-            peer::snapshots::serve(server, socket, session, input).await
-        }
-    }
 }
 
 /// What a connection was accepted as.
@@ -183,8 +175,8 @@ enum Accepted {
 fn identify(server: &SharedServer, frame: &Frame) -> Result<(u16, Accepted), Refused> {
     let (version, role) = read_hello(frame)?;
     let mut server = server.borrow_mut();
-    if server.requests.is_stopping() {
-        let text = "this server is about to stop";
+    if server.is_stopping {
+        let text = "this server is shutting down";
         return Err(Refused::new(RefusedReason::ShuttingDown, text));
     }
     let level = level_of_version(version);

@@ -20,6 +20,9 @@ const OTHER_CONNECTIONS_MAX: u32 =
 /// of other connections.
 const RESERVED_FILES: u64 = 64 + OTHER_CONNECTIONS_MAX as u64;
 
+/// The descriptors of a tokio runtime: two for its poller, one to wake it, and one for signals.
+const FILES_PER_IO_THREAD: u64 = 4;
+
 /// How many clients may be connected at a time. Each connection is an open file, and the log, the
 /// links to other servers and their connections need some too, and must never lack them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,26 +32,35 @@ pub(crate) struct ClientLimit {
     configured: u32,
     /// How many files this process may open.
     open_files_max: u64,
+    /// How many of them are not for clients.
+    reserved: u64,
 }
 
 impl ClientLimit {
     /// The limit of this process, which first asks for as many files as it may have.
-    pub(crate) fn of_process(configured: u32) -> Self {
-        let needed = u64::from(configured) + RESERVED_FILES;
+    pub(crate) fn of_process(configured: u32, io_threads: u16) -> Self {
+        let reserved = RESERVED_FILES + FILES_PER_IO_THREAD * u64::from(io_threads);
+        let needed = u64::from(configured) + reserved;
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         // A refusal leaves the limit as it was. Some systems refuse "unlimited" only.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).or_else(|_| {
             let current = Some(needed.max(current.unwrap_or_default()));
             setrlimit(Resource::Nofile, Rlimit { current, maximum })
         });
-        Self::new(configured, getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
+        let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        Self::reserving(reserved, configured, open_files_max)
     }
 
     /// The limit where a process may open so many files.
+    #[cfg(test)]
     pub(crate) fn new(configured: u32, open_files_max: u64) -> Self {
-        let left = open_files_max.saturating_sub(RESERVED_FILES).max(1);
+        Self::reserving(RESERVED_FILES, configured, open_files_max)
+    }
+
+    fn reserving(reserved: u64, configured: u32, open_files_max: u64) -> Self {
+        let left = open_files_max.saturating_sub(reserved).max(1);
         let clients_max = configured.min(u32::try_from(left).unwrap_or(u32::MAX));
-        Self { clients_max, configured, open_files_max }
+        Self { clients_max, configured, open_files_max, reserved }
     }
 
     /// How many there can be, in words.
@@ -65,8 +77,8 @@ impl ClientLimit {
 
     /// What to say at the start, where fewer clients fit than the configuration allows.
     pub(crate) fn warning(&self) -> Option<String> {
-        let Self { clients_max, configured, open_files_max } = self;
-        let needed = u64::from(*configured) + RESERVED_FILES;
+        let Self { clients_max, configured, open_files_max, reserved } = self;
+        let needed = u64::from(*configured) + reserved;
         self.is_short_of_files().then(|| {
             format!(
                 "at most {} can connect instead of the configured {configured}, because the open \

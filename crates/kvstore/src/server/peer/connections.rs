@@ -18,13 +18,18 @@ use tokio::time::Instant;
 use super::open_connection::OpenConnection;
 use super::other_program::OtherProgram;
 use super::snapshot_channel::SnapshotChannel;
-use crate::wire::peer;
+use crate::service::{ForwardMessage, SendError};
+use crate::wire::{forward, peer};
 
 /// How long a connection is kept that is needed no more.
 pub(super) const UNNEEDED_MAX: Duration = Duration::from_secs(5);
 
 /// Messages for one server that wait for its socket, in bytes; more are lost.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
+
+/// Nothing is forwarded while this many bytes wait for the socket. Raft messages share it, and must
+/// not wait behind a long queue.
+const FORWARD_QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// All connections that this server keeps.
 #[derive(Debug, Default)]
@@ -161,6 +166,28 @@ impl PeerConnections {
         // A message too long for a frame cannot be sent at all; limits in bytes keep appends far
         // below it.
         open.queue(|out| peer::encode_raft(out, to, envelope.term, &envelope.message));
+    }
+
+    /// Queues a forwarded request, or the response to one.
+    pub(super) fn forward(&self, to: Member, message: &ForwardMessage) -> Result<(), SendError> {
+        let open = self.to_member(to).ok_or(SendError::NotNow)?.open.borrow();
+        let open = open.as_ref().ok_or(SendError::NotNow)?;
+        if !open.session.accepts_forwarding() {
+            return Err(SendError::Unsupported);
+        }
+        // A leader's queue may be full of entries, and a keep-alive must still get its response.
+        let bytes_max = match message {
+            ForwardMessage::Request { .. } => FORWARD_QUEUED_BYTES_MAX,
+            ForwardMessage::Failed(..) | ForwardMessage::Lease(..) => QUEUED_BYTES_MAX,
+        };
+        if open.socket.queued_bytes() > bytes_max {
+            open.flush();
+        }
+        if open.socket.queued_bytes() > bytes_max {
+            return Err(SendError::NotNow);
+        }
+        open.queue(|out| forward::encode(out, open.session.recipient(), message));
+        Ok(())
     }
 
     /// Queues a message about a snapshot on the connection that is for them.

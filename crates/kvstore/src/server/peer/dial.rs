@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 use super::other_program::OtherProgram;
 use crate::peer_identity::PeerSession;
-use crate::server::net::buffered_socket::BufferedSocket;
 use crate::server::platform;
 use crate::server::state::SharedServer;
+use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{Answer, Hello, Refused, RefusedReason, Role, Timing, VersionRange};
 

@@ -17,13 +17,15 @@ use super::verify::verify_by_dial_back;
 use crate::peer_identity::{Decision, HandshakeError, PeerSession};
 use crate::server::error::ServeError;
 use crate::server::events::Event;
-use crate::server::net::buffered_socket::{BufferedSocket, Reading};
 use crate::server::state::{Phase, Server, SharedServer};
 use crate::server::warnings::PeerWarning;
+use crate::service::ForwardMessage;
 use crate::store::FeatureLevel;
+use crate::transport::buffered_socket::{BufferedSocket, Reading};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::handshake::{PeerHello, Refused, RefusedReason};
-use crate::wire::peer::{self, PeerMessage};
+use crate::wire::peer::{self, PeerMessage, Recipient};
+use crate::wire::{DecodeError, forward};
 
 /// Reads the messages of a server that has connected, until it hangs up. If it led, it may have
 /// crashed.
@@ -103,17 +105,17 @@ async fn read_each(
     loop {
         let mut has_read = false;
         while let Some(frame) = frame::decode(input, FRAME_BYTES_MAX).map_err(io::Error::other)? {
-            let decoded = peer::decode_keeping(&frame, &mut |payload| {
-                server.borrow_mut().command_buffer.keep(&frame.body, payload)
-            });
-            let message = decoded.map_err(|error| {
-                let from = connection.session.member;
-                let text = format!("cannot decode a message from {from}: {error}");
-                server.borrow().emit(&Event::Warning { text });
-                io::Error::other(error)
-            })?;
-            check(&message)?;
-            if !accept(server, connection, message).await {
+            let keep = |bytes: &[u8]| server.borrow_mut().command_buffer.keep(&frame.body, bytes);
+            let unreadable = |error| unreadable(server, &connection.session, error);
+            let stays_open = if frame.kind == forward::FORWARD {
+                let (to, message) = forward::decode(&frame, keep).map_err(unreadable)?;
+                accept_forwarded(server, &connection.session, to, message).await
+            } else {
+                let message = peer::decode_keeping(&frame, &mut { keep }).map_err(unreadable)?;
+                check(&message)?;
+                accept(server, connection, message).await
+            };
+            if !stays_open {
                 return Ok(ClosedBy::ThisServer);
             }
             has_read = true;
@@ -131,6 +133,40 @@ async fn read_each(
             }
         }
     }
+}
+
+fn unreadable(server: &SharedServer, from: &PeerSession, error: DecodeError) -> io::Error {
+    let text = format!("cannot decode a message from {}: {error}", from.member);
+    server.borrow().emit(&Event::Warning { text });
+    io::Error::other(error)
+}
+
+/// Passes a forwarded message to the service if its sender is verified, which may take a dial.
+/// False if the connection is to be closed.
+async fn accept_forwarded(
+    server: &SharedServer,
+    session: &PeerSession,
+    to: Recipient,
+    message: ForwardMessage,
+) -> bool {
+    loop {
+        let decision = match server.borrow_mut().local_and_peers() {
+            Some((local, epochs, known)) => local.decide_forwarded(known, epochs, session, to),
+            None => Decision::Ignore,
+        };
+        match decision {
+            Decision::Accept => break,
+            Decision::Ignore | Decision::StaleBoot => return true,
+            Decision::Reconnect => return false,
+            Decision::Verify(address) => {
+                if !verify_by_dial_back(server, session, address).await {
+                    return false;
+                }
+            }
+        }
+    }
+    server.borrow_mut().inbox.push_forwarded(session.member, message);
+    true
 }
 
 /// Hands a message on if it counts. Whether it does may depend on a dial, which is waited for.

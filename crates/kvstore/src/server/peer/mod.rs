@@ -47,7 +47,8 @@ use self::connections::PeerConnections;
 use self::join_requests::{JoinRequest, JoinRequests};
 use self::relocation::Relocation;
 use crate::peer_identity::{KnownPeers, SILENCE_MAX};
-use crate::server::net::buffered_socket::BufferedSocket;
+use crate::service::{ForwardMessage, SendError};
+use crate::transport::buffered_socket::BufferedSocket;
 
 /// Servers outside the cluster of which it is remembered when they were heard.
 const UNKNOWN_CONTACTS_MAX: usize = 64;
@@ -67,6 +68,8 @@ pub(super) struct Peers {
     relocation: Relocation,
     /// The sockets that are read, whichever side has connected.
     sockets: Vec<Weak<BufferedSocket>>,
+    /// Forwarded messages are queued and have not been written.
+    has_forwarded: bool,
     /// There may be other servers to connect to.
     members_changed: Rc<Notify>,
 }
@@ -108,6 +111,23 @@ impl Peers {
     /// The way of the replica's messages to the other servers.
     pub(super) fn transport(&mut self) -> PeerTransport<'_> {
         PeerTransport { connections: &self.connections }
+    }
+
+    /// Queues a forwarded request, or the response to one.
+    pub(super) fn forward(
+        &mut self,
+        to: Member,
+        message: &ForwardMessage,
+    ) -> Result<(), SendError> {
+        self.has_forwarded = true;
+        self.connections.forward(to, message)
+    }
+
+    /// Writes what [`forward`](Self::forward) has queued.
+    pub(super) fn flush_forwarded(&mut self) {
+        if std::mem::take(&mut self.has_forwarded) {
+            self.connections.flush();
+        }
     }
 
     /// Warnings of the programs that listen where servers should.

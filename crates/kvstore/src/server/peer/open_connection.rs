@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use raft::bootstrap::BootstrapStatus;
 
 use crate::peer_identity::PeerSession;
-use crate::server::net::buffered_socket::BufferedSocket;
+use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame;
 use crate::wire::peer;
 

@@ -266,7 +266,7 @@ impl Server {
     }
 
     fn is_long_without_leader(&self) -> bool {
-        self.requests.leaderless_since().elapsed() > self.settings.election_timeout_max()
+        self.leaderless_since.elapsed() > self.settings.election_timeout_max()
     }
 
     /// A client for the search, if there is a reason to search.

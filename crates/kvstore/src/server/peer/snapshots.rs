@@ -17,8 +17,8 @@ use super::inbound;
 use super::open_connection::OpenConnection;
 use super::verify::verify_session;
 use crate::peer_identity::{PeerSession, RETRY_AFTER};
-use crate::server::net::buffered_socket::BufferedSocket;
 use crate::server::state::{Server, SharedServer};
+use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::handshake::{Refused, RefusedReason};
 
 /// Connections for snapshots that others may have to this server: far more than members.

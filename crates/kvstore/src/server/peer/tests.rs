@@ -17,10 +17,10 @@ use crate::config::Config;
 use crate::peer_identity::{Decision, PeerSession};
 use crate::server::error::{Failures, ServeError};
 use crate::server::events::Event;
-use crate::server::net::buffered_socket::BufferedSocket;
 use crate::server::options::{Exposure, ServeOptions, Settings};
 use crate::server::state::{Server, SharedServer};
 use crate::store::FeatureLevel;
+use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{
     Epoch, PeerHello, Refused, RefusedReason, Timing, VersionRange, Welcome,

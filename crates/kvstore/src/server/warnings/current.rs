@@ -188,7 +188,7 @@ impl Server {
         };
         if status.leader.is_some()
             || status.campaign_blocker.is_some()
-            || !is_long(self.requests.leaderless_since())
+            || !is_long(self.leaderless_since)
         {
             return None;
         }

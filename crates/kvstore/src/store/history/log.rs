@@ -1,5 +1,5 @@
-//! All changes of keys, in the order in which they were made. They lie in shared chunks, so a clone
-//! of the log copies one pointer for each chunk.
+//! All changes of keys, in the order in which they were made. They lie in shared chunks, and the list
+//! of full chunks is shared too. So the first write after a clone copies only the last chunk.
 
 use crate::store::record::Record;
 use crate::store::reply::Revision;
@@ -29,11 +29,14 @@ pub(in crate::store) struct Change {
     pub(super) bytes_before: u64,
 }
 
+type Chunk = Arc<VecDeque<Change>>;
+
 /// Invariant: the changes `start..end` are there, change `n` in chunk `n / CHUNK_CHANGES`, counted
-/// from the chunk of `start`; no chunk is empty.
+/// from the chunk of `start`. `open` is the chunk of `end`, and no chunk in `full` is empty.
 #[derive(Clone, Debug)]
 pub(super) struct ChangeLog {
-    chunks: VecDeque<Arc<VecDeque<Change>>>,
+    full: Arc<VecDeque<Chunk>>,
+    open: Chunk,
     start: u64,
     end: u64,
     /// What all changes have taken in memory, removed ones too.
@@ -60,7 +63,13 @@ impl Change {
 impl ChangeLog {
     /// An empty log whose first change gets this number.
     pub(super) fn starting_at(start: u64) -> ChangeLog {
-        ChangeLog { chunks: VecDeque::new(), start, end: start, total_bytes: 0 }
+        ChangeLog {
+            full: Arc::default(),
+            open: Chunk::default(),
+            start,
+            end: start,
+            total_bytes: 0,
+        }
     }
 
     /// The number of the oldest change.
@@ -81,7 +90,11 @@ impl ChangeLog {
         let from_start = number.checked_sub(self.start)?;
         let chunk = number / CHUNK_CHANGES - self.start / CHUNK_CHANGES;
         let place = if chunk == 0 { from_start } else { number % CHUNK_CHANGES };
-        self.chunks.get(chunk as usize)?.get(place as usize)
+        let chunk = match chunk == self.full.len() as u64 {
+            true => &self.open,
+            false => self.full.get(chunk as usize)?,
+        };
+        chunk.get(place as usize)
     }
 
     pub(super) fn push(&mut self, after: Record, before: Option<Record>) {
@@ -94,28 +107,28 @@ impl ChangeLog {
         let change = Change { after, before, skip_to, bytes_before: self.total_bytes };
         self.total_bytes += change.bytes();
         let used = self.end % CHUNK_CHANGES;
-        if used == 0 || self.chunks.is_empty() {
-            self.chunks.push_back(Arc::default());
+        let chunk = Arc::make_mut(&mut self.open);
+        // A new chunk has no spare capacity, and neither has the copy of a shared one.
+        if chunk.len() == chunk.capacity() {
+            chunk.reserve_exact((CHUNK_CHANGES - used) as usize);
         }
-        if let Some(chunk) = self.chunks.back_mut().map(Arc::make_mut) {
-            // A new chunk has no spare capacity, and neither has the copy of a shared one.
-            if chunk.len() == chunk.capacity() {
-                chunk.reserve_exact((CHUNK_CHANGES - used) as usize);
-            }
-            chunk.push_back(change);
-        }
+        chunk.push_back(change);
         self.end += 1;
+        if self.end.is_multiple_of(CHUNK_CHANGES) {
+            Arc::make_mut(&mut self.full).push_back(std::mem::take(&mut self.open));
+        }
     }
 
     /// Removes the changes below `number`, and shows each to `removed`.
     pub(super) fn remove_below(&mut self, number: u64, mut removed: impl FnMut(&Change)) {
-        while self.start < number
-            && let Some(chunk) = self.chunks.front_mut()
-        {
+        while self.start < number.min(self.end) {
+            let full = Arc::make_mut(&mut self.full);
+            let is_open = full.is_empty();
+            let chunk = full.front_mut().unwrap_or(&mut self.open);
             let count = chunk.len().min((number - self.start) as usize);
             chunk.iter().take(count).for_each(&mut removed);
-            match count == chunk.len() {
-                true => drop(self.chunks.pop_front()),
+            match count == chunk.len() && !is_open {
+                true => drop(full.pop_front()),
                 false => drop(Arc::make_mut(chunk).drain(..count)),
             }
             self.start += count as u64;

@@ -36,6 +36,12 @@ impl WatchReader<'_> {
         HistoryPosition::start_of(self.view.keyspace.next_revision())
     }
 
+    /// All keys that were changed from `recent_from` on. `None` if they are too many, or compacted.
+    pub(crate) fn recent_keys(&self) -> Option<&BTreeSet<&[u8]>> {
+        self.view.keyspace.check_changes_kept(self.recent_from).ok()?;
+        self.recent_keys.as_ref()
+    }
+
     /// The page that begins at a position. Beyond the end it is empty, and the watcher stays where
     /// it is: it may come from a server that is further.
     ///

@@ -8,7 +8,7 @@ use super::{
     BASE_VERSION, END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, LEASE, LEASES_VERSION, MINUTE,
     OLDER, Older, RestoreError, SESSION, Session, TOMBSTONE,
 };
-use crate::codec::{self, DecodeError};
+use crate::store::codec::{self, DecodeError};
 use crate::store::history::{History, HistoryStart};
 use crate::store::keyspace::Keyspace;
 use crate::store::record::Record;

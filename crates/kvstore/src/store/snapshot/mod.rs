@@ -40,7 +40,7 @@ use super::record::Record;
 use super::reply::{EntryRef, KeyState, Revision};
 use super::session::SessionRecord;
 use super::{FeatureLevel, LeaseId, PREFETCHED_MAX, SessionLimits, Store, StoreLimits};
-use crate::codec::{self, DecodeError};
+use crate::store::codec::{self, DecodeError};
 use crate::store::command::SessionId;
 
 // The version of the records follows from the feature level.

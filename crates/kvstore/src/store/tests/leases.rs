@@ -2,8 +2,8 @@
 
 use super::history::{put, tag, txn};
 use super::*;
-use crate::holder::LeaseValidity;
-use crate::lease_timers::{LeaseTimers, Renewal};
+use crate::api::holder::LeaseValidity;
+use crate::leader::lease_timers::{LeaseTimers, Renewal};
 use crate::store::txn::*;
 use std::time::Duration;
 

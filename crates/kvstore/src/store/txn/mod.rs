@@ -13,7 +13,7 @@ use super::lease::{LeaseId, SetLease};
 use super::range::Keys;
 use super::reply::{KeyState, Revision};
 use super::version::KeyVersion;
-use crate::codec;
+use crate::store::codec;
 use crate::store::{Content, Order};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

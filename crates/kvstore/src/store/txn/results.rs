@@ -14,6 +14,12 @@ use crate::store::{Content, Order};
 use bytes::Bytes;
 
 impl View {
+    /// Whether the history still has the results of a transaction that has ended with `outcome`.
+    pub(crate) fn check_txn_results(&self, outcome: TxnOutcome) -> Result<(), Rejection> {
+        self.keyspace.check_readable(outcome.revision)?;
+        if outcome.wrote { self.keyspace.check_changes_kept(outcome.revision) } else { Ok(()) }
+    }
+
     /// The results of a transaction that has ended with `outcome`, from a position on.
     ///
     /// # Errors
@@ -27,10 +33,7 @@ impl View {
     ) -> Result<ResultsPage, Rejection> {
         let TxnOutcome { revision, branch, wrote } = outcome;
         let keyspace = &self.keyspace;
-        keyspace.check_readable(revision)?;
-        if wrote {
-            keyspace.check_changes_kept(revision)?;
-        }
+        self.check_txn_results(outcome)?;
         let before = Revision(revision.0.saturating_sub(wrote.into()));
         let mut results = Vec::new();
         while let Some((earlier, [operation, ..])) =

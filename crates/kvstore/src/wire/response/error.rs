@@ -2,8 +2,8 @@
 //! outcome is what a client may conclude about its own request.
 
 use super::report::ServerRole;
-use crate::codec::{self, DecodeError};
 use crate::store::FeatureLevel;
+use crate::store::codec::{self, DecodeError};
 use crate::wire::frame::{Kind, Message};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};

@@ -19,8 +19,8 @@ use super::admin::{Changed, Transferred};
 use super::frame::{self, FRAME_BYTES_MAX, Frame, FrameError, Kind, Message};
 use super::query::StoreAnswer;
 use super::snapshot::SnapshotPart;
-use crate::codec::{self, DecodeError};
 use crate::store::Reply;
+use crate::store::codec::{self, DecodeError};
 use bytes::{Bytes, BytesMut};
 
 /// Any answer, as a client reads it.

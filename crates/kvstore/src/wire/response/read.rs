@@ -1,7 +1,7 @@
 //! Answers to reads. Servers encode them straight out of the store, without building the owned
 //! forms that clients decode.
 
-use crate::codec::{self, DecodeError, Raw};
+use crate::store::codec::{self, DecodeError, Raw};
 use crate::store::{EntryRef, FeatureLevel, KeyState, KeyVersion, PageBudget, Revision, ScanStep};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError, Kind, Message};
 use bytes::{Bytes, BytesMut};

@@ -1,7 +1,7 @@
 //! What protocol version 4 and feature levels 1 and 2 add.
 
 use super::{Golden, every, units};
-use crate::codec;
+use crate::store::codec;
 use crate::store::txn::*;
 use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::*;

@@ -5,6 +5,7 @@
 //! `released.txt` has a line for each message. What is new gets its lines by
 //! `ADD_BYTES=1 cargo test -p kvstore --lib golden`; no line that is there is ever changed.
 
+mod forwarding;
 mod handshakes;
 mod history;
 mod peers;
@@ -114,5 +115,6 @@ fn every_message_has_the_bytes_that_were_released() {
     peers::add(&mut golden);
     state::add(&mut golden);
     history::add(&mut golden);
+    forwarding::add(&mut golden);
     golden.check();
 }

@@ -1,0 +1,152 @@
+//! What a front end holds of its server.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot};
+
+use super::queue::{ReplyTo, Submission, SubmissionQueue, Target};
+use super::watch::subscription::Subscription;
+use crate::service::{
+    Caller, ErrorKind, Operation, Proposal, Request, Response, ResponseBody, Routing, ServiceError,
+};
+use crate::store::command::CommandLimits;
+use crate::store::{FeatureLevel, Revision, View};
+use crate::wire::request::Consistency;
+
+/// No request waits longer than this, whatever its client asks for.
+pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+
+/// What all handles of a server share.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) queue: SubmissionQueue,
+    pub(super) started: Instant,
+    pub(super) limits: CommandLimits,
+    pub(super) cluster_id: OnceLock<[u8; 16]>,
+}
+
+/// A way to make requests to a running server, from any thread.
+///
+/// Any member serves any request: writes and keep-alives are forwarded to the leader, and retried
+/// across elections until their timeout. A write is applied at most once. Dropping a future cancels
+/// its request, but an attempt that was already made can still be applied.
+///
+/// A handle belongs to one worker, which completes its futures and serves its watches.
+#[derive(Clone, Debug)]
+pub struct Handle {
+    shared: Arc<Shared>,
+    worker: u16,
+    subscriptions: mpsc::Sender<Subscription>,
+}
+
+impl Handle {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        worker: u16,
+        subscriptions: mpsc::Sender<Subscription>,
+    ) -> Handle {
+        Handle { shared, worker, subscriptions }
+    }
+
+    /// Makes a request.
+    ///
+    /// # Errors
+    /// The request was not served. The error says whether it can have had an effect.
+    pub async fn call(
+        &self,
+        caller: Caller,
+        operation: Operation,
+        timeout: Duration,
+    ) -> Result<Response, ServiceError> {
+        let effect = operation.effect_without_result();
+        let deadline = self.now() + timeout.min(TIMEOUT_MAX);
+        let request = Request { caller, deadline, routing: Routing::Forward, operation };
+        let (sender, receiver) = oneshot::channel();
+        let reply_to = ReplyTo { worker: self.worker, target: Target::Task(sender) };
+        self.shared.queue.push((reply_to, request))?;
+        receiver.await.unwrap_or_else(|_| Err(ServiceError::shutting_down().with_effect(effect)))
+    }
+
+    /// Validates and applies an encoded [command](crate::store::command) that has no session. When
+    /// it returns, every read on this server sees the write.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call).
+    pub async fn write(
+        &self,
+        caller: Caller,
+        command: Bytes,
+        timeout: Duration,
+    ) -> Result<Response, ServiceError> {
+        let proposal = Proposal::new(command, self.limits())?;
+        self.call(caller, Operation::Propose(proposal), timeout).await
+    }
+
+    /// Returns a view of the store for a query that needs the feature level `level`.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call).
+    pub async fn read(
+        &self,
+        caller: Caller,
+        (consistency, level): (Consistency, FeatureLevel),
+        timeout: Duration,
+    ) -> Result<Arc<View>, ServiceError> {
+        into_view(self.call(caller, Operation::Read { consistency, level }, timeout).await?)
+    }
+
+    /// The limits for commands.
+    #[must_use]
+    pub fn limits(&self) -> &CommandLimits {
+        &self.shared.limits
+    }
+
+    /// The id of the cluster, once this server belongs to one.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<[u8; 16]> {
+        self.shared.cluster_id.get().copied()
+    }
+
+    /// Returns a view when this server has reached `revision`, or else after `timeout`. A worker
+    /// uses it to continue requests that the service has already admitted.
+    pub(super) async fn view_at_least(
+        &self,
+        revision: Revision,
+        timeout: Duration,
+    ) -> Result<Arc<View>, ServiceError> {
+        let operation = Operation::WaitForRevision(revision);
+        into_view(self.call(Caller::Anonymous, operation, timeout).await?)
+    }
+
+    /// Returns a view that is not older than any that was returned before.
+    pub(super) async fn current_view(&self) -> Result<Arc<View>, ServiceError> {
+        self.view_at_least(Revision(0), TIMEOUT_MAX).await
+    }
+
+    /// Passes a watch to the hub of this handle's worker.
+    pub(super) async fn subscribe(&self, subscription: Subscription) -> Result<(), ServiceError> {
+        self.subscriptions.send(subscription).await.map_err(|_| ServiceError::shutting_down())
+    }
+
+    pub(super) fn submit(&self, batch: &mut Vec<Submission>) {
+        self.shared.queue.append(batch);
+    }
+
+    pub(super) fn worker(&self) -> u16 {
+        self.worker
+    }
+
+    /// The time on the clock of the service.
+    pub(super) fn now(&self) -> Duration {
+        self.shared.started.elapsed()
+    }
+}
+
+fn into_view(response: Response) -> Result<Arc<View>, ServiceError> {
+    match response.body {
+        ResponseBody::View(view) => Ok(view),
+        _ => Err(ServiceError::not_applied(ErrorKind::Internal, "a read returned no view")),
+    }
+}

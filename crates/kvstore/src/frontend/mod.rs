@@ -1,0 +1,28 @@
+//! The boundary between the protocols that clients speak and the [service](crate::service).
+//!
+//! A front end decodes a request, submits it through a [`Handle`], and encodes the response. It
+//! runs on a *worker*. Worker 0 shares the thread of the event loop, and every other worker is an
+//! I/O thread. Workers exchange batches with the event loop, with at most one wake-up per batch.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `handle.rs`, `queue.rs` | the way to the event loop |
+//! | `pool.rs`, `worker.rs` | the workers, and the way back from the event loop |
+//! | `limits.rs` | what the workers may hold |
+//! | `watch/` | the watch hub of each worker |
+//! | `native/` | the front end of the binary protocol |
+
+mod handle;
+mod limits;
+mod native;
+mod pool;
+mod queue;
+mod watch;
+mod worker;
+
+pub use handle::Handle;
+pub(crate) use limits::{Permit, Permits};
+pub(crate) use native::NewClient;
+pub(crate) use pool::{PoolOptions, WorkerPool};
+pub(crate) use queue::{ReplyTo, Submission};
+pub use watch::watcher::Watcher;

@@ -1,0 +1,201 @@
+//! One client's connection: its answers, and how much it has under way. What a client can make this
+//! server hold is bounded.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use tokio::time::{Duration, timeout};
+
+use super::decode::Query;
+use crate::frontend::limits::Reservation;
+use crate::service::Outage;
+use crate::store::FeatureLevel;
+use crate::store::txn::TxnOutcome;
+use crate::transport::buffered_socket::{BufferedSocket, Reading};
+
+/// Answers that wait to be taken, in bytes, beyond which no more requests are read.
+const QUEUED_BYTES_MAX: usize = 4 << 20;
+
+/// Answers of many frames that one client may have under way at once.
+const STREAMS_MAX: u32 = 16;
+
+/// How long a client may take nothing of such an answer.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Requests under way, beyond which no more are read.
+const IN_FLIGHT_MAX: u64 = 16 << 10;
+
+/// Reports in flight, beyond which no more requests are read. Each may take a megabyte.
+const REPORTS_MAX: u32 = 4;
+
+/// A response that is built only when the client has read enough of the earlier ones.
+#[derive(Debug)]
+pub(super) struct Deferred {
+    pub(super) request_id: u64,
+    pub(super) response: DeferredResponse,
+    pub(super) memory: Reservation,
+}
+
+#[derive(Debug)]
+pub(super) enum DeferredResponse {
+    /// A read that was confirmed, and its deadline.
+    Read(Query, Duration),
+    /// The command of a transaction that was applied, and its outcome.
+    Txn(Bytes, TxnOutcome),
+}
+
+/// A client.
+#[derive(Debug)]
+pub(super) struct ClientConnection {
+    pub(super) socket: BufferedSocket,
+    /// The feature level whose requests and answers its protocol version has.
+    pub(super) level: FeatureLevel,
+    /// Requests that have no answer yet.
+    in_flight: Cell<u64>,
+    /// Answers of many frames under way.
+    streams: Cell<u32>,
+    /// Reports in flight.
+    reports: Cell<u32>,
+    deferred: RefCell<VecDeque<Deferred>>,
+    /// The last outage that the client was told of, and when it must have read that error.
+    outage: Cell<Option<(Outage, Duration)>>,
+    /// Set while nothing is read, so that an answer knows to wake the task.
+    paused: Cell<bool>,
+    /// Set while it is in the list of connections with answers to write.
+    is_to_flush: Cell<bool>,
+}
+
+impl ClientConnection {
+    pub(super) fn new(socket: BufferedSocket, level: FeatureLevel) -> Rc<Self> {
+        let (paused, is_to_flush) = (Cell::new(false), Cell::new(false));
+        Rc::new(Self {
+            socket,
+            level,
+            in_flight: Cell::new(0),
+            streams: Cell::new(0),
+            reports: Cell::new(0),
+            deferred: RefCell::default(),
+            outage: Cell::new(None),
+            paused,
+            is_to_flush,
+        })
+    }
+
+    /// Whether the client has taken enough of its answers to be given more.
+    pub(super) fn has_room(&self) -> bool {
+        self.socket.queued_bytes() < QUEUED_BYTES_MAX
+    }
+
+    /// The connection's task sends this response once there is room.
+    pub(super) fn defer(&self, deferred: Deferred) {
+        self.deferred.borrow_mut().push_back(deferred);
+        self.socket.wake_reader();
+    }
+
+    pub(super) fn pop_deferred(&self) -> Option<Deferred> {
+        self.deferred.borrow_mut().pop_front()
+    }
+
+    pub(super) fn has_deferred(&self) -> bool {
+        !self.deferred.borrow().is_empty()
+    }
+
+    /// The outage that the client knew of when it sent a request that arrives now.
+    pub(super) fn known_outage(&self, now: Duration) -> Option<Outage> {
+        self.outage.get().filter(|(_, known_at)| *known_at <= now).map(|(outage, _)| outage)
+    }
+
+    /// The client is told that there is no leader, and will know it at `known_at`.
+    pub(super) fn note_outage(&self, outage: Outage, known_at: Duration) {
+        if self.outage.get().is_none_or(|(known, _)| known != outage) {
+            self.outage.set(Some((outage, known_at)));
+        }
+    }
+
+    pub(super) fn begin_report(&self) {
+        self.reports.set(self.reports.get() + 1);
+    }
+
+    pub(super) fn end_report(&self) {
+        self.reports.set(self.reports.get().saturating_sub(1));
+    }
+
+    pub(super) fn on_request(&self) {
+        self.in_flight.set(self.in_flight.get() + 1);
+    }
+
+    /// True if it is not in the list of connections with answers to write, but will be.
+    pub(super) fn mark_to_flush(&self) -> bool {
+        !self.is_to_flush.replace(true)
+    }
+
+    /// Writes what is queued.
+    pub(super) fn flush(&self) {
+        self.is_to_flush.set(false);
+        self.socket.flush();
+        if self.has_deferred() {
+            // Its task goes on with them as the client takes what is queued.
+            self.socket.wake_reader();
+        }
+    }
+
+    pub(super) fn on_answered(&self) {
+        self.in_flight.set(self.in_flight.get().saturating_sub(1));
+        if self.paused.get() {
+            self.socket.wake_reader();
+        }
+    }
+
+    /// Whether it has every answer that it waits for, or is gone.
+    pub(super) fn is_served(&self) -> bool {
+        self.socket.is_closed() || self.in_flight.get() == 0 && self.socket.queued_bytes() == 0
+    }
+
+    pub(super) fn reading(&self) -> Reading {
+        let full = !self.has_room()
+            || self.in_flight.get() >= IN_FLIGHT_MAX
+            || self.reports.get() >= REPORTS_MAX;
+        self.paused.set(full);
+        if full { Reading::Paused } else { Reading::Wanted }
+    }
+
+    /// Waits until what is queued is below the limit again, for answers of many frames. A client
+    /// that takes nothing for long loses its connection: what it reads pins a version of the
+    /// store.
+    pub(super) async fn wait_for_room(&self) {
+        while !self.has_room() && !self.socket.is_closed() {
+            if timeout(STREAM_TIMEOUT, self.socket.wait_for_write()).await.is_err() {
+                self.socket.close();
+            }
+        }
+    }
+
+    /// Waits until everything that is queued was taken. A client that needs long for it loses its
+    /// connection, even if it takes a little now and then: there is a bound on how long it can
+    /// pin what it reads.
+    pub(super) async fn wait_until_empty(&self) {
+        let wait_until_empty = async {
+            while self.socket.queued_bytes() > 0 && !self.socket.is_closed() {
+                self.socket.wait_for_write().await;
+            }
+        };
+        if timeout(STREAM_TIMEOUT, wait_until_empty).await.is_err() {
+            self.socket.close();
+        }
+    }
+
+    /// Begins an answer of many frames, unless too many are under way.
+    pub(super) fn begin_stream(&self) -> bool {
+        let fits = self.streams.get() < STREAMS_MAX;
+        self.streams.set(self.streams.get() + u32::from(fits));
+        fits
+    }
+
+    /// Ends an answer of many frames.
+    pub(super) fn end_stream(&self) {
+        self.streams.set(self.streams.get().saturating_sub(1));
+        self.on_answered();
+    }
+}

@@ -1,0 +1,171 @@
+//! Turns a frame into an operation for the service and, for a read, the query that this front end
+//! evaluates on the view that it gets back.
+
+use std::time::Duration;
+
+use arrayvec::ArrayVec;
+use bytes::{Bytes, BytesMut};
+
+use super::errors::undecodable;
+use crate::frontend::watch::subscription::{WAIT_MAX, watcher_bytes};
+use crate::service::{Admin, ErrorKind, Inspection, Operation, Proposal, ServiceError};
+use crate::store::command::{CommandLimits, Invalid};
+use crate::store::watch::WatchFilter;
+use crate::store::{FeatureLevel, HistoryPosition, Keys};
+use crate::transport::command_buffer::CommandBuffer;
+use crate::wire::DecodeError;
+use crate::wire::frame::Frame;
+use crate::wire::query::{PinnedRevision, QuerySubject, ScanAt};
+use crate::wire::request::{Consistency, Request, Route, Scan};
+
+/// A key up to this length is stored without an allocation.
+const INLINE_KEY_BYTES_MAX: usize = 52;
+
+/// What is read from a view. It owns its bytes: a slice of the frame would keep the connection's
+/// whole read buffer in memory for as long as the request waits.
+#[derive(Debug)]
+pub(super) enum Query {
+    /// The request is not a read of the store.
+    None,
+    ShortKey(ArrayVec<u8, INLINE_KEY_BYTES_MAX>),
+    Key(Box<[u8]>),
+    Scan(Option<PinnedRevision>, Box<Scan>),
+    History(Box<QuerySubject>),
+    /// A page from this position, or else where the history ends; and how long to wait for events.
+    Watch(Box<WatchFilter>, Option<HistoryPosition>, Duration),
+}
+
+/// A valid request.
+#[derive(Debug)]
+pub(super) struct Decoded {
+    pub(super) operation: Operation,
+    pub(super) query: Query,
+    pub(super) route: Route,
+    pub(super) timeout_ms: u32,
+}
+
+/// Decodes and validates the request of a client whose protocol version has `client_level`.
+#[inline]
+pub(super) fn decode(
+    frame: &Frame,
+    client_level: FeatureLevel,
+    limits: &CommandLimits,
+    commands: &mut CommandBuffer,
+) -> Result<Decoded, ServiceError> {
+    let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
+    let timeout_ms = request.timeout_ms();
+    let (operation, query, route) = match request {
+        Request::Get(get) => {
+            (read(get.consistency, FeatureLevel::BASE), key_query(&get.key)?, get.route)
+        }
+        Request::Write(write) => {
+            let proposal = Proposal::new(commands.keep(&frame.body, &write.command), limits)?;
+            (Operation::Propose(proposal), Query::None, write.route)
+        }
+        Request::Query(_)
+        | Request::ScanAt(_)
+        | Request::Features(_)
+        | Request::Watch(_)
+        | Request::Lease(_)
+            if client_level < FeatureLevel::HISTORY =>
+        {
+            return Err(undecodable(&DecodeError::UnknownKind { kind: frame.kind.0 }));
+        }
+        other => decode_other(other)?,
+    };
+    if operation.level() > client_level {
+        let message = "a command of version 2 needs version 4 of the protocol";
+        return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
+    }
+    Ok(Decoded { operation, query, route, timeout_ms })
+}
+
+fn decode_other(request: Request) -> Result<(Operation, Query, Route), ServiceError> {
+    let admin = |admin, route| (Operation::Admin(Box::new(admin)), Query::None, route);
+    let inspect = |inspection| admin(Admin::Inspect(inspection), Route::Any);
+    Ok(match request {
+        Request::Scan(scan) => scan_query(None, Box::new(scan), FeatureLevel::BASE),
+        Request::ScanAt(ScanAt { at, scan }) => scan_query(Some(at), scan, FeatureLevel::HISTORY),
+        Request::Query(query) => {
+            check_history_query(&query.subject)?;
+            let operation = read(query.consistency, FeatureLevel::HISTORY);
+            (operation, Query::History(query.subject), query.route)
+        }
+        Request::Watch(watch) => {
+            watch.filter.keys.validate(&CommandLimits::default())?;
+            let wait = WAIT_MAX.min(Duration::from_millis(watch.timeout_ms.into()) / 2);
+            let operation = read(watch.consistency, FeatureLevel::HISTORY);
+            (operation, Query::Watch(watch.filter, watch.from, wait), watch.route)
+        }
+        Request::Lease(lease) => {
+            (Operation::Lease(Box::new(lease.subject)), Query::None, lease.route)
+        }
+        Request::Status(_) => inspect(Inspection::Status),
+        Request::Features(_) => inspect(Inspection::Features),
+        Request::Log(log) => inspect(Inspection::Log { from: log.from, limit: log.limit }),
+        Request::Snapshot(it) => admin(Admin::Snapshot(it.consistency), it.route),
+        Request::Change(it) => admin(Admin::ChangeMembers(it.change), Route::Any),
+        Request::Transfer(it) => admin(Admin::TransferLeadership(it.to), Route::Any),
+        Request::Get(_) | Request::Write(_) => {
+            let message = "a get or a write was not decoded";
+            return Err(ServiceError::not_applied(ErrorKind::Internal, message));
+        }
+    })
+}
+
+fn read(consistency: Consistency, level: FeatureLevel) -> Operation {
+    Operation::Read { consistency, level }
+}
+
+#[inline]
+fn key_query(key: &[u8]) -> Result<Query, Invalid> {
+    if key.is_empty() {
+        return Err(Invalid::KeyEmpty);
+    }
+    Ok(ArrayVec::try_from(key).map_or_else(|_| Query::Key(key.into()), Query::ShortKey))
+}
+
+fn scan_query(
+    at: Option<PinnedRevision>,
+    mut scan: Box<Scan>,
+    level: FeatureLevel,
+) -> (Operation, Query, Route) {
+    scan.each_bytes(|bytes| *bytes = Bytes::copy_from_slice(bytes));
+    let (operation, route) = (read(scan.consistency, level), scan.route);
+    (operation, Query::Scan(at, scan), route)
+}
+
+fn check_history_query(subject: &QuerySubject) -> Result<(), Invalid> {
+    // A server's own, stricter limits apply only to writes.
+    let limits = &CommandLimits::default();
+    match subject {
+        QuerySubject::Key { key, .. } => Keys::Key(key.clone()).validate(limits),
+        QuerySubject::Changes { keys, .. } => keys.validate(limits),
+        QuerySubject::TxnResults { txn, from, .. } => {
+            txn.validate(limits)?;
+            from.after.iter().try_for_each(|key| Keys::Key(key.clone()).validate(limits))
+        }
+    }
+}
+
+impl Query {
+    /// The memory that it uses outside the table of requests.
+    #[inline]
+    pub(super) fn bytes(&self) -> u64 {
+        match self {
+            Query::None | Query::ShortKey(_) => 0,
+            Query::Key(key) => key.len() as u64,
+            Query::Scan(_, scan) => (size_of::<Scan>() + scan.bytes()) as u64,
+            Query::History(subject) => history_query_bytes(subject) as u64,
+            Query::Watch(filter, ..) => watcher_bytes(filter),
+        }
+    }
+}
+
+fn history_query_bytes(subject: &QuerySubject) -> usize {
+    let mut encoded = BytesMut::new();
+    crate::store::codec::append(&mut encoded, subject);
+    let QuerySubject::TxnResults { txn, .. } = subject else { return encoded.len() };
+    let operations = size_of_val(&*txn.then) + size_of_val(&*txn.otherwise);
+    encoded.len() + size_of_val(&*txn.comparisons) + size_of_val(&*txn.fences) + operations
+}

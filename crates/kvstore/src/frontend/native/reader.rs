@@ -1,0 +1,109 @@
+//! The task of one client connection. It stops reading from a client that does not read its
+//! responses or has too many requests in flight.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::task::{spawn_local, yield_now};
+
+use super::connection::ClientConnection;
+use super::state::Native;
+use crate::frontend::limits::Permit;
+use crate::store::FeatureLevel;
+use crate::transport::buffered_socket::{BufferedSocket, Reading};
+use crate::wire::frame::{self, FRAME_BYTES_MAX};
+
+/// How long one client's requests may occupy the thread before other tasks run.
+const SLICE_MAX: Duration = Duration::from_millis(2);
+
+/// The clock is read again after this many bytes of requests.
+const BYTES_PER_CLOCK_READ: usize = 4096;
+
+/// A client that has finished its handshake.
+#[derive(Debug)]
+pub(crate) struct NewClient<Socket> {
+    pub(crate) socket: Socket,
+    /// What was read after the handshake.
+    pub(crate) input: BytesMut,
+    /// The feature level whose requests and responses its protocol version has.
+    pub(crate) level: FeatureLevel,
+    pub(crate) permit: Permit,
+}
+
+impl<Socket> NewClient<Socket> {
+    pub(in crate::frontend) fn try_map<Other>(
+        self,
+        convert: impl FnOnce(Socket) -> io::Result<Other>,
+    ) -> io::Result<NewClient<Other>> {
+        let NewClient { socket, input, level, permit } = self;
+        Ok(NewClient { socket: convert(socket)?, input, level, permit })
+    }
+}
+
+impl Native {
+    /// Serves a client until it disconnects or violates the protocol.
+    pub(in crate::frontend) fn serve(self: &Rc<Self>, client: NewClient<BufferedSocket>) {
+        let NewClient { socket, input, level, permit } = client;
+        let (native, client) = (Rc::clone(self), ClientConnection::new(socket, level));
+        let key = self.clients.add(&client);
+        spawn_local(async move {
+            // Whatever the error, the client is gone and cannot be told.
+            let _ = native.read_requests(&client, input).await;
+            client.socket.close();
+            native.clients.remove(key);
+            drop(permit);
+        });
+    }
+
+    async fn read_requests(
+        &self,
+        client: &Rc<ClientConnection>,
+        mut input: BytesMut,
+    ) -> io::Result<()> {
+        let socket = &client.socket;
+        while !socket.is_closed() {
+            if client.has_deferred() && client.has_room() {
+                self.send_deferred(client, &self.handle.current_view().await);
+                continue;
+            }
+            let has_more = self.take_frames(client, &mut input);
+            self.submit();
+            if has_more? {
+                // Other tasks are waiting, and heartbeats may be among them.
+                yield_now().await;
+            } else if socket.ready(client.reading()).await? {
+                frame::make_room(&mut input);
+                if socket.try_read(&mut input)? == Some(0) {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the complete frames in `input`. Returns true if it stopped before the end of them,
+    /// and can continue without waiting.
+    fn take_frames(&self, client: &Rc<ClientConnection>, input: &mut BytesMut) -> io::Result<bool> {
+        if input.is_empty() {
+            return Ok(false);
+        }
+        let begun = self.handle.now();
+        let (mut now, mut unread_at_clock) = (begun, input.len());
+        while client.reading() == Reading::Wanted {
+            let frame = frame::decode(input, FRAME_BYTES_MAX).map_err(io::Error::other)?;
+            let Some(frame) = frame else { return Ok(false) };
+            self.on_frame(client, &frame, now);
+            if unread_at_clock - input.len() >= BYTES_PER_CLOCK_READ {
+                (now, unread_at_clock) = (self.handle.now(), input.len());
+                if now > begun + SLICE_MAX {
+                    return Ok(true);
+                }
+            }
+        }
+        // Writing the errors of rejected requests may make room without any event on the socket.
+        self.clients.flush();
+        Ok(client.reading() == Reading::Wanted)
+    }
+}

@@ -1,0 +1,228 @@
+//! Encodes the responses of the service, and evaluates queries on the views that it returns.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::connection::{ClientConnection, Deferred, DeferredResponse};
+use super::decode::Query;
+use super::errors::mismatch;
+use super::state::{Native, Pending};
+use crate::frontend::limits::Reservation;
+use crate::frontend::queue::Outcome;
+use crate::service::{Effect, ErrorKind, Report, ResponseBody, ServiceError, TxnResults};
+use crate::store::txn::{ResultsPosition, TXN_LIST_MAX};
+use crate::store::{Applied, FeatureLevel, PageBudget, View};
+use crate::wire::admin::{Changed, Transferred};
+use crate::wire::query::{QuerySubject, StoreAnswer};
+use crate::wire::response::encode_value;
+
+/// The time that reads of the history may take in one batch. One read takes little time, but
+/// thousands may become ready together. The rest are deferred to their connections' tasks.
+const HISTORY_TIME_MAX: Duration = Duration::from_millis(2);
+
+impl Native {
+    /// Takes the response to the request with this key.
+    #[inline]
+    pub(in crate::frontend) fn on_response(&self, key: usize, outcome: Outcome) {
+        let Some(pending) = self.requests.borrow_mut().pending.try_remove(key) else { return };
+        let Pending { client, request_id: id, query, deadline, is_report, memory } = pending;
+        let Some(client) = &client.upgrade() else { return };
+        if is_report {
+            client.end_report();
+        }
+        let body = match outcome {
+            Ok(response) => response.body,
+            Err(error) => {
+                if let Some(outage) = error.outage {
+                    // A request that arrives sooner was sent before the client read this error.
+                    client.note_outage(outage, self.handle.now() + self.heartbeat);
+                }
+                return self.clients.fail(client, id, &error);
+            }
+        };
+        let response = match body {
+            ResponseBody::View(view) if self.can_evaluate(client, &query) => {
+                return self.evaluate(client, id, query, &view, memory);
+            }
+            ResponseBody::View(_) => DeferredResponse::Read(query, deadline),
+            ResponseBody::Txn(_, txn) if client.has_room() => {
+                return self.send_txn(client, id, &txn);
+            }
+            // A client that does not read must not pin a view or a shared buffer.
+            ResponseBody::Txn(_, txn) => {
+                DeferredResponse::Txn(Bytes::copy_from_slice(&txn.command), txn.outcome)
+            }
+            ResponseBody::Applied(_, Applied::Reply(reply)) => {
+                return self.clients.respond(client, id, &reply);
+            }
+            other => return self.send_other(client, id, other),
+        };
+        client.defer(Deferred { request_id: id, response, memory });
+    }
+
+    #[inline]
+    fn can_evaluate(&self, client: &ClientConnection, query: &Query) -> bool {
+        match query {
+            // The hub waits for room itself.
+            Query::Watch(_, Some(_), _) => true,
+            Query::History(_) => client.has_room() && self.has_history_time(),
+            _ => client.has_room(),
+        }
+    }
+
+    fn has_history_time(&self) -> bool {
+        self.history_time.get() < HISTORY_TIME_MAX
+    }
+
+    /// Sends deferred responses while the client has room, and at least one. The view is later than
+    /// the one that the service first returned, which is correct for a read that has not ended.
+    pub(super) fn send_deferred(
+        &self,
+        client: &Rc<ClientConnection>,
+        view: &Result<Arc<View>, ServiceError>,
+    ) {
+        let now = self.handle.now();
+        while client.has_room()
+            && let Some(Deferred { request_id: id, response, memory }) = client.pop_deferred()
+        {
+            match (response, view) {
+                (DeferredResponse::Read(_, deadline), _) if deadline <= now => {
+                    let message = "the read timed out while earlier responses were being sent";
+                    let error = ServiceError::not_applied(ErrorKind::Timeout, message);
+                    self.clients.fail(client, id, &error);
+                }
+                (DeferredResponse::Read(query, _), Ok(view)) => {
+                    self.evaluate(client, id, query, view, memory);
+                }
+                (DeferredResponse::Txn(command, outcome), Ok(view)) => {
+                    let view = Arc::clone(view);
+                    self.send_txn(client, id, &TxnResults { command, outcome, view });
+                }
+                (DeferredResponse::Read(..), Err(error)) => self.clients.fail(client, id, error),
+                (DeferredResponse::Txn(..), Err(error)) => {
+                    self.clients.fail(client, id, &error.clone().with_effect(Effect::Unknown));
+                }
+            }
+            if !self.has_history_time() {
+                break;
+            }
+        }
+        self.clients.flush();
+    }
+
+    #[inline]
+    fn evaluate(
+        &self,
+        client: &Rc<ClientConnection>,
+        id: u64,
+        query: Query,
+        view: &View,
+        memory: Reservation,
+    ) {
+        match query {
+            Query::ShortKey(key) => self.send_value(client, id, &key, view),
+            Query::Key(key) => self.send_value(client, id, &key, view),
+            Query::Scan(at, scan) => self.begin_scan(client, id, (at, *scan), view.clone()),
+            Query::History(subject) => {
+                self.timed(|| self.send_history(client, id, *subject, view.clone()));
+            }
+            Query::Watch(filter, from, wait) => {
+                self.begin_watch(client, id, (*filter, from, wait), view, memory);
+            }
+            Query::None => self.clients.fail(client, id, &mismatch()),
+        }
+    }
+
+    fn timed(&self, read_history: impl FnOnce()) {
+        let begun = Instant::now();
+        read_history();
+        self.history_time.set(self.history_time.get() + begun.elapsed());
+    }
+
+    #[inline]
+    fn send_value(&self, client: &Rc<ClientConnection>, id: u64, key: &[u8], view: &View) {
+        let found = view.get(key);
+        if let Some(entry) = found
+            && entry.lease.is_some()
+            && client.level >= FeatureLevel::LEASES
+        {
+            let answer = StoreAnswer::LeasedKey(view.revision(), entry.into());
+            return self.clients.respond(client, id, &answer);
+        }
+        self.clients.respond_with(client, |out| {
+            encode_value(out, id, view.revision(), found.map(|entry| (entry.state, entry.value)))
+        });
+    }
+
+    fn send_history(
+        &self,
+        client: &Rc<ClientConnection>,
+        id: u64,
+        query: QuerySubject,
+        view: View,
+    ) {
+        let budget = PageBudget::default();
+        let answer = match query {
+            QuerySubject::Key { key, revision } => match view.at(revision) {
+                Ok(view) => return self.send_value(client, id, &key, &view),
+                Err(rejection) => Err(rejection),
+            },
+            QuerySubject::Changes { keys, from, through } => {
+                let through = through.unwrap_or(view.revision());
+                let page = view.at(through).and_then(|view| view.changes(&keys, from, budget));
+                page.map(StoreAnswer::Changes)
+            }
+            QuerySubject::TxnResults { txn, outcome, from } => {
+                view.txn_results(&txn, outcome, from, budget).map(StoreAnswer::TxnResults)
+            }
+        };
+        self.clients.respond(client, id, &answer.unwrap_or_else(StoreAnswer::Rejected));
+    }
+
+    /// Responds to a transaction with the first page of its results.
+    fn send_txn(&self, client: &Rc<ClientConnection>, id: u64, txn: &TxnResults) {
+        // It is not deferred for lack of time, because a compaction could remove its results.
+        let mut budget = PageBudget::default();
+        if !self.has_history_time() {
+            budget.steps = 2 * TXN_LIST_MAX as u64;
+        }
+        self.timed(|| match txn.page(ResultsPosition::default(), budget) {
+            Some(page) => self.clients.respond(client, id, &StoreAnswer::Txn(txn.outcome, page)),
+            None => self.clients.fail(client, id, &mismatch()),
+        });
+    }
+
+    fn send_other(&self, client: &Rc<ClientConnection>, id: u64, body: ResponseBody) {
+        let clients = &self.clients;
+        let answer = match body {
+            ResponseBody::Applied(_, Applied::Compacted(at)) => StoreAnswer::Compacted(at),
+            ResponseBody::Applied(_, Applied::Rejected(why)) => StoreAnswer::Rejected(why),
+            ResponseBody::Applied(_, Applied::Granted(lease)) => StoreAnswer::Granted(lease),
+            ResponseBody::Applied(_, Applied::Revoked { revision, keys }) => {
+                StoreAnswer::Revoked(revision, keys)
+            }
+            ResponseBody::Lease(page) => {
+                page.map_or_else(StoreAnswer::Rejected, StoreAnswer::Leases)
+            }
+            ResponseBody::Report(report) => match *report {
+                Report::Features(features) => StoreAnswer::Features(features),
+                Report::Status(status) => return clients.respond(client, id, &*status),
+                Report::Log(entries) => return clients.respond(client, id, &entries),
+            },
+            ResponseBody::Snapshot(snapshot) => return self.send_snapshot(client, id, *snapshot),
+            ResponseBody::MembersChanged(commit) => {
+                return clients.respond(client, id, &Changed { commit: commit.0 });
+            }
+            ResponseBody::LeadershipTransferred(to) => {
+                return clients.respond(client, id, &Transferred { to: to.to_string() });
+            }
+            ResponseBody::Applied(..) | ResponseBody::View(_) | ResponseBody::Txn(..) => {
+                return clients.fail(client, id, &mismatch());
+            }
+        };
+        clients.respond(client, id, &answer);
+    }
+}

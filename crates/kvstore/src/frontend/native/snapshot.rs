@@ -1,0 +1,132 @@
+//! Snapshots for clients. The state is written down on a helper thread, as a stream, and goes out a
+//! part at a time, each when the client has taken the one before: what a client can make this
+//! server hold is a version of the store and a few parts, and not for longer than it goes on taking
+//! them.
+
+use std::io::{self, Write};
+use std::rc::Rc;
+
+use bytes::{Bytes, BytesMut};
+use raft::StateMachine;
+use raft::node::SnapshotPoint;
+use raft::storage::StateHasher;
+use tokio::sync::mpsc;
+use tokio::task::{spawn_blocking, spawn_local};
+
+use super::connection::ClientConnection;
+use super::state::Native;
+use crate::service::{ErrorKind, ServiceError};
+use crate::store::Store;
+use crate::wire::frame::{self, FRAME_BYTES_MAX};
+use crate::wire::response::{ErrorCode, ErrorReply};
+use crate::wire::snapshot::{SNAPSHOT_PART_BYTES_MAX, SnapshotPart};
+
+impl Native {
+    /// Begins to send a state.
+    pub(super) fn send_snapshot(
+        &self,
+        client: &Rc<ClientConnection>,
+        request_id: u64,
+        (point, image): (SnapshotPoint, Store),
+    ) {
+        let Some(permit) = self.snapshot_downloads.try_acquire().filter(|_| client.begin_stream())
+        else {
+            let message = "this server is already sending too many snapshots; retry later";
+            let error = ServiceError::not_applied(ErrorKind::Overloaded, message);
+            return self.clients.fail(client, request_id, &error);
+        };
+        let client = Rc::clone(client);
+        spawn_local(async move {
+            send(&client, request_id, point, image).await;
+            client.end_stream();
+            drop(permit);
+        });
+    }
+}
+
+async fn send(client: &ClientConnection, request_id: u64, point: SnapshotPoint, image: Store) {
+    let begin = SnapshotPart::Begin {
+        index: point.position.index.0,
+        term: point.position.term.0,
+        configuration: point.configuration.encode(),
+    };
+    // Its writer waits for room, so no more than two parts wait for the client.
+    let (sender, mut parts) = mpsc::channel(1);
+    let level = client.level;
+    spawn_blocking(move || write(&point, image.into_backup(level), sender));
+    let mut next = Some(Ok(begin));
+    while let Some(part) = next {
+        let is_last = !matches!(part, Ok(SnapshotPart::Begin { .. } | SnapshotPart::State(_)));
+        let encoded = client.socket.append(|out| match &part {
+            Ok(part) => part.encode(out, request_id),
+            Err(refusal) => frame::encode(out, request_id, refusal, FRAME_BYTES_MAX),
+        });
+        match encoded {
+            Ok(()) => client.socket.flush(),
+            Err(_) => client.socket.close(),
+        }
+        if is_last {
+            return;
+        }
+        client.wait_until_empty().await;
+        if client.socket.is_closed() {
+            // The snapshot's writer finds its channel closed, and ends.
+            return;
+        }
+        next = parts.recv().await;
+    }
+    // The writer ended without a word; neither may its client wait.
+    client.socket.close();
+}
+
+/// Writes a state as parts.
+fn write(
+    point: &SnapshotPoint,
+    image: Store,
+    parts: mpsc::Sender<Result<SnapshotPart, ErrorReply>>,
+) {
+    let hash = StateHasher::new(point.position, &point.configuration);
+    let buffer = BytesMut::new();
+    let mut out = PartWriter { parts, hash, state_bytes: 0, buffer };
+    let written = <Store as StateMachine>::write(image, &mut out).and_then(|()| out.flush());
+    let last = match written {
+        Ok(()) => {
+            let (state_bytes, hash) = (out.state_bytes, out.hash.finish());
+            Ok(SnapshotPart::End { state_bytes, hash })
+        }
+        Err(error) => Err(ErrorReply::nothing_happened(ErrorCode::Internal, error.to_string())),
+    };
+    // A client that has left needs no end.
+    let _ = out.parts.blocking_send(last);
+}
+
+/// Gathers a stream into parts and waits until each is wanted.
+struct PartWriter {
+    parts: mpsc::Sender<Result<SnapshotPart, ErrorReply>>,
+    hash: StateHasher,
+    state_bytes: u64,
+    buffer: BytesMut,
+}
+
+impl Write for PartWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let taken = bytes.len().min(SNAPSHOT_PART_BYTES_MAX - self.buffer.len());
+        let taken_bytes = bytes.get(..taken).unwrap_or_default();
+        self.hash.update(taken_bytes);
+        self.state_bytes += taken as u64;
+        self.buffer.extend_from_slice(taken_bytes);
+        if self.buffer.len() >= SNAPSHOT_PART_BYTES_MAX {
+            self.flush()?;
+        }
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if self.buffer.is_empty() {
+            return Ok(());
+        }
+        let part: Bytes = std::mem::take(&mut self.buffer).freeze();
+        let sent = self.parts.blocking_send(Ok(SnapshotPart::State(part)));
+        sent.map_err(|_| io::Error::other("the client has left"))
+    }
+}

@@ -1,0 +1,144 @@
+//! The native front end of one worker, and how a request enters it.
+
+use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use slab::Slab;
+
+use super::clients::Clients;
+use super::connection::ClientConnection;
+use super::decode::{Decoded, Query, decode};
+use crate::frontend::handle::{Handle, TIMEOUT_MAX};
+use crate::frontend::limits::{MemoryBudget, Permits, Reservation};
+use crate::frontend::queue::{ReplyTo, Submission, Target};
+use crate::frontend::watch::hub::WatchHub;
+use crate::service::{Admin, Caller, Operation, Request, Routing, ServiceError};
+use crate::transport::command_buffer::CommandBuffer;
+use crate::wire::frame::Frame;
+use crate::wire::lease::LeaseSubject;
+use crate::wire::request::Route;
+
+/// A request ends this long before its client gives up, so that the client learns why it was not
+/// served. A request with a short timeout ends after three quarters of it.
+const RESPOND_BEFORE_MS_MAX: u32 = 200;
+
+/// A request that the service holds.
+#[derive(Debug)]
+pub(super) struct Pending {
+    /// The reference is weak, so that a disconnect frees the socket without a search for requests.
+    pub(super) client: Weak<ClientConnection>,
+    pub(super) request_id: u64,
+    pub(super) query: Query,
+    pub(super) deadline: Duration,
+    /// The service builds its response whether or not the client reads, and it may be large.
+    pub(super) is_report: bool,
+    pub(super) memory: Reservation,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    pub(super) pending: Slab<Pending>,
+    /// The requests that have not been submitted yet.
+    batch: Vec<Submission>,
+    commands: CommandBuffer,
+}
+
+#[derive(Debug)]
+pub(in crate::frontend) struct Native {
+    pub(in crate::frontend) clients: Rc<Clients>,
+    pub(super) handle: Handle,
+    pub(super) hub: Rc<WatchHub>,
+    pub(super) requests: RefCell<Requests>,
+    pub(super) snapshot_downloads: Permits,
+    /// The time that reads of the history have taken in the current batch.
+    pub(super) history_time: Cell<Duration>,
+    pub(super) heartbeat: Duration,
+    budget: Rc<MemoryBudget>,
+}
+
+impl Native {
+    pub(in crate::frontend) fn new(
+        handle: Handle,
+        hub: Rc<WatchHub>,
+        budget: Rc<MemoryBudget>,
+        snapshot_downloads: Permits,
+        heartbeat: Duration,
+    ) -> Native {
+        let (clients, requests, history_time) = Default::default();
+        Native {
+            clients,
+            handle,
+            hub,
+            requests,
+            snapshot_downloads,
+            history_time,
+            heartbeat,
+            budget,
+        }
+    }
+
+    /// Adds the request in a frame to the batch, or queues an error.
+    #[inline]
+    pub(super) fn on_frame(&self, client: &Rc<ClientConnection>, frame: &Frame, now: Duration) {
+        client.on_request();
+        if let Err(error) = self.admit(client, frame, now) {
+            self.clients.fail(client, frame.request_id, &error);
+        }
+    }
+
+    #[inline]
+    fn admit(
+        &self,
+        client: &Rc<ClientConnection>,
+        frame: &Frame,
+        now: Duration,
+    ) -> Result<(), ServiceError> {
+        let Requests { pending, batch, commands } = &mut *self.requests.borrow_mut();
+        let Decoded { operation, query, route, timeout_ms } =
+            decode(frame, client.level, self.handle.limits(), commands)?;
+        // Reports have a limit per connection, so that `status` works on an overloaded server.
+        let is_report = is_report(&operation);
+        let bytes = if is_report { 0 } else { operation.bytes() + query.bytes() };
+        let memory = self.budget.reserve(bytes)?;
+        if is_report {
+            client.begin_report();
+        }
+        let wait_ms = timeout_ms - (timeout_ms / 4).min(RESPOND_BEFORE_MS_MAX);
+        let deadline = now + Duration::from_millis(wait_ms.into()).min(TIMEOUT_MAX);
+        let routing = match route {
+            Route::Any => Routing::Redirect { returns_during: client.known_outage(now) },
+            Route::LeaderOnly => Routing::LeaderOnly,
+        };
+        let (client, request_id) = (Rc::downgrade(client), frame.request_id);
+        let key =
+            pending.insert(Pending { client, request_id, query, deadline, is_report, memory });
+        let reply_to = ReplyTo { worker: self.handle.worker(), target: Target::Native(key) };
+        batch.push((reply_to, Request { caller: Caller::Anonymous, deadline, routing, operation }));
+        Ok(())
+    }
+
+    /// Submits the batch, and writes the errors of the requests that were rejected.
+    pub(super) fn submit(&self) {
+        let batch = &mut self.requests.borrow_mut().batch;
+        if !batch.is_empty() {
+            self.handle.submit(batch);
+        }
+        self.clients.flush();
+    }
+
+    /// Writes the responses of a batch.
+    pub(in crate::frontend) fn end_batch(&self) {
+        self.history_time.set(Duration::ZERO);
+        self.clients.flush();
+    }
+}
+
+#[inline]
+fn is_report(operation: &Operation) -> bool {
+    match operation {
+        Operation::Admin(admin) => matches!(**admin, Admin::Inspect(_)),
+        Operation::Lease(subject) => !matches!(**subject, LeaseSubject::KeepAlive(_)),
+        Operation::Read { .. } | Operation::WaitForRevision(_) | Operation::Propose(_) => false,
+    }
+}

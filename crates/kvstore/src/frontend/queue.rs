@@ -1,0 +1,98 @@
+//! The queue of requests from all workers to the event loop.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::{Notify, oneshot};
+
+use crate::service::{PENDING_BYTES_MAX, Request, Requester, Response, ServiceError};
+
+pub(super) type Outcome = Result<Response, ServiceError>;
+
+/// A request with its return address.
+pub(crate) type Submission = (ReplyTo, Request);
+
+/// Where the response to a request goes.
+#[derive(Debug)]
+pub(crate) struct ReplyTo {
+    pub(super) worker: u16,
+    pub(super) target: Target,
+}
+
+/// What waits for a response on a worker.
+#[derive(Debug)]
+pub(super) enum Target {
+    /// This entry in the table of the native front end.
+    Native(usize),
+    /// A task that has called the [`Handle`](super::Handle).
+    Task(oneshot::Sender<Outcome>),
+}
+
+impl Requester for ReplyTo {
+    fn is_cancelled(&self) -> bool {
+        matches!(&self.target, Target::Task(sender) if sender.is_closed())
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct SubmissionQueue {
+    state: Mutex<State>,
+    wake_event_loop: Arc<Notify>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    submissions: Vec<Submission>,
+    /// The memory of the submissions that no worker's budget covers.
+    bytes: u64,
+    is_closed: bool,
+}
+
+impl SubmissionQueue {
+    pub(super) fn new(wake_event_loop: Arc<Notify>) -> SubmissionQueue {
+        SubmissionQueue { state: Mutex::default(), wake_event_loop }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds one request, unless the queue is full or the server has stopped.
+    pub(super) fn push(&self, submission: Submission) -> Result<(), ServiceError> {
+        let bytes = submission.1.operation.bytes();
+        let mut state = self.lock();
+        if state.is_closed {
+            return Err(ServiceError::shutting_down());
+        }
+        if state.bytes + bytes > PENDING_BYTES_MAX {
+            return Err(ServiceError::overloaded(state.bytes, PENDING_BYTES_MAX));
+        }
+        state.bytes += bytes;
+        state.submissions.push(submission);
+        drop(state);
+        self.wake_event_loop.notify_one();
+        Ok(())
+    }
+
+    /// Moves requests to the queue for which a worker has reserved memory.
+    pub(super) fn append(&self, batch: &mut Vec<Submission>) {
+        let mut state = self.lock();
+        match state.submissions.is_empty() {
+            true => std::mem::swap(&mut state.submissions, batch),
+            false => state.submissions.append(batch),
+        }
+        drop(state);
+        self.wake_event_loop.notify_one();
+    }
+
+    /// Exchanges the queue with an empty vector.
+    pub(super) fn take(&self, empty: &mut Vec<Submission>) {
+        let mut state = self.lock();
+        state.bytes = 0;
+        std::mem::swap(&mut state.submissions, empty);
+    }
+
+    /// Drops the queued requests and rejects later ones, so that no task waits forever.
+    pub(super) fn close(&self) {
+        *self.lock() = State { is_closed: true, ..State::default() };
+    }
+}

@@ -1,0 +1,11 @@
+//! The watch hub of a worker.
+//!
+//! A watcher is a position in the history, and reads one page at a time. The hub holds the watchers
+//! whose next page would be empty, indexed by their keys, so that a write costs nothing for the
+//! watchers of other keys.
+
+pub(super) mod hub;
+mod index;
+pub(super) mod subscription;
+pub(super) mod watcher;
+mod watchers;

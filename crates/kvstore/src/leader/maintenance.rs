@@ -1,0 +1,236 @@
+//! What a leader proposes by itself: a higher feature level, the minute in which clients write,
+//! compactions of the history, and expiries of leases. This is how time enters the store. Nothing
+//! here reads a clock, so the simulator runs the same code as a server.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raft::driver::Input;
+use raft::node::{FollowerStatus, Index, Node, Payload, ProgressState, RoleName, Term};
+use raft::replica::{Completion, Token};
+
+use crate::config::HistoryConfig;
+use crate::leader::lease_timers::LeaseTimers;
+use crate::peer_identity::KnownPeers;
+use crate::store::{Action, Applied, FeatureLevel, Grant, HistorySize, Revision, Store};
+
+// No request has these tokens.
+const LEVEL: Token = Token(u64::MAX - 1);
+const MINUTE: Token = Token(u64::MAX - 2);
+const COMPACTION: Token = Token(u64::MAX - 3);
+const EXPIRY: Token = Token(u64::MAX - 4);
+
+/// After a refusal, a level, a compaction or an expiry is not proposed again for so long.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// Limits are kept within this fraction, so that compactions are rare.
+const SLACK_DIVISOR: u64 = 64;
+
+/// The leader remembers the revision at so many moments within the age limit.
+const AGE_SAMPLES: u32 = 1024;
+
+/// What the leader decides by, before a turn.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaderState<'a> {
+    /// The Raft node, which may not lead.
+    pub node: &'a Node,
+    /// The store.
+    pub store: &'a Store,
+    /// Which level each peer has announced.
+    pub peers: &'a KnownPeers,
+    /// What the turn will hand to the replica.
+    pub inputs: &'a [Input],
+    /// The monotonic clock.
+    pub now: Duration,
+    /// The wall clock, in minutes since 1970.
+    pub minute: u32,
+}
+
+/// What a leader remembers of its own proposals, for one term.
+#[derive(Debug, Default)]
+pub struct Maintenance {
+    config: HistoryConfig,
+    heartbeat: Duration,
+    term: Term,
+    lease_timers: LeaseTimers,
+    /// Expiries that are proposed, and whose outcome is not known yet.
+    open_expiries: usize,
+    is_raising_level: bool,
+    is_compacting: bool,
+    retry_at: Duration,
+    marked_minute: Option<u32>,
+    /// How many keys the store had when a compaction was last considered.
+    keys_seen: u64,
+    /// Keys were deleted on a nearly full disk, and the history still holds them.
+    must_free_deletes: bool,
+    /// When the store was at which revision, oldest first.
+    samples: VecDeque<(Duration, Revision)>,
+    /// The store was at this revision longer ago than the age limit.
+    aged_out: Revision,
+}
+
+/// Whether a server has applied an entry of its present term. Only then does a leader know the
+/// feature level of its cluster.
+#[must_use]
+pub fn has_applied_own_term(node: &Node) -> bool {
+    node.term_at(node.applied()) == Some(node.term())
+}
+
+impl Maintenance {
+    /// For a server with these limits of the history, and this interval between heartbeats.
+    #[must_use]
+    pub fn new(config: HistoryConfig, heartbeat: Duration) -> Maintenance {
+        let lease_timers = LeaseTimers::new(heartbeat);
+        Maintenance { config, heartbeat, lease_timers, ..Maintenance::default() }
+    }
+
+    /// Forgets what was of an earlier term. False if this server does not lead.
+    fn enter_term(&mut self, node: &Node) -> bool {
+        let leads = node.role() == RoleName::Leader;
+        if leads && self.term != node.term() {
+            *self =
+                Maintenance { term: node.term(), ..Maintenance::new(self.config, self.heartbeat) };
+        }
+        leads
+    }
+
+    /// The timers of leases, if this server leads and has applied an entry of its own term.
+    pub fn lease_timers(&mut self, node: &Node) -> Option<&mut LeaseTimers> {
+        (self.enter_term(node) && has_applied_own_term(node)).then_some(&mut self.lease_timers)
+    }
+
+    /// What is to be proposed in front of the inputs of the next turn. No message may come before
+    /// them: an expiry is right only in the term that measured its time.
+    pub fn proposals(&mut self, state: &LeaderState<'_>) -> Vec<Input> {
+        let mut proposals = Vec::new();
+        if !self.enter_term(state.node) {
+            return proposals;
+        }
+        let mut propose = |token, action: Action| {
+            proposals.push(Input::Propose(token, Payload::new(action.to_bytes(None))));
+        };
+        let is_ready = state.now >= self.retry_at && has_applied_own_term(state.node);
+        let raises_level = is_ready && !self.is_raising_level && can_raise_level(state);
+        if raises_level {
+            self.is_raising_level = true;
+            propose(LEVEL, Action::RaiseLevel(FeatureLevel::SUPPORTED));
+        }
+        let expired = if is_ready { self.expired_leases(state) } else { Vec::new() };
+        let has_writes = || state.inputs.iter().any(|it| matches!(it, Input::Propose(..)));
+        if self.required_level(state.store) >= FeatureLevel::HISTORY
+            && self.marked_minute != Some(state.minute)
+            && (raises_level || !expired.is_empty() || has_writes())
+            // In front of a level that is still among the inputs, the store would reject the mark.
+            && !state.inputs.iter().any(|it| matches!(it, Input::Propose(LEVEL, _)))
+        {
+            self.marked_minute = Some(state.minute);
+            propose(MINUTE, Action::MarkMinute(state.minute));
+        }
+        expired.into_iter().for_each(|grant| propose(EXPIRY, Action::Expire(grant)));
+        if is_ready
+            && !self.is_compacting
+            && let Some(action) = self.compaction(state)
+        {
+            self.is_compacting = true;
+            propose(COMPACTION, action);
+        }
+        proposals
+    }
+
+    /// The level that every member must have: that of the store, or one that is proposed.
+    #[must_use]
+    pub fn required_level(&self, store: &Store) -> FeatureLevel {
+        if self.is_raising_level { FeatureLevel::SUPPORTED } else { store.level() }
+    }
+
+    /// Takes the end of one of these proposals. False if it is the end of something else.
+    pub fn on_completion(&mut self, completion: &Completion<Applied>, now: Duration) -> bool {
+        let (token, has_failed) = match completion {
+            Completion::Applied(token, ..) => (*token, false),
+            Completion::Refused(token, _) | Completion::Unknown(token) => (*token, true),
+            _ => return false,
+        };
+        match token {
+            LEVEL => self.is_raising_level = false,
+            COMPACTION => self.is_compacting = false,
+            EXPIRY => self.open_expiries = self.open_expiries.saturating_sub(1),
+            MINUTE => {}
+            _ => return false,
+        }
+        if has_failed {
+            (self.retry_at, self.marked_minute) = (now + RETRY_AFTER, None);
+        }
+        true
+    }
+
+    /// Lets the time of leases pass, and returns those whose expiry is to be proposed now.
+    fn expired_leases(&mut self, state: &LeaderState<'_>) -> Vec<Grant> {
+        self.lease_timers.advance(state.store.leases(), state.now);
+        if self.open_expiries > 0 {
+            return Vec::new();
+        }
+        let expired = self.lease_timers.take_expired(state.store.leases());
+        self.open_expiries = expired.len();
+        expired
+    }
+
+    /// The compaction that is due, if any is.
+    fn compaction(&mut self, state: &LeaderState<'_>) -> Option<Action> {
+        let HistorySize { compacted, bytes, unfreed, .. } = state.store.history_size()?;
+        let current = state.store.revision();
+        // On a full disk deletes must make the next snapshot smaller, so the history is dropped.
+        let keys = state.store.size().keys;
+        let has_deleted = keys < std::mem::replace(&mut self.keys_seen, keys);
+        self.must_free_deletes =
+            state.node.is_nearly_full() && bytes > 0 && (self.must_free_deletes || has_deleted);
+        let needs_space = state.node.lacks_space() || self.must_free_deletes;
+        let bytes_max = if needs_space { 0 } else { self.config.bytes_max };
+        // It begins below the limit, since writes go on until the compaction is applied.
+        let slack = bytes_max / SLACK_DIVISOR;
+        if bytes > bytes_max - slack {
+            let last = state.store.last_revision_beyond(bytes_max - 2 * slack)?;
+            return Some(match last < current {
+                true => Action::Compact(Revision(last.0 + 1)),
+                false => Action::CompactThrough(current),
+            });
+        }
+        let by_count = self.config.revisions_max.and_then(|count| {
+            let oldest = current.0.checked_sub(count)?;
+            (oldest > compacted.0 + count / SLACK_DIVISOR).then_some(Revision(oldest))
+        });
+        let due = self.sample_age(state.now, current).max(by_count.unwrap_or_default());
+        (due > compacted || unfreed > 0).then_some(Action::Compact(due.max(compacted)))
+    }
+
+    /// Remembers the present revision, and returns the latest one that is older than the age limit.
+    fn sample_age(&mut self, now: Duration, current: Revision) -> Revision {
+        let age_max = self.config.age_max;
+        let interval = (age_max / AGE_SAMPLES).max(age_max.min(Duration::from_secs(4)) / 4);
+        let (last_at, last) = self.samples.back().copied().unwrap_or((now, self.aged_out));
+        if current > last && (self.samples.is_empty() || now.saturating_sub(last_at) >= interval) {
+            self.samples.push_back((now, current));
+        }
+        let is_old = |(at, _): &mut (Duration, Revision)| now.saturating_sub(*at) >= age_max;
+        while let Some((_, revision)) = self.samples.pop_front_if(is_old) {
+            self.aged_out = revision;
+        }
+        self.aged_out
+    }
+}
+
+/// Whether every member, learners included, can apply a higher level than the cluster has. While
+/// the members change it is not known who they will be.
+fn can_raise_level(state: &LeaderState<'_>) -> bool {
+    let LeaderState { node, store, peers, inputs, .. } = state;
+    // A member that does not answer may come back with another program.
+    let is_active = |it: FollowerStatus| {
+        it.state != ProgressState::Inactive && it.matched > Index(0)
+            || !node.configuration().contains(it.member)
+    };
+    store.level() < FeatureLevel::SUPPORTED
+        && peers.members_below(node, FeatureLevel::SUPPORTED).next().is_none()
+        // An empty store does not wait, so that a new cluster has its level before its first write.
+        && (store.revision() == Revision(0) || node.followers().all(is_active))
+        && node.configuration_index() <= node.commit()
+        && !inputs.iter().any(|input| matches!(input, Input::Change(..)))
+}

@@ -1,0 +1,4 @@
+//! What only a leader does: it raises the feature level, compacts the history and expires leases.
+
+pub mod lease_timers;
+pub mod maintenance;

@@ -1,0 +1,264 @@
+//! The store as the state machine that Raft replicates. Its snapshot is the store's records, each
+//! behind its length.
+
+pub(crate) mod observed;
+pub(crate) mod snapshot_keys;
+
+use std::io::{self, BufReader, BufWriter, Read, Write};
+
+use arrayvec::ArrayVec;
+use bytes::Bytes;
+use raft::node::Index;
+use raft::{StateMachine, Undecodable};
+
+use crate::store::command::{Body, Operation};
+use crate::store::{
+    Action, Applied, Decoded, FeatureLevel, PREFETCHED_MAX, RECORD_BYTES_MAX, SnapshotCounter,
+    SnapshotLoader, SnapshotSummary, Store, TreePath,
+};
+
+/// Records are small, and what they are written to or read from is not fast with small pieces.
+const BUFFER_BYTES: usize = 64 << 10;
+
+impl StateMachine for Store {
+    type Reply = Applied;
+    type Image = Store;
+
+    const STATE_VERSION_MAX: u16 = FeatureLevel::SUPPORTED.0;
+
+    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Applied, Undecodable> {
+        Store::apply(self, index.0, command).map_err(|error| undecodable(index, &error))
+    }
+
+    fn apply_all<'a>(
+        &mut self,
+        commands: impl Iterator<Item = (Index, &'a Bytes)>,
+        mut answer: impl FnMut(Applied),
+    ) -> Result<(), Undecodable> {
+        apply_prefetched(self, commands, |store, index, command, path| {
+            answer(store.apply_decoded(index.0, command, path));
+        })
+    }
+
+    fn advance(&mut self, index: Index) {
+        Store::advance(self, index.0);
+    }
+
+    fn applied(&self) -> Index {
+        Index(Store::applied(self))
+    }
+
+    fn image(&self) -> Store {
+        self.clone()
+    }
+
+    fn write(image: Store, out: &mut dyn Write) -> io::Result<()> {
+        let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
+        image.records(|record| {
+            let length = u32::try_from(record.len()).unwrap_or(u32::MAX);
+            if length > RECORD_BYTES_MAX {
+                return Err(io::Error::other("a record of the store is too long"));
+            }
+            out.write_all(&length.to_le_bytes())?;
+            out.write_all(record)
+        })?;
+        out.flush()
+    }
+
+    fn state_version(image: &Store) -> u16 {
+        image.level().0
+    }
+
+    fn state_bytes_max(&self) -> Option<u64> {
+        Some(self.records_bytes_max())
+    }
+
+    /// Deletes, whatever their condition. A set that makes a value smaller is none: it may as well
+    /// make the state larger, if the key is gone by then. What deletes leave in the history goes
+    /// with a compaction, so that counts too, as do the few bytes of what else a leader proposes.
+    fn gives_space_back(command: &Bytes) -> bool {
+        Decoded::from_bytes(command).is_ok_and(|decoded| match decoded.body {
+            Body::Operation(operation) => !matches!(operation, Operation::Set { .. }),
+            Body::Action(action) => match &*action {
+                Action::Txn(txn) => txn.only_deletes(),
+                Action::Grant(..) => false,
+                _ => true,
+            },
+        })
+    }
+
+    fn restore(input: &mut dyn Read) -> io::Result<Store> {
+        let mut loader = SnapshotLoader::default();
+        each_record(input, |record| loader.take(record))?;
+        loader.finish().map_err(malformed)
+    }
+}
+
+/// Decodes a few commands at a time, prefetches the memory that they will touch, and passes each to
+/// `apply`.
+pub(crate) fn apply_prefetched<'a>(
+    store: &mut Store,
+    mut commands: impl Iterator<Item = (Index, &'a Bytes)>,
+    mut apply: impl FnMut(&mut Store, Index, &Decoded<'a>, &TreePath),
+) -> Result<(), Undecodable> {
+    loop {
+        let portion = commands.by_ref().take(PREFETCHED_MAX);
+        let portion = portion.map(|(index, command)| (index, Decoded::from_bytes(command)));
+        let portion: ArrayVec<_, PREFETCHED_MAX> = portion.collect();
+        if portion.is_empty() {
+            return Ok(());
+        }
+        let paths = store.prefetch(portion.iter().map(|(_, decoded)| decoded.as_ref().ok()));
+        for ((index, decoded), path) in portion.iter().zip(&paths) {
+            let decoded = decoded.as_ref().map_err(|error| undecodable(*index, error))?;
+            apply(store, *index, decoded, path);
+        }
+    }
+}
+
+pub(crate) fn undecodable(index: Index, error: &impl ToString) -> Undecodable {
+    Undecodable { index, reason: error.to_string() }
+}
+
+/// Looks through the state in a snapshot, to its end, without making a store of it.
+///
+/// # Errors
+/// Those of `input`, or what is read is no state; [`io::ErrorKind::InvalidData`] then.
+pub fn read_summary(input: &mut dyn Read) -> io::Result<SnapshotSummary> {
+    let mut counter = SnapshotCounter::default();
+    each_record(input, |record| counter.take(record))?;
+    counter.finish().map_err(malformed)
+}
+
+/// The [version](StateMachine::state_version) of the state that begins with these bytes.
+#[must_use]
+pub fn read_state_version(beginning: &[u8]) -> u16 {
+    let mut counter = SnapshotCounter::default();
+    // Only the first record is needed, so a truncated later one is no error.
+    let _ = each_record(&mut &*beginning, |record| counter.take(record));
+    counter.level().0
+}
+
+/// Hands over every record, in order.
+pub(crate) fn each_record<E: ToString>(
+    input: &mut dyn Read,
+    mut take: impl FnMut(&[u8]) -> Result<(), E>,
+) -> io::Result<()> {
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
+    let mut record = Vec::new();
+    let mut length = [0; 4];
+    while !is_at_end(&mut input)? {
+        input.read_exact(&mut length)?;
+        let bytes = u32::from_le_bytes(length);
+        if bytes > RECORD_BYTES_MAX {
+            return Err(malformed(format!("a record of {bytes} bytes")));
+        }
+        record.resize(usize::try_from(bytes).unwrap_or_default(), 0);
+        input.read_exact(&mut record)?;
+        take(&record).map_err(malformed)?;
+    }
+    Ok(())
+}
+
+fn malformed(what: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what.to_string())
+}
+
+fn is_at_end(input: &mut impl io::BufRead) -> io::Result<bool> {
+    Ok(input.fill_buf()?.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::command::Command;
+    use crate::store::{Condition, Operation, RestoreError, Revision, StoreLimits};
+
+    /// A store with so many keys, by ascending numbers.
+    fn store(keys: u64) -> Store {
+        let mut store = Store::new(StoreLimits::default());
+        (1..=keys).for_each(|index| set(&mut store, index, index));
+        store
+    }
+
+    /// Applies the entry `index`, which gives the key `number` a value.
+    fn set(store: &mut Store, index: u64, number: u64) {
+        let key = format!("{number:04}").into_bytes();
+        let operation = Operation::Set { key: &key, value: b"1", condition: Condition::None };
+        let command = Command { session: None, operation }.to_bytes();
+        store.apply(index, &command).unwrap();
+    }
+
+    fn written(store: Store) -> Vec<u8> {
+        let mut out = Vec::new();
+        <Store as StateMachine>::write(store, &mut out).unwrap();
+        out
+    }
+
+    #[test]
+    fn a_store_goes_on_from_its_snapshot_however_many_leaves_it_fills() {
+        // More than fill several leaves, whole and not.
+        for keys in 0..=150 {
+            let mut store = store(keys);
+            let written_before = written(store.clone());
+            let mut restored = <Store as StateMachine>::restore(&mut &written_before[..]).unwrap();
+            for number in [0, keys / 2, keys + 1] {
+                let index = store.applied() + 1;
+                set(&mut store, index, number);
+                set(&mut restored, index, number);
+            }
+            assert_eq!(written(restored), written(store), "{keys} keys");
+        }
+    }
+
+    /// What is wrong with the records of a store with two keys after `change`.
+    fn objection(change: impl FnOnce(&mut Vec<Vec<u8>>)) -> Option<RestoreError> {
+        let mut records: Vec<Vec<u8>> = Vec::new();
+        let kept: Result<(), RestoreError> = store(2).records(|record| {
+            records.push(record.to_vec());
+            Ok(())
+        });
+        kept.unwrap();
+        change(&mut records);
+        let mut loader = SnapshotLoader::default();
+        records.iter().try_for_each(|record| loader.take(record)).err()
+    }
+
+    #[test]
+    fn records_that_no_store_has_make_none() {
+        let contradiction = |what| Some(RestoreError::Contradiction(what));
+        assert_eq!(objection(|_| {}), None);
+        let swapped = objection(|records| records.swap(1, 2));
+        assert_eq!(swapped, contradiction("keys are not in ascending order"));
+        // The last number of a key is how often it was written.
+        let written_often = objection(|records| *records[1].last_mut().unwrap() = 9);
+        let more = "a key has an impossible version or revision";
+        assert_eq!(written_often, contradiction(more));
+        // A head ends with the last entry, the revision, and whether a session was ever forgotten.
+        let above = "the header has counters that exceed the last applied index";
+        let changes = objection(|records| *records[0].iter_mut().nth_back(1).unwrap() = 3);
+        assert_eq!(changes, contradiction(above));
+        let sessions = objection(|records| {
+            records[0].pop();
+            records[0].extend([1, 3]);
+        });
+        assert_eq!(sessions, contradiction(above));
+    }
+
+    #[test]
+    fn looking_through_a_snapshot_tells_what_is_in_it() {
+        let summary = read_summary(&mut &written(store(3))[..]).unwrap();
+        assert_eq!((summary.applied, summary.revision), (3, Revision(3)));
+        assert_eq!((summary.keys, summary.sessions), (3, 0));
+    }
+
+    #[test]
+    fn what_is_cut_short_or_goes_on_is_no_state() {
+        let whole = written(store(3));
+        for length in 0..whole.len() {
+            assert!(read_summary(&mut &whole[..length]).is_err(), "{length} bytes");
+        }
+        let twice = [&whole[..], &whole[..]].concat();
+        assert!(read_summary(&mut &twice[..]).is_err());
+    }
+}

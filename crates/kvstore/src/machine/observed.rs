@@ -1,0 +1,160 @@
+//! The state machine of a server: the store, and what the service must know about the moment at
+//! which a command was applied.
+
+use std::cell::RefCell;
+use std::io::{self, Read, Write};
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft::node::Index;
+use raft::{StateMachine, Undecodable};
+
+use super::apply_prefetched;
+use crate::store::command::Body;
+use crate::store::{Action, Applied, Decoded, SessionTag, Store, TreePath, View};
+
+/// A store that is observed while it applies commands. Observations are not replicated state.
+#[derive(Debug)]
+pub struct Machine {
+    store: Store,
+    /// The replica lends its state machine only immutably.
+    observer: RefCell<Observer>,
+}
+
+#[derive(Debug, Default)]
+struct Observer {
+    /// The nonces of the sessions whose commands are recorded.
+    nonces: Range<u64>,
+    /// A transaction was applied after the last view was pinned.
+    has_unpinned_txn: bool,
+    observations: Observations,
+}
+
+/// What happened since the observations were last taken.
+#[derive(Debug, Default)]
+pub(crate) struct Observations {
+    /// The commands of the observed sessions, in log order.
+    pub(crate) commands: Vec<(SessionTag, Index, Applied)>,
+    /// The store just before each compaction that followed a transaction, in log order. The results
+    /// of a transaction are read from the history, which the compaction may remove.
+    pub(crate) pinned_views: Vec<Arc<View>>,
+}
+
+impl Machine {
+    /// Observes `store` from now on.
+    #[must_use]
+    pub fn new(store: Store) -> Machine {
+        Machine { store, observer: RefCell::default() }
+    }
+
+    /// The store.
+    #[must_use]
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Records the commands of the sessions with these nonces. A machine that replaces this one
+    /// when a snapshot is installed starts without them.
+    pub(crate) fn observe_sessions(&self, nonces: Range<u64>) {
+        self.observer.borrow_mut().nonces = nonces;
+    }
+
+    pub(crate) fn take_observations(&self) -> Observations {
+        let mut observer = self.observer.borrow_mut();
+        observer.has_unpinned_txn = false;
+        std::mem::take(&mut observer.observations)
+    }
+}
+
+impl Observer {
+    fn apply(
+        &mut self,
+        store: &mut Store,
+        index: Index,
+        command: &Decoded<'_>,
+        path: &TreePath,
+    ) -> Applied {
+        if let Body::Action(action) = &command.body {
+            self.before_action(store, action);
+        }
+        let applied = store.apply_decoded(index.0, command, path);
+        if let Some(tag) = command.session.filter(|tag| self.nonces.contains(&tag.session.nonce)) {
+            self.observations.commands.push((tag, index, applied));
+        }
+        applied
+    }
+
+    fn before_action(&mut self, store: &Store, action: &Action) {
+        match action {
+            Action::Txn(_) => self.has_unpinned_txn = true,
+            Action::Compact(_) | Action::CompactThrough(_) if self.has_unpinned_txn => {
+                self.has_unpinned_txn = false;
+                self.observations.pinned_views.push(Arc::new(store.view()));
+            }
+            _ => {}
+        }
+    }
+}
+
+impl AsRef<Machine> for Machine {
+    fn as_ref(&self) -> &Machine {
+        self
+    }
+}
+
+impl StateMachine for Machine {
+    type Reply = Applied;
+    type Image = Store;
+
+    const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
+
+    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Applied, Undecodable> {
+        let decoded = Decoded::from_bytes(command);
+        let decoded = decoded.map_err(|error| super::undecodable(index, &error))?;
+        Ok(self.observer.get_mut().apply(&mut self.store, index, &decoded, &TreePath::default()))
+    }
+
+    fn apply_all<'a>(
+        &mut self,
+        commands: impl Iterator<Item = (Index, &'a Bytes)>,
+        mut answer: impl FnMut(Applied),
+    ) -> Result<(), Undecodable> {
+        let observer = self.observer.get_mut();
+        apply_prefetched(&mut self.store, commands, |store, index, command, path| {
+            answer(observer.apply(store, index, command, path));
+        })
+    }
+
+    fn advance(&mut self, index: Index) {
+        self.store.advance(index.0);
+    }
+
+    fn applied(&self) -> Index {
+        Index(self.store.applied())
+    }
+
+    fn image(&self) -> Store {
+        self.store.image()
+    }
+
+    fn write(image: Store, out: &mut dyn Write) -> io::Result<()> {
+        <Store as StateMachine>::write(image, out)
+    }
+
+    fn state_version(image: &Store) -> u16 {
+        Store::state_version(image)
+    }
+
+    fn state_bytes_max(&self) -> Option<u64> {
+        self.store.state_bytes_max()
+    }
+
+    fn gives_space_back(command: &Bytes) -> bool {
+        Store::gives_space_back(command)
+    }
+
+    fn restore(input: &mut dyn Read) -> io::Result<Machine> {
+        <Store as StateMachine>::restore(input).map(Machine::new)
+    }
+}

@@ -1,0 +1,88 @@
+//! The server as the host of the service.
+
+use raft::driver::Input;
+use raft::node::{Change, Index, Member};
+use raft::replica::Replica;
+
+use super::state::{Phase, Server};
+use crate::leader::lease_timers::LeaseTimers;
+use crate::peer_identity::KnownPeers;
+use crate::service::{ForwardMessage, Host, Inspection, Machine, Report, SendError, ServiceError};
+use crate::store::{FeatureLevel, Leases, Store};
+use crate::wire::admin::MemberChange;
+use crate::wire::query::FeatureReport;
+use crate::wire::response::LeaderHint;
+
+impl Host for Server {
+    type Machine = Machine;
+
+    fn replica(&self) -> Option<&Replica<Machine>> {
+        Server::replica(self)
+    }
+
+    fn push(&mut self, input: Input) {
+        self.inbox.push(input);
+    }
+
+    fn send(&mut self, to: Member, message: &ForwardMessage) -> Result<(), SendError> {
+        self.peers.forward(to, message)
+    }
+
+    fn expedite_commit(&mut self, follower: Member) {
+        if let Some(running) = self.running_mut() {
+            running.driver_mut().replica_mut().expedite_commit(follower);
+            self.inbox.require_turn();
+        }
+    }
+
+    fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)> {
+        let Phase::Running(running) = &self.phase else { return None };
+        let leases = running.replica().machine()?.store().leases();
+        Some((leases, self.maintenance.lease_timers(running.node())?))
+    }
+
+    fn known_peers(&self) -> &KnownPeers {
+        self.peers.known()
+    }
+
+    fn leader_hint(&self) -> Option<LeaderHint> {
+        Server::leader_hint(self)
+    }
+
+    fn unavailable_reason(&self) -> Option<String> {
+        self.not_serving_reason()
+    }
+
+    fn unconfirmed_through(&self) -> Option<Index> {
+        self.running()?.unconfirmed_through()
+    }
+
+    fn no_space_message(&self) -> String {
+        self.no_space()
+    }
+
+    fn inspect(&mut self, inspection: Inspection) -> Result<Report, ServiceError> {
+        Ok(match inspection {
+            Inspection::Status => Report::Status(Box::new(self.status_report())),
+            Inspection::Features => Report::Features(self.feature_report()),
+            Inspection::Log { from, limit } => Report::Log(self.log_entries(from, limit)?),
+        })
+    }
+
+    fn resolve_change(&self, change: &MemberChange) -> Result<Change, ServiceError> {
+        self.change_for(change)
+    }
+}
+
+impl Server {
+    fn feature_report(&self) -> FeatureReport {
+        let history = self.store().and_then(Store::history_size);
+        FeatureReport {
+            supported: FeatureLevel::SUPPORTED,
+            level: self.level(),
+            compacted: history.map(|history| history.compacted),
+            history_changes: history.map_or(0, |history| history.changes),
+            history_bytes: history.map_or(0, |history| history.bytes),
+        }
+    }
+}

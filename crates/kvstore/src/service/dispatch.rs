@@ -1,0 +1,212 @@
+//! Admits a request, and passes it to the replica, to a wait or to the forwarder.
+
+use std::time::Duration;
+
+use raft::driver::Input;
+use raft::node::{Payload, ReadId, RoleName};
+use raft::replica::Token;
+
+use super::error::ServiceError;
+use super::host::Host;
+use super::request::{Access, Admin, Operation, Request, Requester, Routing};
+use super::response::ResponseBody;
+use super::state::Service;
+use super::table::{Origin, PENDING_BYTES_MAX, Pending};
+use super::{admin, lease, refusal};
+use crate::leader::maintenance::has_applied_own_term;
+use crate::store::FeatureLevel;
+
+/// What happens next to a request.
+enum Step {
+    /// The replica must confirm or replicate it.
+    Replicate,
+    /// It is served from what this server has applied.
+    ServeLocally,
+    WaitForLeader,
+}
+
+impl<R: Requester> Service<R> {
+    /// Submits a request. `now` must have been read after the request arrived: a lease is renewed
+    /// from that time on.
+    #[inline]
+    pub fn submit(&mut self, host: &mut impl Host, now: Duration, requester: R, request: Request) {
+        if request.routing == Routing::Forward
+            && matches!(request.operation, Operation::Propose(_) | Operation::Lease(_))
+        {
+            return self.begin_forwarding(host, requester, request);
+        }
+        self.admit(host, now, Origin::Local(requester), request);
+    }
+
+    #[inline]
+    pub(super) fn admit(
+        &mut self,
+        host: &mut impl Host,
+        now: Duration,
+        origin: Origin<R>,
+        request: Request,
+    ) {
+        if let Operation::Lease(subject) = &request.operation {
+            lease::renew_on_arrival(host, subject, now);
+        }
+        // An operator must be able to inspect an overloaded server, and a front end needs views to
+        // finish the requests that it holds. Waits for a revision have a limit of their own.
+        if request.operation.access() != Access::Local
+            && let Err(error) = self.check_memory(&request.operation)
+        {
+            return self.respond_to(host, now, origin, Err(error));
+        }
+        let key = self.table.insert(Pending { origin, request, arrived: now });
+        self.dispatch(host, now, key);
+    }
+
+    pub(super) fn check_memory(&self, operation: &Operation) -> Result<(), ServiceError> {
+        match self.bytes() + operation.bytes() > PENDING_BYTES_MAX {
+            true => Err(ServiceError::overloaded(self.bytes(), PENDING_BYTES_MAX)),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether this server accepts new requests.
+    pub(super) fn check_serving(&self, host: &impl Host) -> Result<(), ServiceError> {
+        if self.is_stopping {
+            return Err(ServiceError::shutting_down());
+        }
+        host.unavailable_reason().map_or(Ok(()), |reason| Err(refusal::not_ready(host, reason)))
+    }
+
+    /// Starts a request that is in the table, or starts it again after an attempt that had no
+    /// effect.
+    pub(super) fn dispatch(&mut self, host: &mut impl Host, now: Duration, key: usize) {
+        let Some(pending) = self.table.get(key) else { return };
+        if pending.is_abandoned() {
+            return drop(self.table.remove(key));
+        }
+        let input = match self.next_step(host, &pending.request) {
+            Ok(Step::Replicate) => input_for(host, &pending.request.operation, key),
+            Ok(Step::ServeLocally) => return self.serve_read(host, now, key),
+            Ok(Step::WaitForLeader) => return self.wait_for_leader(host, key),
+            Err(error) => Err(error),
+        };
+        match input {
+            Ok(input) => host.push(input),
+            Err(error) => self.respond(host, now, key, Err(error)),
+        }
+    }
+
+    fn next_step(&self, host: &impl Host, request: &Request) -> Result<Step, ServiceError> {
+        let access = request.operation.access();
+        if access == Access::Local {
+            return Ok(Step::ServeLocally);
+        }
+        self.check_serving(host)?;
+        let Some(node) = host.node() else { return Ok(Step::WaitForLeader) };
+        if access == Access::StaleRead {
+            let Some(last) = host.unconfirmed_through() else { return Ok(Step::ServeLocally) };
+            let message = format!(
+                "this server has log entries up to {last} but has not learned since its restart \
+                 which of them are committed; a stale read could miss them all"
+            );
+            return Err(refusal::not_ready(host, message));
+        }
+        if access == Access::LinearizableRead
+            && let Some(error) = refusal::awaiting_snapshot(host)
+        {
+            return Err(error);
+        }
+        let needs_leader = matches!(access, Access::Write | Access::LeaderRead);
+        if node.role() != RoleName::Leader {
+            let has_leader = node.leader().is_some();
+            if request.routing == Routing::LeaderOnly || needs_leader && has_leader {
+                return Err(refusal::not_leader(host));
+            }
+            if !has_leader {
+                return Ok(Step::WaitForLeader);
+            }
+        }
+        if needs_leader && host.level() < FeatureLevel::SUPPORTED {
+            // A new leader first learns the level, and in a new cluster raises it before any write.
+            if !has_applied_own_term(node) {
+                return Ok(Step::WaitForLeader);
+            }
+            if request.operation.level() > host.level() {
+                return Err(refusal::level_too_low(host, request.operation.level()));
+            }
+        }
+        Ok(Step::Replicate)
+    }
+
+    /// Serves a read that needs no confirmation, or has been confirmed.
+    pub(super) fn serve_read(&mut self, host: &mut impl Host, now: Duration, key: usize) {
+        let Some(pending) = self.table.get(key) else { return };
+        let result = match &pending.request.operation {
+            Operation::Read { level, .. } => match host.store() {
+                Some(store) if *level <= store.level() => Ok(ResponseBody::View(self.view(store))),
+                Some(_) => Err(refusal::level_too_low(host, *level)),
+                None => Err(refusal::state_missing(host)),
+            },
+            Operation::WaitForRevision(revision) => {
+                return self.wait_for_revision(host, now, key, *revision);
+            }
+            Operation::Lease(subject) => match lease::serve(host, subject, now) {
+                Some(result) => result,
+                // This server has stopped leading since the confirmation.
+                None => return self.dispatch(host, now, key),
+            },
+            Operation::Admin(admin) => match **admin {
+                Admin::Inspect(inspection) => {
+                    host.inspect(inspection).map(|report| ResponseBody::Report(Box::new(report)))
+                }
+                Admin::Snapshot(_) => admin::snapshot(host),
+                Admin::ChangeMembers(_) | Admin::TransferLeadership(_) => return,
+            },
+            Operation::Propose(_) => return,
+        };
+        self.respond(host, now, key, result);
+    }
+
+    /// Ends a request that is in the table.
+    #[inline]
+    pub(super) fn respond(
+        &mut self,
+        host: &mut impl Host,
+        now: Duration,
+        key: usize,
+        result: Result<ResponseBody, ServiceError>,
+    ) {
+        if let Some(pending) = self.table.remove(key) {
+            self.respond_to(host, now, pending.origin, result);
+        }
+    }
+
+    #[inline]
+    pub(super) fn respond_to(
+        &mut self,
+        host: &mut impl Host,
+        now: Duration,
+        origin: Origin<R>,
+        result: Result<ResponseBody, ServiceError>,
+    ) {
+        match origin {
+            Origin::Local(requester) => self.respond_locally(host, requester, result),
+            Origin::Forwarded(origin) => self.respond_to_member(host, now, *origin, result),
+            Origin::Abandoned => {}
+        }
+    }
+}
+
+fn input_for(host: &impl Host, operation: &Operation, key: usize) -> Result<Input, ServiceError> {
+    let (token, read) = (Token(key as u64), Input::Read(ReadId(key as u64)));
+    Ok(match operation {
+        Operation::Propose(proposal) => {
+            Input::Propose(token, Payload::new(proposal.command.clone()))
+        }
+        Operation::Read { .. } | Operation::WaitForRevision(_) | Operation::Lease(_) => read,
+        Operation::Admin(admin) => match &**admin {
+            Admin::Inspect(_) | Admin::Snapshot(_) => read,
+            Admin::ChangeMembers(change) => Input::Change(token, host.resolve_change(change)?),
+            Admin::TransferLeadership(None) => Input::TransferToAny(token),
+            Admin::TransferLeadership(Some(to)) => Input::Transfer(token, admin::parse_id(to)?),
+        },
+    })
+}

@@ -1,0 +1,156 @@
+//! Why a request was not served, and whether it can have had an effect.
+
+use std::num::NonZeroU32;
+use std::ops::Deref;
+
+use serde::{Deserialize, Serialize};
+
+use crate::store::command::Invalid;
+use crate::wire::response::{LeaderHint, ServerState};
+
+/// A request was not served. The details are boxed to keep a `Result` small.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{}", .0.message)]
+pub struct ServiceError(Box<ErrorDetails>);
+
+/// The fields of a [`ServiceError`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ErrorDetails {
+    /// What went wrong.
+    pub kind: ErrorKind,
+    /// Whether the request can have changed anything.
+    pub effect: Effect,
+    /// What went wrong and what to do next, in words.
+    pub message: String,
+    /// The role and term of this server, where they explain the error.
+    #[serde(skip)]
+    pub server: Option<ServerState>,
+    /// The last leader that this server knew.
+    #[serde(skip)]
+    pub leader: Option<LeaderHint>,
+    /// The outage during which the request waited for a leader in vain.
+    #[serde(skip)]
+    pub outage: Option<Outage>,
+}
+
+/// The kinds of errors. Their order is part of the forwarding protocol: add new ones at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The request needs the leader, and this server is not the leader.
+    NotLeader,
+    /// This server knows no leader.
+    NoLeader,
+    /// A limit on the requests in flight was reached.
+    Overloaded,
+    /// The request, a key or a value exceeds a size limit.
+    TooLarge,
+    /// The request is malformed or impossible.
+    Invalid,
+    /// The deadline has passed.
+    Timeout,
+    /// The server is shutting down.
+    ShuttingDown,
+    /// The disk is full.
+    NoSpace,
+    /// This server is not a working member of a cluster. Another server may be.
+    NotReady,
+    /// The request needs a newer version of kvctl on some member.
+    Unsupported,
+    /// Something went wrong inside the server.
+    Internal,
+    /// Another operation must finish first.
+    Busy,
+    /// The server that is to be added has not asked to join.
+    NotAnnounced,
+}
+
+/// Whether a failed request can have changed anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Effect {
+    /// It was not applied, and never will be.
+    NotApplied,
+    /// It may have been applied, or may be applied later.
+    Unknown,
+}
+
+/// Identifies one period in which a server has no leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Outage(NonZeroU32);
+
+impl Outage {
+    pub(super) const FIRST: Outage = Outage(NonZeroU32::MIN);
+
+    pub(super) fn next(self) -> Outage {
+        self.0.checked_add(1).map_or(Outage::FIRST, Outage)
+    }
+}
+
+impl ServiceError {
+    /// The request was not applied, and never will be.
+    pub fn not_applied(kind: ErrorKind, message: impl Into<String>) -> ServiceError {
+        ServiceError::new(kind, Effect::NotApplied, message.into())
+    }
+
+    /// The request may have been applied, or may be applied later.
+    pub fn unknown(kind: ErrorKind, message: impl Into<String>) -> ServiceError {
+        ServiceError::new(kind, Effect::Unknown, message.into())
+    }
+
+    /// The requests in flight already use `bytes` of memory.
+    pub(crate) fn overloaded(bytes: u64, bytes_max: u64) -> ServiceError {
+        let message = format!(
+            "the server is overloaded: requests in flight use {bytes} bytes (limit {bytes_max}); \
+             retry later"
+        );
+        ServiceError::not_applied(ErrorKind::Overloaded, message)
+    }
+
+    pub(crate) fn shutting_down() -> ServiceError {
+        ServiceError::not_applied(ErrorKind::ShuttingDown, "this server is shutting down")
+    }
+
+    fn new(kind: ErrorKind, effect: Effect, message: String) -> ServiceError {
+        let (server, leader, outage) = (None, None, None);
+        ServiceError(Box::new(ErrorDetails { kind, effect, message, server, leader, outage }))
+    }
+
+    pub(crate) fn with_effect(mut self, effect: Effect) -> ServiceError {
+        self.0.effect = effect;
+        self
+    }
+
+    pub(super) fn with_server(mut self, server: ServerState) -> ServiceError {
+        self.0.server = Some(server);
+        self
+    }
+
+    pub(super) fn with_leader(mut self, leader: Option<LeaderHint>) -> ServiceError {
+        self.0.leader = leader;
+        self
+    }
+
+    pub(super) fn with_outage(mut self, outage: Outage) -> ServiceError {
+        self.0.outage = Some(outage);
+        self
+    }
+}
+
+impl Deref for ServiceError {
+    type Target = ErrorDetails;
+
+    fn deref(&self) -> &ErrorDetails {
+        &self.0
+    }
+}
+
+impl From<Invalid> for ServiceError {
+    fn from(error: Invalid) -> ServiceError {
+        let kind = match error {
+            Invalid::TooLarge { .. } => ErrorKind::TooLarge,
+            _ => ErrorKind::Invalid,
+        };
+        ServiceError::not_applied(kind, error.to_string())
+    }
+}

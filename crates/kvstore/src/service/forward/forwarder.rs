@@ -1,0 +1,201 @@
+//! The requests that this server forwards, and the state of their attempts.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft::node::Member;
+
+use super::message::{Attempt, ForwardMessage, ForwardedOperation};
+use super::sessions::SessionPool;
+use crate::service::error::ServiceError;
+use crate::service::request::{Operation, Request};
+use crate::store::command::with_session;
+use crate::store::{SessionTag, Store};
+
+/// The pause before a retry, after an error that the same leader may not repeat.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The wait for a result doubles with each attempt that gets none, at most this many times.
+const BACKOFF_DOUBLINGS_MAX: u32 = 3;
+
+/// One forwarded request.
+#[derive(Debug)]
+pub(super) struct Forwarded<R> {
+    pub(super) requester: R,
+    pub(super) request: Request,
+    /// The session and the command of a write, from its first attempt on.
+    pub(super) write: Option<(SessionTag, Bytes)>,
+    attempts: u32,
+    /// The attempts that may have been applied or may still be, and where each was sent.
+    pub(super) undecided: Vec<(u32, Member)>,
+    pub(super) last_error: Option<ServiceError>,
+    /// When the next attempt is due. `None` while the request is in the queue.
+    retry_at: Option<Duration>,
+}
+
+/// Invariants: a request is in `queue` if and only if it has no `retry_at`, and `bytes` is the sum
+/// over the operations of all requests. `queue` may also name requests that have ended.
+#[derive(Debug)]
+pub(in crate::service) struct Forwarder<R> {
+    requests: BTreeMap<u64, Forwarded<R>>,
+    next_request: u64,
+    queue: VecDeque<u64>,
+    sessions: SessionPool,
+    /// An attempt that has no result after this time is assumed to be lost.
+    attempt_timeout: Duration,
+    bytes: u64,
+}
+
+impl<R> Forwarder<R> {
+    pub(in crate::service) fn new(nonce: u64, attempt_timeout: Duration) -> Forwarder<R> {
+        Forwarder {
+            requests: BTreeMap::new(),
+            next_request: 0,
+            queue: VecDeque::new(),
+            sessions: SessionPool::new(nonce),
+            attempt_timeout,
+            bytes: 0,
+        }
+    }
+
+    pub(in crate::service) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(in crate::service) fn requesters(&self) -> impl Iterator<Item = &R> {
+        self.requests.values().map(|forwarded| &forwarded.requester)
+    }
+
+    /// Queues all requests for another attempt, because the leader has changed.
+    pub(in crate::service) fn retry_all(&mut self) {
+        self.retry_due(Duration::MAX);
+    }
+
+    /// Queues the requests whose next attempt is due. They go to the front: new writes may be
+    /// waiting for room in a session, which only these can make.
+    pub(super) fn retry_due(&mut self, now: Duration) {
+        for (id, forwarded) in self.requests.iter_mut().rev() {
+            if forwarded.retry_at.take_if(|at| *at <= now).is_some() {
+                self.queue.push_front(*id);
+            }
+        }
+        self.queue.retain(|id| self.requests.contains_key(id));
+    }
+
+    pub(super) fn nonces(&self) -> Range<u64> {
+        self.sessions.nonces()
+    }
+
+    pub(super) fn insert(&mut self, requester: R, request: Request) {
+        let id = self.next_request;
+        self.next_request += 1;
+        self.bytes += request.operation.bytes();
+        match request.operation {
+            // A keep-alive must not wait behind a backlog of writes.
+            Operation::Lease(_) => self.queue.push_front(id),
+            _ => self.queue.push_back(id),
+        }
+        let (write, last_error, retry_at, undecided) = (None, None, None, Vec::new());
+        let forwarded =
+            Forwarded { requester, request, write, attempts: 0, undecided, last_error, retry_at };
+        self.requests.insert(id, forwarded);
+    }
+
+    pub(super) fn remove(&mut self, id: u64) -> Option<Forwarded<R>> {
+        let forwarded = self.requests.remove(&id)?;
+        self.bytes -= forwarded.request.operation.bytes();
+        if let Some((tag, _)) = forwarded.write {
+            self.sessions.close(tag);
+        }
+        Some(forwarded)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &Forwarded<R>)> {
+        self.requests.iter().map(|(id, forwarded)| (*id, forwarded))
+    }
+
+    /// The write that has this session and sequence number, unless it has ended.
+    pub(super) fn find(&self, tag: SessionTag) -> Option<(u64, &Forwarded<R>)> {
+        let id = self.sessions.request_of(tag)?;
+        Some((id, self.requests.get(&id)?))
+    }
+
+    /// The request at the front of the queue.
+    pub(super) fn front(&mut self) -> Option<(u64, &Forwarded<R>)> {
+        while self.queue.pop_front_if(|id| !self.requests.contains_key(id)).is_some() {}
+        let id = *self.queue.front()?;
+        Some((id, self.requests.get(&id)?))
+    }
+
+    /// The next attempt of a request. `None` while no session has room for another write.
+    pub(super) fn prepare(
+        &mut self,
+        id: u64,
+        store: &Store,
+        now: Duration,
+    ) -> Option<ForwardMessage> {
+        let forwarded = self.requests.get_mut(&id)?;
+        let operation = match (&forwarded.request.operation, &forwarded.write) {
+            (_, Some((_, command))) => ForwardedOperation::Write(command.clone()),
+            (Operation::Propose(proposal), None) => {
+                let tag = self.sessions.open(id, store)?;
+                let command = with_session(&proposal.command, tag);
+                forwarded.write = Some((tag, command.clone()));
+                ForwardedOperation::Write(command)
+            }
+            (Operation::Lease(subject), None) => ForwardedOperation::Lease((**subject).clone()),
+            _ => return None,
+        };
+        let timeout = forwarded.request.deadline.saturating_sub(now);
+        Some(ForwardMessage::Request {
+            attempt: Attempt { request: id, number: forwarded.attempts + 1 },
+            caller: forwarded.request.caller,
+            timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
+            operation,
+        })
+    }
+
+    /// The request at the front of the queue was sent to `leader`.
+    pub(super) fn on_sent(&mut self, leader: Member, now: Duration) -> Option<Attempt> {
+        let id = self.queue.pop_front()?;
+        let forwarded = self.requests.get_mut(&id)?;
+        let doublings = u32::try_from(forwarded.undecided.len()).unwrap_or(u32::MAX);
+        let timeout = self.attempt_timeout * (1 << doublings.min(BACKOFF_DOUBLINGS_MAX));
+        forwarded.attempts += 1;
+        forwarded.undecided.push((forwarded.attempts, leader));
+        forwarded.retry_at = Some(now + timeout);
+        Some(Attempt { request: id, number: forwarded.attempts })
+    }
+
+    /// The request of an undecided attempt, if that attempt was sent to `member`.
+    pub(super) fn sent_to(
+        &mut self,
+        member: Member,
+        attempt: Attempt,
+    ) -> Option<&mut Forwarded<R>> {
+        let forwarded = self.requests.get_mut(&attempt.request)?;
+        forwarded.undecided.contains(&(attempt.number, member)).then_some(forwarded)
+    }
+
+    /// The store has evicted the session of this tag.
+    pub(super) fn retire_session(&mut self, tag: SessionTag) {
+        self.sessions.retire(tag.session);
+    }
+}
+
+impl<R> Forwarded<R> {
+    /// An attempt has failed. If it was the latest one, the next is due soon.
+    pub(super) fn on_failed(&mut self, attempt: Attempt, error: ServiceError, now: Duration) {
+        if let Some(retry_at) = self.retry_at.as_mut().filter(|_| attempt.number == self.attempts) {
+            *retry_at = now + RETRY_PAUSE;
+        }
+        self.last_error = Some(error);
+    }
+
+    /// Whether this is a write that may have been applied, or may still be.
+    pub(super) fn may_be_applied(&self) -> bool {
+        self.write.is_some() && !self.undecided.is_empty()
+    }
+}

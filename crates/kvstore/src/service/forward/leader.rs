@@ -1,0 +1,92 @@
+//! The side of the leader: a forwarded attempt is a request like any other, except for where its
+//! response goes.
+
+use std::time::Duration;
+
+use raft::node::Member;
+
+use super::message::{Attempt, ForwardMessage, ForwardedOperation};
+use crate::service::error::ServiceError;
+use crate::service::host::Host;
+use crate::service::refusal;
+use crate::service::request::{Operation, Proposal, Request, Requester, Routing};
+use crate::service::response::ResponseBody;
+use crate::service::state::Service;
+use crate::service::table::Origin;
+
+/// The longest that the leader waits on behalf of another member.
+const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+
+impl<R: Requester> Service<R> {
+    /// Takes a message from `from`, whose identity the host has verified.
+    pub fn on_forward_message(
+        &mut self,
+        host: &mut impl Host,
+        now: Duration,
+        from: Member,
+        message: ForwardMessage,
+    ) {
+        match message {
+            ForwardMessage::Request { attempt, caller, timeout_ms, operation } => {
+                let origin = Origin::Forwarded(Box::new((from, attempt)));
+                let deadline = now + Duration::from_millis(timeout_ms.into()).min(TIMEOUT_MAX);
+                match self.check_forwarded(host, from, operation) {
+                    Ok(operation) => {
+                        let routing = Routing::LeaderOnly;
+                        let request = Request { caller, deadline, routing, operation };
+                        self.admit(host, now, origin, request);
+                    }
+                    Err(error) => self.respond_to(host, now, origin, Err(error)),
+                }
+            }
+            ForwardMessage::Failed(attempt, error) => {
+                self.on_attempt_failed(host, now, (from, attempt), error);
+            }
+            ForwardMessage::Lease(attempt, result) => {
+                self.on_lease_result(host, (from, attempt), result);
+            }
+        }
+    }
+
+    /// Only a member may act on behalf of a caller, and its commands are validated again.
+    fn check_forwarded(
+        &self,
+        host: &impl Host,
+        from: Member,
+        operation: ForwardedOperation,
+    ) -> Result<Operation, ServiceError> {
+        if !host.node().is_some_and(|node| node.configuration().contains(from)) {
+            let message = format!("{} is not a member of the cluster; use another server", from.id);
+            return Err(refusal::not_ready(host, message));
+        }
+        Ok(match operation {
+            ForwardedOperation::Write(command) => {
+                Operation::Propose(Proposal::new(command, &self.options.limits)?)
+            }
+            ForwardedOperation::Lease(subject) => Operation::Lease(Box::new(subject)),
+        })
+    }
+
+    pub(in crate::service) fn respond_to_member(
+        &mut self,
+        host: &mut impl Host,
+        now: Duration,
+        (to, attempt): (Member, Attempt),
+        result: Result<ResponseBody, ServiceError>,
+    ) {
+        let is_self = host.node().is_some_and(|node| node.me() == to);
+        let message = match result {
+            Err(error) => ForwardMessage::Failed(attempt, error),
+            Ok(ResponseBody::Lease(result)) => ForwardMessage::Lease(attempt, *result),
+            // The member takes the result of a write from its own state machine.
+            Ok(_) if is_self => return,
+            Ok(_) => return host.expedite_commit(to),
+        };
+        if is_self {
+            self.on_forward_message(host, now, to, message);
+        } else {
+            // The member retries an attempt that gets no response.
+            let _ = host.send(to, &message);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! What a forwarding server and the leader send each other. The order of variants and fields is
+//! part of the protocol.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::service::error::ServiceError;
+use crate::service::request::Caller;
+use crate::store::Rejection;
+use crate::wire::lease::{LeasePage, LeaseSubject};
+
+/// Identifies one attempt of a forwarded request within one start of the forwarding server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    /// The request.
+    pub request: u64,
+    /// The number of the attempt, from 1.
+    pub number: u32,
+}
+
+/// A message between a forwarding server and the leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ForwardMessage {
+    /// An attempt, sent to the leader.
+    Request {
+        /// Which attempt it is.
+        attempt: Attempt,
+        /// The client on whose behalf it is made.
+        caller: Caller,
+        /// The time until the client's deadline, in milliseconds.
+        timeout_ms: u32,
+        /// What is requested.
+        operation: ForwardedOperation,
+    },
+    /// The attempt has failed.
+    Failed(Attempt, ServiceError),
+    /// The result of a lease request.
+    Lease(Attempt, Result<LeasePage, Rejection>),
+}
+
+/// The operations that are forwarded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ForwardedOperation {
+    /// An encoded command. Its bytes follow the message, so that they are copied only once.
+    Write(#[serde(skip)] Bytes),
+    /// A keep-alive or a lease query.
+    Lease(LeaseSubject),
+}

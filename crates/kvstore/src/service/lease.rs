@@ -1,0 +1,72 @@
+//! Keep-alives and lease queries. They are confirmed like linearizable reads, and served only by
+//! the leader, which has the timers.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::error::{ErrorKind, ServiceError};
+use super::host::Host;
+use super::response::ResponseBody;
+use crate::leader::lease_timers::{LeaseTimers, Renewal};
+use crate::store::{LeaseRecord, PageBudget, Rejection};
+use crate::wire::lease::{LeasePage, LeaseStatus, LeaseSubject};
+
+/// The maximum number of leases or keys in one response.
+const PAGE_ENTRIES_MAX: usize = 1024;
+
+/// Renews a lease when its keep-alive arrives, so that it does not expire while a slow disk delays
+/// the confirmation.
+pub(super) fn renew_on_arrival(host: &mut impl Host, subject: &LeaseSubject, now: Duration) {
+    if let LeaseSubject::KeepAlive(id) = *subject
+        && let Some((leases, timers)) = host.lease_timers()
+    {
+        timers.renew(leases, id, now);
+    }
+}
+
+/// Serves a request that a majority has confirmed. `None` if this server is no longer the leader.
+pub(super) fn serve(
+    host: &mut impl Host,
+    subject: &LeaseSubject,
+    now: Duration,
+) -> Option<Result<ResponseBody, ServiceError>> {
+    let (leases, timers) = host.lease_timers()?;
+    let page = match subject.clone() {
+        LeaseSubject::KeepAlive(id) => match timers.renew(leases, id, now) {
+            Renewal::Renewed(lease) => Ok(page_of(timers, [lease])),
+            Renewal::NoSuchLease => Err(Rejection::NoSuchLease(id)),
+            Renewal::Expiring => {
+                let message = format!("lease {id} is expiring and cannot be renewed");
+                return Some(Err(ServiceError::not_applied(ErrorKind::Busy, message)));
+            }
+        },
+        LeaseSubject::Show(id, after) => match leases.get(id) {
+            Some(lease) => Ok(with_keys(page_of(timers, [lease]), leases.keys_after(id, after))),
+            None => Err(Rejection::NoSuchLease(id)),
+        },
+        LeaseSubject::List(after) => Ok(page_of(timers, leases.granted_after(after))),
+    };
+    Some(Ok(ResponseBody::Lease(Box::new(page))))
+}
+
+fn page_of(timers: &LeaseTimers, leases: impl IntoIterator<Item = LeaseRecord>) -> LeasePage {
+    let mut all = leases.into_iter().map(|lease| {
+        let remaining_ms = u64::try_from(timers.remaining(lease).as_millis()).unwrap_or(u64::MAX);
+        LeaseStatus { grant: lease.grant, ttl: lease.ttl, remaining_ms }
+    });
+    let leases = all.by_ref().take(PAGE_ENTRIES_MAX).collect();
+    LeasePage { leases, keys: Vec::new(), has_more: all.next().is_some() }
+}
+
+fn with_keys<'a>(mut page: LeasePage, keys: impl Iterator<Item = &'a Bytes>) -> LeasePage {
+    let mut bytes_left = PageBudget::default().bytes;
+    for key in keys {
+        if bytes_left == 0 || page.keys.len() == PAGE_ENTRIES_MAX {
+            return LeasePage { has_more: true, ..page };
+        }
+        bytes_left = bytes_left.saturating_sub(key.len() as u64);
+        page.keys.push(key.clone());
+    }
+    page
+}

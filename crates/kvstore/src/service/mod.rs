@@ -1,0 +1,45 @@
+//! The service layer: what a server does with a request, whichever protocol it arrived in.
+//!
+//! A front end decodes a [`Request`] and submits it with a return address. The [`Service`] passes
+//! it to the replica, makes it wait for a leader, or forwards it to the leader. Each request ends
+//! with exactly one [`Response`] or [`ServiceError`], unless its requester has cancelled it.
+//!
+//! The service has no sockets, frames or clock. It is a deterministic function of its inputs, and
+//! reaches the rest of the server through the [`Host`] trait, so the simulator runs the same code.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `request.rs`, `response.rs`, `error.rs` | the types that front ends use |
+//! | `host.rs` | what the service needs from its server |
+//! | `table.rs`, `state.rs` | the requests in flight |
+//! | `dispatch.rs` | from a request to the replica |
+//! | `turn.rs` | from the replica to a response |
+//! | `waiting.rs` | waits for a leader or a revision, and deadlines |
+//! | `lease.rs`, `admin.rs` | keep-alives; membership changes and leadership transfers |
+//! | `forward/` | forwarding, on the follower and on the leader |
+
+mod admin;
+mod dispatch;
+mod error;
+mod forward;
+mod host;
+mod lease;
+mod refusal;
+mod request;
+mod response;
+mod state;
+mod table;
+mod turn;
+mod waiting;
+
+pub use crate::machine::observed::Machine;
+pub use error::{Effect, ErrorKind, Outage, ServiceError};
+pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};
+pub use host::{Host, SendError};
+pub use request::{
+    Admin, Caller, Inspection, Operation, Proposal, REQUEST_OVERHEAD_BYTES, Request, Requester,
+    Routing,
+};
+pub use response::{Report, Response, ResponseBody, TxnResults};
+pub use state::{Service, ServiceOptions};
+pub(crate) use {admin::parse_id, refusal::role_of, table::PENDING_BYTES_MAX};

@@ -1,0 +1,106 @@
+//! The errors that describe the state of this server or of its cluster.
+
+use raft::node::{Member, ProgressState, RoleName};
+
+use super::error::{ErrorKind, ServiceError};
+use super::host::Host;
+use crate::store::FeatureLevel;
+use crate::wire::response::{ErrorReply, LeaderHint, ServerRole, ServerState};
+
+pub(crate) fn role_of(role: RoleName) -> ServerRole {
+    match role {
+        RoleName::Follower => ServerRole::Follower,
+        RoleName::PreCandidate => ServerRole::PreCandidate,
+        RoleName::Candidate => ServerRole::Candidate,
+        RoleName::Leader => ServerRole::Leader,
+    }
+}
+
+pub(super) fn server_state(host: &impl Host) -> ServerState {
+    match host.node() {
+        Some(node) => ServerState { role: role_of(node.role()), term: node.term().0 },
+        None => ServerState { role: ServerRole::Joining, term: 0 },
+    }
+}
+
+/// This server cannot serve the request, but another one may.
+#[cold]
+pub(super) fn not_ready(host: &impl Host, message: impl Into<String>) -> ServiceError {
+    ServiceError::not_applied(ErrorKind::NotReady, message).with_server(server_state(host))
+}
+
+#[cold]
+pub(super) fn state_missing(host: &impl Host) -> ServiceError {
+    not_ready(host, "this server has lost its state and is waiting for a snapshot from the leader")
+}
+
+/// The error for a request that would have to wait until a snapshot is installed.
+pub(super) fn awaiting_snapshot(host: &impl Host) -> Option<ServiceError> {
+    let replica = host.replica()?;
+    if replica.machine().is_none() {
+        return Some(state_missing(host));
+    }
+    let message = "this server is far behind and is downloading a snapshot; use another server";
+    replica.receiving().map(|_| not_ready(host, message))
+}
+
+/// The term in which this server led, if it has known no other leader since.
+fn own_term(host: &impl Host, hint: Option<&LeaderHint>) -> Option<u64> {
+    let me = host.node()?.me().id;
+    hint.filter(|hint| hint.id == me.as_str()).map(|hint| hint.term)
+}
+
+#[cold]
+pub(super) fn not_leader(host: &impl Host) -> ServiceError {
+    let (server, hint) = (server_state(host), host.leader_hint());
+    let (message, leader) = match own_term(host, hint.as_ref()) {
+        Some(term) => {
+            let message = format!(
+                "Sorry, I am not the leader. I led until term {term}, and have heard from no \
+                 other leader since."
+            );
+            (message, None)
+        }
+        None => (ErrorReply::not_leader(server, hint.clone()).text, hint),
+    };
+    ServiceError::not_applied(ErrorKind::NotLeader, message).with_server(server).with_leader(leader)
+}
+
+#[cold]
+pub(super) fn no_leader(host: &impl Host) -> ServiceError {
+    let Some(node) = host.node() else {
+        let message = "the cluster is not bootstrapped yet: start all of its servers";
+        return not_ready(host, message);
+    };
+    let (server, hint) = (server_state(host), host.leader_hint());
+    let (message, leader) = match own_term(host, hint.as_ref()) {
+        Some(term) => (format!("no leader; {} led until term {term}", node.me().id), None),
+        None => (ErrorReply::no_leader(server, hint.clone()).text, hint),
+    };
+    ServiceError::not_applied(ErrorKind::NoLeader, message).with_server(server).with_leader(leader)
+}
+
+/// The request needs a feature level that the cluster has not reached.
+#[cold]
+pub(super) fn level_too_low(host: &impl Host, needed: FeatureLevel) -> ServiceError {
+    let describe = |(member, level): (Member, Option<FeatureLevel>)| match level {
+        Some(_) => format!("{} runs an older kvctl", member.id),
+        None => format!("{} is unreachable and may run an older kvctl", member.id),
+    };
+    let mut causes: Vec<String> = Vec::new();
+    if let Some(node) = host.node() {
+        causes.extend(host.known_peers().members_below(node, needed).map(describe));
+        if causes.is_empty() {
+            let inactive = node.followers().filter(|it| it.state == ProgressState::Inactive);
+            let inactive = inactive.filter(|it| node.configuration().contains(it.member));
+            causes.extend(inactive.map(|it| describe((it.member, None))));
+        }
+    }
+    if causes.is_empty() {
+        let message =
+            format!("the cluster has not reached feature level {needed}; see kvctl status");
+        return ServiceError::not_applied(ErrorKind::Busy, message);
+    }
+    let message = ErrorReply::level_too_low(needed, &causes.join("; ")).text;
+    ServiceError::not_applied(ErrorKind::Unsupported, message)
+}

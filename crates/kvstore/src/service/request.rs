@@ -1,0 +1,196 @@
+//! What a front end can request from the service.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::error::{Effect, Outage, ServiceError};
+use crate::store::command::{self, CommandLimits};
+use crate::store::{FeatureLevel, Revision};
+use crate::wire::admin::MemberChange;
+use crate::wire::lease::LeaseSubject;
+use crate::wire::request::Consistency;
+
+/// The memory that a request in flight is assumed to use in addition to its keys and values.
+pub const REQUEST_OVERHEAD_BYTES: u64 = 256;
+
+/// One request.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// On whose behalf it is made.
+    pub caller: Caller,
+    /// When it ends at the latest, on the server's monotonic clock.
+    pub deadline: Duration,
+    /// What happens if this server is not the leader.
+    pub routing: Routing,
+    /// What is requested.
+    pub operation: Operation,
+}
+
+/// The return address of a request.
+pub trait Requester {
+    /// Whether the response is no longer needed. A cancelled request is not retried and gets no
+    /// response, but an attempt that was already made can still be applied.
+    fn is_cancelled(&self) -> bool;
+}
+
+/// The identity of a client. The order of the variants is part of the forwarding protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Caller {
+    /// A client that has not logged in.
+    Anonymous,
+}
+
+/// What a server that is not the leader does with a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Routing {
+    /// It serves reads, and names the leader in response to other requests. Without a leader, a
+    /// request waits until the outage has lasted an election timeout.
+    Redirect {
+        /// The client was already told about this outage and found no leader elsewhere. Its request
+        /// then waits for a further election timeout.
+        returns_during: Option<Outage>,
+    },
+    /// It rejects the request immediately.
+    LeaderOnly,
+    /// It serves reads, and forwards writes and lease requests to the leader. Without a leader, a
+    /// request waits until its deadline.
+    Forward,
+}
+
+/// What is requested.
+#[derive(Clone, Debug)]
+pub enum Operation {
+    /// Returns a view of the store, on which the front end evaluates its query.
+    Read {
+        /// How fresh the view must be.
+        consistency: Consistency,
+        /// The feature level that the query needs.
+        level: FeatureLevel,
+    },
+    /// Returns a view when this server has reached the revision, or else at the deadline.
+    WaitForRevision(Revision),
+    /// Replicates and applies a command.
+    Propose(Proposal),
+    /// Renews or inspects leases, whose timers only the leader has.
+    Lease(Box<LeaseSubject>),
+    /// An operator's request.
+    Admin(Box<Admin>),
+}
+
+/// An operator's request.
+#[derive(Clone, Debug)]
+pub enum Admin {
+    /// Reports on this server, with or without a leader.
+    Inspect(Inspection),
+    /// Returns the whole state, for a backup.
+    Snapshot(Consistency),
+    /// Changes the membership.
+    ChangeMembers(MemberChange),
+    /// Transfers leadership to this voter, or to the most up-to-date one.
+    TransferLeadership(Option<String>),
+}
+
+/// What a server can report about itself.
+#[derive(Clone, Copy, Debug)]
+pub enum Inspection {
+    /// Its status and that of its cluster.
+    Status,
+    /// Feature levels and the size of the history.
+    Features,
+    /// Entries of its own log, committed or not.
+    Log {
+        /// The first index.
+        from: u64,
+        /// The maximum number of entries.
+        limit: u32,
+    },
+}
+
+/// A command that has been validated. Only such a command can be proposed.
+#[derive(Clone, Debug)]
+pub struct Proposal {
+    pub(super) command: Bytes,
+    level: FeatureLevel,
+}
+
+impl Proposal {
+    /// Validates an encoded [command](crate::store::command).
+    ///
+    /// # Errors
+    /// It is malformed, exceeds a limit, or is reserved for the leader.
+    pub fn new(command: Bytes, limits: &CommandLimits) -> Result<Proposal, ServiceError> {
+        command::validate(&command, limits)?;
+        Ok(Proposal { level: command::level_of(&command), command })
+    }
+}
+
+/// What a request needs from the replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// Nothing: any state of this server will do.
+    Local,
+    /// What this server has applied, provided that it has heard from a leader since it started.
+    StaleRead,
+    /// Everything that was acknowledged before the request began.
+    LinearizableRead,
+    /// The same, on the leader.
+    LeaderRead,
+    /// A change that the leader makes.
+    Write,
+}
+
+impl From<Consistency> for Access {
+    fn from(consistency: Consistency) -> Access {
+        match consistency {
+            Consistency::Linearizable => Access::LinearizableRead,
+            Consistency::Stale => Access::StaleRead,
+        }
+    }
+}
+
+impl Operation {
+    pub(super) fn access(&self) -> Access {
+        match self {
+            Operation::Read { consistency, .. } => (*consistency).into(),
+            Operation::WaitForRevision(_) => Access::Local,
+            Operation::Propose(_) => Access::Write,
+            Operation::Lease(_) => Access::LeaderRead,
+            Operation::Admin(admin) => match **admin {
+                Admin::Inspect(_) => Access::Local,
+                Admin::Snapshot(consistency) => consistency.into(),
+                Admin::ChangeMembers(_) | Admin::TransferLeadership(_) => Access::Write,
+            },
+        }
+    }
+
+    /// What is known of the operation if it ends without a result.
+    pub(crate) fn effect_without_result(&self) -> Effect {
+        if self.access() == Access::Write { Effect::Unknown } else { Effect::NotApplied }
+    }
+
+    /// The feature level that the cluster must have.
+    pub(crate) fn level(&self) -> FeatureLevel {
+        match self {
+            Operation::Read { level, .. } => *level,
+            Operation::Propose(proposal) => proposal.level,
+            Operation::Lease(_) => FeatureLevel::LEASES,
+            Operation::WaitForRevision(_) | Operation::Admin(_) => FeatureLevel::BASE,
+        }
+    }
+
+    /// The memory that the operation is assumed to use while it is in flight.
+    pub(crate) fn bytes(&self) -> u64 {
+        let own = match self {
+            Operation::Propose(proposal) => proposal.command.len(),
+            Operation::Lease(subject) => match &**subject {
+                LeaseSubject::Show(_, after) => after.len(),
+                LeaseSubject::KeepAlive(_) | LeaseSubject::List(_) => 0,
+            },
+            Operation::Read { .. } | Operation::WaitForRevision(_) | Operation::Admin(_) => 0,
+        };
+        REQUEST_OVERHEAD_BYTES + own as u64
+    }
+}

@@ -1,0 +1,85 @@
+//! What the service returns.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft::node::{Index, NodeId, SnapshotPoint, Term};
+
+use crate::store::command::Body;
+use crate::store::txn::{ResultsPage, ResultsPosition, TxnOutcome};
+use crate::store::{Action, Applied, Decoded, PageBudget, Rejection, Revision, Store, View};
+use crate::wire::lease::LeasePage;
+use crate::wire::query::FeatureReport;
+use crate::wire::response::{LogEntries, StatusReport};
+
+/// The result of a request.
+#[derive(Debug)]
+pub struct Response {
+    /// The Raft term of this server.
+    pub term: Term,
+    /// The revision of this server's store. It includes the request's own write.
+    pub revision: Revision,
+    /// The result itself.
+    pub body: ResponseBody,
+}
+
+/// The result of each kind of request.
+#[derive(Debug)]
+pub enum ResponseBody {
+    /// The result of a read or of a wait for a revision. The reads of one batch share a view. Drop
+    /// it soon: it keeps replaced values in memory, and the next write copies what it shares.
+    View(Arc<View>),
+    /// A command other than a transaction was applied at this index, or the store refused one.
+    Applied(Index, Applied),
+    /// A transaction was applied at this index.
+    Txn(Index, Box<TxnResults>),
+    /// The result of a lease request.
+    Lease(Box<Result<LeasePage, Rejection>>),
+    /// The result of an inspection.
+    Report(Box<Report>),
+    /// The whole state, and its position in the log.
+    Snapshot(Box<(SnapshotPoint, Store)>),
+    /// A membership change is committed, at this index or before.
+    MembersChanged(Index),
+    /// This server is now the leader.
+    LeadershipTransferred(NodeId),
+}
+
+/// The result of an inspection.
+#[derive(Debug)]
+pub enum Report {
+    /// The status of the server and its cluster.
+    Status(Box<StatusReport>),
+    /// Feature levels and the size of the history.
+    Features(FeatureReport),
+    /// Log entries.
+    Log(LogEntries),
+}
+
+/// A transaction that was applied, with a view from which its results can be read.
+#[derive(Debug)]
+pub struct TxnResults {
+    /// The command as it is in the log.
+    pub command: Bytes,
+    /// Which branch ran, and at which revision.
+    pub outcome: TxnOutcome,
+    /// The store after the transaction and before any later compaction. If the command was a retry,
+    /// a compaction may have come between the first attempt and this one.
+    pub view: Arc<View>,
+}
+
+impl TxnResults {
+    /// Reads a page of the results. `None` if the command is not a transaction, which takes a
+    /// digest collision within one session.
+    pub fn page(
+        &self,
+        from: ResultsPosition,
+        budget: PageBudget,
+    ) -> Option<Result<ResultsPage, Rejection>> {
+        let Body::Action(action) = Decoded::from_bytes(&self.command).ok()?.body else {
+            return None;
+        };
+        let Action::Txn(txn) = &*action else { return None };
+        Some(self.view.txn_results(txn, self.outcome, from, budget))
+    }
+}

@@ -1,0 +1,154 @@
+//! The state of the service, and how a response leaves it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use std::vec::Drain;
+
+use raft::node::{Node, NodeId, RoleName, Term};
+
+use super::error::{Outage, ServiceError};
+use super::forward::forwarder::Forwarder;
+use super::host::Host;
+use super::request::Requester;
+use super::response::{Response, ResponseBody};
+use super::table::{Origin, RequestTable};
+use crate::leader::maintenance::has_applied_own_term;
+use crate::store::command::CommandLimits;
+use crate::store::{Revision, Store, View};
+
+/// The settings of a service.
+#[derive(Clone, Copy, Debug)]
+pub struct ServiceOptions {
+    /// The longest election timeout.
+    pub election_timeout: Duration,
+    /// The limits for commands that other members forward.
+    pub limits: CommandLimits,
+    /// A random number that is new at each start. It names the sessions used for forwarding.
+    pub nonce: u64,
+}
+
+/// Everything about the Raft node that a waiting request can be waiting for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Leadership {
+    role: RoleName,
+    pub(super) leader: Option<NodeId>,
+    pub(super) term: Term,
+    transferring_to: Option<NodeId>,
+    has_applied_own_term: bool,
+}
+
+impl Leadership {
+    pub(super) fn of(node: &Node) -> Leadership {
+        Leadership {
+            role: node.role(),
+            leader: node.leader(),
+            term: node.term(),
+            transferring_to: node.transferring_to(),
+            has_applied_own_term: has_applied_own_term(node),
+        }
+    }
+}
+
+/// The requests of one server. `R` is the return address that its front ends use.
+///
+/// Invariant: an entry of `table` is in exactly one place: with the replica, in
+/// `waiting_for_leader`, or in both sets of waits for a revision.
+#[derive(Debug)]
+pub struct Service<R> {
+    pub(super) options: ServiceOptions,
+    pub(super) table: RequestTable<R>,
+    pub(super) forwarder: Forwarder<R>,
+    /// Keys of the table, by the time at which the wait ends.
+    pub(super) waiting_for_leader: BTreeSet<(Duration, usize)>,
+    /// Waits for a revision, by that revision and by their deadline.
+    pub(super) waiting_for_revision: BTreeSet<(Revision, usize)>,
+    pub(super) revision_deadlines: BTreeSet<(Duration, usize)>,
+    /// `None` until the replica runs.
+    pub(super) leadership: Option<Leadership>,
+    /// The latest outage, and when it began.
+    pub(super) outage: Outage,
+    pub(super) leaderless_since: Duration,
+    pub(super) next_deadline_scan: Duration,
+    pub(super) is_stopping: bool,
+    /// The view that the responses of the current batch share.
+    view: Option<Arc<View>>,
+    responses: Vec<(R, Result<Response, ServiceError>)>,
+}
+
+impl<R: Requester> Service<R> {
+    /// A service without requests.
+    #[must_use]
+    pub fn new(options: ServiceOptions) -> Service<R> {
+        Service {
+            options,
+            table: RequestTable::new(),
+            forwarder: Forwarder::new(options.nonce, options.election_timeout),
+            waiting_for_leader: BTreeSet::new(),
+            waiting_for_revision: BTreeSet::new(),
+            revision_deadlines: BTreeSet::new(),
+            leadership: None,
+            outage: Outage::FIRST,
+            leaderless_since: Duration::ZERO,
+            next_deadline_scan: Duration::ZERO,
+            is_stopping: false,
+            view: None,
+            responses: Vec::new(),
+        }
+    }
+
+    /// Takes the responses that are ready, and ends the batch. Call it before each turn of the
+    /// replica, so that the service holds no view while commands are applied.
+    pub fn take_responses(&mut self) -> Drain<'_, (R, Result<Response, ServiceError>)> {
+        self.view = None;
+        self.responses.drain(..)
+    }
+
+    /// The requesters that still wait for a response.
+    pub fn requesters(&self) -> impl Iterator<Item = &R> {
+        let local = self.table.iter().filter_map(|(_, pending)| match &pending.origin {
+            Origin::Local(requester) => Some(requester),
+            Origin::Forwarded(_) | Origin::Abandoned => None,
+        });
+        local.chain(self.forwarder.requesters())
+    }
+
+    /// Whether the service holds no request, not even one that has timed out.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.bytes() == 0
+    }
+
+    /// When this server last lost its leader.
+    #[must_use]
+    pub fn leaderless_since(&self) -> Duration {
+        self.leaderless_since
+    }
+
+    /// The memory that the requests in flight are assumed to use.
+    pub(super) fn bytes(&self) -> u64 {
+        self.table.bytes() + self.forwarder.bytes()
+    }
+
+    /// The current view of `store`.
+    pub(super) fn view(&mut self, store: &Store) -> Arc<View> {
+        let view = self.view.take().filter(|view| view.applied() == store.applied());
+        Arc::clone(self.view.insert(view.unwrap_or_else(|| Arc::new(store.view()))))
+    }
+
+    /// Queues the response for a front end.
+    #[inline]
+    pub(super) fn respond_locally(
+        &mut self,
+        host: &impl Host,
+        requester: R,
+        result: Result<ResponseBody, ServiceError>,
+    ) {
+        let response = result.map(|body| Response {
+            term: host.node().map_or(Term(0), Node::term),
+            revision: host.store().map_or(Revision(0), Store::revision),
+            body,
+        });
+        self.responses.push((requester, response));
+    }
+}

@@ -1,0 +1,87 @@
+//! The table of requests in flight. A key of this table is the replica's token or read id for the
+//! request.
+
+use std::time::Duration;
+
+use raft::node::Member;
+use slab::Slab;
+
+use super::forward::message::Attempt;
+use super::request::{Request, Requester};
+
+/// The memory that requests in flight may use. Further requests are rejected.
+pub(crate) const PENDING_BYTES_MAX: u64 = 256 << 20;
+
+/// Where the response to a request goes.
+#[derive(Debug)]
+pub(super) enum Origin<R> {
+    /// To a front end of this server.
+    Local(R),
+    /// To the member that forwarded it, which may be this server.
+    Forwarded(Box<(Member, Attempt)>),
+    /// Nowhere: the requester was told of the timeout. The entry stays until the replica has
+    /// completed it, so that its key is not reused too early.
+    Abandoned,
+}
+
+#[derive(Debug)]
+pub(super) struct Pending<R> {
+    pub(super) origin: Origin<R>,
+    pub(super) request: Request,
+    pub(super) arrived: Duration,
+}
+
+impl<R: Requester> Pending<R> {
+    pub(super) fn is_abandoned(&self) -> bool {
+        match &self.origin {
+            Origin::Local(requester) => requester.is_cancelled(),
+            Origin::Forwarded(_) => false,
+            Origin::Abandoned => true,
+        }
+    }
+}
+
+/// Invariant: `bytes` is the sum over the operations in `entries`.
+#[derive(Debug)]
+pub(super) struct RequestTable<R> {
+    entries: Slab<Pending<R>>,
+    bytes: u64,
+}
+
+impl<R> RequestTable<R> {
+    pub(super) fn new() -> RequestTable<R> {
+        RequestTable { entries: Slab::new(), bytes: 0 }
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn insert(&mut self, pending: Pending<R>) -> usize {
+        self.bytes += pending.request.operation.bytes();
+        self.entries.insert(pending)
+    }
+
+    pub(super) fn remove(&mut self, key: usize) -> Option<Pending<R>> {
+        let pending = self.entries.try_remove(key)?;
+        self.bytes -= pending.request.operation.bytes();
+        Some(pending)
+    }
+
+    pub(super) fn get(&self, key: usize) -> Option<&Pending<R>> {
+        self.entries.get(key)
+    }
+
+    pub(super) fn get_mut(&mut self, key: usize) -> Option<&mut Pending<R>> {
+        self.entries.get_mut(key)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &Pending<R>)> {
+        self.entries.iter()
+    }
+}
+
+/// The key for a token or a read id.
+pub(super) fn key_of(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}

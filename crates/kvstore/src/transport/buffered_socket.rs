@@ -1,0 +1,269 @@
+//! A socket, and the bytes that wait to be written to it. The event loop and the tasks append
+//! frames; at the end of a turn everything leaves in one system call, without waking a task. Only
+//! what the socket does not take at once is left to the connection's own task.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::io;
+use std::task::{Context, Poll, Waker};
+
+use bytes::{Buf, BytesMut};
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+
+use crate::wire::frame::{self, Frame, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
+
+/// A buffer that grew beyond this is given back once it is empty.
+const KEPT_BYTES_MAX: usize = 1 << 20;
+
+/// A socket and what waits to be written to it.
+#[derive(Debug)]
+pub(crate) struct BufferedSocket {
+    socket: TcpStream,
+    queued: RefCell<BytesMut>,
+    /// Rings for the connection's task: something was left over, or the connection is to end.
+    changed: WakeSignal,
+    /// The socket did not take all that was queued, and the connection's task waits for that.
+    partial_write: Cell<bool>,
+    /// Wakes those who wait for the queue to shrink.
+    shrunk: Notify,
+    closed: Cell<bool>,
+}
+
+impl BufferedSocket {
+    pub(crate) fn new(socket: TcpStream) -> Self {
+        let queued = RefCell::new(BytesMut::new());
+        Self {
+            socket,
+            queued,
+            changed: WakeSignal::default(),
+            partial_write: Cell::new(false),
+            shrunk: Notify::new(),
+            closed: Cell::new(false),
+        }
+    }
+
+    /// Lets `fill` append frames.
+    pub(crate) fn append<T>(&self, fill: impl FnOnce(&mut BytesMut) -> T) -> T {
+        fill(&mut self.queued.borrow_mut())
+    }
+
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.queued.borrow().len()
+    }
+
+    /// Writes what the socket takes now.
+    pub(crate) fn flush(&self) {
+        let mut queued = self.queued.borrow_mut();
+        if queued.is_empty() {
+            return;
+        }
+        while !queued.is_empty() && !self.closed.get() {
+            match self.socket.try_write(&queued) {
+                Ok(written) => {
+                    queued.advance(written);
+                    self.shrunk.notify_waiters();
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.partial_write.set(true);
+                    self.changed.notify();
+                    return;
+                }
+                Err(_) => self.close(),
+            }
+        }
+        if self.partial_write.take() {
+            // Whichever task wrote the rest, the connection's own may read again.
+            self.changed.notify();
+        }
+        queued.clear();
+        if queued.capacity() > KEPT_BYTES_MAX {
+            *queued = BytesMut::new();
+        }
+    }
+
+    /// Ends the connection: its task notices and stops.
+    pub(crate) fn close(&self) {
+        self.closed.set(true);
+        self.changed.notify();
+        self.shrunk.notify_waiters();
+    }
+
+    /// Tells the other side that nothing more comes. It can still answer.
+    pub(crate) fn end_writing(&self) -> io::Result<()> {
+        Ok(rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Write)?)
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed.get()
+    }
+
+    /// Waits until there is something to read (if `wanted`) or the socket takes what is queued;
+    /// writes meanwhile. Returns whether there may be something to read. Only one task may wait.
+    pub(crate) async fn ready(&self, wanted: Reading) -> io::Result<bool> {
+        poll_fn(|context| self.poll_ready(wanted, context)).await
+    }
+
+    fn poll_ready(&self, wanted: Reading, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        if self.changed.poll(context).is_ready() {
+            return Poll::Ready(Ok(false));
+        }
+        if self.queued_bytes() > 0
+            && let Poll::Ready(ready) = self.socket.poll_write_ready(context)
+        {
+            self.flush();
+            return Poll::Ready(ready.map(|()| false));
+        }
+        match wanted {
+            Reading::Wanted => self.socket.poll_read_ready(context).map_ok(|()| true),
+            Reading::Paused => Poll::Pending,
+        }
+    }
+
+    /// Reads what is there. `None` when there is nothing now; `Some(0)` at the end.
+    pub(crate) fn try_read(&self, input: &mut BytesMut) -> io::Result<Option<usize>> {
+        let room = input.capacity() - input.len();
+        match self.socket.try_read_buf(input) {
+            Ok(read) => {
+                if read < room {
+                    self.note_emptied();
+                }
+                Ok(Some(read))
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// What was read did not fill its place, so there is no more. Noting that spares the system
+    /// call that would find out; what comes from now on is reported anew.
+    fn note_emptied(&self) {
+        let nothing = || io::Result::<()>::Err(io::ErrorKind::WouldBlock.into());
+        // It returns what it was given.
+        let _ = self.socket.try_io(Interest::READABLE, nothing);
+    }
+
+    /// Reads up to the end of the first frame; what came behind it stays in `input`. Bytes that are
+    /// no frame are told apart from a connection that ended.
+    pub(crate) async fn first_frame(
+        &self,
+        input: &mut BytesMut,
+    ) -> io::Result<Result<Frame, FrameError>> {
+        loop {
+            match frame::decode(input, HANDSHAKE_FRAME_BYTES_MAX) {
+                Err(error) => return Ok(Err(error)),
+                Ok(Some(frame)) => return Ok(Ok(frame)),
+                Ok(None) => input.reserve(HANDSHAKE_FRAME_BYTES_MAX as usize),
+            }
+            if self.ready(Reading::Wanted).await? && self.try_read(input)? == Some(0) {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+
+    /// Waits until some of the queue was written, or the connection ends.
+    pub(crate) async fn wait_for_write(&self) {
+        self.shrunk.notified().await;
+    }
+
+    /// Wakes the connection's task to look at its state again.
+    pub(crate) fn wake_reader(&self) {
+        self.changed.notify();
+    }
+}
+
+/// A socket on its way to another thread.
+#[derive(Debug)]
+pub(crate) struct DetachedSocket {
+    socket: std::net::TcpStream,
+    queued: BytesMut,
+}
+
+impl BufferedSocket {
+    /// Removes the socket from the runtime of this thread.
+    pub(crate) fn detach(self) -> io::Result<DetachedSocket> {
+        Ok(DetachedSocket { socket: self.socket.into_std()?, queued: self.queued.into_inner() })
+    }
+}
+
+impl DetachedSocket {
+    /// Registers the socket with the runtime of this thread.
+    pub(crate) fn attach(self) -> io::Result<BufferedSocket> {
+        let socket = BufferedSocket::new(TcpStream::from_std(self.socket)?);
+        socket.queued.replace(self.queued);
+        Ok(socket)
+    }
+}
+
+/// Whether more input is wanted from a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reading {
+    Wanted,
+    /// Its answers pile up: it must first take some.
+    Paused,
+}
+
+/// Wakes a task of the same thread, or keeps it from falling asleep. One that rings often before it
+/// is heard rings once.
+#[derive(Debug, Default)]
+struct WakeSignal {
+    is_notified: Cell<bool>,
+    waker: RefCell<Option<Waker>>,
+}
+
+impl WakeSignal {
+    fn notify(&self) {
+        self.is_notified.set(true);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+
+    fn poll(&self, context: &Context<'_>) -> Poll<()> {
+        if self.is_notified.take() {
+            return Poll::Ready(());
+        }
+        let mut waker = self.waker.borrow_mut();
+        if !waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
+            *waker = Some(context.waker().clone());
+        }
+        Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_paused_connection_hears_that_somebody_else_has_written_what_was_left() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (client, server) = tokio::join!(TcpStream::connect(address), listener.accept());
+        let (mut client, socket) = (client.unwrap(), BufferedSocket::new(server.unwrap().0));
+        let mut appended = 0;
+        while socket.queued_bytes() == 0 {
+            socket.append(|out| out.extend_from_slice(&[7; 1024]));
+            appended += 1024;
+            socket.flush();
+        }
+        let has_news =
+            async || timeout(Duration::ZERO, socket.ready(Reading::Paused)).await.is_ok();
+        assert!(has_news().await, "something is left over");
+        assert!(!has_news().await, "the socket is full");
+
+        let mut taken = vec![0; appended - socket.queued_bytes()];
+        client.read_exact(&mut taken).await.unwrap();
+        socket.socket.writable().await.unwrap();
+        socket.flush();
+        assert_eq!(socket.queued_bytes(), 0);
+        assert!(has_news().await, "nobody else will wake it");
+    }
+}

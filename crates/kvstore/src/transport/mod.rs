@@ -1,0 +1,4 @@
+//! The byte streams of a server, for clients and peers alike.
+
+pub(crate) mod buffered_socket;
+pub(crate) mod command_buffer;

@@ -1,0 +1,93 @@
+//! The messages of protocol version 5, with which servers forward requests.
+
+use bytes::{Bytes, BytesMut};
+use proptest::prelude::*;
+use raft::node::{Boot, Incarnation};
+
+use super::{Golden, every, units};
+use crate::service::{
+    Attempt, Caller, Effect, ErrorKind, ForwardMessage, ForwardedOperation, ServiceError,
+};
+use crate::store::FeatureLevel;
+use crate::store::codec;
+use crate::wire::handshake::level_of_version;
+use crate::wire::lease::{LeasePage, LeaseSubject};
+use crate::wire::peer::Recipient;
+use crate::wire::{Frame, forward, frame};
+
+const TO: Recipient = Recipient { incarnation: Incarnation(9), boot: Boot(3) };
+const ATTEMPT: Attempt = Attempt { request: 300, number: 2 };
+
+fn request(operation: ForwardedOperation) -> ForwardMessage {
+    let caller = every!(Caller { "anonymous" Caller::Anonymous => Caller::Anonymous, })[0].1;
+    ForwardMessage::Request { attempt: ATTEMPT, caller, timeout_ms: 5000, operation }
+}
+
+fn messages() -> Vec<(&'static str, ForwardMessage)> {
+    use {ForwardMessage as M, ForwardedOperation as O};
+    every!(ForwardMessage {
+        "write" M::Request { operation: O::Write(_), .. } => request(O::Write("command".into())),
+        "lease" M::Request { operation: O::Lease(_), .. } => {
+            request(O::Lease(LeaseSubject::List(None)))
+        },
+        "failed" M::Failed(..) => M::Failed(ATTEMPT, ServiceError::unknown(ErrorKind::Busy, "why")),
+        "lease-result" M::Lease(..) => M::Lease(ATTEMPT, Ok(LeasePage::default())),
+    })
+}
+
+fn encoded(message: &ForwardMessage) -> BytesMut {
+    let mut bytes = BytesMut::new();
+    forward::encode(&mut bytes, TO, message).unwrap();
+    bytes
+}
+
+fn postcard(value: &impl serde::Serialize) -> BytesMut {
+    let mut bytes = BytesMut::new();
+    codec::append(&mut bytes, value);
+    bytes
+}
+
+pub(super) fn add(golden: &mut Golden) {
+    for (name, message) in messages() {
+        let read = |frame: &Frame| forward::decode(frame, Bytes::copy_from_slice);
+        golden.add_frame(format!("forward/{name}"), &encoded(&message), &(TO, message), read);
+    }
+    let kinds = units!(ErrorKind {
+        "not-leader" NotLeader, "no-leader" NoLeader, "overloaded" Overloaded,
+        "too-large" TooLarge, "invalid" Invalid, "timeout" Timeout, "shutting-down" ShuttingDown,
+        "no-space" NoSpace, "not-ready" NotReady, "unsupported" Unsupported, "internal" Internal,
+        "busy" Busy, "not-announced" NotAnnounced,
+    });
+    for (name, kind) in kinds {
+        golden.add(format!("forward/error/{name}"), &postcard(&kind));
+    }
+    for (name, effect) in units!(Effect { "not-applied" NotApplied, "unknown" Unknown, }) {
+        golden.add(format!("forward/effect/{name}"), &postcard(&effect));
+    }
+}
+
+#[test]
+fn released_protocol_versions_keep_their_feature_levels() {
+    assert_eq!([3, 4].map(level_of_version), [FeatureLevel(0), FeatureLevel(2)]);
+}
+
+proptest! {
+    #[test]
+    fn a_corrupted_message_is_rejected_or_decodes_to_one_that_round_trips(
+        message in proptest::sample::select(messages()),
+        edits in proptest::collection::vec(any::<(prop::sample::Index, u8)>(), 0..4),
+        tail in proptest::collection::vec(any::<u8>(), 0..40),
+        cut in 0..8_usize,
+    ) {
+        let mut body = encoded(&message.1)[frame::HEADER_BYTES..].to_vec();
+        edits.iter().for_each(|(at, byte)| *at.get_mut(&mut body) = *byte);
+        body.truncate(body.len().saturating_sub(cut));
+        body.extend(tail);
+        let frame = Frame { kind: forward::FORWARD, request_id: 0, body: body.into() };
+        if let Ok((_, message)) = forward::decode(&frame, Bytes::copy_from_slice) {
+            let again = frame::decode(&mut encoded(&message), frame::FRAME_BYTES_MAX);
+            let again = forward::decode(&again.unwrap().unwrap(), Bytes::copy_from_slice);
+            prop_assert_eq!(again, Ok((TO, message)));
+        }
+    }
+}

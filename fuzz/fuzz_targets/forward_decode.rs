@@ -1,0 +1,17 @@
+//! Decodes arbitrary bytes as a forwarded message. What decodes must survive a round trip.
+
+#![no_main]
+
+use bytes::{Bytes, BytesMut};
+use kvstore::wire::frame::{self, FRAME_BYTES_MAX};
+use kvstore::wire::{Frame, forward};
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| {
+    let frame = Frame { kind: forward::FORWARD, request_id: 0, body: Bytes::copy_from_slice(data) };
+    let Ok((to, message)) = forward::decode(&frame, Bytes::copy_from_slice) else { return };
+    let mut bytes = BytesMut::new();
+    if forward::encode(&mut bytes, to, &message).is_ok() {
+        let frame = frame::decode(&mut bytes, FRAME_BYTES_MAX).unwrap().unwrap();
+        assert_eq!(forward::decode(&frame, Bytes::copy_from_slice), Ok((to, message)));
+    }
+});

@@ -1,0 +1,122 @@
+//! Clients that do not look for the leader. They write to any server, which forwards for them. Each
+//! write is different from all others, and is submitted once. What they do follows from the seed.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use kvstore::service::{Effect, Operation, Proposal, ResponseBody, Routing, ServiceError};
+use kvstore::store::command::{self, Body, Command, CommandLimits, Decoded};
+use kvstore::store::txn::{Transaction, TxnOperation};
+use kvstore::store::{Action, Applied, Condition, Content, Keys, Order, PageBudget, SetLease};
+use wal::sim_disk::Random;
+
+use crate::check::Broken;
+use crate::check::forwarding::{MARK, Told};
+use crate::check::past::Query;
+
+use super::agenda::{MILLISECOND, SECOND};
+use super::happening::Happening;
+use super::host::Waiter;
+use super::rng::{RandomExt, Single};
+use super::world::World;
+
+/// They lie among the keys of the holders, which the linearizable history does not cover.
+const KEYS: [&[u8]; 3] = [b"c0", b"c1", b"c2"];
+
+#[derive(Default)]
+pub(super) struct Forwarders {
+    writes: u64,
+    /// The flag that cancels the latest write.
+    latest: Rc<Cell<bool>>,
+}
+
+impl World {
+    /// Submits a write, whether or not the earlier ones have ended.
+    pub(super) fn on_forwarder(&mut self) -> Result<(), Broken> {
+        if self.has_no_faults {
+            return Ok(());
+        }
+        self.forwarders.writes += 1;
+        let write = self.forwarders.writes;
+        let mut rng = self.rng.single(Single::Forwarder, [write, 0, 0]);
+        self.plan_in(1 + rng.below(2 * self.plan.store.forwards_every), Happening::Forwarder);
+        if rng.permille(50) {
+            self.forwarders.latest.set(true);
+        }
+        let (server, now) = (rng.place(self.servers.len()), self.now());
+        let it = &self.servers[server];
+        if it.is_old || it.process.is_none() || it.busy_until > now {
+            return Ok(());
+        }
+        let command = self.draw_forwarded(write, &mut rng);
+        self.checks.forwarding.on_submitted(write, &command);
+        self.trace
+            .tell(now, || format!("s{} forwards {}", server + 1, command::describe(&command)));
+        let proposal = Proposal::new(command, &CommandLimits::default()).expect("it is valid");
+        self.forwarders.latest = Rc::default();
+        let waiter = Waiter::Forwarder(write, Rc::clone(&self.forwarders.latest));
+        let timeout = rng.pick(&[50 * MILLISECOND, SECOND, 5 * SECOND, 5 * SECOND]);
+        self.submit(server, waiter, (Operation::Propose(proposal), Routing::Forward), timeout)
+    }
+
+    fn draw_forwarded(&self, write: u64, rng: &mut Random) -> Bytes {
+        let (key, value) = (rng.pick(&KEYS), format!("{}{write}", char::from(MARK)));
+        let operation = match rng.below(3) {
+            // A small store has no room to spare.
+            _ if self.plan.store.is_small() => {
+                command::Operation::Delete { key, condition: Condition::Value(value.as_bytes()) }
+            }
+            0 => {
+                let (order, content) = (Order::Ascending, Content::KeysAndValues);
+                let keys = Keys::Prefix(Bytes::from_static(b"c"));
+                let then = vec![
+                    TxnOperation::Get { keys, order, content, limit: None },
+                    TxnOperation::Set {
+                        key: key.into(),
+                        value: value.into(),
+                        lease: SetLease::None,
+                    },
+                ];
+                return Action::Txn(Transaction { then, ..Transaction::default() }).to_bytes(None);
+            }
+            _ => {
+                command::Operation::Set { key, value: value.as_bytes(), condition: Condition::None }
+            }
+        };
+        Command { session: None, operation }.to_bytes()
+    }
+
+    pub(super) fn respond_to_forwarder(
+        &mut self,
+        server: usize,
+        write: u64,
+        result: Result<ResponseBody, ServiceError>,
+    ) -> Result<(), Broken> {
+        let told = match &result {
+            Ok(ResponseBody::Applied(index, applied)) => Told::Applied(*index, *applied),
+            Ok(ResponseBody::Txn(index, txn)) => Told::Applied(*index, Applied::Txn(txn.outcome)),
+            Ok(other) => unreachable!("{other:?} is not the result of a write"),
+            Err(error) if error.effect == Effect::Unknown => Told::Unknown,
+            Err(_) => Told::NotApplied,
+        };
+        let now = self.now();
+        self.trace.note(&[write, now.0]);
+        self.trace.tell(now, || format!("forwarded write {write}: {told:?}"));
+        let (node, checks) = (self.servers[server].node(), &mut self.checks);
+        let node = node.expect("only a running server responds");
+        checks.switches.judge(checks.forwarding.on_told(write, told, node))?;
+        let Ok(ResponseBody::Txn(_, results)) = result else { return Ok(()) };
+        if let Ok(Decoded { session: Some(tag), body: Body::Action(action), .. }) =
+            Decoded::from_bytes(&results.command)
+            && let Action::Txn(txn) = *action
+            && let Some(due) = checks.model.results(tag)
+        {
+            let mut query = Query::results(txn, results.outcome, due);
+            let (read_at, budget) = ((server, &*results.view), PageBudget::default());
+            let compared = checks.past.on_page(&checks.model, read_at, &mut query, budget);
+            checks.switches.judge(compared.map(drop))?;
+        }
+        Ok(())
+    }
+}

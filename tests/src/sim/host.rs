@@ -1,0 +1,242 @@
+//! A simulated server as the host of the production service.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use kvstore::leader::lease_timers::LeaseTimers;
+use kvstore::leader::maintenance::Maintenance;
+use kvstore::peer_identity::KnownPeers;
+use kvstore::service::{
+    Caller, ErrorKind, ForwardMessage, Host, Inspection, Operation, Report, Request, Requester,
+    Response, Routing, SendError, Service, ServiceError,
+};
+use kvstore::store::{Applied, Leases};
+use kvstore::wire::admin::MemberChange;
+use kvstore::wire::response::LeaderHint;
+use raft::driver::{Driver, Input};
+use raft::node::{Change, Event, Index, Member, NodeId};
+use raft::replica::{Completion, Replica};
+
+use crate::check::Broken;
+
+use super::client::Sent;
+use super::holders::HolderRequest;
+use super::network::{Network, Purpose, Said};
+use super::recording_store::RecordingStore;
+use super::server::{Asked, Process, address, number_of};
+use super::world::World;
+
+/// How native clients are routed.
+pub(super) const REDIRECT: Routing = Routing::Redirect { returns_during: None };
+
+/// What waits for a response of the service.
+pub(super) enum Waiter {
+    /// A client, with the highest index that any server took for committed when its request arrived.
+    Client(Asked, Sent, Index),
+    Holder(HolderRequest),
+    Watcher {
+        watcher: usize,
+        timer: u64,
+    },
+    /// The forwarded write with this number, which is cancelled when the flag is set.
+    Forwarder(u64, Rc<Cell<bool>>),
+}
+
+impl Requester for Waiter {
+    fn is_cancelled(&self) -> bool {
+        matches!(self, Waiter::Forwarder(_, is_cancelled) if is_cancelled.get())
+    }
+}
+
+pub(super) struct SimHost<'a> {
+    number: usize,
+    driver: &'a mut Driver<RecordingStore>,
+    inbox: &'a mut Vec<Input>,
+    maintenance: Option<&'a mut Maintenance>,
+    known_peers: &'a KnownPeers,
+    network: &'a Network,
+    sent: Vec<Said>,
+    requires_turn: bool,
+}
+
+impl Host for SimHost<'_> {
+    type Machine = RecordingStore;
+
+    fn replica(&self) -> Option<&Replica<RecordingStore>> {
+        Some(self.driver.replica())
+    }
+
+    fn push(&mut self, input: Input) {
+        self.inbox.push(input);
+        self.requires_turn = true;
+    }
+
+    fn send(&mut self, to: Member, message: &ForwardMessage) -> Result<(), SendError> {
+        let up = self.network.up(((self.number, number_of(to.id)), Purpose::Raft));
+        let up = up.filter(|up| up.host.member == to).ok_or(SendError::NotNow)?;
+        if !up.host.accepts_forwarding() {
+            return Err(SendError::Unsupported);
+        }
+        self.sent.push(Said::Forward(to, message.clone()));
+        Ok(())
+    }
+
+    fn expedite_commit(&mut self, follower: Member) {
+        self.driver.replica_mut().expedite_commit(follower);
+        self.requires_turn = true;
+    }
+
+    fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)> {
+        let replica = self.driver.replica();
+        let leases = replica.machine()?.store().leases();
+        Some((leases, self.maintenance.as_mut()?.lease_timers(replica.node())?))
+    }
+
+    fn known_peers(&self) -> &KnownPeers {
+        self.known_peers
+    }
+
+    fn leader_hint(&self) -> Option<LeaderHint> {
+        let (id, term) = self.node()?.last_leader()?;
+        Some(LeaderHint { id: id.to_string(), address: address(number_of(id)), term: term.0 })
+    }
+
+    fn unavailable_reason(&self) -> Option<String> {
+        None
+    }
+
+    fn unconfirmed_through(&self) -> Option<Index> {
+        unreachable!("no simulated client makes a stale read")
+    }
+
+    fn no_space_message(&self) -> String {
+        "no space".to_owned()
+    }
+
+    fn inspect(&mut self, _: Inspection) -> Result<Report, ServiceError> {
+        unreachable!("the checks look at servers directly")
+    }
+
+    fn resolve_change(&self, _: &MemberChange) -> Result<Change, ServiceError> {
+        unreachable!("the operator gives its changes to the replica directly")
+    }
+}
+
+impl World {
+    /// Calls the service of a server, if it runs, and carries out what follows.
+    pub(super) fn with_service(
+        &mut self,
+        server: usize,
+        call: impl FnOnce(&mut Service<Waiter>, &mut SimHost<'_>, Duration),
+    ) -> Result<(), Broken> {
+        let (moment, it) = (self.now(), &mut self.servers[server]);
+        let Some(Process { service, driver, inbox, maintenance, .. }) = &mut it.process else {
+            return Ok(());
+        };
+        let mut host = SimHost {
+            number: server,
+            driver,
+            inbox,
+            maintenance: maintenance.as_mut(),
+            known_peers: &it.known_peers,
+            network: &self.network,
+            sent: Vec::new(),
+            requires_turn: false,
+        };
+        call(service, &mut host, it.clock.read(moment));
+        let SimHost { sent, requires_turn, .. } = host;
+        let responses: Vec<_> = service.take_responses().collect();
+        for said in &sent {
+            self.send(server, said, 0)?;
+        }
+        if requires_turn {
+            self.wake(server);
+        }
+        responses.into_iter().try_for_each(|(waiter, result)| self.respond(server, waiter, result))
+    }
+
+    /// A request reaches a server that runs.
+    pub(super) fn submit(
+        &mut self,
+        server: usize,
+        waiter: Waiter,
+        (operation, routing): (Operation, Routing),
+        timeout_micros: u64,
+    ) -> Result<(), Broken> {
+        self.trace.count_event();
+        self.with_service(server, |service, host, now| {
+            let deadline = now + Duration::from_micros(timeout_micros);
+            let request = Request { caller: Caller::Anonymous, deadline, routing, operation };
+            service.submit(host, now, waiter, request);
+            service.before_turn(host, now);
+        })
+    }
+
+    /// Passes the completions of a turn to the leader's maintenance, the operator or the service.
+    pub(super) fn complete(
+        &mut self,
+        server: usize,
+        events: &[Event],
+        completions: Vec<Completion<Applied>>,
+    ) -> Result<(), Broken> {
+        let now = Duration::from_micros(self.servers[server].clock.shown());
+        let Some(process) = &mut self.servers[server].process else { return Ok(()) };
+        let mut for_service = Vec::new();
+        for completion in completions {
+            if process.maintenance.as_mut().is_some_and(|it| it.on_completion(&completion, now)) {
+                continue;
+            }
+            if process.service.expects(&completion) {
+                for_service.push(completion);
+                continue;
+            }
+            let order = match &completion {
+                Completion::Applied(token, ..)
+                | Completion::Refused(token, _)
+                | Completion::Unknown(token)
+                | Completion::Changed(token, _)
+                | Completion::Transferred(token, _)
+                | Completion::TransferRefused(token, _) => process.orders.remove(token),
+                _ => None,
+            };
+            let Some(command) = order else {
+                let what = format!("no request waits for {completion:?}");
+                return Err(Broken::new("a request ends once", what));
+            };
+            if let Completion::Refused(..) = completion {
+                self.checks.refusals.on_refused(command);
+            }
+        }
+        self.with_service(server, |service, host, now| {
+            service.after_turn(host, now, events, for_service);
+        })
+    }
+
+    fn respond(
+        &mut self,
+        server: usize,
+        waiter: Waiter,
+        result: Result<Response, ServiceError>,
+    ) -> Result<(), Broken> {
+        let result = result.map(|response| response.body);
+        match waiter {
+            Waiter::Client(asked, what, committed) => {
+                self.respond_to_client(server, (asked, what, committed), result)
+            }
+            Waiter::Holder(request) => self.respond_to_holder(server, request, result),
+            Waiter::Watcher { watcher, timer } => {
+                self.respond_to_watcher(watcher, timer, &result);
+                Ok(())
+            }
+            Waiter::Forwarder(write, _) => self.respond_to_forwarder(server, write, result),
+        }
+    }
+}
+
+/// The server to which an error redirects a client of `server`.
+pub(super) fn redirect_of(error: &ServiceError, server: usize) -> Option<usize> {
+    let hint = error.leader.as_ref().filter(|_| error.kind == ErrorKind::NotLeader);
+    let leader = number_of(NodeId::new(&hint?.id).expect("a server's own id"));
+    Some(leader).filter(|leader| *leader != server)
+}
