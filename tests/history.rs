@@ -49,7 +49,7 @@ fn keys_are_read_as_they_were() {
     assert_eq!(done(&cluster, "export --rev 3").stdout, lines);
     assert_eq!(done(&cluster, "show --rev 3 -o jsonl").stdout, lines);
     assert_says(&cluster, "get b --rev 5", 4, "no key `b` at revision 5");
-    assert_says(&cluster, "get --range b a", 0, "reversed");
+    assert_says(&cluster, "get --range b a", 0, "FROM is greater than TO");
 }
 
 #[test]

@@ -127,7 +127,7 @@ fn a_server_that_lost_its_disk_is_refused_and_then_replaced_by_itself() {
     cluster.start(&wiped);
     let event = cluster.server(&wiped).events().wait_for_event("joining", LIMIT);
     assert_eq!(event["place"], "other-disk");
-    assert!(story(&event).ends_with(&format!(" member replace {wiped}")), "{event}");
+    assert!(story(&event).ends_with(&format!(" member replace {wiped}`")), "{event}");
     wait_for_parts(&cluster, &wiped, &["voter", "joining"]);
 
     // Whatever happens, it does not vote for what it forgot.

@@ -269,7 +269,7 @@ fn a_recovery_that_is_not_meant_or_makes_no_sense_changes_nothing() {
     let before = files(&data);
 
     let other = recover(&data, &["--cluster", "other", "--yes"]).expect_code(6);
-    let words = "belongs to cluster \"test\", not to \"other\"";
+    let words = "belongs to cluster \"test\", not \"other\"";
     assert!(other.stderr.contains(words), "{}", other.stderr);
     let server = recover(&data, &[&MEANT[..], &["--id", "s2"]].concat()).expect_code(6);
     assert!(server.stderr.contains("belongs to server s1, not s2"), "{}", server.stderr);

@@ -262,7 +262,7 @@ fn few_open_files() {
     one_more.send_hello(VersionRange::OURS, ClusterClaim::Any);
     let Some(Answer::Refused(refused)) = one_more.answer() else { panic!("there is no place") };
     assert_eq!(refused.reason, RefusedReason::TooManyConnections);
-    assert!(refused.text.contains("291 files"), "{}", refused.text);
+    assert!(refused.text.contains("open file limit of 291"), "{}", refused.text);
     drop(clients);
     server.stop();
 }

@@ -114,7 +114,7 @@ fn a_used_directory_a_running_cluster_and_wrong_names_are_refused() {
     cluster.sh(&format!("{RESTORE} --force")).expect_text(6, "s1 is not empty");
     let beside = "kvctl snapshot restore released --data copy --id s1";
     cluster.sh(beside).expect_text(6, "on one server only");
-    cluster.sh(&format!("{beside} --cluster other")).expect_text(2, "names test");
+    cluster.sh(&format!("{beside} --cluster other")).expect_text(2, "specifies test");
     cluster.sh(&format!("{beside} --cluster 'a b'")).expect_text(2, "letters");
     cluster.sh(&beside.replace("s1", "s9")).expect_text(2, "--addr");
     assert!(!cluster.directory().join("copy").exists());
