@@ -2,9 +2,11 @@
 
 mod cluster;
 mod print;
+#[cfg(feature = "full")]
 mod raft;
 mod restart;
 mod scale;
+#[cfg(feature = "full")]
 mod wal;
 mod watch;
 
@@ -16,6 +18,8 @@ use benches::figure::Format;
 use benches::place::Place;
 use clap::{Parser, ValueEnum};
 
+use crate::cluster::system::System;
+use crate::cluster::tools::{self, Tool};
 use crate::print::Printer;
 
 /// Measures ours beside other systems, on the same work in the same run, and prints the ratios.
@@ -42,9 +46,13 @@ struct Arguments {
     #[arg(long)]
     dir: Option<PathBuf>,
 
-    /// Install the systems that are missing first, from Debian and the Python package index.
+    /// Install the other systems first: etcd with Go, the rest with apt-get and pip.
     #[arg(long)]
     install: bool,
+
+    /// The server binary for cluster, restart and watch [default: the one built with this program]
+    #[arg(long, value_name = "FILE")]
+    kvctl: Option<PathBuf>,
 
     #[command(flatten)]
     cluster: cluster::Options,
@@ -58,12 +66,14 @@ enum Section {
     /// Whole clusters under load, beside etcd, ZooKeeper, NATS, redis and a bare floor.
     Cluster,
     /// The protocol beside raft-rs, and running replicas beside openraft.
+    #[cfg(feature = "full")]
     Raft,
     /// A server that was killed, with a million keys, beside one of etcd.
     Restart,
     /// Ours as the work grows: servers, values, entries, snapshots, catching up, overload.
     Scale,
     /// The write-ahead log beside raft-engine and okaywal.
+    #[cfg(feature = "full")]
     Wal,
     /// Many watchers of one prefix at 1,000 puts a second, beside etcd.
     Watch,
@@ -89,6 +99,17 @@ struct Session {
     printer: Printer,
     care: Care,
     only: String,
+    kvctl: Option<PathBuf>,
+}
+
+impl Session {
+    /// Finds the server binary of a system.
+    fn tool(&self, system: System) -> Result<Tool> {
+        match (system, &self.kvctl) {
+            (System::Kvctl, Some(program)) => tools::at(program),
+            _ => Ok(tools::find(system)?),
+        }
+    }
 }
 
 fn run(arguments: Arguments) -> Result<()> {
@@ -101,16 +122,19 @@ fn run(arguments: Arguments) -> Result<()> {
         printer: Printer::new(format),
         care: if arguments.quick { Care::Quick } else { Care::Full },
         only: arguments.only,
+        kvctl: arguments.kvctl,
     };
     if arguments.install {
-        cluster::tools::install()?;
+        tools::install(&session.only)?;
     }
     for section in arguments.sections {
         match section {
             Section::Cluster => cluster::measure(&session, &arguments.cluster)?,
+            #[cfg(feature = "full")]
             Section::Raft => raft::measure(&mut session)?,
             Section::Restart => restart::measure(&mut session)?,
             Section::Scale => scale::measure(&session)?,
+            #[cfg(feature = "full")]
             Section::Wal => wal::measure(&mut session)?,
             Section::Watch => watch::measure(&mut session, &arguments.watch)?,
         }

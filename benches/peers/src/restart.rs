@@ -11,7 +11,6 @@ use tempfile::TempDir;
 use crate::cluster::process::output;
 use crate::cluster::servers::{self, Servers};
 use crate::cluster::system::System;
-use crate::cluster::tools;
 use crate::print::Comparison;
 use crate::{Care, Session};
 
@@ -23,8 +22,8 @@ const LIMIT: Duration = Duration::from_secs(90);
 /// Measures both.
 pub(crate) fn measure(session: &mut Session) -> Result<()> {
     let (turns, keys) = if session.care == Care::Quick { (1, 100_000) } else { (7, 1_000_000) };
-    let mut ours = Filled::start(System::Kvctl, session.place.corner()?, keys)?;
-    let mut etcd = Filled::start(System::Etcd, session.place.corner()?, keys)?;
+    let mut ours = Filled::start(session, System::Kvctl, keys)?;
+    let mut etcd = Filled::start(session, System::Etcd, keys)?;
     let (mut of_ours, mut of_etcd) = (Vec::new(), Vec::new());
     for _ in 0..turns {
         of_ours.push(ours.restart()?.as_secs_f64() * 1e3);
@@ -54,8 +53,8 @@ struct Filled {
 }
 
 impl Filled {
-    fn start(system: System, directory: TempDir, keys: u64) -> Result<Filled> {
-        let tool = tools::find(system)?;
+    fn start(session: &Session, system: System, keys: u64) -> Result<Filled> {
+        let (tool, directory) = (session.tool(system)?, session.place.corner()?);
         let servers = servers::start(system, &tool, directory.path())?;
         let mut filled = Filled { system, servers, bytes_a_key: 0.0, _directory: directory };
         let task = ["prepare", "--keys", &keys.to_string()];

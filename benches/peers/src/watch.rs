@@ -1,7 +1,6 @@
 //! Many watchers of one prefix at 1,000 puts a second: how late their events come, and what becomes
 //! of the writes. Three fresh servers of ours take the load, and then three of etcd.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use benches::Result;
@@ -10,7 +9,7 @@ use load::{WatchLoad, WatchReport};
 
 use crate::cluster::servers;
 use crate::cluster::system::System;
-use crate::cluster::tools::{self, Tool};
+use crate::cluster::tools::Tool;
 use crate::print::Comparison;
 use crate::{Care, Session};
 
@@ -24,10 +23,6 @@ pub(crate) struct WatchOptions {
     /// How many watchers; a measurement for each number.
     #[arg(long, value_delimiter = ',', default_value = "1,1000")]
     watchers: Vec<u32>,
-
-    /// The program of our servers [default: the one built with this program]
-    #[arg(long)]
-    kvctl: Option<PathBuf>,
 }
 
 /// A name, a unit and a value.
@@ -35,11 +30,8 @@ type Figure = (&'static str, &'static str, f64);
 
 /// Measures both, or with `--only kvctl` ours alone.
 pub(crate) fn measure(session: &mut Session, options: &WatchOptions) -> Result<()> {
-    let kvctl = match &options.kvctl {
-        Some(program) => tools::at(program)?,
-        None => tools::find(System::Kvctl)?,
-    };
-    let etcd = (session.only != "kvctl").then(|| tools::find(System::Etcd)).transpose()?;
+    let kvctl = session.tool(System::Kvctl)?;
+    let etcd = (session.only != "kvctl").then(|| session.tool(System::Etcd)).transpose()?;
     let seconds = if session.care == Care::Quick { 2 } else { 10 };
     for &watchers in &options.watchers {
         let load = WatchLoad { watchers, seconds };

@@ -52,7 +52,8 @@ pub(crate) fn measure(session: &Session, options: &Options) -> Result<()> {
     let rounds = options.rounds.unwrap_or(if is_quick { 1 } else { 5 });
     let seconds = options.seconds.unwrap_or(if is_quick { 2.0 } else { 5.0 });
     let works = chosen_works(options)?;
-    let systems = find_systems(&session.only)?;
+    let systems = find_systems(session)?;
+    let has_floor = systems.iter().any(|(system, _)| *system == System::Floor);
     let can_count = calls::is_possible();
     if !can_count {
         eprintln!("system calls are not counted: strace is not installed");
@@ -62,7 +63,7 @@ pub(crate) fn measure(session: &Session, options: &Options) -> Result<()> {
     let mut failures = Vec::new();
     for round in 1..=rounds {
         let counts = if round == 1 && can_count { Counts::Yes } else { Counts::No };
-        let plan = Plan { works: &works, seconds, counts };
+        let plan = Plan { works: &works, seconds, counts, has_floor };
         for (system, tool) in &systems {
             if Instant::now() > end {
                 failures.push(format!("the time was over in round {round}"));
@@ -113,8 +114,8 @@ fn is_named(name: &str, words: &str) -> bool {
 }
 
 /// What is wanted and installed; what is missing is said.
-fn find_systems(only: &str) -> Result<Vec<(System, Tool)>> {
-    let wanted: Vec<&str> = only.split(',').filter(|name| !name.is_empty()).collect();
+fn find_systems(session: &Session) -> Result<Vec<(System, Tool)>> {
+    let wanted: Vec<&str> = session.only.split(',').filter(|name| !name.is_empty()).collect();
     if let Some(name) = wanted.iter().find(|it| !SYSTEMS.iter().any(|at| at.name() == **it)) {
         let names: Vec<&str> = SYSTEMS.iter().map(|system| system.name()).collect();
         return Err(format!("there is no {name}; there are {}", names.join(", ")).into());
@@ -124,7 +125,7 @@ fn find_systems(only: &str) -> Result<Vec<(System, Tool)>> {
         if !wanted.is_empty() && !wanted.contains(&system.name()) {
             continue;
         }
-        match tools::find(system) {
+        match session.tool(system) {
             Ok(tool) => found.push((system, tool)),
             Err(why) => eprintln!("{} is left out: {why}", system.name()),
         }
@@ -141,6 +142,6 @@ mod tests {
         assert!(is_named("put.64", "put"));
         assert!(is_named("put.64", "put.64"));
         assert!(!is_named("put.64x16", "put.64"));
-        assert!(is_named("get.64.followers", "get.64"));
+        assert!(is_named("get.followers.64", "get.followers"));
     }
 }

@@ -33,6 +33,8 @@ pub(crate) enum Client {
     Drive,
     /// The floor's own, which speaks our protocol.
     Bare,
+    /// etcd's official Go client, in the program `etcd-load`.
+    Go,
 }
 
 /// A line of the table.
@@ -89,7 +91,8 @@ impl System {
         const fn one(system: System) -> [Row; 1] {
             [Row { system, client: Client::Drive }]
         }
-        const ETCD: [Row; 1] = one(System::Etcd);
+        const ETCD: [Row; 2] =
+            [one(System::Etcd)[0], Row { system: System::Etcd, client: Client::Go }];
         const ZOOKEEPER: [Row; 1] = one(System::Zookeeper);
         const NATS: [Row; 1] = one(System::Nats);
         const REDIS: [Row; 1] = one(System::Redis);
@@ -122,6 +125,7 @@ impl Row {
         match (self.system, self.client) {
             (System::Floor, Client::Drive) => "floor, our client".to_owned(),
             (System::Kvctl, Client::Bare) => "kvctl, bare client".to_owned(),
+            (System::Etcd, Client::Go) => "etcd, Go client".to_owned(),
             (system, _) => system.name().to_owned(),
         }
     }
@@ -133,6 +137,8 @@ impl Row {
             (To::Followers, System::Redis | System::Nats, _) => false,
             // The bare client asks one server, not several in turn.
             (To::Followers, System::Kvctl, Client::Bare) => false,
+            // The Go client is measured as it is normally used: all callers share one connection.
+            (_, _, Client::Go) => work.clients == 1 && !work.is_open(),
             (_, _, client) => client == Client::Drive || !work.is_open(),
         }
     }

@@ -10,8 +10,8 @@ use verify::calls::{self, Calls};
 use crate::cluster::process::{command, output};
 use crate::cluster::servers::{self, Servers};
 use crate::cluster::system::{Client, FLOOR, Row, System, parse};
-use crate::cluster::tools::{Tool, sibling};
-use crate::cluster::work::{CROWD, ONE_BY_ONE, PEAK, To, Work};
+use crate::cluster::tools::{Tool, installed, sibling};
+use crate::cluster::work::{CROWD, Loop, ONE_BY_ONE, PEAK, To, Work};
 
 /// What a load program may take beyond the time of its measurement.
 const GRACE: Duration = Duration::from_secs(30);
@@ -55,6 +55,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) seconds: f64,
     /// Whether system calls are counted too.
     pub(crate) counts: Counts,
+    /// Whether the floor takes part. Its bare client is measured only then.
+    pub(crate) has_floor: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,11 +91,13 @@ pub(crate) fn visit(
 impl Running {
     fn work(&mut self, plan: &Plan<'_>, visit: &mut Visit) -> Result<()> {
         self.prepare()?;
-        for row in self.system.rows() {
+        let is_wanted = |row: &&Row| row.client != Client::Bare || plan.has_floor;
+        for row in self.system.rows().iter().filter(is_wanted) {
             for work in plan.works.iter().filter(|work| row.can(work)) {
-                let rate = match work.is_open() {
-                    true => Some(self.half_peak(*row, visit, plan.seconds)?),
-                    false => None,
+                let rate = match work.pace {
+                    Loop::Closed => None,
+                    Loop::HalfPeak => Some(self.half_peak(*row, visit, plan.seconds)?),
+                    Loop::Fixed(rate) => Some(rate),
                 };
                 let sample = self.sample(*row, work, plan.seconds, rate)?;
                 visit.samples.push((*row, *work, sample));
@@ -177,15 +181,19 @@ impl Running {
             work.arguments(&mut load, seconds, rate);
             return parse(&output(load, limit)?);
         }
-        let endpoint = self.endpoint_for_bare_client()?;
-        let mut load = command(&sibling("floor")?);
-        load.args(["ask", "--endpoint", &endpoint]);
+        let endpoint = self.leader_endpoint()?;
+        let (program, task) = match row.client {
+            Client::Go => (installed("etcd-load")?, None),
+            _ => (sibling("floor")?, Some("ask")),
+        };
+        let mut load = command(&program);
+        load.args(task).args(["--endpoint", &endpoint]);
         work.arguments(&mut load, seconds, rate);
         parse(&output(load, limit)?)
     }
 
-    /// The bare client knows nothing of leaders; whoever started it does.
-    fn endpoint_for_bare_client(&self) -> Result<String> {
+    /// The leader's address, for load programs that do not find the leader themselves.
+    fn leader_endpoint(&self) -> Result<String> {
         let first = || self.servers.endpoints.first().cloned().ok_or_else(|| "no server".into());
         if self.system == System::Floor {
             return first();

@@ -16,6 +16,8 @@ pub(crate) enum Loop {
     Closed,
     /// At half of the highest rate that the same system has reached in the same round.
     HalfPeak,
+    /// At this many requests per second.
+    Fixed(u64),
 }
 
 /// One kind of load.
@@ -41,25 +43,29 @@ pub(crate) const CROWD: Work = closed("put.64", "put", 64, 1);
 pub(crate) const PEAK: Work = closed("put.256", "put", 256, 1);
 
 /// All of it.
-pub(crate) const WORKS: [Work; 13] = [
+pub(crate) const WORKS: [Work; 17] = [
     ONE_BY_ONE,
     CROWD,
     PEAK,
     closed("put.1000", "put", 1000, 1),
     closed("put.64x16", "put", 64, 16),
+    closed("put.1x64", "put", 1, 64),
+    closed("put.1x256", "put", 1, 256),
+    Work { pace: Loop::Fixed(1000), ..closed("put.fixed", "put", 1, 64) },
     Work { pace: Loop::HalfPeak, ..closed("put.half-peak", "put", 256, 1) },
     closed("get.1", "get", 1, 1),
     closed("get.64", "get", 64, 1),
     closed("get.256", "get", 256, 1),
     closed("get.1000", "get", 1000, 1),
     closed("get.64x16", "get", 64, 16),
-    Work { to: To::Followers, ..closed("get.64.followers", "get", 64, 1) },
+    closed("get.1x64", "get", 1, 64),
+    Work { to: To::Followers, ..closed("get.followers.64", "get", 64, 1) },
     closed("mixed.64", "mixed", 64, 1),
 ];
 
 impl Work {
     pub(crate) fn is_open(&self) -> bool {
-        self.pace == Loop::HalfPeak
+        self.pace != Loop::Closed
     }
 
     /// Whether its throughput says how much the system can take of writes that wait.
@@ -74,11 +80,14 @@ impl Work {
             "mixed" => "nine gets for each put",
             other => other,
         };
-        let clients = if *clients == 1 { "1 client".into() } else { format!("{clients} clients") };
-        let pipeline = if *pipeline > 1 { format!(" x {pipeline}") } else { String::new() };
+        let callers = clients * pipeline;
         let to = if self.to == To::Followers { ", followers asked" } else { "" };
-        let open = if self.is_open() { ", open loop at half the peak of each" } else { "" };
-        format!("{operation}, {clients}{pipeline}{to}{open}")
+        let open = match self.pace {
+            Loop::Closed => String::new(),
+            Loop::HalfPeak => ", open loop at half the peak of each".to_owned(),
+            Loop::Fixed(rate) => format!(", open loop at {rate} per second"),
+        };
+        format!("{operation}, clients: {callers}, connections: {clients}{to}{open}")
     }
 
     /// The arguments of a load program.
