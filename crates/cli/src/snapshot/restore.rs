@@ -160,7 +160,7 @@ fn failure(error: ServeError, consequence: &str) -> Failure {
     let refused = Failure::from_text(Exit::Refused, &error.to_string());
     match error {
         ServeError::QuorumLoss(QuorumLossError::NotEmpty { .. }) => refused
-            .detail(format!("{UNCHANGED}"))
+            .detail(UNCHANGED)
             .hint("move the directory away, or specify another one: --data DIR"),
         ServeError::QuorumLoss(QuorumLossError::DataDir(DataDirError::InUse { .. })) => {
             refused.detail(UNCHANGED)
