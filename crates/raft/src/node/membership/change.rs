@@ -62,7 +62,7 @@ pub enum ChangeError {
     #[error("{0} will become a voter as soon as it has caught up")]
     PromotionPending(NodeId),
     /// The cluster knows this server by another directory.
-    #[error("{0} has a new data directory; run `kvctl member replace {0}`")]
+    #[error("{0} has a new data directory; replace the member instead of adding it")]
     OtherIncarnation(NodeId),
     /// Another server is about to take its place.
     #[error("{by} is about to replace {old}; replace or remove {by} instead")]

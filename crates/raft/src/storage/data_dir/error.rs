@@ -140,8 +140,8 @@ pub(in super::super) fn other_log(found: LogId, expected: LogId) -> String {
 /// The cause in a [`DataDirError::Io`]: that enum is released, and gets no new variant.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "a snapshot restore into this directory did not finish; run the same `kvctl snapshot restore` \
-     again, or empty the directory to start without the snapshot"
+    "a snapshot restore into this directory did not finish; run the same restore again, or \
+     empty the directory to start without the snapshot"
 )]
 pub(super) struct UnfinishedRestore;
 
