@@ -35,6 +35,7 @@ mod options;
 mod peer;
 mod platform;
 mod quorum_loss;
+mod rarely;
 mod replica;
 mod scrub;
 mod snapshot_jobs;
@@ -72,11 +73,12 @@ use self::loop_timer::LoopTimer;
 use self::net::bind::Bound;
 use self::net::process_limits::{self, ClientLimit};
 use self::options::Settings;
+use self::rarely::rarely_ready;
 use self::state::{Server, SharedServer};
 use crate::frontend::{PoolOptions, WorkerPool};
 use crate::service::{Service, ServiceOptions};
 
-/// Requests under way have so long to end once the server is asked to stop.
+/// The time that requests in flight have to finish when the server shuts down.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// So many tasks may run before the next turn: whatever a thousand clients have sent is to share
@@ -226,8 +228,8 @@ async fn run(
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server), failures));
     tokio::select! {
         error = event_loop.run() => return Err(error),
-        Some(error) = failed.recv() => return Err(error),
-        () = shutdown => {}
+        Some(error) = rarely_ready(failed.recv()) => return Err(error),
+        () = rarely_ready(shutdown) => {}
     }
     accepting.abort_all();
     scrubbing.abort();

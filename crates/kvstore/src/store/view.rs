@@ -39,7 +39,10 @@ impl View {
 
     /// The key with its value and numbers.
     pub fn get(&self, key: &[u8]) -> Option<EntryRef<'_>> {
-        self.keyspace.get_at(key, self.revision)
+        match self.revision == self.keyspace.revision() {
+            true => self.keyspace.get(key),
+            false => self.keyspace.get_at(key, self.revision),
+        }
     }
 
     /// The entries of a range.

@@ -13,6 +13,7 @@
 
 use crate::store::codec::DecodeError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::sync::LazyLock;
 
 /// Bytes in front of every body.
 pub const HEADER_BYTES: usize = 17;
@@ -186,11 +187,10 @@ pub fn encode_with(
         }
     };
     if let Some(frame) = out.get_mut(start..) {
-        let (head, content) = frame.split_at_mut(8);
-        let checksum = checksum(length, content);
-        let (length_field, checksum_field) = head.split_at_mut(4);
+        let checksum = checksum(length, frame);
+        let (length_field, rest) = frame.split_at_mut(4);
         length_field.copy_from_slice(&length.to_le_bytes());
-        checksum_field.copy_from_slice(&checksum.to_le_bytes());
+        rest.split_at_mut(4).0.copy_from_slice(&checksum.to_le_bytes());
     }
     Ok(())
 }
@@ -223,22 +223,27 @@ pub fn decode(input: &mut BytesMut, frame_bytes_max: u32) -> Result<Option<Frame
     if (input.len() as u64) < frame_bytes {
         return Ok(None);
     }
-    let mut frame = input.split_to(frame_bytes as usize).freeze();
-    frame.advance(4);
-    let stored = frame.get_u32_le();
-    let computed = checksum(length, &frame);
+    let mut frame = input.split_to(frame_bytes as usize);
+    let stored = frame.split_at(4).1.get_u32_le();
+    let computed = checksum(length, &mut frame);
     if stored != computed {
         return Err(FrameError::Checksum { stored, computed });
     }
-    let kind = Kind(frame.get_u8());
-    let request_id = frame.get_u64_le();
+    let mut header = frame.split_at(8).1;
+    let (kind, request_id) = (Kind(header.get_u8()), header.get_u64_le());
+    let mut frame = frame.freeze();
+    frame.advance(HEADER_BYTES);
     Ok(Some(Frame { kind, request_id, body: frame }))
 }
 
-/// The checksum of a frame; `content` is everything behind the checksum field.
-fn checksum(length: u32, content: &[u8]) -> u32 {
-    let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&length.to_le_bytes());
-    hasher.update(content);
+/// The checksum of a whole frame. It overwrites the checksum field with the length, so that the
+/// covered bytes are contiguous and take one pass.
+fn checksum(length: u32, frame: &mut [u8]) -> u32 {
+    // Each new hasher would detect the processor's features again.
+    static HASHER: LazyLock<crc32fast::Hasher> = LazyLock::new(crc32fast::Hasher::new);
+    let covered = frame.split_at_mut(4).1;
+    covered.split_at_mut(4).0.copy_from_slice(&length.to_le_bytes());
+    let mut hasher = HASHER.clone();
+    hasher.update(covered);
     hasher.finalize()
 }
