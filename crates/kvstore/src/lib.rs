@@ -16,9 +16,9 @@
 //!
 //! # How it works
 //!
-//! A client's write is a *command*. The leader validates it, replicates it with Raft, and applies it
-//! to the *store* once it is committed. Every other server applies the same command at the same log
-//! index and reaches the same state. Each write that changes something increments the store's
+//! A client's write is a *command*. The leader validates it, replicates it with Raft, and applies
+//! it to the *store* once it is committed. Every other server applies the same command at the same
+//! log index and reaches the same state. Each write that changes something increments the store's
 //! *revision*, and every response carries the revision. A read is confirmed by Raft without a log
 //! entry, and is served from the store of the server that received it.
 //!
@@ -47,8 +47,8 @@
 //!
 //! - There is no TLS or authentication. A server listens only on loopback unless it is started with
 //!   `--insecure`.
-//! - Production servers and all tests run on Linux. On macOS the crate compiles, for clients and for
-//!   trying it out; `server/platform.rs` has the differences.
+//! - Production servers and all tests run on Linux. On macOS the crate compiles, for clients and
+//!   for trying it out; `server/platform.rs` has the differences.
 
 #[cfg(all(feature = "server", not(unix)))]
 compile_error!(

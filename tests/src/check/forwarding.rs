@@ -62,6 +62,10 @@ impl Forwarding {
         }
     }
 
+    pub(crate) fn is_applied(&self, write: u64) -> bool {
+        matches!(self.told.get(&write), Some(Told::Applied(..)))
+    }
+
     /// Compares what the clients were told with all commands that were applied.
     pub(crate) fn check<'a>(
         &mut self,

@@ -151,7 +151,7 @@ impl World {
     }
 
     /// To come to rest is not enough: a write must be done, and each of these members must answer a
-    /// read.
+    /// read and forward a write.
     fn check_service(&mut self, who: &'static str, servers: &[usize]) -> Result<(), Broken> {
         if self.clients.is_empty() {
             return Ok(());
@@ -180,6 +180,9 @@ impl World {
                 let before = reads(world);
                 world.ask_once(ClientRequest::Get, Some(server))?;
                 Ok(reads(world) > before)
+            })?;
+            self.ask_until_served(who, &format!("s{} forwards no write", server + 1), |world| {
+                Ok(!counts(world, server) || world.forward_once(server)?)
             })?;
         }
         self.checks.served += 1;

@@ -18,6 +18,7 @@ use crate::check::past::Query;
 use super::agenda::{MILLISECOND, SECOND};
 use super::happening::Happening;
 use super::host::Waiter;
+use super::plan::NEVER;
 use super::rng::{RandomExt, Single};
 use super::world::World;
 
@@ -37,15 +38,39 @@ impl World {
         if self.has_no_faults {
             return Ok(());
         }
-        self.forwarders.writes += 1;
-        let write = self.forwarders.writes;
-        let mut rng = self.rng.single(Single::Forwarder, [write, 0, 0]);
+        let (write, mut rng) = self.next_forwarded();
         self.plan_in(1 + rng.below(2 * self.plan.store.forwards_every), Happening::Forwarder);
         if rng.permille(50) {
             self.forwarders.latest.set(true);
         }
-        let (server, now) = (rng.place(self.servers.len()), self.now());
-        let it = &self.servers[server];
+        let server = rng.place(self.servers.len());
+        self.forward(server, write, rng)
+    }
+
+    /// Forwards a write through a server, and returns whether it is applied. A cluster with an old
+    /// member is excused, because that member may be the leader.
+    pub(super) fn forward_once(&mut self, server: usize) -> Result<bool, Broken> {
+        if self.plan.store.forwards_every == NEVER || self.servers.iter().any(|it| it.is_old) {
+            return Ok(true);
+        }
+        self.step()?;
+        let (write, rng) = self.next_forwarded();
+        self.forward(server, write, rng)?;
+        let is_it = |waiter: &Waiter| matches!(waiter, Waiter::Forwarder(it, _) if *it == write);
+        while self.servers[server].process.iter().any(|it| it.service.requesters().any(is_it)) {
+            self.step()?;
+        }
+        Ok(self.checks.forwarding.is_applied(write))
+    }
+
+    fn next_forwarded(&mut self) -> (u64, Random) {
+        self.forwarders.writes += 1;
+        let write = self.forwarders.writes;
+        (write, self.rng.single(Single::Forwarder, [write, 0, 0]))
+    }
+
+    fn forward(&mut self, server: usize, write: u64, mut rng: Random) -> Result<(), Broken> {
+        let (it, now) = (&self.servers[server], self.now());
         if it.is_old || it.process.is_none() || it.busy_until > now {
             return Ok(());
         }

@@ -1,6 +1,7 @@
 //! A simulated server as the host of the production service.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use kvstore::store::{Applied, Leases};
 use kvstore::wire::admin::MemberChange;
 use kvstore::wire::response::LeaderHint;
 use raft::driver::{Driver, Input};
-use raft::node::{Change, Event, Index, Member, NodeId};
-use raft::replica::{Completion, Replica};
+use raft::node::{Change, Event, Index, Member, NodeId, ReadId};
+use raft::replica::{Completion, Replica, Token};
 
 use crate::check::Broken;
 
@@ -32,7 +33,7 @@ pub(super) const REDIRECT: Routing = Routing::Redirect { returns_during: None };
 
 /// What waits for a response of the service.
 pub(super) enum Waiter {
-    /// A client, with the highest index that any server took for committed when its request arrived.
+    /// A client, with the highest commit index of any server when its request arrived.
     Client(Asked, Sent, Index),
     Holder(HolderRequest),
     Watcher {
@@ -182,25 +183,17 @@ impl World {
     ) -> Result<(), Broken> {
         let now = Duration::from_micros(self.servers[server].clock.shown());
         let Some(process) = &mut self.servers[server].process else { return Ok(()) };
-        let mut for_service = Vec::new();
+        let (mut for_service, mut completed) = (Vec::new(), BTreeSet::new());
         for completion in completions {
             if process.maintenance.as_mut().is_some_and(|it| it.on_completion(&completion, now)) {
                 continue;
             }
-            if process.service.expects(&completion) {
+            let name = name_of(&completion);
+            if process.service.holds(name) && completed.insert(name) {
                 for_service.push(completion);
                 continue;
             }
-            let order = match &completion {
-                Completion::Applied(token, ..)
-                | Completion::Refused(token, _)
-                | Completion::Unknown(token)
-                | Completion::Changed(token, _)
-                | Completion::Transferred(token, _)
-                | Completion::TransferRefused(token, _) => process.orders.remove(token),
-                _ => None,
-            };
-            let Some(command) = order else {
+            let Some(command) = process.orders.remove(&Token(name)) else {
                 let what = format!("no request waits for {completion:?}");
                 return Err(Broken::new("a request ends once", what));
             };
@@ -232,6 +225,20 @@ impl World {
             Waiter::Forwarder(write, _) => self.respond_to_forwarder(server, write, result),
         }
     }
+}
+
+/// The number of the token or read id.
+fn name_of(completion: &Completion<Applied>) -> u64 {
+    let (Completion::Applied(Token(name), ..)
+    | Completion::Refused(Token(name), _)
+    | Completion::Unknown(Token(name))
+    | Completion::Changed(Token(name), _)
+    | Completion::Transferred(Token(name), _)
+    | Completion::TransferRefused(Token(name), _)
+    | Completion::ReadReady(ReadId(name))
+    | Completion::ReadLost(ReadId(name), _)
+    | Completion::ReadRefused(ReadId(name), _)) = completion;
+    *name
 }
 
 /// The server to which an error redirects a client of `server`.

@@ -10,13 +10,11 @@ use super::queue::{ReplyTo, Submission, SubmissionQueue, Target};
 use super::watch::subscription::Subscription;
 use crate::service::{
     Caller, ErrorKind, Operation, Proposal, Request, Response, ResponseBody, Routing, ServiceError,
+    TIMEOUT_MAX,
 };
 use crate::store::command::CommandLimits;
 use crate::store::{FeatureLevel, Revision, View};
 use crate::wire::request::Consistency;
-
-/// No request waits longer than this, whatever its client asks for.
-pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
 /// What all handles of a server share.
 #[derive(Debug)]
@@ -29,9 +27,10 @@ pub(super) struct Shared {
 
 /// A way to make requests to a running server, from any thread.
 ///
-/// Any member serves any request: writes and keep-alives are forwarded to the leader, and retried
-/// across elections until their timeout. A write is applied at most once. Dropping a future cancels
-/// its request, but an attempt that was already made can still be applied.
+/// Writes and lease requests are forwarded to the leader, and retried across elections until their
+/// timeout. A write is applied at most once. Membership changes and leadership transfers must be
+/// requested from the leader. Dropping a future cancels its request, but an attempt that was
+/// already made can still be applied.
 ///
 /// A handle belongs to one worker, which completes its futures and serves its watches.
 #[derive(Clone, Debug)]

@@ -21,6 +21,9 @@ use crate::transport::buffered_socket::BufferedSocket;
 /// The number of snapshots that a server sends to clients at a time.
 const SNAPSHOT_DOWNLOADS_MAX: u32 = 4;
 
+/// The least memory that the requests of a worker may use, however many workers share the limit.
+const WORKER_BYTES_MIN: u64 = 64 << 20;
+
 /// The number of watches that may wait to enter a worker's hub before their tasks must wait too.
 const SUBSCRIPTIONS_QUEUED_MAX: usize = 1024;
 
@@ -65,12 +68,13 @@ impl WorkerPool {
             cluster_id: OnceLock::new(),
         });
         let snapshot_downloads = Permits::new(SNAPSHOT_DOWNLOADS_MAX);
+        let memory_bytes_max = PENDING_BYTES_MAX / u64::from(options.io_threads.max(1));
         let parts_of = |worker: u16| {
             let (sender, subscriptions) = mpsc::channel(SUBSCRIPTIONS_QUEUED_MAX);
             WorkerParts {
                 handle: Handle::new(Arc::clone(&shared), worker, sender),
                 subscriptions,
-                memory_bytes_max: PENDING_BYTES_MAX / u64::from(options.io_threads.max(1)),
+                memory_bytes_max: memory_bytes_max.max(WORKER_BYTES_MIN),
                 snapshot_downloads: snapshot_downloads.clone(),
                 heartbeat: options.heartbeat,
             }

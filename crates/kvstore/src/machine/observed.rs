@@ -158,3 +158,30 @@ impl StateMachine for Machine {
         <Store as StateMachine>::restore(input).map(Machine::new)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::txn::{Transaction, TxnOperation};
+    use crate::store::{FeatureLevel, Revision, SetLease, StoreLimits};
+
+    #[test]
+    fn the_results_of_a_transaction_outlive_a_compaction_in_the_same_turn() {
+        let set = TxnOperation::Set { key: "a".into(), value: "1".into(), lease: SetLease::None };
+        let commands = [
+            Action::RaiseLevel(FeatureLevel::SUPPORTED),
+            Action::Txn(Transaction { then: vec![set], ..Transaction::default() }),
+            Action::CompactThrough(Revision(2)),
+        ];
+        let commands = commands.map(|action| action.to_bytes(None));
+        let (mut machine, mut replies) = (Machine::new(Store::new(StoreLimits::default())), vec![]);
+        machine.apply_all((1..).map(Index).zip(&commands), |it| replies.push(it)).unwrap();
+        let Applied::Txn(outcome) = replies[1] else { panic!("{replies:?}") };
+        assert!(machine.store().view().check_txn_results(outcome).is_err());
+        let pinned = machine.take_observations().pinned_views;
+        assert_eq!(
+            pinned.iter().map(|it| it.check_txn_results(outcome)).collect::<Vec<_>>(),
+            [Ok(())]
+        );
+    }
+}

@@ -130,8 +130,8 @@ impl EventLoop {
         Ok(server.started + self.service.next_deadline().map_or(deadline, |it| it.min(deadline)))
     }
 
-    /// Runs the replica once, and passes the results on. Returns when to run it again at the latest,
-    /// and whether it has deferred a write. Advances `now`.
+    /// Runs the replica once, and passes the results on. Returns when to run it again at the
+    /// latest, and whether it has deferred a write. Advances `now`.
     fn run_replica(
         &mut self,
         server: &mut Server,
@@ -174,7 +174,7 @@ impl EventLoop {
 }
 
 impl Server {
-    /// Puts what a leader proposes by itself in front of what clients ask.
+    /// Puts the leader's own proposals in front of the requests of clients.
     fn propose_maintenance(&mut self, now: Duration) {
         let Phase::Running(running) = &self.phase else { return };
         let Some(machine) = running.replica().machine() else { return };

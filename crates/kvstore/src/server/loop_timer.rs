@@ -1,8 +1,9 @@
 //! The pause between two turns of the event loop.
 //!
 //! The loop waits until something arrives or time has passed. After a stall, because the process
-//! was stopped or the disk blocked it, both are true, and the order matters: heartbeats that wait in
-//! the sockets must be seen before the election timeout, or every stall would end in an election.
+//! was stopped or the disk blocked it, both are true, and the order matters: heartbeats that wait
+//! in the sockets must be seen before the election timeout, or every stall would end in an
+//! election.
 
 use std::pin::Pin;
 use std::sync::Arc;

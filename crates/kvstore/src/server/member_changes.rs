@@ -31,8 +31,7 @@ impl Server {
         })
     }
 
-    /// The server of this name that waits to be taken in, or one that learns already, and its
-    /// address.
+    /// The server with this id that is waiting to join or is already a learner, and its address.
     fn joining_member(
         &self,
         id: NodeId,

@@ -23,8 +23,8 @@ impl Server {
             self.warn_of_start(format!("a snapshot is damaged: {damaged}"));
         }
         if state == StateMachineStatus::Missing {
-            let text = "no snapshot that the log goes on from can be read: this server votes and \
-                        keeps the log, but serves nothing until its leader has sent it a snapshot";
+            let text = "no usable snapshot is left: this server votes and stores the log, but \
+                        serves no requests until the leader has sent it a snapshot";
             self.emit(&Event::Warning { text: text.to_owned() });
         }
     }

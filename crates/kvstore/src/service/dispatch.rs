@@ -38,7 +38,7 @@ impl<R: Requester> Service<R> {
         self.admit(host, now, Origin::Local(requester), request);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn admit(
         &mut self,
         host: &mut impl Host,
@@ -49,19 +49,20 @@ impl<R: Requester> Service<R> {
         if let Operation::Lease(subject) = &request.operation {
             lease::renew_on_arrival(host, subject, now);
         }
+        let bytes = request.operation.bytes();
         // An operator must be able to inspect an overloaded server, and a front end needs views to
         // finish the requests that it holds. Waits for a revision have a limit of their own.
-        if request.operation.access() != Access::Local
-            && let Err(error) = self.check_memory(&request.operation)
+        if let Err(error) = self.check_memory(bytes)
+            && request.operation.access() != Access::Local
         {
             return self.respond_to(host, now, origin, Err(error));
         }
-        let key = self.table.insert(Pending { origin, request, arrived: now });
+        let key = self.table.insert(Pending { origin, request, arrived: now, bytes });
         self.dispatch(host, now, key);
     }
 
-    pub(super) fn check_memory(&self, operation: &Operation) -> Result<(), ServiceError> {
-        match self.bytes() + operation.bytes() > PENDING_BYTES_MAX {
+    pub(super) fn check_memory(&self, bytes: u64) -> Result<(), ServiceError> {
+        match self.bytes() + bytes > PENDING_BYTES_MAX {
             true => Err(ServiceError::overloaded(self.bytes(), PENDING_BYTES_MAX)),
             false => Ok(()),
         }
@@ -166,7 +167,7 @@ impl<R: Requester> Service<R> {
     }
 
     /// Ends a request that is in the table.
-    #[inline]
+    #[inline(always)]
     pub(super) fn respond(
         &mut self,
         host: &mut impl Host,
@@ -179,7 +180,7 @@ impl<R: Requester> Service<R> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn respond_to(
         &mut self,
         host: &mut impl Host,

@@ -42,4 +42,6 @@ pub use request::{
 };
 pub use response::{Report, Response, ResponseBody, TxnResults};
 pub use state::{Service, ServiceOptions};
-pub(crate) use {admin::parse_id, refusal::role_of, table::PENDING_BYTES_MAX};
+pub(crate) use {
+    admin::parse_id, refusal::role_of, request::TIMEOUT_MAX, table::PENDING_BYTES_MAX,
+};

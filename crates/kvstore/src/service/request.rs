@@ -15,6 +15,9 @@ use crate::wire::request::Consistency;
 /// The memory that a request in flight is assumed to use in addition to its keys and values.
 pub const REQUEST_OVERHEAD_BYTES: u64 = 256;
 
+/// No request waits longer than this, whatever its client asks for.
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+
 /// One request.
 #[derive(Clone, Debug)]
 pub struct Request {

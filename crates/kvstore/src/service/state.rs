@@ -24,7 +24,7 @@ pub struct ServiceOptions {
     pub election_timeout: Duration,
     /// The limits for commands that other members forward.
     pub limits: CommandLimits,
-    /// A random number that is new at each start. It names the sessions used for forwarding.
+    /// A random number that is new at each start. It names forwarded requests and their sessions.
     pub nonce: u64,
 }
 
@@ -137,7 +137,7 @@ impl<R: Requester> Service<R> {
     }
 
     /// Queues the response for a front end.
-    #[inline]
+    #[inline(always)]
     pub(super) fn respond_locally(
         &mut self,
         host: &impl Host,

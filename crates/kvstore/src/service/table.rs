@@ -29,6 +29,8 @@ pub(super) struct Pending<R> {
     pub(super) origin: Origin<R>,
     pub(super) request: Request,
     pub(super) arrived: Duration,
+    /// The memory that it is assumed to use.
+    pub(super) bytes: u64,
 }
 
 impl<R: Requester> Pending<R> {
@@ -41,7 +43,7 @@ impl<R: Requester> Pending<R> {
     }
 }
 
-/// Invariant: `bytes` is the sum over the operations in `entries`.
+/// Invariant: `bytes` is the sum over `entries`.
 #[derive(Debug)]
 pub(super) struct RequestTable<R> {
     entries: Slab<Pending<R>>,
@@ -57,14 +59,16 @@ impl<R> RequestTable<R> {
         self.bytes
     }
 
+    #[inline(always)]
     pub(super) fn insert(&mut self, pending: Pending<R>) -> usize {
-        self.bytes += pending.request.operation.bytes();
+        self.bytes += pending.bytes;
         self.entries.insert(pending)
     }
 
+    #[inline(always)]
     pub(super) fn remove(&mut self, key: usize) -> Option<Pending<R>> {
         let pending = self.entries.try_remove(key)?;
-        self.bytes -= pending.request.operation.bytes();
+        self.bytes -= pending.bytes;
         Some(pending)
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::node::{Event, Index, ProposeError, ReadId, StepDown, TransferError};
+use raft::node::{Event, Index, ProposeError, StepDown, TransferError};
 use raft::replica::{Completion, Token};
 
 use super::error::{Effect, ErrorKind, ServiceError};
@@ -52,19 +52,10 @@ impl<R: Requester> Service<R> {
         has_changed
     }
 
-    /// Whether a completion belongs to a request that the service holds.
+    /// Whether the number of a token or read id belongs to a request of the service.
     #[must_use]
-    pub fn expects(&self, completion: &Completion<Applied>) -> bool {
-        let (Completion::Applied(Token(number), ..)
-        | Completion::Refused(Token(number), _)
-        | Completion::Unknown(Token(number))
-        | Completion::Changed(Token(number), _)
-        | Completion::Transferred(Token(number), _)
-        | Completion::TransferRefused(Token(number), _)
-        | Completion::ReadReady(ReadId(number))
-        | Completion::ReadLost(ReadId(number), _)
-        | Completion::ReadRefused(ReadId(number), _)) = completion;
-        self.table.get(key_of(*number)).is_some()
+    pub fn holds(&self, number: u64) -> bool {
+        self.table.get(key_of(number)).is_some()
     }
 
     fn observe_leadership(&mut self, host: &impl Host, now: Duration, events: &[Event]) -> bool {
@@ -135,7 +126,7 @@ impl<R: Requester> Service<R> {
     }
 
     /// The response to a command that this server applied in the last turn.
-    #[inline]
+    #[inline(always)]
     pub(super) fn result_of(
         &mut self,
         host: &impl Host,

@@ -17,7 +17,7 @@ use super::refusal;
 use super::request::{Operation, Requester, Routing};
 use super::response::ResponseBody;
 use super::state::Service;
-use super::table::Origin;
+use super::table::{Origin, Pending};
 use crate::store::{Revision, Store};
 
 /// Requests rarely reach their deadline in the replica or the forwarder, so they are found by a
@@ -121,6 +121,7 @@ impl<R: Requester> Service<R> {
         }
         if now >= self.next_deadline_scan {
             self.next_deadline_scan = now + DEADLINE_SCAN_INTERVAL;
+            self.drop_cancelled_revision_waits();
             self.expire_overdue(host, now);
             self.expire_forwarded(host, now);
         }
@@ -137,10 +138,19 @@ impl<R: Requester> Service<R> {
     /// Rejects new requests from now on, and ends those that only wait.
     pub fn begin_stop(&mut self, host: &mut impl Host, now: Duration) {
         self.is_stopping = true;
+        self.stop_forwarding(host);
         self.dispatch_waiting(host, now);
         for (_, key) in std::mem::take(&mut self.revision_deadlines) {
             self.end_revision_wait(host, now, key);
         }
+    }
+
+    fn drop_cancelled_revision_waits(&mut self) {
+        let table = &mut self.table;
+        self.revision_deadlines.retain(|(_, key)| {
+            !(table.get(*key).is_some_and(Pending::is_abandoned) && table.remove(*key).is_some())
+        });
+        self.waiting_for_revision.retain(|(_, key)| table.get(*key).is_some());
     }
 
     /// Responds to the requests that the replica has not completed in time.

@@ -1,30 +1,28 @@
-//! One client's connection: its answers, and how much it has under way. What a client can make this
-//! server hold is bounded.
+//! One client's connection: its responses and its requests in flight. What a client can make
+//! this server hold is bounded.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use bytes::Bytes;
 use tokio::time::{Duration, timeout};
 
 use super::decode::Query;
 use crate::frontend::limits::Reservation;
-use crate::service::Outage;
+use crate::service::{Outage, ResponseBody};
 use crate::store::FeatureLevel;
-use crate::store::txn::TxnOutcome;
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
 
-/// Answers that wait to be taken, in bytes, beyond which no more requests are read.
+/// Unread responses, in bytes, beyond which no more requests are read.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
-/// Answers of many frames that one client may have under way at once.
+/// Streamed responses that one client may have in flight.
 const STREAMS_MAX: u32 = 16;
 
-/// How long a client may take nothing of such an answer.
+/// How long a client may read nothing of a streamed response.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Requests under way, beyond which no more are read.
+/// Requests in flight, beyond which no more are read.
 const IN_FLIGHT_MAX: u64 = 16 << 10;
 
 /// Reports in flight, beyond which no more requests are read. Each may take a megabyte.
@@ -35,35 +33,36 @@ const REPORTS_MAX: u32 = 4;
 pub(super) struct Deferred {
     pub(super) request_id: u64,
     pub(super) response: DeferredResponse,
+    pub(super) deadline: Duration,
     pub(super) memory: Reservation,
 }
 
 #[derive(Debug)]
 pub(super) enum DeferredResponse {
-    /// A read that was confirmed, and its deadline.
-    Read(Query, Duration),
-    /// The command of a transaction that was applied, and its outcome.
-    Txn(Bytes, TxnOutcome),
+    /// A read that was confirmed. It holds no view, and is evaluated on a later one.
+    Read(Query),
+    /// The results of a transaction, or a page of leases.
+    Body(ResponseBody),
 }
 
 /// A client.
 #[derive(Debug)]
 pub(super) struct ClientConnection {
     pub(super) socket: BufferedSocket,
-    /// The feature level whose requests and answers its protocol version has.
+    /// The feature level whose requests and responses its protocol version has.
     pub(super) level: FeatureLevel,
-    /// Requests that have no answer yet.
+    /// Requests that have no response yet.
     in_flight: Cell<u64>,
-    /// Answers of many frames under way.
+    /// Streamed responses in flight.
     streams: Cell<u32>,
     /// Reports in flight.
     reports: Cell<u32>,
     deferred: RefCell<VecDeque<Deferred>>,
     /// The last outage that the client was told of, and when it must have read that error.
     outage: Cell<Option<(Outage, Duration)>>,
-    /// Set while nothing is read, so that an answer knows to wake the task.
+    /// Set while nothing is read, so that a response wakes the task.
     paused: Cell<bool>,
-    /// Set while it is in the list of connections with answers to write.
+    /// Set while it is in the list of connections with responses to write.
     is_to_flush: Cell<bool>,
 }
 
@@ -83,7 +82,7 @@ impl ClientConnection {
         })
     }
 
-    /// Whether the client has taken enough of its answers to be given more.
+    /// Whether the client has read enough of its responses to be given more.
     pub(super) fn has_room(&self) -> bool {
         self.socket.queued_bytes() < QUEUED_BYTES_MAX
     }
@@ -96,6 +95,17 @@ impl ClientConnection {
 
     pub(super) fn pop_deferred(&self) -> Option<Deferred> {
         self.deferred.borrow_mut().pop_front()
+    }
+
+    pub(super) fn deferred_count(&self) -> usize {
+        self.deferred.borrow().len()
+    }
+
+    /// Removes the deferred responses whose deadline has passed.
+    pub(super) fn take_overdue(&self, now: Duration) -> VecDeque<Deferred> {
+        let (overdue, rest) = self.deferred.take().into_iter().partition(|it| it.deadline <= now);
+        self.deferred.replace(rest);
+        overdue
     }
 
     pub(super) fn has_deferred(&self) -> bool {
@@ -126,7 +136,7 @@ impl ClientConnection {
         self.in_flight.set(self.in_flight.get() + 1);
     }
 
-    /// True if it is not in the list of connections with answers to write, but will be.
+    /// True if it is not in the list of connections with responses to write, but will be.
     pub(super) fn mark_to_flush(&self) -> bool {
         !self.is_to_flush.replace(true)
     }
@@ -148,7 +158,7 @@ impl ClientConnection {
         }
     }
 
-    /// Whether it has every answer that it waits for, or is gone.
+    /// Whether it has every response that it waits for, or is gone.
     pub(super) fn is_served(&self) -> bool {
         self.socket.is_closed() || self.in_flight.get() == 0 && self.socket.queued_bytes() == 0
     }
@@ -161,7 +171,7 @@ impl ClientConnection {
         if full { Reading::Paused } else { Reading::Wanted }
     }
 
-    /// Waits until what is queued is below the limit again, for answers of many frames. A client
+    /// Waits until what is queued is below the limit again, for streamed responses. A client
     /// that takes nothing for long loses its connection: what it reads pins a version of the
     /// store.
     pub(super) async fn wait_for_room(&self) {
@@ -186,14 +196,14 @@ impl ClientConnection {
         }
     }
 
-    /// Begins an answer of many frames, unless too many are under way.
+    /// Begins a streamed response, unless too many are in flight.
     pub(super) fn begin_stream(&self) -> bool {
         let fits = self.streams.get() < STREAMS_MAX;
         self.streams.set(self.streams.get() + u32::from(fits));
         fits
     }
 
-    /// Ends an answer of many frames.
+    /// Ends a streamed response.
     pub(super) fn end_stream(&self) {
         self.streams.set(self.streams.get().saturating_sub(1));
         self.on_answered();

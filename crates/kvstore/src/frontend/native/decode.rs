@@ -54,6 +54,8 @@ pub(super) fn decode(
 ) -> Result<Decoded, ServiceError> {
     let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
     let timeout_ms = request.timeout_ms();
+    let admin = |admin, route| (Operation::Admin(Box::new(admin)), Query::None, route);
+    let inspect = |inspection| admin(Admin::Inspect(inspection), Route::Any);
     let (operation, query, route) = match request {
         Request::Get(get) => {
             (read(get.consistency, FeatureLevel::BASE), key_query(&get.key)?, get.route)
@@ -71,19 +73,6 @@ pub(super) fn decode(
         {
             return Err(undecodable(&DecodeError::UnknownKind { kind: frame.kind.0 }));
         }
-        other => decode_other(other)?,
-    };
-    if operation.level() > client_level {
-        let message = "a command of version 2 needs version 4 of the protocol";
-        return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
-    }
-    Ok(Decoded { operation, query, route, timeout_ms })
-}
-
-fn decode_other(request: Request) -> Result<(Operation, Query, Route), ServiceError> {
-    let admin = |admin, route| (Operation::Admin(Box::new(admin)), Query::None, route);
-    let inspect = |inspection| admin(Admin::Inspect(inspection), Route::Any);
-    Ok(match request {
         Request::Scan(scan) => scan_query(None, Box::new(scan), FeatureLevel::BASE),
         Request::ScanAt(ScanAt { at, scan }) => scan_query(Some(at), scan, FeatureLevel::HISTORY),
         Request::Query(query) => {
@@ -106,11 +95,12 @@ fn decode_other(request: Request) -> Result<(Operation, Query, Route), ServiceEr
         Request::Snapshot(it) => admin(Admin::Snapshot(it.consistency), it.route),
         Request::Change(it) => admin(Admin::ChangeMembers(it.change), Route::Any),
         Request::Transfer(it) => admin(Admin::TransferLeadership(it.to), Route::Any),
-        Request::Get(_) | Request::Write(_) => {
-            let message = "a get or a write was not decoded";
-            return Err(ServiceError::not_applied(ErrorKind::Internal, message));
-        }
-    })
+    };
+    if operation.level() > client_level {
+        let message = "a command of version 2 needs version 4 of the protocol";
+        return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
+    }
+    Ok(Decoded { operation, query, route, timeout_ms })
 }
 
 fn read(consistency: Consistency, level: FeatureLevel) -> Operation {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::task::{spawn_local, yield_now};
+use tokio::time::{Instant, timeout_at};
 
 use super::connection::ClientConnection;
 use super::state::Native;
@@ -17,6 +18,9 @@ use crate::wire::frame::{self, FRAME_BYTES_MAX};
 
 /// How long one client's requests may occupy the thread before other tasks run.
 const SLICE_MAX: Duration = Duration::from_millis(2);
+
+/// How often the deferred responses of a connection are checked for their deadline.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The clock is read again after this many bytes of requests.
 const BYTES_PER_CLOCK_READ: usize = 4096;
@@ -62,10 +66,10 @@ impl Native {
         client: &Rc<ClientConnection>,
         mut input: BytesMut,
     ) -> io::Result<()> {
-        let socket = &client.socket;
+        let (socket, mut next_expiry) = (&client.socket, Instant::now());
         while !socket.is_closed() {
-            if client.has_deferred() && client.has_room() {
-                self.send_deferred(client, &self.handle.current_view().await);
+            if client.has_deferred() {
+                self.serve_deferred(client, &mut next_expiry).await?;
                 continue;
             }
             let has_more = self.take_frames(client, &mut input);
@@ -79,6 +83,25 @@ impl Native {
                     break;
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Sends some deferred responses, or waits until the client may have room for them.
+    async fn serve_deferred(
+        &self,
+        client: &Rc<ClientConnection>,
+        next_expiry: &mut Instant,
+    ) -> io::Result<()> {
+        if Instant::now() >= *next_expiry {
+            *next_expiry = Instant::now() + EXPIRY_INTERVAL;
+            self.expire_deferred(client);
+        } else if client.has_room() {
+            self.send_deferred(client).await;
+        } else if let Ok(ready) =
+            timeout_at(*next_expiry, client.socket.ready(Reading::Paused)).await
+        {
+            ready?;
         }
         Ok(())
     }

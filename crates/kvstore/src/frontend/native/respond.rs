@@ -1,7 +1,6 @@
 //! Encodes the responses of the service, and evaluates queries on the views that it returns.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -47,20 +46,19 @@ impl Native {
             ResponseBody::View(view) if self.can_evaluate(client, &query) => {
                 return self.evaluate(client, id, query, &view, memory);
             }
-            ResponseBody::View(_) => DeferredResponse::Read(query, deadline),
-            ResponseBody::Txn(_, txn) if client.has_room() => {
-                return self.send_txn(client, id, &txn);
-            }
-            // A client that does not read must not pin a view or a shared buffer.
-            ResponseBody::Txn(_, txn) => {
-                DeferredResponse::Txn(Bytes::copy_from_slice(&txn.command), txn.outcome)
-            }
+            ResponseBody::View(_) => DeferredResponse::Read(query),
             ResponseBody::Applied(_, Applied::Reply(reply)) => {
                 return self.clients.respond(client, id, &reply);
             }
+            // A client that does not read must not pin a shared buffer.
+            ResponseBody::Txn(index, mut txn) if !client.has_room() => {
+                txn.command = Bytes::copy_from_slice(&txn.command);
+                DeferredResponse::Body(ResponseBody::Txn(index, txn))
+            }
+            body @ ResponseBody::Lease(_) if !client.has_room() => DeferredResponse::Body(body),
             other => return self.send_other(client, id, other),
         };
-        client.defer(Deferred { request_id: id, response, memory });
+        client.defer(Deferred { request_id: id, response, deadline, memory });
     }
 
     #[inline]
@@ -77,38 +75,39 @@ impl Native {
         self.history_time.get() < HISTORY_TIME_MAX
     }
 
-    /// Sends deferred responses while the client has room, and at least one. The view is later than
-    /// the one that the service first returned, which is correct for a read that has not ended.
-    pub(super) fn send_deferred(
-        &self,
-        client: &Rc<ClientConnection>,
-        view: &Result<Arc<View>, ServiceError>,
-    ) {
-        let now = self.handle.now();
-        while client.has_room()
-            && let Some(Deferred { request_id: id, response, memory }) = client.pop_deferred()
-        {
-            match (response, view) {
-                (DeferredResponse::Read(_, deadline), _) if deadline <= now => {
-                    let message = "the read timed out while earlier responses were being sent";
-                    let error = ServiceError::not_applied(ErrorKind::Timeout, message);
-                    self.clients.fail(client, id, &error);
-                }
-                (DeferredResponse::Read(query, _), Ok(view)) => {
+    /// Sends deferred responses while the client has room, and at least one.
+    pub(super) async fn send_deferred(&self, client: &Rc<ClientConnection>) {
+        // The view is requested after these reads were confirmed, so it is fresh enough for them.
+        // It may be too old for a read that is deferred while this task waits.
+        let count = client.deferred_count();
+        let view = self.handle.current_view().await;
+        for _ in 0..count {
+            let deferred = client.has_room().then(|| client.pop_deferred()).flatten();
+            let Some(Deferred { request_id: id, response, memory, .. }) = deferred else { break };
+            match (response, &view) {
+                (DeferredResponse::Body(body), _) => self.send_other(client, id, body),
+                (DeferredResponse::Read(query), Ok(view)) => {
                     self.evaluate(client, id, query, view, memory);
                 }
-                (DeferredResponse::Txn(command, outcome), Ok(view)) => {
-                    let view = Arc::clone(view);
-                    self.send_txn(client, id, &TxnResults { command, outcome, view });
-                }
-                (DeferredResponse::Read(..), Err(error)) => self.clients.fail(client, id, error),
-                (DeferredResponse::Txn(..), Err(error)) => {
-                    self.clients.fail(client, id, &error.clone().with_effect(Effect::Unknown));
-                }
+                (DeferredResponse::Read(_), Err(error)) => self.clients.fail(client, id, error),
             }
             if !self.has_history_time() {
                 break;
             }
+        }
+        self.clients.flush();
+    }
+
+    /// Frees the memory and the views of deferred responses whose deadline has passed.
+    pub(super) fn expire_deferred(&self, client: &Rc<ClientConnection>) {
+        for Deferred { request_id, response, .. } in client.take_overdue(self.handle.now()) {
+            let effect = match response {
+                DeferredResponse::Body(ResponseBody::Txn(..)) => Effect::Unknown,
+                _ => Effect::NotApplied,
+            };
+            let message = "the request timed out while the client was not reading its responses";
+            let error = ServiceError::not_applied(ErrorKind::Timeout, message).with_effect(effect);
+            self.clients.fail(client, request_id, &error);
         }
         self.clients.flush();
     }
@@ -184,7 +183,7 @@ impl Native {
 
     /// Responds to a transaction with the first page of its results.
     fn send_txn(&self, client: &Rc<ClientConnection>, id: u64, txn: &TxnResults) {
-        // It is not deferred for lack of time, because a compaction could remove its results.
+        // Without time left it gets a small page. Deferring it would keep its view.
         let mut budget = PageBudget::default();
         if !self.has_history_time() {
             budget.steps = 2 * TXN_LIST_MAX as u64;
@@ -219,7 +218,8 @@ impl Native {
             ResponseBody::LeadershipTransferred(to) => {
                 return clients.respond(client, id, &Transferred { to: to.to_string() });
             }
-            ResponseBody::Applied(..) | ResponseBody::View(_) | ResponseBody::Txn(..) => {
+            ResponseBody::Txn(_, txn) => return self.send_txn(client, id, &txn),
+            ResponseBody::Applied(..) | ResponseBody::View(_) => {
                 return clients.fail(client, id, &mismatch());
             }
         };

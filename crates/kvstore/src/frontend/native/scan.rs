@@ -1,5 +1,4 @@
-//! Reads many keys, or counts them. The answer is what the store was at one moment, however long it
-//! takes.
+//! Scans and counts. The response shows the store at one revision, however long it takes to send.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -68,7 +67,7 @@ async fn renew(handle: &Handle, view: View) -> Result<View, ServiceError> {
             "the scan has taken more than {seconds} s and {rejection}; read faster, or read a \
              smaller range"
         );
-        ServiceError::not_applied(ErrorKind::Invalid, message)
+        ServiceError::not_applied(ErrorKind::Timeout, message)
     })
 }
 
@@ -138,8 +137,8 @@ async fn stream_scan(
     client.end_stream();
 }
 
-/// Answers how many keys a scan would return. It counts in portions, so that other requests do
-/// not wait for a large count.
+/// Counts the keys that a scan would return. It works in portions, so that other requests do not
+/// wait for a large count.
 async fn count_keys(client: Rc<ClientConnection>, request_id: u64, scan: Scan, view: View) {
     let limit = usize::try_from(scan.limit.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
     let mut range = scan.range();

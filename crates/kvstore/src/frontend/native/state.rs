@@ -9,11 +9,12 @@ use slab::Slab;
 use super::clients::Clients;
 use super::connection::ClientConnection;
 use super::decode::{Decoded, Query, decode};
-use crate::frontend::handle::{Handle, TIMEOUT_MAX};
+use crate::frontend::handle::Handle;
 use crate::frontend::limits::{MemoryBudget, Permits, Reservation};
 use crate::frontend::queue::{ReplyTo, Submission, Target};
 use crate::frontend::watch::hub::WatchHub;
-use crate::service::{Admin, Caller, Operation, Request, Routing, ServiceError};
+use crate::service::{Admin, Caller, Operation, Request, Routing, ServiceError, TIMEOUT_MAX};
+use crate::store::PageBudget;
 use crate::transport::command_buffer::CommandBuffer;
 use crate::wire::frame::Frame;
 use crate::wire::lease::LeaseSubject;
@@ -97,9 +98,15 @@ impl Native {
         let Requests { pending, batch, commands } = &mut *self.requests.borrow_mut();
         let Decoded { operation, query, route, timeout_ms } =
             decode(frame, client.level, self.handle.limits(), commands)?;
-        // Reports have a limit per connection, so that `status` works on an overloaded server.
-        let is_report = is_report(&operation);
-        let bytes = if is_report { 0 } else { operation.bytes() + query.bytes() };
+        let (is_report, bytes) = match &operation {
+            // Reports have a limit per connection, so that `status` works on an overloaded server.
+            Operation::Admin(admin) if matches!(**admin, Admin::Inspect(_)) => (true, 0),
+            // The service builds the page whether or not the client reads.
+            Operation::Lease(subject) if !matches!(**subject, LeaseSubject::KeepAlive(_)) => {
+                (false, operation.bytes() + PageBudget::default().bytes)
+            }
+            _ => (false, operation.bytes() + query.bytes()),
+        };
         let memory = self.budget.reserve(bytes)?;
         if is_report {
             client.begin_report();
@@ -131,14 +138,5 @@ impl Native {
     pub(in crate::frontend) fn end_batch(&self) {
         self.history_time.set(Duration::ZERO);
         self.clients.flush();
-    }
-}
-
-#[inline]
-fn is_report(operation: &Operation) -> bool {
-    match operation {
-        Operation::Admin(admin) => matches!(**admin, Admin::Inspect(_)),
-        Operation::Lease(subject) => !matches!(**subject, LeaseSubject::KeepAlive(_)),
-        Operation::Read { .. } | Operation::WaitForRevision(_) | Operation::Propose(_) => false,
     }
 }

@@ -116,7 +116,8 @@ mod tests {
             let mut index = KeyIndex::default();
             let numbered = || watchers.iter().zip(0..);
             numbered().for_each(|((keys, _), id)| index.insert(keys, id));
-            numbered().filter(|((_, stays), _)| !stays).for_each(|(it, id)| index.remove(&it.0, id));
+            let leaving = numbered().filter(|((_, stays), _)| !stays);
+            leaving.for_each(|((keys, _), id)| index.remove(keys, id));
 
             let mut found = index.matching(&changed.iter().map(|key| &key[..]).collect());
             found.sort_unstable();

@@ -203,10 +203,10 @@ fn check_claim(
 ) -> Result<(), Refused> {
     let text = match claim {
         ClusterClaim::Name(name) if name != cluster => {
-            format!("this is a server of cluster {cluster:?}, not of {name:?}")
+            format!("this server belongs to cluster {cluster:?}, not {name:?}")
         }
         ClusterClaim::Id(id) if cluster_id != Some(*id) => {
-            format!("this is a server of another cluster, called {cluster:?}")
+            format!("this server belongs to another cluster, named {cluster:?}")
         }
         _ => return Ok(()),
     };

@@ -41,7 +41,7 @@ impl<R: Requester> Service<R> {
             return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
         }
         self.check_serving(host)?;
-        self.check_memory(operation)?;
+        self.check_memory(operation.bytes())?;
         refusal::awaiting_snapshot(host).map_or(Ok(()), Err)
     }
 
@@ -144,6 +144,14 @@ impl<R: Requester> Service<R> {
             self.expire(host, id);
         }
         self.forwarder.retry_due(now);
+    }
+
+    /// Ends the requests that can have had no effect so far, because this server is shutting down.
+    pub(in crate::service) fn stop_forwarding(&mut self, host: &impl Host) {
+        let harmless = self.forwarder.iter().filter(|(_, it)| !it.may_be_applied());
+        for id in harmless.map(|(id, _)| id).collect::<Vec<u64>>() {
+            self.finish(host, id, Err(ServiceError::shutting_down()));
+        }
     }
 
     fn expire(&mut self, host: &impl Host, id: u64) {

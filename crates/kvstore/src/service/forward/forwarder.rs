@@ -14,9 +14,6 @@ use crate::service::request::{Operation, Request};
 use crate::store::command::with_session;
 use crate::store::{SessionTag, Store};
 
-/// The pause before a retry, after an error that the same leader may not repeat.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
-
 /// The wait for a result doubles with each attempt that gets none, at most this many times.
 const BACKOFF_DOUBLINGS_MAX: u32 = 3;
 
@@ -52,7 +49,9 @@ impl<R> Forwarder<R> {
     pub(in crate::service) fn new(nonce: u64, attempt_timeout: Duration) -> Forwarder<R> {
         Forwarder {
             requests: BTreeMap::new(),
-            next_request: 0,
+            // The leader may still respond to an attempt of this server's previous start. That
+            // response must not match a request of this one.
+            next_request: nonce / 2,
             queue: VecDeque::new(),
             sessions: SessionPool::new(nonce),
             attempt_timeout,
@@ -186,10 +185,10 @@ impl<R> Forwarder<R> {
 }
 
 impl<R> Forwarded<R> {
-    /// An attempt has failed. If it was the latest one, the next is due soon.
+    /// An attempt has failed. If it was the latest one, the next is due at the next scan.
     pub(super) fn on_failed(&mut self, attempt: Attempt, error: ServiceError, now: Duration) {
         if let Some(retry_at) = self.retry_at.as_mut().filter(|_| attempt.number == self.attempts) {
-            *retry_at = now + RETRY_PAUSE;
+            *retry_at = now;
         }
         self.last_error = Some(error);
     }
@@ -197,5 +196,24 @@ impl<R> Forwarded<R> {
     /// Whether this is a write that may have been applied, or may still be.
     pub(super) fn may_be_applied(&self) -> bool {
         self.write.is_some() && !self.undecided.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::request::{Caller, Routing};
+    use crate::wire::lease::LeaseSubject;
+
+    #[test]
+    fn two_starts_of_a_server_number_their_requests_differently() {
+        let first_request = |nonce| {
+            let mut forwarder = Forwarder::new(nonce, Duration::from_secs(1));
+            let operation = Operation::Lease(Box::new(LeaseSubject::List(None)));
+            let (caller, routing) = (Caller::Anonymous, Routing::Forward);
+            forwarder.insert((), Request { caller, deadline: Duration::MAX, routing, operation });
+            forwarder.front().unwrap().0
+        };
+        assert!(first_request(u64::MAX).abs_diff(first_request(1 << 40)) > 1 << 32);
     }
 }

@@ -9,13 +9,10 @@ use super::message::{Attempt, ForwardMessage, ForwardedOperation};
 use crate::service::error::ServiceError;
 use crate::service::host::Host;
 use crate::service::refusal;
-use crate::service::request::{Operation, Proposal, Request, Requester, Routing};
+use crate::service::request::{Operation, Proposal, Request, Requester, Routing, TIMEOUT_MAX};
 use crate::service::response::ResponseBody;
 use crate::service::state::Service;
 use crate::service::table::Origin;
-
-/// The longest that the leader waits on behalf of another member.
-const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
 impl<R: Requester> Service<R> {
     /// Takes a message from `from`, whose identity the host has verified.

@@ -9,10 +9,10 @@ use crate::service::request::Caller;
 use crate::store::Rejection;
 use crate::wire::lease::{LeasePage, LeaseSubject};
 
-/// Identifies one attempt of a forwarded request within one start of the forwarding server.
+/// Identifies one attempt of a forwarded request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
-    /// The request.
+    /// The request. Each start of a server counts from a random number.
     pub request: u64,
     /// The number of the attempt, from 1.
     pub number: u32,

@@ -1,5 +1,5 @@
-//! All changes of keys, in the order in which they were made. They lie in shared chunks, and the list
-//! of full chunks is shared too. So the first write after a clone copies only the last chunk.
+//! All changes of keys, in the order in which they were made. They lie in shared chunks, and the
+//! list of full chunks is shared too. So the first write after a clone copies only the last chunk.
 
 use crate::store::record::Record;
 use crate::store::reply::Revision;
