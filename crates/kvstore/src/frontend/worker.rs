@@ -57,7 +57,7 @@ impl Worker {
         Worker { native: Rc::new(native) }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn deliver(&self, target: Target, outcome: Outcome) {
         match target {
             Target::Native(key) => self.native.on_response(key, outcome),

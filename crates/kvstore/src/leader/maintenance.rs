@@ -144,6 +144,7 @@ impl Maintenance {
     }
 
     /// Takes the end of one of these proposals. False if it is the end of something else.
+    #[inline]
     pub fn on_completion(&mut self, completion: &Completion<Applied>, now: Duration) -> bool {
         let (token, has_failed) = match completion {
             Completion::Applied(token, ..) => (*token, false),

@@ -19,6 +19,7 @@ pub(crate) struct CommandBuffer {
 
 impl CommandBuffer {
     /// The bytes of a command, which lie in `read`, for keeping.
+    #[inline]
     pub(crate) fn keep(&mut self, read: &Bytes, command: &[u8]) -> Bytes {
         if command.len() > COPIED_BYTES_MAX {
             return read.slice_ref(command);

@@ -216,9 +216,17 @@ impl Message for Write {
     }
 
     fn decode_body(body: &Bytes) -> Result<Write, DecodeError> {
-        let (head, rest): (WriteHead, _) = codec::take("Write", body)?;
-        let command = body.slice_ref(rest);
-        Ok(Write { timeout_ms: head.timeout_ms, route: head.route, command })
+        let (timeout_ms, route, command) = Write::split_body(body)?;
+        Ok(Write { timeout_ms, route, command: body.slice_ref(command) })
+    }
+}
+
+impl Write {
+    /// The timeout, the route and the command in the body of a write.
+    #[inline]
+    pub(crate) fn split_body(body: &[u8]) -> Result<(u32, Route, &[u8]), DecodeError> {
+        let (head, command): (WriteHead, _) = codec::take("Write", body)?;
+        Ok((head.timeout_ms, head.route, command))
     }
 }
 

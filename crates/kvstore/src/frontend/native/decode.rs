@@ -14,9 +14,9 @@ use crate::store::watch::WatchFilter;
 use crate::store::{FeatureLevel, HistoryPosition, Keys};
 use crate::transport::command_buffer::CommandBuffer;
 use crate::wire::DecodeError;
-use crate::wire::frame::Frame;
+use crate::wire::frame::{Frame, Kind};
 use crate::wire::query::{PinnedRevision, QuerySubject, ScanAt};
-use crate::wire::request::{Consistency, Request, Route, Scan};
+use crate::wire::request::{Consistency, Request, Route, Scan, Write};
 
 /// A key up to this length is stored without an allocation.
 const INLINE_KEY_BYTES_MAX: usize = 52;
@@ -52,6 +52,21 @@ pub(super) fn decode(
     limits: &CommandLimits,
     commands: &mut CommandBuffer,
 ) -> Result<Decoded, ServiceError> {
+    let mut write = |timeout_ms, route, command: &[u8]| {
+        let proposal = Proposal::new(commands.keep(&frame.body, command), limits)?;
+        let operation = Operation::Propose(proposal);
+        if operation.level() > client_level {
+            let message = "a command of version 2 needs version 4 of the protocol";
+            return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
+        }
+        Ok(Decoded { operation, query: Query::None, route, timeout_ms })
+    };
+    // The command is copied anyway, so a write need not take a reference to its frame first.
+    if frame.kind == Kind::WRITE {
+        let (timeout_ms, route, command) =
+            Write::split_body(&frame.body).map_err(|error| undecodable(&error))?;
+        return write(timeout_ms, route, command);
+    }
     let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
     let timeout_ms = request.timeout_ms();
     let admin = |admin, route| (Operation::Admin(Box::new(admin)), Query::None, route);
@@ -60,10 +75,7 @@ pub(super) fn decode(
         Request::Get(get) => {
             (read(get.consistency, FeatureLevel::BASE), key_query(&get.key)?, get.route)
         }
-        Request::Write(write) => {
-            let proposal = Proposal::new(commands.keep(&frame.body, &write.command), limits)?;
-            (Operation::Propose(proposal), Query::None, write.route)
-        }
+        Request::Write(it) => return write(timeout_ms, it.route, &it.command),
         Request::Query(_)
         | Request::ScanAt(_)
         | Request::Features(_)
@@ -96,10 +108,6 @@ pub(super) fn decode(
         Request::Change(it) => admin(Admin::ChangeMembers(it.change), Route::Any),
         Request::Transfer(it) => admin(Admin::TransferLeadership(it.to), Route::Any),
     };
-    if operation.level() > client_level {
-        let message = "a command of version 2 needs version 4 of the protocol";
-        return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
-    }
     Ok(Decoded { operation, query, route, timeout_ms })
 }
 

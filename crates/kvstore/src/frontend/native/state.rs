@@ -112,7 +112,8 @@ impl Native {
             client.begin_report();
         }
         let wait_ms = timeout_ms - (timeout_ms / 4).min(RESPOND_BEFORE_MS_MAX);
-        let deadline = now + Duration::from_millis(wait_ms.into()).min(TIMEOUT_MAX);
+        let deadline =
+            now + Duration::from_millis(u64::from(wait_ms).min(TIMEOUT_MAX.as_secs() * 1000));
         let routing = match route {
             Route::Any => Routing::Redirect { returns_during: client.known_outage(now) },
             Route::LeaderOnly => Routing::LeaderOnly,
