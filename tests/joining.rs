@@ -52,7 +52,7 @@ fn a_new_server_waits_says_what_to_type_and_votes_once_it_was_named() {
     assert_eq!(run.code, Some(7), "it serves nobody: {}", run.stderr);
 
     let run = cluster.kvctl(&["member", "add", &id, &address, "--timeout", "20s"]).expect_code(0);
-    assert_eq!(run.stdout, "s2 votes\n");
+    assert_eq!(run.stdout, "s2 is now a voter\n");
     assert_eq!(parts(&cluster, &id), ["voter"]);
     cluster.wait_until_level(LIMIT);
     let run = cluster.kvctl_at(cluster.server(&id).address(), &["get", "ana"]).expect_code(0);

@@ -24,7 +24,7 @@ fn add(cluster: &mut Cluster) {
     let id = cluster.start_joining();
     let address = cluster.server(&id).address().to_string();
     let run = cluster.kvctl(&["member", "add", &id, &address, "--timeout", "40s"]).expect_code(0);
-    assert_eq!(run.stdout, format!("{id} votes\n"));
+    assert_eq!(run.stdout, format!("{id} is now a voter\n"));
     println!("{id} was added");
 }
 

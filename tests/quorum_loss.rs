@@ -108,7 +108,7 @@ fn the_last_of_three_serves_all_it_had_and_grows_and_the_others_are_refused() {
         let address = cluster.server(&id).address().to_string();
         let add = ["member", "add", &id, &address, "--timeout", "30s"];
         let run = cluster.kvctl_at(cluster.server("s1").address(), &add).expect_code(0);
-        assert_eq!(run.stdout, format!("{id} votes\n"));
+        assert_eq!(run.stdout, format!("{id} is now a voter\n"));
     }
     for id in ["s4", "s5"] {
         wait_for_keys(&cluster, id, KEYS);

@@ -183,7 +183,7 @@ fn a_server_without_anybody_to_ask_says_so_and_serves_nothing() {
     cluster.server("s1").events().wait_for_event("irreparable", LIMIT);
     cluster.kvctl(&["--timeout", "5s", "get", "key-9"]).expect_code(7);
     let status = cluster.kvctl(&["status"]).expect_code(0);
-    assert!(status.stderr.contains("1 log entries are damaged"), "{}", status.stderr);
+    assert!(status.stderr.contains("1 log entry is damaged"), "{}", status.stderr);
 }
 
 #[test]

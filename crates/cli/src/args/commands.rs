@@ -291,7 +291,8 @@ pub(crate) struct ServeArgs {
         value_name = "N",
         env = "KVCTL_IO_THREADS",
         hide_env_values = true,
-        value_parser = clap::value_parser!(u64).range(0..=kvstore::config::IO_THREADS_MAX)
+        allow_negative_numbers = true,
+        value_parser = values::io_threads
     )]
     pub(crate) io_threads: Option<u64>,
     /// Exit when the process with this PID exits; it must be the parent process

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use kvstore::config::{InvalidAddress, parse_address, parse_duration};
+use kvstore::config::{IO_THREADS_MAX, InvalidAddress, parse_address, parse_duration};
 
 /// Keys are bytes: whatever the shell hands over is taken as it is.
 pub(super) fn raw() -> impl TypedValueParser<Value = Bytes> {
@@ -43,6 +43,12 @@ pub(super) fn value_source() -> impl TypedValueParser<Value = ValueSource> {
 /// A duration such as `500ms`, `5s`, `2m`.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     parse_duration(text)
+}
+
+/// A number of I/O threads.
+pub(super) fn io_threads(text: &str) -> Result<u64, String> {
+    let threads = text.parse().ok().filter(|threads| *threads <= IO_THREADS_MAX);
+    threads.ok_or_else(|| format!("expected a number from 0 to {IO_THREADS_MAX}"))
 }
 
 /// A TTL such as `30s`, `1h30m` or `7d`. A bare number is seconds, as in etcd and redis.
@@ -97,6 +103,14 @@ mod tests {
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
         for wrong in ["", "5", "s", "0s", "-1s", "5d", "99999999999999999999s", "999999h"] {
             assert!(duration(wrong).is_err(), "{wrong:?} must not be a duration");
+        }
+    }
+
+    #[test]
+    fn an_invalid_number_of_io_threads_is_reported_with_the_range() {
+        assert_eq!(super::io_threads("64"), Ok(64));
+        for wrong in ["65", "-1", "auto"] {
+            assert_eq!(super::io_threads(wrong).unwrap_err(), "expected a number from 0 to 64");
         }
     }
 

@@ -125,6 +125,22 @@ fn replication_state(member: &Member) -> String {
     }
 }
 
+/// The end of the progress message for a learner; empty if the leader reports nothing.
+fn catch_up_activity(learner: &Member) -> String {
+    if let Some(SnapshotProgress { bytes, done_bytes, .. }) = learner.sending {
+        let percent = done_bytes.saturating_mul(100).checked_div(bytes).unwrap_or(100);
+        return format!("; the leader has sent {percent}% of a snapshot of {bytes} bytes");
+    }
+    let activity = match learner.feed {
+        Some(Feed::Probes) => "; the leader is checking which entries it needs",
+        Some(Feed::Entries) => "; the leader is sending entries",
+        Some(Feed::Heartbeats) => "; it is not responding to the leader",
+        Some(Feed::Snapshot) => "; it needs a snapshot",
+        None => "",
+    };
+    activity.to_owned()
+}
+
 fn feed_name(feed: Feed) -> &'static str {
     match feed {
         Feed::Probes => "probes",
@@ -280,18 +296,17 @@ async fn until_it_votes(context: &CommandContext, id: &str) -> Result<(), Failur
     loop {
         if let Ok((report, true)) = find(context).await {
             match PromotionProgress::of(&report, id) {
-                PromotionProgress::CatchesUp { matched, sent_bytes, replication_state } => {
+                PromotionProgress::CatchesUp { matched, sent_bytes, activity } => {
                     let progress = Some((matched, sent_bytes));
                     if progress != seen {
                         let last = report.last;
                         context.note(&format!(
-                            "{id} is catching up: entry {matched} of {last}, replication: \
-                             {replication_state}"
+                            "{id} is catching up: at entry {matched} of {last}{activity}"
                         ));
                         (seen, moved) = (progress, Instant::now());
                     }
                 }
-                PromotionProgress::Votes => return done(context, id, "votes").await,
+                PromotionProgress::Votes => return done(context, id, "is now a voter").await,
                 PromotionProgress::Unsettled => {}
                 PromotionProgress::Gone => {
                     let gone = format!("{id} was removed before it became a voter");
@@ -321,8 +336,8 @@ enum PromotionProgress {
         matched: u64,
         /// What it was sent of a snapshot.
         sent_bytes: u64,
-        /// What it is being sent, in words.
-        replication_state: String,
+        /// What the leader is doing for it, as the end of the progress message.
+        activity: String,
     },
     /// It is a voter in a configuration that is joint, or that could still be undone.
     Unsettled,
@@ -341,7 +356,7 @@ impl PromotionProgress {
             return PromotionProgress::CatchesUp {
                 matched,
                 sent_bytes,
-                replication_state: replication_state(learner),
+                activity: catch_up_activity(learner),
             };
         }
         let votes = lives().any(|it| it.kind == MemberKind::Voter);
@@ -438,10 +453,10 @@ mod tests {
     #[test]
     fn a_server_votes_only_once_that_is_committed_and_not_joint() {
         let learns = report(MemberKind::Promoting { replaces: None });
-        let replication_state = "-".to_owned();
+        let activity = String::new();
         assert_eq!(
             PromotionProgress::of(&learns, "s2"),
-            PromotionProgress::CatchesUp { matched: 7, sent_bytes: 0, replication_state }
+            PromotionProgress::CatchesUp { matched: 7, sent_bytes: 0, activity }
         );
         assert_eq!(PromotionProgress::of(&learns, "s3"), PromotionProgress::Gone);
         let votes = report(MemberKind::Voter);

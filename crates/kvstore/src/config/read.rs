@@ -404,24 +404,39 @@ impl<'a> Table<'a> {
 
     /// A size, also as a plain number of bytes.
     fn size(&self, key: &str, allowed: RangeInclusive<u64>) -> Result<Option<u64>, ConfigError> {
-        let number = match self.entries.get(key) {
-            Some((_, value)) => integer(value),
-            None => return Ok(None),
-        };
-        let size = match number {
+        let show = |bytes| Size(bytes).to_string();
+        let size = match self.integer(key, &allowed, show)? {
             Some(bytes) => Some(bytes),
             None => self.quantity(key, units::size, units::SIZE_REMEDY)?,
         };
-        self.within(key, size, allowed, |bytes| Size(bytes).to_string())
+        self.within(key, size, allowed, show)
     }
 
     fn number(&self, key: &str, allowed: RangeInclusive<u64>) -> Result<Option<u64>, ConfigError> {
-        let Some((_, value)) = self.entries.get(key) else { return Ok(None) };
-        let Some(number) = integer(value) else {
+        if !self.entries.contains_key(key) {
+            return Ok(None);
+        }
+        let Some(number) = self.integer(key, &allowed, |number| number.to_string())? else {
             let problem = format!("\"{key}\" in {} must be an integer", self.name);
             return Err(self.error(key, problem, "use digits, without quotation marks"));
         };
         self.within(key, Some(number), allowed, |number| number.to_string())
+    }
+
+    /// The value, if it is a TOML integer. One that does not fit in a `u64` is out of range.
+    fn integer(
+        &self,
+        key: &str,
+        allowed: &RangeInclusive<u64>,
+        show: impl Fn(u64) -> String,
+    ) -> Result<Option<u64>, ConfigError> {
+        let Some((_, value)) = self.entries.get(key) else { return Ok(None) };
+        let Some(written) = value.get_ref().as_integer() else { return Ok(None) };
+        integer(value).map(Some).ok_or_else(|| {
+            let problem = format!("\"{key}\" in {} cannot be {written}", self.name);
+            let (least, most) = (show(*allowed.start()), show(*allowed.end()));
+            self.error(key, problem, format!("it must be from {least} to {most}"))
+        })
     }
 
     fn within(

@@ -184,9 +184,12 @@ fn a_size_or_number_is_answered_with_how_to_write_it() {
              quotation marks",
         ),
         (
+            "[limits]\nvalue = -1",
+            "kv.toml:10: \"value\" in limits cannot be -1; it must be from 1B to 1MiB",
+        ),
+        (
             "[limits]\nconnections = -1",
-            "kv.toml:10: \"connections\" in limits must be an integer; use digits, without \
-             quotation marks",
+            "kv.toml:10: \"connections\" in limits cannot be -1; it must be from 1 to 1000000",
         ),
     ]);
 }

@@ -171,7 +171,8 @@ impl SnapshotHeader {
             bytes >= SECTOR && read_exact_at(file, &mut begin, place).is_err() || begin == *MAGIC
         };
         if !places.clone().any(may_be_one) {
-            return Err(damaged("not a snapshot file, or both of its headers are lost".into()));
+            let what = "not a snapshot file, or a damaged one: no snapshot header was found";
+            return Err(damaged(what.into()));
         }
         for place in places {
             match Self::read_at(file, place, bytes) {

@@ -127,8 +127,14 @@ pub(super) fn relation(sign: &str) -> Result<Relation, String> {
         "<" => return Ok(Relation::Less),
         ">" => return Ok(Relation::Greater),
         "" => return Err("expected one of = != < >".to_owned()),
-        ">=" | "=>" | "≥" => "for `>= 5` write `> 4`",
-        "<=" | "=<" | "≤" => "for `<= 5` write `< 6`",
+        ">=" | "=>" | "≥" => {
+            "for a version or revision, write `> 4` instead of `>= 5`; values are compared as \
+             bytes, so this does not work for them"
+        }
+        "<=" | "=<" | "≤" => {
+            "for a version or revision, write `< 6` instead of `<= 5`; values are compared as \
+             bytes, so this does not work for them"
+        }
         _ => "use one of these operators",
     };
     Err(format!(

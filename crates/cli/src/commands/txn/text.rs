@@ -15,7 +15,7 @@ use super::operation::{self, Arguments};
 use super::scanner::{Scanner, Word};
 
 const SEPARATORS: &str = "\n;";
-const ETCDCTL: &str = "hint: unlike in etcdctl, blank lines do not separate the parts; use: if \
+const ETCDCTL: &str = "hint: unlike etcdctl, kvctl uses keywords instead of blank lines: if \
     COMPARISON and COMPARISON then OPERATIONS else OPERATIONS";
 
 /// Reads the right side of a comparison.
@@ -49,7 +49,8 @@ fn refuse_etcdctl(text: &str, start: Scanner<'_>) -> Result<(), Mistake> {
     }
     if text.starts_with('\n') && text.trim().lines().any(|line| line.trim().is_empty()) {
         return Err(start.mistake(format!(
-            "ambiguous blank lines: to run all operations, start with `then`\n{ETCDCTL}"
+            "blank lines do not separate branches; to run all of these operations, write `then` \
+             before the first one\n{ETCDCTL}"
         )));
     }
     Ok(())

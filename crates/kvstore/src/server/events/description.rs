@@ -174,6 +174,15 @@ impl fmt::Display for Names<'_> {
     }
 }
 
+/// A number of log entries, with the noun in the singular or plural.
+pub(super) struct Entries(pub(super) u64);
+
+impl fmt::Display for Entries {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.0, if self.0 == 1 { "entry" } else { "entries" })
+    }
+}
+
 pub(super) fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

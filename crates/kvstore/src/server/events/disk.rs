@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft::node::{DamageEvent, Index, NodeId};
 
-use super::description::{Description, Names, event, milliseconds};
+use super::description::{Description, Entries, Names, event, milliseconds};
 
 pub(super) fn slow(write: Duration) -> Description {
     let ms = milliseconds(write);
@@ -57,16 +57,18 @@ fn found(entries: u64, first: Index, last: Index, asked: &[NodeId]) -> Descripti
         .line(
             "damaged",
             format!(
-                "{entries} entries in the range {first}..{last}; requesting them from {}",
+                "{} in the range {first}..{last}; requesting copies from {}",
+                Entries(entries),
                 Names(asked)
             ),
         )
 }
 
 fn repaired(entries: u64, from: NodeId, left: u64, took: Duration) -> Description {
+    let count = Entries(entries);
     let text = match left {
-        0 => format!("{entries} entries from {from} in {} ms", milliseconds(took)),
-        left => format!("{entries} entries from {from}, {left} are still damaged"),
+        0 => format!("{count} from {from} in {} ms", milliseconds(took)),
+        left => format!("{count} from {from}; still damaged: {}", Entries(left)),
     };
     event("repaired")
         .field("entries", entries)
@@ -80,8 +82,9 @@ fn unrecoverable(entries: u64, first: Index) -> Description {
     event("irreparable").field("entries", entries).field("first", first).line(
         "irreparable",
         format!(
-            "{entries} entries starting at {first} are damaged, and no server that responded has \
-             them; retrying (if no copy exists, see `kvctl help recovery`)"
+            "damage in {}, starting at index {first}: no server that responded has a copy; \
+             retrying (if no copy exists, see `kvctl help recovery`)",
+            Entries(entries)
         ),
     )
 }

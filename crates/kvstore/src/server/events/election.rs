@@ -180,7 +180,7 @@ impl fmt::Display for Blocker {
                 write!(f, "it has no usable state and is waiting for a snapshot")
             }
             CampaignBlocker::Damaged(entries) => {
-                write!(f, "{entries} entries of its log are damaged")
+                write!(f, "its log has damaged entries ({entries})")
             }
             CampaignBlocker::SlowDisk => write!(f, "its disk is slow"),
         }

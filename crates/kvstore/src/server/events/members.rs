@@ -16,7 +16,31 @@ pub(super) fn changed(index: Index, configuration: &Configuration) -> Descriptio
         .field("voters", ids(configuration.voters()))
         .field("outgoing", ids(configuration.outgoing()))
         .field("learners", Field::Servers(learners.collect()))
-        .line("members", format!("as of entry {index}: {}", Members(configuration)))
+        .line("members", format!("set by entry {index}: {}", roles(configuration)))
+}
+
+/// The members by role. [`Members`] is the shorter form that `kvctl log` prints.
+fn roles(configuration: &Configuration) -> String {
+    let names = |voters: &[Voter]| {
+        let ids: Vec<NodeId> = voters.iter().map(|voter| voter.member.id).collect();
+        Names(&ids).to_string()
+    };
+    let (voters, outgoing) = (names(configuration.voters()), names(configuration.outgoing()));
+    let mut parts = vec![match configuration.is_joint() {
+        true => format!("change in progress (old voters: {outgoing}; new voters: {voters})"),
+        false => format!("voters {voters}"),
+    }];
+    parts.extend(configuration.learners().iter().map(|learner| {
+        let id = learner.member.id;
+        match learner.plan {
+            LearnerPlan::Stay => format!("learner {id}"),
+            LearnerPlan::Promote { replaces: None } => format!("learner {id} will become a voter"),
+            LearnerPlan::Promote { replaces: Some(old) } => {
+                format!("learner {id} will replace {old}")
+            }
+        }
+    }));
+    parts.join("; ")
 }
 
 pub(super) fn removed(index: Index) -> Description {

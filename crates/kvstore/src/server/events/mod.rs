@@ -276,7 +276,7 @@ mod tests {
             })),
         ];
         let expected = [
-            "recovered   the log in 2 ms: term 6, 9 entries, snapshot at 0",
+            "recovered   the log in 2 ms: term 6, 9 entries, no snapshot",
             "listening   on 127.0.0.1:10000, data directory ./data/s1",
             "follower    in term 6, without a leader; election timeout 730 ms",
             "pre-vote    no leader for 735 ms; requesting pre-votes for term 7 from s2 s3 s4",
@@ -287,7 +287,7 @@ mod tests {
             "LEADER      of term 7: has 3 of 4 votes (s1 s2 s3)",
             "failover    writes were unavailable for 31 ms",
             "catches up  receiving missing entries 2..9 from s1",
-            "damaged     12 entries in the range 100..111; requesting them from s2 s3",
+            "damaged     12 entries in the range 100..111; requesting copies from s2 s3",
             "repaired    12 entries from s2 in 10 ms",
         ];
         assert_eq!(lines, expected);

@@ -3,20 +3,21 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::description::{Description, event, milliseconds};
+use super::description::{Description, Entries, event, milliseconds};
 use crate::store::FeatureLevel;
 
 pub(super) fn recovered(term: u64, entries: u64, snapshot: u64, took: Duration) -> Description {
-    let ms = milliseconds(took);
+    let (ms, count) = (milliseconds(took), Entries(entries));
+    let base = match snapshot {
+        0 => "no snapshot".to_owned(),
+        index => format!("snapshot at index {index}"),
+    };
     event("recovered")
         .field("term", term)
         .field("entries", entries)
         .field("snapshot", snapshot)
         .field("took_ms", took)
-        .line(
-            "recovered",
-            format!("the log in {ms} ms: term {term}, {entries} entries, snapshot at {snapshot}"),
-        )
+        .line("recovered", format!("the log in {ms} ms: term {term}, {count}, {base}"))
 }
 
 pub(super) fn torn_tail(segment: u64, offset: u64, bytes: u64) -> Description {

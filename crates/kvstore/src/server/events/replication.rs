@@ -16,7 +16,7 @@ pub(super) fn follower_caught_up(follower: NodeId, at: Index) -> Description {
     event("caught-up")
         .field("follower", follower)
         .field("at", at)
-        .line("caught up", format!("{follower} has all entries up to {at}"))
+        .line("caught up", format!("{follower} has all entries up to index {at}"))
 }
 
 pub(super) fn catching_up(leader: NodeId, from: Index, to: Index) -> Description {
@@ -32,7 +32,7 @@ pub(super) fn snapshot_offered(follower: NodeId, index: Index) -> Description {
         "lags",
         format!(
             "{follower} needs entries that are no longer in the log; sending the snapshot at \
-             {index}"
+             index {index}"
         ),
     )
 }
@@ -40,7 +40,7 @@ pub(super) fn snapshot_offered(follower: NodeId, index: Index) -> Description {
 pub(super) fn snapshot_installed(index: Index) -> Description {
     event("installed")
         .field("index", index)
-        .line("snapshot", format!("at {index} installed; replication continues from that index"))
+        .line("snapshot", format!("installed at index {index}; replication continues from there"))
 }
 
 pub(super) fn truncated(after: Index, last: Index) -> Description {

@@ -15,7 +15,10 @@ pub(super) fn describe(it: &SnapshotEvent) -> Description {
             .field("log_from", *log_from)
             .line("snapshot", {
                 let (size, ms) = (Size(*bytes), milliseconds(*took));
-                format!("at {index}, {size} in {ms} ms; the log now starts at {log_from}")
+                format!(
+                    "written at index {index} ({size}) in {ms} ms; the log now starts at index \
+                     {log_from}"
+                )
             }),
         SnapshotEvent::NotWritten { reason } => event("snapshot-failed")
             .field("reason", reason.as_str())
@@ -28,15 +31,17 @@ pub(super) fn describe(it: &SnapshotEvent) -> Description {
             .line("sending", {
                 let (done, size) = (Size(*offset), Size(*bytes));
                 match offset {
-                    0 => format!("the snapshot at {index}, {size}, to {to}"),
-                    _ => format!("the snapshot at {index} to {to}, resuming at {done} of {size}"),
+                    0 => format!("the snapshot at index {index} ({size}) to {to}"),
+                    _ => format!(
+                        "the snapshot at index {index} to {to}, resuming at {done} of {size}"
+                    ),
                 }
             }),
         SnapshotEvent::Sent { to, index, bytes } => event("sent")
             .field("to", *to)
             .field("index", *index)
             .field("bytes", *bytes)
-            .line("sent", format!("the snapshot at {index}, {}, to {to}", Size(*bytes))),
+            .line("sent", format!("the snapshot at index {index} ({}) to {to}", Size(*bytes))),
         SnapshotEvent::Receiving { from, index, offset, bytes } => event("receiving")
             .field("from", *from)
             .field("index", *index)
@@ -45,10 +50,10 @@ pub(super) fn describe(it: &SnapshotEvent) -> Description {
             .line("receiving", {
                 let (done, size) = (Size(*offset), Size(*bytes));
                 match offset {
-                    0 => format!("the snapshot at {index}, {size}, from {from}"),
-                    _ => {
-                        format!("the snapshot at {index} from {from}, resuming at {done} of {size}")
-                    }
+                    0 => format!("the snapshot at index {index} ({size}) from {from}"),
+                    _ => format!(
+                        "the snapshot at index {index} from {from}, resuming at {done} of {size}"
+                    ),
                 }
             }),
         SnapshotEvent::Received { index, bytes, took } => event("received")
@@ -57,14 +62,14 @@ pub(super) fn describe(it: &SnapshotEvent) -> Description {
             .field("took_ms", *took)
             .line("received", {
                 let (size, ms) = (Size(*bytes), milliseconds(*took));
-                format!("the snapshot at {index}, {size}; verified and loaded in {ms} ms")
+                format!("the snapshot at index {index} ({size}); verified and loaded in {ms} ms")
             }),
         SnapshotEvent::NotReceived { reason } => event("receiving-failed")
             .field("reason", reason.as_str())
-            .line("receiving", format!("a snapshot failed (will retry): {reason}")),
+            .line("receiving", format!("the snapshot transfer failed (will retry): {reason}")),
         SnapshotEvent::Damaged { reason } => event("snapshot-damaged")
             .field("reason", reason.as_str())
-            .line("damaged", format!("snapshot file, writing a new one: {reason}")),
+            .line("damaged", format!("snapshot file ({reason}); writing a new snapshot")),
     }
 }
 
@@ -102,9 +107,10 @@ mod tests {
         ];
         let lines = events.map(|event| Event::Snapshot { event }.to_string());
         let expected = [
-            "snapshot    at 120034, 63 MB in 410 ms; the log now starts at 118001",
-            "sending     the snapshot at 120034, 63 MB, to s3",
-            "receiving   the snapshot at 120034 from s1, resuming at 20 MB of 63 MB",
+            "snapshot    written at index 120034 (63 MB) in 410 ms; the log now starts at index \
+             118001",
+            "sending     the snapshot at index 120034 (63 MB) to s3",
+            "receiving   the snapshot at index 120034 from s1, resuming at 20 MB of 63 MB",
         ];
         assert_eq!(lines, expected);
     }

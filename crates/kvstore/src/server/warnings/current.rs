@@ -126,7 +126,10 @@ impl Server {
         };
         let replica = running.replica();
         let status = replica.status();
-        if status.damaged > 0 {
+        if status.damaged == 1 {
+            let text = "1 log entry is damaged on disk; requesting it from the other servers";
+            texts.push(text.to_owned());
+        } else if status.damaged > 1 {
             texts.push(format!(
                 "{} log entries are damaged on disk; requesting them from the other servers",
                 status.damaged

@@ -73,10 +73,10 @@ pub enum DataDirError {
     },
     /// Another server takes the directory for an older copy, and nobody else has said so yet.
     #[error(
-        "{what}; no second member has confirmed this yet. Until the report is resolved, this \
-         server does not serve clients or vote; start it so that it can check with the other \
-         members. If the directory was never restored from a copy, find out which server sent the \
-         report, then remove {path}"
+        "{what}. This data directory may be an old copy, but no other member has confirmed that. \
+         For now, this server does not serve clients or vote. Start the server so that it can \
+         check with the other members. If you never restored this directory from a copy, find \
+         out which server sent the report. Then remove {path}"
     )]
     ReportedRolledBack {
         /// The file that keeps it from taking part.
