@@ -46,7 +46,11 @@ struct Price {
 
 fn story() {
     // Heartbeats cost calls as well. Here there are few.
-    let extra = "[raft]\nheartbeat = \"500ms\"\nelection = \"5s..10s\"\n".to_owned();
+    let extra =
+        "io_threads = 0\n[raft]\nheartbeat = \"500ms\"\nelection = \"5s..10s\"\n".to_owned();
+    // The variable overrides the file. Waking an I/O thread and the event loop costs more calls.
+    let has_threads = std::env::var("KVCTL_IO_THREADS").is_ok_and(|threads| threads != "0");
+    let wakeups = if has_threads { 6.0 } else { 0.0 };
     let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
     cluster.start_all();
     let [alone_leader, alone_follower] = prices(&cluster, 1);
@@ -56,7 +60,7 @@ fn story() {
 
     // A write to the disk and a sync of it, two messages to followers, their answers, the client's
     // request and its answer; and the waits in between.
-    assert!(alone_leader.calls <= 14.0, "{alone_leader:?}");
+    assert!(alone_leader.calls <= 14.0 + wakeups, "{alone_leader:?}");
     assert!(alone_follower.calls <= 8.0, "{alone_follower:?}");
     for price in [alone_leader, alone_follower] {
         assert!(price.syncs <= 1.1, "a batch is synced once on each server: {price:?}");

@@ -341,7 +341,7 @@ fn a_server_of_a_cluster_that_is_not_founded_refuses_to_show_its_log() {
     cluster.start("s1");
     cluster.server("s1").events().wait_for_event("listening", LIMIT);
     let run = cluster.kvctl(&["log", "s1"]).expect_code(6);
-    assert!(run.stderr.contains("not founded yet"), "{}", run.stderr);
+    assert!(run.stderr.contains("not bootstrapped yet"), "{}", run.stderr);
 }
 
 #[test]

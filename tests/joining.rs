@@ -37,7 +37,7 @@ fn a_new_server_waits_says_what_to_type_and_votes_once_it_was_named() {
     cluster.kvctl(&["set", "ana", "4"]).expect_code(0);
     let run = cluster.kvctl(&["member", "add", "s2", "127.0.0.1:1", "--timeout", "500ms"]);
     let told = run.expect_code(6).stderr;
-    assert!(told.contains("s2 is not waiting to be taken in"), "{told}");
+    assert!(told.contains("s2 is not waiting to join"), "{told}");
     assert!(told.contains("kvctl serve --id s2 --join"), "{told}");
 
     let id = cluster.start_joining();
@@ -409,7 +409,7 @@ fn a_member_of_one_cluster_never_becomes_a_member_of_another() {
     other.server(&id).events().wait_for_event("recovered", LIMIT);
     let run = other.kvctl(&["member", "add", &id, &address.to_string(), "--timeout", "2s"]);
     assert_eq!(run.code, Some(6), "{}", run.stderr);
-    assert!(run.stderr.contains("is not waiting to be taken in"), "{}", run.stderr);
+    assert!(run.stderr.contains("is not waiting to join"), "{}", run.stderr);
 }
 
 /// A cluster that a lone server founded, and that two more have joined.

@@ -50,7 +50,7 @@ Examples:
 An election is a lock with a value. Options, exit codes and CMD work as in `kvctl help lock`. CMD
 can update the value with `kvctl set $KVCTL_LOCK_KEY VALUE`.
 
-With --observe, the command prints one line immediately and one after each change. A line has
+With --observe, kvctl prints the current leader and then a line after each change. A line has
 four tab-separated fields (the word `leader`, the token, the key and the value), or is `none` if
 there is no leader. With `-o value`, a line is the value, or empty if there is no leader. You can
 also use --observe to see the holder of a lock.")]

@@ -175,7 +175,8 @@ mod tests {
         let first = receive(socket);
         assert!(first.starts_with("EXTEND_TIMEOUT_USEC=60000000\n"), "{first}");
         manager.on_event(&listening());
-        assert_eq!(receive(socket), "READY=1\nSTATUS=listening on 127.0.0.1:10000, data data/s1");
+        let ready = "READY=1\nSTATUS=listening on 127.0.0.1:10000, data directory data/s1";
+        assert_eq!(receive(socket), ready);
         manager.on_event(&Event::ReloadRequested { signal: "SIGHUP".into() });
         let reloading = receive(socket);
         assert!(reloading.starts_with("RELOADING=1\nMONOTONIC_USEC="), "{reloading}");

@@ -309,7 +309,9 @@ impl RepairSession {
         synced().map_err(failed)?;
         let gaps = match copied.unreadable_bytes {
             0 => String::new(),
-            bytes => format!(", with zeros for {} that cannot be read", output::size(bytes)),
+            bytes => {
+                format!("; {} could not be read and is zeros in the backup", output::size(bytes))
+            }
         };
         let step = format!("backed up the original log to {}{gaps}", finished.display());
         Ok((finished, step))
