@@ -247,7 +247,8 @@ fn systemd_reads_unit() {
 
 fn few_open_files() {
     let cluster = Cluster::new(KVCTL, 1);
-    let server = Service::start(&cluster, "ulimit -n 291").listening();
+    // Each I/O thread needs files too, and their default number depends on the machine.
+    let server = Service::start(&cluster, "export KVCTL_IO_THREADS=0; ulimit -n 291").listening();
     let warning = server.story.wait_for("a warning", LIMIT, |event| {
         event["text"].as_str().is_some_and(|text| text.contains("ulimit -n"))
     });
