@@ -44,18 +44,21 @@ impl World {
             self.forwarders.latest.set(true);
         }
         let server = rng.place(self.servers.len());
-        self.forward(server, write, rng)
+        let command = self.draw_forwarded(write, &mut rng, true);
+        self.forward(server, (write, command), rng)
     }
 
     /// Forwards a write through a server, and returns whether it is applied. A cluster with an old
-    /// member is excused, because that member may be the leader.
+    /// member is excused, because that member may be the leader. The write is not a transaction,
+    /// because a cluster cannot raise its feature level while a member is unreachable.
     pub(super) fn forward_once(&mut self, server: usize) -> Result<bool, Broken> {
         if self.plan.store.forwards_every == NEVER || self.servers.iter().any(|it| it.is_old) {
             return Ok(true);
         }
         self.step()?;
-        let (write, rng) = self.next_forwarded();
-        self.forward(server, write, rng)?;
+        let (write, mut rng) = self.next_forwarded();
+        let command = self.draw_forwarded(write, &mut rng, false);
+        self.forward(server, (write, command), rng)?;
         let is_it = |waiter: &Waiter| matches!(waiter, Waiter::Forwarder(it, _) if *it == write);
         while self.servers[server].process.iter().any(|it| it.service.requesters().any(is_it)) {
             self.step()?;
@@ -69,12 +72,16 @@ impl World {
         (write, self.rng.single(Single::Forwarder, [write, 0, 0]))
     }
 
-    fn forward(&mut self, server: usize, write: u64, mut rng: Random) -> Result<(), Broken> {
+    fn forward(
+        &mut self,
+        server: usize,
+        (write, command): (u64, Bytes),
+        mut rng: Random,
+    ) -> Result<(), Broken> {
         let (it, now) = (&self.servers[server], self.now());
         if it.is_old || it.process.is_none() || it.busy_until > now {
             return Ok(());
         }
-        let command = self.draw_forwarded(write, &mut rng);
         self.checks.forwarding.on_submitted(write, &command);
         self.trace
             .tell(now, || format!("s{} forwards {}", server + 1, command::describe(&command)));
@@ -85,14 +92,14 @@ impl World {
         self.submit(server, waiter, (Operation::Propose(proposal), Routing::Forward), timeout)
     }
 
-    fn draw_forwarded(&self, write: u64, rng: &mut Random) -> Bytes {
+    fn draw_forwarded(&self, write: u64, rng: &mut Random, allows_txn: bool) -> Bytes {
         let (key, value) = (rng.pick(&KEYS), format!("{}{write}", char::from(MARK)));
         let operation = match rng.below(3) {
             // A small store has no room to spare.
             _ if self.plan.store.is_small() => {
                 command::Operation::Delete { key, condition: Condition::Value(value.as_bytes()) }
             }
-            0 => {
+            0 if allows_txn => {
                 let (order, content) = (Order::Ascending, Content::KeysAndValues);
                 let keys = Keys::Prefix(Bytes::from_static(b"c"));
                 let then = vec![
@@ -127,7 +134,10 @@ impl World {
         };
         let now = self.now();
         self.trace.note(&[write, now.0]);
-        self.trace.tell(now, || format!("forwarded write {write}: {told:?}"));
+        self.trace.tell(now, || match &result {
+            Ok(_) => format!("forwarded write {write}: {told:?}"),
+            Err(error) => format!("forwarded write {write}: {told:?}: {}", error.message),
+        });
         let (node, checks) = (self.servers[server].node(), &mut self.checks);
         let node = node.expect("only a running server responds");
         checks.switches.judge(checks.forwarding.on_told(write, told, node))?;
