@@ -115,10 +115,10 @@ and rebuilds corrupt data from redundant copies in the log.
 
 If entries or hard state (term and vote) are lost, the command reports exactly what it would
 discard and changes nothing. With --accept-data-loss, it first copies the log to a sibling
-directory, marks the server as having lost history, and then discards that data. You can read the
-remaining log with `kvctl wal dump`, but the server can rejoin only as a new member. Replaced
-segments are kept next to the new ones, named `*.lost.*`. If a repair is interrupted, run it
-again; the result is the same.
+directory, marks the server as missing data that it had stored, and then discards what cannot be
+recovered. You can read the remaining log with `kvctl wal dump`, but the server can rejoin only as
+a new member. Each segment that the repair replaces is renamed to `*.lost.*` and stays in the log
+directory. If a repair is interrupted, run it again; the result is the same.
 
 If only the payload of an entry is lost, the entry is never discarded, because other servers
 still have it.")]
