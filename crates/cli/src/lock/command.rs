@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
 use kvstore::{Fence, LockGuard, holder_clock};
@@ -43,12 +44,17 @@ pub(super) async fn run(
     while end.is_none() && signal_descendants(SIGKILL, &inherited) > 0 {
         sleep(KILL_INTERVAL).await;
     }
-    let _ = supervisor.wait().await;
+    let status = supervisor.wait().await;
     if let (None | Some(CommandEnd::Lost), Some(terminal)) = (end, terminal) {
         // The terminal may be gone.
         let _ = terminal.restore();
     }
-    let Some(end) = end else {
+    // Ctrl-C can kill the supervisor while it starts the command. Report that as the command's end.
+    let interrupted = status.ok().filter(|status| {
+        status.signal() == Some(SIGINT as i32) && unkillable_descendant(&inherited).is_none()
+    });
+    let exited = |status| CommandEnd::Exited { code: child::exit_code(status), left_behind: 0 };
+    let Some(end) = end.or(interrupted.map(exited)) else {
         let died =
             Failure::new(Exit::Unexpected, format!("the {} exited unexpectedly", supervisor::NAME));
         let failure = if lock.check().is_ok() { died } else { lost(lock) };
