@@ -44,7 +44,7 @@ fn a_new_server_waits_says_what_to_type_and_votes_once_it_was_named() {
     let event = cluster.server(&id).events().wait_for_event("joining", LIMIT);
     wait_for_parts(&cluster, &id, &["joining"]);
     let told = cluster.kvctl(&["member", "add", &id, "127.0.0.1:1"]).expect_code(6).stderr;
-    assert!(told.contains("not at 127.0.0.1:1, where the others would look for it"), "{told}");
+    assert!(told.contains("not 127.0.0.1:1; use that address"), "{told}");
     let address = cluster.server(&id).address().to_string();
     assert!(story(&event).ends_with(&format!(" member add s2 {address}")), "{event}");
     wait_for_parts(&cluster, &id, &["joining"]);
