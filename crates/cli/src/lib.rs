@@ -42,13 +42,16 @@ mod help;
 mod invocation;
 mod lock;
 mod output;
+mod pipeline;
 mod platform;
 mod quote;
+mod quoting_mistakes;
 mod requests;
 mod runtime;
 mod shell;
 mod signals;
 mod snapshot;
+mod snapshot_stream;
 mod text_lines;
 mod wal;
 

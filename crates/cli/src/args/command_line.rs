@@ -279,8 +279,14 @@ impl<'c> CommandLine<'c> {
     pub(super) fn tip(&self) -> Option<String> {
         let key = self.operands().first().copied().filter(|_| self.works_on_keys())?;
         let is_short = |word: &OsStr| is_dashed(word) && !word.as_bytes().starts_with(b"--");
-        let mut words = self.words.iter().enumerate().skip(key);
-        let (at, _) = words.find(|(_, (role, word))| *role == Role::Option && is_short(word))?;
+        let wanted = self.command.get_positionals().filter(|it| !it.is_last_set());
+        if self.operands().len() >= wanted.count() {
+            return None;
+        }
+        let has_value = |at: usize| self.words.get(at + 1).is_some_and(|it| it.0 == Role::Value);
+        let (at, _) = self.words.iter().enumerate().skip(key).find(|(at, (role, word))| {
+            *role == Role::Option && is_short(word) && !has_value(*at)
+        })?;
         Some(format!("put -- before a value that starts with -{}", self.with_operand(at)))
     }
 

@@ -1,6 +1,7 @@
 //! The arguments of the commands that read changes, and discard them.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
@@ -88,6 +89,9 @@ pub(crate) struct WatchArgs {
     /// Exit after N events, even in the middle of a revision
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
+    /// Run CMD once for a burst of events, after none has arrived for this long
+    #[arg(long, value_name = "DURATION", value_parser = values::duration, requires = "command")]
+    pub(crate) debounce: Option<Duration>,
     /// Command to run for each event
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,

@@ -28,8 +28,9 @@ If CMD was not started, a message on stderr says so. The --timeout option applie
 request.
 
 CMD runs with KVCTL_LOCK_KEY, KVCTL_LOCK_TOKEN and KVCTL_FENCE set, and any kvctl command that it
-runs connects to the same cluster. When CMD exits, any processes that it left running are
-terminated. For the guarantees and limitations of locks, see `kvctl help locks`.")]
+runs connects to the same cluster. When CMD exits, any processes that it left running get 2 seconds
+to finish and are then terminated. For the guarantees and limitations of locks, see
+`kvctl help locks`.")]
 pub(crate) struct LockArgs {
     /// Lock name; all keys with the prefix NAME/ belong to the lock
     #[arg(value_name = "NAME", value_parser = values::raw())]

@@ -157,6 +157,13 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotFile {
+    /// Returns the size of the snapshot that starts with these bytes, or `None` if the first 512
+    /// bytes are not an intact header.
+    #[must_use]
+    pub fn declared_bytes(head: &[u8]) -> Option<u64> {
+        super::snapshot_file::declared_bytes(head)
+    }
+
     /// Opens a file and reads what it says that it is.
     ///
     /// # Errors

@@ -238,6 +238,11 @@ struct RawHeader {
     block_bytes: u32,
 }
 
+/// The file size that a header states, or `None` if `head` does not start with an intact header.
+pub(super) fn declared_bytes(head: &[u8]) -> Option<u64> {
+    Some(decode_header(head.first_chunk()?)?.id.bytes)
+}
+
 fn decode_header(header: &[u8; 512]) -> Option<RawHeader> {
     let (body, checksum) = header.split_last_chunk::<4>()?;
     if crc32fast::hash(body) != u32::from_le_bytes(*checksum) || !body.starts_with(MAGIC) {
