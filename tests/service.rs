@@ -234,6 +234,7 @@ fn example_unit() {
 }
 
 fn systemd_reads_unit() {
+    assert!(unit().contains("\nStartLimitIntervalSec=0\n"), "systemd must keep restarting");
     let directory = tempfile::tempdir().expect("a directory can be made");
     let path = directory.path().join("kvctl.service");
     // What this machine has no need of: the program in its place, and the user.

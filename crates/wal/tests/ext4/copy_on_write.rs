@@ -2,17 +2,46 @@
 //! that it has taken, and refuse what does not fit, however full others make the disk.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use libtest_mimic::Failed;
 
 use super::volume::Volume;
-use super::writer::{Writer, check, program};
+use super::writer::{PAUSE_AT, Writer, check, program};
 
 /// The log is begun there, then the disk is filled.
 pub(crate) fn btrfs() -> Result<(), Failed> {
     let volume = Volume::make_of("btrfs", 160)?;
     fill_under_a_writer(&volume, &volume.path(), 1)
+}
+
+/// After a btrfs snapshot, the next write to each block needs new space, even in a NOCOW file. On a
+/// full disk that write fails and poisons the log, which must keep every acknowledged entry.
+pub(crate) fn btrfs_snapshot() -> Result<(), Failed> {
+    let mut volume = Volume::make_of("btrfs", 160)?;
+    // The pause keeps the writer in the middle of a segment that the snapshot shares.
+    let mut pausing = Command::new(program());
+    pausing.env(PAUSE_AT, "100").stdin(Stdio::piped());
+    let mut writer = Writer::start(pausing, &volume.path(), u64::MAX)?;
+    writer.wait_for(100)?;
+    volume.snapshot()?;
+    volume.fill()?;
+    let outcome = writer.finish()?;
+    if !outcome.error.contains("poisoned") || !outcome.error.contains("No space left") {
+        return Err(format!("the writer ended with {:?}", outcome.error).into());
+    }
+    // Mounting again discards the page cache, so the check reads what reached the device.
+    volume.mount_again()?;
+    std::fs::remove_file(volume.root().join("filler"))?;
+    rustix::fs::syncfs(std::fs::File::open(volume.root())?)?;
+    let (last, _) = check(&volume.path(), outcome.acknowledged)?;
+    let resumed = Writer::start(Command::new(program()), &volume.path(), 50)?.finish()?;
+    if !resumed.error.is_empty() || resumed.acknowledged <= last {
+        return Err(format!("with free space, the writer ended with {:?}", resumed.error).into());
+    }
+    check(&volume.path(), resumed.acknowledged)?;
+    println!("{} entries acknowledged, {last} found: {}", outcome.acknowledged, outcome.error);
+    Ok(())
 }
 
 /// A copy shares its blocks with the original. The log is opened there, then the disk is filled.

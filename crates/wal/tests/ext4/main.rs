@@ -76,10 +76,16 @@ fn main() {
         return;
     }
     let (mount, trace) = (cannot_mount(), cannot_trace());
+    let snapshot = cannot_make("btrfs").or((!has_tool("btrfs")).then_some("needs btrfs-progs"));
     let trials = vec![
         trial("power_cuts_on_ext4_take_nothing_that_was_acknowledged", mount, power_cuts),
         trial("a_full_ext4_refuses_entries_and_keeps_what_it_has", mount, full_disk),
         trial("a_full_btrfs_poisons_no_log", cannot_make("btrfs"), copy_on_write::btrfs),
+        trial(
+            "a_full_btrfs_with_a_snapshot_loses_nothing",
+            snapshot,
+            copy_on_write::btrfs_snapshot,
+        ),
         trial("a_full_xfs_poisons_no_log_that_was_copied", cannot_make("xfs"), copy_on_write::xfs),
         trial("when_writing_back_fails_nothing_that_was_acknowledged_is_lost", mount, hollow),
         trial("a_dump_of_bad_sectors_is_no_signal", mount, bad_sectors::dump),

@@ -57,6 +57,13 @@ impl Volume {
         Ok(())
     }
 
+    /// Takes a read-only snapshot of a btrfs volume.
+    pub(crate) fn snapshot(&self) -> Result<(), Failed> {
+        let paths = [self.root(), self.root().join("snapshot")];
+        run(Command::new("btrfs").args(["subvolume", "snapshot", "-r"]).args(paths))?;
+        Ok(())
+    }
+
     /// A file system that can be made hollow.
     pub(crate) fn make_on_tmpfs(megabytes: u64) -> Result<Volume, Failed> {
         let directory = tempfile::tempdir()?;

@@ -10,6 +10,8 @@ use wal::{Append, Entry, LogEnd, Metadata, OpenChecks, Options, RealDisk, Wal};
 
 /// The variable that makes this program a writer in that directory.
 pub(crate) const DIRECTORY: &str = "WAL_EXT4_WRITER";
+/// The index from which the writer continues only after its standard input is closed.
+pub(crate) const PAUSE_AT: &str = "WAL_EXT4_PAUSE_AT";
 const ENTRIES: &str = "WAL_EXT4_ENTRIES";
 
 const SIGKILL: i32 = 9;
@@ -41,6 +43,7 @@ pub(crate) fn run(directory: &Path) {
 
 fn write(directory: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let entries_wanted: u64 = std::env::var(ENTRIES)?.parse()?;
+    let pause_at = std::env::var(PAUSE_AT).map_or(Ok(u64::MAX), |index| index.parse())?;
     let disk = RealDisk::open(directory)?;
     let mut wal = if Wal::exists(&*disk)? {
         Wal::open(disk, options(), OpenChecks::default())?.0
@@ -63,6 +66,9 @@ fn write(directory: &Path) -> Result<(), Box<dyn std::error::Error>> {
         std::io::stdout().flush()?;
         while let Some(job) = wal.take_job() {
             wal.finish_job(job.run())?;
+        }
+        if wal.last().index >= pause_at {
+            std::io::stdin().read_line(&mut String::new())?;
         }
     }
     wal.close()?;
@@ -124,8 +130,9 @@ impl Writer {
         Ok(self.outcome.acknowledged)
     }
 
-    /// Waits until it ends.
+    /// Ends a pause, and waits until the writer exits.
     pub(crate) fn finish(mut self) -> Result<Outcome, Failed> {
+        drop(self.child.stdin.take());
         while self.read()? {}
         self.outcome.is_killed = self.child.wait()?.signal() == Some(SIGKILL);
         Ok(std::mem::take(&mut self.outcome))
