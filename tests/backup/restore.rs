@@ -8,7 +8,8 @@ use verify::load::{Load, found};
 use super::*;
 
 const RESTORE: &str = "kvctl snapshot restore released --data s1 --id s1";
-const GAP_MIN: u64 = 1_000_000_000;
+/// The start of 2020 in microseconds. A new cluster starts at the current time.
+const CLOCK_MIN: u64 = 1_577_836_800_000_000;
 
 /// Types the commands that a restore has printed, and returns the servers that they start.
 fn follow(directory: &Path, printed: &str) -> Vec<Background> {
@@ -44,7 +45,7 @@ fn a_backup_under_load_is_restored_elsewhere_and_grows_by_the_printed_commands()
 
     let printed = new.sh("kvctl snapshot restore backup --id s1").expect_code(0).stdout;
     let mut servers = follow(new.directory(), &printed);
-    assert!(number(&new, "kvctl set first 1", "revision") > saved + GAP_MIN);
+    assert!(number(&new, "kvctl set first 1", "revision") > CLOCK_MIN);
     new.sh(&format!("kvctl get first --rev {saved}")).expect_text(13, "compacted");
     drop(servers.remove(0));
     let restored = found(&new);
@@ -70,8 +71,7 @@ fn a_snapshot_of_the_first_release_is_restored_with_keys_and_sessions() {
     let mut cluster = stopped(1);
     fs::create_dir_all(cluster.directory().join("s1/lost+found")).unwrap();
     let gap = number(&cluster, RESTORE, "gap");
-    assert!((GAP_MIN..2 * GAP_MIN).contains(&gap));
-    assert_ne!(gap, number(&cluster, &RESTORE.replace("data s1", "data twin"), "gap"));
+    assert!((CLOCK_MIN..1 << 52).contains(&gap));
     cluster.start("s1");
     cluster.leader();
     let shown = cluster.sh("kvctl snapshot show released").expect_code(0).stdout;
@@ -100,11 +100,73 @@ fn a_recovery_skips_as_many_revisions_as_log_indexes() {
     cluster.kill_all();
     let done = cluster.sh("kvctl recover --id s1 --cluster test -y -o json").expect_code(0).json();
     let (gap, kept) = (done["gap"].as_u64().unwrap(), done["kept"]["index"].as_u64().unwrap());
-    assert!(gap >= GAP_MIN);
+    assert!(gap >= CLOCK_MIN);
     cluster.start("s1");
     cluster.server("s1").events().wait_for_event("listening", LIMIT);
-    assert_eq!(number(&cluster, "kvctl set a 2", "revision"), before + gap + 1);
+    assert_history_starts_at(&cluster, before + gap);
     assert_eq!(number(&cluster, "kvctl log s1", "first"), kept + gap + 1);
+}
+
+/// Checks that reads and watches work at the first revision of a new cluster, but not before it.
+fn assert_history_starts_at(cluster: &Cluster, first: u64) {
+    assert_eq!(
+        number(cluster, &format!("kvctl show --rev {first} --timeout 30s"), "revision"),
+        first
+    );
+    assert_eq!(number(cluster, "kvctl set next 1", "revision"), first + 1);
+    let watched = cluster.sh(&format!("kvctl watch --prefix '' --rev {first} --limit 1"));
+    assert_eq!(watched.expect_code(0).stdout, format!("put\t{}\tnext\t1\n", first + 1));
+    cluster.sh(&format!("kvctl watch next --rev {}", first - 1)).expect_text(13, "compacted");
+}
+
+/// Replaces the single server of a cluster with a restore, and returns the first revision.
+fn replace(cluster: &mut Cluster, arguments: &str) -> u64 {
+    cluster.kill_all();
+    cluster.server("s1").wipe();
+    let first = number(cluster, &format!("kvctl snapshot restore --id s1 {arguments}"), "revision");
+    cluster.start("s1");
+    cluster.leader();
+    first
+}
+
+#[test]
+fn every_restore_issues_higher_fencing_tokens_and_can_be_watched_from_its_first_revision() {
+    let mut cluster = started(1);
+    let mut highest = 0;
+    // `backup` is saved from a restored cluster, and `released` is older and has no history.
+    for file in ["released", "released", "backup", "released", "backup"] {
+        let first = replace(&mut cluster, file);
+        assert_history_starts_at(&cluster, first);
+        let held = cluster.sh("kvctl lock l -- sh -c 'echo $KVCTL_LOCK_TOKEN'").expect_code(0);
+        let token: u64 = held.stdout.trim().parse().unwrap();
+        assert!(highest < first && first < token && token < 1 << 53, "{highest} {first} {token}");
+        highest = token;
+        cluster.sh("test -e backup || kvctl snapshot save backup").expect_code(0);
+    }
+}
+
+#[test]
+fn a_state_that_is_ahead_of_the_clock_needs_a_minimum_revision() {
+    const AHEAD: u64 = 1 << 52;
+    let mut cluster = started(1);
+    assert_eq!(replace(&mut cluster, &format!("released --min-revision {AHEAD}")), AHEAD);
+    let joined = cluster.start_joining();
+    let address = cluster.server(&joined).address();
+    cluster.sh(&format!("kvctl member add {joined} {address} --timeout 30s")).expect_code(0);
+    cluster.sh("kvctl snapshot save backup").expect_code(0);
+    cluster.kill_all();
+
+    let restore = "kvctl snapshot restore backup --id s1 --data copy";
+    for command in [restore, "kvctl recover --id s1 --cluster test -y"] {
+        cluster.sh(command).expect_text(6, "is behind the saved revision");
+        for minimum in [AHEAD, 1 << 53] {
+            cluster.sh(&format!("{command} --min-revision {minimum}")).expect_text(2, "must be");
+        }
+        assert!(!cluster.server("s1").data().join("recovered-1").exists());
+        assert_eq!(cluster.directory().join("copy").exists(), command != restore);
+        let command = format!("{command} --min-revision {}", AHEAD + 1000);
+        assert_eq!(number(&cluster, &command, "gap"), 1000);
+    }
 }
 
 #[test]

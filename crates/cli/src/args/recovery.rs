@@ -46,6 +46,9 @@ pub(crate) struct RecoverArgs {
     /// Address to advertise [default: the server's address in the old cluster]
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) addr: Option<String>,
+    /// Start at this revision or higher; required if the system clock is wrong
+    #[arg(long, value_name = "N")]
+    pub(crate) min_revision: Option<u64>,
 }
 
 /// `snapshot`.
@@ -159,6 +162,9 @@ pub(crate) struct RestoreArgs {
     /// Address to advertise [default: this server's address in the configuration]
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) addr: Option<String>,
+    /// Start at this revision or higher; required if the system clock is wrong
+    #[arg(long, value_name = "N")]
+    pub(crate) min_revision: Option<u64>,
     /// Proceed even if a cluster with this name responds
     #[arg(long)]
     pub(crate) force: bool,

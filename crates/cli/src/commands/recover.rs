@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 
 use kvstore::client::ServerStatus;
-use kvstore::server::{self, Recovery, ServeError};
+use kvstore::server::{self, FirstRevisionError, NewClusterError, Recovery, ServeError};
 use kvstore::{Client, Endpoint};
 use raft::node::{NodeId, Position};
 use raft::storage::{DataDirError, QuorumLossError, RecoveryOptions, RecoveryReport};
@@ -38,12 +38,15 @@ pub(crate) fn run(global: &Global, args: RecoverArgs) -> Result<(), Failure> {
     let id = id.map_err(|error| usage(error.to_string()))?;
     let again = command_again(&args, &data);
     let wanted = RecoveryOptions { cluster: args.cluster.clone(), id, address: args.addr };
-    let recovery = match server::prepare_recovery(&data, &config, &wanted) {
+    let recovery = match server::prepare_recovery_at(&data, &config, &wanted, args.min_revision) {
         Ok(recovery) => recovery,
-        Err(ServeError::QuorumLoss(error @ QuorumLossError::NotNeeded { .. })) => {
+        Err(NewClusterError::Serve(ServeError::QuorumLoss(
+            error @ QuorumLossError::NotNeeded { .. },
+        ))) => {
             return print(global, &NotNeeded(error.to_string()));
         }
-        Err(error) => return Err(failure(error, &data)),
+        Err(NewClusterError::Serve(error)) => return Err(failure(error, &data)),
+        Err(NewClusterError::FirstRevision(error)) => return Err(no_first_revision(error)),
     };
     let asked = match args.force {
         true => Ok(None),
@@ -68,6 +71,7 @@ fn command_again(args: &RecoverArgs, data: &Path) -> String {
     if let Some(id) = &args.location.id {
         command.extend([" --id ", &quoted(id)]);
     }
+    command.extend(args.min_revision.map(|revision| format!(" --min-revision {revision}")));
     if args.force {
         command.push_str(" --force");
     }
@@ -318,6 +322,17 @@ impl Answer for NotNeeded {
     fn json(&self) -> Value {
         json!({ "recovered": false, "reason": self.0 })
     }
+}
+
+/// The failure of a recovery or a restore that could reuse revisions of the old cluster.
+pub(crate) fn no_first_revision(error: FirstRevisionError) -> Failure {
+    if let FirstRevisionError::MinimumOutOfRange { .. } = error {
+        return Failure::usage(error.to_string());
+    }
+    Failure::new(Exit::Refused, error.to_string())
+        .detail("nothing was changed: fencing tokens could decrease in the new cluster")
+        .hint("correct the system clock and run this command again")
+        .hint("or add --min-revision N, where N is above every revision that clients have seen")
 }
 
 fn failure(error: ServeError, data: &Path) -> Failure {

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use kvstore::config::{Config, Source};
-use kvstore::server::{self, Restored, ServeError};
+use kvstore::server::{self, NewClusterError, Restored, ServeError};
 use kvstore::store::SnapshotSummary;
 use kvstore::{Client, Endpoint};
 use raft::node::NodeId;
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use super::next_steps::NextSteps;
 use super::{file, print};
 use crate::args::{Global, RestoreArgs};
+use crate::commands::recover::no_first_revision;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Answer, Format};
@@ -65,8 +66,12 @@ async fn restore(global: &Global, args: RestoreArgs) -> Result<RestoreReport, Fa
     }
     let next = NextSteps::new(&global.invocation, &config, &wanted, &data);
     on_thread(move || {
-        let restored = server::restore(&data, &config, &snapshot, &wanted);
-        let restored = restored.map_err(|error| failure(error, UNFINISHED))?;
+        let restored =
+            server::restore(&data, &config, &snapshot, saved.revision, &wanted, args.min_revision);
+        let restored = restored.map_err(|error| match error {
+            NewClusterError::Serve(error) => failure(error, UNFINISHED),
+            NewClusterError::FirstRevision(error) => no_first_revision(error),
+        })?;
         Ok(RestoreReport { file: args.file, data, wanted, saved, restored, next })
     })
     .await?
@@ -110,6 +115,7 @@ fn piped_command(global: &Global, args: &RestoreArgs, data: &Path) -> String {
     for (option, value) in [("--cluster", &args.cluster), ("--addr", &args.addr)] {
         command.extend(value.iter().map(|value| format!(" {option} {}", quoted(value))));
     }
+    command.extend(args.min_revision.map(|revision| format!(" --min-revision {revision}")));
     command
 }
 

@@ -184,7 +184,7 @@ impl<W: Write> Printer<W> {
         let (index, term, bytes) = ("index", "term", "bytes");
         writeln!(
             self.out,
-            "segment batch {offset:>10}  {kind:<13} {index:>9} {term:>5} {bytes:>8}  what it says"
+            "segment batch {offset:>10}  {kind:<13} {index:>16} {term:>5} {bytes:>8}  what it says"
         )
     }
 
@@ -197,8 +197,8 @@ impl<W: Write> Printer<W> {
             let (index, term, bytes) = (number(index), number(term), number(bytes));
             return writeln!(
                 self.out,
-                "{segment:>7} {batch:>5} {offset:>10}  {kind:<13} {index:>9} {term:>5} {bytes:>8}  \
-                 {words}"
+                "{segment:>7} {batch:>5} {offset:>10}  {kind:<13} {index:>16} {term:>5} \
+                 {bytes:>8}  {words}"
             );
         }
         let mut object = json!({

@@ -65,7 +65,10 @@ pub use options::Launch;
 pub use options::{Exposure, ServeOptions};
 pub use quorum_loss::{Recovery, prepare_recovery};
 #[doc(hidden)]
-pub use quorum_loss::{Restored, check_restore_directory, restore};
+pub use quorum_loss::{
+    FirstRevisionError, NewClusterError, Restored, check_restore_directory, prepare_recovery_at,
+    restore,
+};
 
 use self::error::Failures;
 use self::event_loop::EventLoop;

@@ -52,12 +52,11 @@ impl Keyspace {
         }
     }
 
-    /// Raises the revision by `gap`. All revisions below count as compacted.
+    /// Raises the revision by `gap` and starts a new history there. All revisions below count as
+    /// compacted. No write made the new revision, so the history has all of its changes: none.
     pub(super) fn skip_ahead(&mut self, gap: u64) {
         self.revision.0 += gap;
-        if self.history.is_some() {
-            self.begin_history(HistoryStart::after(self.revision));
-        }
+        self.begin_history(HistoryStart::at(self.revision));
     }
 
     pub(super) fn records(&self) -> &Tree {

@@ -118,7 +118,13 @@ impl Store {
     /// Raises the applied index and the revision by `gap`, for a new cluster that starts with this
     /// state. Keys keep their revisions, and sessions their replies.
     pub fn skip_ahead(&mut self, gap: u64) {
+        if gap == 0 {
+            return;
+        }
         self.applied += gap;
+        // The only member of the new cluster would raise the level as soon as it starts, but a
+        // history that begins then would lack the changes of the current revision.
+        self.level = self.level.max(FeatureLevel::HISTORY);
         self.keyspace.skip_ahead(gap);
     }
 

@@ -128,11 +128,27 @@ impl QuorumLossRecovery {
         draw: impl FnOnce() -> Incarnation,
         gap: Gap<M>,
     ) -> Result<Self, QuorumLossError> {
+        Self::prepare_with(disk, wanted, options, empty, draw, |_| Ok(gap))
+    }
+
+    /// Like [`prepare`](Self::prepare), but `gap` computes the gap from the surviving state.
+    ///
+    /// # Errors
+    /// The errors of `prepare`, and the error that `gap` returns.
+    pub fn prepare_with<M: StateMachine, E: From<QuorumLossError>>(
+        disk: Arc<dyn Disk>,
+        wanted: &RecoveryOptions,
+        options: &LogOptions,
+        empty: impl FnOnce() -> M,
+        draw: impl FnOnce() -> Incarnation,
+        gap: impl FnOnce(&M) -> Result<Gap<M>, E>,
+    ) -> Result<Self, E> {
         check_is_data_dir(disk.as_ref())?;
-        let lock = Arc::new(lock_data_dir(disk.as_ref())?);
-        check_no_unfinished_restore(disk.as_ref())?;
+        let lock = Arc::new(lock_data_dir(disk.as_ref()).map_err(QuorumLossError::from)?);
+        check_no_unfinished_restore(disk.as_ref()).map_err(QuorumLossError::from)?;
         let old = OldServer::find(&disk, wanted)?;
-        let (target, scratch) = RecoveryTarget::open(&disk, old.recovery)?;
+        let (target, scratch) =
+            RecoveryTarget::open(&disk, old.recovery).map_err(QuorumLossError::from)?;
         let source = RecoverySource {
             active_dir: Arc::clone(&old.active_dir),
             scratch: &scratch,
@@ -283,16 +299,16 @@ impl OldServer {
     }
 
     /// Makes what the new cluster starts with, all of it durable.
-    fn make_new<M: StateMachine>(
+    fn make_new<M: StateMachine, E: From<QuorumLossError>>(
         mut self,
         source: &RecoverySource<'_>,
         target: &RecoveryTarget,
         wanted: &RecoveryOptions,
         empty: impl FnOnce() -> M,
         draw: impl FnOnce() -> Incarnation,
-        gap: Gap<M>,
-    ) -> Result<(Identity, RecoveryReport), QuorumLossError> {
-        target.clear()?;
+        gap: impl FnOnce(&M) -> Result<Gap<M>, E>,
+    ) -> Result<(Identity, RecoveryReport), E> {
+        target.clear().map_err(QuorumLossError::from)?;
         let founders = self
             .initial_cluster
             .as_ref()
@@ -314,6 +330,7 @@ impl OldServer {
         let initial_cluster = cluster_of_one(&self.cluster, server, &address)?;
         let new_cluster = initial_cluster.cluster_id();
         let SurvivingState { machine, position, snapshot, log, term, members, .. } = surviving;
+        let gap = gap(&machine)?;
         let skipped = gap.entries;
         let state = InitialState { machine, position, term, gap };
         let stage = target.write(&initial_cluster, state, source.lock, source.options)?;

@@ -1,9 +1,12 @@
 //! A new cluster out of the directory of a server that does not run, or out of a saved snapshot:
 //! with the settings that a start would use, and the store as the state machine.
 
+mod first_revision;
+
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use raft::bootstrap::ClusterId;
 use raft::node::Incarnation;
@@ -16,14 +19,31 @@ use raft::storage::{
 use super::error::ServeError;
 use super::options::log_options;
 use crate::config::{Config, check_directory};
-use crate::store::{Store, StoreLimits};
+use crate::store::{Revision, Store, StoreLimits};
 
-/// A new cluster skips at least so many log indexes and revisions, and fewer than twice as many.
-const GAP_MIN: u64 = 1_000_000_000;
+pub use self::first_revision::FirstRevisionError;
+use self::first_revision::first_revision;
 
-/// The gap is random, so that two clusters made of one snapshot do not use the same revisions.
-fn draw_gap() -> Result<Gap<Store>, ServeError> {
-    Ok(Gap { entries: GAP_MIN + getrandom::u64()? % GAP_MIN, skip: Store::skip_ahead })
+/// The reason why a restore or a recovery failed.
+#[derive(Debug, thiserror::Error)]
+pub enum NewClusterError {
+    /// The configuration, the directory or the snapshot is not usable.
+    #[error(transparent)]
+    Serve(#[from] ServeError),
+    /// The new cluster could reuse revisions of the old one. Nothing was changed.
+    #[error(transparent)]
+    FirstRevision(#[from] FirstRevisionError),
+}
+
+impl From<QuorumLossError> for NewClusterError {
+    fn from(error: QuorumLossError) -> Self {
+        NewClusterError::Serve(error.into())
+    }
+}
+
+fn choose_gap(saved: Revision, min_revision: Option<u64>) -> Result<Gap<Store>, NewClusterError> {
+    let first = first_revision(saved.0, min_revision, SystemTime::now())?;
+    Ok(Gap { entries: first - saved.0, skip: Store::skip_ahead })
 }
 
 fn offline_log_options(config: &Config) -> Result<LogOptions, ServeError> {
@@ -63,19 +83,24 @@ pub fn check_restore_directory(directory: &Path) -> Result<(), ServeError> {
     }
 }
 
-/// Makes a cluster of one server out of a saved snapshot, in a directory that is empty or missing.
+/// Creates a single-server cluster from a snapshot whose revision is `saved`, in an empty or
+/// missing directory. The cluster starts at `min_revision` or higher.
 ///
 /// # Errors
-/// The directory is in use or not empty, the snapshot is damaged, or the disk failed.
+/// The directory is in use or not empty, the snapshot is corrupt, the disk failed, or there is no
+/// safe first revision.
 pub fn restore(
     directory: &Path,
     config: &Config,
     snapshot: &SnapshotFile,
+    saved: Revision,
     wanted: &RestoreOptions,
-) -> Result<Restored, ServeError> {
+    min_revision: Option<u64>,
+) -> Result<Restored, NewClusterError> {
     check_restore_directory(directory)?;
     let options = offline_log_options(config)?;
-    let (incarnation, gap) = (Incarnation(getrandom::u64()?), draw_gap()?);
+    let incarnation = Incarnation(getrandom::u64().map_err(ServeError::from)?);
+    let gap = choose_gap(saved, min_revision)?;
     let failed = |source| ServeError::Data { path: directory.to_path_buf(), source };
     let disk = wal::RealDisk::open(directory).map_err(failed)?;
     let skipped = gap.entries;
@@ -95,37 +120,57 @@ pub struct Recovery {
 ///
 /// # Errors
 /// There is no such directory, it is no server's or in use, what was said contradicts it, or
-/// nothing in it can be served.
+/// nothing in it can be served. [`ServeError::Runtime`] if the system clock, which determines the
+/// first revision of the new cluster, is implausible or behind the saved revision.
 pub fn prepare_recovery(
     directory: &Path,
     config: &Config,
     wanted: &RecoveryOptions,
 ) -> Result<Recovery, ServeError> {
+    prepare_recovery_at(directory, config, wanted, None).map_err(|error| match error {
+        NewClusterError::Serve(error) => error,
+        NewClusterError::FirstRevision(error) => ServeError::Runtime(io::Error::other(error)),
+    })
+}
+
+/// Like [`prepare_recovery`], but the new cluster starts at `min_revision` or higher.
+///
+/// # Errors
+/// The same as for `prepare_recovery`.
+pub fn prepare_recovery_at(
+    directory: &Path,
+    config: &Config,
+    wanted: &RecoveryOptions,
+    min_revision: Option<u64>,
+) -> Result<Recovery, NewClusterError> {
     let failed = |source| ServeError::Data { path: directory.to_path_buf(), source };
     // To open a disk makes its directory, and here that would hide a mistake.
     if !fs::metadata(directory).map_err(failed)?.is_dir() {
-        return Err(failed(io::ErrorKind::NotADirectory.into()));
+        return Err(failed(io::ErrorKind::NotADirectory.into()).into());
     }
     let disk = wal::RealDisk::open(directory).map_err(failed)?;
     let options = offline_log_options(config)?;
-    let drawn = getrandom::u64()?;
+    let drawn = getrandom::u64().map_err(ServeError::from)?;
     let empty = || Store::new(StoreLimits::default());
-    let recovery = QuorumLossRecovery::prepare(
+    let recovery = QuorumLossRecovery::prepare_with(
         disk,
         wanted,
         &options,
         empty,
         || Incarnation(drawn),
-        draw_gap()?,
+        |store: &Store| choose_gap(store.revision(), min_revision),
     );
     match recovery {
         Ok(recovery) => Ok(Recovery { recovery, directory: directory.to_path_buf() }),
         Err(error) => {
             // A server that runs on the directory is left alone.
-            if !matches!(error, QuorumLossError::DataDir(DataDirError::InUse { .. })) {
-                tidy(directory);
+            match &error {
+                NewClusterError::Serve(ServeError::QuorumLoss(QuorumLossError::DataDir(
+                    DataDirError::InUse { .. },
+                ))) => {}
+                _ => tidy(directory),
             }
-            Err(error.into())
+            Err(error)
         }
     }
 }
