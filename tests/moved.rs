@@ -1,10 +1,12 @@
 //! Servers that come back at another address: one after the other, all at once, one that no file
-//! lists, and a copy that runs beside its original.
+//! lists, and a copy that runs beside its original. Running clients follow them.
 
 use std::time::Duration;
 
+use kvstore::blocking::Wait;
+use kvstore::client::{Client, ClientOptions};
 use serde_json::Value;
-use verify::cluster::{Cluster, Settings, eventually};
+use verify::cluster::{Cluster, Settings, Shell, eventually};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(30);
@@ -31,8 +33,17 @@ fn wait_until_found(cluster: &Cluster, ids: &[&str]) {
 }
 
 #[test]
-fn servers_that_move_one_after_the_other_come_back() {
+fn servers_that_move_one_after_the_other_come_back_and_keep_their_clients() {
     let mut cluster = Cluster::started(KVCTL, 3);
+    let mut shell = Shell::connected(KVCTL, &cluster, "20s");
+    let watch = cluster.background("kvctl watch a --initial >&2");
+    let mut lock = cluster.background("kvctl lock l --ttl 15s -- sh -c 'echo held >&2; cat'");
+    lock.wait_for_text("held");
+    let observer = cluster.background("kvctl elect e --observe >&2");
+    let idle = cluster.client_at("s1");
+    idle.get("a").wait().unwrap();
+    eventually("the watch to start", LIMIT, || watch.stderr.lines().pop());
+
     for (id, value) in ["s1", "s2", "s3"].into_iter().zip(["1", "2", "3"]) {
         cluster.server_mut(id).stop();
         cluster.relocate(&[id]);
@@ -44,6 +55,37 @@ fn servers_that_move_one_after_the_other_come_back() {
     for (id, value) in ["s1", "s2", "s3"].into_iter().zip(["1\n", "2\n", "3\n"]) {
         assert_eq!(cluster.kvctl(&["get", id]).expect_code(0).stdout, value);
     }
+
+    idle.set("a", "moved").wait().unwrap();
+    watch.wait_for_text("moved");
+    shell.say("get a");
+    assert!(shell.answer().contains("moved"));
+    let _leader = cluster.background("kvctl elect e winner -- cat");
+    observer.wait_for_text("winner");
+    drop(lock.child.stdin.take());
+    assert_eq!(lock.wait(), Some(0));
+    assert_eq!(idle.list("l/").wait().unwrap().into_iter().count(), 0, "the lock was released");
+}
+
+#[test]
+fn an_idle_client_outlives_the_only_server_that_it_was_given() {
+    let mut cluster = Cluster::started(KVCTL, 1);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let endpoints = vec![cluster.server("s1").address().to_string().into()];
+    let options = ClientOptions { endpoints, timeout: LIMIT, ..ClientOptions::default() };
+    let client = Client::new(options).unwrap();
+    runtime.block_on(client.set("a", "1")).unwrap();
+
+    let id = cluster.start_joining();
+    cluster.kvctl(&["member", "add", &id, "--timeout", "20s"]).expect_code(0);
+    wait_until_found(&cluster, &[&id]);
+    eventually("the client to learn of the new member", LIMIT, || {
+        runtime.block_on(async { tokio::time::sleep(Duration::from_millis(50)).await });
+        (client.endpoints().len() == 2).then_some(())
+    });
+    cluster.kvctl(&["member", "remove", "s1", "--yes", "--timeout", "20s"]).expect_code(0);
+    cluster.server_mut("s1").stop();
+    runtime.block_on(client.set("a", "2")).unwrap();
 }
 
 /// As when containers are restarted one after the other as soon as the last one runs.

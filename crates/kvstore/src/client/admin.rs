@@ -19,10 +19,8 @@ impl Transport {
     /// Needs no leader.
     pub(crate) async fn cluster_status(&self) -> ClusterStatus {
         let patience = diagnose::STATUS_TIMEOUT.min(self.inner.options.timeout);
-        let found = diagnose::status_of_all(&self.inner.pool, patience).await.into_iter();
-        let mut servers: Vec<ServerStatus> = found
-            .map(|(endpoint, report)| ServerStatus { endpoint, report: report.map(Box::new) })
-            .collect();
+        let found = diagnose::status_of_all(&self.inner.pool, patience).await;
+        let mut servers: Vec<ServerStatus> = found.into_values().collect();
         servers.sort_by(|left, right| left.endpoint.id.cmp(&right.endpoint.id));
         ClusterStatus { servers }
     }

@@ -9,7 +9,7 @@ use super::status::{ClusterStatus, ServerStatus};
 use crate::wire::Response;
 use crate::wire::request::{self, Request};
 use crate::wire::response::{ServerRole, StatusReport};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -41,7 +41,8 @@ pub(super) struct Diagnosis {
 const LATE_SHARE: u32 = 4;
 
 /// Remembers the members that a server names.
-pub(super) fn learn_members(pool: &ServerPool, report: Option<&StatusReport>) {
+fn learn_members(pool: &ServerPool, report: Option<&StatusReport>) {
+    let report = report.filter(|report| pool.is_own_cluster(report));
     for member in report.iter().flat_map(|report| &report.members) {
         let (id, address) = (Some(member.id.clone()), member.address.clone());
         // If the directory is full, no further server is asked.
@@ -54,38 +55,39 @@ pub(super) fn learn_members(pool: &ServerPool, report: Option<&StatusReport>) {
 pub(super) async fn status_of_all(
     pool: &Arc<ServerPool>,
     patience: Duration,
-) -> Vec<(Endpoint, Result<StatusReport, ServerCondition>)> {
+) -> BTreeMap<ServerIndex, ServerStatus> {
     let begun = Instant::now();
-    let (mut asking, mut found) = (JoinSet::new(), Vec::new());
-    let (mut asked, mut unanswered) = (0, BTreeSet::new());
+    let (mut asking, mut found) = (JoinSet::new(), BTreeMap::new());
+    let (mut first_unasked, mut unanswered) = (0, BTreeSet::new());
     loop {
         let known = pool.endpoints();
-        for index in asked..known.len() {
+        for (&index, _) in known.range(first_unasked..) {
             let pool = Arc::clone(pool);
-            let patience = match asked {
+            let patience = match first_unasked {
                 0 => patience,
                 _ => patience.saturating_sub(begun.elapsed()).max(patience / LATE_SHARE),
             };
             asking.spawn(async move { (index, status(&pool, index, patience).await) });
             unanswered.insert(index);
         }
-        asked = known.len();
+        first_unasked = known.keys().last().map_or(0, |last| last + 1).max(first_unasked);
         let Some(answer) = asking.join_next().await else { break };
         let Ok((index, status)) = answer else { continue };
         unanswered.remove(&index);
-        found.push((index, status));
+        found.insert(index, status);
         // One whose id is not known yet may be a member under another address.
         let known = pool.endpoints();
-        if unanswered.iter().all(|index| known.get(*index).is_some_and(|it| it.id.is_some())) {
-            for (_, report) in &found {
+        if unanswered.iter().all(|index| known.get(index).is_none_or(|it| it.id.is_some())) {
+            for report in found.values() {
                 learn_members(pool, report.as_ref().ok());
             }
         }
     }
-    found.sort_by_key(|(index, _)| *index);
-    let found = found.into_iter().map(|(_, status)| status);
     // The endpoints are read again, because a server that answers tells its id.
-    pool.endpoints().into_iter().zip(found).collect()
+    let with_report = |(index, endpoint)| {
+        Some((index, ServerStatus { endpoint, report: found.remove(&index)?.map(Box::new) }))
+    };
+    pool.endpoints().into_iter().filter_map(with_report).collect()
 }
 
 /// The latest diagnosis, which is made once for all calls that need it.
@@ -148,15 +150,12 @@ impl Shared {
 
 async fn ask_all(pool: &Arc<ServerPool>, patience: Duration) -> Diagnosis {
     let found = status_of_all(pool, patience).await;
-    let leads = |(index, (_, status)): (ServerIndex, &(Endpoint, Result<StatusReport, _>))| {
-        let report = status.as_ref().ok().filter(|report| report.role == ServerRole::Leader)?;
-        Some((report.term, index))
+    let leads = |(index, server): (&ServerIndex, &ServerStatus)| {
+        let report = server.report.as_ref().ok().filter(|it| it.role == ServerRole::Leader)?;
+        Some((report.term, *index))
     };
-    let leader = found.iter().enumerate().filter_map(leads).max().map(|(_, index)| index);
-    let server = |(endpoint, report): (Endpoint, Result<StatusReport, ServerCondition>)| {
-        ServerStatus { endpoint, report: report.map(Box::new) }
-    };
-    let status = ClusterStatus { servers: found.into_iter().map(server).collect() };
+    let leader = found.iter().filter_map(leads).max().map(|(_, index)| index);
+    let status = ClusterStatus { servers: found.into_values().collect() };
     let (servers, needed) = status.voters();
     Diagnosis { servers, needed, leader, reasons: status.why_no_leader() }
 }

@@ -4,6 +4,7 @@ use super::call::{Call, CallKind, WriteBody};
 use super::diagnose;
 use super::error::ClientError;
 use super::options::{Redirect, WriteOptions};
+use super::server_pool::refresh_members;
 use super::transport::Transport;
 use crate::store::watch::WatchFilter;
 use crate::store::{Action, HistoryPosition, LeaseId, Operation, Reply};
@@ -13,6 +14,7 @@ use crate::wire::request::Get;
 use crate::wire::response::{Found, Value};
 use crate::wire::{Consistency, Request, Response};
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Transport {
@@ -94,17 +96,16 @@ impl Transport {
     /// watch is meant to outlast that server.
     pub(crate) async fn discover_members(&self) {
         if self.inner.options.redirect == Redirect::Follow && self.endpoints().len() == 1 {
-            let report = diagnose::status(&self.inner.pool, 0, diagnose::STATUS_TIMEOUT).await;
-            diagnose::learn_members(&self.inner.pool, report.as_ref().ok());
+            refresh_members(&Arc::downgrade(&self.inner.pool)).await;
         }
     }
 
     /// Whether another cluster or program has answered at most of the known addresses.
     pub(crate) fn has_met_other_cluster(&self) -> bool {
         let pool = &self.inner.pool;
-        let known = pool.endpoints().len();
-        let failures = (0..known).filter_map(|at| pool.last_failure(at));
-        failures.filter(|failure| failure.is_permanent()).count() > known / 2
+        let known = pool.endpoints();
+        let failures = known.keys().filter_map(|index| pool.last_failure(*index));
+        failures.filter(|failure| failure.is_permanent()).count() > known.len() / 2
     }
 }
 

@@ -38,7 +38,7 @@ impl Transport {
             return Err(ClientError::Invalid("a client needs at least one endpoint".to_owned()));
         }
         check_timeout(options.timeout)?;
-        let pool = Arc::new(ServerPool::new(endpoints, options.cluster.clone()));
+        let pool = Arc::new(ServerPool::new(endpoints, options.cluster.clone(), options.redirect));
         let (sessions, diagnoses) = (Arc::new(Sessions::new()), Diagnoses::default());
         Ok(Transport { inner: Arc::new(Inner { options, pool, sessions, diagnoses }) })
     }
@@ -52,7 +52,7 @@ impl Transport {
 
     /// The servers that are known: those that were given, then those that others spoke of.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        self.inner.pool.endpoints()
+        self.inner.pool.endpoints().into_values().collect()
     }
 }
 

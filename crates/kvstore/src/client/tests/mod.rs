@@ -4,6 +4,7 @@
 mod fake;
 mod finding;
 mod leaderless;
+mod moves;
 mod named;
 mod outcomes;
 mod scans;

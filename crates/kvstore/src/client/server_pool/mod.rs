@@ -5,15 +5,24 @@
 //! A socket belongs to the runtime that opened it, and is read only while that runtime runs. So a
 //! client that is shared by several runtimes has a connection to a server in each of them.
 
-use super::connection::{self, ConnectError, Connection, Expected};
+mod addresses;
+mod members;
+
+pub(super) use members::refresh_members;
+
+use super::connection::{ConnectError, Connection, Expected};
 use super::connection_task;
 use super::endpoint::Endpoint;
+use super::options::Redirect;
 use crate::wire::LeaderHint;
-use std::collections::{HashMap, VecDeque};
+use addresses::{Addresses, connect_to_any};
+use members::ListVersion;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::{self, Handle};
 use tokio::sync::Notify;
+use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 /// A server that does not accept within this time is taken for absent.
@@ -24,8 +33,10 @@ const STAGGER: Duration = Duration::from_millis(100);
 const BACK_OFF_MIN: Duration = Duration::from_millis(10);
 /// The pause doubles up to this.
 const BACK_OFF_MAX: Duration = Duration::from_millis(200);
-/// Servers that were only heard of are remembered up to so many altogether.
-const ENDPOINTS_MAX: usize = 64;
+/// The most servers that a client remembers in addition to the configured ones.
+const LEARNED_MAX: usize = 64;
+/// How long a server that a call or a redirect has named stays known although it is not a member.
+const NAMED_RETENTION: Duration = Duration::from_secs(10);
 
 /// A tokio runtime; `None` outside of one, where nothing can be connected.
 type RuntimeId = Option<runtime::Id>;
@@ -41,22 +52,32 @@ pub(super) struct ServerPool {
     /// Tells everybody who waits that the state of some server has changed.
     changed: Notify,
     cluster: Option<String>,
+    redirect: Redirect,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
-    servers: Vec<Server>,
+    servers: BTreeMap<ServerIndex, Server>,
+    next_index: ServerIndex,
     /// Who leads, as far as is known, and the term of that knowledge.
     leader: Option<usize>,
     leader_term: u64,
     /// Who answered last.
     preferred: usize,
     cluster_id: Option<[u8; 16]>,
+    /// The version of the newest member list.
+    list_version: ListVersion,
+    /// The server that last sent an up-to-date member list.
+    list_source: Option<ServerIndex>,
+    /// The task that refreshes the member list, for each runtime that has connected.
+    refreshers: HashMap<RuntimeId, AbortHandle>,
 }
 
 #[derive(Debug)]
 struct Server {
-    endpoint: Endpoint,
+    addresses: Addresses,
+    /// Until this time, the server is kept even if the member list lacks it.
+    keep_until: Option<Instant>,
     /// The connection of each runtime that has used the client; almost always there is one.
     connections: HashMap<RuntimeId, ConnectionState>,
     /// How many attempts in a row have failed.
@@ -82,7 +103,7 @@ pub(super) enum ServerChoice {
     Only(ServerIndex),
 }
 
-/// The place of a server in the directory. Places are never given up.
+/// Identifies a server in the pool. The index of a removed server is never reused.
 pub(super) type ServerIndex = usize;
 
 /// A server that can be asked.
@@ -129,10 +150,16 @@ pub(super) enum HintResult {
 }
 
 impl ServerPool {
-    pub(super) fn new(endpoints: Vec<Endpoint>, cluster: Option<String>) -> ServerPool {
-        let servers = endpoints.into_iter().map(Server::new).collect();
-        let state = State { servers, leader: None, leader_term: 0, preferred: 0, cluster_id: None };
-        ServerPool { state: Mutex::new(state), changed: Notify::new(), cluster }
+    pub(super) fn new(
+        endpoints: Vec<Endpoint>,
+        cluster: Option<String>,
+        redirect: Redirect,
+    ) -> ServerPool {
+        let next_index = endpoints.len();
+        let servers = endpoints.into_iter().map(Addresses::configured).map(Server::new);
+        let state =
+            State { servers: servers.enumerate().collect(), next_index, ..State::default() };
+        ServerPool { state: Mutex::new(state), changed: Notify::new(), cluster, redirect }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -140,8 +167,8 @@ impl ServerPool {
     }
 
     /// The servers that are known, in the order in which they were learned of.
-    pub(super) fn endpoints(&self) -> Vec<Endpoint> {
-        self.state().servers.iter().map(|server| server.endpoint.clone()).collect()
+    pub(super) fn endpoints(&self) -> BTreeMap<ServerIndex, Endpoint> {
+        self.state().servers.iter().map(|(index, it)| (*index, it.endpoint().clone())).collect()
     }
 
     /// The server at an address, which becomes known if it is not.
@@ -151,7 +178,7 @@ impl ServerPool {
 
     /// Why the server could not be reached the last time.
     pub(super) fn last_failure(&self, index: ServerIndex) -> Option<ConnectError> {
-        match self.state().servers.get(index)?.connection_of(current_runtime()) {
+        match self.state().servers.get(&index)?.connection_of(current_runtime()) {
             Some(ConnectionState::Failed { error, .. }) => Some(error.clone()),
             _ => None,
         }
@@ -160,7 +187,7 @@ impl ServerPool {
     /// The address of a server, and what it must be.
     pub(super) fn target(&self, index: ServerIndex) -> Option<(Endpoint, Expected)> {
         let state = self.state();
-        let endpoint = state.servers.get(index)?.endpoint.clone();
+        let endpoint = state.servers.get(&index)?.endpoint().clone();
         let expected = Expected {
             node: endpoint.id.clone(),
             cluster: self.cluster.clone(),
@@ -207,7 +234,7 @@ impl ServerPool {
             ServerChoice::Leader => state.leader.unwrap_or(state.preferred),
             ServerChoice::Any => state.preferred,
         };
-        match state.servers.get(index)?.connection_of(current_runtime())? {
+        match state.servers.get(&index)?.connection_of(current_runtime())? {
             ConnectionState::Live(connection) if avoid != Some(index) && connection.is_open() => {
                 let others = state.servers.len() - 1;
                 Some(PooledConnection { index, connection: Arc::clone(connection), others })
@@ -229,7 +256,7 @@ impl ServerPool {
         let mut hopeless = true;
         let others = state.servers.len().saturating_sub(1);
         for index in state.order(choice, avoid) {
-            let Some(server) = state.servers.get_mut(index) else { continue };
+            let Some(server) = state.servers.get_mut(&index) else { continue };
             let link = server.connection_in(runtime);
             let wait_until = match link {
                 ConnectionState::Live(connection) if connection.is_open() => {
@@ -280,12 +307,14 @@ impl ServerPool {
         // If the runtime ends while this waits, the server must not stay *connecting* for ever.
         let runtime = current_runtime();
         let mut attempt = Attempt { pool: Arc::downgrade(&self), index, runtime, ended: false };
-        let result = connection::connect(&endpoint.address, &expected, CONNECT_TIMEOUT).await;
+        let others = self.state().servers.get(&index).map(|it| it.addresses.alternatives());
+        let result =
+            connect_to_any(endpoint.address.clone(), others.unwrap_or_default(), &expected).await;
         attempt.ended = true;
         // A program's subscriber must not hold up the calls of others, so no lock is held.
         match &result {
-            Ok(_link) => {
-                report!(INFO, server = %_link.welcome.node, %endpoint.address, "connected");
+            Ok((_address, _link)) => {
+                report!(INFO, server = %_link.welcome.node, endpoint.address = %_address, "connected");
             }
             Err(_error) => {
                 report!(DEBUG, %endpoint.address, error = %_error, "cannot connect");
@@ -293,12 +322,15 @@ impl ServerPool {
         }
         let mut state = self.state();
         match result {
-            Ok(link) => {
+            Ok((address, link)) => {
                 if let Some(id) = link.welcome.cluster_id {
                     state.cluster_id.get_or_insert(id);
                 }
-                if let Some(server) = state.servers.get_mut(index) {
-                    server.endpoint.id = Some(link.welcome.node.clone());
+                if self.redirect == Redirect::Follow {
+                    state.start_refreshing(&self);
+                }
+                state.identify(index, Endpoint { id: Some(link.welcome.node.clone()), address });
+                if let Some(server) = state.servers.get_mut(&index) {
                     server.failures = 0;
                     *server.connection_in(runtime) =
                         ConnectionState::Live(connection_task::start(link));
@@ -319,7 +351,8 @@ impl ServerPool {
     pub(super) fn note_late(&self, index: ServerIndex) {
         let mut state = self.state();
         if state.preferred == index {
-            state.preferred = (index + 1) % state.servers.len().max(1);
+            let next = state.indexes_from(index + 1).next();
+            state.preferred = next.unwrap_or(index);
         }
     }
 
@@ -329,7 +362,7 @@ impl ServerPool {
         let is_known = state.leader == Some(index);
         (state.leader, state.preferred) = (Some(index), index);
         if !is_known {
-            let _leader = state.servers.get(index).map(|it| it.endpoint.to_string());
+            let _leader = state.servers.get(&index).map(|it| it.endpoint().to_string());
             drop(state);
             report!(INFO, leader = _leader, "found the leader");
         }
@@ -354,10 +387,17 @@ impl ServerPool {
             return state.leader.map_or(HintResult::Stale, HintResult::Followed);
         }
         let endpoint = Endpoint { id: Some(hint.id.clone()), address: hint.address.clone() };
-        let Some(index) = state.find_or_add(&endpoint).filter(|index| *index != from) else {
+        let Some(index) = state.find_or_add(&endpoint) else { return HintResult::Stale };
+        if let Some(server) = state.servers.get_mut(&index)
+            && server.addresses.hint(&hint.address)
+        {
+            // The failures were at other addresses, so the new one is tried at once.
+            server.connections.retain(|_, it| !matches!(it, ConnectionState::Failed { .. }));
+        }
+        if index == from {
             return HintResult::Stale;
-        };
-        let link = state.servers.get(index).and_then(|it| it.connection_of(current_runtime()));
+        }
+        let link = state.servers.get(&index).and_then(|it| it.connection_of(current_runtime()));
         let gone = match link {
             Some(ConnectionState::Failed { retry_at, .. }) => *retry_at > Instant::now(),
             _ => false,
@@ -373,24 +413,21 @@ impl ServerPool {
 impl Drop for ServerPool {
     /// Connections end with the last of those who use them, once what is queued was sent.
     fn drop(&mut self) {
-        for link in self.state().servers.iter().flat_map(|server| server.connections.values()) {
-            if let ConnectionState::Live(connection) = link {
-                connection.hang_up();
-            }
-        }
+        let mut state = self.state();
+        state.refreshers.values().for_each(AbortHandle::abort);
+        state.servers.values_mut().for_each(Server::disconnect);
     }
 }
 
 impl State {
     /// The servers in the order in which a caller should try them.
     fn order(&self, choice: ServerChoice, avoid: Option<ServerIndex>) -> VecDeque<ServerIndex> {
-        let count = self.servers.len();
         let leader = match choice {
             ServerChoice::Only(index) => return VecDeque::from([index]),
             ServerChoice::Leader => self.leader,
             ServerChoice::Any => None,
         };
-        let others = (0..count).map(|step| (self.preferred + step) % count);
+        let others = self.indexes_from(self.preferred);
         let mut order: VecDeque<_> = others.filter(|index| Some(*index) != leader).collect();
         if let Some(leader) = leader {
             order.push_front(leader);
@@ -402,32 +439,69 @@ impl State {
         order
     }
 
-    /// A server is found by its id, else by its address. The address that the user gave is kept:
-    /// the one that servers know each other by may mean nothing here.
+    /// All indexes, starting at `first` and wrapping around.
+    fn indexes_from(&self, first: ServerIndex) -> impl Iterator<Item = ServerIndex> {
+        self.servers.range(first..).chain(self.servers.range(..first)).map(|(index, _)| *index)
+    }
+
+    fn find(&self, matches: impl Fn(&Endpoint) -> bool) -> Option<ServerIndex> {
+        self.servers.iter().find(|(_, server)| matches(server.endpoint())).map(|(index, _)| *index)
+    }
+
+    fn find_by_id(&self, id: &str) -> Option<ServerIndex> {
+        self.find(|known| known.id.as_deref() == Some(id))
+    }
+
+    /// Finds a server by its ID, or else by its address. A known server keeps its addresses.
     fn find_or_add(&mut self, endpoint: &Endpoint) -> Option<ServerIndex> {
-        let by_id = |server: &Server| endpoint.id.is_some() && server.endpoint.id == endpoint.id;
-        let by_address = |server: &Server| {
-            let contradicts = endpoint.id.is_some()
-                && server.endpoint.id.is_some()
-                && endpoint.id != server.endpoint.id;
-            server.endpoint.address == endpoint.address && !contradicts
+        let by_address = |known: &Endpoint| {
+            known.address == endpoint.address && (known.id.is_none() || endpoint.id.is_none())
         };
-        let found = self.servers.iter().position(by_id);
-        if let Some(index) = found.or_else(|| self.servers.iter().position(by_address)) {
-            return Some(index);
-        }
-        if self.servers.len() >= ENDPOINTS_MAX {
+        let found = endpoint.id.as_ref().and_then(|id| self.find_by_id(id));
+        let found = found.or_else(|| self.find(by_address));
+        let index = found.or_else(|| self.add(Addresses::learned(endpoint.clone())))?;
+        self.servers.get_mut(&index)?.keep_until = Some(Instant::now() + NAMED_RETENTION);
+        Some(index)
+    }
+
+    fn add(&mut self, addresses: Addresses) -> Option<ServerIndex> {
+        let learned = self.servers.values().filter(|server| !server.addresses.is_configured());
+        if learned.count() >= LEARNED_MAX {
             return None;
         }
-        self.servers.push(Server::new(endpoint.clone()));
-        Some(self.servers.len() - 1)
+        let index = self.next_index;
+        self.next_index += 1;
+        self.servers.insert(index, Server::new(addresses));
+        Some(index)
+    }
+
+    fn remove(&mut self, index: ServerIndex) -> Option<Addresses> {
+        let mut server = self.servers.remove(&index)?;
+        server.disconnect();
+        self.leader = self.leader.filter(|leader| *leader != index);
+        Some(server.addresses)
+    }
+
+    /// Records where a server has responded. A configured endpoint without an ID may turn out to
+    /// be a server that was also learned under another address; the two entries become one.
+    fn identify(&mut self, index: ServerIndex, endpoint: Endpoint) {
+        let is_configured = |index| Some(self.servers.get(&index)?.addresses.is_configured());
+        let duplicate = self.find(|known| known.id == endpoint.id).filter(|other| {
+            is_configured(index) == Some(true) && is_configured(*other) == Some(false)
+        });
+        let duplicate = duplicate.and_then(|other| self.remove(other));
+        let Some(server) = self.servers.get_mut(&index) else { return };
+        server.addresses.current = endpoint;
+        if let Some(duplicate) = duplicate {
+            server.addresses.merge(duplicate);
+        }
     }
 
     fn failed(&mut self, index: ServerIndex, runtime: RuntimeId, error: ConnectError) {
         if self.leader == Some(index) {
             self.leader = None;
         }
-        let Some(server) = self.servers.get_mut(index) else { return };
+        let Some(server) = self.servers.get_mut(&index) else { return };
         let pause = BACK_OFF_MIN * 2u32.saturating_pow(server.failures.min(8));
         server.failures = server.failures.saturating_add(1);
         let at = Instant::now();
@@ -436,9 +510,29 @@ impl State {
     }
 }
 
+impl ConnectionState {
+    fn is_open(&self) -> bool {
+        matches!(self, ConnectionState::Live(connection) if connection.is_open())
+    }
+}
+
 impl Server {
-    fn new(endpoint: Endpoint) -> Server {
-        Server { endpoint, connections: HashMap::new(), failures: 0 }
+    fn new(addresses: Addresses) -> Server {
+        Server { addresses, keep_until: None, connections: HashMap::new(), failures: 0 }
+    }
+
+    fn endpoint(&self) -> &Endpoint {
+        &self.addresses.current
+    }
+
+    /// Stops using the connections. Each one closes when its requests in flight have completed.
+    fn disconnect(&mut self) {
+        self.connections.retain(|_, state| {
+            if let ConnectionState::Live(connection) = state {
+                connection.hang_up();
+            }
+            matches!(state, ConnectionState::Connecting { .. })
+        });
     }
 
     fn connection_of(&self, runtime: RuntimeId) -> Option<&ConnectionState> {
