@@ -205,15 +205,20 @@ impl Call<'_> {
         match refusal {
             // These are the state machine's word about the sequence, whichever server carried it
             // there.
-            Refusal::Full { .. } | Refusal::SequenceReused { .. } => settled,
+            Refusal::Full { .. } => {
+                if let CallKind::Write(_, Some(request)) = &self.kind {
+                    self.inner.sessions.resolved(request);
+                }
+                settled
+            }
+            Refusal::SequenceReused { .. } => settled,
             // This attempt was not applied; an earlier one may have been.
             Refusal::WindowFull { .. } => failed,
-            // The caller has used the name elsewhere at the same time, and that was answered.
-            Refusal::BelowMark { .. } => {
-                self.attempts().is_first_use = false;
-                failed
-            }
-            Refusal::SessionExpired { .. } | Refusal::SessionStart { .. } => {
+            // The session no longer accepts this sequence. A write in flight is below the mark if
+            // a retry with a mistyped, much higher sequence has moved the session's window.
+            Refusal::BelowMark { .. }
+            | Refusal::SessionExpired { .. }
+            | Refusal::SessionStart { .. } => {
                 let mut attempts = self.attempts();
                 // Another process may have used the name, before the session was forgotten.
                 let was_named = std::mem::take(&mut attempts.is_first_use);
@@ -233,7 +238,13 @@ impl Call<'_> {
 
     /// The error of an attempt, as the error of the call.
     pub(super) fn join(&self, error: ClientError) -> ClientError {
-        self.unknown(error.to_string()).unwrap_or(error)
+        let why = match error {
+            ClientError::StoreRefused(Refusal::BelowMark { .. }) => {
+                "the request ID has expired, so read the key to learn the outcome".to_owned()
+            }
+            _ => error.to_string(),
+        };
+        self.unknown(why).unwrap_or(error)
     }
 
     /// The error of a call whose time is over, or that reaches no server, if that can be told
@@ -282,9 +293,10 @@ impl Call<'_> {
         let Some(open) = attempts.open.take() else { return };
         let is_untouched =
             matches!(result, Err(error) if !matches!(error, ClientError::StoreRefused(_)));
-        match attempts.is_first_use && is_untouched {
-            true => open.release(),
-            false => open.settle(),
+        match (attempts.is_first_use, is_untouched) {
+            (true, true) => open.release(),
+            (true, false) => open.retain(),
+            (false, _) => open.settle(),
         }
     }
 

@@ -1,5 +1,9 @@
 //! The client's side of exactly-once: which requests of its session are open, and how one is named
 //! so that another process can repeat it.
+//!
+//! Each write tells the store the lowest open sequence, and the store discards the replies below
+//! it. A write whose ID the caller knows therefore stays open after it completes, until the window
+//! is needed for newer writes. Other writes close as soon as they complete.
 
 use crate::store::command::{SessionId, SessionTag};
 use crate::store::{Refusal, SessionLimits};
@@ -24,8 +28,14 @@ pub struct RequestId {
 impl RequestId {
     /// What a write carries that is repeated under this name, perhaps by a process that knows
     /// nothing of the others in its session.
+    ///
+    /// The ID was issued within the window, so all sequences before that window were closed by
+    /// then. The tag says so, because the store may not have learned it from any other write, and
+    /// would refuse the sequence as too far ahead.
     pub(super) fn tag(&self) -> SessionTag {
-        SessionTag { session: self.session, sequence: self.sequence, lowest_unanswered: 0 }
+        let window_max = SessionLimits::default().session_window_max;
+        let lowest_unanswered = self.sequence.saturating_sub(window_max - 1);
+        SessionTag { session: self.session, sequence: self.sequence, lowest_unanswered }
     }
 }
 
@@ -87,7 +97,7 @@ struct Session {
     id: SessionId,
     /// The lowest sequence that is open, or the next one if none is.
     lowest: u64,
-    /// Why each sequence from there on is open; `None` once it was answered.
+    /// Why each sequence from there on is open; `None` once it is closed.
     requests: VecDeque<Option<RequestState>>,
 }
 
@@ -100,13 +110,18 @@ enum RequestState {
     InFlight,
     /// It ended without an answer, or the caller dropped its future. It may be repeated by name.
     Unknown,
+    /// It has completed, but a caller knows its ID and may retry it, so the store keeps the reply.
+    Completed,
 }
 
 impl Session {
-    /// Notes why a sequence is open from now on, or that it is not. One that was closed stays so.
+    /// Notes why a sequence is open from now on, or that it is not. One that was closed stays so,
+    /// and one that has completed can only be closed.
     fn note(&mut self, sequence: u64, open: Option<RequestState>) {
         let at = sequence.checked_sub(self.lowest).and_then(|at| usize::try_from(at).ok());
-        if let Some(noted @ Some(_)) = at.and_then(|at| self.requests.get_mut(at)) {
+        if let Some(noted @ Some(_)) = at.and_then(|at| self.requests.get_mut(at))
+            && (open.is_none() || *noted != Some(RequestState::Completed))
+        {
             *noted = open;
         }
         while self.requests.pop_front_if(|open| open.is_none()).is_some() {
@@ -142,7 +157,7 @@ impl Sessions {
                 none.insert(Session { id, lowest: 1, requests: VecDeque::new() })
             }
         };
-        // What ended as unknown is kept for as long as it does not stand in the way.
+        // Only a request in flight holds its place when the window is full.
         while session.requests.len() as u64 >= self.window_max {
             if session.requests.front() == Some(&Some(RequestState::InFlight)) {
                 return Ok(None);
@@ -220,9 +235,9 @@ impl Sessions {
         self.space_freed.notify_waiters();
     }
 
-    /// Notes that a request that had ended as unknown was answered after all.
+    /// Notes that a write with this ID has completed.
     pub(super) fn resolved(&self, request: &RequestId) {
-        self.end(&request.tag(), None);
+        self.end(&request.tag(), Some(RequestState::Completed));
     }
 }
 
@@ -240,9 +255,14 @@ impl OpenRequest {
         self.tag
     }
 
-    /// Ends the request: its outcome is known.
+    /// Ends the request: its outcome is known, and no caller knows its ID.
     pub(super) fn settle(mut self) {
         self.end = None;
+    }
+
+    /// Ends the request, but lets the store keep its reply for a retry with its ID.
+    pub(super) fn retain(mut self) {
+        self.end = Some(RequestState::Completed);
     }
 
     /// Gives the name back: nothing was sent under it, or nothing of that was applied.

@@ -1,7 +1,7 @@
 //! Writes that have a name before they are sent, against a server with a store.
 
 use super::*;
-use crate::store::{Store, StoreLimits};
+use crate::store::{SessionLimits, Store, StoreLimits};
 use std::cell::{Cell, RefCell};
 
 struct Machine {
@@ -120,4 +120,72 @@ async fn a_name_outlives_a_refusal() {
     };
     let again = tokio::select! { it = story => it, () = machine.serve(&s1) => panic!("left") };
     again.unwrap();
+}
+
+/// Runs a story of one client against a store with the default limits.
+async fn with_store(story: impl AsyncFnOnce(&Client, &Machine)) {
+    let s1 = Fake::start("s1").await;
+    let (client, machine) = (client(&[&s1], PATIENCE), Machine::new(StoreLimits::default()));
+    tokio::select! { () = story(&client, &machine) => {} () = machine.serve(&s1) => panic!("left") }
+}
+
+fn window() -> u64 {
+    SessionLimits::default().session_window_max
+}
+
+#[tokio::test]
+async fn a_completed_write_keeps_its_reply_for_exactly_one_window() {
+    with_store(async |client, machine| {
+        let session_bytes = || machine.store.borrow().size().session_bytes;
+        client.set("b", "1").await.unwrap();
+        let plain_bytes = session_bytes();
+        let id = client.transport.reserve_request().await.unwrap();
+        let original = client.write(A, named(id)).await.unwrap();
+        for _ in 1..window() {
+            client.set("b", "1").await.unwrap();
+        }
+        // A retry that completes does not end the guarantee either.
+        for _ in 0..2 {
+            assert_eq!(client.write(A, named(id)).await.unwrap(), original);
+        }
+        assert_eq!(client.unknown_writes(), []);
+        assert_eq!(session_bytes() / 1024, 384, "the size that docs/LIMITS.md states");
+
+        client.set("b", "1").await.unwrap();
+        assert_eq!(session_bytes(), plain_bytes, "the store has discarded the replies");
+        let late = client.write(A, named(id)).await.unwrap_err();
+        assert!(!late.is_definite() && late.to_string().contains("ID has expired"), "{late}");
+        assert_eq!(machine.store.borrow().get(b"a").unwrap().state.version, 1);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_retry_is_accepted_although_the_store_has_not_seen_the_window_move() {
+    with_store(async |client, _| {
+        client.set("b", "1").await.unwrap();
+        let mut ids = Vec::new();
+        for _ in 0..2 * window() {
+            ids.push(client.transport.reserve_request().await.unwrap());
+        }
+        // The tag is that of another process, which knows only the ID.
+        let (oldest, newest) = (ids[ids.len() / 2], ids[ids.len() - 1]);
+        for id in [newest, oldest] {
+            drop(client.transport.inner.sessions.take_reserved(&id).expect("it is still valid"));
+            client.write(A, named(id)).await.unwrap();
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_mistyped_sequence_does_not_stop_the_writes_of_its_session() {
+    with_store(async |client, machine| {
+        let id = client.transport.reserve_request().await.unwrap();
+        let mistyped = RequestId { sequence: u64::MAX, ..id };
+        client.write(A, named(mistyped)).await.unwrap();
+        client.set("b", "1").await.unwrap();
+        assert_eq!(machine.store.borrow().get(b"b").unwrap().state.version, 1);
+    })
+    .await;
 }

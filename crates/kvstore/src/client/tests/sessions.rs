@@ -28,7 +28,7 @@ async fn a_session_starts_at_the_commit_index_of_the_welcome() {
 }
 
 #[tokio::test]
-async fn the_mark_waits_for_what_is_unknown() {
+async fn the_mark_waits_for_a_write_whose_id_the_caller_knows() {
     let s1 = Fake::start("s1").await;
     let client = client(&[&s1], PATIENCE);
     let short = WriteOptions { timeout: Some(Duration::from_millis(50)), request: None };
@@ -43,7 +43,7 @@ async fn the_mark_waits_for_what_is_unknown() {
         assert_eq!((tag(&again).sequence, tag(&again).lowest_unanswered), (1, 0));
         peer.answer(id, done()).await;
         let (id, third) = peer.write().await;
-        assert_eq!((tag(&third).sequence, tag(&third).lowest_unanswered), (3, 3));
+        assert_eq!((tag(&third).sequence, tag(&third).lowest_unanswered), (3, 1));
         peer.answer(id, done()).await;
     };
     let story = async {
