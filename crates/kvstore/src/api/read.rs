@@ -24,6 +24,9 @@ impl Client {
 
     /// Reads the keys with a prefix, and their values, in ascending order. Returns all of them
     /// unless a [limit](List::limit) is set. An empty prefix matches all keys.
+    ///
+    /// Unlike [`watch`](Self::watch) and [`history`](Self::history), which treat text as one key,
+    /// this call treats it as a prefix: `list("app")` also returns `apple`.
     pub fn list(&self, prefix: impl IntoBytes) -> List {
         List::prefix(self, prefix.into_bytes())
     }
@@ -174,7 +177,7 @@ impl IntoFuture for Get {
 /// # async fn example(kv: kvstore::Client) -> Result<(), kvstore::Error> {
 /// let mut page = kv.list("flags/").limit(100).await?;
 /// loop {
-///     for flag in &page.entries {
+///     for flag in &page {
 ///         println!("{:?} {:?}", flag.key, flag.value);
 ///     }
 ///     let Some(cursor) = &page.cursor else { break };
@@ -202,12 +205,17 @@ pub struct Page {
     pub revision: Revision,
     /// Whether there are more keys than the limit allowed.
     pub has_more: bool,
-    /// The start of the next page, for [`Client::list_from`]. It is `None` on the last page and in
-    /// transaction results.
+    /// The start of the next page, for [`Client::list_from`]. It is `None` on the last page, with
+    /// a limit of 0, and in transaction results.
     pub cursor: Option<Cursor>,
 }
 
 impl Page {
+    /// Returns an iterator over the entries.
+    pub fn iter(&self) -> std::slice::Iter<'_, KeyValue> {
+        self.entries.iter()
+    }
+
     /// Returns the last key of the page, or `None` if the page is empty.
     #[must_use]
     pub fn last_key(&self) -> Option<&Bytes> {
@@ -218,7 +226,8 @@ impl Page {
     fn new(found: ScannedKeys, start: Cursor) -> Page {
         let entries: Vec<_> = found.entries.into_iter().map(KeyValue::from).collect();
         let has_more = found.has_more;
-        let cursor = has_more.then(|| start.after(entries.last().map(|last| &last.key)));
+        let cursor = (has_more && start.scan.limit != Some(0))
+            .then(|| start.after(entries.last().map(|last| &last.key)));
         Page { entries, revision: found.revision, has_more, cursor }
     }
 }
@@ -229,6 +238,15 @@ impl IntoIterator for Page {
 
     fn into_iter(self) -> Self::IntoIter {
         self.entries.into_iter()
+    }
+}
+
+impl<'a> IntoIterator for &'a Page {
+    type Item = &'a KeyValue;
+    type IntoIter = std::slice::Iter<'a, KeyValue>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter()
     }
 }
 
@@ -252,7 +270,8 @@ impl List {
         List { client: client.transport.clone(), scan: scan.clone(), at: Some(*at), timeout: None }
     }
 
-    /// Returns at most this many keys.
+    /// Returns at most this many keys. Unlike in etcd, 0 does not mean "no limit": it returns an
+    /// empty page without a cursor, and [`Page::has_more`] tells whether any key matches.
     pub fn limit(mut self, keys: u64) -> List {
         self.scan.limit = Some(keys);
         self
@@ -347,10 +366,12 @@ impl ListStream {
     }
 
     /// Returns the position after the keys returned so far. Use it to read the next page, or to
-    /// resume after an error.
+    /// resume after an error. The cursor keeps the limit of the list, unless that limit is 0.
     #[must_use]
     pub fn cursor(&self) -> Cursor {
-        self.rest.clone().after(self.rest.scan.after.as_ref())
+        let mut cursor = self.rest.clone().after(self.rest.scan.after.as_ref());
+        cursor.scan.limit = cursor.scan.limit.filter(|limit| *limit > 0);
+        cursor
     }
 
     /// Reads all remaining keys into memory.

@@ -56,7 +56,9 @@ impl WriteCondition {
     fn check(&self) -> Result<Condition<'_>, Error> {
         match self {
             WriteCondition::None => Ok(Condition::None),
-            WriteCondition::Absent => Ok(Condition::Absent),
+            // A missing key has revision 0 in a transaction, but the store's plain condition on a
+            // revision requires the key to exist.
+            WriteCondition::Absent | WriteCondition::Revision(Revision(0)) => Ok(Condition::Absent),
             WriteCondition::Revision(revision) => Ok(Condition::ModRevision(revision.0)),
             WriteCondition::Value(value) => Ok(Condition::Value(value)),
             WriteCondition::Several => {
@@ -86,7 +88,7 @@ impl Set {
     }
 
     /// Writes only if the key's [`mod_revision`](crate::KeyValue::mod_revision) equals this
-    /// revision.
+    /// revision. As in a [`Compare`], a key that does not exist has revision 0.
     pub fn if_revision(mut self, revision: Revision) -> Set {
         self.condition.and(WriteCondition::Revision(revision));
         self
@@ -183,7 +185,8 @@ impl Delete {
         Delete { client, key, condition: WriteCondition::None, options }
     }
 
-    /// Deletes the key only if its `mod_revision` equals this revision.
+    /// Deletes the key only if its `mod_revision` equals this revision. A key that does not exist
+    /// has revision 0.
     pub fn if_revision(mut self, revision: Revision) -> Delete {
         self.condition.and(WriteCondition::Revision(revision));
         self
