@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use kvstore::blocking::Wait;
+use kvstore::blocking::{Wait, block_on};
 use kvstore::config::Config;
 use kvstore::server::{self, Event, Exposure, ServeOptions};
 use kvstore::testing::Cluster;
-use kvstore::{Client, Error, ErrorKind, RequestId};
+use kvstore::{Client, Error, ErrorKind, Fence, Op, RequestId, Revision};
 use tokio::runtime::{Builder, Runtime};
 
 const LIMIT: Duration = Duration::from_secs(30);
+const HOUR: Duration = Duration::from_secs(3600);
 
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
@@ -186,6 +187,171 @@ async fn a_write_that_was_named_before_it_was_sent_is_applied_once() {
     let second = kv.set("order", "paid").request_id(id).await.unwrap();
     assert_eq!((&first, first.version), (&second, 1));
     assert!(kv.unknown_writes().is_empty());
+}
+
+#[tokio::test]
+async fn a_retry_of_a_completed_write_returns_the_original_result_after_other_writes() {
+    let cluster = Cluster::start(1).unwrap();
+    let kv = cluster.client();
+    let other = Client::builder().endpoints([cluster.endpoints()]).timeout(LIMIT).build().unwrap();
+    let mut ids = Vec::new();
+    for _ in 0..6 {
+        ids.push(kv.request_id().await.unwrap());
+    }
+    let writes = async |kv: &Client| {
+        let txn = kv.txn().then(Op::set("t", "1")).then(Op::get("other")).request_id(ids[0]);
+        (
+            txn.await.unwrap().into_results().unwrap(),
+            kv.set("a", "1").if_absent().request_id(ids[1]).await.unwrap(),
+            kv.set("a", "2").if_absent().request_id(ids[2]).await.unwrap_err().found_revision(),
+            kv.delete("a").request_id(ids[3]).await.unwrap(),
+            kv.set("b", "1").ttl(HOUR).request_id(ids[4]).await.unwrap(),
+            kv.grant_lease(HOUR).request_id(ids[5]).await.unwrap(),
+        )
+    };
+    let original = writes(&kv).await;
+    for (client, other_writes) in [(&kv, 1), (&other, 4000), (&kv, 1)] {
+        let sets = (0..other_writes).map(|_| kv.set("other", "1").into_future());
+        for written in tokio::task::JoinSet::from_iter(sets).join_all().await {
+            written.unwrap();
+        }
+        assert_eq!(writes(client).await, original, "after {other_writes} more writes");
+    }
+    assert_eq!(kv.get("t").await.unwrap().unwrap().version, 1);
+    assert_eq!(kind(kv.set("a", "3").request_id(ids[1]).await), ErrorKind::Refused);
+}
+
+#[tokio::test]
+async fn a_limit_of_zero_returns_no_cursor_that_stands_still() {
+    let cluster = Cluster::start(1).unwrap();
+    let kv = cluster.client();
+    kv.set("p/a", "1").await.unwrap();
+    kv.set("p/b", "2").await.unwrap();
+    let second = kv.list("p/").limit(1).await.unwrap().cursor.unwrap();
+    for list in [kv.list("p/"), kv.list_range(..).descending(), kv.list_from(&second)] {
+        let list = list.limit(0);
+        let stream = list.clone().stream().await.unwrap();
+        assert!(!kv.list_from(&stream.cursor()).await.unwrap().entries.is_empty());
+        for page in [list.await.unwrap(), stream.collect().await.unwrap()] {
+            assert_eq!((page.entries.len(), page.has_more, page.cursor), (0, true, None));
+        }
+    }
+    assert!(!kv.list("q/").limit(0).await.unwrap().has_more);
+}
+
+#[tokio::test]
+async fn a_page_can_be_iterated_by_reference() {
+    let cluster = Cluster::start(1).unwrap();
+    let kv = cluster.client();
+    kv.set("app", "1").await.unwrap();
+    kv.set("apple", "2").await.unwrap();
+    let (page, mut keys) = (kv.list("app").await.unwrap(), Vec::new());
+    for entry in &page {
+        keys.push(entry.key.clone());
+    }
+    assert_eq!(keys, ["app", "apple"]);
+    assert!(page.iter().eq(&page.entries));
+}
+
+#[tokio::test]
+async fn a_missing_key_has_revision_zero() {
+    let cluster = Cluster::start(1).unwrap();
+    let plain = cluster.client();
+    let lock = plain.lock("l").ttl(HOUR).await.unwrap();
+    // A fenced write is sent as a transaction.
+    for kv in [&plain, lock.client()] {
+        assert_eq!(kv.delete("a").if_revision(Revision(0)).await.unwrap().keys, 0);
+        let created = kv.set("a", "1").if_revision(Revision(0)).await.unwrap();
+        let exists = kv.set("a", "2").if_revision(Revision(0)).await.unwrap_err();
+        assert_eq!(exists.found_revision(), Some(created.revision));
+        assert_eq!(kind(kv.delete("a").if_revision(Revision(0)).await), ErrorKind::ConditionFailed);
+        assert_eq!(kv.delete("a").if_revision(created.revision).await.unwrap().keys, 1);
+        let gone = kv.set("a", "3").if_revision(created.revision).await;
+        assert_eq!(kind(gone), ErrorKind::ConditionFailed);
+    }
+}
+
+#[tokio::test]
+async fn a_holder_cannot_move_its_key_to_another_lease() {
+    let cluster = Cluster::start(1).unwrap();
+    let kv = cluster.client();
+    let other = kv.grant_lease(HOUR).await.unwrap();
+    let lock = kv.campaign("e", "1").ttl(HOUR).await.unwrap();
+    let (key, own) = (lock.fence().key.clone(), lock.lease().id());
+    let by_fence = kv.fenced(lock.fence().clone());
+    for set in [lock.proclaim("2"), lock.client().set(&key, "2"), by_fence.set(&key, "2")] {
+        assert_eq!(kind(set.clone().ttl(HOUR).await), ErrorKind::Usage);
+        assert_eq!(kind(set.clone().lease(other).await), ErrorKind::Usage);
+        for allowed in [set.clone().keep_lease(), set.clone().lease(own), set] {
+            assert_eq!(allowed.await.unwrap().lease, Some(own));
+        }
+    }
+    for set in [Op::set(&key, "3").ttl(HOUR), Op::set(&key, "3").lease(other)] {
+        assert_eq!(kind(by_fence.txn().then(set.clone()).await), ErrorKind::Usage);
+        assert_eq!(kind(by_fence.txn().otherwise(set).await), ErrorKind::Usage);
+    }
+    lock.release().await.unwrap();
+    assert_eq!(kv.count("e/").await.unwrap(), 0);
+
+    // A fence on an ordinary key does not restrict that key's lease.
+    let fence = Fence::new("jobs/17", kv.set("jobs/17", "1").await.unwrap().revision);
+    assert!(kv.fenced(fence).set("jobs/17", "2").ttl(HOUR).await.unwrap().lease.is_some());
+}
+
+#[tokio::test]
+async fn a_lock_is_released_even_if_its_key_was_detached() {
+    let cluster = Cluster::start(1).unwrap();
+    let kv = cluster.client();
+    let outer = kv.lock("outer").ttl(HOUR).await.unwrap();
+    let inner = outer.client().lock("l").ttl(HOUR).await.unwrap();
+    kv.set(&inner.fence().key, "permanent").await.unwrap();
+    outer.release().await.unwrap();
+    inner.release().await.unwrap();
+    assert_eq!(kv.count("l/").await.unwrap(), 0);
+
+    let lock = kv.lock("l").ttl(HOUR).await.unwrap();
+    kv.set(&lock.fence().key, "").ttl(HOUR).await.unwrap();
+    kv.revoke_lease(lock.lease().id()).await.unwrap();
+    lock.release().await.unwrap();
+    assert_eq!(kv.count("l/").await.unwrap(), 0);
+
+    let dropped = kv.lock("l").ttl(HOUR).await.unwrap();
+    kv.set(&dropped.fence().key, "").ttl(HOUR).await.unwrap();
+    drop(dropped);
+    let lock = kv.lock("l").ttl(HOUR).acquire_timeout(LIMIT).await.unwrap().unwrap();
+
+    // A key that was created again under the same name is not the holder's.
+    let key = lock.fence().key.clone();
+    kv.delete(&key).await.unwrap();
+    kv.set(&key, "new").await.unwrap();
+    lock.release().await.unwrap();
+    assert!(kv.get(&key).await.unwrap().is_some());
+}
+
+#[test]
+fn blocking_code_acquires_with_a_timeout_and_waits_for_a_loss() {
+    let cluster = Cluster::start(1).unwrap();
+    let (kv, short) = (cluster.client(), Duration::from_millis(20));
+    let contend = |timeout| kv.lock("l").ttl(HOUR).acquire_timeout(timeout);
+    let lock = contend(Duration::ZERO).wait().unwrap().expect("it is free");
+    assert!(contend(short).wait().unwrap().is_none());
+    assert!(runtime().block_on(contend(short)).unwrap().is_none());
+    assert!(lock.lost().wait_timeout(short).is_none());
+    assert!(lock.lease().lost().wait_timeout(Duration::ZERO).is_none());
+
+    let next = std::thread::scope(|scope| {
+        let lost = scope.spawn(|| lock.lost().wait());
+        let next = scope.spawn(|| contend(Duration::MAX).wait());
+        kv.delete(&lock.fence().key).wait().unwrap();
+        assert_eq!(lost.join().unwrap().kind(), ErrorKind::LeaseLost);
+        next.join().unwrap().unwrap().expect("the holder is gone")
+    });
+    let lost = lock.lease().lost().wait_timeout(Duration::MAX);
+    assert_eq!(lost.map(|it| it.kind()), Some(ErrorKind::LeaseLost));
+
+    let mut watcher = kv.watch("idle").wait().unwrap();
+    block_on(async { tokio::time::timeout(short, watcher.next()).await }).unwrap().unwrap_err();
+    next.release().wait().unwrap();
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! The guards of `kvstore::Client`.
 
-use kvstore::{Client, ErrorKind, Keys, LockGuard, Op};
+use kvstore::{Client, ClientBuilder, ErrorKind, Keys, LockGuard, Op};
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::*;
@@ -85,4 +85,64 @@ async fn a_waiter_whose_key_has_gone_joins_the_queue_again() {
     let lock = within(waiter).await.unwrap();
     assert!(lock.fence().token > deleted.revision);
     lock.client().set("a", "1").await.unwrap();
+}
+
+/// The test runs its own binary as the command of `kvctl lock`, because it must not change the
+/// environment of a process with other threads.
+#[tokio::test]
+async fn a_client_from_the_environment_is_fenced_by_the_enclosing_locks() {
+    let unfenced = || ClientBuilder::from_env().unwrap().no_fence().build().unwrap();
+    match std::env::var("FENCE_TEST_ROLE").as_deref() {
+        Ok("locked") => return write_under_two_locks(&unfenced()).await,
+        Ok("stale") => return write_with_a_stale_fence(&unfenced()).await,
+        Ok("invalid") => {
+            let error = Client::from_env().unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Usage);
+            assert!(error.to_string().contains("`oops` in KVCTL_FENCE"), "{error}");
+            return drop(unfenced().set("done/invalid", "").await.unwrap());
+        }
+        Ok(_) => return drop(Client::from_env().unwrap().set("done/empty", "").await.unwrap()),
+        Err(_) => {}
+    }
+    let (cluster, binary) = (started(1), std::env::current_exe().unwrap());
+    let test = format!("'{}' a_client_from_the_environment_is_fenced", binary.display());
+    let locks = "kvctl lock outer --ttl 1h -- kvctl lock inner --ttl 1h --";
+    output(&cluster, &format!("FENCE_TEST_ROLE=locked {locks} {test}"));
+    output(&cluster, &format!("FENCE_TEST_ROLE=invalid KVCTL_FENCE='a:1 oops' {test}"));
+    output(&cluster, &format!("FENCE_TEST_ROLE=empty KVCTL_FENCE= {test}"));
+    assert_eq!(cluster.client_at("s1").count("done/").await.unwrap(), 3);
+
+    // One fence holds and one is stale, as after the loss of an outer lock.
+    let stale = output(&cluster, "kvctl lock outer -- printenv KVCTL_FENCE");
+    let line = format!("KVCTL_FENCE=\"{stale} $KVCTL_FENCE\" exec \"$@\"");
+    output(&cluster, &format!("FENCE_TEST_ROLE=stale kvctl lock x -- sh -c '{line}' sh {test}"));
+    assert_eq!(cluster.client_at("s1").count("done/").await.unwrap(), 4);
+}
+
+async fn write_under_two_locks(unfenced: &Client) {
+    let kv = Client::from_env().unwrap();
+    for name in ["outer", "inner"] {
+        assert_eq!(within(kv.lock(name).ttl(HOUR)).await.unwrap_err().kind(), ErrorKind::Usage);
+        assert!(kv.lock(name).ttl(HOUR).try_acquire().await.unwrap().is_none());
+        assert!(unfenced.count(format!("{name}/")).await.unwrap() > 0);
+    }
+    let third = kv.lock("third").ttl(HOUR).await.unwrap();
+    third.client().set("done/locked", "").await.unwrap();
+    third.release().await.unwrap();
+}
+
+async fn write_with_a_stale_fence(unfenced: &Client) {
+    let kv = Client::from_env().unwrap();
+    for error in [
+        kv.set("a", "1").await.unwrap_err(),
+        kv.delete("done/empty").await.unwrap_err(),
+        kv.delete_prefix("done/").await.unwrap_err(),
+        kv.txn().then(Op::set("a", "1")).await.unwrap_err(),
+        kv.lock("y").ttl(HOUR).wait_for_cluster().await.unwrap_err(),
+    ] {
+        assert_eq!(error.kind(), ErrorKind::LeaseLost, "{error}");
+    }
+    assert_eq!(kv.get("a").await.unwrap(), None);
+    kv.revoke_lease(kv.grant_lease(HOUR).await.unwrap()).await.unwrap();
+    unfenced.set("done/stale", "").await.unwrap();
 }

@@ -88,7 +88,7 @@ pub mod wire;
 pub use api::{
     AtRevision, Change, ChangeKind, Client, ClientBuilder, Compact, Compare, Count, Cursor, Delete,
     DeletePrefix, Deleted, Error, ErrorKind, Events, Get, GetOp, History, HistoryStream, IntoBytes,
-    IntoRange, KeyValue, LeaseCall, LeaseGuard, LeaseInfo, List, ListStream, Lock, LockGuard,
+    IntoRange, KeyValue, LeaseCall, LeaseGuard, LeaseInfo, List, ListStream, Lock, LockGuard, Lost,
     Observer, Op, OpResult, Page, Set, SetOp, Txn, TxnResponse, WaitStatus, Watch, Watcher,
     Written, blocking,
 };

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+pub(crate) use kvstore::holder::FENCE_VARIABLE;
+use kvstore::holder::parse_fences;
 use kvstore::{Fence, LeaseId, RequestId};
 
 use super::{values, variables};
 use crate::failure::Failure;
-
-/// The fences of the locks that a command runs under, with spaces between them.
-pub(crate) const FENCE_VARIABLE: &str = "KVCTL_FENCE";
 
 /// When the key of a `set` or a `cas` expires.
 #[derive(Args, Debug)]
@@ -39,13 +38,7 @@ pub(crate) struct FenceArgs {
 
 /// The fences of the locks that this process runs under.
 pub(crate) fn inherited_fences() -> Result<Vec<Fence>, Failure> {
-    let text = variables::set(FENCE_VARIABLE).unwrap_or_default();
-    let parse = |word: &str| {
-        word.parse().map_err(|error| {
-            Failure::usage(format!("invalid fence `{word}` in {FENCE_VARIABLE}: {error}"))
-        })
-    };
-    text.to_string_lossy().split_whitespace().map(parse).collect()
+    parse_fences(&variables::set(FENCE_VARIABLE).unwrap_or_default()).map_err(Failure::usage)
 }
 
 /// `lease`.

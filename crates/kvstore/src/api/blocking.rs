@@ -37,20 +37,44 @@ where
     T: Send,
 {
     fn wait(self) -> Result<T, Error> {
-        let runtime = shared_runtime()?;
-        let call = self.into_future();
-        if Handle::try_current().is_err() {
-            return runtime.block_on(call);
-        }
-        // Inside a runtime only another thread may wait.
-        thread::scope(|scope| {
-            let waiting = thread::Builder::new().spawn_scoped(scope, || runtime.block_on(call));
-            match waiting.map_err(cannot_wait)?.join() {
-                Ok(answer) => answer,
-                Err(panic) => std::panic::resume_unwind(panic),
-            }
-        })
+        block_on(self)?
     }
+}
+
+/// Runs any future on the client's runtime, and blocks the current thread until it completes. Use
+/// it to limit the wait for a watch event, or to wait for several things at once.
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # fn example(mut watcher: kvstore::Watcher) -> Result<(), kvstore::Error> {
+/// // A tokio timer must be created inside the `async` block.
+/// let next = async { tokio::time::timeout(Duration::from_secs(1), watcher.next()).await };
+/// if let Ok(events) = kvstore::blocking::block_on(next)? {
+///     println!("{:?}", events?.changes);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+/// A thread could not be started.
+pub fn block_on<F>(future: F) -> Result<F::Output, Error>
+where
+    F: IntoFuture<IntoFuture: Send, Output: Send>,
+{
+    let runtime = shared_runtime()?;
+    let future = future.into_future();
+    if Handle::try_current().is_err() {
+        return Ok(runtime.block_on(future));
+    }
+    // Inside a runtime only another thread may wait.
+    thread::scope(|scope| {
+        let waiting = thread::Builder::new().spawn_scoped(scope, || runtime.block_on(future));
+        match waiting.map_err(cannot_wait)?.join() {
+            Ok(output) => Ok(output),
+            Err(panic) => std::panic::resume_unwind(panic),
+        }
+    })
 }
 
 /// The runtime on which connections are served.

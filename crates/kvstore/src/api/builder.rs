@@ -2,6 +2,7 @@
 
 use super::client::Client;
 use super::error::Error;
+use super::holder::{FENCE_VARIABLE, parse_fences};
 use crate::client::{Endpoint, Redirect, RetryLimit, Settings, Transport};
 use crate::config::{Config, ConfigError, Source, parse_address, parse_duration};
 use std::ffi::OsString;
@@ -17,6 +18,8 @@ impl Client {
     /// Creates a client from a comma-separated list of `host:port` addresses. One reachable server
     /// is enough, because the client discovers the others. The first call opens the connection.
     ///
+    /// This client ignores `KVCTL_FENCE`. Under `kvctl lock`, use [`from_env`](Self::from_env).
+    ///
     /// # Errors
     /// An address is not of the form `host:port`.
     pub fn connect(endpoints: impl AsRef<str>) -> Result<Client, Error> {
@@ -26,6 +29,9 @@ impl Client {
     /// Creates a client that finds its cluster as `kvctl` does. It uses the first of:
     /// `KVCTL_ENDPOINTS`, the configuration file named by `KVCTL_CONFIG`, `./kv.toml`, and
     /// `127.0.0.1:10000`. `KVCTL_TIMEOUT` sets the default timeout.
+    ///
+    /// The client is [fenced](Self::fenced) by every fence in `KVCTL_FENCE`, which `kvctl lock` and
+    /// `kvctl elect` set for their command. To opt out, use [`ClientBuilder::no_fence`].
     ///
     /// # Errors
     /// An environment variable or the configuration file is invalid.
@@ -55,6 +61,9 @@ impl Client {
 #[must_use]
 pub struct ClientBuilder {
     options: Settings,
+    /// The value of `KVCTL_FENCE`. It is parsed in `build`, so that `no_fence` also ignores an
+    /// invalid value, as `--no-fence` does.
+    inherited_fences: OsString,
 }
 
 impl ClientBuilder {
@@ -62,7 +71,8 @@ impl ClientBuilder {
     /// does.
     ///
     /// # Errors
-    /// An environment variable or the configuration file is invalid.
+    /// An environment variable or the configuration file is invalid. An invalid `KVCTL_FENCE` is
+    /// reported by [`build`](Self::build).
     pub fn from_env() -> Result<ClientBuilder, Error> {
         let variable = |name| std::env::var_os(name).filter(|value: &OsString| !value.is_empty());
         let mut builder = match variable(ENDPOINTS_VARIABLE) {
@@ -89,12 +99,13 @@ impl ClientBuilder {
             })?;
             builder = builder.timeout(timeout);
         }
+        builder.inherited_fences = variable(FENCE_VARIABLE).unwrap_or_default();
         Ok(builder)
     }
 
     /// Uses the servers and the cluster name of a configuration.
     pub fn from_config(config: &Config) -> ClientBuilder {
-        ClientBuilder { options: Settings::from(config) }
+        ClientBuilder { options: Settings::from(config), ..ClientBuilder::default() }
     }
 
     /// Sets the initial servers. Each item is a `host:port` address or a comma-separated list of
@@ -138,16 +149,26 @@ impl ClientBuilder {
         self
     }
 
+    /// Ignores `KVCTL_FENCE`, like `kvctl --no-fence`. Use it after [`from_env`](Self::from_env)
+    /// for writes to a different cluster, or for writes that must succeed after the lock is lost.
+    pub fn no_fence(mut self) -> Self {
+        self.inherited_fences.clear();
+        self
+    }
+
     /// Creates the client. The first call opens the connection.
     ///
     /// # Errors
-    /// An address is not of the form `host:port`, there are no addresses, or the timeout is zero.
+    /// An address is not of the form `host:port`, there are no addresses, the timeout is zero, or
+    /// [`from_env`](Self::from_env) read an invalid `KVCTL_FENCE`.
     pub fn build(self) -> Result<Client, Error> {
-        let ClientBuilder { mut options } = self;
+        let ClientBuilder { mut options, inherited_fences } = self;
+        let fences = parse_fences(&inherited_fences).map_err(Error::usage)?;
         for endpoint in &mut options.endpoints {
             endpoint.address = address("the address", &endpoint.address)?;
         }
-        Ok(Client { transport: Transport::new(options)?, fences: Vec::new() })
+        let client = Client { transport: Transport::new(options)?, fences: Vec::new() };
+        Ok(fences.into_iter().fold(client, |client, fence| client.fenced(fence)))
     }
 }
 

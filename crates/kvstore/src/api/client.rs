@@ -44,7 +44,10 @@ pub struct Client {
 impl Client {
     /// Returns a client with an additional fence. Its sets, deletes and transactions are applied
     /// only while all its fences hold, and otherwise fail with [`LeaseLost`](ErrorKind::LeaseLost).
-    /// Revokes and compactions are not fenced. Setting a fence's own key keeps that key's lease.
+    /// Acquiring a lock is also fenced; lease calls and compactions are not.
+    ///
+    /// Setting a fence's own key keeps that key's lease. Moving the key of a lock to another lease
+    /// fails with [`Usage`](ErrorKind::Usage).
     #[must_use]
     pub fn fenced(&self, fence: Fence) -> Client {
         let mut fenced = self.clone();
@@ -68,9 +71,13 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// The ID is valid until this client has started about 4,000 other writes. A later write with
-    /// the ID is not applied, and fails with [`Unknown`](ErrorKind::Unknown). If another process
-    /// also uses the ID, [`Error::nothing_happened`] describes only this call.
+    /// A retry returns the original result, even if an earlier attempt has completed. It must be
+    /// the same write, with the same options and fences.
+    ///
+    /// The ID is valid until this client and its clones have used 4,096 more IDs (every write uses
+    /// one), or until the cluster evicts the client's session. After the cluster has discarded the
+    /// result, a write with the ID is not applied, and fails with [`Unknown`](ErrorKind::Unknown).
+    /// If another process also uses the ID, [`Error::nothing_happened`] describes only this call.
     ///
     /// # Errors
     /// No server could be reached. The ID contains the cluster's commit index.
@@ -79,7 +86,8 @@ impl Client {
     }
 
     /// Returns the IDs of this client's writes that failed with [`Unknown`](ErrorKind::Unknown) or
-    /// whose future was dropped, oldest first. An ID is kept for about 4,000 later writes.
+    /// whose future was dropped, oldest first. An ID is listed until a retry completes, or until
+    /// it [expires](Self::request_id).
     #[must_use]
     pub fn unknown_writes(&self) -> Vec<RequestId> {
         self.transport.unknown_writes()

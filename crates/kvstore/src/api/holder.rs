@@ -7,7 +7,11 @@
 use crate::store::txn::{Transaction, TxnOperation};
 use crate::store::{Content, Fence, Keys, LeaseId, Order, Revision, SetLease, Ttl};
 use bytes::Bytes;
+use std::ffi::OsStr;
 use std::time::Duration;
+
+/// The variable that lists the fences of the locks that a process runs under, separated by spaces.
+pub const FENCE_VARIABLE: &str = "KVCTL_FENCE";
 
 /// A holder renews this many times within one TTL.
 const RENEWALS_PER_TTL: u32 = 5;
@@ -65,6 +69,26 @@ pub fn lock_prefix(name: &[u8]) -> Bytes {
 #[must_use]
 pub fn lock_key(name: &[u8], lease: LeaseId) -> Bytes {
     [&lock_prefix(name), lease.to_string().as_bytes()].concat().into()
+}
+
+/// The lease that a contender's key is named after, or `None` if the key has another form.
+pub(super) fn lease_of_lock_key(key: &[u8]) -> Option<LeaseId> {
+    let name_end = key.iter().rposition(|byte| *byte == b'/')?;
+    let (name, id) = (key.get(..name_end)?, key.get(name_end + 1..)?);
+    let lease: LeaseId = str::from_utf8(id).ok()?.parse().ok()?;
+    // Every ID that the store generates has 16 digits, so `jobs/17` is an ordinary key.
+    (id.len() == 16 && lock_key(name, lease) == key).then_some(lease)
+}
+
+/// Parses the value of [`FENCE_VARIABLE`].
+///
+/// # Errors
+/// A word is not a fence. The error is the message for the user.
+pub fn parse_fences(text: &OsStr) -> Result<Vec<Fence>, String> {
+    let parse = |word: &str| {
+        word.parse().map_err(|error| format!("invalid fence `{word}` in {FENCE_VARIABLE}: {error}"))
+    };
+    text.to_string_lossy().split_whitespace().map(parse).collect()
 }
 
 /// Creates a contender's key and reads the queue. The transaction's revision is the token.

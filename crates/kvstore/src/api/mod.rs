@@ -39,7 +39,7 @@ pub use self::cluster::Cluster;
 pub use self::cursor::Cursor;
 pub use self::error::{Error, ErrorKind};
 pub use self::history::{Change, ChangeKind, Compact, History, HistoryStream};
-pub use self::lease::{LeaseCall, LeaseGuard, LeaseInfo, holder_clock};
+pub use self::lease::{LeaseCall, LeaseGuard, LeaseInfo, Lost, holder_clock};
 pub use self::lock::{Lock, LockGuard, Observer, WaitStatus};
 pub use self::read::{AtRevision, Count, Get, KeyValue, List, ListStream, Page};
 pub use self::results::{Deleted, Written};

@@ -1,6 +1,7 @@
 //! A lease that a task renews, and whose holder learns when it is lost.
 
 use super::clock::{holder_clock, sleep_until};
+use super::lost::Lost;
 use super::requests::{keep_alive, revoke};
 use crate::api::client::RETRY_AFTER;
 use crate::api::error::{Error, ErrorKind};
@@ -130,8 +131,12 @@ impl LeaseGuard {
     }
 
     /// Waits until the lease is lost, and returns the error of [`check`](Self::check). This method
-    /// is cancel safe.
-    pub async fn lost(&self) -> Error {
+    /// is cancel safe. Blocking code calls [`wait`](Lost::wait) on the result.
+    pub fn lost(&self) -> Lost<'_> {
+        Lost(Box::pin(self.until_lost()))
+    }
+
+    async fn until_lost(&self) -> Error {
         let mut changes = self.state.subscribe();
         loop {
             if let Err(lost) = self.check() {

@@ -2,11 +2,13 @@
 
 mod clock;
 mod guard;
+mod lost;
 mod requests;
 
 pub use self::clock::holder_clock;
 pub use self::guard::LeaseGuard;
 pub(super) use self::guard::LossReporter;
+pub use self::lost::Lost;
 
 use self::guard::OnDrop;
 use self::requests::{ask, first_keep_alive, grant, keep_alive, revoke};

@@ -4,9 +4,12 @@ use super::contender::{Contender, key_is_gone};
 use crate::api::bytes::IntoBytes;
 use crate::api::client::{Client, RETRY_AFTER};
 use crate::api::error::Error;
-use crate::api::lease::{LeaseGuard, LossReporter};
+use crate::api::lease::{LeaseGuard, LossReporter, Lost};
+use crate::api::txn::{Compare, Op};
 use crate::api::write::Set;
-use crate::store::{Fence, Revision};
+use crate::store::txn::Relation;
+use crate::store::{Fence, LeaseId, Revision};
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 /// A held lock, or the leadership of an election. It lasts until the guard is dropped or the lock
@@ -21,6 +24,7 @@ pub struct LockGuard {
     client: Client,
     fence: Fence,
     lease: LeaseGuard,
+    cleanup: CleanupOnDrop,
     /// The task that watches the key. It ends with the guard.
     _watching: JoinSet<()>,
 }
@@ -30,7 +34,12 @@ impl LockGuard {
     pub(super) fn new(client: &Client, contender: Contender, seen: Revision) -> LockGuard {
         let (Contender { lease, fence }, mut watching) = (contender, JoinSet::new());
         watching.spawn(watch_key(client.clone(), fence.clone(), seen, lease.loss_reporter()));
-        LockGuard { client: client.fenced(fence.clone()), fence, lease, _watching: watching }
+        // The key must also be deleted after an enclosing lock is lost.
+        let unfenced = Client { transport: client.transport.clone(), fences: Vec::new() };
+        let key = HolderKey { client: unfenced, fence: fence.clone(), lease: lease.id() };
+        let cleanup = CleanupOnDrop { key: Some(key), runtime: Handle::current() };
+        let client = client.fenced(fence.clone());
+        LockGuard { client, fence, lease, cleanup, _watching: watching }
     }
 
     /// Returns a client whose writes are applied only while this lock is held. See
@@ -61,23 +70,71 @@ impl LockGuard {
 
     /// Waits until the lock is lost. If the lease expires, this returns before another contender
     /// can acquire the lock. If the key is deleted or the lease is revoked, it returns shortly
-    /// afterwards.
-    pub async fn lost(&self) -> Error {
-        self.lease.lost().await
+    /// afterwards. Blocking code calls [`wait`](Lost::wait) on the result.
+    pub fn lost(&self) -> Lost<'_> {
+        self.lease.lost()
     }
 
     /// Changes the value that observers see, without a new election.
+    ///
+    /// The key stays on the lock's lease: with [`ttl`](Set::ttl) or another [`lease`](Set::lease),
+    /// the call fails with [`Usage`](crate::ErrorKind::Usage). Set the TTL of a lock with
+    /// [`Lock::ttl`](crate::Lock::ttl).
     pub fn proclaim(&self, value: impl IntoBytes) -> Set {
         self.client.set(&self.fence.key, value).lease(self.lease.id())
     }
 
     /// Releases the lock, or resigns from the election. Succeeds if the lock was already lost; use
-    /// [`check`](Self::check) to detect that.
+    /// [`check`](Self::check) to detect that. After `Ok`, the holder's key no longer exists, even
+    /// if another client had detached it from the lock's lease.
     ///
     /// # Errors
     /// The cluster did not respond. The lock is released when its lease expires.
-    pub async fn release(self) -> Result<(), Error> {
-        self.lease.revoke().await
+    pub async fn release(mut self) -> Result<(), Error> {
+        self.lease.revoke().await?;
+        if let Some(key) = &self.cleanup.key {
+            key.delete_if_detached().await?;
+        }
+        self.cleanup.key = None;
+        Ok(())
+    }
+}
+
+/// The holder's key, and the lease that it was created on.
+#[derive(Debug)]
+struct HolderKey {
+    client: Client,
+    fence: Fence,
+    lease: LeaseId,
+}
+
+impl HolderKey {
+    /// An unfenced write can take the key off its lease, and a revoke then does not delete it. The
+    /// read comes first so that an ordinary release adds only one entry to the log.
+    async fn delete_if_detached(&self) -> Result<(), Error> {
+        let Fence { key, token } = &self.fence;
+        let found = self.client.get(key).await?;
+        if found.is_some_and(|it| it.create_revision == *token && it.lease != Some(self.lease)) {
+            let is_own = Compare::create_revision(key, Relation::Equal, *token);
+            // The comparison is false only if the key has been deleted in the meantime.
+            let _ = self.client.txn().when(is_own).then(Op::delete(key)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Deletes a detached key in the background, unless a release has completed.
+#[derive(Debug)]
+struct CleanupOnDrop {
+    key: Option<HolderKey>,
+    runtime: Handle,
+}
+
+impl Drop for CleanupOnDrop {
+    fn drop(&mut self) {
+        if let Some(key) = self.key.take() {
+            self.runtime.spawn(async move { key.delete_if_detached().await });
+        }
     }
 }
 

@@ -23,7 +23,7 @@ use std::fmt;
 use std::future::{pending, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long a contender that gives up waits for its key to be deleted.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -54,7 +54,10 @@ pub enum WaitStatus<'a> {
 ///
 /// Contenders acquire the lock in order of arrival. A queued contender keeps waiting through
 /// cluster outages, and rejoins the queue if it loses its lease. Dropping the future leaves the
-/// queue. Locks are not reentrant. Each request uses the client's timeout.
+/// queue. Each request uses the client's timeout.
+///
+/// Locks are not reentrant. A client that is [fenced](Client::fenced) by the holder of this lock
+/// would wait for itself, so the call fails with [`Usage`](ErrorKind::Usage) instead.
 ///
 /// All keys under `NAME/` belong to the lock. A key without a lease there would hold the lock
 /// forever, so the call fails with [`Refused`](ErrorKind::Refused).
@@ -133,8 +136,20 @@ impl Lock {
         self.acquire_until(ready(())).await
     }
 
-    /// Waits for the lock until `give_up` completes, then leaves the queue and returns `None`. Pass
-    /// `tokio::time::sleep` for a timeout. At least one attempt is always made.
+    /// Waits at most `timeout` for the lock, then leaves the queue and returns `None`. At least one
+    /// attempt is always made, and the client's timeout applies to the requests of that attempt.
+    ///
+    /// # Errors
+    /// The same errors as when the call is awaited.
+    pub async fn acquire_timeout(self, timeout: Duration) -> Result<Option<LockGuard>, Error> {
+        let started = Instant::now();
+        // The timer is created late, so that a missing runtime is an error and not a panic.
+        let expired = async { tokio::time::sleep(timeout.saturating_sub(started.elapsed())).await };
+        self.acquire_until(expired).await
+    }
+
+    /// Waits for the lock until `give_up` completes, then leaves the queue and returns `None`. At
+    /// least one attempt is always made.
     ///
     /// # Errors
     /// The same errors as when the call is awaited.
@@ -224,6 +239,7 @@ impl Lock {
                 queue.entries.retain(|entry| entry.create_revision < fence.token);
                 queue.entries.sort_by_key(|entry| entry.create_revision);
                 self.notify(WaitStatus::Behind(&queue.entries));
+                self.check_not_behind_itself(&queue.entries).await?;
                 queue = self.queue_after_change(&predecessor, queue.revision).await?;
             }
             // After an outage the lease may be almost over, and the holder would have to stop.
@@ -236,6 +252,21 @@ impl Lock {
             first = until_first => first,
             () = give_up => Ok(None),
         }
+    }
+
+    /// Fails if a key ahead in the queue is one of the client's own fences.
+    async fn check_not_behind_itself(&self, ahead: &[KeyValue]) -> Result<(), Error> {
+        let is_own = |fence: &&Fence| {
+            ahead.iter().any(|it| it.key == fence.key && it.create_revision == fence.token)
+        };
+        let Some(own) = self.client.fences.iter().find(is_own) else { return Ok(()) };
+        // A caller that gives up at this point, as `try_acquire` does, gets `None` instead.
+        tokio::task::yield_now().await;
+        Err(Error::usage(format!(
+            "the lock `{}` would wait for {own}, which this client runs under; locks are not \
+             reentrant, so use a different name",
+            Words(&self.name)
+        )))
     }
 
     /// The key right before the contender's; `None` if it is the first.

@@ -6,10 +6,11 @@ pub use self::parts::{Compare, GetOp, Op, SetOp};
 
 use super::client::{Client, Pending};
 use super::error::{Error, ErrorKind};
+use super::holder::lease_of_lock_key;
 use super::read::{KeyValue, Page};
 use super::results::{Deleted, Written, store_answer};
 use crate::client::{RequestId, Transport, WriteOptions};
-use crate::store::command::CommandLimits;
+use crate::store::command::{CommandLimits, Words};
 use crate::store::txn::{
     Branch, OperationResult, ResultsPage, Transaction, TxnOperation, TxnOutcome,
 };
@@ -158,7 +159,7 @@ impl Txn {
 
     async fn run(mut self) -> Result<TxnResponse, Error> {
         self.mistake.clone().map_or(Ok(()), Err)?;
-        self.keep_fences_on_their_leases();
+        self.keep_fences_on_their_leases()?;
         self.txn.validate(&CommandLimits::default()).map_err(Error::invalid)?;
         let answer = self.client.act(&Action::Txn(self.txn.clone()), self.options).await?;
         if let Response::Store(answer) = &answer
@@ -179,16 +180,29 @@ impl Txn {
         Ok(TxnResponse { succeeded: branch == Branch::Then, revision, results })
     }
 
-    /// A holder that gives its own key a new value must not make it permanent.
-    fn keep_fences_on_their_leases(&mut self) {
+    /// A holder that gives its own key a new value must not take it off its lease. The key would
+    /// outlive the holder, or expire while the holder still relies on the lock.
+    fn keep_fences_on_their_leases(&mut self) -> Result<(), Error> {
         let Transaction { then, otherwise, fences, .. } = &mut self.txn;
         for operation in then.iter_mut().chain(otherwise) {
-            if let TxnOperation::Set { key, lease: lease @ SetLease::None, .. } = operation
-                && fences.iter().any(|fence| fence.key == *key)
-            {
-                *lease = SetLease::Keep;
+            let TxnOperation::Set { key, lease, .. } = operation else { continue };
+            if !fences.iter().any(|fence| fence.key == *key) {
+                continue;
+            }
+            match (*lease, lease_of_lock_key(key)) {
+                (SetLease::None, _) => *lease = SetLease::Keep,
+                (SetLease::Keep, _) | (_, None) => {}
+                (SetLease::Existing(id), Some(own)) if id == own => {}
+                (SetLease::Existing(_) | SetLease::New(_), Some(_)) => {
+                    return Err(Error::usage(format!(
+                        "the key `{}` holds a lock and must stay on the lock's lease; write it \
+                         without a TTL or another lease",
+                        Words(key)
+                    )));
+                }
             }
         }
+        Ok(())
     }
 
     /// Fetches the pages after the first, if there are any.
