@@ -23,6 +23,9 @@ const CONFIRM_EVERY: Duration = Duration::from_secs(2);
 /// Watches.
 impl Client {
     /// Watches a key, or a [prefix or range](Keys), for changes.
+    ///
+    /// Unlike [`list`](Self::list), this call treats text as one key. To watch all keys under
+    /// `app/`, pass `Keys::prefix("app/")`.
     pub fn watch(&self, keys: impl Into<Keys>) -> Watch {
         Watch::new(self, keys.into())
     }
