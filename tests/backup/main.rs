@@ -2,6 +2,7 @@
 
 mod bad_snapshots;
 mod export_import;
+mod replaced;
 mod restore;
 
 use std::fs;

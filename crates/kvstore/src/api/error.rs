@@ -6,6 +6,9 @@ use crate::store::{Refusal, Rejection, Revision};
 use crate::wire::ErrorCode;
 use std::fmt;
 
+const CLUSTER_REPLACED: &str =
+    "the cluster was replaced, for example by a restore; restart this program to use the new one";
+
 /// The error of a call.
 ///
 /// It displays as one line. [`details`](Error::details) adds the state of each server. Use
@@ -183,6 +186,16 @@ impl Error {
         error
     }
 
+    /// Whether another cluster has replaced the client's cluster.
+    pub(super) fn is_cluster_replaced(&self) -> bool {
+        self.data.text == CLUSTER_REPLACED
+    }
+
+    /// Reports this error as the cause of a lost lease.
+    pub(super) fn into_lease_lost(self) -> Error {
+        Error::new(ErrorKind::LeaseLost, self.data.text)
+    }
+
     /// The same, where the cause will not pass.
     pub(super) fn lasting(mut self) -> Error {
         self.data.retryable = Retryable::No;
@@ -327,6 +340,10 @@ impl From<ClientError> for Error {
         let mut converted = Error::new(kind, lines.next().unwrap_or_default());
         let data = &mut converted.data;
         data.details = lines.map(|line| line.trim().to_owned()).collect();
+        if error.is_cluster_replaced() {
+            (data.kind, data.retryable) = (ErrorKind::Unreachable, Retryable::No);
+            CLUSTER_REPLACED.clone_into(&mut data.text);
+        }
         if is_passing_refusal(&error) {
             data.retryable = Retryable::Yes;
         }

@@ -93,6 +93,12 @@ pub(super) enum ConnectError {
     /// It is not what we are looking for.
     #[error("{0}")]
     Wrong(String),
+    /// Its cluster ID differs from the one that this client saw first.
+    #[error(
+        "belongs to another cluster, which may lack acknowledged writes; restart this program to \
+         use the new one"
+    )]
+    OtherCluster,
 }
 
 impl ConnectError {
@@ -100,7 +106,7 @@ impl ConnectError {
     pub(super) fn is_permanent(&self) -> bool {
         match self {
             ConnectError::Io(_) | ConnectError::TimedOut(_) => false,
-            ConnectError::Wrong(_) => true,
+            ConnectError::Wrong(_) | ConnectError::OtherCluster => true,
             ConnectError::Refused(refused) => matches!(
                 refused.reason,
                 RefusedReason::WrongMagic
@@ -178,24 +184,15 @@ async fn shake_hands(address: &str, expected: &Expected) -> Result<Handshaken, C
 
 impl Expected {
     fn check(&self, welcome: &Welcome) -> Result<(), ConnectError> {
+        if self.cluster_id.zip(welcome.cluster_id).is_some_and(|(known, found)| known != found) {
+            return Err(ConnectError::OtherCluster);
+        }
         if let Some(node) = self.node.as_ref().filter(|node| **node != welcome.node) {
             let text = format!("is server {}, not {node}; check the addresses", welcome.node);
             return Err(ConnectError::Wrong(text));
         }
         if self.cluster.as_ref().is_some_and(|name| *name != welcome.cluster) {
             let text = format!("belongs to another cluster, \"{}\"", welcome.cluster);
-            return Err(ConnectError::Wrong(text));
-        }
-        let is_other = |id: &[u8; 16]| welcome.cluster_id.is_some_and(|found| found != *id);
-        if self.cluster_id.as_ref().is_some_and(is_other) {
-            // A client does not go over to it by itself. The new cluster may lack writes that this
-            // client was told are done, and its program may go by revisions that mean others there.
-            let text = format!(
-                "belongs to another cluster that is also named \"{}\": the original cluster was \
-                 recovered or recreated, and acknowledged writes may be missing; restart this \
-                 program to use the new one",
-                welcome.cluster
-            );
             return Err(ConnectError::Wrong(text));
         }
         Ok(())

@@ -52,6 +52,7 @@ mod open_stream;
 mod options;
 mod other_leader;
 mod outcome;
+mod replacement;
 mod requests;
 mod reserve;
 mod retry;

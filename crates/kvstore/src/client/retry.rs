@@ -71,7 +71,7 @@ impl<'a> Call<'a> {
         check_runtime()?;
         let result = match self.try_first().await {
             FirstAttempt::Answered(response) => Ok(response),
-            begun => Box::pin(self.run_with_retries(begun)).await,
+            begun => Box::pin(self.unless_replaced(self.run_with_retries(begun))).await,
         };
         self.settle(&result);
         result
@@ -183,6 +183,10 @@ impl<'a> Call<'a> {
             let reach = self.inner.pool.reach(self.server_choice(), avoid, retry_limit).await;
             let Ok(pooled) = reach else { return CallResult::Unreachable };
             asked = Some(pooled.index);
+            if self.is_unverified(&pooled) {
+                retry = self.skip_unverified(&pooled);
+                continue;
+            }
             if !self.is_understood_by(&pooled) {
                 retry = self.skip_outdated(&pooled);
                 continue;
@@ -206,7 +210,7 @@ impl<'a> Call<'a> {
     /// The request as the first attempt sends it, if it can be sent at once and like any other.
     fn prepare_at_once(&self, pooled: &PooledConnection) -> Option<Draft<'a>> {
         match &self.kind {
-            _ if !self.is_understood_by(pooled) => None,
+            _ if self.is_unverified(pooled) || !self.is_understood_by(pooled) => None,
             CallKind::Read(request) if is_streamed(request) => None,
             CallKind::Read(request) | CallKind::Admin(request) => {
                 Some(Draft::Request(request.clone()))

@@ -213,6 +213,9 @@ async fn renew(client: Transport, id: LeaseId, state: watch::Sender<LeaseState>)
             Err(error) if error.kind() == ErrorKind::LeaseLost => {
                 return LossReporter(state).report(error);
             }
+            Err(error) if error.is_cluster_replaced() => {
+                return LossReporter(state).report(error.into_lease_lost());
+            }
             Err(error) => {
                 state.send_modify(|state| state.failure = Some(error));
                 tokio::time::sleep(RETRY_AFTER).await;

@@ -150,6 +150,9 @@ async fn watch_key(client: Client, own: Fence, mut seen: Revision, loss: LossRep
                 seen = read.revision;
             }
             Ok(_) => return loss.report(key_is_gone(&own)),
+            Err(error) if error.is_cluster_replaced() => {
+                return loss.report(error.into_lease_lost());
+            }
             Err(_) => tokio::time::sleep(RETRY_AFTER).await,
         }
     }
