@@ -10,7 +10,7 @@ use kvstore::client::Redirect;
 use kvstore::config::{Config, FullConfig, Source, parse_address};
 use kvstore::{Client, Endpoint, Fence, Revision};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::args::{Global, variables};
 use crate::exit::Exit;
@@ -86,7 +86,7 @@ impl CommandContext {
             _ => Verbosity::Normal,
         };
         let client = connect(&servers, cluster.clone(), global.timeout, redirect)?;
-        Ok(CommandContext {
+        let context = CommandContext {
             client,
             fences: Vec::new(),
             servers,
@@ -99,7 +99,15 @@ impl CommandContext {
             confirmation: if global.yes { Confirmation::AssumeYes } else { Confirmation::Ask },
             stdin: Stdin::Free,
             invocation: global.invocation.clone(),
-        })
+        };
+        if let Some(problem) = global.ignored_config_problem() {
+            let option = match global.invocation.endpoints.is_empty() {
+                true => "KVCTL_ENDPOINTS",
+                false => "-e",
+            };
+            context.warn(&format!("{option} overrides --config, which is not usable: {problem}"));
+        }
+        Ok(context)
     }
 
     /// A session with these servers of one cluster, otherwise as the global options describe it.
@@ -286,6 +294,13 @@ impl CommandContext {
         };
     }
 
+    /// Reports a probable mistake on stderr, as JSON if errors are. `-q` suppresses it.
+    pub(crate) fn warn(&self, text: &str) {
+        if !self.is_quiet() {
+            self.notice(&format!("warning: {text}"), &json!({ "warning": text }));
+        }
+    }
+
     /// Says at which revision an answer holds and how long it took.
     pub(crate) fn trace(&self, revision: Revision, since: Instant) {
         if self.verbosity == Verbosity::Verbose {
@@ -343,6 +358,17 @@ impl Global {
     /// Finds and reads the configuration.
     pub(crate) fn configuration(&self) -> Result<Config, Failure> {
         self.full_configuration().map(|config| config.base)
+    }
+
+    /// What is wrong with a `--config` that was typed, but is not used because there are endpoints.
+    fn ignored_config_problem(&self) -> Option<String> {
+        let is_ignored = self.invocation.config.is_some() && !self.endpoints.is_empty();
+        let path = self.config.as_deref().filter(|_| is_ignored)?;
+        // Reading a pipe could block, or consume the command's input.
+        if path.exists() && !path.is_file() {
+            return Some(format!("{} is not a regular file", path.display()));
+        }
+        Config::load(path).err().map(|error| error.to_string())
     }
 
     /// The same, with the settings that only a server needs.

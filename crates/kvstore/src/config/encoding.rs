@@ -2,11 +2,30 @@
 //! or in UTF-16; both say unmistakably what they are, so they are read. A file in a code page does
 //! not say which, so it is refused, with the line and with how to save it.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use super::{ConfigError, ConfigLocation};
 
 const UTF_8_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// Far more than any configuration needs. The path may name a device or an endless pipe.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Reads the file at `path`, unless it is too large to be a configuration.
+pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        let what = format!(
+            "the file is too large for a configuration (limit {FILE_BYTES_MAX} bytes); check the \
+             path"
+        );
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, what));
+    }
+    Ok(bytes)
+}
 
 /// The text of the file at `path`.
 pub(super) fn decode(path: &Path, bytes: Vec<u8>) -> Result<String, ConfigError> {

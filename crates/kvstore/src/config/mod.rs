@@ -269,7 +269,7 @@ impl FullConfig {
 
     /// Reads the configuration in a file.
     fn load(path: &Path) -> Result<FullConfig, ConfigError> {
-        let bytes = std::fs::read(path).map_err(|source| ConfigError::Unreadable {
+        let bytes = encoding::read(path).map_err(|source| ConfigError::Unreadable {
             path: path.to_owned(),
             source: name_missing_target(path, source),
         })?;
