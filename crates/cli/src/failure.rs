@@ -9,6 +9,9 @@ use serde_json::{Map, Value, json};
 use crate::exit::Exit;
 use crate::invocation::Invocation;
 
+/// How much of a script's line an error repeats.
+const SHOWN_LINE_BYTES_MAX: usize = 1000;
+
 /// An error that is ready to be shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
@@ -153,7 +156,9 @@ impl Failure {
 
     /// The same failure, told to have happened in a line of a script.
     pub(crate) fn in_line(self, number: u64, line: &str) -> Failure {
-        self.verbatim(format!("in line {number}: {line}"))
+        let (shown, rest) = line.split_at(line.floor_char_boundary(SHOWN_LINE_BYTES_MAX));
+        let more = if rest.is_empty() { "" } else { "..." };
+        self.verbatim(format!("in line {number}: {shown}{more}"))
     }
 
     /// All lines below the first.

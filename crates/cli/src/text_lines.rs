@@ -94,6 +94,8 @@ pub(crate) struct TextLines<R> {
     /// The last line ended with CR, so an LF that follows belongs to it.
     is_after_cr: bool,
     has_ended: bool,
+    /// Whether a CR without LF ends a line.
+    splits_at_cr: bool,
 }
 
 impl<R: Read> TextLines<R> {
@@ -109,7 +111,13 @@ impl<R: Read> TextLines<R> {
             searched: 0,
             is_after_cr: false,
             has_ended: false,
+            splits_at_cr: true,
         }
+    }
+
+    /// Ends lines only at LF, and leaves every CR in its line.
+    pub(crate) fn keeping_cr(self) -> Self {
+        Self { splits_at_cr: false, ..self }
     }
 
     /// The first bytes as they were read, to recognize another format by.
@@ -124,7 +132,8 @@ impl<R: Read> TextLines<R> {
             self.text.advance(usize::from(self.text.starts_with(b"\n")));
         }
         let rest = self.text.get(self.searched..).unwrap_or_default();
-        let end = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
+        let end =
+            rest.iter().position(|byte| *byte == b'\n' || (*byte == b'\r' && self.splits_at_cr));
         self.searched += end.unwrap_or(rest.len());
         end.is_some()
     }
@@ -155,7 +164,9 @@ impl<R: Read> TextLines<R> {
         self.has_ended = read.is_empty();
         self.head.extend(read.iter().take(HEAD_BYTES_MAX - self.head.len()));
         self.raw.extend_from_slice(read);
-        if self.head.len() >= size_of::<u32>() || self.has_ended {
+        // A short first line must not wait for the second one.
+        let is_narrow = matches!(self.head[..], [1..0x80, 1..0x80, ..]);
+        if is_narrow || self.head.len() >= size_of::<u32>() || self.has_ended {
             let encoding = self.encoding.get_or_insert_with(|| Encoding::detect(&self.head));
             encoding.decode(&mut self.raw, &mut self.text);
         }

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 use std::fs::DirBuilder;
-use std::io::{BufRead, IsTerminal};
+use std::io::IsTerminal;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::mpsc as blocking;
@@ -17,9 +17,13 @@ use tokio::sync::mpsc;
 
 use super::completer::Completer;
 use crate::invocation::TypedAt;
+use crate::text_lines::{TextError, TextLines};
 
 /// The most lines that the history file keeps.
 const HISTORY_LINES_MAX: usize = 1000;
+
+/// The largest request fits, with every byte escaped.
+const LINE_BYTES_MAX: usize = 8 << 20;
 
 /// What the shell reads.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,6 +34,8 @@ pub(crate) enum Input {
     GivenUp,
     /// The end of the input.
     End,
+    /// The line is longer than these bytes.
+    TooLong(usize),
     /// The input cannot be read.
     Failed(String),
 }
@@ -172,12 +178,13 @@ fn read_edited(
 }
 
 fn read_plain(asked: &blocking::Receiver<()>, answer: &mpsc::Sender<Input>) {
-    let mut line = String::new();
+    let mut lines = TextLines::new(std::io::stdin(), LINE_BYTES_MAX).keeping_cr();
     while asked.recv().is_ok() {
-        line.clear();
-        let input = match std::io::stdin().lock().read_line(&mut line) {
-            Ok(0) => Input::End,
-            Ok(_) => Input::Line(line.trim_end_matches(['\r', '\n']).to_owned()),
+        let input = match lines.next_line() {
+            Ok(None) => Input::End,
+            Ok(Some(line)) => Input::Line(line.trim_end_matches('\r').to_owned()),
+            Err(TextError::TooLong(bytes_max)) => Input::TooLong(bytes_max),
+            Err(TextError::Io(error)) => Input::Failed(error.to_string()),
             Err(error) => Input::Failed(error.to_string()),
         };
         if answer.blocking_send(input).is_err() {

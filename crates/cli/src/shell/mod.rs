@@ -118,9 +118,13 @@ pub(crate) async fn run(
             Input::Line(line) => line,
             Input::GivenUp => continue,
             Input::End => return Ok(()),
+            Input::TooLong(bytes_max) => {
+                let what = format!("line {number} is too long (limit {bytes_max} bytes)");
+                return Err(Failure::usage(what).hint("write one command per line"));
+            }
             Input::Failed(reason) => {
-                let what = format!("cannot read standard input: {reason}");
-                return Err(Failure::new(Exit::Unexpected, what));
+                let what = format!("cannot read line {number} of standard input: {reason}");
+                return Err(Failure::from_text(Exit::Unexpected, &what));
             }
         };
         let mut wish = None;
@@ -154,18 +158,29 @@ async fn carry_out(
     dot_commands: &mut impl DotCommands,
     given_up: impl Future<Output = ()>,
 ) -> Result<Flow, Failure> {
+    if let Some(comment) = line.trim().strip_prefix('#') {
+        // A script with CR line endings is one line, and would be skipped as a whole.
+        return match comment.contains('\r') {
+            true => Err(Failure::usage("the comment contains a carriage return (CR)")
+                .hint("save the script with LF or CRLF line endings")),
+            false => Ok(Flow::GoOn),
+        };
+    }
     let words = match inline_transaction(line) {
         Some(text) => ["txn", "--text", text].map(str::to_owned).into(),
-        None => words::words(line).map_err(|error| Failure::usage(error.to_string()))?,
+        None => {
+            let split = words::split(line);
+            let split =
+                split.map_err(|error| Failure::from_text(Exit::Usage, &error.to_string()))?;
+            split.warnings.iter().for_each(|warning| context.warn(warning));
+            split.words
+        }
     };
     let Some(first) = words.first() else {
         return Ok(Flow::GoOn);
     };
     if first == QUIT || first == "exit" {
         return Ok(Flow::End);
-    }
-    if first.starts_with('#') {
-        return Ok(Flow::GoOn);
     }
     if first.starts_with('.') {
         return tokio::select! {

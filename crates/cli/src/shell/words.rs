@@ -1,5 +1,11 @@
 //! Splits a line into words the way a Unix shell does, without its expansions: blanks separate,
 //! quotes and backslashes keep together. `#` is no comment, since `set a #1` means what it says.
+//! A word that is a JSON object or array is taken verbatim.
+
+use crate::quoting_mistakes::{self, json_word};
+
+/// Bounds the time and memory that one line takes.
+const WORDS_MAX: usize = 1000;
 
 /// Why a line cannot be split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -10,46 +16,56 @@ pub(crate) enum WordsError {
     /// The line ends in a backslash.
     #[error("the line ends in a backslash")]
     LoneBackslash,
+    /// The line has more than [`WORDS_MAX`] words.
+    #[error("the line has too many words (limit {WORDS_MAX})\nhint: quote a value with spaces")]
+    TooManyWords,
 }
 
-/// The words of a line.
-pub(crate) fn words(line: &str) -> Result<Vec<String>, WordsError> {
-    let mut words = Vec::new();
-    let mut word: Option<String> = None;
-    let mut characters = line.chars();
-    while let Some(character) = characters.next() {
-        match character {
-            blank if blank.is_whitespace() => words.extend(word.take()),
-            '\'' => {
-                let word = word.get_or_insert_default();
-                loop {
-                    match characters.next() {
-                        Some('\'') => break,
-                        Some(inner) => word.push(inner),
-                        None => return Err(WordsError::OpenQuote('\'')),
-                    }
+/// A line that was split.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Split {
+    pub(crate) words: Vec<String>,
+    /// One for each word whose quoting is probably a mistake.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Splits a line into words.
+pub(crate) fn split(line: &str) -> Result<Split, WordsError> {
+    let (mut split, mut rest) = (Split::default(), line.trim_start());
+    while !rest.is_empty() {
+        if split.words.len() == WORDS_MAX {
+            return Err(WordsError::TooManyWords);
+        }
+        let (word, typed_bytes) = match json_word(rest, char::is_whitespace) {
+            Some(json) => (json.to_owned(), json.len()),
+            None => first_word(rest)?,
+        };
+        let (typed, after) = rest.split_at(typed_bytes);
+        split.warnings.extend(quoting_mistakes::warning(typed, &word));
+        split.words.push(word);
+        rest = after.trim_start();
+    }
+    Ok(split)
+}
+
+/// Returns the first word without its quotes, and its length with them.
+fn first_word(text: &str) -> Result<(String, usize), WordsError> {
+    let (mut word, mut characters) = (String::new(), text.chars());
+    loop {
+        let typed_bytes = text.len() - characters.as_str().len();
+        match characters.next().filter(|it| !it.is_whitespace()) {
+            None => return Ok((word, typed_bytes)),
+            Some(quote @ ('\'' | '"')) => loop {
+                match characters.next().ok_or(WordsError::OpenQuote(quote))? {
+                    closing if closing == quote => break,
+                    '\\' if quote == '"' => escaped_in_quotes(&mut characters, &mut word)?,
+                    inner => word.push(inner),
                 }
-            }
-            '"' => {
-                let word = word.get_or_insert_default();
-                loop {
-                    match characters.next() {
-                        Some('"') => break,
-                        Some('\\') => escaped_in_quotes(&mut characters, word)?,
-                        Some(inner) => word.push(inner),
-                        None => return Err(WordsError::OpenQuote('"')),
-                    }
-                }
-            }
-            '\\' => {
-                let next = characters.next().ok_or(WordsError::LoneBackslash)?;
-                word.get_or_insert_default().push(next);
-            }
-            other => word.get_or_insert_default().push(other),
+            },
+            Some('\\') => word.push(characters.next().ok_or(WordsError::LoneBackslash)?),
+            Some(other) => word.push(other),
         }
     }
-    words.extend(word);
-    Ok(words)
 }
 
 /// Takes what follows a backslash in double quotes. Only a quote and a backslash are special there;
@@ -68,10 +84,10 @@ fn escaped_in_quotes(
 
 #[cfg(test)]
 mod tests {
-    use super::{WordsError, words};
+    use super::{WordsError, split as words};
 
     fn split(line: &str) -> Vec<String> {
-        words(line).unwrap()
+        words(line).unwrap().words
     }
 
     #[test]

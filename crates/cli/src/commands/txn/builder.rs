@@ -7,7 +7,9 @@ use kvstore::store::{LeaseId, SetLease, Ttl};
 use kvstore::wire::request::{Content, Order};
 use kvstore::{Keys, Relation};
 
+use super::scanner::Word;
 use crate::output::visible_short;
+use crate::quoting_mistakes;
 
 /// What is wrong with the input, and what to write instead.
 #[derive(Debug)]
@@ -30,9 +32,20 @@ pub(super) struct Builder {
     /// Where the first delete of an empty prefix stands.
     deletes_all_at: Option<usize>,
     first_else_at: Option<usize>,
+    warnings: Vec<Mistake>,
 }
 
 impl Builder {
+    /// Records a warning if the quoting of this word is probably a mistake.
+    pub(super) fn check_quoting(&mut self, word: &Word<'_>) {
+        let warning = quoting_mistakes::warning(word.typed, &word.text);
+        self.warnings.extend(warning.map(|text| Mistake::new(word.offset, text)));
+    }
+
+    pub(super) fn warnings(&self) -> &[Mistake] {
+        &self.warnings
+    }
+
     pub(super) fn compare(&mut self, offset: usize, comparison: Comparison) -> Result<(), Mistake> {
         self.txn.comparisons.push(comparison);
         self.check(offset)

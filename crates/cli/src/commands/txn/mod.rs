@@ -103,6 +103,13 @@ fn conclude(
         false => (Exit::ElseRan, "`else` ran"),
     };
     let failure = Failure::new(exit, format!("transaction condition failed: {effect}"));
+    let failure = match &txn.comparisons[..] {
+        [only] => failure.verbatim(format!("this comparison is false: {only}")),
+        all => all.iter().fold(
+            failure.verbatim("at least one of these comparisons is false:"),
+            |failure, comparison| failure.verbatim(format!("  {comparison}")),
+        ),
+    };
     Err(match results::print(context, &txn.otherwise, done) {
         Err(unprinted) if unprinted.exit() != Exit::Ok => failure.detail(unprinted.to_string()),
         _ => failure,

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use kvstore::Keys;
 use kvstore::store::txn::TxnOperation;
 
-use super::builder::{GetOptions, LeaseOptions, Mistake};
-use super::scanner::{Scanner, Word};
+use super::builder::{Builder, GetOptions, LeaseOptions, Mistake};
+use super::scanner::{Scanner, WORDS_MAX, Word};
 use crate::commands::write::read_all;
 
 /// Options, each with the number of its values.
@@ -27,12 +27,18 @@ const GET: Options = &[
 ];
 
 /// Reads the operation whose name the scanner has just passed.
-pub(super) fn parse(name: &Word<'_>, scanner: &mut Scanner<'_>) -> Result<TxnOperation, Mistake> {
+pub(super) fn parse(
+    name: &Word<'_>,
+    scanner: &mut Scanner<'_>,
+    builder: &mut Builder,
+) -> Result<TxnOperation, Mistake> {
     let mut arguments = |known| {
         let mut words = Vec::new();
-        while { *scanner }.keyword(&["else"]).is_none()
+        while words.len() < WORDS_MAX
+            && { *scanner }.keyword(&["else"]).is_none()
             && let Some(word) = scanner.word("")?
         {
+            builder.check_quoting(&word);
             words.push(word);
         }
         Arguments::read(words, known)

@@ -1,13 +1,17 @@
 //! The words of the text form, each with its place. Quotes, backslashes and comments are those of a
-//! Unix shell; nothing is expanded.
+//! Unix shell; nothing is expanded. A word that is a JSON object or array is taken verbatim.
 
 use bytes::Bytes;
 
 use super::builder::Mistake;
 use crate::output::visible_short;
+use crate::quoting_mistakes::json_word;
 
 /// Word processors and chat programs put these in the place of `'` and `"`.
 const CURLY_QUOTES: &str = "‘’‚“”„«»";
+
+/// No operation or comparison has this many words, so reading stops there.
+pub(super) const WORDS_MAX: usize = 16;
 
 /// A word without its quotes.
 #[derive(Clone, Debug)]
@@ -116,10 +120,15 @@ impl<'a> Scanner<'a> {
     /// The next word of this line, which ends at a blank, at `;` or at one of `ends`.
     pub(super) fn word(&mut self, ends: &str) -> Result<Option<Word<'a>>, Mistake> {
         self.skip("");
+        let is_end = |it: char| it.is_whitespace() || it == ';' || ends.contains(it);
+        if let Some(typed) = json_word(self.rest, is_end) {
+            let offset = self.offset;
+            return Ok(Some(Word { offset, text: self.take(typed.len()).to_owned(), typed }));
+        }
         let (mut start, mut text) = (*self, String::new());
         loop {
             let before = *self;
-            match self.take_char_if(|it| !it.is_whitespace() && it != ';' && !ends.contains(it)) {
+            match self.take_char_if(|it| !is_end(it)) {
                 None => break,
                 Some(quote @ ('\'' | '"')) => self.quoted(quote, &mut text).ok_or_else(|| {
                     before.mistake(format!(

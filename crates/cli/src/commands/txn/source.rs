@@ -99,6 +99,10 @@ impl Source {
         let is_json = self.text.trim_start().starts_with(['{', '[']);
         let builder = if is_json { json::parse(&self.text) } else { text::parse(&self.text) };
         let txn = builder.and_then(|builder| {
+            for Mistake { offset, text } in builder.warnings() {
+                let line = self.text.get(..*offset).unwrap_or_default().split('\n').count();
+                context.warn(&format!("{}, line {line}: {text}", self.name));
+            }
             if !context.assumes_yes() {
                 builder.refuse_deleting_all()?;
             }

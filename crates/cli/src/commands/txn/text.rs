@@ -12,7 +12,7 @@ use kvstore::store::txn::{Branch, Comparison, Operand};
 
 use super::builder::{self, Builder, Mistake};
 use super::operation::{self, Arguments};
-use super::scanner::{Scanner, Word};
+use super::scanner::{Scanner, WORDS_MAX, Word};
 
 const SEPARATORS: &str = "\n;";
 const ETCDCTL: &str = "hint: unlike etcdctl, kvctl uses keywords instead of blank lines: if \
@@ -37,7 +37,8 @@ pub(super) fn parse(text: &str) -> Result<Builder, Mistake> {
             branch = Branch::Else;
             continue;
         }
-        builder.push(name.offset, branch, operation::parse(&name, &mut scanner)?)?;
+        let operation = operation::parse(&name, &mut scanner, &mut builder)?;
+        builder.push(name.offset, branch, operation)?;
     }
 }
 
@@ -60,7 +61,9 @@ fn refuse_etcdctl(text: &str, start: Scanner<'_>) -> Result<(), Mistake> {
 fn conditions(scanner: &mut Scanner<'_>, builder: &mut Builder) -> Result<(), Mistake> {
     loop {
         scanner.skip("\n");
-        builder.compare(scanner.offset(), comparison(scanner)?)?;
+        let offset = scanner.offset();
+        let comparison = comparison(scanner, builder)?;
+        builder.compare(offset, comparison)?;
         scanner.skip(SEPARATORS);
         if scanner.keyword(&["then"]).is_some() {
             return Ok(());
@@ -79,7 +82,7 @@ fn conditions(scanner: &mut Scanner<'_>, builder: &mut Builder) -> Result<(), Mi
     }
 }
 
-fn comparison(scanner: &mut Scanner<'_>) -> Result<Comparison, Mistake> {
+fn comparison(scanner: &mut Scanner<'_>, builder: &mut Builder) -> Result<Comparison, Mistake> {
     let expected = scanner.mistake(
         "expected a comparison such as value(KEY) = VALUE\nhint: compare value, version, \
          create_revision, mod_revision or lease; to test that a key exists, use version(KEY) > 0",
@@ -89,7 +92,10 @@ fn comparison(scanner: &mut Scanner<'_>) -> Result<Comparison, Mistake> {
     let parse_operand = operand_parser(&name).filter(|_| scanner.accept("(")).ok_or(expected)?;
     let mut words = Vec::new();
     scanner.skip("\n");
-    while let Some(word) = scanner.word("()")? {
+    while words.len() < WORDS_MAX
+        && let Some(word) = scanner.word("()")?
+    {
+        builder.check_quoting(&word);
         words.push(word);
         scanner.skip("\n");
     }
@@ -107,7 +113,9 @@ fn comparison(scanner: &mut Scanner<'_>) -> Result<Comparison, Mistake> {
     );
     scanner.skip("\n");
     let word = scanner.word("()")?.filter(|it| !it.is_one_of(&["and", "&&", "then", "else"]));
-    Ok(Comparison { keys, relation, operand: parse_operand(word.ok_or(missing)?)? })
+    let word = word.ok_or(missing)?;
+    builder.check_quoting(&word);
+    Ok(Comparison { keys, relation, operand: parse_operand(word)? })
 }
 
 /// The short names are etcdctl's.
