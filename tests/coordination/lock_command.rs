@@ -143,3 +143,42 @@ fn the_fence_of_another_cluster_does_not_hold() {
     let fence = output(&started(1), "kvctl lock x -- printenv KVCTL_FENCE");
     started(1).sh(&format!("kvctl lock x -- kvctl set a 1 --fence {fence}")).expect_code(12);
 }
+
+#[test]
+fn ctrl_c_in_any_waiting_command_ends_the_calling_script() {
+    let cluster = started(1);
+    let keep_alive = format!("lease keep-alive {}", output(&cluster, "kvctl -q lease grant 1h"));
+    output(&cluster, "kvctl set k 1");
+    for (line, ready) in [
+        ("watch k --limit 1", "watching"),
+        (
+            r#"watch k --initial -- sh -c "trap exit INT; echo ready; while :; do sleep 1; done""#,
+            "ready",
+        ),
+        ("elect x --observe", "none"),
+        (&keep_alive, "keeping"),
+    ] {
+        let (mut shell, mut keyboard) =
+            on_terminal(&cluster, &format!("bash -c 'kvctl {line}; exit 1'"));
+        shell.wait_for_text(ready);
+        keyboard.write_all(b"\x03").unwrap();
+        assert_eq!(shell.wait(), None, "{line}");
+    }
+}
+
+#[test]
+fn children_of_the_command_may_finish_while_the_lock_is_held() {
+    let cluster = started(1);
+    // The child continues only after the command has exited.
+    let child = "while kill -0 $$ 2>/dev/null; do sleep .05; done; sleep .3; kvctl set log -";
+    output(&cluster, &format!("kvctl lock x -- bash -c 'exec > >({child}); echo hi'"));
+    assert_eq!(output(&cluster, "kvctl get log"), "hi");
+}
+
+#[test]
+fn a_name_with_a_trailing_slash_gets_a_warning() {
+    let cluster = started(1);
+    for line in ["lock d/ -- true", "elect d/ me -- true", "elect d/ --observe --limit 1"] {
+        cluster.sh(&format!("kvctl {line}")).expect_text(0, "`d/` and `d` are different locks");
+    }
+}

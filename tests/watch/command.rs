@@ -71,3 +71,48 @@ fn the_example_keeps_a_file_up_to_date_across_a_restart() {
     kvctl(&cluster, "set a/2 new", &[]).expect_code(0);
     assert_eq!(file_after(2), "new");
 }
+
+#[test]
+fn debounce_runs_the_command_once_for_a_burst() {
+    let cluster = with_changes();
+    let sets: String = (0..100).map(|key| format!("set b/{key} v;")).collect();
+    cluster.kvctl(&["txn", "--timeout=30s", "--text", &sets]).expect_code(0);
+    let script = "echo $KVCTL_EVENTS $KVCTL_REVISION $(wc -l); exit 42";
+    let run = kvctl(&cluster, "watch b/ --prefix --rev 1 --debounce 10ms", &[script]);
+    assert_eq!(run.expect_text(42, "--rev 6").stdout, "100 6 100\n");
+    let run = kvctl(&cluster, "watch a/ --prefix --rev 1 --debounce 10m --limit 3", &[script]);
+    assert_eq!(run.expect_text(42, "--rev 2").stdout, "3 4 3\n");
+    kvctl(&cluster, "watch a --debounce 1s", &[]).expect_text(2, "CMD");
+}
+
+#[test]
+fn the_command_starts_with_no_signal_blocked_or_ignored_by_kvctl() {
+    let cluster = with_changes();
+    for runner in ["watch a/2 --initial --limit 1", "lock l", "elect l me"] {
+        let line = format!("kvctl {runner} -- grep -E 'Sig(Blk|Ign)' /proc/self/status");
+        let run = cluster.sh(&line).expect_code(0);
+        let masks = run.stdout.split_whitespace().filter_map(|it| u64::from_str_radix(it, 16).ok());
+        let [blocked, ignored] = masks.collect::<Vec<_>>()[..] else { panic!("{run:?}") };
+        let (sigpipe, sigxfsz) = (1 << 12, 1 << 24);
+        assert_eq!((blocked, ignored & (sigpipe | sigxfsz)), (0, 0), "{runner}");
+    }
+}
+
+#[test]
+fn a_waiting_command_exits_with_the_reader_of_its_pipe() {
+    let mut cluster = with_changes();
+    let lease = kvctl(&cluster, "lease grant 1h -q", &[]).stdout;
+    let keep_alive = format!("lease keep-alive {} 2>&1", lease.trim());
+    for line in
+        ["watch a/2 --initial", "watch a/2 --initial -- cat", "elect e --observe", &keep_alive]
+    {
+        let run = cluster.sh(&format!("(kvctl {line}; echo code $? >&2) | head -1"));
+        assert_eq!(run.expect_text(0, "code 0").stdout.lines().count(), 1, "{line}");
+    }
+    // Without a server, no progress notification wakes the watch.
+    let mut watch = cluster.background("kvctl watch a/2");
+    watch.wait_for_text("watching");
+    cluster.server_mut("s1").kill();
+    drop(watch.child.stdout.take());
+    assert_eq!(watch.wait(), Some(0));
+}

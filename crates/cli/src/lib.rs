@@ -75,7 +75,7 @@ pub fn main() -> ExitCode {
         // `kvctl lock` reports what has failed.
         return lock::supervisor::main().map_or(Exit::Unexpected, |()| Exit::Ok).into();
     }
-    signals::block_file_size_signal();
+    signals::catch_file_size_signal();
     CompleteEnv::with_factory(args::command).complete();
     let cli = match args::parse(std::env::args_os()) {
         Ok(cli) => cli,
@@ -90,7 +90,7 @@ pub fn main() -> ExitCode {
                 report(&failure.typed_as(&invocation), format);
             }
             if exit.code() == Exit::Interrupted.code() {
-                lock::die_of_ctrl_c();
+                signals::die_of_ctrl_c();
             }
             exit.into()
         }

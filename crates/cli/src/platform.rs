@@ -70,26 +70,34 @@ pub(crate) struct ReceivedSignal {
     pub(crate) is_from_terminal: bool,
 }
 
+/// Whether a signal with this `si_code` was sent by the terminal.
+#[cfg(target_os = "linux")]
+pub(crate) fn is_from_terminal(code: i32) -> bool {
+    code == nix::libc::SI_KERNEL
+}
+
+/// The sender is not known, so a process in the foreground assumes that it was the terminal.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn is_from_terminal(_: i32) -> bool {
+    rustix::termios::tcgetpgrp(io::stderr()) == Ok(rustix::process::getpgrp())
+}
+
 /// Waits for signals that all threads block, one after the other.
 #[cfg(target_os = "linux")]
 pub(crate) fn blocked_signals(set: SigSet) -> io::Result<impl Iterator<Item = ReceivedSignal>> {
     use nix::sys::signalfd::{SfdFlags, SignalFd};
     Ok(SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC)?.filter_map(|info| {
         let signal = Signal::try_from(info.ssi_signo.cast_signed()).ok()?;
-        Some(ReceivedSignal { signal, is_from_terminal: info.ssi_code == nix::libc::SI_KERNEL })
+        Some(ReceivedSignal { signal, is_from_terminal: is_from_terminal(info.ssi_code) })
     }))
 }
 
-/// The sender is not known. In the foreground of a terminal, that is taken for it.
+/// The same, with `sigwait`.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn blocked_signals(set: SigSet) -> io::Result<impl Iterator<Item = ReceivedSignal>> {
     Ok(std::iter::from_fn(move || {
         let signal = set.wait().ok()?;
-        let foreground = rustix::termios::tcgetpgrp(io::stderr());
-        Some(ReceivedSignal {
-            signal,
-            is_from_terminal: foreground == Ok(rustix::process::getpgrp()),
-        })
+        Some(ReceivedSignal { signal, is_from_terminal: is_from_terminal(0) })
     }))
 }
 

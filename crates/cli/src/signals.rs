@@ -4,11 +4,15 @@
 
 use std::future::pending;
 use std::io::{self, IsTerminal};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use nix::sys::signal::{
     SIGHUP, SIGINT, SIGTERM, SIGTTOU, SIGUSR1, SIGUSR2, SIGXFSZ, SigSet, SigmaskHow,
     Signal as Number,
 };
+use signal_hook::iterator::SignalsInfo;
+use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::Exit;
@@ -24,11 +28,58 @@ pub(crate) enum Wish {
     End,
 }
 
-/// Has a write beyond `ulimit -f` fail like any other. By default the system ends the process,
-/// which can say nothing of it. Holds for this thread and those that it starts.
-pub(crate) fn block_file_size_signal() {
-    // It fails for signals that do not exist; this one does.
-    let _ = SigSet::from(SIGXFSZ).thread_block();
+/// Makes a write beyond `ulimit -f` return an error instead of killing the process. Unlike a
+/// blocked or ignored signal, a handler is not inherited by child processes.
+pub(crate) fn catch_file_size_signal() {
+    if !platform::ignored_signals().contains(SIGXFSZ) {
+        // This fails only for signals that cannot be caught.
+        let _ = signal_hook::flag::register(SIGXFSZ as i32, Arc::new(AtomicBool::new(false)));
+    }
+}
+
+/// Runs `spawn` with no signal blocked, because a child process inherits the mask of the thread.
+pub(crate) fn with_empty_mask<T>(spawn: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let _restore = Held { before: SigSet::empty().thread_swap_mask(SigmaskHow::SIG_SETMASK)? };
+    spawn()
+}
+
+/// Tracks whether the terminal has sent SIGINT.
+struct CtrlC {
+    /// Records the sender of each SIGINT, which tokio does not report.
+    received: Option<SignalsInfo<WithRawSiginfo>>,
+    was_pressed: bool,
+}
+
+impl CtrlC {
+    fn current() -> MutexGuard<'static, CtrlC> {
+        static STATE: Mutex<CtrlC> = Mutex::new(CtrlC { received: None, was_pressed: false });
+        let mut state = STATE.lock().unwrap_or_else(PoisonError::into_inner);
+        let CtrlC { received, was_pressed } = &mut *state;
+        for info in received.iter_mut().flat_map(SignalsInfo::pending) {
+            *was_pressed = platform::is_from_terminal(info.si_code);
+        }
+        state
+    }
+}
+
+/// Records a Ctrl-C that was received without [`Signals`].
+pub(crate) fn record_ctrl_c() {
+    CtrlC::current().was_pressed = true;
+}
+
+/// Whether the user has pressed Ctrl-C.
+pub(crate) fn had_ctrl_c() -> bool {
+    CtrlC::current().was_pressed
+}
+
+/// Terminates the process by SIGINT if the user has pressed Ctrl-C. A shell continues its script
+/// after a program that exits normally, even with code 130. A program that sends SIGINT itself
+/// still gets that exit code.
+pub(crate) fn die_of_ctrl_c() {
+    // The first process of a container cannot be terminated by its own signals.
+    if had_ctrl_c() && std::process::id() != 1 {
+        let _ = signal_hook::low_level::emulate_default_handler(SIGINT as i32);
+    }
 }
 
 /// Listens for the signals that end a process. While it exists they no longer do so by themselves.
@@ -51,10 +102,14 @@ impl Signals {
     /// Waits for one of them.
     pub(crate) async fn next(&mut self) -> Wish {
         tokio::select! {
-            () = self.interrupt.next() => Wish::Interrupt,
-            () = self.terminate.next() => Wish::End,
-            () = self.hang_up.next() => Wish::End,
+            biased;
+            () = self.interrupt.next() => return Wish::Interrupt,
+            () = self.terminate.next() => {}
+            () = self.hang_up.next() => {}
         }
+        // An earlier Ctrl-C at the prompt of a shell is not the reason for this exit.
+        CtrlC::current().was_pressed = false;
+        Wish::End
     }
 }
 
@@ -136,6 +191,10 @@ impl Listener {
         let mut listeners = [const { Listener(None) }; N];
         for (listener, number) in listeners.iter_mut().zip(numbers) {
             if !ignored.contains(number) {
+                if number == SIGINT {
+                    let received = SignalsInfo::new([SIGINT as i32]).map_err(failed)?;
+                    CtrlC::current().received = Some(received);
+                }
                 let kind = SignalKind::from_raw(number as i32);
                 *listener = Listener(Some(signal(kind).map_err(failed)?));
             }

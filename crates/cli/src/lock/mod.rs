@@ -27,9 +27,8 @@ use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{self, Answer};
-use crate::runtime;
+use crate::{pipeline, runtime};
 use signals::SignalQueue;
-pub(crate) use signals::die_of_ctrl_c;
 
 /// How long a release may take after a signal or a loss, when the cluster may be down.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,9 +44,28 @@ pub(crate) fn lock(global: &Global, args: LockArgs) -> Result<(), Failure> {
 pub(crate) fn elect(global: &Global, args: ElectArgs) -> Result<(), Failure> {
     match args.value {
         Some(value) => contend(global, args.key, value, &args.contender),
-        None => {
-            runtime::block_on(observe::run(&CommandContext::new(global)?, args.key, args.limit))
-        }
+        None => runtime::block_on(async {
+            let context = CommandContext::new(global)?;
+            warn_of_trailing_slash(&context, &args.key);
+            tokio::select! {
+                result = observe::run(&context, args.key, args.limit) => result,
+                () = pipeline::reader_gone() => Ok(()),
+            }
+        }),
+    }
+}
+
+/// The name is not normalized: clients of earlier releases would then hold the same lock under
+/// other keys.
+fn warn_of_trailing_slash(context: &CommandContext, name: &[u8]) {
+    let slashes = name.iter().rev().take_while(|byte| **byte == b'/').count();
+    let (plain, _) = name.split_at(name.len() - slashes);
+    if slashes > 0 && !plain.is_empty() {
+        let [name, plain] = [name, plain].map(output::visible_short);
+        context.warn(&format!(
+            "`{name}` and `{plain}` are different locks; use the same name in every client, \
+             preferably `{plain}`"
+        ));
     }
 }
 
@@ -69,6 +87,7 @@ fn contend(
     let outer = inherited_fences().map_err(not_started)?;
     let fences = if args.no_fence { Vec::new() } else { outer.clone() };
     let context = &CommandContext::new(global).map_err(not_started)?.fenced(fences);
+    warn_of_trailing_slash(context, &name);
     runtime::block_on(async {
         let call = context.client().campaign(name, value).ttl(args.ttl);
         let lock =

@@ -2,28 +2,17 @@
 //! many programs skip their cleanup at a second one. So it matters who has sent a signal, which
 //! tokio does not tell.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use nix::sys::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SigSet, raise};
+use nix::sys::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SigSet};
 use tokio::sync::mpsc;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::platform::{self, ReceivedSignal};
+use crate::signals::record_ctrl_c;
 
 pub(super) type SignalQueue = mpsc::Receiver<ReceivedSignal>;
-
-/// Whether the terminal has sent SIGINT.
-static HAD_CTRL_C: AtomicBool = AtomicBool::new(false);
-
-/// Ends the process by SIGINT, if Ctrl-C was pressed. A shell goes on with its script after a
-/// program that exits, even with 130.
-pub(crate) fn die_of_ctrl_c() {
-    if HAD_CTRL_C.load(Ordering::Relaxed) {
-        let _ = SigSet::from(SIGINT).thread_unblock().and_then(|()| raise(SIGINT));
-    }
-}
 
 /// Must be called before the process has a second thread: any thread that does not block these
 /// signals would be ended by them.
@@ -34,7 +23,9 @@ pub(super) fn listen() -> Result<SignalQueue, Failure> {
     let (sender, queue) = mpsc::channel(all.len());
     let started = wanted.thread_block().map_err(Into::into).and_then(|()| {
         let mut signals = platform::blocked_signals(wanted)?.inspect(|it| {
-            HAD_CTRL_C.fetch_or(it.signal == SIGINT && it.is_from_terminal, Ordering::Relaxed);
+            if it.signal == SIGINT && it.is_from_terminal {
+                record_ctrl_c();
+            }
         });
         thread::Builder::new().spawn(move || signals.try_for_each(|it| sender.blocking_send(it)))
     });

@@ -35,8 +35,9 @@ pub(crate) const NAME: &str = "lock-supervisor";
 /// From SIGTERM to SIGKILL when the lock was taken away, and may have its next holder already.
 pub(super) const LOST_GRACE: Duration = Duration::from_millis(500);
 
-/// How long what a command has left running may go on, such as a `tee` that has lines to write.
-const LEFT_BEHIND_DELAY: Duration = Duration::from_millis(200);
+/// How long processes may continue after the command has exited, such as a `gzip` that is still
+/// writing the command's log. The lock is held meanwhile.
+const LEFT_BEHIND_DELAY: Duration = Duration::from_secs(2);
 
 /// From SIGTERM to SIGKILL for what a command has left running.
 const LEFT_BEHIND_GRACE: Duration = Duration::from_secs(2);
@@ -90,10 +91,18 @@ impl Deadlines {
         Deadlines { terminate: end.saturating_sub(ttl / 5), kill: end.saturating_sub(ttl / 20) }
     }
 
-    /// SIGTERM after `delay` at the latest, and SIGKILL `grace` after that.
-    fn shorten(&mut self, delay: Duration, grace: Duration) {
-        self.terminate = self.terminate.min(holder_clock() + delay);
-        self.kill = self.kill.min(holder_clock() + delay + grace);
+    /// SIGTERM after `delay`, and SIGKILL `grace` after that.
+    fn after(delay: Duration, grace: Duration) -> Deadlines {
+        let terminate = holder_clock() + delay;
+        Deadlines { terminate, kill: terminate + grace }
+    }
+
+    /// The earlier time for each signal.
+    fn min(self, other: Deadlines) -> Deadlines {
+        Deadlines {
+            terminate: self.terminate.min(other.terminate),
+            kill: self.kill.min(other.kill),
+        }
     }
 }
 
@@ -141,6 +150,8 @@ fn start(stdin: OwnedFd) -> io::Result<Pid> {
 fn supervise(command: Pid, mut deadlines: Deadlines, events: &Receiver<Event>) -> CommandEnd {
     // `code` is set only if the command has exited before it was to get SIGTERM.
     let (mut code, mut signalled_count, mut reported) = (None, None, None);
+    // Renewals of the lease move the deadlines, but not beyond these.
+    let mut latest = Deadlines { terminate: Duration::MAX, kill: Duration::MAX };
     loop {
         let next = if signalled_count.is_some() { deadlines.kill } else { deadlines.terminate };
         let pause = next
@@ -149,19 +160,19 @@ fn supervise(command: Pid, mut deadlines: Deadlines, events: &Receiver<Event>) -
         for event in events.recv_timeout(pause).into_iter().chain(events.try_iter()) {
             let is_running = code.is_none() && signalled_count.is_none();
             match event {
-                Event::Instruction(Instruction::Deadlines(later)) if is_running => {
+                Event::Instruction(Instruction::Deadlines(later)) if signalled_count.is_none() => {
                     deadlines = later
                 }
                 Event::Instruction(Instruction::Signal(signal)) if is_running => {
                     forward_signal(signal, command)
                 }
                 Event::Instruction(Instruction::Lost) => {
-                    deadlines.shorten(Duration::ZERO, LOST_GRACE)
+                    latest = latest.min(Deadlines::after(Duration::ZERO, LOST_GRACE));
                 }
-                Event::ParentGone => deadlines.shorten(Duration::ZERO, Duration::ZERO),
+                Event::ParentGone => latest = Deadlines::after(Duration::ZERO, Duration::ZERO),
                 Event::CommandExited(exited) if is_running && holder_clock() < deadlines.kill => {
                     code = Some(exited);
-                    deadlines.shorten(LEFT_BEHIND_DELAY, LEFT_BEHIND_GRACE);
+                    latest = latest.min(Deadlines::after(LEFT_BEHIND_DELAY, LEFT_BEHIND_GRACE));
                 }
                 Event::NoChildLeft => {
                     let left_behind = signalled_count.unwrap_or(0);
@@ -170,6 +181,7 @@ fn supervise(command: Pid, mut deadlines: Deadlines, events: &Receiver<Event>) -
                 }
                 Event::Instruction(_) | Event::CommandExited(_) => {}
             }
+            deadlines = deadlines.min(latest);
         }
         if holder_clock() >= deadlines.kill {
             let killed = signal_descendants(SIGKILL, &[]);
