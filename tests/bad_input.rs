@@ -4,8 +4,9 @@
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use verify::cluster::{Cluster, Run, clean_command, config_text, free_addresses, run};
+use verify::cluster::{Cluster, Run, clean_command, config_text, eventually, free_addresses, run};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 
@@ -162,4 +163,49 @@ fn off_loopback_a_server_wants_to_be_told_that_it_is_meant() {
     let run = serve("s1", &config, &[]).expect_code(2);
     assert!(run.stderr.contains("--insecure"), "{}", run.stderr);
     assert!(!cluster.server("s1").data().exists(), "a refused server leaves nothing behind");
+}
+
+#[test]
+fn endless_input_is_rejected_with_bounded_memory_and_disk_space() {
+    let cluster = Cluster::started(KVCTL, 1);
+    for (line, code, text) in [
+        ("kvctl shell </dev/zero", 2, "line 1 is too long"),
+        ("yes [ | tr '\\n' ' ' | head -c 9000 | kvctl shell", 2, "too many words"),
+        ("kvctl --config /dev/zero get a", 2, "limit 1048576 bytes"),
+        ("yes '#' | kvctl serve --id s1 --config /dev/stdin", 2, "limit 1048576 bytes"),
+        ("kvctl import /dev/zero", 2, "the line is longer"),
+        ("kvctl txn </dev/zero", 2, "the input is larger"),
+        ("kvctl set a - </dev/zero", 1, "too large"),
+    ] {
+        cluster.sh(&format!("ulimit -d 1000000; ulimit -f 100000; {line}")).expect_text(code, text);
+    }
+}
+
+#[test]
+fn an_invalid_configuration_is_reported_when_endpoints_override_it() {
+    let cluster = Cluster::started(KVCTL, 1);
+    let set = format!("kvctl -e {} set a 1 --config", cluster.server("s1").address());
+    write_config(&cluster, "bad.toml", "cluster = ");
+    for file in ["bad.toml", "missing.toml", "/dev/zero"] {
+        let run = cluster.sh(&format!("{set} {file}"));
+        run.expect_text(0, "warning: -e overrides --config").expect_text(0, file);
+    }
+    assert_eq!(cluster.sh(&format!("{set} kv.toml")).expect_code(0).stderr, "");
+}
+
+#[test]
+fn hints_that_cannot_help_are_omitted() {
+    let mut cluster = Cluster::new(KVCTL, 3);
+    for line in ["get a -e http://h:2379", "set a 1 -q -e http://h:2379"] {
+        let run = cluster.sh(&format!("kvctl {line}")).expect_text(2, "is a URL");
+        assert!(!run.stderr.contains("put --"), "{}", run.stderr);
+    }
+    cluster.start("s1");
+    for line in ["get a", "set a 1"] {
+        let run = eventually("a response", Duration::from_secs(60), || {
+            Some(cluster.sh(&format!("kvctl {line} --timeout 500ms")))
+                .filter(|it| it.code == Some(7))
+        });
+        assert!(run.stderr.contains("joining") && !run.stderr.contains("--stale"), "{run:?}");
+    }
 }

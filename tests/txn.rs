@@ -262,3 +262,62 @@ fn a_repetition_works_as_printed_and_gives_the_first_reads() {
         cluster.kvctl(&["get", "counter"]).expect_code(4);
     }
 }
+
+/// Runs `set k WORD` in a transaction and in the shell, and checks the value and the warning.
+#[track_caller]
+fn assert_stored(cluster: &Cluster, word: &str, value: &str, warning: Option<&str>) {
+    for command in ["txn", "shell"] {
+        let input = format!("set k {word}\nget k\n");
+        let run = cluster.kvctl_with_input(&[command, "--timeout=30s"], input.as_bytes());
+        let run = run.expect_code(0);
+        assert_eq!(run.stdout.lines().last(), Some(value), "{command}: {word}");
+        match warning {
+            Some(text) => assert!(run.stderr.contains(text), "{command}: {word}: {}", run.stderr),
+            None => assert_eq!(run.stderr, "", "{command}: {word}"),
+        }
+    }
+}
+
+#[test]
+fn json_is_stored_verbatim_and_other_lost_quotes_are_reported() {
+    let cluster = holding("set k old");
+    for json in [r#"{"a":"b"}"#, r#"["x", {"it's": "a; b #\n“c”"}]"#, "[]", r#"{ "n": 1e999 }"#]
+    {
+        assert_stored(&cluster, json, json, None);
+    }
+    for (word, value) in [
+        (r#"'{"a":"b"}'"#, r#"{"a":"b"}"#),
+        (r#""{\"a\":\"b\"}""#, r#"{"a":"b"}"#),
+        (r#"\{\"a\":\"b\"\}"#, r#"{"a":"b"}"#),
+        (r"'^\d+$'", r"^\d+$"),
+        (r#"'it'"'"'s'\ ok"#, "it's ok"),
+        (r#"name="a b""#, "name=a b"),
+        ("user:'42'", "user:42"),
+        ("[::1]:80", "[::1]:80"),
+    ] {
+        assert_stored(&cluster, word, value, None);
+    }
+    for (word, value, suggestion) in [
+        (r"^\d+$", "^d+$", r"single quotes: '^\d+$'"),
+        (r"C:\Users", "C:Users", r"single quotes: 'C:\Users'"),
+        (r#""{"a":"b"}""#, "{a:b}", r#"single quotes: '{"a":"b"}'"#),
+        (r#"{"a":"b",}"#, "{a:b,}", r#"single quotes: '{"a":"b",}'"#),
+        (r#"name="x""#, "name=x", r#"single quotes: 'name="x"'"#),
+        ("{'a':1}", "{a:1}", "single quotes"),
+    ] {
+        assert_stored(&cluster, word, value, Some(suggestion));
+    }
+}
+
+#[test]
+fn json_is_verbatim_in_conditions_too_and_a_failed_condition_is_named() {
+    let cluster = holding(r#"set j {"a":"(b)"};set n 1"#);
+    txn(&cluster, &[], r#"if value(j) = {"a":"(b)"} then get j"#).expect_code(0);
+    let script = b"# it's a comment\nset j [\"c\"] --if-value={\"a\":\"(b)\"}\ncas j [\"c\"] d\n";
+    cluster.kvctl_with_input(&["shell"], script).expect_code(0);
+    let run = txn(&cluster, &[], "if version(n) > 0 and\nvalue(j) = a\\.b then get j");
+    run.expect_text(5, "line 2: `a\\.b` was read as `a.b`").expect_text(5, "  version(n) > 0");
+    cluster.kvctl(&["set", "n", "2", "--if-absent"]).expect_text(5, "the key does not exist");
+    cluster.kvctl(&["cas", "n", "7", "8"]).expect_text(5, "has the value `7`");
+    cluster.kvctl(&["del", "n", "--if-rev", "99"]).expect_text(5, "at revision 99");
+}

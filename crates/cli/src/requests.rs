@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use kvstore::client::{ClientError, ServerCondition};
-use kvstore::wire::response::{LogEntries, StatusReport};
+use kvstore::wire::response::{LogEntries, ServerRole, StatusReport};
 use kvstore::{AtRevision, Error, ErrorKind, KeyValue, List, ListStream, Page, Revision};
 
 use crate::context::{CommandContext, ServerAddress};
@@ -82,6 +82,7 @@ impl CommandContext {
 
     /// A failed read, with a way to read all the same if a leader or the history is missing.
     pub(crate) fn read_failed(&self, selection: &Selection, error: Error) -> Failure {
+        let may_read_stale = may_read_stale(&error);
         let (oldest, failure) = (error.oldest_revision(), Failure::from(error));
         if let Some(oldest) = oldest {
             let next = match selection {
@@ -91,7 +92,7 @@ impl CommandContext {
             let more = "for history retention, see: kvctl help history";
             return failure.field("oldest_revision", oldest.0).hint(next).detail(more);
         }
-        if failure.exit() != Exit::NoLeader {
+        if !may_read_stale {
             return failure;
         }
         let command = self.stale_read(selection);
@@ -129,6 +130,9 @@ impl CommandContext {
     ) -> Result<T, Failure> {
         let start = Instant::now();
         let written = call.await.map_err(|error| match error.kind() {
+            ErrorKind::NoLeader if !may_read_stale(&error) => {
+                Failure::from(error).detail("nothing was written")
+            }
             ErrorKind::NoLeader => {
                 let read = self.stale_read(selection);
                 Failure::from(error)
@@ -168,6 +172,15 @@ impl CommandContext {
             }
         })
     }
+}
+
+/// Whether there is no leader, but a server may have data. The details of the error list each
+/// server's condition, and a server that is still joining a cluster rejects stale reads.
+fn may_read_stale(error: &Error) -> bool {
+    let joining = ServerCondition::Ok { role: ServerRole::Joining, term: 0 }.to_string();
+    let mut responding = error.details().iter().filter(|line| line.contains(" ok, ")).peekable();
+    let all_are_joining = responding.peek().is_some() && responding.all(|it| it.contains(&joining));
+    error.kind() == ErrorKind::NoLeader && !all_are_joining
 }
 
 fn condition_failed(selection: &Selection, error: Error) -> Failure {

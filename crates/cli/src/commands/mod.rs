@@ -55,6 +55,7 @@ pub(crate) async fn run_until(
         input = write::read_ahead(context, &mut command, line) => input?,
         () = &mut given_up => return Err(Failure::interrupted()),
     };
+    let condition = write::condition_of(&command);
     let undertaking = Undertaking::new(context, &command);
     let result = match command {
         Command::Bench(args) => bench::run(context, args, given_up).await,
@@ -65,7 +66,10 @@ pub(crate) async fn run_until(
             () = given_up => Err(undertaking.given_up(context)),
         },
     };
-    let result = result.map_err(|failure| explained(context, failure));
+    let result = result.map_err(|failure| match (failure.exit(), condition) {
+        (Exit::ConditionFailed, Some(condition)) => failure.verbatim(condition),
+        _ => explained(context, failure),
+    });
     let can_be_repeated = |failure: &Failure| is_one_write && failure.can_be_repeated();
     result.map_err(|failure| match (&input, can_be_repeated(&failure)) {
         (_, false) => failure,

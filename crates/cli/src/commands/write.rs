@@ -92,6 +92,26 @@ impl Answer for WriteAnswer {
     }
 }
 
+/// Describes the condition of a `set`, `cas` or `del`, for the message that it has failed.
+pub(super) fn condition_of(command: &Command) -> Option<String> {
+    let value = |value| format!("the value `{}`", output::visible_short(value));
+    Some(match command {
+        Command::Set(SetArgs { if_absent: true, .. }) => {
+            "--if-absent requires that the key does not exist".to_owned()
+        }
+        Command::Set(SetArgs { if_rev: Some(revision), .. })
+        | Command::Del(DelArgs { if_rev: Some(revision), .. }) => {
+            format!("--if-rev requires that the key was last changed at revision {revision}")
+        }
+        Command::Set(SetArgs { if_value: Some(expected), .. })
+        | Command::Del(DelArgs { if_value: Some(expected), .. }) => {
+            format!("--if-value requires that the key has {}", value(expected))
+        }
+        Command::Cas(args) => format!("cas requires that the key has {}", value(&args.old)),
+        _ => return None,
+    })
+}
+
 /// `kvctl set`.
 pub(crate) async fn set(context: &CommandContext, args: SetArgs) -> Result<(), Failure> {
     let value = read_value(context, args.value).await?;
