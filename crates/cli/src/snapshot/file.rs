@@ -29,12 +29,16 @@ pub(super) fn split(path: &Path) -> Result<(&Path, &str), Failure> {
 /// `piped` is the command that was given the file, with `-` for it.
 fn open(path: &Path, piped: &str) -> Result<SnapshotFile, Failure> {
     if unnamed::is_meant(path) {
-        let disk = Unnamed::of_stdin()?;
+        let disk = Unnamed::of_stdin(piped)?;
         return open_on(&*disk, unnamed::NAME, path, piped);
     }
     let (parent, name) = split(path)?;
     // What is no file, or cannot be read, is not damaged.
-    let readable = std::fs::File::open(path).and_then(|file| file.metadata());
+    // Opening a named pipe would wait for its writer.
+    let readable = std::fs::metadata(path).and_then(|metadata| match metadata.is_file() {
+        true => std::fs::File::open(path).map(|_| metadata),
+        false => Ok(metadata),
+    });
     let metadata = readable.map_err(|error| Failure::file("read", path, &error))?;
     if !metadata.is_file() {
         return Err(Failure::new(

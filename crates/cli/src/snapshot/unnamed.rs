@@ -12,6 +12,7 @@ use wal::{Disk, File, disk::Lock};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::snapshot_stream;
 
 /// What the snapshot is called on this disk. There is no other.
 pub(super) const NAME: &str = "-";
@@ -34,17 +35,16 @@ impl Unnamed {
         Ok(Arc::new(Unnamed { file: Arc::new(file) }))
     }
 
-    /// A file with everything that standard input holds.
-    pub(super) fn of_stdin() -> Result<Arc<Unnamed>, Failure> {
-        let mut stdin = io::stdin().lock();
-        if stdin.is_terminal() {
+    /// A file with the snapshot on standard input. `piped` is the command that reads it.
+    pub(super) fn of_stdin(piped: &str) -> Result<Arc<Unnamed>, Failure> {
+        if io::stdin().is_terminal() {
             return Err(Failure::usage("cannot read `-`: standard input is a terminal").hint(
                 "pipe a snapshot to the command, for example: gunzip -c FILE | kvctl snapshot \
                  verify -",
             ));
         }
         let unnamed = Unnamed::new()?;
-        io::copy(&mut stdin, &mut &*unnamed.file).map_err(|error| no_room(&error))?;
+        snapshot_stream::copy_stdin(&unnamed.file, piped).map_err(|error| no_room(&error))??;
         Ok(unnamed)
     }
 
