@@ -141,60 +141,77 @@ fn unreadable(server: &SharedServer, from: &PeerSession, error: DecodeError) -> 
     io::Error::other(error)
 }
 
-/// Passes a forwarded message to the service if its sender is verified, which may take a dial.
-/// False if the connection is to be closed.
+/// What to do with a message after any verification of its sender.
+enum Verdict {
+    Accept,
+    Ignore,
+    Close,
+}
+
+/// Calls `decide` until it needs no further dial to verify the sender.
+async fn decide_verified(
+    server: &SharedServer,
+    session: &PeerSession,
+    decide: impl Fn(&mut Server) -> Decision,
+) -> Verdict {
+    loop {
+        let decision = decide(&mut server.borrow_mut());
+        match decision {
+            Decision::Accept => return Verdict::Accept,
+            Decision::Ignore | Decision::StaleBoot => return Verdict::Ignore,
+            Decision::Reconnect => return Verdict::Close,
+            Decision::Verify(address) => {
+                if !verify_by_dial_back(server, session, address).await {
+                    return Verdict::Close;
+                }
+            }
+        }
+    }
+}
+
+/// Passes a forwarded message to the service if its sender is verified. False if the connection is
+/// to be closed.
 async fn accept_forwarded(
     server: &SharedServer,
     session: &PeerSession,
     to: Recipient,
     message: ForwardMessage,
 ) -> bool {
-    loop {
-        let decision = match server.borrow_mut().local_and_peers() {
-            Some((local, epochs, known)) => local.decide_forwarded(known, epochs, session, to),
-            None => Decision::Ignore,
-        };
-        match decision {
-            Decision::Accept => break,
-            Decision::Ignore | Decision::StaleBoot => return true,
-            Decision::Reconnect => return false,
-            Decision::Verify(address) => {
-                if !verify_by_dial_back(server, session, address).await {
-                    return false;
-                }
-            }
-        }
+    let decide = |server: &mut Server| match server.local_and_peers() {
+        Some((local, epochs, known)) => local.decide_forwarded(known, epochs, session, to),
+        None => Decision::Ignore,
+    };
+    match decide_verified(server, session, decide).await {
+        Verdict::Accept => server.borrow_mut().inbox.push_forwarded(session.member, message),
+        Verdict::Ignore => {}
+        Verdict::Close => return false,
     }
-    server.borrow_mut().inbox.push_forwarded(session.member, message);
     true
 }
 
-/// Hands a message on if it counts. Whether it does may depend on a dial, which is waited for.
-/// False if the connection is to be closed.
+/// Passes a message to the server if its sender is verified. False if the connection is to be
+/// closed.
 async fn accept(
     server: &SharedServer,
     connection: &Rc<OpenConnection>,
     message: PeerMessage,
 ) -> bool {
     let session = &connection.session;
-    loop {
-        let decision = server.borrow_mut().decide(session, &message);
+    let decide = |server: &mut Server| {
+        let decision = server.decide(session, &message);
         if !matches!(decision, Decision::StaleBoot | Decision::Verify(_)) {
-            server.borrow_mut().record_contact(session.member.id);
+            server.record_contact(session.member.id);
         }
-        match decision {
-            Decision::Accept => break,
-            Decision::Ignore | Decision::StaleBoot => return true,
-            Decision::Reconnect => return false,
-            Decision::Verify(address) => {
-                if !verify_by_dial_back(server, session, address).await {
-                    return false;
-                }
-            }
+        decision
+    };
+    match decide_verified(server, session, decide).await {
+        Verdict::Accept => {
+            let result = server.borrow_mut().on_peer_message(connection, message);
+            result.map_err(|error| server.borrow().failures.report(error)).is_ok()
         }
+        Verdict::Ignore => true,
+        Verdict::Close => false,
     }
-    let result = server.borrow_mut().on_peer_message(connection, message);
-    result.map_err(|error| server.borrow().failures.report(error)).is_ok()
 }
 
 impl Server {
