@@ -9,6 +9,7 @@ use crate::check::Broken;
 
 use super::agenda::{MILLISECOND, SECOND};
 use super::history::ClientRequest;
+use super::liveness_deadline::LivenessDeadline;
 use super::maintenance::leader_action;
 use super::rng::RandomExt;
 use super::server::{Process, Server, number_of};
@@ -134,10 +135,10 @@ impl World {
     /// Every request ends, there is a leader, and each of these that it counts on has applied all
     /// that there is and lacks nothing.
     fn come_to_rest(&mut self, who: &'static str, servers: &[usize]) -> Result<(), Broken> {
-        let rest_max = REST_MAX + self.lacking(servers) * ENTRY_MAX + self.history_transfer_max();
-        let limit = self.now() + rest_max;
+        let rest_max = REST_MAX + self.lacking(servers) * ENTRY_MAX;
+        let mut deadline = LivenessDeadline::new(self.now(), rest_max);
         while !self.is_at_rest(servers) {
-            if self.now() > limit {
+            if deadline.has_passed(self) {
                 let state = self.describe();
                 let what = format!("{who}: no rest within {} s; {state}", rest_max / SECOND);
                 let broken = Broken::new("liveness", what);
@@ -210,11 +211,10 @@ impl World {
         complaint: &str,
         mut ask: impl FnMut(&mut World) -> Result<bool, Broken>,
     ) -> Result<(), Broken> {
-        let service_max = SERVICE_MAX + self.history_transfer_max();
-        let limit = self.now() + service_max;
+        let mut deadline = LivenessDeadline::new(self.now(), SERVICE_MAX);
         while !ask(self)? {
-            if self.now() > limit {
-                let seconds = service_max / SECOND;
+            if deadline.has_passed(self) {
+                let seconds = SERVICE_MAX / SECOND;
                 let what = format!("{who}: {complaint} within {seconds} s\n{}", self.describe());
                 return self.checks.switches.judge(Err(Broken::new("service", what)));
             }

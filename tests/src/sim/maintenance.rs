@@ -14,8 +14,9 @@ use raft::node::{Change, Member};
 use crate::check::Broken;
 use crate::check::leases::Proposal;
 
-use super::agenda::{Agenda, MILLISECOND, Moment, SECOND};
+use super::agenda::{Agenda, Moment, SECOND};
 use super::happening::Happening;
+use super::liveness_deadline::LivenessDeadline;
 use super::plan::{NEVER, Plan};
 use super::rng::{RandomExt, RngStreams, Single};
 use super::server::{Server, number_of};
@@ -23,12 +24,6 @@ use super::world::World;
 
 /// A cluster at rest raises its level and compacts within so long, beside the age limit.
 const MAINTENANCE_MAX: u64 = 20 * SECOND;
-
-/// About what a change counts towards the limit of bytes.
-const CHANGE_BYTES: u64 = 128;
-/// What a change adds to the transfer of a snapshot. The smallest window holds five changes, and a
-/// chunk that overtakes another stalls the transfer until the receiver asks again.
-const CHANGE_TRANSFER_MAX: u64 = 200 * MILLISECOND;
 
 /// Gives some servers the older program, and a moment for their upgrade.
 pub(super) fn plan_upgrades(
@@ -128,20 +123,13 @@ impl World {
             && process.maintenance.as_ref().is_some_and(refuses)
     }
 
-    /// How much longer the transfer of a snapshot may take because of the history in it.
-    pub(super) fn history_transfer_max(&self) -> u64 {
-        let bounds = self.checks.model.bounds();
-        let written = bounds.raised_at.map_or(0, |raised_at| bounds.current.0 - raised_at.0);
-        written.min(self.plan.store.bytes_max / CHANGE_BYTES) * CHANGE_TRANSFER_MAX
-    }
-
     /// Without faults and clients, the level rises and the history comes within its limits.
     pub(super) fn await_maintenance(&mut self) -> Result<(), Broken> {
         let age_max = Some(self.plan.store.age_max).filter(|age| *age != NEVER);
-        let aged = self.now() + 2 * age_max.unwrap_or(0);
-        let limit = aged + MAINTENANCE_MAX + self.history_transfer_max();
+        let micros = 2 * age_max.unwrap_or(0) + MAINTENANCE_MAX;
+        let mut deadline = LivenessDeadline::new(self.now(), micros);
         while let Err(broken) = self.check_maintained() {
-            if self.now() > limit {
+            if deadline.has_passed(self) {
                 return self.checks.switches.judge(Err(broken));
             }
             (0..100).try_for_each(|_| self.step())?;

@@ -38,6 +38,7 @@ mod history;
 mod holders;
 mod host;
 mod leader_isolation;
+mod liveness_deadline;
 mod maintenance;
 pub mod minimise;
 mod network;

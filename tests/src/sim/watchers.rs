@@ -17,6 +17,7 @@ use crate::check::watches::{CATCHES_UP, CheckedBuffer, check_beginning, check_pa
 use super::agenda::{MILLISECOND, SECOND};
 use super::happening::Happening;
 use super::host::{REDIRECT, Waiter};
+use super::liveness_deadline::LivenessDeadline;
 use super::rng::{RandomExt, Single};
 use super::world::World;
 
@@ -324,7 +325,7 @@ impl World {
     /// In a cluster at rest, every watcher gets all that was written.
     pub(super) fn await_watchers(&mut self) -> Result<(), Broken> {
         let last = self.checks.model.bounds().current;
-        let limit = self.now() + CATCH_UP_MAX + self.history_transfer_max();
+        let mut deadline = LivenessDeadline::new(self.now(), CATCH_UP_MAX);
         self.watchers.are_hurried = true;
         for watcher in 0..self.watchers.all.len() {
             if let Watcher { stage: Stage::Pausing, timer, .. } = self.watchers.all[watcher] {
@@ -345,7 +346,7 @@ impl World {
                 }
             }
             let Some((watcher, seen)) = behind else { return Ok(()) };
-            if self.now() > limit {
+            if deadline.has_passed(self) {
                 let what = format!("it has seen up to {seen:?} of {last}");
                 return self.judge_watcher(watcher, Err(Broken::new(CATCHES_UP, what)));
             }

@@ -19,6 +19,7 @@ use crate::check::model::LeaseEvent;
 use self::holder::{Context, Holder, Purpose};
 use super::agenda::{MILLISECOND, Moment, SECOND};
 use super::happening::Happening;
+use super::liveness_deadline::LivenessDeadline;
 use super::network;
 use super::rng::{RandomExt, Single};
 use super::world::World;
@@ -221,9 +222,9 @@ impl World {
 
     /// In a cluster at rest, each contender gets the lock and releases it.
     pub(super) fn await_holders(&mut self) -> Result<(), Broken> {
-        let limit = self.now() + QUEUE_MAX + self.history_transfer_max();
+        let mut deadline = LivenessDeadline::new(self.now(), QUEUE_MAX);
         while let Some(waiting) = self.holders.0.iter().find(|holder| !holder.is_done()) {
-            if self.now() > limit {
+            if deadline.has_passed(self) {
                 let broken = Broken::new("a contender gets its lock", waiting.describe());
                 self.holders.0.iter_mut().for_each(Holder::die);
                 // The cause may be the lease of a holder that has died before.
@@ -237,9 +238,9 @@ impl World {
 
     /// Without holders, every lease expires.
     pub(super) fn await_expiries(&mut self) -> Result<(), Broken> {
-        let limit = self.now() + EXPIRY_MAX + self.history_transfer_max();
+        let mut deadline = LivenessDeadline::new(self.now(), EXPIRY_MAX);
         while let Some(lease) = self.checks.model.leases.live.values().next() {
-            if self.now() > limit {
+            if deadline.has_passed(self) {
                 let broken = Broken::new("an abandoned lease expires", format!("{lease:?} stays"));
                 return self.checks.switches.judge(Err(broken));
             }
