@@ -99,9 +99,13 @@ async fn a_client_from_the_environment_is_fenced_by_the_enclosing_locks() {
             let error = Client::from_env().unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Usage);
             assert!(error.to_string().contains("`oops` in KVCTL_FENCE"), "{error}");
-            return drop(unfenced().set("done/invalid", "").await.unwrap());
+            unfenced().set("done/invalid", "").await.unwrap();
+            return;
         }
-        Ok(_) => return drop(Client::from_env().unwrap().set("done/empty", "").await.unwrap()),
+        Ok(_) => {
+            Client::from_env().unwrap().set("done/empty", "").await.unwrap();
+            return;
+        }
         Err(_) => {}
     }
     let (cluster, binary) = (started(1), std::env::current_exe().unwrap());
