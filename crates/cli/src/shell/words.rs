@@ -7,6 +7,10 @@ use crate::quoting_mistakes::{self, json_word};
 /// Bounds the time and memory that one line takes.
 const WORDS_MAX: usize = 1000;
 
+/// A word that only starts like JSON may be scanned to the end of the line. After this many such
+/// words, the rest of the line follows the ordinary quoting rules.
+const JSON_ATTEMPTS_MAX: usize = 16;
+
 /// Why a line cannot be split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WordsError {
@@ -32,15 +36,19 @@ pub(crate) struct Split {
 /// Splits a line into words.
 pub(crate) fn split(line: &str) -> Result<Split, WordsError> {
     let (mut split, mut rest) = (Split::default(), line.trim_start());
+    let mut failed_attempts = 0;
     while !rest.is_empty() {
         if split.words.len() == WORDS_MAX {
             return Err(WordsError::TooManyWords);
         }
-        let (word, typed_bytes) = match json_word(rest, char::is_whitespace) {
+        let may_be_json = failed_attempts < JSON_ATTEMPTS_MAX;
+        let json = may_be_json.then(|| json_word(rest, char::is_whitespace)).flatten();
+        let (word, typed_bytes) = match json {
             Some(json) => (json.to_owned(), json.len()),
             None => first_word(rest)?,
         };
         let (typed, after) = rest.split_at(typed_bytes);
+        failed_attempts += usize::from(json.is_none() && typed.contains(['{', '[']));
         split.warnings.extend(quoting_mistakes::warning(typed, &word));
         split.words.push(word);
         rest = after.trim_start();

@@ -18,10 +18,7 @@ pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        let what = format!(
-            "the file is too large for a configuration (limit {FILE_BYTES_MAX} bytes); check the \
-             path"
-        );
+        let what = format!("the file is too large (limit {FILE_BYTES_MAX} bytes)");
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, what));
     }
     Ok(bytes)
