@@ -51,7 +51,6 @@ mod runtime;
 mod shell;
 mod signals;
 mod snapshot;
-mod snapshot_stream;
 mod text_lines;
 mod wal;
 

@@ -6,6 +6,7 @@ mod next_steps;
 mod restore;
 mod save;
 mod show;
+mod stream;
 mod unnamed;
 
 use std::io::{self, Write};

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use wal::{Disk, File, disk::Lock};
 
+use super::stream;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::snapshot_stream;
 
 /// What the snapshot is called on this disk. There is no other.
 pub(super) const NAME: &str = "-";
@@ -44,7 +44,7 @@ impl Unnamed {
             ));
         }
         let unnamed = Unnamed::new()?;
-        snapshot_stream::copy_stdin(&unnamed.file, piped).map_err(|error| no_room(&error))??;
+        stream::copy_stdin(&unnamed.file, piped).map_err(|error| no_room(&error))??;
         Ok(unnamed)
     }
 

@@ -20,7 +20,7 @@ const EXCESS_BYTES_MAX: u64 = 16 << 20;
 
 /// Copies standard input to `to`. The inner error says why the input cannot be a snapshot. `piped`
 /// is the command that reads it.
-pub(crate) fn copy_stdin(mut to: &File, piped: &str) -> io::Result<Result<(), Failure>> {
+pub(super) fn copy_stdin(mut to: &File, piped: &str) -> io::Result<Result<(), Failure>> {
     let mut stdin = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut head = Vec::new();
     (&stdin).take(HEADER_BYTES).read_to_end(&mut head)?;
