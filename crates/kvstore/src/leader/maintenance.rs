@@ -1,24 +1,27 @@
 //! What a leader proposes by itself: a higher feature level, the minute in which clients write,
-//! compactions of the history, and expiries of leases. This is how time enters the store. Nothing
-//! here reads a clock, so the simulator runs the same code as a server.
+//! compactions of the history, and checkpoints and expiries of leases. This is how time enters the
+//! store. Nothing here reads a clock, so the simulator runs the same code as a server.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use raft::driver::Input;
-use raft::node::{FollowerStatus, Index, Node, Payload, ProgressState, RoleName, Term};
+use raft::node::{
+    FollowerStatus, Index, Node, Payload, ProgressState, ProposeError, RoleName, Term,
+};
 use raft::replica::{Completion, Token};
 
 use crate::config::HistoryConfig;
 use crate::leader::lease_timers::LeaseTimers;
 use crate::peer_identity::KnownPeers;
-use crate::store::{Action, Applied, FeatureLevel, Grant, HistorySize, Revision, Store};
+use crate::store::{Action, Applied, Extension, FeatureLevel, Grant, HistorySize, Revision, Store};
 
 // No request has these tokens.
 const LEVEL: Token = Token(u64::MAX - 1);
 const MINUTE: Token = Token(u64::MAX - 2);
 const COMPACTION: Token = Token(u64::MAX - 3);
 const EXPIRY: Token = Token(u64::MAX - 4);
+const CHECKPOINT: Token = Token(u64::MAX - 5);
 
 /// After a refusal, a level, a compaction or an expiry is not proposed again for so long.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -55,7 +58,8 @@ pub struct Maintenance {
     lease_timers: LeaseTimers,
     /// Expiries that are proposed, and whose outcome is not known yet.
     open_expiries: usize,
-    is_raising_level: bool,
+    /// The level that is proposed, until the outcome is known.
+    proposed_level: Option<FeatureLevel>,
     is_compacting: bool,
     retry_at: Duration,
     marked_minute: Option<u32>,
@@ -110,10 +114,12 @@ impl Maintenance {
             proposals.push(Input::Propose(token, Payload::new(action.to_bytes(None))));
         };
         let is_ready = state.now >= self.retry_at && has_applied_own_term(state.node);
-        let raises_level = is_ready && !self.is_raising_level && can_raise_level(state);
-        if raises_level {
-            self.is_raising_level = true;
-            propose(LEVEL, Action::RaiseLevel(FeatureLevel::SUPPORTED));
+        let raised =
+            if is_ready && self.proposed_level.is_none() { next_level(state) } else { None };
+        let raises_level = raised.is_some();
+        if let Some(level) = raised {
+            self.proposed_level = raised;
+            propose(LEVEL, Action::RaiseLevel(level));
         }
         let expired = if is_ready { self.expired_leases(state) } else { Vec::new() };
         let has_writes = || state.inputs.iter().any(|it| matches!(it, Input::Propose(..)));
@@ -134,13 +140,16 @@ impl Maintenance {
             self.is_compacting = true;
             propose(COMPACTION, action);
         }
+        if is_ready {
+            proposals.extend(self.lease_checkpoint(state));
+        }
         proposals
     }
 
     /// The level that every member must have: that of the store, or one that is proposed.
     #[must_use]
     pub fn required_level(&self, store: &Store) -> FeatureLevel {
-        if self.is_raising_level { FeatureLevel::SUPPORTED } else { store.level() }
+        self.proposed_level.unwrap_or(store.level())
     }
 
     /// Takes the end of one of these proposals. False if it is the end of something else.
@@ -152,9 +161,10 @@ impl Maintenance {
             _ => return false,
         };
         match token {
-            LEVEL => self.is_raising_level = false,
+            LEVEL => self.proposed_level = None,
             COMPACTION => self.is_compacting = false,
             EXPIRY => self.open_expiries = self.open_expiries.saturating_sub(1),
+            CHECKPOINT => self.on_checkpoint_ended(completion),
             MINUTE => {}
             _ => return false,
         }
@@ -173,6 +183,29 @@ impl Maintenance {
         let expired = self.lease_timers.take_expired(state.store.leases());
         self.open_expiries = expired.len();
         expired
+    }
+
+    /// The lease checkpoint that is due, if any is.
+    fn lease_checkpoint(&mut self, state: &LeaderState<'_>) -> Option<Input> {
+        if state.store.level() < FeatureLevel::CHECKPOINTS {
+            return None;
+        }
+        // The last space on a disk is kept for deletes, and for the resets that keep-alives need.
+        let checkpoint = match state.node.is_nearly_full() || state.node.lacks_space() {
+            true => self.lease_timers.take_resets(state.store.leases()),
+            false => self.lease_timers.take_checkpoint(state.store.leases()),
+        };
+        let command = Extension::CheckpointLeases(checkpoint?).to_bytes(None);
+        Some(Input::Propose(CHECKPOINT, Payload::new(command)))
+    }
+
+    fn on_checkpoint_ended(&mut self, completion: &Completion<Applied>) {
+        match completion {
+            Completion::Applied(..) => self.lease_timers.on_checkpoint_applied(),
+            // The proposal belongs to a term that is over, and says nothing about the present one.
+            Completion::Refused(_, ProposeError::NotLeader { .. }) | Completion::Unknown(_) => {}
+            _ => self.lease_timers.on_checkpoint_refused(),
+        }
     }
 
     /// The compaction that is due, if any is.
@@ -219,19 +252,26 @@ impl Maintenance {
     }
 }
 
-/// Whether every member, learners included, can apply a higher level than the cluster has. While
-/// the members change it is not known who they will be.
+/// The highest level that every member supports, learners included, if the cluster is below that
+/// level and may be raised now.
+fn next_level(state: &LeaderState<'_>) -> Option<FeatureLevel> {
+    let LeaderState { node, store, peers, .. } = state;
+    let mut higher = (store.level().0 + 1..=FeatureLevel::SUPPORTED.0).rev().map(FeatureLevel);
+    let level = higher.find(|level| peers.members_below(node, *level).next().is_none());
+    level.filter(|_| can_raise_level(state))
+}
+
+/// Whether the levels of all members are known. While the members change it is not known who they
+/// will be.
 fn can_raise_level(state: &LeaderState<'_>) -> bool {
-    let LeaderState { node, store, peers, inputs, .. } = state;
+    let LeaderState { node, store, inputs, .. } = state;
     // A member that does not answer may come back with another program.
     let is_active = |it: FollowerStatus| {
         it.state != ProgressState::Inactive && it.matched > Index(0)
             || !node.configuration().contains(it.member)
     };
-    store.level() < FeatureLevel::SUPPORTED
-        && peers.members_below(node, FeatureLevel::SUPPORTED).next().is_none()
-        // An empty store does not wait, so that a new cluster has its level before its first write.
-        && (store.revision() == Revision(0) || node.followers().all(is_active))
+    // An empty store does not wait, so that a new cluster has its level before its first write.
+    (store.revision() == Revision(0) || node.followers().all(is_active))
         && node.configuration_index() <= node.commit()
         && !inputs.iter().any(|input| matches!(input, Input::Change(..)))
 }

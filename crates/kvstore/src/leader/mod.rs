@@ -1,4 +1,5 @@
 //! What only a leader does: it raises the feature level, compacts the history and expires leases.
 
+mod lease_checkpoints;
 pub mod lease_timers;
 pub mod maintenance;

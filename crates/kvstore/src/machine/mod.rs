@@ -11,10 +11,10 @@ use bytes::Bytes;
 use raft::node::Index;
 use raft::{StateMachine, Undecodable};
 
-use crate::store::command::{Body, Operation};
+use crate::store::command::{LogBody, Operation};
 use crate::store::{
-    Action, Applied, Decoded, FeatureLevel, PREFETCHED_MAX, RECORD_BYTES_MAX, SnapshotCounter,
-    SnapshotLoader, SnapshotSummary, Store, TreePath,
+    Action, Applied, Extension, FeatureLevel, LogCommand, PREFETCHED_MAX, RECORD_BYTES_MAX,
+    SnapshotCounter, SnapshotLoader, SnapshotSummary, Store, TreePath,
 };
 
 /// Records are small, and what they are written to or read from is not fast with small pieces.
@@ -77,13 +77,15 @@ impl StateMachine for Store {
     /// make the state larger, if the key is gone by then. What deletes leave in the history goes
     /// with a compaction, so that counts too, as do the few bytes of what else a leader proposes.
     fn gives_space_back(command: &Bytes) -> bool {
-        Decoded::from_bytes(command).is_ok_and(|decoded| match decoded.body {
-            Body::Operation(operation) => !matches!(operation, Operation::Set { .. }),
-            Body::Action(action) => match &*action {
+        LogCommand::from_bytes(command).is_ok_and(|decoded| match decoded.body {
+            LogBody::Operation(operation) => !matches!(operation, Operation::Set { .. }),
+            LogBody::Action(action) => match &*action {
                 Action::Txn(txn) => txn.only_deletes(),
                 Action::Grant(..) => false,
                 _ => true,
             },
+            // Keep-alives wait for resets, and for the checkpoints before them in the log.
+            LogBody::Extension(extension) => matches!(*extension, Extension::CheckpointLeases(_)),
         })
     }
 
@@ -99,11 +101,11 @@ impl StateMachine for Store {
 pub(crate) fn apply_prefetched<'a>(
     store: &mut Store,
     mut commands: impl Iterator<Item = (Index, &'a Bytes)>,
-    mut apply: impl FnMut(&mut Store, Index, &Decoded<'a>, &TreePath),
+    mut apply: impl FnMut(&mut Store, Index, &LogCommand<'a>, &TreePath),
 ) -> Result<(), Undecodable> {
     loop {
         let portion = commands.by_ref().take(PREFETCHED_MAX);
-        let portion = portion.map(|(index, command)| (index, Decoded::from_bytes(command)));
+        let portion = portion.map(|(index, command)| (index, LogCommand::from_bytes(command)));
         let portion: ArrayVec<_, PREFETCHED_MAX> = portion.collect();
         if portion.is_empty() {
             return Ok(());

@@ -11,8 +11,8 @@ use raft::node::Index;
 use raft::{StateMachine, Undecodable};
 
 use super::apply_prefetched;
-use crate::store::command::Body;
-use crate::store::{Action, Applied, Decoded, SessionTag, Store, TreePath, View};
+use crate::store::command::LogBody;
+use crate::store::{Action, Applied, LogCommand, SessionTag, Store, TreePath, View};
 
 /// A store that is observed while it applies commands. Observations are not replicated state.
 #[derive(Debug)]
@@ -72,10 +72,10 @@ impl Observer {
         &mut self,
         store: &mut Store,
         index: Index,
-        command: &Decoded<'_>,
+        command: &LogCommand<'_>,
         path: &TreePath,
     ) -> Applied {
-        if let Body::Action(action) = &command.body {
+        if let LogBody::Action(action) = &command.body {
             self.before_action(store, action);
         }
         let applied = store.apply_decoded(index.0, command, path);
@@ -110,7 +110,7 @@ impl StateMachine for Machine {
     const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<Applied, Undecodable> {
-        let decoded = Decoded::from_bytes(command);
+        let decoded = LogCommand::from_bytes(command);
         let decoded = decoded.map_err(|error| super::undecodable(index, &error))?;
         Ok(self.observer.get_mut().apply(&mut self.store, index, &decoded, &TreePath::default()))
     }

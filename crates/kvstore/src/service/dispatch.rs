@@ -8,6 +8,7 @@ use raft::replica::Token;
 
 use super::error::ServiceError;
 use super::host::Host;
+use super::lease::Served;
 use super::request::{Access, Admin, Operation, Request, Requester, Routing};
 use super::response::ResponseBody;
 use super::state::Service;
@@ -150,9 +151,9 @@ impl<R: Requester> Service<R> {
                 return self.wait_for_revision(host, now, key, *revision);
             }
             Operation::Lease(subject) => match lease::serve(host, subject, now) {
-                Some(result) => result,
-                // This server has stopped leading since the confirmation.
-                None => return self.dispatch(host, now, key),
+                Served::Done(result) => result,
+                Served::AwaitsReset => return self.waiting_for_reset.push(key),
+                Served::NotLeader => return self.dispatch(host, now, key),
             },
             Operation::Admin(admin) => match **admin {
                 Admin::Inspect(inspection) => {

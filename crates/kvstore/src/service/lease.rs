@@ -9,7 +9,7 @@ use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
 use super::response::ResponseBody;
 use crate::leader::lease_timers::{LeaseTimers, Renewal};
-use crate::store::{LeaseRecord, PageBudget, Rejection};
+use crate::store::{LeaseRecord, Leases, PageBudget, Rejection};
 use crate::wire::lease::{LeasePage, LeaseStatus, LeaseSubject};
 
 /// The maximum number of leases or keys in one response.
@@ -25,34 +25,47 @@ pub(super) fn renew_on_arrival(host: &mut impl Host, subject: &LeaseSubject, now
     }
 }
 
-/// Serves a request that a majority has confirmed. `None` if this server is no longer the leader.
-pub(super) fn serve(
-    host: &mut impl Host,
-    subject: &LeaseSubject,
-    now: Duration,
-) -> Option<Result<ResponseBody, ServiceError>> {
-    let (leases, timers) = host.lease_timers()?;
+/// The result of an attempt to serve a request.
+pub(super) enum Served {
+    Done(Result<ResponseBody, ServiceError>),
+    /// The keep-alive must be served again after the lease's checkpoint was removed.
+    AwaitsReset,
+    /// This server has stopped leading since the confirmation.
+    NotLeader,
+}
+
+/// Serves a request that a majority has confirmed.
+pub(super) fn serve(host: &mut impl Host, subject: &LeaseSubject, now: Duration) -> Served {
+    let Some((leases, timers)) = host.lease_timers() else { return Served::NotLeader };
     let page = match subject.clone() {
         LeaseSubject::KeepAlive(id) => match timers.renew(leases, id, now) {
-            Renewal::Renewed(lease) => Ok(page_of(timers, [lease])),
+            Renewal::Renewed(lease) => Ok(page_of(timers, leases, [lease])),
+            Renewal::AwaitsReset => return Served::AwaitsReset,
             Renewal::NoSuchLease => Err(Rejection::NoSuchLease(id)),
             Renewal::Expiring => {
                 let message = format!("lease {id} is expiring and cannot be renewed");
-                return Some(Err(ServiceError::not_applied(ErrorKind::Busy, message)));
+                return Served::Done(Err(ServiceError::not_applied(ErrorKind::Busy, message)));
             }
         },
         LeaseSubject::Show(id, after) => match leases.get(id) {
-            Some(lease) => Ok(with_keys(page_of(timers, [lease]), leases.keys_after(id, after))),
+            Some(lease) => {
+                Ok(with_keys(page_of(timers, leases, [lease]), leases.keys_after(id, after)))
+            }
             None => Err(Rejection::NoSuchLease(id)),
         },
-        LeaseSubject::List(after) => Ok(page_of(timers, leases.granted_after(after))),
+        LeaseSubject::List(after) => Ok(page_of(timers, leases, leases.granted_after(after))),
     };
-    Some(Ok(ResponseBody::Lease(Box::new(page))))
+    Served::Done(Ok(ResponseBody::Lease(Box::new(page))))
 }
 
-fn page_of(timers: &LeaseTimers, leases: impl IntoIterator<Item = LeaseRecord>) -> LeasePage {
-    let mut all = leases.into_iter().map(|lease| {
-        let remaining_ms = u64::try_from(timers.remaining(lease).as_millis()).unwrap_or(u64::MAX);
+fn page_of(
+    timers: &LeaseTimers,
+    leases: &Leases,
+    listed: impl IntoIterator<Item = LeaseRecord>,
+) -> LeasePage {
+    let mut all = listed.into_iter().map(|lease| {
+        let remaining = timers.remaining(leases, lease);
+        let remaining_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);
         LeaseStatus { grant: lease.grant, ttl: lease.ttl, remaining_ms }
     });
     let leases = all.by_ref().take(PAGE_ENTRIES_MAX).collect();

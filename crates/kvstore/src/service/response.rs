@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raft::node::{Index, NodeId, SnapshotPoint, Term};
 
-use crate::store::command::Body;
+use crate::store::command::{Body, Decoded};
 use crate::store::txn::{ResultsPage, ResultsPosition, TxnOutcome};
-use crate::store::{Action, Applied, Decoded, PageBudget, Rejection, Revision, Store, View};
+use crate::store::{Action, Applied, PageBudget, Rejection, Revision, Store, View};
 use crate::wire::lease::LeasePage;
 use crate::wire::query::FeatureReport;
 use crate::wire::response::{LogEntries, StatusReport};

@@ -53,7 +53,7 @@ impl Leadership {
 /// The requests of one server. `R` is the return address that its front ends use.
 ///
 /// Invariant: an entry of `table` is in exactly one place: with the replica, in
-/// `waiting_for_leader`, or in both sets of waits for a revision.
+/// `waiting_for_leader`, in `waiting_for_reset`, or in both sets of waits for a revision.
 #[derive(Debug)]
 pub struct Service<R> {
     pub(super) options: ServiceOptions,
@@ -61,6 +61,10 @@ pub struct Service<R> {
     pub(super) forwarder: Forwarder<R>,
     /// Keys of the table, by the time at which the wait ends.
     pub(super) waiting_for_leader: BTreeSet<(Duration, usize)>,
+    /// Confirmed keep-alives that wait for the removal of their lease's checkpoint.
+    pub(super) waiting_for_reset: Vec<usize>,
+    /// The leader's count of ended checkpoint commands when those keep-alives were last tried.
+    pub(super) checkpoints_ended: Option<u64>,
     /// Waits for a revision, by that revision and by their deadline.
     pub(super) waiting_for_revision: BTreeSet<(Revision, usize)>,
     pub(super) revision_deadlines: BTreeSet<(Duration, usize)>,
@@ -85,6 +89,8 @@ impl<R: Requester> Service<R> {
             table: RequestTable::new(),
             forwarder: Forwarder::new(options.nonce, options.election_timeout),
             waiting_for_leader: BTreeSet::new(),
+            waiting_for_reset: Vec::new(),
+            checkpoints_ended: None,
             waiting_for_revision: BTreeSet::new(),
             revision_deadlines: BTreeSet::new(),
             leadership: None,

@@ -1,4 +1,5 @@
-//! Requests that wait: for a leader, for a revision, or for the replica beyond their deadline.
+//! Requests that wait: for a leader, for a revision, for the reset of a lease checkpoint, or for
+//! the replica beyond their deadline.
 //!
 //! A request with [`Routing::Redirect`] waits for a leader until the outage has lasted the longest
 //! election timeout, so that clients need not poll. A server that has had no leader for longer may
@@ -119,11 +120,30 @@ impl<R: Requester> Service<R> {
             let error = refusal::no_leader(host).with_outage(self.outage);
             self.respond(host, now, key, Err(error));
         }
+        if !self.waiting_for_reset.is_empty() {
+            self.retry_keep_alives(host, now);
+        }
         if now >= self.next_deadline_scan {
             self.next_deadline_scan = now + DEADLINE_SCAN_INTERVAL;
             self.drop_cancelled_revision_waits();
             self.expire_overdue(host, now);
             self.expire_forwarded(host, now);
+        }
+    }
+
+    /// Serves the keep-alives that wait for a reset again, if a checkpoint command or the term has
+    /// ended. The periodic scan finds those that were abandoned or whose lease was revoked.
+    fn retry_keep_alives(&mut self, host: &mut impl Host, now: Duration) {
+        let ended = host.lease_timers().map(|(_, timers)| timers.checkpoints_ended());
+        let is_unchanged = std::mem::replace(&mut self.checkpoints_ended, ended) == ended;
+        if is_unchanged && ended.is_some() && now < self.next_deadline_scan {
+            return;
+        }
+        for key in std::mem::take(&mut self.waiting_for_reset) {
+            match self.table.get(key).is_some_and(Pending::is_abandoned) {
+                true => drop(self.table.remove(key)),
+                false => self.serve_read(host, now, key),
+            }
         }
     }
 

@@ -5,9 +5,11 @@
 //! u8 version (1) | Option<SessionTag> | Operation          the last two in postcard
 //! ```
 //! The operation comes last, so that its bytes can be digested where they lie: a retry carries
-//! the same operation behind another tag. Version 2 has an [`Action`] in its place.
+//! the same operation behind another tag. Version 2 has an [`Action`] in its place, and
+//! version 3 an `Extension`.
 
 use super::action::Action;
+use super::extension::Extension;
 use super::level::FeatureLevel;
 use super::txn::TXN_LIST_MAX;
 use crate::store::codec::{self, DecodeError};
@@ -20,6 +22,8 @@ use std::fmt::{self, Write as _};
 pub const COMMAND_VERSION: u8 = 1;
 /// The version of commands with an [`Action`].
 pub const ACTION_VERSION: u8 = 2;
+/// The version of commands with an [`Extension`].
+pub(super) const EXTENSION_VERSION: u8 = 3;
 /// A command in words is cut to about this many bytes.
 const DESCRIPTION_BYTES_MAX: usize = 200;
 
@@ -106,7 +110,8 @@ pub enum Undecodable {
     Empty,
     /// Another encoding than this build knows.
     #[error(
-        "unsupported command version {version}; this build supports versions up to {ACTION_VERSION}"
+        "unsupported command version {version}; this build supports versions up to \
+         {EXTENSION_VERSION}"
     )]
     Version {
         /// The version of the command.
@@ -200,18 +205,41 @@ pub enum Invalid {
     NotForClients,
 }
 
-/// A command of either version.
+/// A command of any version.
 #[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct LogCommand<'a> {
+    /// The session and sequence number of the request.
+    pub session: Option<SessionTag>,
+    /// What the command does.
+    pub body: LogBody<'a>,
+    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "sessions compare it"))]
+    pub(super) body_bytes: &'a [u8],
+}
+
+/// What a command of any version does.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub enum LogBody<'a> {
+    /// Version 1.
+    Operation(Operation<'a>),
+    /// Version 2.
+    Action(Box<Action>),
+    /// Version 3.
+    Extension(Box<Extension>),
+}
+
+/// A command of version 1 or 2.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Decoded<'a> {
     /// Which request of which session it is.
     pub session: Option<SessionTag>,
     /// What is to be done.
     pub body: Body<'a>,
-    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "sessions compare it"))]
-    pub(super) body_bytes: &'a [u8],
 }
 
-/// What a command of either version does.
+/// What a command of version 1 or 2 does.
 #[derive(Clone, Debug)]
 pub enum Body<'a> {
     /// Version 1.
@@ -246,19 +274,52 @@ impl<'a> Command<'a> {
 }
 
 impl<'a> Decoded<'a> {
-    /// Reads a command that this program can apply.
+    /// Reads a command of version 1 or 2.
     pub fn from_bytes(input: &'a [u8]) -> Result<Decoded<'a>, Undecodable> {
+        let LogCommand { session, body, .. } = LogCommand::from_bytes(input)?;
+        let body = match body {
+            LogBody::Operation(operation) => Body::Operation(operation),
+            LogBody::Action(action) => Body::Action(action),
+            LogBody::Extension(_) => {
+                return Err(DecodeError::malformed("a command", "it has version 3").into());
+            }
+        };
+        Ok(Decoded { session, body })
+    }
+}
+
+impl<'a> LogCommand<'a> {
+    /// Reads a command that this program can apply.
+    pub fn from_bytes(input: &'a [u8]) -> Result<LogCommand<'a>, Undecodable> {
         let (&version, rest) = input.split_first().ok_or(Undecodable::Empty)?;
-        if version != COMMAND_VERSION && version != ACTION_VERSION {
+        if !(COMMAND_VERSION..=EXTENSION_VERSION).contains(&version) {
             return Err(Undecodable::Version { version });
         }
         let (session, body_bytes) = codec::take("a command", rest)?;
         let body = match version {
-            COMMAND_VERSION => Body::Operation(codec::exact("a command", body_bytes)?),
-            _ => Body::Action(decode_action(body_bytes)?),
+            COMMAND_VERSION => LogBody::Operation(codec::exact("a command", body_bytes)?),
+            ACTION_VERSION => LogBody::Action(decode_action(body_bytes)?),
+            _ => LogBody::Extension(decode_extension(body_bytes)?),
         };
-        Ok(Decoded { session, body, body_bytes })
+        Ok(LogCommand { session, body, body_bytes })
     }
+}
+
+#[cfg(feature = "server")]
+impl LogBody<'_> {
+    /// Distinguishes the digests of requests that have the same bytes in different versions.
+    pub(super) fn digest_salt(&self) -> u64 {
+        match self {
+            LogBody::Operation(_) => 0,
+            LogBody::Action(_) => 1,
+            LogBody::Extension(_) => 2,
+        }
+    }
+}
+
+#[cold]
+fn decode_extension(input: &[u8]) -> Result<Box<Extension>, DecodeError> {
+    codec::exact("a command", input).map(Box::new)
 }
 
 #[cold]
@@ -294,8 +355,9 @@ pub(crate) fn with_session(command: &[u8], tag: SessionTag) -> Bytes {
 /// The feature level that a client's command needs.
 pub fn level_of(input: &[u8]) -> FeatureLevel {
     match input.first() {
-        Some(&ACTION_VERSION) => match Decoded::from_bytes(input) {
-            Ok(Decoded { body: Body::Action(action), .. }) => action.level(),
+        Some(&(ACTION_VERSION | EXTENSION_VERSION)) => match LogCommand::from_bytes(input) {
+            Ok(LogCommand { body: LogBody::Action(action), .. }) => action.level(),
+            Ok(LogCommand { body: LogBody::Extension(extension), .. }) => extension.level(),
             _ => FeatureLevel::HISTORY,
         },
         _ => FeatureLevel::BASE,
@@ -320,21 +382,21 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
         Condition::None | Condition::Absent | Condition::ModRevision(_) => Ok(()),
     };
 
-    let command = Decoded::from_bytes(input)?;
+    let command = LogCommand::from_bytes(input)?;
     match command.body {
-        Body::Operation(Operation::Set { key, value, condition }) => {
+        LogBody::Operation(Operation::Set { key, value, condition }) => {
             check_key(key)?;
             check_size("value", value, limits.value_bytes_max)?;
             check_condition(condition)?;
         }
-        Body::Operation(Operation::Delete { key, condition }) => {
+        LogBody::Operation(Operation::Delete { key, condition }) => {
             check_key(key)?;
             check_condition(condition)?;
         }
-        Body::Operation(Operation::DeletePrefix { prefix }) => {
+        LogBody::Operation(Operation::DeletePrefix { prefix }) => {
             check_size("prefix", prefix, limits.key_bytes_max)?;
         }
-        Body::Action(action) => match *action {
+        LogBody::Action(action) => match *action {
             Action::Txn(txn) => txn.validate(limits)?,
             Action::Compact(_) | Action::Grant(..) | Action::Revoke(_) => {}
             Action::RaiseLevel(_)
@@ -343,6 +405,9 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
             | Action::Expire(_) => {
                 return Err(Invalid::NotForClients);
             }
+        },
+        LogBody::Extension(extension) => match *extension {
+            Extension::CheckpointLeases(_) => return Err(Invalid::NotForClients),
         },
     }
     check_size("request", input, limits.command_bytes_max)?;
@@ -373,9 +438,10 @@ impl Operation<'_> {
 
 /// A command in the words of the shell, as a log shows it: `set ana 4`.
 pub fn describe(input: &[u8]) -> String {
-    match Decoded::from_bytes(input).map(|decoded| decoded.body) {
-        Ok(Body::Operation(operation)) => operation.to_string(),
-        Ok(Body::Action(action)) => action.to_string(),
+    match LogCommand::from_bytes(input).map(|decoded| decoded.body) {
+        Ok(LogBody::Operation(operation)) => operation.to_string(),
+        Ok(LogBody::Action(action)) => action.to_string(),
+        Ok(LogBody::Extension(extension)) => extension.to_string(),
         Err(error) => format!("undecodable: {error}"),
     }
 }

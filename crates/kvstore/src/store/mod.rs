@@ -12,6 +12,7 @@
 mod action;
 pub(crate) mod codec;
 pub mod command;
+mod extension;
 mod fence;
 mod lease;
 mod level;
@@ -46,7 +47,11 @@ mod view;
 
 pub use action::{Action, Applied, Rejection};
 pub use command::{Condition, Operation, SessionId, SessionTag, Undecodable};
+#[doc(hidden)]
+pub use extension::Extension;
 pub use fence::{Fence, ParseFenceError};
+#[doc(hidden)]
+pub use lease::{CHECKPOINT_LEASES_MAX, LeaseCheckpoint};
 pub use lease::{Grant, LEASES_MAX, LeaseId, ParseLeaseIdError, SetLease, Ttl};
 pub use level::FeatureLevel;
 pub use limits::{SessionLimits, StoreLimits};
@@ -55,7 +60,7 @@ pub use reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
 pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep};
 
 #[cfg(feature = "server")]
-pub(crate) use command::Decoded;
+pub(crate) use command::LogCommand;
 #[cfg(feature = "server")]
 pub use history::{HistorySize, WatchReader};
 #[cfg(feature = "server")]

@@ -1,14 +1,14 @@
 //! The state machine itself: what ties keys and sessions together.
 
-use super::command::{Body, Decoded, Undecodable};
+use super::command::{LogBody, LogCommand, Undecodable};
 use super::digest::Digest;
 use super::history::{History, HistorySize, HistoryStart};
 use super::keyspace::Keyspace;
 use super::session::Sessions;
 use super::tree::{PREFETCHED_MAX, TreePath};
 use super::{
-    Action, Applied, EntryRef, FeatureLevel, LeaseSeed, Leases, Operation, Outcome, Rejection,
-    Revision, StoreLimits, View,
+    Action, Applied, EntryRef, Extension, FeatureLevel, LeaseSeed, Leases, Operation, Outcome,
+    Rejection, Revision, StoreLimits, View,
 };
 use bytes::Bytes;
 
@@ -56,14 +56,14 @@ impl Store {
     /// left out.
     pub(crate) fn prefetch<'c>(
         &self,
-        commands: impl Iterator<Item = Option<&'c Decoded<'c>>>,
+        commands: impl Iterator<Item = Option<&'c LogCommand<'c>>>,
     ) -> [TreePath; PREFETCHED_MAX] {
         let mut paths: [TreePath; PREFETCHED_MAX] = Default::default();
         let keys = commands.zip(&mut paths).filter_map(|(decoded, path)| match decoded?.body {
-            Body::Operation(Operation::Set { key, .. } | Operation::Delete { key, .. }) => {
+            LogBody::Operation(Operation::Set { key, .. } | Operation::Delete { key, .. }) => {
                 Some((key, path))
             }
-            Body::Operation(Operation::DeletePrefix { .. }) | Body::Action(_) => None,
+            _ => None,
         });
         self.keyspace.prefetch(keys);
         paths
@@ -75,7 +75,7 @@ impl Store {
     /// Bytes that are not a command change nothing. They mean that this build cannot follow the
     /// log any further, and the server must stop.
     pub fn apply(&mut self, index: u64, command: &Bytes) -> Result<Applied, Undecodable> {
-        let decoded = Decoded::from_bytes(command)?;
+        let decoded = LogCommand::from_bytes(command)?;
         Ok(self.apply_decoded(index, &decoded, &TreePath::default()))
     }
 
@@ -83,24 +83,27 @@ impl Store {
     pub(crate) fn apply_decoded(
         &mut self,
         index: u64,
-        decoded: &Decoded<'_>,
+        decoded: &LogCommand<'_>,
         path: &TreePath,
     ) -> Applied {
         self.advance(index);
-        let Decoded { session, body, body_bytes } = decoded;
+        let LogCommand { session, body, body_bytes } = decoded;
         let seed = || LeaseSeed { index, nonce: session.map_or(0, |tag| tag.session.nonce) };
         let live_bytes_max = self.limits.live_bytes_max;
         let (keyspace, level) = (&mut self.keyspace, &mut self.level);
-        let is_action = matches!(body, Body::Action(_));
+        let is_action = !matches!(body, LogBody::Operation(_));
         // Below the level, snapshots have no place for the replies to actions.
         let session = session.as_ref().filter(|_| !is_action || *level >= FeatureLevel::HISTORY);
         let mut execute = || match body {
-            Body::Operation(it) => Applied::Reply(keyspace.execute(it, path, live_bytes_max)),
-            Body::Action(action) => execute_action(keyspace, level, seed(), action, live_bytes_max),
+            LogBody::Operation(it) => Applied::Reply(keyspace.execute(it, path, live_bytes_max)),
+            LogBody::Action(action) => {
+                execute_action(keyspace, level, seed(), action, live_bytes_max)
+            }
+            LogBody::Extension(extension) => execute_extension(keyspace, *level, extension),
         };
         let Some(tag) = session else { return execute() };
-        // The same bytes mean something else in the other version.
-        let digest = Digest::of(body_bytes) ^ u64::from(is_action);
+        // The same bytes mean something else in another version.
+        let digest = Digest::of(body_bytes) ^ body.digest_salt();
         let answer = self.sessions.answer(index, tag, digest, execute);
         answer.unwrap_or_else(|it| Applied::Reply(self.keyspace.reply(Outcome::Refused(it))))
     }
@@ -116,8 +119,9 @@ impl Store {
     }
 
     /// Raises the applied index and the revision by `gap`, for a new cluster that starts with this
-    /// state. Keys keep their revisions, and sessions their replies.
+    /// state. Keys keep their revisions, and sessions their replies. Leases get their full TTL.
     pub fn skip_ahead(&mut self, gap: u64) {
+        self.keyspace.leases_mut().drop_checkpoints();
         if gap == 0 {
             return;
         }
@@ -180,6 +184,7 @@ impl Store {
             self.level = level;
             self.sessions.evict_with_actions();
         }
+        self.keyspace.leases_mut().drop_checkpoints();
         if self.level < FeatureLevel::LEASES {
             self.keyspace.remove_all_leases();
         }
@@ -252,6 +257,21 @@ fn execute_action(
         Action::CompactThrough(revision) => compact(keyspace, HistoryStart::after(*revision)),
         Action::MarkMinute(minute) => {
             keyspace.mark_minute(keyspace.next_revision(), *minute);
+            Applied::Recorded
+        }
+    }
+}
+
+/// Executes a command of version 3.
+fn execute_extension(
+    keyspace: &mut Keyspace,
+    level: FeatureLevel,
+    extension: &Extension,
+) -> Applied {
+    match extension {
+        _ if level < extension.level() => Applied::Rejected(Rejection::LevelTooLow),
+        Extension::CheckpointLeases(checkpoint) => {
+            keyspace.leases_mut().apply_checkpoint(checkpoint);
             Applied::Recorded
         }
     }

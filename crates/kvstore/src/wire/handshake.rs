@@ -159,11 +159,12 @@ pub struct Welcome {
 
 /// The highest level that a program may have which speaks no later version than this.
 pub fn level_of_version(version: u16) -> FeatureLevel {
-    // Released versions keep their level when this program gains a higher one.
+    // A hello has no field for the level, because released servers reject trailing bytes. Each
+    // version therefore keeps its level, and a higher level needs a new version.
     match version {
         ..PROTOCOL_VERSION_LEVELS => FeatureLevel::BASE,
         PROTOCOL_VERSION_LEVELS => FeatureLevel::LEASES,
-        _ => FeatureLevel::SUPPORTED,
+        _ => FeatureLevel::CHECKPOINTS,
     }
 }
 

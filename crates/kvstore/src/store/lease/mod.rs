@@ -1,12 +1,14 @@
-//! Leases: keys that go together when their holder stops renewing. The store knows no time. It
-//! keeps which leases there are and which keys are on them; the leader measures the time and
-//! proposes each expiry.
+//! Leases: keys that go together when their holder stops renewing. The store reads no clock.
+//! It keeps the leases, their keys and their checkpoints. The leader measures the time, and
+//! proposes checkpoints and expiries.
 
 #[cfg(feature = "server")]
 mod apply;
+mod checkpoint;
 #[cfg(feature = "server")]
 mod table;
 
+pub use self::checkpoint::{CHECKPOINT_LEASES_MAX, LeaseCheckpoint};
 #[cfg(feature = "server")]
 pub use self::table::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
 

@@ -1,6 +1,6 @@
 //! The leases of a store, and the keys that are on each.
 
-use super::{Grant, LeaseId, Ttl};
+use super::{Grant, LeaseCheckpoint, LeaseId, Ttl};
 use crate::store::digest::Digest;
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
@@ -31,12 +31,17 @@ pub enum LeaseOrigin {
 /// All leases of a store. A clone costs nothing.
 ///
 /// Invariants: `by_grant` holds each lease once; `keys` holds exactly the live keys that have a
-/// lease, and that lease exists; `detached_from` is empty between two commands.
+/// lease, and that lease exists; `checkpoints` holds only leases that exist; `detached_from` is
+/// empty between two commands.
 #[derive(Clone, Debug, Default)]
 pub struct Leases {
     by_id: OrdMap<LeaseId, LeaseRecord>,
     by_grant: OrdSet<Grant>,
     keys: OrdSet<(LeaseId, Bytes)>,
+    /// The lease clock; see [`LeaseCheckpoint`].
+    clock_ms: u64,
+    /// The time on the lease clock at which the TTL of a lease ends.
+    checkpoints: OrdMap<Grant, u64>,
     /// The leases from which the present command has taken keys.
     detached_from: Vec<LeaseId>,
 }
@@ -92,6 +97,64 @@ impl Leases {
         grants.filter_map(|grant| self.get(grant.id))
     }
 
+    /// The newest lease.
+    pub(crate) fn last_grant(&self) -> Option<Grant> {
+        self.by_grant.get_max().copied()
+    }
+
+    /// The lease clock: the time that leaders have measured and recorded.
+    #[doc(hidden)]
+    pub fn clock_ms(&self) -> u64 {
+        self.clock_ms
+    }
+
+    /// The time on the lease clock at which the TTL of this lease ends, if it has a checkpoint.
+    pub(crate) fn checkpoint_ms(&self, grant: Grant) -> Option<u64> {
+        self.checkpoints.get(&grant).copied()
+    }
+
+    /// Whether any lease has a checkpoint.
+    pub(crate) fn has_checkpoints(&self) -> bool {
+        !self.checkpoints.is_empty()
+    }
+
+    /// All checkpoints, the oldest lease first.
+    #[doc(hidden)]
+    pub fn checkpoints(&self) -> impl ExactSizeIterator<Item = (Grant, u64)> {
+        self.checkpoints.iter().map(|(grant, end_ms)| (*grant, *end_ms))
+    }
+
+    /// Applies a checkpoint command. It does not affect a lease that was granted again with the
+    /// same id.
+    pub(in crate::store) fn apply_checkpoint(&mut self, checkpoint: &LeaseCheckpoint) {
+        self.advance_clock(checkpoint.clock_ms);
+        for grant in &checkpoint.resets {
+            self.checkpoints.remove(grant);
+        }
+        for &(grant, remaining_ms) in &checkpoint.remaining_ms {
+            self.set_checkpoint(grant, self.clock_ms.saturating_add(remaining_ms));
+        }
+    }
+
+    pub(in crate::store) fn advance_clock(&mut self, clock_ms: u64) {
+        self.clock_ms = self.clock_ms.max(clock_ms);
+    }
+
+    /// Records when the TTL of a lease ends. Returns false if the lease does not exist.
+    pub(in crate::store) fn set_checkpoint(&mut self, grant: Grant, end_ms: u64) -> bool {
+        let exists = self.contains(grant);
+        if exists {
+            self.checkpoints.insert(grant, end_ms);
+        }
+        exists
+    }
+
+    /// Gives every lease its full TTL again. A new cluster cannot know which keep-alives the old
+    /// cluster acknowledged after this state.
+    pub(in crate::store) fn drop_checkpoints(&mut self) {
+        (self.clock_ms, self.checkpoints) = (0, OrdMap::new());
+    }
+
     /// The keys of a lease that come after this one, ascending. No key is empty.
     pub fn keys_after(&self, id: LeaseId, last: Bytes) -> impl Iterator<Item = &Bytes> {
         let later = self.keys.range((Excluded((id, last)), Unbounded));
@@ -113,6 +176,7 @@ impl Leases {
         assert!(!self.has_keys(id), "a lease must not end before its keys");
         if let Some(lease) = self.by_id.remove(&id) {
             self.by_grant.remove(&lease.grant);
+            self.checkpoints.remove(&lease.grant);
         }
     }
 
@@ -162,6 +226,14 @@ impl Leases {
             digest.word(grant.index);
             digest.word(ttl.0.get().into());
             digest.word(*origin as u64);
+        }
+        // Below level 3 the clock is 0 and there are no checkpoints, so nothing is added.
+        if self.clock_ms > 0 {
+            digest.word(self.clock_ms);
+        }
+        for (grant, end_ms) in self.checkpoints() {
+            digest.word(grant.id.get());
+            digest.word(end_ms);
         }
     }
 }

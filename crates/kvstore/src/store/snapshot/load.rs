@@ -5,8 +5,9 @@ use serde::de::DeserializeOwned;
 
 use super::history::HistoryLoader;
 use super::{
-    BASE_VERSION, END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, LEASE, LEASES_VERSION, MINUTE,
-    OLDER, Older, RestoreError, SESSION, Session, TOMBSTONE,
+    BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, END, End, HEAD, HISTORY_VERSION, Head, KEY, Key,
+    LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, Older, RestoreError, SESSION, Session,
+    TOMBSTONE,
 };
 use crate::store::codec::{self, DecodeError};
 use crate::store::history::{History, HistoryStart};
@@ -15,8 +16,8 @@ use crate::store::record::Record;
 use crate::store::session::SessionRecord;
 use crate::store::tree::Records;
 use crate::store::{
-    Applied, EntryRef, FeatureLevel, KeyState, LeaseId, LeaseRecord, Revision, SessionLimits,
-    Store, StoreLimits,
+    Applied, EntryRef, FeatureLevel, Grant, KeyState, LeaseId, LeaseRecord, Revision,
+    SessionLimits, Store, StoreLimits,
 };
 
 /// What a snapshot of a store has in it.
@@ -41,6 +42,8 @@ enum Parsed<'a> {
     Key(EntryRef<'a>, u64),
     Older(Older<'a>, Option<LeaseId>),
     Lease(LeaseRecord),
+    LeaseClock(u64),
+    Checkpoint(Grant, u64),
     Minute(Revision, u32),
     Session(SessionRecord),
     End(End),
@@ -113,6 +116,13 @@ impl SnapshotCounter {
             }
             (LEASE, Some(_)) if level >= FeatureLevel::LEASES => {
                 Ok(Parsed::Lease(codec::exact("a lease", body)?))
+            }
+            (LEASE_CLOCK, Some(_)) if level >= FeatureLevel::CHECKPOINTS => {
+                Ok(Parsed::LeaseClock(codec::exact("the lease clock", body)?))
+            }
+            (CHECKPOINT, Some(_)) if level >= FeatureLevel::CHECKPOINTS => {
+                let (grant, end_ms) = codec::exact("a lease checkpoint", body)?;
+                Ok(Parsed::Checkpoint(grant, end_ms))
             }
             (MINUTE, Some(_)) if has_history => {
                 let (from, minute) = codec::exact("a minute", body)?;
@@ -234,6 +244,12 @@ impl SnapshotLoader {
                     return contradiction("a lease is duplicated or was granted at a future index");
                 }
             }
+            (Parsed::LeaseClock(clock_ms), _) => keyspace.leases_mut().advance_clock(clock_ms),
+            (Parsed::Checkpoint(grant, end_ms), _) => {
+                if !keyspace.leases_mut().set_checkpoint(grant, end_ms) {
+                    return contradiction("a checkpoint belongs to no lease");
+                }
+            }
             (Parsed::Key(entry @ EntryRef { key, lease, .. }, change), start) => {
                 if let Some(id) = lease {
                     if keyspace.leases().get(id).is_none() || key.is_empty() {
@@ -289,7 +305,7 @@ impl SnapshotLoader {
 fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
     let (head, start): (Head, Option<HistoryStart>) = match codec::take("the header", body)?.0 {
         BASE_VERSION => (codec::exact("the header", body)?, None),
-        HISTORY_VERSION | LEASES_VERSION => {
+        HISTORY_VERSION | LEASES_VERSION | CHECKPOINTS_VERSION => {
             codec::exact("the header", body).map(|(head, it)| (head, Some(it)))?
         }
         version => return Err(RestoreError::Version(version)),
@@ -315,8 +331,11 @@ fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
         if compacted > head.revision || !possible.contains(&start) {
             return contradiction("the start of the history is invalid");
         }
-        let has_leases = head.version == LEASES_VERSION;
-        store.level = if has_leases { FeatureLevel::LEASES } else { FeatureLevel::HISTORY };
+        store.level = match head.version {
+            HISTORY_VERSION => FeatureLevel::HISTORY,
+            LEASES_VERSION => FeatureLevel::LEASES,
+            _ => FeatureLevel::CHECKPOINTS,
+        };
         store.keyspace.begin_history(start);
     }
     Ok(store)

@@ -26,6 +26,17 @@
 //!   7 lease      log index of the grant, id, TTL, origin            before all keys, oldest first
 //!   1, 5         ..., the id of the version's lease, if it has one
 //! ```
+//!
+//! Version 4 adds:
+//!
+//! ```text
+//!   8 clock        the lease clock, unless it is 0                             after all leases
+//!   9 checkpoint   log index of the grant, id, end of the TTL on that clock    oldest lease first
+//! ```
+//!
+//! Add new state to version 4 as a new kind of record. While that state is empty, write no record
+//! and leave it out of the digest. Earlier snapshots then stay valid, and an earlier program
+//! rejects the unknown kind.
 
 mod history;
 mod load;
@@ -47,6 +58,7 @@ use crate::store::command::SessionId;
 const BASE_VERSION: u16 = 1;
 const HISTORY_VERSION: u16 = 2;
 const LEASES_VERSION: u16 = 3;
+const CHECKPOINTS_VERSION: u16 = 4;
 
 /// No record is longer: the largest value there may be, or a session with all its replies.
 pub const RECORD_BYTES_MAX: u32 = 16 << 20;
@@ -59,6 +71,8 @@ const TOMBSTONE: u8 = 4;
 const OLDER: u8 = 5;
 const MINUTE: u8 = 6;
 const LEASE: u8 = 7;
+const LEASE_CLOCK: u8 = 8;
+const CHECKPOINT: u8 = 9;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -125,10 +139,17 @@ impl Store {
         let mut out = RecordWriter { record: BytesMut::new(), sink };
         let history = self.keyspace.history();
         if let Some(history) = history {
-            let has_leases = self.level >= FeatureLevel::LEASES;
-            let version = if has_leases { LEASES_VERSION } else { HISTORY_VERSION };
+            let version = match self.level {
+                FeatureLevel::HISTORY => HISTORY_VERSION,
+                FeatureLevel::LEASES => LEASES_VERSION,
+                _ => CHECKPOINTS_VERSION,
+            };
             out.write(HEAD, &(self.head(version), history.start()))?;
             self.leases().granted_after(None).try_for_each(|lease| out.write(LEASE, &lease))?;
+            if self.leases().clock_ms() > 0 {
+                out.write(LEASE_CLOCK, &self.leases().clock_ms())?;
+            }
+            self.leases().checkpoints().try_for_each(|it| out.write(CHECKPOINT, &it))?;
             out.keys(KEY, self.keyspace.records().iter(), history)?;
             out.keys(TOMBSTONE, history.tombstones(), history)?;
             history.minutes().try_for_each(|minute| out.write(MINUTE, &minute))?;
@@ -236,8 +257,9 @@ impl Store {
             size.bytes - size.changes * CHANGE_SAVED_BYTES + minutes + self.keyspace.len()
         });
         let leases = self.leases();
+        let checkpoints = leases.checkpoints().len() as u64 * CHECKPOINT_BYTES_MAX;
         let leases = leases.count() * LEASE_BYTES_MAX + leases.key_count() * LEASE_ID_BYTES_MAX;
-        [keys, history, leases, self.size().live_bytes, self.sessions.bytes()]
+        [keys, history, leases, checkpoints, self.size().live_bytes, self.sessions.bytes()]
             .into_iter()
             .fold(HEAD_AND_END_BYTES_MAX, u64::saturating_add)
     }
@@ -254,5 +276,8 @@ const MINUTE_BYTES_MAX: u64 = 20;
 const LEASE_BYTES_MAX: u64 = 32;
 const LEASE_ID_BYTES_MAX: u64 = 10;
 
-/// What the first and the last record take, with their lengths.
+/// The size of a checkpoint record, with its length.
+const CHECKPOINT_BYTES_MAX: u64 = 35;
+
+/// What the first and the last record and the lease clock take, with their lengths.
 const HEAD_AND_END_BYTES_MAX: u64 = 256;

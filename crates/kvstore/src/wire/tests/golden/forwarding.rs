@@ -68,7 +68,8 @@ pub(super) fn add(golden: &mut Golden) {
 
 #[test]
 fn released_protocol_versions_keep_their_feature_levels() {
-    assert_eq!([3, 4].map(level_of_version), [FeatureLevel(0), FeatureLevel(2)]);
+    assert_eq!([3, 4, 5].map(level_of_version), [0, 2, 3].map(FeatureLevel));
+    assert_eq!(level_of_version(crate::wire::PROTOCOL_VERSION_MAX), FeatureLevel::SUPPORTED);
 }
 
 proptest! {

@@ -1,4 +1,4 @@
-//! What protocol version 4 and feature levels 1 and 2 add.
+//! What protocol version 4 and feature levels 1 to 3 add.
 
 use super::{Golden, every, units};
 use crate::store::codec;
@@ -240,6 +240,18 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
         let tag = SessionTag { session, sequence: index, lowest_unanswered: 3 };
         store.apply(index, &action.to_bytes((index >= 3).then_some(tag))).unwrap();
     }
+    if level >= FeatureLevel::CHECKPOINTS {
+        let remaining_ms = store.leases().granted_after(None).map(|it| (it.grant, 900)).collect();
+        let checkpoint = LeaseCheckpoint { clock_ms: 500, resets: vec![grant()], remaining_ms };
+        let commands = every!(Extension {
+            "checkpoint-leases" Extension::CheckpointLeases(_) =>
+                Extension::CheckpointLeases(checkpoint),
+        });
+        for (name, command) in commands {
+            golden.add(format!("level-{level}/command/{name}"), &command.to_bytes(None));
+            store.apply(store.applied() + 1, &command.to_bytes(None)).unwrap();
+        }
+    }
     let mut state = Vec::new();
     <Store as StateMachine>::write(store.clone(), &mut state).unwrap();
     assert_eq!(<Store as StateMachine>::restore(&mut &state[..]).unwrap().hash(), store.hash());
@@ -253,4 +265,5 @@ pub(super) fn add(golden: &mut Golden) {
     leases(golden);
     state(golden, FeatureLevel::HISTORY);
     state(golden, FeatureLevel::LEASES);
+    state(golden, FeatureLevel::CHECKPOINTS);
 }

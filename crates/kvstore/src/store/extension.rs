@@ -1,0 +1,53 @@
+//! The commands of feature level 3 and above. Released programs match on
+//! [`Action`](super::Action), so it cannot get new variants.
+//!
+//! ```text
+//! u8 version (3) | Option<SessionTag> | Extension          the last two in postcard
+//! ```
+//!
+//! Add a new command as a variant at the end, and never change the fields of an existing variant.
+//! A program rejects an unknown variant and trailing bytes, so it cannot misread a newer log.
+
+use std::fmt;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+
+use super::codec;
+use super::command::{EXTENSION_VERSION, SessionTag};
+use super::lease::LeaseCheckpoint;
+use super::level::FeatureLevel;
+
+/// What a command of version 3 does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Extension {
+    /// Records the remaining time of leases. Only a leader proposes it.
+    CheckpointLeases(LeaseCheckpoint),
+}
+
+impl Extension {
+    /// The lowest feature level at which the store executes this command.
+    pub fn level(&self) -> FeatureLevel {
+        match self {
+            Extension::CheckpointLeases(_) => FeatureLevel::CHECKPOINTS,
+        }
+    }
+
+    /// Encodes the command.
+    pub fn to_bytes(&self, session: Option<SessionTag>) -> Bytes {
+        let mut out = BytesMut::new();
+        out.put_u8(EXTENSION_VERSION);
+        codec::append(&mut out, &session);
+        codec::append(&mut out, self);
+        out.freeze()
+    }
+}
+
+impl fmt::Display for Extension {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Extension::CheckpointLeases(checkpoint) => checkpoint.fmt(formatter),
+        }
+    }
+}
