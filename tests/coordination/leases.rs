@@ -1,5 +1,7 @@
 //! `kvctl lease`, and the options of writes about leases.
 
+use std::time::{Duration, Instant};
+
 use kvstore::blocking::Wait;
 
 use super::*;
@@ -92,9 +94,54 @@ fn an_export_leaves_out_keys_on_a_lease_and_a_restore_gives_them_their_full_time
     output(&cluster, &format!("kvctl snapshot save {}", file.display()));
     assert!(restored.sh("kvctl snapshot show saved a").json()["lease"].is_string());
     output(&restored, "kvctl snapshot restore saved --id s1");
-    let start = std::time::Instant::now();
+    let start = Instant::now();
     restored.start_all();
     assert!(remaining(&restored) >= 3599 - start.elapsed().as_secs());
     output(&restored, "kvctl lease revoke $(kvctl lease list -o value)");
     assert_eq!(output(&restored, "kvctl get --prefix ''"), "b\t2");
+}
+
+#[test]
+fn a_key_expires_although_no_leader_lasts_as_long_as_its_ttl() {
+    let cluster = started(3);
+    let start = Instant::now();
+    output(&cluster, "kvctl set a 1 --ttl 8s");
+    let mut transferred = start;
+    eventually("the key to expire", LIMIT, || {
+        if transferred.elapsed() >= Duration::from_secs(4) {
+            cluster.kvctl(&["leader", "transfer", &cluster.follower()]);
+            transferred = Instant::now();
+        }
+        (cluster.kvctl(&["get", "a"]).code == Some(4)).then_some(())
+    });
+    assert!(start.elapsed() >= Duration::from_secs(8));
+}
+
+#[test]
+fn a_restart_keeps_the_remaining_time_and_a_keep_alive_restores_the_ttl() {
+    let mut cluster = started(1);
+    let id = output(&cluster, "kvctl lease grant 1h -o value");
+    let keep_alive = format!("kvctl lease keep-alive {id} --once");
+    let log = |cluster: &Cluster| output(cluster, "kvctl log");
+    let restart = |cluster: &mut Cluster| {
+        cluster.kill_all();
+        cluster.start_all();
+        cluster.leader();
+    };
+    let remaining = |cluster: &Cluster| {
+        cluster.sh("kvctl lease list -o jsonl").json()["remaining_seconds"].as_u64().unwrap()
+    };
+    output(&cluster, &keep_alive);
+    assert!(!log(&cluster).contains("checkpoint"), "a routine keep-alive is not logged");
+
+    restart(&mut cluster);
+    eventually("some seconds to pass", LIMIT, || (remaining(&cluster) < 3597).then_some(()));
+    restart(&mut cluster);
+    assert!(remaining(&cluster) < 3599);
+
+    let renewed = Instant::now();
+    output(&cluster, &keep_alive);
+    assert!(log(&cluster).contains("1 reset"));
+    restart(&mut cluster);
+    assert!(remaining(&cluster) >= 3599 - renewed.elapsed().as_secs());
 }

@@ -10,7 +10,7 @@ use crate::check::Broken;
 use super::agenda::{MILLISECOND, SECOND};
 use super::history::ClientRequest;
 use super::liveness_deadline::LivenessDeadline;
-use super::maintenance::leader_action;
+use super::maintenance::{checkpoint_of, leader_action};
 use super::rng::RandomExt;
 use super::server::{Process, Server, number_of};
 use super::world::World;
@@ -382,8 +382,8 @@ impl World {
         let mut before = before;
         let was_at = before.applied();
         for (index, command, _) in self.checks.agreement.commands() {
-            if (was_at + 1..=after.applied()).contains(&index.0) && leader_action(command).is_some()
-            {
+            let is_own = || leader_action(command).is_some() || checkpoint_of(command).is_some();
+            if (was_at + 1..=after.applied()).contains(&index.0) && is_own() {
                 before.apply(index.0, command).expect("a server has applied it");
             }
         }

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use kvstore::leader::maintenance::{LeaderState, Maintenance, has_applied_own_term};
-use kvstore::store::command::{Body, Decoded, level_of};
-use kvstore::store::{Action, FeatureLevel};
+use kvstore::store::command::{Body, Decoded, LogBody, LogCommand, level_of};
+use kvstore::store::{Action, Extension, FeatureLevel, LeaseCheckpoint};
 use raft::driver::Input;
 use raft::node::{Change, Member};
 
@@ -77,10 +77,14 @@ impl World {
         };
         process.revision_times.note(state.store.revision(), state.now);
         let proposals = maintenance.proposals(&state);
+        let (term, elected) = (state.node.term(), process.elected_at);
+        let proposal = Proposal { server, term, elected, at: state.now };
+        for checkpoint in proposals.iter().filter_map(command_of).filter_map(checkpoint_of) {
+            checks.leases.on_checkpoint_proposed(checkpoint, proposal);
+        }
         for action in proposals.iter().filter_map(command_of).filter_map(leader_action) {
             if let Action::Expire(grant) = action {
-                let (term, elected) = (state.node.term(), process.elected_at);
-                checks.leases.on_proposed(grant, Proposal { server, term, elected, at: state.now });
+                checks.leases.on_proposed(grant, proposal);
             }
             if let Action::Compact(revision) | Action::CompactThrough(revision) = action {
                 let (limits, times) = (plan.store.history(), &process.revision_times);
@@ -172,6 +176,15 @@ fn command_of(input: &Input) -> Option<&[u8]> {
         Input::Propose(_, payload) => Some(&payload.bytes),
         _ => None,
     }
+}
+
+/// The lease checkpoint in a command, if it is one.
+pub(super) fn checkpoint_of(command: &[u8]) -> Option<LeaseCheckpoint> {
+    let LogBody::Extension(extension) = LogCommand::from_bytes(command).ok()?.body else {
+        return None;
+    };
+    let Extension::CheckpointLeases(checkpoint) = *extension else { return None };
+    Some(checkpoint)
 }
 
 /// What a command does, if a leader has proposed it by itself.

@@ -142,12 +142,7 @@ impl World {
         }
         let Some(leader) = self.leader() else { return Ok(false) };
         match what {
-            1 => {
-                let Some(process) = &mut self.servers[leader].process else { return Ok(false) };
-                let token = Token(process.next_name());
-                process.orders.insert(token, None);
-                return self.hand_in(leader, Input::TransferToAny(token)).map(|()| false);
-            }
+            1 => return self.transfer_to_any(leader).map(|()| false),
             2 => return self.hand_over(leader, server).map(|()| false),
             _ => {}
         }
@@ -157,6 +152,14 @@ impl World {
         }
         self.be_hasty(server);
         Ok(false)
+    }
+
+    /// Asks a leader to transfer its leadership to any other voter.
+    pub(super) fn transfer_to_any(&mut self, leader: usize) -> Result<(), Broken> {
+        let Some(process) = &mut self.servers[leader].process else { return Ok(()) };
+        let token = Token(process.next_name());
+        process.orders.insert(token, None);
+        self.hand_in(leader, Input::TransferToAny(token))
     }
 
     /// Somebody wants another server to lead. Perhaps the one that leads is given commands while it

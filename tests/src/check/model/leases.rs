@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use kvstore::store::txn::TxnOperation;
 use kvstore::store::{
-    Applied, Fence, Grant, Keys, LeaseId, LeaseOrigin, LeaseRecord, LeaseSeed, Rejection,
-    SessionTag, SetLease, Store, Ttl,
+    Applied, Fence, Grant, Keys, LeaseCheckpoint, LeaseId, LeaseOrigin, LeaseRecord, LeaseSeed,
+    Rejection, SessionTag, SetLease, Store, Ttl,
 };
 
 use crate::check::Broken;
@@ -16,14 +16,18 @@ use crate::check::past::ALL_KEYS;
 use super::StoreModel;
 
 /// What the checks of time need to know of the log.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum LeaseEvent {
     Granted(LeaseRecord),
+    Checkpointed(LeaseCheckpoint),
     Expired(Grant),
 }
 
 /// The leases that the sets of one transaction make.
 pub(super) type NewLeases = BTreeMap<Ttl, LeaseId>;
+
+/// The lease clock, and the end of each recorded TTL.
+type Checkpoints = (u64, BTreeMap<Grant, u64>);
 
 /// All leases that there have been.
 #[derive(Debug, Default)]
@@ -31,6 +35,9 @@ pub(crate) struct ModelLeases {
     pub(crate) live: BTreeMap<LeaseId, LeaseRecord>,
     /// With the index at which each has ended, ascending.
     ended: Vec<(u64, LeaseRecord)>,
+    /// The lease clock and the checkpoints after each checkpoint command, by its index. They may
+    /// include leases that have ended.
+    checkpoints: Vec<(u64, Checkpoints)>,
     /// Those that the simulator has not taken yet.
     pub(crate) events: Vec<LeaseEvent>,
     pub(crate) counts: CaseCounts,
@@ -59,10 +66,38 @@ impl StoreModel {
         let got: Vec<_> =
             store.leases().granted_after(None).map(|it| (it, keys(it.grant.id))).collect();
         if got == due {
-            return Ok(());
+            return self.check_checkpoints(store);
         }
         let what = format!("at index {applied} the leases are {got:?}, not {due:?}");
         Err(Broken::new("the store follows the model", what))
+    }
+
+    fn check_checkpoints(&self, store: &Store) -> Result<(), Broken> {
+        let (leases, applied) = (store.leases(), store.applied());
+        let latest = self.leases.checkpoints.iter().rfind(|(index, _)| *index <= applied);
+        let mut due = latest.map(|(_, it)| it.clone()).unwrap_or_default();
+        due.1.retain(|grant, _| leases.contains(*grant));
+        let got: Checkpoints = (leases.clock_ms(), leases.checkpoints().collect());
+        if got == due {
+            return Ok(());
+        }
+        let what = format!("at index {applied} the checkpoints are {got:?}, not {due:?}");
+        Err(Broken::new("the store follows the model", what))
+    }
+
+    pub(super) fn checkpoint(&mut self, command: &LeaseCheckpoint) -> Applied {
+        let ModelLeases { live, checkpoints, events, counts, .. } = &mut self.leases;
+        let mut ends = checkpoints.last().map(|(_, (_, it))| it.clone()).unwrap_or_default();
+        ends.retain(|grant, _| !command.resets.contains(grant));
+        for (grant, remaining_ms) in &command.remaining_ms {
+            ends.insert(*grant, command.clock_ms + remaining_ms);
+            let is_granted_again = live.get(&grant.id).is_some_and(|it| it.grant != *grant);
+            counts.add_if(Case::CheckpointSparesALaterGrant, is_granted_again);
+        }
+        ends.retain(|grant, _| live.get(&grant.id).is_some_and(|it| it.grant == *grant));
+        checkpoints.push((self.index, (command.clock_ms, ends)));
+        events.push(LeaseEvent::Checkpointed(command.clone()));
+        Applied::Recorded
     }
 
     pub(super) fn grant(&mut self, wanted: Option<LeaseId>, ttl: Ttl) -> Applied {

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvstore::store::command::{Body, Decoded, describe};
+use kvstore::store::command::{LogBody, LogCommand, describe};
 use kvstore::store::txn::{
     Branch, Comparison, Operand, OperationResult, Relation, Transaction, TxnOperation, TxnOutcome,
 };
 use kvstore::store::{
-    Action, Applied, Condition, FeatureLevel, KeyState, KeyVersion, Keys, LeaseId, LeaseOrigin,
-    Operation, Outcome, Refusal, Rejection, Reply, Revision, SessionId, SessionTag,
+    Action, Applied, Condition, Extension, FeatureLevel, KeyState, KeyVersion, Keys, LeaseId,
+    LeaseOrigin, Operation, Outcome, Refusal, Rejection, Reply, Revision, SessionId, SessionTag,
 };
 use kvstore::wire::request::{Content, Order};
 use raft::node::Index;
@@ -117,7 +117,7 @@ impl StoreModel {
         }
         self.counts.commands += 1;
         self.index = index.0;
-        let decoded = Decoded::from_bytes(command).expect("the store has decoded it");
+        let decoded = LogCommand::from_bytes(command).expect("the store has decoded it");
         self.nonce = decoded.session.map_or(0, |tag| tag.session.nonce);
         let (invariant, expected) = self.answer(&decoded, got);
         self.timeline.push((index, self.bounds));
@@ -192,13 +192,13 @@ impl StoreModel {
     }
 
     /// The answer that is due, after the invariant that another answer would break.
-    fn answer(&mut self, decoded: &Decoded<'_>, got: Applied) -> (&'static str, Applied) {
+    fn answer(&mut self, decoded: &LogCommand<'_>, got: Applied) -> (&'static str, Applied) {
         use Refusal::{Full, SequenceReused};
         // No simulated client uses a sequence for two requests.
         if refusal_of(got).is_some_and(|it| !matches!(it, Full { .. } | SequenceReused { .. })) {
             return ("a session knows what is open", got);
         }
-        let (level, is_action) = (self.bounds.level(), matches!(decoded.body, Body::Action(_)));
+        let (level, is_action) = (self.bounds.level(), matches!(decoded.body, LogBody::Action(_)));
         let name = decoded.session.map(|tag| (tag.session, tag.sequence));
         if let Some(first) = name.and_then(|name| self.requests.get(&name)) {
             self.counts.repeated_across_the_raise += u64::from(first.level < level);
@@ -213,8 +213,12 @@ impl StoreModel {
         }
         let mut results = None;
         let applied = match &decoded.body {
-            Body::Operation(operation) => self.operate(*operation),
-            Body::Action(action) => self.act(action, &mut results),
+            LogBody::Operation(operation) => self.operate(*operation),
+            LogBody::Action(action) => self.act(action, &mut results),
+            LogBody::Extension(extension) => match &**extension {
+                Extension::CheckpointLeases(checkpoint) => self.checkpoint(checkpoint),
+                other => unreachable!("the model does not have `{other}`"),
+            },
         };
         if let Some(name) = name {
             let has_compacted = matches!(applied, Applied::Compacted(_));

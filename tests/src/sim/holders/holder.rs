@@ -2,6 +2,7 @@
 //! in one of the ways that a program may. Its watch of the key before its own reads the model.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvstore::holder::{
@@ -23,7 +24,7 @@ use crate::sim::checks::Checks;
 use crate::sim::clock::ServerClock;
 use crate::sim::rng::RandomExt;
 
-use super::writes::{DATA_KEYS, draw_ttl, draw_txn};
+use super::writes::{DATA_KEYS, LONG_TTL, draw_ttl, draw_txn};
 use super::{Answer, Call, LOCK, Request};
 
 /// Between two ticks, at most; less once the faults are over.
@@ -78,13 +79,14 @@ pub(super) struct Holder {
 #[derive(Debug)]
 struct HeldLease {
     grant: Grant,
+    ttl: Ttl,
     validity: LeaseValidity,
     /// Of the last grant or keep-alive that was answered.
     sent: SentAt,
     timer_end: Moment,
     role: Role,
-    /// It was paused until the leader's timer is about to end.
-    races_expiry: bool,
+    /// It was paused until the leader's timer is about to end, or its checkpoint is due.
+    races_leader: bool,
 }
 
 #[derive(Debug)]
@@ -169,7 +171,7 @@ impl Holder {
                 self.ask_for_lease(id, context);
             }
             None => {}
-            Some(lease) if lease.races_expiry => self.race_expiry(lease.grant.id, context),
+            Some(lease) if lease.races_leader => self.race_leader(lease.grant.id, context),
             Some(lease) if self.has_valid_lease(context.now) => {
                 self.use_lease(lease.grant.id, context);
             }
@@ -196,9 +198,9 @@ impl Holder {
         }
     }
 
-    /// Sends what reaches the leader together with the end of its timer. The grant does not wait
-    /// for the revoke, or the leader would know of it before it proposes the expiry.
-    fn race_expiry(&mut self, id: LeaseId, context: &Context<'_>) {
+    /// Sends what reaches the leader together with an expiry or a checkpoint. The grant does not
+    /// wait for the revoke, or the leader would know of it before it makes its proposal.
+    fn race_leader(&mut self, id: LeaseId, context: &Context<'_>) {
         if id == self.own_id && self.rng.permille(700) {
             self.revoke(id, context);
             self.ask_for_lease(Some(id), context);
@@ -233,9 +235,13 @@ impl Holder {
         match (self.rng.below(5), &mut self.lease) {
             (way, _) if releases || way == 0 => self.revoke(id, context),
             (2.., Some(lease)) if !context.is_calm => {
-                lease.races_expiry = true;
-                let early = self.rng.below(context.delay_max * 3 / 2);
-                self.paused_until = Moment(lease.timer_end.0 - early);
+                lease.races_leader = true;
+                let mut early = self.rng.below(context.delay_max * 3 / 2);
+                if self.rng.permille(300) {
+                    let idle = (lease.ttl.duration() / 2).max(Duration::from_secs(1));
+                    early += (lease.ttl.duration() + MARGIN - idle).as_micros() as u64;
+                }
+                self.paused_until = Moment(lease.timer_end.0.saturating_sub(early));
             }
             _ => {
                 context.checks.leases.counts.add(Case::HolderDies);
@@ -294,8 +300,15 @@ impl Holder {
         match (purpose, answer, &mut self.lease) {
             (Purpose::Grant(ttl), Answer::Lease(grant, timer_end), _) => {
                 let (validity, role) = (LeaseValidity::new(ttl, sent.holder), Role::NotQueued);
-                self.lease =
-                    Some(HeldLease { grant, validity, sent, timer_end, role, races_expiry: false });
+                self.lease = Some(HeldLease {
+                    grant,
+                    ttl,
+                    validity,
+                    sent,
+                    timer_end,
+                    role,
+                    races_leader: false,
+                });
             }
             (Purpose::KeepAlive, Answer::Lease(grant, end), Some(it)) if grant == it.grant => {
                 it.validity.on_renewed(sent.holder, self.clock.read(context.now));
@@ -362,7 +375,9 @@ impl Holder {
     }
 
     fn ask_for_lease(&mut self, id: Option<LeaseId>, context: &Context<'_>) {
-        let ttl = draw_ttl(&mut self.rng);
+        // A long lease that is abandoned would block the lock, or the holder's own id.
+        let is_long = id.is_none() && !self.wants_lock && self.rng.permille(300);
+        let ttl = if is_long { LONG_TTL } else { draw_ttl(&mut self.rng) };
         self.act(Purpose::Grant(ttl), &Action::Grant(id, ttl), context);
     }
 

@@ -10,7 +10,9 @@ mod requests;
 mod writes;
 
 use bytes::Bytes;
+use kvstore::leader::maintenance::has_applied_own_term;
 use kvstore::store::{Applied, Grant, KeyVersion, LeaseId, Revision, SessionTag};
+use raft::node::{Node, Term};
 
 use crate::check::Broken;
 use crate::check::leases::{Case, SentAt, ServerTimes};
@@ -22,6 +24,7 @@ use super::happening::Happening;
 use super::liveness_deadline::LivenessDeadline;
 use super::network;
 use super::rng::{RandomExt, Single};
+use super::server::Server;
 use super::world::World;
 
 pub(super) use self::writes::{HOLDER_KEYS, OTHER_KEYS};
@@ -35,7 +38,10 @@ const BACK_OFF_MICROS: u64 = 60 * MILLISECOND;
 /// In a cluster at rest, every contender has had the lock within so long.
 const QUEUE_MAX: u64 = 60 * SECOND;
 /// In a cluster at rest, a lease that is not renewed expires within so long.
-const EXPIRY_MAX: u64 = 15 * SECOND;
+const EXPIRY_MAX: u64 = 30 * SECOND;
+/// While abandoned leases remain, each leader is replaced after so long. That is shorter than the
+/// long TTL, and than the grace period.
+const TENURE_MICROS: u64 = 1800 * MILLISECOND;
 
 #[derive(Default)]
 pub(super) struct Holders(Vec<Holder>);
@@ -118,6 +124,11 @@ impl World {
             let checks = &mut self.checks;
             match event {
                 LeaseEvent::Granted(lease) => checks.leases.on_granted(lease, times),
+                LeaseEvent::Checkpointed(command) => {
+                    let terms = self.servers.iter().filter_map(Server::node).map(Node::term);
+                    let term = terms.max().unwrap_or_default();
+                    checks.switches.judge(checks.leases.on_checkpointed(&command, term))?;
+                }
                 LeaseEvent::Expired(grant) => {
                     checks.switches.judge(checks.leases.on_expired(grant))?;
                     checks.leases.counts.add_if(Case::ExpiredAtRest, self.has_no_faults);
@@ -236,16 +247,34 @@ impl World {
         Ok(())
     }
 
-    /// Without holders, every lease expires.
+    /// Without holders, every lease expires, although no leader lasts as long as a long TTL.
     pub(super) fn await_expiries(&mut self) -> Result<(), Broken> {
         let mut deadline = LivenessDeadline::new(self.now(), EXPIRY_MAX);
+        let (mut tenure, mut transfers) = ((Term(0), self.now()), 0);
         while let Some(lease) = self.checks.model.leases.live.values().next() {
             if deadline.has_passed(self) {
                 let broken = Broken::new("an abandoned lease expires", format!("{lease:?} stays"));
                 return self.checks.switches.judge(Err(broken));
             }
+            transfers += u32::from(self.end_tenure(&mut tenure)?);
             self.step()?;
         }
+        self.checks.leases.counts.add_if(Case::ExpiredDespiteLeaderChanges, transfers > 2);
         Ok(())
+    }
+
+    /// Asks the leader to transfer its leadership if it has led long enough, and returns whether it
+    /// was asked. `tenure` holds its term and the moment since which it serves.
+    fn end_tenure(&mut self, tenure: &mut (Term, Moment)) -> Result<bool, Broken> {
+        let (now, Some(leader)) = (self.now(), self.leader()) else { return Ok(false) };
+        let Some(node) = self.servers[leader].node() else { return Ok(false) };
+        if node.term() != tenure.0 || !has_applied_own_term(node) {
+            *tenure = (node.term(), now);
+        }
+        if now < tenure.1 + TENURE_MICROS {
+            return Ok(false);
+        }
+        tenure.1 = now;
+        self.transfer_to_any(leader).map(|()| true)
     }
 }

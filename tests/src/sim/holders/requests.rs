@@ -48,9 +48,13 @@ impl World {
                 (Operation::Read { consistency, level }, REDIRECT)
             }
             Request::KeepAlive(id) => {
-                let has_lease = process.store().is_some_and(|it| it.leases().get(*id).is_some());
-                let (renews, counts) =
-                    (process.leads() && has_lease, &mut self.checks.leases.counts);
+                let lease = process.store().and_then(|it| it.leases().get(*id));
+                let (renews, leases) =
+                    (process.leads() && lease.is_some(), &mut self.checks.leases);
+                let term = process.node().term();
+                let races = lease.is_some_and(|it| leases.is_checkpoint_in_flight(it.grant, term));
+                let counts = &mut leases.counts;
+                counts.add_if(Case::KeepAliveDuringACheckpoint, renews && races);
                 counts.add_if(
                     Case::RenewedAfterAStall,
                     renews && now > request.arrives + STALL_MICROS,

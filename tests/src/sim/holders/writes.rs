@@ -25,6 +25,9 @@ pub(super) fn draw_ttl(rng: &mut Random) -> Ttl {
     Ttl(NonZeroU32::MIN.saturating_add(rng.pick(&[0, 0, 0, 1])))
 }
 
+/// A TTL that is longer than the grace period after a leader change, so that checkpoints matter.
+pub(super) const LONG_TTL: Ttl = Ttl(NonZeroU32::new(5).unwrap());
+
 /// A transaction that moves keys between leases, mostly to the holder's own.
 pub(super) fn draw_txn(rng: &mut Random, model: &StoreModel, own: LeaseId) -> Transaction {
     let ids: Vec<LeaseId> = model.leases.live.keys().copied().chain([own]).collect();
