@@ -32,12 +32,14 @@ use std::fmt;
 
 /// The names of all invariants.
 pub const INVARIANTS: [&str; 67] = [
+    "a checkpoint keeps the TTL",
     "a contender gets its lock",
     "a damaged frame is refused",
     "a former holder does not write",
     "a forwarded write is applied once",
     "a forwarded write is reported truthfully",
     "a healthy leader leads on",
+    "a holder has time to reconnect",
     "a leader counts entries of its own term",
     "a leader counts what it was told",
     "a leader has a quorum's votes",
