@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 67] = [
+pub const INVARIANTS: [&str; 69] = [
     "a checkpoint keeps the TTL",
     "a contender gets its lock",
     "a damaged frame is refused",
