@@ -108,6 +108,12 @@ fn with_features(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffi
     if feature_level(old) == feature_level(new) {
         exchange(cluster, &["s2"], (old, "the old program again"), traffic);
         cluster.use_program(&new.to_string_lossy());
+    } else {
+        let level = feature_level(new);
+        eventually("the feature level to rise", LIMIT, || {
+            (cluster.status()?["feature_level"] == level).then_some(())
+        });
+        keep_out(cluster, old, new, traffic);
     }
     loads.into_iter().for_each(FeatureLoad::finish);
 }
@@ -119,6 +125,8 @@ fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
     cluster.use_program(&old.to_string_lossy());
     assert_eq!(cluster.kvctl(&["get", "leased"]).stdout, "1\n");
     assert_eq!(cluster.kvctl(&["get", "--prefix", "leased"]).stdout, "leased\t1\n");
+    cluster.kvctl(&["status"]).expect_code(0);
+    cluster.kvctl(&["log"]).expect_code(0);
     let backup = cluster.directory().join("backup").to_string_lossy().into_owned();
     cluster.kvctl(&["snapshot", "save", &backup]).expect_code(0);
     cluster.kvctl(&["snapshot", "verify", &backup]).expect_code(0);
@@ -134,7 +142,8 @@ fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
     assert!(refused.code != Some(0) && refused.stderr.contains("version"), "{refused:?}");
     eprint!("s2, with the old program: {}", refused.stderr);
     cluster.use_program(&new.to_string_lossy());
-    assert_eq!(cluster.kvctl(&["snapshot", "show", &backup, "leased"]).expect_code(0).stdout, "");
+    let saved = cluster.kvctl(&["snapshot", "show", &backup, "leased"]).expect_code(0).stdout;
+    assert_eq!(saved.is_empty(), feature_level(old) < 2, "a backup has leases from level 2 on");
     cluster.start("s2");
     wait_until_caught_up(cluster, "s2");
 }
