@@ -93,6 +93,22 @@ fn a_snapshot_of_the_first_release_is_restored_with_keys_and_sessions() {
 }
 
 #[test]
+fn servers_that_have_yet_to_rejoin_are_not_reported_as_removed() {
+    let mut cluster = stopped(3);
+    cluster.sh(RESTORE).expect_code(0);
+    cluster.start("s1");
+    // The file lacks s4, so the next start of s1 logs a warning that lists all differences.
+    let id = cluster.start_joining();
+    cluster.sh(&format!("kvctl member add {id}")).expect_code(0);
+    cluster.server_mut("s1").stop();
+    cluster.start("s1");
+    let text = |event: &serde_json::Value| event["text"].to_string();
+    let events = cluster.server("s1").events();
+    let warning = text(&events.wait_for("a warning", LIMIT, |it| text(it).contains("out of date")));
+    assert!(warning.contains("out of date: s4 joined;"), "{warning}");
+}
+
+#[test]
 fn a_recovery_skips_as_many_revisions_as_log_indexes() {
     let mut cluster = started(2);
     let before = number(&cluster, "kvctl set a 1", "revision");

@@ -66,7 +66,7 @@ enum Listing {
 
 /// Watches whether the cluster and this server find each other.
 pub(crate) async fn run(server: SharedServer) {
-    let mut has_seen_leader = false;
+    let (mut has_seen_leader, mut has_checked_file) = (false, false);
     loop {
         sleep(ASK_EVERY).await;
         let has_leader = server.borrow().has_leader();
@@ -80,6 +80,13 @@ pub(crate) async fn run(server: SharedServer) {
         if let Err(error) = result {
             server.borrow().failures.report(error);
             return;
+        }
+        if !has_checked_file && server.borrow().has_settled_members() {
+            has_checked_file = true;
+            let warning = server.borrow().outdated_config_warning();
+            if let Some(text) = warning {
+                server.borrow_mut().emit(&Event::Warning { text });
+            }
         }
     }
 }
@@ -247,10 +254,17 @@ impl Server {
             self.reincarnate()?;
             let address = self.settings.address.clone();
             self.elect_replacements(vec![Voter { member: self.me, address }]);
-        } else if let Some(text) = self.outdated_config_warning() {
-            self.emit(&Event::Warning { text });
         }
         Ok(())
+    }
+
+    /// Whether the member list can be compared with the configuration file. A server that is still
+    /// catching up has an earlier list.
+    fn has_settled_members(&self) -> bool {
+        self.is_listed_for_good()
+            && self.node().is_some_and(|node| {
+                node.term_at(node.commit()) == Some(node.term()) && !node.configuration().is_joint()
+            })
     }
 
     /// Whether this server is in the newest configuration, and that is committed.

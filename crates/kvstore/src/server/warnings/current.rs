@@ -169,8 +169,15 @@ impl Server {
         if members.is_empty() || initial_servers.is_empty() {
             return None;
         }
+        // A restored or recovered cluster starts with one member. The other servers in the file
+        // were not removed from it: they have yet to join.
+        let founders = &self.running()?.initial_cluster().configuration;
+        let has_joined = |id: NodeId| {
+            founders.address_of(id).is_some() || members.iter().any(|(member, _)| member.id == id)
+        };
+        let in_file = initial_servers.iter().filter(|server| has_joined(server.id));
         let outdated = Outdated::between(
-            initial_servers.iter().map(|server| (server.id.as_str(), server.address.as_str())),
+            in_file.map(|server| (server.id.as_str(), server.address.as_str())),
             members.iter().map(|(member, address)| (member.id.as_str(), *address)),
         )?;
         Some(format!(
