@@ -4,7 +4,8 @@
 use super::connection::{ConnectError, NoAnswer, Sent};
 use super::endpoint::Endpoint;
 use super::error::{ServerCondition, ServerReport};
-use super::server_pool::{PooledConnection, RetryLimit, ServerChoice, ServerIndex, ServerPool};
+use super::options::RetryLimit;
+use super::server_pool::{PooledConnection, ServerChoice, ServerIndex, ServerPool};
 use super::status::{ClusterStatus, ServerStatus};
 use crate::wire::Response;
 use crate::wire::request::{self, Request};

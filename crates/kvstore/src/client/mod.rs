@@ -79,8 +79,7 @@ pub use snapshot::SnapshotStream;
 pub use status::{ClusterStatus, ServerStatus};
 
 pub(crate) use diagnose::unexpected;
-pub(crate) use options::Settings;
+pub(crate) use options::{RetryLimit, Settings};
 pub(crate) use requests::found_by_get;
 pub(crate) use scan::{KeyStream, ScanError, ScannedKeys};
-pub(crate) use server_pool::RetryLimit;
 pub(crate) use transport::Transport;

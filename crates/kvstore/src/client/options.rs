@@ -2,7 +2,6 @@
 
 use super::endpoint::Endpoint;
 use super::error::ClientError;
-use super::server_pool::RetryLimit;
 use super::session::RequestId;
 use crate::config::Config;
 use std::time::Duration;
@@ -29,6 +28,15 @@ pub enum Redirect {
     Follow,
     /// Fail. The client uses only the first endpoint, and reads also require it to be the leader.
     Never,
+}
+
+/// When to give up on servers that cannot be reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RetryLimit {
+    /// Not before the caller does.
+    Unlimited,
+    /// After one attempt, or at once if one has just failed.
+    OneAttempt,
 }
 
 /// A timeout that a call can have.

@@ -13,7 +13,7 @@ pub(super) use members::refresh_members;
 use super::connection::{ConnectError, Connection, Expected};
 use super::connection_task;
 use super::endpoint::Endpoint;
-use super::options::Redirect;
+use super::options::{Redirect, RetryLimit};
 use crate::wire::LeaderHint;
 use addresses::{Addresses, connect_to_any};
 use members::ListVersion;
@@ -122,15 +122,6 @@ pub(super) enum Unreachable {
     ForGood,
     /// The only server that would do could not be reached at the first try.
     TheOnlyOne,
-}
-
-/// When to give up on servers that cannot be reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RetryLimit {
-    /// Not before the caller does.
-    Unlimited,
-    /// After one attempt, or at once if one has just failed.
-    OneAttempt,
 }
 
 /// What to do next.
@@ -314,7 +305,8 @@ impl ServerPool {
         // A program's subscriber must not hold up the calls of others, so no lock is held.
         match &result {
             Ok((_address, _link)) => {
-                report!(INFO, server = %_link.welcome.node, endpoint.address = %_address, "connected");
+                let _server = &_link.welcome.node;
+                report!(INFO, server = %_server, endpoint.address = %_address, "connected");
             }
             Err(_error) => {
                 report!(DEBUG, %endpoint.address, error = %_error, "cannot connect");
