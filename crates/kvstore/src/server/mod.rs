@@ -63,12 +63,12 @@ pub use events::{EVENT_NAMES, Event, Field};
 #[doc(hidden)]
 pub use options::Launch;
 pub use options::{Exposure, ServeOptions};
-pub use quorum_loss::{Recovery, prepare_recovery};
 #[doc(hidden)]
 pub use quorum_loss::{
     FirstRevisionError, NewClusterError, Restored, check_restore_directory, prepare_recovery_at,
     restore,
 };
+pub use quorum_loss::{Recovery, prepare_recovery};
 
 use self::error::Failures;
 use self::event_loop::EventLoop;
