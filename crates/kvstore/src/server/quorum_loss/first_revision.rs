@@ -50,7 +50,7 @@ pub enum FirstRevisionError {
 ///
 /// # Errors
 /// `minimum` is out of range, or there is no `minimum` and the clock is not usable.
-pub fn first_revision(
+pub(super) fn first_revision(
     saved: u64,
     minimum: Option<u64>,
     now: SystemTime,

@@ -1,6 +1,8 @@
 //! A new cluster out of the directory of a server that does not run, or out of a saved snapshot:
 //! with the settings that a start would use, and the store as the state machine.
 
+#![allow(clippy::result_large_err, reason = "a process restores or recovers only once")]
+
 mod first_revision;
 
 use std::fs;
