@@ -221,4 +221,4 @@ pub use bootstrap::{BootstrapRunner, ClusterId};
 pub use compat::founding;
 pub use driver::{Driver, Input};
 pub use replica::{Replica, Transport};
-pub use state_machine::{StateMachine, Undecodable};
+pub use state_machine::{SlowCommand, StateMachine, Undecodable};

@@ -2,10 +2,11 @@
 //! piece that knows no socket, no clock and no thread. The same replica runs in production and
 //! under test; only what is handed to it differs.
 //!
-//! Read this file first; `proposals` is how commands become batches, `snapshots` what is done with
-//! snapshots, with `space` as what reserves space for them, `snapshot_transfer` as how they go from
-//! one server to another, and `job` as what takes long.
+//! Read this file first; `proposals` batches commands, `apply` passes them to the state machine,
+//! `snapshots` writes and installs snapshots, `space` reserves disk space for them,
+//! `snapshot_transfer` sends them to other servers, and `job` holds the work for other threads.
 
+mod apply;
 mod job;
 mod proposals;
 mod snapshot_transfer;
@@ -15,10 +16,9 @@ mod space;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::node::{
-    Actions, Change, ChangeOutcome, Config, Configuration, DeleteReserve, Entries, Entry,
-    EntryKind, Envelope, Event, Fetch, FetchId, Incarnation, Index, LeadershipChanged, Member,
-    Node, NodeId, Payload, ProposeError, ReadError, ReadId, RestoreError, Status, Term,
-    TransferEnded, TransferError,
+    Actions, Change, ChangeOutcome, Config, Configuration, DeleteReserve, Entries, Entry, Envelope,
+    Event, Fetch, FetchId, Incarnation, Index, LeadershipChanged, Member, Node, NodeId, Payload,
+    ProposeError, ReadError, ReadId, RestoreError, Status, Term, TransferEnded, TransferError,
 };
 use crate::state_machine::{StateMachine, Undecodable};
 use crate::storage::{LogError, LogStore, ReadBack, StartupState};
@@ -28,7 +28,7 @@ pub use snapshot_transfer::{SendingStatus, SnapshotEnvelope, SnapshotMessage};
 pub use snapshots::SnapshotEvent;
 pub use space::{DiskSpace, SpaceShortage};
 
-use proposals::take_proposed;
+use apply::Unapplied;
 use snapshots::Snapshots;
 use space::gives_space_back;
 
@@ -162,7 +162,7 @@ pub struct Replica<M: StateMachine> {
     changing: VecDeque<(Index, Token)>,
     transferring: VecDeque<Token>,
     /// Committed entries that the state machine has not been given yet.
-    unapplied: Entries,
+    unapplied: Unapplied<M>,
     /// Confirmed reads that wait for the state machine.
     reads: BTreeMap<Index, Vec<ReadId>>,
     completions: Vec<Completion<M::Reply>>,
@@ -214,7 +214,7 @@ impl<M: StateMachine> Replica<M> {
             queued: VecDeque::new(),
             changing: VecDeque::new(),
             transferring: VecDeque::new(),
-            unapplied: Entries::default(),
+            unapplied: Unapplied::new(Entries::default()),
             reads: BTreeMap::new(),
             completions: Vec::new(),
             write_deferred: false,
@@ -343,7 +343,7 @@ impl<M: StateMachine> Replica<M> {
             let actions = self.node.drain();
             if !actions.is_empty() || self.log.is_pending() {
                 self.execute(actions, transport)?;
-            } else if self.unapplied.is_empty() {
+            } else if !self.unapplied.is_ready() {
                 return Ok(false);
             } else {
                 self.apply_deferred()?;
@@ -384,7 +384,7 @@ impl<M: StateMachine> Replica<M> {
         }
         if !apply.is_empty() {
             assert!(self.unapplied.is_empty(), "one portion at a time is handed out to be applied");
-            self.unapplied = apply;
+            self.unapplied = Unapplied::new(apply);
         }
         // Clients get their replies before this server writes.
         if !self.proposed.is_empty() || !self.reads.is_empty() {
@@ -455,33 +455,6 @@ impl<M: StateMachine> Replica<M> {
             false => kept,
         };
         self.node.set_free_bytes_with_reserve(room, kept);
-    }
-
-    /// Applies what was committed, if that is still to be done.
-    fn apply_deferred(&mut self) -> Result<(), Fatal> {
-        let entries = std::mem::take(&mut self.unapplied);
-        let Some(last) = entries.last().map(|last| last.index) else { return Ok(()) };
-        let Some(machine) = &mut self.machine else {
-            assert!(entries.is_empty(), "nothing is applied where there is no state machine");
-            return Ok(());
-        };
-        let is_command = |entry: &Entry| entry.kind == EntryKind::Command;
-        for run in entries.chunk_by(|one, next| is_command(one) == is_command(next)) {
-            if !run.iter().all(is_command) {
-                run.iter().for_each(|entry| machine.advance(entry.index));
-                continue;
-            }
-            let commands = run.iter().map(|entry| (entry.index, &entry.payload.bytes));
-            let mut answered = run.iter();
-            machine.apply_all(commands, |reply| {
-                let Some(entry) = answered.next() else { return };
-                if let Some(token) = take_proposed(&mut self.proposed, entry.position()) {
-                    self.completions.push(Completion::Applied(token, entry.index, reply));
-                }
-            })?;
-        }
-        self.node.on_applied(last);
-        Ok(())
     }
 
     /// Completes the reads whose index the state machine has applied.

@@ -111,6 +111,20 @@ pub trait StateMachine: Sized + Send + 'static {
         Ok(())
     }
 
+    /// Like [`apply_all`](Self::apply_all), but stops before the first command that would delay
+    /// heartbeats, and returns that command. The replica applies nothing else until it has finished
+    /// the command.
+    ///
+    /// # Errors
+    /// A command cannot be decoded. Those before it were applied and answered.
+    fn apply_until_slow<'a>(
+        &mut self,
+        commands: impl Iterator<Item = (Index, &'a Bytes)>,
+        answer: impl FnMut(Self::Reply),
+    ) -> Result<Option<Box<dyn SlowCommand<Self>>>, Undecodable> {
+        self.apply_all(commands, answer).map(|()| None)
+    }
+
     /// The entry at `index` is committed and holds no command. The machine keeps its own count of
     /// what it has applied, so that state and count can never part.
     fn advance(&mut self, index: Index);
@@ -156,6 +170,17 @@ pub trait StateMachine: Sized + Send + 'static {
     /// # Errors
     /// Those of `input`, or what is read is no state; [`io::ErrorKind::InvalidData`] then.
     fn restore(input: &mut dyn Read) -> io::Result<Self>;
+}
+
+/// A committed command that is applied in a [job](crate::replica::Job), typically to a copy of the
+/// state. It is also dropped in a job, so it may keep the state that it has replaced.
+pub trait SlowCommand<M: StateMachine>: Send + Sync {
+    /// Does the slow part. The state machine must not change.
+    fn run(&mut self);
+
+    /// Leaves `machine` as [`StateMachine::apply`] would have, and returns the same reply. It is
+    /// called once, after [`run`](Self::run), and must be quick.
+    fn finish(&mut self, machine: &mut M) -> M::Reply;
 }
 
 /// A committed command that this program cannot decode.

@@ -1,13 +1,12 @@
-//! Long work on snapshots. A replica hands it out; its owner runs it wherever nobody waits for it
-//! (a helper thread, or a later step of a simulation) and brings the result back. The replica never
-//! depends on when that is.
+//! Long work: snapshots and slow commands. The owner of a replica runs each job on a helper thread,
+//! or in a later step of a simulation, and returns the result. Safety never depends on when.
 
 use std::io;
 
 use bytes::Bytes;
 
 use crate::node::{Configuration, Member, SnapshotId, SnapshotPoint};
-use crate::state_machine::StateMachine;
+use crate::state_machine::{SlowCommand, StateMachine};
 use crate::storage::{SnapshotError, SnapshotStore};
 
 /// Work to be run by the owner of a replica, on any thread, and brought back with
@@ -44,6 +43,10 @@ pub(super) enum JobKind<M: StateMachine> {
     FinishReceiving(SnapshotId),
     /// Lets go of a state machine, which takes time in proportion to its size.
     Drop(M),
+    /// Does the slow part of a command.
+    RunCommand(Box<dyn SlowCommand<M>>),
+    /// Drops a finished command, with the state that it has replaced.
+    DropCommand(Box<dyn SlowCommand<M>>),
 }
 
 pub(super) enum JobResult<M: StateMachine> {
@@ -54,6 +57,7 @@ pub(super) enum JobResult<M: StateMachine> {
     Begun(SnapshotId, Result<u64, SnapshotError>),
     PieceWritten(SnapshotId, u64, Result<(), SnapshotError>),
     Restored(SnapshotId, Result<(Configuration, M), SnapshotError>),
+    CommandRun(Box<dyn SlowCommand<M>>),
     Discarded,
     Pruned(io::Result<()>),
     /// Nobody waits for it.
@@ -61,6 +65,12 @@ pub(super) enum JobResult<M: StateMachine> {
 }
 
 impl<M: StateMachine> Job<M> {
+    /// Whether committed entries wait for this job. It should then not run at a low priority.
+    #[must_use]
+    pub fn is_urgent(&self) -> bool {
+        matches!(self.kind, JobKind::RunCommand(_))
+    }
+
     /// Does the work. It may take as long as reading or writing the whole state.
     #[must_use = "the replica makes no progress until the finished job is returned to it"]
     pub fn run(self) -> JobDone<M> {
@@ -92,6 +102,14 @@ impl<M: StateMachine> Job<M> {
             }
             JobKind::FinishReceiving(snapshot) => {
                 JobResult::Restored(snapshot, store.finish_receiving(snapshot))
+            }
+            JobKind::RunCommand(mut command) => {
+                command.run();
+                JobResult::CommandRun(command)
+            }
+            JobKind::DropCommand(command) => {
+                drop(command);
+                JobResult::Tidied
             }
             JobKind::Drop(machine) => {
                 drop(machine);

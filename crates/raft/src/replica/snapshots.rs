@@ -324,6 +324,7 @@ impl<M: StateMachine> Replica<M> {
                 self.on_not_received(snapshot, &error);
             }
             JobResult::Restored(snapshot, result) => self.on_restored(snapshot, result, took),
+            JobResult::CommandRun(command) => self.unapplied.on_slow_command_done(command),
             JobResult::Pruned(held) => self.snapshots.space.on_pruned(&held),
             JobResult::Discarded => self.snapshots.discarding -= 1,
             JobResult::Tidied => {}

@@ -1,0 +1,88 @@
+//! Passes committed entries to the state machine. A slow command runs as a job, and the entries
+//! after it wait. Meanwhile the replica sends heartbeats, replicates and commits as usual.
+
+use super::job::JobKind;
+use super::proposals::take_proposed;
+use super::{Completion, Fatal, Replica};
+use crate::node::{Entries, Entry, EntryKind};
+use crate::state_machine::{SlowCommand, StateMachine};
+
+/// The portion of committed entries that the node has handed out.
+///
+/// Invariant: the state machine has applied the first `applied_count` entries. The node learns of
+/// that only when all are applied, and takes or installs no snapshot until then.
+pub(super) struct Unapplied<M: StateMachine> {
+    entries: Entries,
+    applied_count: usize,
+    /// The state of the next entry, if that is a slow command.
+    slow: Option<Slow<M>>,
+}
+
+enum Slow<M: StateMachine> {
+    Running,
+    Done(Box<dyn SlowCommand<M>>),
+}
+
+impl<M: StateMachine> Unapplied<M> {
+    pub(super) fn new(entries: Entries) -> Self {
+        Self { entries, applied_count: 0, slow: None }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Whether there are entries that do not wait for a job.
+    pub(super) fn is_ready(&self) -> bool {
+        !self.is_empty() && !matches!(self.slow, Some(Slow::Running))
+    }
+
+    pub(super) fn on_slow_command_done(&mut self, command: Box<dyn SlowCommand<M>>) {
+        self.slow = Some(Slow::Done(command));
+    }
+}
+
+impl<M: StateMachine> Replica<M> {
+    /// Applies the committed entries up to the next slow command.
+    pub(super) fn apply_deferred(&mut self) -> Result<(), Fatal> {
+        if !self.unapplied.is_ready() {
+            return Ok(());
+        }
+        let Self { unapplied, machine, proposed, completions, snapshots, .. } = self;
+        assert!(machine.is_some(), "nothing is applied where there is no state machine");
+        let Some(machine) = machine else { return Ok(()) };
+        let Unapplied { entries, applied_count, slow } = unapplied;
+        let mut complete = |applied_count: &mut usize, reply| {
+            let Some(entry) = entries.get(*applied_count) else { return };
+            *applied_count += 1;
+            if let Some(token) = take_proposed(proposed, entry.position()) {
+                completions.push(Completion::Applied(token, entry.index, reply));
+            }
+        };
+        if let Some(Slow::Done(mut command)) = slow.take() {
+            complete(applied_count, command.finish(machine));
+            snapshots.jobs.push_back(JobKind::DropCommand(command));
+        }
+        let is_command = |entry: &Entry| entry.kind == EntryKind::Command;
+        let rest = entries.get(*applied_count..).unwrap_or_default();
+        for run in rest.chunk_by(|one, next| is_command(one) == is_command(next)) {
+            if !run.iter().all(is_command) {
+                run.iter().for_each(|entry| machine.advance(entry.index));
+                *applied_count += run.len();
+                continue;
+            }
+            let commands = run.iter().map(|entry| (entry.index, &entry.payload.bytes));
+            let answer = |reply| complete(applied_count, reply);
+            if let Some(command) = machine.apply_until_slow(commands, answer)? {
+                *slow = Some(Slow::Running);
+                snapshots.jobs.push_front(JobKind::RunCommand(command));
+                return Ok(());
+            }
+        }
+        *applied_count = 0;
+        if let Some(last) = std::mem::take(entries).last() {
+            self.node.on_applied(last.index);
+        }
+        Ok(())
+    }
+}
