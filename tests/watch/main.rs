@@ -1,6 +1,7 @@
 //! Watches with real servers: the library, `kvctl watch`, and the examples.
 
 mod command;
+mod large_deletes;
 mod library;
 mod load;
 

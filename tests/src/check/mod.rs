@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 69] = [
+pub const INVARIANTS: [&str; 70] = [
     "a checkpoint keeps the TTL",
     "a contender gets its lock",
     "a damaged frame is refused",
@@ -95,6 +95,7 @@ pub const INVARIANTS: [&str; 69] = [
     "the store follows the model",
     "the wire",
     "tokens rise",
+    "watchers have time to read a large delete",
     "what is acknowledged is the leader's",
     "what is damaged is not acknowledged",
     "what is durable is in the log",

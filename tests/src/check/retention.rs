@@ -1,14 +1,18 @@
 //! A leader compacts only what a limit of the history asks for, or a disk that is nearly full.
+//! The size limit spares a large delete until watchers have had time to read it.
 
 use std::time::Duration;
 
 use kvstore::config::HistoryConfig;
 use kvstore::leader::maintenance::LeaderState;
-use kvstore::store::Revision;
+use kvstore::store::{Action, HistoryPosition, Keys, PageBudget, Revision};
 
 use super::Broken;
 
-/// When a process first saw each revision as a leader, by its own clock.
+/// A deleted key takes at least this much of the history.
+const DELETE_BYTES_MIN: u64 = 200;
+
+/// When a process first saw each revision, by its own clock.
 #[derive(Debug, Default)]
 pub(crate) struct RevisionTimes(Vec<(Revision, Duration)>);
 
@@ -17,6 +21,10 @@ impl RevisionTimes {
         if self.0.last().is_none_or(|(last, _)| *last < revision) {
             self.0.push((revision, now));
         }
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
     }
 
     fn age(&self, revision: Revision, now: Duration) -> Option<Duration> {
@@ -31,6 +39,10 @@ pub(crate) struct Retention {
     pub(crate) by_age: u64,
     pub(crate) by_bytes: u64,
     pub(crate) by_count: u64,
+    /// Compactions that left a large delete in the history during its grace period.
+    pub(crate) spared_deletes: u64,
+    /// Deletes and compactions that a server applied in a job.
+    pub(crate) slow_commands: u64,
 }
 
 impl Retention {
@@ -58,4 +70,48 @@ impl Retention {
         }
         Ok(())
     }
+
+    /// A leader proposes a compaction. It must keep a large delete that this server applied within
+    /// the grace period, as long as little was written since.
+    pub(crate) fn check_grace(
+        &mut self,
+        compaction: &Action,
+        limits: &HistoryConfig,
+        leader: &LeaderState<'_>,
+        times: &RevisionTimes,
+    ) -> Result<(), Broken> {
+        let (at, first_kept) = match *compaction {
+            Action::Compact(at) => (at, at),
+            Action::CompactThrough(at) => (at, Revision(at.0 + 1)),
+            _ => return Ok(()),
+        };
+        let Some(revision) = leader.store.last_revision_beyond(limits.bytes_max / 4) else {
+            return Ok(());
+        };
+        let was_applied_here = times.0.first().is_some_and(|(first, _)| *first < revision);
+        let age = times.age(revision, leader.now).filter(|_| was_applied_here);
+        if age.is_none_or(|age| age >= limits.grace)
+            || deleted_keys(leader, revision) * DELETE_BYTES_MIN < limits.bytes_max / 2
+        {
+            return Ok(());
+        }
+        let has_other_reason = leader.node.lacks_space()
+            || leader.node.is_nearly_full()
+            || times.age(at, leader.now) >= Some(limits.age_max)
+            || limits.revisions_max.is_some_and(|it| at.0 + it <= leader.store.revision().0);
+        if first_kept <= revision {
+            self.spared_deletes += 1;
+        } else if !has_other_reason {
+            let what = format!("{compaction:?} removes {revision}, aged {age:?}; {limits:?}");
+            return Err(Broken::new("watchers have time to read a large delete", what));
+        }
+        Ok(())
+    }
+}
+
+fn deleted_keys(leader: &LeaderState<'_>, revision: Revision) -> u64 {
+    let (all, from) = (Keys::Range("".into(), None), HistoryPosition::start_of(revision));
+    let view = leader.store.view().at(revision);
+    let page = view.and_then(|view| view.changes(&all, Some(from), PageBudget::default()));
+    page.map_or(0, |page| page.changes.iter().filter(|it| it.0.state.version == 0).count() as u64)
 }

@@ -140,7 +140,8 @@ impl Checks {
         switches.judge(self.retirement.on_seen(node))?;
         self.damage.on_seen(member, node);
         let Some(machine) = process.driver.replica().machine() else { return Ok(()) };
-        let Recording { commands, images, is_restored } = machine.take_recording();
+        let Recording { commands, images, is_restored, slow_commands } = machine.take_recording();
+        self.retention.slow_commands += slow_commands;
         for AppliedCommand { index, command, reply } in &commands {
             switches.judge(self.agreement.on_applied(*index, command, *reply))?;
             switches.judge(self.model.on_applied(*index, command, *reply))?;
@@ -297,7 +298,7 @@ impl Checks {
     }
 
     /// How often each case of levels, transactions and history came about.
-    pub(super) fn store_counts(&self) -> [(&'static str, u64); 31] {
+    pub(super) fn store_counts(&self) -> [(&'static str, u64); 33] {
         let (Checks { levels, past, retention, .. }, model) = (self, self.model.counts);
         [
             ("store_follows_the_model", model.commands),
@@ -328,6 +329,8 @@ impl Checks {
             ("compaction_by_age", retention.by_age),
             ("compaction_by_bytes", retention.by_bytes),
             ("compaction_by_count", retention.by_count),
+            ("compaction_spares_a_large_delete", retention.spared_deletes),
+            ("command_applied_in_a_job", retention.slow_commands),
             ("compaction_by_a_client", model.compactions_by_clients),
             ("compaction_keeps_a_delete", past.deletes_at_compaction),
             ("history_within_its_limits", self.maintained),

@@ -61,7 +61,8 @@ impl World {
     pub(super) fn propose_maintenance(&mut self, server: usize) -> Result<(), Broken> {
         let World { servers, checks, plan, .. } = self;
         let it = &mut servers[server];
-        let Some(process) = it.process.as_mut().filter(|it| it.leads()) else { return Ok(()) };
+        let Some(process) = it.process.as_mut() else { return Ok(()) };
+        let leads = process.leads();
         let replica = process.driver.replica();
         let Some((maintenance, machine)) = process.maintenance.as_mut().zip(replica.machine())
         else {
@@ -75,8 +76,12 @@ impl World {
             now: Duration::from_micros(it.clock.shown()),
             minute: (it.clock.shown() / plan.store.minute_micros) as u32,
         };
-        process.revision_times.note(state.store.revision(), state.now);
+        process.applied_times.note(state.store.revision(), state.now);
         let proposals = maintenance.proposals(&state);
+        if !leads {
+            return Ok(());
+        }
+        process.revision_times.note(state.store.revision(), state.now);
         let (term, elected) = (state.node.term(), process.elected_at);
         let proposal = Proposal { server, term, elected, at: state.now };
         for checkpoint in proposals.iter().filter_map(command_of).filter_map(checkpoint_of) {
@@ -90,6 +95,9 @@ impl World {
                 let (limits, times) = (plan.store.history(), &process.revision_times);
                 let is_due = checks.retention.on_proposed(revision, &limits, &state, times);
                 checks.switches.judge(is_due)?;
+                let times = &process.applied_times;
+                let is_kept = checks.retention.check_grace(&action, &limits, &state, times);
+                checks.switches.judge(is_kept)?;
             }
         }
         if !proposals.is_empty() {

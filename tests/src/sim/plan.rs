@@ -101,6 +101,7 @@ impl StorePlan {
         let mut config = HistoryConfig::default();
         config.age_max = Duration::from_micros(self.age_max);
         config.bytes_max = self.bytes_max;
+        config.grace = Duration::from_micros(SECOND / 2);
         config.revisions_max = Some(self.revisions_max).filter(|count| *count != NEVER);
         config
     }

@@ -4,10 +4,13 @@ use std::io::{self, Read, Write};
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use kvstore::service::Machine;
+use kvstore::service::{BackgroundCommand, Machine};
 use kvstore::store::{Applied, Store, StoreLimits};
 use raft::node::Index;
-use raft::{StateMachine, Undecodable};
+use raft::{SlowCommand, StateMachine, Undecodable};
+
+/// In one of so many portions, every command that deletes or compacts is applied in a job.
+const SLOW_EVERY: u64 = 8;
 
 /// A command that was applied, and the answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +28,8 @@ pub(super) struct Recording {
     pub(super) images: Vec<Store>,
     /// The store was read from a snapshot.
     pub(super) is_restored: bool,
+    /// How many of the commands were applied in a job.
+    pub(super) slow_commands: u64,
 }
 
 /// The production store and what it did since that was last asked.
@@ -53,6 +58,21 @@ impl AsRef<Machine> for RecordingStore {
     }
 }
 
+impl SlowCommand<RecordingStore> for BackgroundCommand {
+    fn run(&mut self) {
+        SlowCommand::<Machine>::run(self);
+    }
+
+    fn finish(&mut self, store: &mut RecordingStore) -> Applied {
+        let reply = self.finish(&mut store.machine);
+        let (index, command) = self.entry();
+        let recording = store.recording.get_mut().expect("nobody panics with it");
+        recording.commands.push(AppliedCommand { index, command: command.clone(), reply });
+        recording.slow_commands += 1;
+        reply
+    }
+}
+
 impl StateMachine for RecordingStore {
     type Reply = Applied;
     type Image = Store;
@@ -66,15 +86,18 @@ impl StateMachine for RecordingStore {
         Ok(reply)
     }
 
-    fn apply_all<'a>(
+    fn apply_until_slow<'a>(
         &mut self,
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
         mut answer: impl FnMut(Applied),
-    ) -> Result<(), Undecodable> {
+    ) -> Result<Option<Box<dyn SlowCommand<Self>>>, Undecodable> {
+        // Simulated stores are small. Each server begins its portions at other indexes, so a command
+        // is slow on some servers only.
+        let work_max = if self.store().applied().is_multiple_of(SLOW_EVERY) { 0 } else { u64::MAX };
         let applied_log = &mut self.recording.get_mut().expect("nobody panics with it").commands;
         let commands: Vec<(Index, &Bytes)> = commands.collect();
         let mut answered = commands.iter();
-        self.machine.apply_all(commands.iter().copied(), |reply| {
+        let slow = self.machine.apply_within(work_max, commands.iter().copied(), |reply| {
             let (index, command) = answered.next().expect("each command is answered once");
             applied_log.push(AppliedCommand {
                 index: *index,
@@ -82,7 +105,8 @@ impl StateMachine for RecordingStore {
                 reply,
             });
             answer(reply);
-        })
+        })?;
+        Ok(slow.map(|command| Box::new(command) as _))
     }
 
     fn advance(&mut self, index: Index) {

@@ -148,6 +148,8 @@ pub(super) struct Process {
     /// `None` in the older program.
     pub(super) maintenance: Option<Maintenance>,
     pub(super) revision_times: RevisionTimes,
+    /// The same in any role, since the store was last loaded from a snapshot.
+    pub(super) applied_times: RevisionTimes,
     /// When it was last elected, by its clock.
     pub(super) elected_at: Duration,
 }
@@ -226,6 +228,7 @@ impl Process {
             named: FIRST_NAME,
             maintenance,
             revision_times: RevisionTimes::default(),
+            applied_times: RevisionTimes::default(),
             elected_at: Duration::ZERO,
         }
     }

@@ -494,6 +494,9 @@ impl World {
             self.on_elected(server);
         }
         if has_installed {
+            if let Some(process) = &mut self.servers[server].process {
+                process.applied_times.clear();
+            }
             self.count_watchers_at_install(server);
             self.may_lose_power_with_a_snapshot(server);
         }

@@ -224,7 +224,9 @@ async fn del_key(
         let sentence = format!("there is no key `{}`", output::visible_short(&key));
         return Err(Failure::new(Exit::NotFound, sentence).detail("nothing was deleted"));
     }
-    context.confirm(&WriteAnswer::deleted_key(key, deleted))
+    context.confirm(&WriteAnswer::deleted_key(key, deleted.clone()))?;
+    warn_if_oversized(context, &deleted).await;
+    Ok(())
 }
 
 async fn del_prefix(
@@ -253,7 +255,20 @@ async fn del_prefix(
     let Some(deleted) = send(context, &selection, delete, |it| it.revision).await? else {
         return Ok(());
     };
-    context.confirm(&WriteAnswer::deleted_keys(deleted))
+    context.confirm(&WriteAnswer::deleted_keys(deleted.clone()))?;
+    warn_if_oversized(context, &deleted).await;
+    Ok(())
+}
+
+/// Warns if the deleted values will not stay in the history.
+async fn warn_if_oversized(context: &CommandContext, deleted: &Deleted) {
+    if deleted.keys > 0
+        && !context.is_quiet()
+        && let Some(warning) =
+            context.client().cluster().oversized_revision_warning(deleted.revision).await
+    {
+        context.warn(&warning);
+    }
 }
 
 pub(super) fn keys_in_words(keys: u64) -> String {

@@ -3,6 +3,7 @@
 use super::client::Client;
 use super::error::Error;
 use crate::client::{ClusterStatus, Endpoint, ServerCondition, Transport};
+use crate::store::Revision;
 use crate::wire::admin::{Changed, MemberChange, Transferred};
 use crate::wire::query::FeatureReport;
 use crate::wire::response::{LogEntries, StatusReport};
@@ -60,6 +61,11 @@ impl Cluster {
     /// Why it does not answer.
     pub async fn status_of(&self, server: &Endpoint) -> Result<StatusReport, ServerCondition> {
         self.transport.status(server).await
+    }
+
+    /// The leader's warning that a revision is too large to stay in the history, if there is one.
+    pub async fn oversized_revision_warning(&self, revision: Revision) -> Option<String> {
+        self.transport.oversized_revision_warning(revision).await
     }
 
     /// Asks one server about feature levels and its history.

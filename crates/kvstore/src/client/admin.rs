@@ -8,12 +8,12 @@ use super::options::RetryLimit;
 use super::server_pool::ServerChoice;
 use super::status::{ClusterStatus, ServerStatus};
 use super::transport::Transport;
-use crate::store::FeatureLevel;
+use crate::store::{FeatureLevel, Revision};
 use crate::wire::Response;
 use crate::wire::admin::{Change, Changed, MemberChange, Transfer, Transferred};
 use crate::wire::query::{FeatureReport, Features, StoreAnswer};
 use crate::wire::request::{Log, Request};
-use crate::wire::response::{LogEntries, StatusReport};
+use crate::wire::response::{LogEntries, StatusReport, oversized_revision_prefix};
 
 impl Transport {
     /// Asks all known servers about themselves at the same time, and those that these know of.
@@ -40,6 +40,14 @@ impl Transport {
         let index = self.inner.find(endpoint)?;
         let patience = diagnose::STATUS_TIMEOUT.min(self.inner.options.timeout);
         diagnose::status(&self.inner.pool, index, patience).await
+    }
+
+    /// The leader's warning that a revision is too large for the history, if it gives one in time.
+    pub(crate) async fn oversized_revision_warning(&self, revision: Revision) -> Option<String> {
+        let (pool, prefix) = (&self.inner.pool, oversized_revision_prefix(revision));
+        let patience = diagnose::STATUS_TIMEOUT.min(self.inner.options.timeout);
+        let report = diagnose::status(pool, pool.likely_leader(), patience).await.ok()?;
+        report.warnings.into_iter().find(|warning| warning.starts_with(&prefix))
     }
 
     /// Reads at most `limit` entries of one server's log from the index `from` on, in words.

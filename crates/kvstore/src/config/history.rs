@@ -13,11 +13,14 @@ pub struct HistoryConfig {
     pub bytes_max: u64,
     /// How many revisions before the present one can be read; `None` for no limit.
     pub revisions_max: Option<u64>,
+    /// How long a large delete may exceed `bytes_max`, so that watchers can read it.
+    pub grace: Duration,
 }
 
 impl Default for HistoryConfig {
     fn default() -> HistoryConfig {
         let age_max = Duration::from_hours(7 * 24);
-        HistoryConfig { age_max, bytes_max: 256 * MEBIBYTE, revisions_max: None }
+        let grace = Duration::from_secs(30);
+        HistoryConfig { age_max, bytes_max: 256 * MEBIBYTE, revisions_max: None, grace }
     }
 }

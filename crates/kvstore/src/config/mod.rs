@@ -28,6 +28,7 @@
 //! [history]
 //! age = "7d"
 //! size = "256MiB"
+//! grace = "30s"
 //!
 //! [limits]
 //! key = "4KiB"

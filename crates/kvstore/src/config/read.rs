@@ -31,7 +31,7 @@ const SERVER_KEYS: [&str; 3] = ["id", "addr", "listen"];
 const NODE_KEYS: [&str; 3] = ["data", "cluster_exists", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 2] = ["segment", "disk"];
-const HISTORY_KEYS: [&str; 3] = ["age", "size", "revisions"];
+const HISTORY_KEYS: [&str; 4] = ["age", "size", "revisions", "grace"];
 const LIMITS_KEYS: [&str; 4] = ["key", "value", "request", "connections"];
 
 /// Every key that a configuration may hold, tables among them.
@@ -289,7 +289,9 @@ fn history_config(
 ) -> Result<HistoryConfig, ConfigError> {
     let age = |text: &str| units::age(text).filter(|age| age.as_secs() >= 1);
     let remedy = "use an integer with the unit s, m, h or d, such as \"7d\"; the minimum is \"1s\"";
+    let grace_remedy = "use an integer with the unit ms, s, m or h, such as \"30s\"";
     Ok(HistoryConfig {
+        grace: history.quantity("grace", units::age, grace_remedy)?.unwrap_or(defaults.grace),
         age_max: history.quantity("age", age, remedy)?.unwrap_or(defaults.age_max),
         bytes_max: history.size("size", HISTORY_BYTES)?.unwrap_or(defaults.bytes_max),
         revisions_max: history.number("revisions", 1..=u64::MAX)?,

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `handle.rs`, `queue.rs` | the way to the event loop |
 //! | `pool.rs`, `worker.rs` | the workers, and the way back from the event loop |
-//! | `limits.rs` | what the workers may hold |
+//! | `limits.rs`, `views.rs` | what the workers may hold, and how they release a view |
 //! | `watch/` | the watch hub of each worker |
 //! | `native/` | the front end of the binary protocol |
 
@@ -17,6 +17,7 @@ mod limits;
 mod native;
 mod pool;
 mod queue;
+mod views;
 mod watch;
 mod worker;
 

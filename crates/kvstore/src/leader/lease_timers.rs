@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
+use raft::node::Index;
+
 use super::lease_checkpoints::Checkpoints;
 use crate::store::{Grant, LeaseCheckpoint, LeaseId, LeaseRecord, Leases};
 
@@ -55,6 +57,8 @@ pub struct LeaseTimers {
     clock: Duration,
     /// The monotonic clock when `clock` last advanced. `None` until the timers are first used.
     advanced_at: Option<Duration>,
+    /// The applied index and the time at which committed entries began to wait for a slow command.
+    blocked_since: Option<(u64, Duration)>,
     deadlines: BTreeMap<Grant, Duration>,
     queue: BTreeSet<(Duration, Grant)>,
     /// The timers of all leases up to this one were started.
@@ -167,6 +171,12 @@ impl LeaseTimers {
         self.checkpoints.ended()
     }
 
+    /// Keep-alives are not acknowledged while a slow command is applied, so that counts as a stall.
+    pub(super) fn observe_applied(&mut self, applied: u64, commit: Index, now: Duration) {
+        let unchanged = self.blocked_since.filter(|(index, _)| *index == applied);
+        self.blocked_since = (applied < commit.0).then(|| unchanged.unwrap_or((applied, now)));
+    }
+
     fn pass_time(&mut self, leases: &Leases, now: Duration) {
         if self.advanced_at.is_none() {
             self.clock = self.clock_or_stored(leases);
@@ -174,7 +184,10 @@ impl LeaseTimers {
         }
         let advanced_at = self.advanced_at.get_or_insert(now);
         let passed = now.saturating_sub(*advanced_at);
-        self.clock += passed.min(self.heartbeat * STALL_HEARTBEATS_MAX);
+        let stall_max = self.heartbeat * STALL_HEARTBEATS_MAX;
+        if self.blocked_since.is_none_or(|(_, since)| now.saturating_sub(since) <= stall_max) {
+            self.clock += passed.min(stall_max);
+        }
         *advanced_at += passed;
     }
 

@@ -12,6 +12,7 @@ use raft::node::{
 use raft::replica::{Completion, Token};
 
 use crate::config::HistoryConfig;
+use crate::leader::burst_allowance::BurstAllowance;
 use crate::leader::lease_timers::LeaseTimers;
 use crate::peer_identity::KnownPeers;
 use crate::store::{Action, Applied, Extension, FeatureLevel, Grant, HistorySize, Revision, Store};
@@ -54,6 +55,8 @@ pub struct LeaderState<'a> {
 pub struct Maintenance {
     config: HistoryConfig,
     heartbeat: Duration,
+    /// It outlives terms, and followers track it too.
+    bursts: BurstAllowance,
     term: Term,
     lease_timers: LeaseTimers,
     /// Expiries that are proposed, and whose outcome is not known yet.
@@ -88,12 +91,16 @@ impl Maintenance {
         Maintenance { config, heartbeat, lease_timers, ..Maintenance::default() }
     }
 
+    pub(crate) fn history_config(&self) -> HistoryConfig {
+        self.config
+    }
+
     /// Forgets what was of an earlier term. False if this server does not lead.
     fn enter_term(&mut self, node: &Node) -> bool {
         let leads = node.role() == RoleName::Leader;
         if leads && self.term != node.term() {
-            *self =
-                Maintenance { term: node.term(), ..Maintenance::new(self.config, self.heartbeat) };
+            let (term, bursts) = (node.term(), std::mem::take(&mut self.bursts));
+            *self = Maintenance { term, bursts, ..Maintenance::new(self.config, self.heartbeat) };
         }
         leads
     }
@@ -107,9 +114,11 @@ impl Maintenance {
     /// them: an expiry is right only in the term that measured its time.
     pub fn proposals(&mut self, state: &LeaderState<'_>) -> Vec<Input> {
         let mut proposals = Vec::new();
+        self.bursts.observe(state.store, &self.config, state.now);
         if !self.enter_term(state.node) {
             return proposals;
         }
+        self.lease_timers.observe_applied(state.store.applied(), state.node.commit(), state.now);
         let mut propose = |token, action: Action| {
             proposals.push(Input::Propose(token, Payload::new(action.to_bytes(None))));
         };
@@ -218,9 +227,12 @@ impl Maintenance {
         self.must_free_deletes =
             state.node.is_nearly_full() && bytes > 0 && (self.must_free_deletes || has_deleted);
         let needs_space = state.node.lacks_space() || self.must_free_deletes;
-        let bytes_max = if needs_space { 0 } else { self.config.bytes_max };
+        let (limit, allowance) = match needs_space {
+            true => (0, 0),
+            false => (self.config.bytes_max, self.bursts.bytes(state.now)),
+        };
         // It begins below the limit, since writes go on until the compaction is applied.
-        let slack = bytes_max / SLACK_DIVISOR;
+        let (bytes_max, slack) = (limit + allowance, limit / SLACK_DIVISOR);
         if bytes > bytes_max - slack {
             let last = state.store.last_revision_beyond(bytes_max - 2 * slack)?;
             return Some(match last < current {

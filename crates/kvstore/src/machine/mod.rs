@@ -1,10 +1,12 @@
 //! The store as the state machine that Raft replicates. Its snapshot is the store's records, each
 //! behind its length.
 
+pub(crate) mod background;
 pub(crate) mod observed;
 pub(crate) mod snapshot_keys;
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::ops::ControlFlow;
 
 use arrayvec::ArrayVec;
 use bytes::Bytes;
@@ -35,8 +37,9 @@ impl StateMachine for Store {
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
         mut answer: impl FnMut(Applied),
     ) -> Result<(), Undecodable> {
-        apply_prefetched(self, commands, |store, index, command, path| {
+        apply_prefetched(self, commands, |store, (index, _), command, path| {
             answer(store.apply_decoded(index.0, command, path));
+            ControlFlow::Continue(())
         })
     }
 
@@ -97,23 +100,25 @@ impl StateMachine for Store {
 }
 
 /// Decodes a few commands at a time, prefetches the memory that they will touch, and passes each to
-/// `apply`.
+/// `apply` until that breaks.
 pub(crate) fn apply_prefetched<'a>(
     store: &mut Store,
     mut commands: impl Iterator<Item = (Index, &'a Bytes)>,
-    mut apply: impl FnMut(&mut Store, Index, &LogCommand<'a>, &TreePath),
+    mut apply: impl FnMut(&mut Store, (Index, &'a Bytes), &LogCommand<'a>, &TreePath) -> ControlFlow<()>,
 ) -> Result<(), Undecodable> {
     loop {
         let portion = commands.by_ref().take(PREFETCHED_MAX);
-        let portion = portion.map(|(index, command)| (index, LogCommand::from_bytes(command)));
+        let portion = portion.map(|entry| (entry, LogCommand::from_bytes(entry.1)));
         let portion: ArrayVec<_, PREFETCHED_MAX> = portion.collect();
         if portion.is_empty() {
             return Ok(());
         }
         let paths = store.prefetch(portion.iter().map(|(_, decoded)| decoded.as_ref().ok()));
-        for ((index, decoded), path) in portion.iter().zip(&paths) {
-            let decoded = decoded.as_ref().map_err(|error| undecodable(*index, error))?;
-            apply(store, *index, decoded, path);
+        for ((entry, decoded), path) in portion.iter().zip(&paths) {
+            let decoded = decoded.as_ref().map_err(|error| undecodable(entry.0, error))?;
+            if apply(store, *entry, decoded, path).is_break() {
+                return Ok(());
+            }
         }
     }
 }

@@ -3,14 +3,15 @@
 
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use raft::node::Index;
-use raft::{StateMachine, Undecodable};
+use raft::{SlowCommand, StateMachine, Undecodable};
 
 use super::apply_prefetched;
+use super::background::{BackgroundCommand, INLINE_WORK_MAX};
 use crate::store::command::LogBody;
 use crate::store::{Action, Applied, LogCommand, SessionTag, Store, TreePath, View};
 
@@ -65,6 +66,46 @@ impl Machine {
         observer.has_unpinned_txn = false;
         std::mem::take(&mut observer.observations)
     }
+
+    /// Applies commands until the next one would take their total work above `work_max`, and
+    /// returns that command.
+    ///
+    /// # Errors
+    /// A command cannot be decoded.
+    pub fn apply_within<'a>(
+        &mut self,
+        work_max: u64,
+        commands: impl Iterator<Item = (Index, &'a Bytes)>,
+        mut answer: impl FnMut(Applied),
+    ) -> Result<Option<BackgroundCommand>, Undecodable> {
+        let observer = self.observer.get_mut();
+        let (mut work_left, mut slow) = (work_max, None);
+        apply_prefetched(&mut self.store, commands, |store, entry, command, path| {
+            let Some(left) = work_left.checked_sub(store.work_of(command, work_left)) else {
+                slow = Some(BackgroundCommand::new(store.clone(), entry));
+                return ControlFlow::Break(());
+            };
+            work_left = left;
+            answer(observer.apply(store, entry.0, command, path));
+            ControlFlow::Continue(())
+        })?;
+        Ok(slow)
+    }
+
+    /// Exchanges the store for a copy to which the next command was applied.
+    pub(super) fn swap_store(
+        &mut self,
+        next: &mut Store,
+        command: &LogCommand<'_>,
+        reply: Applied,
+    ) {
+        let index = Index(next.applied());
+        assert_eq!(index.0, self.store.applied() + 1, "a slow command must be the next entry");
+        let observer = self.observer.get_mut();
+        observer.before_command(&self.store, command);
+        std::mem::swap(&mut self.store, next);
+        observer.after_command(index, command, reply);
+    }
 }
 
 impl Observer {
@@ -75,18 +116,23 @@ impl Observer {
         command: &LogCommand<'_>,
         path: &TreePath,
     ) -> Applied {
-        if let LogBody::Action(action) = &command.body {
-            self.before_action(store, action);
-        }
+        self.before_command(store, command);
         let applied = store.apply_decoded(index.0, command, path);
-        if let Some(tag) = command.session.filter(|tag| self.nonces.contains(&tag.session.nonce)) {
-            self.observations.commands.push((tag, index, applied));
-        }
+        self.after_command(index, command, applied);
         applied
     }
 
-    fn before_action(&mut self, store: &Store, action: &Action) {
-        match action {
+    #[inline]
+    fn after_command(&mut self, index: Index, command: &LogCommand<'_>, applied: Applied) {
+        if let Some(tag) = command.session.filter(|tag| self.nonces.contains(&tag.session.nonce)) {
+            self.observations.commands.push((tag, index, applied));
+        }
+    }
+
+    #[inline]
+    fn before_command(&mut self, store: &Store, command: &LogCommand<'_>) {
+        let LogBody::Action(action) = &command.body else { return };
+        match **action {
             Action::Txn(_) => self.has_unpinned_txn = true,
             Action::Compact(_) | Action::CompactThrough(_) if self.has_unpinned_txn => {
                 self.has_unpinned_txn = false;
@@ -118,12 +164,18 @@ impl StateMachine for Machine {
     fn apply_all<'a>(
         &mut self,
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        mut answer: impl FnMut(Applied),
+        answer: impl FnMut(Applied),
     ) -> Result<(), Undecodable> {
-        let observer = self.observer.get_mut();
-        apply_prefetched(&mut self.store, commands, |store, index, command, path| {
-            answer(observer.apply(store, index, command, path));
-        })
+        self.apply_within(u64::MAX, commands, answer).map(drop)
+    }
+
+    fn apply_until_slow<'a>(
+        &mut self,
+        commands: impl Iterator<Item = (Index, &'a Bytes)>,
+        answer: impl FnMut(Applied),
+    ) -> Result<Option<Box<dyn SlowCommand<Machine>>>, Undecodable> {
+        let slow = self.apply_within(INLINE_WORK_MAX, commands, answer)?;
+        Ok(slow.map(|command| Box::new(command) as _))
     }
 
     fn advance(&mut self, index: Index) {

@@ -50,9 +50,7 @@ impl EventLoop {
     /// Takes turns until an error ends the server.
     pub(super) async fn run(&mut self) -> ServeError {
         loop {
-            let turn = self.turn();
-            snapshot_jobs::run_all(&self.server);
-            match turn {
+            match self.turn() {
                 Ok(deadline) => self.timer.until(deadline).await,
                 Err(error) => return error,
             }
@@ -95,8 +93,14 @@ impl EventLoop {
         }
     }
 
-    /// Takes one turn, and returns when the next one is due at the latest.
+    /// Takes one turn, starts its jobs, and returns when the next turn is due at the latest.
     fn turn(&mut self) -> Result<Instant, ServeError> {
+        let deadline = self.run_service_and_replica();
+        snapshot_jobs::run_all(&self.server);
+        deadline
+    }
+
+    fn run_service_and_replica(&mut self) -> Result<Instant, ServeError> {
         let server = Rc::clone(&self.server);
         let server = &mut *server.borrow_mut();
         self.workers.take_submissions(&mut self.submissions);

@@ -1,12 +1,14 @@
-//! Snapshots at this server: long work on them runs on helper threads, so that the event loop never
-//! waits for a state to be written, read or checked.
+//! Runs the replica's jobs on other threads, so that the event loop never waits for a snapshot to
+//! be written, read or checked, or for a slow command.
 
 use std::rc::Rc;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use raft::node::StateMachineStatus;
 use raft::replica::{Job, JobDone};
 use raft::storage::SnapshotFindings;
+use tokio::sync::oneshot::channel;
 
 use super::events::Event;
 use super::state::{Server, SharedServer};
@@ -47,14 +49,28 @@ pub(super) fn run_all(server: &SharedServer) {
         let Some(job) = server.borrow_mut().take_job() else { return };
         let server = Rc::clone(server);
         tokio::task::spawn_local(async move {
-            let timed = tokio::task::spawn_blocking(move || {
-                let start = Instant::now();
-                (job.run(), start.elapsed())
-            });
             // One that panicked has told so; the server ends with it.
-            if let Ok((done, took)) = timed.await {
+            if let Some((done, took)) = run_elsewhere(job).await {
                 server.borrow_mut().finish_job(done, took);
             }
         });
     }
+}
+
+/// Runs a job on a helper thread. Those have a low priority, so an urgent job gets a new thread.
+async fn run_elsewhere(job: Job<Machine>) -> Option<(JobDone<Machine>, Duration)> {
+    let run = |job: Job<Machine>| {
+        let start = Instant::now();
+        (job.run(), start.elapsed())
+    };
+    if job.is_urgent() {
+        // The job is sent afterwards, so that it is not lost if no thread can be started.
+        let ((job_sender, job_receiver), (done_sender, done)) = (channel(), channel());
+        let work = move || job_receiver.blocking_recv().map(|job| drop(done_sender.send(run(job))));
+        if thread::Builder::new().name("apply".to_owned()).spawn(work).is_ok() {
+            job_sender.send(job).ok()?;
+            return done.await.ok();
+        }
+    }
+    tokio::task::spawn_blocking(move || run(job)).await.ok()
 }

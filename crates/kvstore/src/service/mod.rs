@@ -32,6 +32,7 @@ mod table;
 mod turn;
 mod waiting;
 
+pub use crate::machine::background::BackgroundCommand;
 pub use crate::machine::observed::Machine;
 pub use error::{Effect, ErrorKind, Outage, ServiceError};
 pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};

@@ -44,6 +44,8 @@ mod tests;
 mod tree;
 #[cfg(feature = "server")]
 mod view;
+#[cfg(feature = "server")]
+mod work;
 
 pub use action::{Action, Applied, Rejection};
 pub use command::{Condition, Operation, SessionId, SessionTag, Undecodable};

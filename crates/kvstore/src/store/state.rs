@@ -172,6 +172,23 @@ impl Store {
         self.keyspace.history().map(History::size)
     }
 
+    /// What all changes have added to the history since the store was loaded, compacted ones too.
+    pub(crate) fn history_bytes_recorded(&self) -> Option<u64> {
+        self.keyspace.history().map(History::recorded_bytes)
+    }
+
+    /// An upper bound of what deleting all keys would add to the history.
+    pub(crate) fn delete_all_bytes_max(&self) -> u64 {
+        History::delete_bytes_max(self.keyspace.len(), self.keyspace.live_bytes())
+    }
+
+    /// The latest revision whose changes alone take more than `bytes_max`, unless later changes
+    /// take that much too.
+    pub(crate) fn oversized_revision(&self, bytes_max: u64) -> Option<Revision> {
+        let history = self.keyspace.history()?;
+        history.last_revision_beyond(bytes_max).filter(|it| history.bytes_of(*it) > bytes_max)
+    }
+
     /// The latest revision whose changes must go for the history to take at most `bytes_max`.
     pub fn last_revision_beyond(&self, bytes_max: u64) -> Option<Revision> {
         self.keyspace.history()?.last_revision_beyond(bytes_max)

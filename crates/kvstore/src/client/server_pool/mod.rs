@@ -360,6 +360,12 @@ impl ServerPool {
         }
     }
 
+    /// The server that last responded as the leader, or else the one that last responded.
+    pub(super) fn likely_leader(&self) -> ServerIndex {
+        let state = self.state();
+        state.leader.unwrap_or(state.preferred)
+    }
+
     /// Notes that a server no longer leads, or cannot be reached.
     pub(super) fn forget_leader(&self, index: ServerIndex) {
         let mut state = self.state();

@@ -10,6 +10,7 @@ use super::connection::ClientConnection;
 use super::errors::error_reply;
 use super::state::Native;
 use crate::frontend::handle::Handle;
+use crate::frontend::views::release;
 use crate::service::{ErrorKind, ServiceError};
 use crate::store::{EntryRef, PageBudget, ScanStep, View};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError};
@@ -52,7 +53,7 @@ impl Native {
         }
         let client = Rc::clone(client);
         if scan.content == Content::CountOnly {
-            spawn_local(count_keys(client, request_id, scan, view));
+            spawn_local(count_keys(self.handle.clone(), client, request_id, scan, view));
         } else {
             spawn_local(stream_scan(self.handle.clone(), client, request_id, scan, view));
         }
@@ -60,7 +61,7 @@ impl Native {
 }
 
 /// A new view at the revision of an old one.
-async fn renew(handle: &Handle, view: View) -> Result<View, ServiceError> {
+async fn renew(handle: &Handle, view: &View) -> Result<View, ServiceError> {
     View::clone(&*handle.current_view().await?).at(view.revision()).map_err(|rejection| {
         let seconds = VIEW_AGE_MAX.as_secs();
         let message = format!(
@@ -91,7 +92,8 @@ async fn stream_scan(
 ) {
     let mut range = scan.range();
     let mut left = scan.limit;
-    let mut renew_at = handle.now() + VIEW_AGE_MAX;
+    let began = handle.now();
+    let mut renew_at = began + VIEW_AGE_MAX;
     loop {
         client.wait_for_room().await;
         if client.socket.is_closed() {
@@ -99,8 +101,8 @@ async fn stream_scan(
         }
         if handle.now() >= renew_at {
             renew_at = handle.now() + VIEW_AGE_MAX;
-            view = match renew(&handle, view).await.map_err(|error| error_reply(&error)) {
-                Ok(view) => view,
+            match renew(&handle, &view).await.map_err(|error| error_reply(&error)) {
+                Ok(renewed) => release(std::mem::replace(&mut view, renewed), VIEW_AGE_MAX),
                 Err(reply) => {
                     let encode =
                         |out: &mut _| frame::encode(out, request_id, &reply, FRAME_BYTES_MAX);
@@ -110,7 +112,7 @@ async fn stream_scan(
                     }
                     break;
                 }
-            };
+            }
         }
         let step = client.socket.append(|out| -> Result<_, FrameError> {
             let steps = view.scan(&range, scan.order);
@@ -134,15 +136,22 @@ async fn stream_scan(
         }
         yield_now().await;
     }
+    release(view, handle.now().saturating_sub(began));
     client.end_stream();
 }
 
 /// Counts the keys that a scan would return. It works in portions, so that other requests do not
 /// wait for a large count.
-async fn count_keys(client: Rc<ClientConnection>, request_id: u64, scan: Scan, view: View) {
+async fn count_keys(
+    handle: Handle,
+    client: Rc<ClientConnection>,
+    request_id: u64,
+    scan: Scan,
+    view: View,
+) {
     let limit = usize::try_from(scan.limit.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
     let mut range = scan.range();
-    let mut counted = 0;
+    let (mut counted, began) = (0, handle.now());
     while counted < limit && !client.socket.is_closed() {
         let (mut last, mut steps) = (None, 0);
         for step in view.scan(&range, Order::Ascending) {
@@ -166,5 +175,6 @@ async fn count_keys(client: Rc<ClientConnection>, request_id: u64, scan: Scan, v
         Ok(()) => client.socket.flush(),
         Err(_) => client.socket.close(),
     }
+    release(view, handle.now().saturating_sub(began));
     client.end_stream();
 }

@@ -16,6 +16,7 @@ use super::subscription::{PageRequest, Subscriber, Subscription, watcher_bytes};
 use super::watchers::{PageCache, Served, Watchers};
 use crate::frontend::handle::Handle;
 use crate::frontend::limits::{MemoryBudget, Reservation};
+use crate::frontend::views::release;
 use crate::service::ServiceError;
 use crate::store::View;
 
@@ -74,7 +75,12 @@ impl WatchHub {
         let mut next_round = Duration::ZERO;
         loop {
             let pause = match self.next_view().await {
-                Ok(view) => self.round(&view, &flush).await,
+                Ok(view) => {
+                    let began = self.handle.now();
+                    let pause = self.round(&view, &flush).await;
+                    release(view, self.handle.now().saturating_sub(began));
+                    pause
+                }
                 Err(error) => {
                     self.watchers.borrow_mut().fail_all(&error);
                     flush();

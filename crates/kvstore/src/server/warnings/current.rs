@@ -1,13 +1,14 @@
 //! Collects the warnings that hold at this moment, and emits an event for each new one.
 
 use raft::bootstrap::NextStep;
-use raft::node::{CampaignBlocker, Member, NodeId, StateMachineStatus, Voter};
+use raft::node::{CampaignBlocker, Member, NodeId, RoleName, StateMachineStatus, Voter};
 
 use super::{FINDINGS_MAX, Observation, PeerWarning};
-use crate::config::Outdated;
+use crate::config::{HistoryConfig, Outdated};
 use crate::server::events::Event;
 use crate::server::state::{Phase, Server};
 use crate::server::text::shell_word;
+use crate::wire::response::oversized_revision_prefix;
 
 /// The longest warning in a status.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -95,6 +96,7 @@ impl Server {
     pub(crate) fn current_warnings(&self) -> Vec<String> {
         let mut texts = self.warnings.findings.clone();
         texts.extend(self.own_problems());
+        texts.extend(self.oversized_revision());
         texts.extend(self.warnings.other_cluster());
         texts.extend(self.peers.other_programs());
         let about_peers = self.warnings.about_peers.iter();
@@ -107,6 +109,19 @@ impl Server {
         }
         texts.extend((more > 0).then(|| format!("and {more} more")));
         texts
+    }
+
+    /// Says that a revision is about to be compacted because of its size.
+    fn oversized_revision(&self) -> Option<String> {
+        self.node().filter(|node| node.role() == RoleName::Leader)?;
+        let HistoryConfig { bytes_max, grace, .. } = self.maintenance.history_config();
+        let revision = self.store()?.oversized_revision(bytes_max)?;
+        Some(format!(
+            "{} (`[history] size` is {} KiB). After {grace:?} for watchers to read it, the values \
+             that it deleted or replaced and all earlier revisions become unreadable",
+            oversized_revision_prefix(revision),
+            bytes_max >> 10
+        ))
     }
 
     /// What keeps this server from doing all that it is there for.

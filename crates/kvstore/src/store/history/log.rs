@@ -1,10 +1,11 @@
 //! All changes of keys, in the order in which they were made. They lie in shared chunks, and the
 //! list of full chunks is shared too. So the first write after a clone copies only the last chunk.
 
+use crate::store::Keys;
 use crate::store::record::Record;
 use crate::store::reply::Revision;
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Changes in a chunk.
 const CHUNK_CHANGES: u64 = 512;
@@ -14,6 +15,10 @@ const RECORD_OVERHEAD_BYTES: u64 = 72;
 
 /// What a key takes in the nodes of a tree.
 const TREE_BYTES: u64 = 48;
+
+/// What a delete adds to the history beside keys and the value.
+pub(super) const DELETE_OVERHEAD_BYTES: u64 =
+    size_of::<Change>() as u64 + 2 * RECORD_OVERHEAD_BYTES + TREE_BYTES;
 
 /// One write or delete of one key. Changes are numbered from 1; 0 stands for none.
 #[derive(Clone, Debug)]
@@ -29,14 +34,19 @@ pub(in crate::store) struct Change {
     pub(super) bytes_before: u64,
 }
 
-type Chunk = Arc<VecDeque<Change>>;
+#[derive(Clone, Debug, Default)]
+struct Chunk {
+    changes: VecDeque<Change>,
+    /// The lowest and the highest key of a full chunk, once a watcher has needed them.
+    key_bounds: OnceLock<[Box<[u8]>; 2]>,
+}
 
 /// Invariant: the changes `start..end` are there, change `n` in chunk `n / CHUNK_CHANGES`, counted
 /// from the chunk of `start`. `open` is the chunk of `end`, and no chunk in `full` is empty.
 #[derive(Clone, Debug)]
 pub(super) struct ChangeLog {
-    full: Arc<VecDeque<Chunk>>,
-    open: Chunk,
+    full: Arc<VecDeque<Arc<Chunk>>>,
+    open: Arc<Chunk>,
     start: u64,
     end: u64,
     /// What all changes have taken in memory, removed ones too.
@@ -63,13 +73,7 @@ impl Change {
 impl ChangeLog {
     /// An empty log whose first change gets this number.
     pub(super) fn starting_at(start: u64) -> ChangeLog {
-        ChangeLog {
-            full: Arc::default(),
-            open: Chunk::default(),
-            start,
-            end: start,
-            total_bytes: 0,
-        }
+        ChangeLog { full: Arc::default(), open: Arc::default(), start, end: start, total_bytes: 0 }
     }
 
     /// The number of the oldest change.
@@ -94,10 +98,33 @@ impl ChangeLog {
             true => &self.open,
             false => self.full.get(chunk as usize)?,
         };
-        chunk.get(place as usize)
+        chunk.changes.get(place as usize)
     }
 
-    pub(super) fn push(&mut self, after: Record, before: Option<Record>) {
+    /// What the changes before this one, or all, have taken in memory.
+    pub(super) fn bytes_before(&self, number: u64) -> u64 {
+        self.get(number).map_or(self.total_bytes, |change| change.bytes_before)
+    }
+
+    /// If a full chunk begins at this change and has none of `keys`, the number of the next chunk's
+    /// first change.
+    pub(super) fn skip_chunk(&self, number: u64, keys: &Keys) -> Option<u64> {
+        if !number.is_multiple_of(CHUNK_CHANGES) {
+            return None;
+        }
+        let place = (number / CHUNK_CHANGES).checked_sub(self.start / CHUNK_CHANGES)?;
+        let Chunk { changes, key_bounds } = &**self.full.get(place as usize)?;
+        let [lowest, highest] = key_bounds.get_or_init(|| {
+            let keys = || changes.iter().map(|change| change.after.key());
+            [keys().min(), keys().max()].map(|key| key.unwrap_or_default().into())
+        });
+        let first_candidate = keys.lowest().max(lowest);
+        let may_match = first_candidate <= &**highest && keys.contains(first_candidate);
+        (!may_match).then_some(number + CHUNK_CHANGES)
+    }
+
+    /// Appends a change, and returns the memory that it takes.
+    pub(super) fn push(&mut self, after: Record, before: Option<Record>) -> u64 {
         assert_eq!(after.change(), self.end, "a record must name the change that wrote it");
         let previous = before.as_ref().map_or(0, Record::change);
         let skip_to = match previous / CHUNK_CHANGES == self.end / CHUNK_CHANGES {
@@ -105,9 +132,10 @@ impl ChangeLog {
             false => previous,
         };
         let change = Change { after, before, skip_to, bytes_before: self.total_bytes };
-        self.total_bytes += change.bytes();
+        let bytes = change.bytes();
+        self.total_bytes += bytes;
         let used = self.end % CHUNK_CHANGES;
-        let chunk = Arc::make_mut(&mut self.open);
+        let chunk = &mut Arc::make_mut(&mut self.open).changes;
         // A new chunk has no spare capacity, and neither has the copy of a shared one.
         if chunk.len() == chunk.capacity() {
             chunk.reserve_exact((CHUNK_CHANGES - used) as usize);
@@ -117,6 +145,7 @@ impl ChangeLog {
         if self.end.is_multiple_of(CHUNK_CHANGES) {
             Arc::make_mut(&mut self.full).push_back(std::mem::take(&mut self.open));
         }
+        bytes
     }
 
     /// Removes the changes below `number`, and shows each to `removed`.
@@ -125,11 +154,11 @@ impl ChangeLog {
             let full = Arc::make_mut(&mut self.full);
             let is_open = full.is_empty();
             let chunk = full.front_mut().unwrap_or(&mut self.open);
-            let count = chunk.len().min((number - self.start) as usize);
-            chunk.iter().take(count).for_each(&mut removed);
-            match count == chunk.len() && !is_open {
+            let count = chunk.changes.len().min((number - self.start) as usize);
+            chunk.changes.iter().take(count).for_each(&mut removed);
+            match count == chunk.changes.len() && !is_open {
                 true => drop(full.pop_front()),
-                false => drop(Arc::make_mut(chunk).drain(..count)),
+                false => drop(Arc::make_mut(chunk).changes.drain(..count)),
             }
             self.start += count as u64;
         }

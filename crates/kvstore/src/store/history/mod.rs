@@ -14,7 +14,7 @@ mod watch;
 
 pub use self::watch::WatchReader;
 
-use self::log::{Change, ChangeLog};
+use self::log::{Change, ChangeLog, DELETE_OVERHEAD_BYTES};
 use super::digest::Digest;
 use super::record::Record;
 use super::reply::Revision;
@@ -24,8 +24,12 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::hint::black_box;
 
-/// Compacted changes whose memory one command frees, in about a millisecond.
+/// The most changes and bytes that are freed at a time, which takes a few milliseconds.
 const FREED_AT_ONCE_MAX: u64 = 16 * 1024;
+const FREED_BYTES_AT_ONCE_MAX: u64 = 16 << 20;
+
+/// A change above this size frees compacted ones itself, because a portion could not keep up.
+const LARGE_CHANGE_BYTES: u64 = FREED_BYTES_AT_ONCE_MAX / (2 * FREE_EVERY_CHANGES);
 
 /// After so many new changes, some compacted ones are freed.
 const FREE_EVERY_CHANGES: u64 = 512;
@@ -102,10 +106,12 @@ impl History {
 
     /// Appends a change. The tombstones must be up to date already.
     pub(super) fn record(&mut self, after: Record, before: Option<Record>) {
-        self.log.push(after, before);
+        let bytes = self.log.push(after, before);
         // Writes free twice as much as they add, so they cannot outrun the compactions.
         if self.log.end().is_multiple_of(FREE_EVERY_CHANGES) {
-            self.free(2 * FREE_EVERY_CHANGES);
+            self.free(2 * FREE_EVERY_CHANGES, FREED_BYTES_AT_ONCE_MAX);
+        } else if bytes > LARGE_CHANGE_BYTES {
+            self.free(2 * FREE_EVERY_CHANGES, 2 * bytes);
         }
     }
 
@@ -144,12 +150,16 @@ impl History {
         {
             self.minutes.remove(&oldest);
         }
-        self.free(FREED_AT_ONCE_MAX);
+        self.free(FREED_AT_ONCE_MAX, FREED_BYTES_AT_ONCE_MAX);
     }
 
-    /// Frees the memory of up to so many compacted changes.
-    fn free(&mut self, changes: u64) {
-        let end = self.first_kept.min(self.log.start() + changes);
+    /// Frees the memory of up to so many compacted changes, and stops after so many bytes.
+    fn free(&mut self, changes: u64, bytes: u64) {
+        let (start, mut end) = (self.log.start(), self.first_kept.min(self.log.start() + changes));
+        let bytes_end = self.log.bytes_before(start) + bytes;
+        if self.log.bytes_before(end) > bytes_end {
+            end = self.log.partition_point(|change| change.bytes_before < bytes_end);
+        }
         self.log.remove_below(end, |Change { after, .. }| {
             // The key may have been created and deleted again since.
             let is_newest = |tombstone: &Record| tombstone.change() == after.change();
@@ -172,6 +182,21 @@ impl History {
             bytes: first.map_or(0, |first| self.log.total_bytes() - first.bytes_before),
             unfreed: self.first_kept - self.log.start(),
         }
+    }
+
+    pub(super) fn recorded_bytes(&self) -> u64 {
+        self.log.total_bytes()
+    }
+
+    /// An upper bound of what deleting these keys adds. A tombstone repeats its key.
+    pub(super) fn delete_bytes_max(keys: u64, live_bytes: u64) -> u64 {
+        keys * DELETE_OVERHEAD_BYTES + 2 * live_bytes
+    }
+
+    /// What the changes of one revision take.
+    pub(super) fn bytes_of(&self, revision: Revision) -> u64 {
+        let before = |revision| self.log.bytes_before(self.first_change_of(revision));
+        before(Revision(revision.0 + 1)) - before(revision)
     }
 
     /// The latest revision whose changes must go for the rest to take at most `bytes_max`.

@@ -7,6 +7,9 @@ use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::{HistoryPosition, PageBudget, Revision};
 use std::collections::BTreeSet;
 
+/// What skipping a chunk of the history costs a page. The first watcher reads all keys of the chunk.
+const SKIP_STEPS: u64 = 64;
+
 /// Reads pages for many watchers from one view. Most of them wait at the end of the history for
 /// keys that were not written, so it first asks which keys the latest revisions have changed.
 #[derive(Debug)]
@@ -71,7 +74,11 @@ impl WatchReader<'_> {
                 false => Some(after.entry()),
             };
             let revision = change.revision();
-            if !budget.take(1, found) {
+            let next_chunk = match is_previous && found.is_none() {
+                true => history.log.skip_chunk(item / 2, &filter.keys),
+                false => None,
+            };
+            if !budget.take(next_chunk.map_or(1, |_| SKIP_STEPS), found) {
                 let offset = item - 2 * history.first_change_of(revision);
                 page.next = HistoryPosition { revision, offset };
                 break;
@@ -80,7 +87,7 @@ impl WatchReader<'_> {
                 true => WatchItem::Previous(entry.into()),
                 false => WatchItem::Change(entry.into(), history.minute_of(revision)),
             }));
-            item += 1;
+            item = next_chunk.map_or(item + 1, |change| 2 * change);
         }
         Ok(page)
     }

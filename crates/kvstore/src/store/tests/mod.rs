@@ -4,6 +4,7 @@ mod checkpoints;
 mod commands;
 mod history;
 mod keys;
+mod large_changes;
 mod leases;
 mod model;
 mod sessions;

@@ -1,0 +1,128 @@
+//! A command that is applied to a copy of the store, on another thread.
+
+use bytes::Bytes;
+use raft::SlowCommand;
+use raft::node::Index;
+
+use super::observed::Machine;
+use crate::store::{Applied, LogCommand, Store};
+
+/// The work that the event loop does for one portion of entries: a few milliseconds.
+pub(super) const INLINE_WORK_MAX: u64 = 2048;
+
+/// A command that would delay heartbeats if the event loop applied it.
+#[derive(Debug)]
+pub struct BackgroundCommand {
+    /// The copy. After `finish` it is the replaced store, which is slow to drop.
+    store: Store,
+    index: Index,
+    command: Bytes,
+    reply: Option<Applied>,
+}
+
+impl BackgroundCommand {
+    pub(super) fn new(store: Store, (index, command): (Index, &Bytes)) -> BackgroundCommand {
+        BackgroundCommand { store, index, command: command.clone(), reply: None }
+    }
+
+    /// The index and the bytes of the command.
+    pub fn entry(&self) -> (Index, &Bytes) {
+        (self.index, &self.command)
+    }
+}
+
+impl SlowCommand<Machine> for BackgroundCommand {
+    fn run(&mut self) {
+        self.reply = self.store.apply(self.index.0, &self.command).ok();
+    }
+
+    fn finish(&mut self, machine: &mut Machine) -> Applied {
+        let done = LogCommand::from_bytes(&self.command).ok().zip(self.reply.take());
+        assert!(done.is_some(), "a background command was decoded before, and has run");
+        let Some((command, reply)) = done else { return Applied::Recorded };
+        machine.swap_store(&mut self.store, &command, reply);
+        reply
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::StateMachine;
+
+    use super::*;
+    use crate::store::command::Command;
+    use crate::store::txn::{Transaction, TxnOperation};
+    use crate::store::{
+        Action, FeatureLevel, Keys, LeaseId, Operation, SetLease, StoreLimits, Ttl,
+    };
+
+    fn lease() -> LeaseId {
+        LeaseId::new(7).unwrap()
+    }
+
+    fn txn(operation: TxnOperation) -> Bytes {
+        Action::Txn(Transaction { then: vec![operation], ..Transaction::default() }).to_bytes(None)
+    }
+
+    fn delete_prefix(prefix: &[u8]) -> Bytes {
+        Command { session: None, operation: Operation::DeletePrefix { prefix } }.to_bytes()
+    }
+
+    /// The commands that create `keys` keys under `b/`, all on one lease.
+    fn fill(keys: u64, value_bytes: usize) -> Vec<Bytes> {
+        let (lease, value) = (SetLease::Existing(lease()), Bytes::from(vec![0; value_bytes]));
+        let set = |number| {
+            let key = format!("b/{number:04}").into();
+            txn(TxnOperation::Set { key, value: value.clone(), lease })
+        };
+        let ttl = Ttl(60.try_into().unwrap());
+        let first =
+            [Action::RaiseLevel(FeatureLevel::SUPPORTED), Action::Grant(Some(self::lease()), ttl)];
+        first.map(|action| action.to_bytes(None)).into_iter().chain((0..keys).map(set)).collect()
+    }
+
+    /// Applies the commands as a replica does, compares the results with those of a plain store,
+    /// and returns how many ran in the background.
+    fn count_slow(commands: &[Bytes]) -> usize {
+        let mut plain = Store::new(StoreLimits::default());
+        let mut machine = Machine::new(plain.clone());
+        let (mut replies, mut slow) = (Vec::new(), 0);
+        loop {
+            let rest = (1..).map(Index).zip(commands).skip(replies.len());
+            let command = machine.apply_until_slow(rest, |reply| replies.push(reply)).unwrap();
+            let Some(mut command) = command else { break };
+            let before = machine.store().hash();
+            command.run();
+            assert_eq!(machine.store().hash(), before, "reads see no part of a slow command");
+            replies.push(command.finish(&mut machine));
+            slow += 1;
+        }
+        let expected = (1..).zip(commands).map(|(index, it)| plain.apply(index, it).unwrap());
+        assert_eq!(replies, expected.collect::<Vec<_>>());
+        assert_eq!(machine.store().hash(), plain.hash());
+        slow
+    }
+
+    #[test]
+    fn every_kind_of_large_delete_runs_in_the_background() {
+        let deletes = [
+            delete_prefix(b"b/"),
+            txn(TxnOperation::Delete(Keys::Range("b".into(), None))),
+            Action::Revoke(lease()).to_bytes(None),
+        ];
+        for (keys, value_bytes, slow) in [(2000, 1, 0), (2100, 1, 1), (9, 1 << 20, 1)] {
+            for delete in &deletes {
+                let mut commands = fill(keys, value_bytes);
+                commands.extend([delete.clone(), delete_prefix(b"c/")]);
+                assert_eq!(count_slow(&commands), slow, "{keys} keys of {value_bytes} bytes");
+            }
+        }
+    }
+
+    #[test]
+    fn many_small_deletes_interrupt_a_portion() {
+        let mut commands = fill(5000, 1);
+        commands.extend((0..50).map(|number| delete_prefix(format!("b/{number:02}").as_bytes())));
+        assert_eq!(count_slow(&commands), 2);
+    }
+}
