@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use kvstore::store::command::{Decoded, describe};
 use kvstore::store::{Applied, Refusal, SessionId};
-use raft::node::{Index, Node};
+use raft::node::{Index, Member};
 
 use super::Broken;
 use super::model::refusal_of;
@@ -47,15 +47,20 @@ impl Forwarding {
         self.writes.insert(describe(command), write);
     }
 
-    /// The server `node` responds to a write.
-    pub(crate) fn on_told(&mut self, write: u64, told: Told, node: &Node) -> Result<(), Broken> {
+    /// The server `me`, whose store has applied the log up to `applied`, responds to a write.
+    pub(crate) fn on_told(
+        &mut self,
+        write: u64,
+        told: Told,
+        (me, applied): (Member, Index),
+    ) -> Result<(), Broken> {
         if let Some(before) = self.told.insert(write, told) {
             let what = format!("forwarded write {write}: {before:?}, and then {told:?}");
             return Err(Broken::new("a request ends once", what));
         }
         match told {
-            Told::Applied(index, _) if node.applied() < index => {
-                let what = format!("{} reports {write} before it has applied {index}", node.me());
+            Told::Applied(index, _) if applied < index => {
+                let what = format!("{me} reports {write} before it has applied {index}");
                 Err(Broken::new(TRUTH, what))
             }
             _ => Ok(()),

@@ -8,7 +8,10 @@ use bytes::Bytes;
 use kvstore::service::{Effect, Operation, Proposal, ResponseBody, Routing, ServiceError};
 use kvstore::store::command::{self, Body, Command, CommandLimits, Decoded};
 use kvstore::store::txn::{Transaction, TxnOperation};
-use kvstore::store::{Action, Applied, Condition, Content, Keys, Order, PageBudget, SetLease};
+use kvstore::store::{
+    Action, Applied, Condition, Content, Keys, Order, PageBudget, SetLease, Store,
+};
+use raft::node::Index;
 use wal::sim_disk::Random;
 
 use crate::check::Broken;
@@ -138,9 +141,11 @@ impl World {
             Ok(_) => format!("forwarded write {write}: {told:?}"),
             Err(error) => format!("forwarded write {write}: {told:?}: {}", error.message),
         });
-        let (node, checks) = (self.servers[server].node(), &mut self.checks);
-        let node = node.expect("only a running server responds");
-        checks.switches.judge(checks.forwarding.on_told(write, told, node))?;
+        let (it, checks) = (&self.servers[server], &mut self.checks);
+        let process = it.process.as_ref().expect("only a running server responds");
+        // The store is ahead of the node while the rest of a portion waits for a slow command.
+        let applied = Index(process.store().map_or(0, Store::applied));
+        checks.switches.judge(checks.forwarding.on_told(write, told, (it.member(), applied)))?;
         let Ok(ResponseBody::Txn(_, results)) = result else { return Ok(()) };
         if let Ok(Decoded { session: Some(tag), body: Body::Action(action), .. }) =
             Decoded::from_bytes(&results.command)
