@@ -39,7 +39,7 @@ struct Sample {
 /// The bursts of the last grace period.
 #[derive(Debug, Default)]
 pub(super) struct BurstAllowance {
-    revision: Revision,
+    revision: Option<Revision>,
     /// The latest sample, and the one since which the store has shrunk.
     samples: Option<(Sample, Sample)>,
     bursts: VecDeque<Bursts>,
@@ -49,14 +49,13 @@ impl BurstAllowance {
     /// Call this before each turn.
     #[inline]
     pub(super) fn observe(&mut self, store: &Store, config: &HistoryConfig, now: Duration) {
-        if store.revision() != self.revision {
-            self.revision = store.revision();
+        if self.revision.replace(store.revision()) != Some(store.revision()) {
             self.observe_change(store, config, now);
         }
     }
 
     fn observe_change(&mut self, store: &Store, config: &HistoryConfig, now: Duration) {
-        let Some(recorded_bytes) = store.history_bytes_recorded() else { return };
+        let recorded_bytes = store.history_bytes_recorded().unwrap_or(0);
         let sample = Sample { store_bytes: store.delete_all_bytes_max(), recorded_bytes };
         // A server that starts with too much history may have been restarted in a grace period.
         let start = Sample { recorded_bytes: recorded_bytes.min(config.bytes_max), ..sample };
