@@ -347,6 +347,8 @@ impl<M: StateMachine> Replica<M> {
                 return Ok(false);
             } else {
                 self.apply_deferred()?;
+                // Reads may have waited for a slow command, and no further action may follow.
+                self.complete_reads();
             }
         }
         Ok(true)

@@ -17,7 +17,7 @@ use raft::StateMachine;
 use raft::bootstrap::InitialCluster;
 use raft::driver::{Driver, Input};
 use raft::node::{
-    Change, Config, Configuration, Envelope, Incarnation, Member, Message, NodeId, Payload,
+    Change, Config, Configuration, Envelope, Incarnation, Member, Message, NodeId, Payload, ReadId,
     RoleName, Voter,
 };
 use raft::replica::{Carried, Completion, Replica, SnapshotEnvelope, Token, Transport};
@@ -231,4 +231,31 @@ fn a_follower_writes_before_it_applies() {
     assert_eq!(pair.replicas[1].status().commit, committed);
     let applied = pair.replicas[1].machine().expect("it is whole").applied();
     assert!(applied < committed, "it applied {committed} first");
+}
+
+#[test]
+fn a_slow_command_delays_later_requests_but_no_heartbeats() {
+    let mut pair = Pair::start();
+    let (term, first) = (pair.replicas[0].node().term(), pair.replicas[0].node().commit().next());
+    pair.replicas[0].propose(Token(1), Payload::new("slow"));
+    pair.replicas[0].propose(Token(2), Payload::new("quick"));
+    pair.settle();
+    pair.replicas[0].read(ReadId(3));
+    for _ in 0..500 {
+        pair.replicas.iter_mut().for_each(Replica::tick);
+        pair.settle();
+    }
+    assert!(pair.replicas.iter().all(|replica| replica.node().term() == term));
+
+    let leader = &mut pair.replicas[0];
+    while let Some(job) = leader.take_job() {
+        leader.finish_job(job.run(), Duration::ZERO);
+    }
+    while leader.run_once(&mut pair.network).expect("nothing fatal") {}
+    let expected = [
+        Completion::Applied(Token(1), first, ()),
+        Completion::Applied(Token(2), first.next(), ()),
+        Completion::ReadReady(ReadId(3)),
+    ];
+    assert_eq!(leader.take_completions(), expected);
 }

@@ -12,7 +12,6 @@ use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{self, Answer, Format, Table};
-use crate::pipeline;
 
 /// `kvctl lease`.
 pub(super) async fn run(context: &CommandContext, command: LeaseCommand) -> Result<(), Failure> {
@@ -34,16 +33,7 @@ pub(super) async fn run(context: &CommandContext, command: LeaseCommand) -> Resu
         LeaseCommand::KeepAlive { id, once: false } => {
             let guard = client.keep_alive(id).await?;
             context.note(&format!("keeping lease {id} alive; press Ctrl-C to stop renewing it"));
-            tokio::select! {
-                error = guard.lost() => Err(error.into()),
-                () = pipeline::ended() => {
-                    context.warn(&format!(
-                        "standard output was closed, so lease {id} is no longer renewed; to \
-                         prevent this, use nohup or redirect the output"
-                    ));
-                    Ok(())
-                }
-            }
+            Err(guard.lost().await.into())
         }
         LeaseCommand::Revoke { id, request } => {
             let call = client.revoke_lease(id);
