@@ -101,11 +101,7 @@ fn the_command_starts_with_no_signal_blocked_or_ignored_by_kvctl() {
 #[test]
 fn a_waiting_command_exits_with_the_reader_of_its_pipe() {
     let mut cluster = with_changes();
-    let lease = kvctl(&cluster, "lease grant 1h -q", &[]).stdout;
-    let keep_alive = format!("lease keep-alive {} 2>&1", lease.trim());
-    for line in
-        ["watch a/2 --initial", "watch a/2 --initial -- cat", "elect e --observe", &keep_alive]
-    {
+    for line in ["watch a/2 --initial", "elect e --observe"] {
         let run = cluster.sh(&format!("(kvctl {line}; echo code $? >&2) | head -1"));
         assert_eq!(run.expect_text(0, "code 0").stdout.lines().count(), 1, "{line}");
     }

@@ -7,10 +7,6 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::SIGHUP;
-use rustix::fs::{FileType, fstat};
-
-use crate::platform;
 
 /// Polling works for every kind of file and leaves the shared descriptor in blocking mode.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,15 +28,4 @@ pub(crate) async fn reader_gone() {
             return;
         }
     }
-}
-
-/// Like [`reader_gone`], for a command that is useful without a reader. Such a command continues
-/// under `nohup`, and when its output is a socket, such as that of a system logger.
-pub(crate) async fn ended() {
-    let is_pipe =
-        fstat(io::stdout()).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Fifo);
-    if !is_pipe || platform::ignored_signals().contains(SIGHUP) {
-        return pending().await;
-    }
-    reader_gone().await;
 }

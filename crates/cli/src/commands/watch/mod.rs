@@ -75,19 +75,8 @@ impl Watch<'_> {
 
     async fn run_commands(&mut self) -> Result<(), Failure> {
         let mut is_initial = self.args.initial;
-        let mut pipeline_ended = std::pin::pin!(pipeline::ended());
         while self.left > 0 {
-            let context = self.context;
-            let events = tokio::select! {
-                events = self.next() => events?,
-                () = &mut pipeline_ended => {
-                    context.warn(
-                        "standard output was closed, so the watch has stopped; to prevent this, \
-                         use nohup or redirect the output",
-                    );
-                    return Ok(());
-                }
-            };
+            let events = self.next().await?;
             self.print_progress(&events).await?;
             let resume = Some(events.revision).filter(|_| !std::mem::take(&mut is_initial));
             let Some(interval) = self.args.debounce else {
