@@ -55,12 +55,17 @@ async fn watchers_survive_a_large_delete_and_a_leader_change() {
 #[tokio::test]
 async fn del_warns_if_the_delete_will_not_stay_in_the_history() {
     let cluster = with_small_history(1, "1h");
-    fill(&cluster.client_at("s1"), None).await;
-    for small in [&["del", "b/0000"][..], &["del", "--prefix", "b/001"]] {
-        assert_eq!(cluster.kvctl(small).stderr, "");
+    let kv = cluster.client_at("s1");
+    let lease = kv.grant_lease(Duration::from_secs(3600)).await.unwrap();
+    let id = lease.to_string();
+    let deletes =
+        [["del", "--prefix", "b/"], ["txn", "--text", "del --prefix b/"], ["lease", "revoke", &id]];
+    for delete in deletes {
+        fill(&kv, Some(lease)).await;
+        assert_eq!(cluster.kvctl(&["del", "--prefix", "b/001"]).stderr, "");
+        let warning = cluster.kvctl(&delete).expect_code(0).stderr;
+        assert!(warning.contains("is too large to stay in the history"), "{delete:?}: {warning}");
     }
-    let large = cluster.kvctl(&["del", "--prefix", "b/"]).expect_code(0);
-    assert!(large.stderr.contains("is too large to stay in the history"), "{}", large.stderr);
 }
 
 #[tokio::test]

@@ -39,6 +39,9 @@ pub(super) async fn run(context: &CommandContext, command: LeaseCommand) -> Resu
             let call = client.revoke_lease(id);
             let call = if let Some(request) = request { call.request_id(request) } else { call };
             let deleted = call.await.map_err(not_found)?;
+            if deleted.keys > 0 {
+                super::write::warn_if_oversized(context, deleted.revision).await;
+            }
             context.confirm(&Revoked { id, deleted })
         }
         LeaseCommand::Show { id, .. } => {

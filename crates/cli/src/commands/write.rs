@@ -99,6 +99,10 @@ pub(super) fn condition_of(command: &Command) -> Option<String> {
         Command::Set(SetArgs { if_absent: true, .. }) => {
             "--if-absent requires that the key does not exist".to_owned()
         }
+        Command::Set(SetArgs { if_rev: Some(0), .. })
+        | Command::Del(DelArgs { if_rev: Some(0), .. }) => {
+            "--if-rev 0 requires that the key does not exist".to_owned()
+        }
         Command::Set(SetArgs { if_rev: Some(revision), .. })
         | Command::Del(DelArgs { if_rev: Some(revision), .. }) => {
             format!("--if-rev requires that the key was last changed at revision {revision}")
@@ -224,9 +228,7 @@ async fn del_key(
         let sentence = format!("there is no key `{}`", output::visible_short(&key));
         return Err(Failure::new(Exit::NotFound, sentence).detail("nothing was deleted"));
     }
-    context.confirm(&WriteAnswer::deleted_key(key, deleted.clone()))?;
-    warn_if_oversized(context, &deleted).await;
-    Ok(())
+    context.confirm(&WriteAnswer::deleted_key(key, deleted))
 }
 
 async fn del_prefix(
@@ -255,17 +257,16 @@ async fn del_prefix(
     let Some(deleted) = send(context, &selection, delete, |it| it.revision).await? else {
         return Ok(());
     };
-    context.confirm(&WriteAnswer::deleted_keys(deleted.clone()))?;
-    warn_if_oversized(context, &deleted).await;
-    Ok(())
+    if deleted.keys > 0 {
+        warn_if_oversized(context, deleted.revision).await;
+    }
+    context.confirm(&WriteAnswer::deleted_keys(deleted))
 }
 
-/// Warns if the deleted values will not stay in the history.
-async fn warn_if_oversized(context: &CommandContext, deleted: &Deleted) {
-    if deleted.keys > 0
-        && !context.is_quiet()
-        && let Some(warning) =
-            context.client().cluster().oversized_revision_warning(deleted.revision).await
+/// Warns if the values that a write has deleted at `revision` will not stay in the history.
+pub(super) async fn warn_if_oversized(context: &CommandContext, revision: Revision) {
+    if !context.is_quiet()
+        && let Some(warning) = context.client().cluster().oversized_revision_warning(revision).await
     {
         context.warn(&warning);
     }

@@ -101,7 +101,7 @@ fn contend(
             let _ = timeout(LEAVE_TIMEOUT, lock.release()).await;
         } else if let Err(error) = lock.release().await {
             context.note(&format!(
-                "the lock could not be released and will expire with its lease: {error}"
+                "the release of the lock was not confirmed; its lease is no longer renewed: {error}"
             ));
         }
         result

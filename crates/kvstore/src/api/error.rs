@@ -332,7 +332,9 @@ impl From<ClientError> for Error {
                 format!("outcome unknown: sent to {}, {why}", sent_to.join(", "))
             }
             ClientError::StoreRefused(Refusal::SequenceReused { .. }) => {
-                "the request ID was already used for a different write".to_owned()
+                "the request ID was already used for a different write, or with other fences; that \
+                 write may have been applied"
+                    .to_owned()
             }
             other => other.to_string(),
         };

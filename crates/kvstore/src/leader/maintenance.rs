@@ -83,6 +83,11 @@ pub fn has_applied_own_term(node: &Node) -> bool {
     node.term_at(node.applied()) == Some(node.term())
 }
 
+/// The size to which a history is compacted when it reaches its size limit.
+pub(crate) fn size_after_compaction(limit_bytes: u64) -> u64 {
+    limit_bytes - 2 * (limit_bytes / SLACK_DIVISOR)
+}
+
 impl Maintenance {
     /// For a server with these limits of the history, and this interval between heartbeats.
     #[must_use]
@@ -234,7 +239,8 @@ impl Maintenance {
         // It begins below the limit, since writes go on until the compaction is applied.
         let (bytes_max, slack) = (limit + allowance, limit / SLACK_DIVISOR);
         if bytes > bytes_max - slack {
-            let last = state.store.last_revision_beyond(bytes_max - 2 * slack)?;
+            let last =
+                state.store.last_revision_beyond(size_after_compaction(limit) + allowance)?;
             return Some(match last < current {
                 true => Action::Compact(Revision(last.0 + 1)),
                 false => Action::CompactThrough(current),

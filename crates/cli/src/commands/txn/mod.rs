@@ -16,8 +16,8 @@ mod text;
 use std::pin::pin;
 use std::time::Instant;
 
-use kvstore::store::txn::Transaction;
-use kvstore::{ErrorKind, RequestId, TxnResponse};
+use kvstore::store::txn::{Transaction, TxnOperation};
+use kvstore::{ErrorKind, Keys, RequestId, TxnResponse};
 use serde_json::json;
 
 use super::TypedCommand;
@@ -62,6 +62,10 @@ pub(super) async fn run(
             }
         };
         context.notice(&text, &json!({ "warning": text, "request": request.to_string() }));
+    }
+    let deletes_range = |it: &TxnOperation| matches!(it, TxnOperation::Delete(keys) if !matches!(keys, Keys::Key(_)));
+    if txn.then.iter().chain(&txn.otherwise).any(deletes_range) {
+        super::write::warn_if_oversized(context, done.revision).await;
     }
     conclude(context, &txn, &done)
 }

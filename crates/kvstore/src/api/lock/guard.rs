@@ -89,7 +89,8 @@ impl LockGuard {
     /// if another client had detached it from the lock's lease.
     ///
     /// # Errors
-    /// The cluster did not respond. The lock is released when its lease expires.
+    /// The cluster did not respond. The lock is released when its lease expires at the latest,
+    /// unless another client has detached the holder's key from the lease.
     pub async fn release(mut self) -> Result<(), Error> {
         self.lease.revoke().await?;
         if let Some(key) = &self.cleanup.key {

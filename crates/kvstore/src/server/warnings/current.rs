@@ -5,6 +5,7 @@ use raft::node::{CampaignBlocker, Member, NodeId, RoleName, StateMachineStatus, 
 
 use super::{FINDINGS_MAX, Observation, PeerWarning};
 use crate::config::{HistoryConfig, Outdated};
+use crate::leader::maintenance::size_after_compaction;
 use crate::server::events::Event;
 use crate::server::state::{Phase, Server};
 use crate::server::text::shell_word;
@@ -115,7 +116,7 @@ impl Server {
     fn oversized_revision(&self) -> Option<String> {
         self.node().filter(|node| node.role() == RoleName::Leader)?;
         let HistoryConfig { bytes_max, grace, .. } = self.maintenance.history_config();
-        let revision = self.store()?.oversized_revision(bytes_max)?;
+        let revision = self.store()?.oversized_revision(size_after_compaction(bytes_max))?;
         Some(format!(
             "{} (`[history] size` is {} KiB). After {grace:?} for watchers to read it, the values \
              that it deleted or replaced and all earlier revisions become unreadable",

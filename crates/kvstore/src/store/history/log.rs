@@ -16,7 +16,7 @@ const RECORD_OVERHEAD_BYTES: u64 = 72;
 /// What a key takes in the nodes of a tree.
 const TREE_BYTES: u64 = 48;
 
-/// What a delete adds to the history beside keys and the value.
+/// What a delete adds to the history in addition to keys and the value.
 pub(super) const DELETE_OVERHEAD_BYTES: u64 =
     size_of::<Change>() as u64 + 2 * RECORD_OVERHEAD_BYTES + TREE_BYTES;
 

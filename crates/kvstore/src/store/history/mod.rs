@@ -153,7 +153,7 @@ impl History {
         self.free(FREED_AT_ONCE_MAX, FREED_BYTES_AT_ONCE_MAX);
     }
 
-    /// Frees the memory of up to so many compacted changes, and stops after so many bytes.
+    /// Frees the memory of at most `changes` compacted changes, and stops after `bytes`.
     fn free(&mut self, changes: u64, bytes: u64) {
         let (start, mut end) = (self.log.start(), self.first_kept.min(self.log.start() + changes));
         let bytes_end = self.log.bytes_before(start) + bytes;
