@@ -135,8 +135,17 @@ fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
     let refusal = cluster.server(&id).events().wait_for("a refusal", LIMIT, is_refusal);
     eprintln!("{id}, with the old program: {}", refusal["story"]);
     cluster.server_mut(&id).stop();
-    // By then every server has a snapshot of the new level.
-    traffic.wait_for(4 * ANSWERS);
+    // The old program refuses the directory at once only if it has a snapshot of the new level.
+    let index_of_s2 = |field: &str| {
+        let status = cluster.status()?;
+        status["members"].as_array()?.iter().find(|it| it["id"] == "s2")?[field].as_u64()
+    };
+    wait_until_caught_up(cluster, "s2");
+    let applied = eventually("a status", LIMIT, || index_of_s2("applied"));
+    eventually("a snapshot of the new level", LIMIT, || {
+        index_of_s2("snapshot").filter(|index| *index >= applied)
+    });
+    traffic.wait_for(ANSWERS);
     cluster.server_mut("s2").stop();
     let refused = cluster.kvctl(&["serve", "--id", "s2"]);
     assert!(refused.code != Some(0) && refused.stderr.contains("version"), "{refused:?}");
