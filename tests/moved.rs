@@ -43,6 +43,7 @@ fn servers_that_move_one_after_the_other_come_back_and_keep_their_clients() {
     let idle = cluster.client_at("s1");
     idle.get("a").wait().unwrap();
     eventually("the watch to start", LIMIT, || watch.stderr.lines().pop());
+    eventually("the observer to start", LIMIT, || observer.stderr.lines().pop());
 
     for (id, value) in ["s1", "s2", "s3"].into_iter().zip(["1", "2", "3"]) {
         cluster.server_mut(id).stop();
