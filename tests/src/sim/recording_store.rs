@@ -91,8 +91,8 @@ impl StateMachine for RecordingStore {
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
         mut answer: impl FnMut(Applied),
     ) -> Result<Option<Box<dyn SlowCommand<Self>>>, Undecodable> {
-        // Simulated stores are small. Each server begins its portions at other indexes, so a command
-        // is slow on some servers only.
+        // Simulated stores are small. Each server begins its portions at other indexes, so a
+        // command is slow on some servers only.
         let work_max = if self.store().applied().is_multiple_of(SLOW_EVERY) { 0 } else { u64::MAX };
         let applied_log = &mut self.recording.get_mut().expect("nobody panics with it").commands;
         let commands: Vec<(Index, &Bytes)> = commands.collect();

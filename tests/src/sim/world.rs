@@ -494,11 +494,7 @@ impl World {
             self.on_elected(server);
         }
         if has_installed {
-            if let Some(process) = &mut self.servers[server].process {
-                process.applied_times.clear();
-            }
-            self.count_watchers_at_install(server);
-            self.may_lose_power_with_a_snapshot(server);
+            self.on_snapshot_installed(server);
         }
         if have_changed {
             self.follow_peers(server);
@@ -516,6 +512,14 @@ impl World {
             self.plan_in(micros, Happening::Flush { server, life });
         }
         self.complete(server, &events, completions)
+    }
+
+    fn on_snapshot_installed(&mut self, server: usize) {
+        if let Some(process) = &mut self.servers[server].process {
+            process.applied_times.clear();
+        }
+        self.count_watchers_at_install(server);
+        self.may_lose_power_with_a_snapshot(server);
     }
 
     fn on_elected(&mut self, server: usize) {

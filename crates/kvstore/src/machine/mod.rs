@@ -99,12 +99,15 @@ impl StateMachine for Store {
     }
 }
 
+/// A command and its index.
+type Entry<'a> = (Index, &'a Bytes);
+
 /// Decodes a few commands at a time, prefetches the memory that they will touch, and passes each to
 /// `apply` until that breaks.
 pub(crate) fn apply_prefetched<'a>(
     store: &mut Store,
     mut commands: impl Iterator<Item = (Index, &'a Bytes)>,
-    mut apply: impl FnMut(&mut Store, (Index, &'a Bytes), &LogCommand<'a>, &TreePath) -> ControlFlow<()>,
+    mut apply: impl FnMut(&mut Store, Entry<'a>, &LogCommand<'a>, &TreePath) -> ControlFlow<()>,
 ) -> Result<(), Undecodable> {
     loop {
         let portion = commands.by_ref().take(PREFETCHED_MAX);

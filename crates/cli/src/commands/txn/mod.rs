@@ -63,7 +63,10 @@ pub(super) async fn run(
         };
         context.notice(&text, &json!({ "warning": text, "request": request.to_string() }));
     }
-    let deletes_range = |it: &TxnOperation| matches!(it, TxnOperation::Delete(keys) if !matches!(keys, Keys::Key(_)));
+    let deletes_range = |operation: &TxnOperation| match operation {
+        TxnOperation::Delete(keys) => !matches!(keys, Keys::Key(_)),
+        _ => false,
+    };
     if txn.then.iter().chain(&txn.otherwise).any(deletes_range) {
         super::write::warn_if_oversized(context, done.revision).await;
     }
