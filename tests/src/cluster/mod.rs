@@ -141,7 +141,10 @@ impl Cluster {
             text = text.replace(&server.address().to_string(), &address.to_string());
             server.relocate(address);
         }
-        std::fs::write(&self.config, text).expect("a configuration can be written");
+        // A process that is just starting must not read a truncated file.
+        let next = self.config.with_extension("next");
+        std::fs::write(&next, text).expect("a configuration can be written");
+        std::fs::rename(&next, &self.config).expect("a configuration can be replaced");
     }
 
     /// From now on servers are started, and commands run, with another program.
