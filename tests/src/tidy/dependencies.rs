@@ -4,17 +4,18 @@ use super::Violation;
 use super::source::Source;
 
 /// For each package of the workspace, the packages of the workspace that it may use.
-const MAY_USE: [(&str, &[&str]); 6] = [
+const MAY_USE: [(&str, &[&str]); 7] = [
     ("crates/wal/", &["wal"]),
     ("crates/raft/", &["wal"]),
     ("crates/kvstore/", &["raft", "wal"]),
-    ("crates/cli/", &["kvstore", "raft", "wal"]),
+    ("crates/kvhttp/", &["kvstore"]),
+    ("crates/cli/", &["kvhttp", "kvstore", "raft", "wal"]),
     // Some benches put whole clusters to work, with the harness that the suites have.
     ("benches/", &["kvctl", "kvstore", "raft", "verify", "wal"]),
     ("tests/", &["kvctl", "kvstore", "raft", "wal"]),
 ];
 
-const PACKAGES: [&str; 6] = ["wal", "raft", "kvstore", "kvctl", "benches", "verify"];
+const PACKAGES: [&str; 7] = ["wal", "raft", "kvstore", "kvhttp", "kvctl", "benches", "verify"];
 
 /// A package uses only those below it. A package may name itself, which is how its own tests turn
 /// on one of its features.

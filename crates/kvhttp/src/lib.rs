@@ -1,0 +1,1 @@
+//! What a server offers on its `http` address.
