@@ -1,15 +1,12 @@
-// Command etcd-load loads etcd through its official Go client, in a closed loop on one connection.
-// It uses the keys and values of ../src/load/keys.rs and prints the report of ../src/load/report.rs.
+// Command etcd-load loads etcd's API through the official Go client, in a closed loop with one
+// connection per endpoint. By default it uses the keys and values of ../src/load/keys.rs. It prints
+// the report of ../src/load/report.rs. The suite tests/interop/suites/speed also runs it.
 package main
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
 	"flag"
-	"fmt"
 	"log"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
@@ -20,14 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-const (
-	keys       = 100_000
-	valueBytes = 100
-	warmUp     = 400 * time.Millisecond
-)
-
-// padding follows the key number and the stamp in each value.
-var padding = strings.Repeat("x", valueBytes-len("0000000000 0000000000000000 "))
+const warmUp = 400 * time.Millisecond
 
 type report struct {
 	Ops            int     `json:"ops"`
@@ -41,36 +31,18 @@ type report struct {
 	P999           int64   `json:"p999_us"`
 }
 
-// request sends one put, or one linearizable get, for a random key.
-func request(client *clientv3.Client, operation string) error {
-	number := fmt.Sprintf("%010d", rand.IntN(keys))
-	if operation == "put" {
-		value := fmt.Sprintf("%s %016x %s", number, rand.Uint64(), padding)
-		_, err := client.Put(context.Background(), "bench/"+number, value)
-		return err
-	}
-	response, err := client.Get(context.Background(), "bench/"+number)
-	if err != nil {
-		return err
-	}
-	if len(response.Kvs) != 1 || !strings.HasPrefix(string(response.Kvs[0].Value), number) {
-		return errors.New("the key is missing or has a wrong value")
-	}
-	return nil
-}
-
 // measure runs the callers and reports the requests that complete after the warm-up.
-func measure(client *clientv3.Client, operation string, callers int, seconds float64) report {
+func measure(request func(caller int) error, callers int, seconds float64) report {
 	result := report{Seconds: seconds}
 	from := time.Now().Add(warmUp)
 	until := from.Add(time.Duration(seconds * float64(time.Second)))
 	var latencies []int64
 	var mutex sync.Mutex
 	var running sync.WaitGroup
-	for range callers {
+	for caller := range callers {
 		running.Go(func() {
 			for start := time.Now(); start.Before(until); start = time.Now() {
-				err := request(client, operation)
+				err := request(caller)
 				end := time.Now()
 				mutex.Lock()
 				if err == nil {
@@ -96,22 +68,35 @@ func measure(client *clientv3.Client, operation string, callers int, seconds flo
 }
 
 func main() {
-	endpoint := flag.String("endpoint", "", "the address of the leader")
-	operation := flag.String("operation", "put", "put or get")
-	connections := flag.Int("clients", 1, "the number of connections; must be 1")
+	endpoint := flag.String("endpoint", "", "the address of the leader, or a comma-separated list")
+	operation := flag.String("operation", "put", "put, get or update")
+	connections := flag.Int("clients", 1, "the number of connections per endpoint; must be 1")
 	callers := flag.Int("pipeline", 1, "the number of requests in flight")
 	seconds := flag.Float64("seconds", 2, "how long to measure")
+	keys := flag.Int("keys", 100_000, "the number of keys; at least --pipeline")
+	valueBytes := flag.Int("value-bytes", 100, "the size of a value")
+	fill := flag.Bool("fill", false, "write every key once and exit")
 	flag.Parse()
-	if *endpoint == "" || *connections != 1 || (*operation != "put" && *operation != "get") {
+	load := newWorkload(*keys, *valueBytes, *callers)
+	requests := map[string]func(int) error{"put": load.put, "get": load.get, "update": load.update}
+	request := requests[*operation]
+	if *endpoint == "" || *connections != 1 || request == nil || *keys < *callers {
 		flag.Usage()
 		os.Exit(2)
 	}
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{*endpoint}})
+	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(*endpoint, ",")})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer client.Close()
-	result := measure(client, *operation, *callers, *seconds)
+	load.client = client
+	if *fill {
+		if err := load.fill(); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
+	result := measure(request, *callers, *seconds)
 	var usage syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
 		log.Fatal(err)
