@@ -53,6 +53,7 @@ func parseFlags() cluster.Options {
 	flag.StringVar((*string)(&o.System), "system", cmp.Or(os.Getenv("INTEROP_TARGET"), "kvctl"),
 		"etcd or kvctl; the default is $INTEROP_TARGET")
 	flag.IntVar(&o.Members, "members", 3, "number of servers")
+	flag.BoolVar(&o.Localhost, "localhost", false, "use 127.0.0.1; needs a network namespace")
 	flag.BoolVar(&o.NoFsync, "no-fsync", false, "turn off fsync")
 	flag.DurationVar(&o.ProgressInterval, "progress", 0, "interval of watch progress notifications")
 	flag.BoolVar(&o.ClientCompaction, "client-compaction", false, "leave compaction to clients")

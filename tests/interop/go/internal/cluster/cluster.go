@@ -65,6 +65,9 @@ func Start(options Options) (*Cluster, error) {
 func (c *Cluster) reserveNetwork() (network string, err error) {
 	for range 100 {
 		network = fmt.Sprintf("127.%d.%d.", 128+rand.IntN(127), rand.IntN(256))
+		if c.options.Localhost {
+			network = "127.0.0."
+		}
 		if c.reservation, err = net.Listen("tcp", network+"254:2378"); err == nil {
 			return network, nil
 		}

@@ -35,6 +35,9 @@ type Options struct {
 	Members int
 	// Binary is the server program. The default is $ETCD_BIN or $KVCTL_BIN.
 	Binary string
+	// Localhost puts the first member on 127.0.0.1, for programs that have a fixed endpoint.
+	// Use it only in a private network namespace.
+	Localhost bool
 	// NoFsync turns off fsync.
 	NoFsync bool
 	// ProgressInterval is the interval of periodic watch progress notifications.
