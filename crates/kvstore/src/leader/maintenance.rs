@@ -201,7 +201,7 @@ impl Maintenance {
 
     /// The lease checkpoint that is due, if any is.
     fn lease_checkpoint(&mut self, state: &LeaderState<'_>) -> Option<Input> {
-        if state.store.level() < FeatureLevel::CHECKPOINTS {
+        if state.store.level() < FeatureLevel::ETCD {
             return None;
         }
         // The last space on a disk is kept for deletes, and for the resets that keep-alives need.

@@ -87,8 +87,11 @@ impl StateMachine for Store {
                 Action::Grant(..) => false,
                 _ => true,
             },
-            // Keep-alives wait for resets, and for the checkpoints before them in the log.
-            LogBody::Extension(extension) => matches!(*extension, Extension::CheckpointLeases(_)),
+            LogBody::Extension(extension) => match &*extension {
+                Extension::Txn(txn) => txn.only_deletes(),
+                // Keep-alives wait for resets, and for the checkpoints before them in the log.
+                Extension::CheckpointLeases(_) | Extension::Compact(_) => true,
+            },
         })
     }
 

@@ -13,7 +13,7 @@ use raft::{SlowCommand, StateMachine, Undecodable};
 use super::apply_prefetched;
 use super::background::{BackgroundCommand, INLINE_WORK_MAX};
 use crate::store::command::LogBody;
-use crate::store::{Action, Applied, LogCommand, SessionTag, Store, TreePath, View};
+use crate::store::{Action, Applied, Extension, LogCommand, SessionTag, Store, TreePath, View};
 
 /// A store that is observed while it applies commands. Observations are not replicated state.
 #[derive(Debug)]
@@ -131,14 +131,24 @@ impl Observer {
 
     #[inline]
     fn before_command(&mut self, store: &Store, command: &LogCommand<'_>) {
-        let LogBody::Action(action) = &command.body else { return };
-        match **action {
-            Action::Txn(_) => self.has_unpinned_txn = true,
-            Action::Compact(_) | Action::CompactThrough(_) if self.has_unpinned_txn => {
-                self.has_unpinned_txn = false;
-                self.observations.pinned_views.push(Arc::new(store.view()));
-            }
-            _ => {}
+        match &command.body {
+            LogBody::Operation(_) => {}
+            LogBody::Action(action) => match **action {
+                Action::Txn(_) => self.has_unpinned_txn = true,
+                Action::Compact(_) | Action::CompactThrough(_) => self.pin_view(store),
+                _ => {}
+            },
+            LogBody::Extension(extension) => match **extension {
+                Extension::Txn(_) => self.has_unpinned_txn = true,
+                Extension::Compact(_) => self.pin_view(store),
+                _ => {}
+            },
+        }
+    }
+
+    fn pin_view(&mut self, store: &Store) {
+        if std::mem::take(&mut self.has_unpinned_txn) {
+            self.observations.pinned_views.push(Arc::new(store.view()));
         }
     }
 }

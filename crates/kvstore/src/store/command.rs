@@ -317,9 +317,13 @@ impl LogBody<'_> {
     }
 }
 
-#[cold]
+#[inline(never)]
 fn decode_extension(input: &[u8]) -> Result<Box<Extension>, DecodeError> {
-    codec::exact("a command", input).map(Box::new)
+    let extension = codec::exact("a command", input)?;
+    if let Extension::Txn(txn) = &extension {
+        txn.check_structure().map_err(|why| DecodeError::malformed("a command", why))?;
+    }
+    Ok(Box::new(extension))
 }
 
 #[cold]
@@ -408,6 +412,8 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
         },
         LogBody::Extension(extension) => match *extension {
             Extension::CheckpointLeases(_) => return Err(Invalid::NotForClients),
+            Extension::Txn(txn) => txn.check_sizes(limits)?,
+            Extension::Compact(_) => {}
         },
     }
     check_size("request", input, limits.command_bytes_max)?;

@@ -17,6 +17,8 @@ use super::codec;
 use super::command::{EXTENSION_VERSION, SessionTag};
 use super::lease::LeaseCheckpoint;
 use super::level::FeatureLevel;
+use super::nested::NestedTxn;
+use super::reply::Revision;
 
 /// What a command of version 3 does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,14 +26,18 @@ use super::level::FeatureLevel;
 pub enum Extension {
     /// Records the remaining time of leases. Only a leader proposes it.
     CheckpointLeases(LeaseCheckpoint),
+    /// Executes a transaction. A put that keeps the value or the lease of a missing key is rejected
+    /// with `NoLeaseToKeep`.
+    Txn(NestedTxn),
+    /// Compacts like [`Action::Compact`](super::Action::Compact), but is rejected with `Compacted`
+    /// unless the revision is above that of the last compaction.
+    Compact(Revision),
 }
 
 impl Extension {
     /// The lowest feature level at which the store executes this command.
     pub fn level(&self) -> FeatureLevel {
-        match self {
-            Extension::CheckpointLeases(_) => FeatureLevel::CHECKPOINTS,
-        }
+        FeatureLevel::ETCD
     }
 
     /// Encodes the command.
@@ -48,6 +54,8 @@ impl fmt::Display for Extension {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Extension::CheckpointLeases(checkpoint) => checkpoint.fmt(formatter),
+            Extension::Txn(txn) => txn.fmt(formatter),
+            Extension::Compact(revision) => write!(formatter, "compact {revision}"),
         }
     }
 }

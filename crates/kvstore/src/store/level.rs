@@ -15,10 +15,10 @@ impl FeatureLevel {
     pub const HISTORY: FeatureLevel = FeatureLevel(1);
     /// Leases.
     pub const LEASES: FeatureLevel = FeatureLevel(2);
-    /// Lease checkpoints.
-    pub const CHECKPOINTS: FeatureLevel = FeatureLevel(3);
+    /// Lease checkpoints, and what etcd's API needs.
+    pub const ETCD: FeatureLevel = FeatureLevel(3);
     /// The highest level that this program can apply.
-    pub const SUPPORTED: FeatureLevel = FeatureLevel::CHECKPOINTS;
+    pub const SUPPORTED: FeatureLevel = FeatureLevel::ETCD;
 }
 
 impl fmt::Display for FeatureLevel {

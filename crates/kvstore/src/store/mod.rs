@@ -17,6 +17,8 @@ mod fence;
 mod lease;
 mod level;
 mod limits;
+#[doc(hidden)]
+pub mod nested;
 mod range;
 mod reply;
 pub mod txn;
@@ -30,7 +32,11 @@ mod history;
 #[cfg(feature = "server")]
 mod keyspace;
 #[cfg(feature = "server")]
+mod reading;
+#[cfg(feature = "server")]
 mod record;
+#[cfg(feature = "server")]
+mod select;
 #[cfg(feature = "server")]
 mod session;
 #[cfg(feature = "server")]
@@ -67,6 +73,12 @@ pub(crate) use command::LogCommand;
 pub use history::{HistorySize, WatchReader};
 #[cfg(feature = "server")]
 pub use lease::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use reading::{Entry, ReadError, Reading, Work};
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use select::{Selection, Selector, SortKey};
 #[cfg(feature = "server")]
 pub use snapshot::{
     RECORD_BYTES_MAX, RestoreError, SnapshotCounter, SnapshotLoader, SnapshotSummary,

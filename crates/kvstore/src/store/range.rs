@@ -54,7 +54,6 @@ impl Keys {
     }
 
     /// None of them is below this.
-    #[cfg(feature = "server")]
     pub(super) fn lowest(&self) -> &[u8] {
         let (Keys::Key(lowest) | Keys::Prefix(lowest) | Keys::Range(lowest, _)) = self;
         lowest

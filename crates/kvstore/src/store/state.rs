@@ -2,7 +2,7 @@
 
 use super::command::{LogBody, LogCommand, Undecodable};
 use super::digest::Digest;
-use super::history::{History, HistorySize, HistoryStart};
+use super::history::{FIRST_REVISION, History, HistorySize, HistoryStart};
 use super::keyspace::Keyspace;
 use super::session::Sessions;
 use super::tree::{PREFETCHED_MAX, TreePath};
@@ -99,7 +99,9 @@ impl Store {
             LogBody::Action(action) => {
                 execute_action(keyspace, level, seed(), action, live_bytes_max)
             }
-            LogBody::Extension(extension) => execute_extension(keyspace, *level, extension),
+            LogBody::Extension(extension) => {
+                execute_extension(keyspace, *level, extension, live_bytes_max)
+            }
         };
         let Some(tag) = session else { return execute() };
         // The same bytes mean something else in another version.
@@ -284,6 +286,7 @@ fn execute_extension(
     keyspace: &mut Keyspace,
     level: FeatureLevel,
     extension: &Extension,
+    live_bytes_max: u64,
 ) -> Applied {
     match extension {
         _ if level < extension.level() => Applied::Rejected(Rejection::LevelTooLow),
@@ -291,7 +294,19 @@ fn execute_extension(
             keyspace.leases_mut().apply_checkpoint(checkpoint);
             Applied::Recorded
         }
+        Extension::Txn(txn) => keyspace.transact_nested(txn, live_bytes_max),
+        Extension::Compact(revision) => compact_strictly(keyspace, *revision),
     }
+}
+
+fn compact_strictly(keyspace: &mut Keyspace, revision: Revision) -> Applied {
+    if let Some(last) = keyspace.last_compaction().filter(|last| revision <= *last) {
+        return Applied::Rejected(Rejection::Compacted { revision, oldest: Revision(last.0 + 1) });
+    }
+    if let Some(history) = keyspace.history_mut().filter(|_| revision <= FIRST_REVISION) {
+        history.note_empty_compaction(revision);
+    }
+    compact(keyspace, HistoryStart::at(revision))
 }
 
 fn compact(keyspace: &mut Keyspace, start: HistoryStart) -> Applied {

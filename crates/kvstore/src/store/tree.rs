@@ -18,6 +18,7 @@ use arrayvec::ArrayVec;
 
 use super::record::Record;
 
+mod count;
 mod key_prefixes;
 mod prefetch;
 mod range;
@@ -59,12 +60,14 @@ struct Leaf {
 }
 
 /// Invariants: `key_prefixes` are those of `bounds`; bound n lies above all keys of child n and not
-/// above any of child n + 1, so there is one child more than there are bounds.
+/// above any of child n + 1, so there is one child more than there are bounds; `total` is the
+/// number of records under all children.
 #[derive(Clone, Debug, Default)]
 struct Branch {
     key_prefixes: KeyPrefixes,
     bounds: ArrayVec<Arc<[u8]>, NODE_MAX>,
     children: ArrayVec<Arc<Node>, NODE_MAX>,
+    total: u64,
 }
 
 /// Records of ascending keys, as many as fit into a leaf.
@@ -155,6 +158,7 @@ impl Tree {
         branch.children.extend([left, right]);
         branch.bounds.push(bound);
         branch.rebuild_key_prefixes();
+        branch.recount();
         self.root = Arc::new(Node::Branch(branch));
     }
 
@@ -203,6 +207,7 @@ impl Node {
             Node::Leaf(leaf) => leaf.insert(record, position),
             Node::Branch(branch) => {
                 let at = branch.child_of(record.key());
+                branch.total += 1;
                 let is_last = at + 1 == branch.children.len();
                 let below = if is_last { position } else { NodePosition::Inner };
                 let split = Node::insert(&mut branch.children[at], record, below)?;
@@ -214,6 +219,7 @@ impl Node {
     /// Adds a leaf behind all that are below this node, as if it had been split off the last one.
     fn append_leaf(node: &mut Arc<Node>, leaf: Split) -> Option<Split> {
         let Node::Branch(branch) = Arc::make_mut(node) else { return Some(leaf) };
+        branch.total += leaf.1.total();
         let last = branch.children.len() - 1;
         let split = Node::append_leaf(&mut branch.children[last], leaf)?;
         branch.insert(last, split, NodePosition::Last)
@@ -230,6 +236,7 @@ impl Node {
             Node::Branch(branch) => {
                 let at = branch.child_of(key);
                 let removed = Node::remove(&mut branch.children[at], key);
+                branch.total -= u64::from(removed.is_some());
                 branch.tidy(at);
                 removed
             }
@@ -249,6 +256,7 @@ impl Node {
                 branch.bounds.push(bound);
                 branch.bounds.extend(right.bounds);
                 branch.children.extend(right.children);
+                branch.total += right.total;
                 branch.rebuild_key_prefixes();
             }
             _ => {}
@@ -336,6 +344,8 @@ impl Branch {
             Some(at) => right.add(at, split),
             None => self.add(at, split),
         }
+        self.recount();
+        right.recount();
         Some((bound, Arc::new(Node::Branch(right))))
     }
 

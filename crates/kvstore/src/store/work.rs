@@ -6,8 +6,9 @@
 use bytes::Bytes;
 
 use super::command::{LogBody, LogCommand, Operation};
+use super::nested::{NestedTxn, Step};
 use super::txn::{Transaction, TxnOperation};
-use super::{Action, EntryRef, KeyRange, Keys, LeaseId, Store};
+use super::{Action, EntryRef, Extension, KeyRange, Keys, LeaseId, Store};
 
 const PAGE_BYTES: usize = 4096;
 
@@ -19,8 +20,7 @@ impl Store {
     #[inline]
     pub(crate) fn work_of(&self, command: &LogCommand<'_>, limit: u64) -> u64 {
         match &command.body {
-            LogBody::Operation(Operation::Set { .. } | Operation::Delete { .. })
-            | LogBody::Extension(_) => 0,
+            LogBody::Operation(Operation::Set { .. } | Operation::Delete { .. }) => 0,
             LogBody::Operation(Operation::DeletePrefix { prefix }) => {
                 let range = KeyRange::prefix(Bytes::copy_from_slice(prefix));
                 sum_work(self.keyspace.range(&range), limit)
@@ -32,7 +32,27 @@ impl Store {
                 Action::Compact(_) | Action::CompactThrough(_) => COMPACTION_WORK,
                 Action::RaiseLevel(_) | Action::Grant(..) | Action::MarkMinute(_) => 0,
             },
+            LogBody::Extension(extension) => match &**extension {
+                Extension::Txn(txn) => self.nested_work(txn, limit),
+                Extension::Compact(_) => COMPACTION_WORK,
+                _ => 0,
+            },
         }
+    }
+
+    /// Counts all branches. A put that keeps its value copies it.
+    fn nested_work(&self, txn: &NestedTxn, limit: u64) -> u64 {
+        let is_range = |keys: &&Keys| !matches!(keys, Keys::Key(_));
+        let compared = txn.conditions().map(|it| &it.keys).filter(is_range).map(Keys::to_range);
+        let written = txn.steps().filter_map(|step| match step {
+            Step::Delete(keys) if is_range(&keys) => Some(keys.to_range()),
+            Step::Put { key, value: None, .. } => Some(Keys::Key(key.clone()).to_range()),
+            _ => None,
+        });
+        let entries = compared.chain(written).flat_map(|range| self.keyspace.range(&range));
+        // Only nesting lets a transaction name more than a few hundred keys.
+        let named = if txn.nested.is_empty() { 0 } else { txn.steps().count() as u64 };
+        named + sum_work(entries, limit)
     }
 
     /// Counts both branches, because choosing one is part of the work.

@@ -164,7 +164,7 @@ pub fn level_of_version(version: u16) -> FeatureLevel {
     match version {
         ..PROTOCOL_VERSION_LEVELS => FeatureLevel::BASE,
         PROTOCOL_VERSION_LEVELS => FeatureLevel::LEASES,
-        _ => FeatureLevel::CHECKPOINTS,
+        _ => FeatureLevel::ETCD,
     }
 }
 

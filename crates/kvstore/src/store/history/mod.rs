@@ -9,6 +9,7 @@
 //! ```
 
 mod log;
+mod position;
 mod read;
 mod watch;
 
@@ -23,6 +24,9 @@ use arrayvec::ArrayVec;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::hint::black_box;
+
+/// The revision of an empty store.
+pub(super) const FIRST_REVISION: Revision = Revision(1);
 
 /// The most changes and bytes that are freed at a time, which takes a few milliseconds.
 const FREED_AT_ONCE_MAX: u64 = 16 * 1024;
@@ -46,6 +50,9 @@ const PREFETCHED_VERSIONS_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub(super) struct History {
     start: HistoryStart,
+    /// The revision of a strict compaction at or below [`FIRST_REVISION`]. It removed nothing, so
+    /// `start` does not show it, but it must not succeed again.
+    empty_compaction: Option<Revision>,
     first_kept: u64,
     log: ChangeLog,
     tombstones: Tree,
@@ -92,11 +99,19 @@ impl History {
     pub(super) fn new(start: HistoryStart, first: u64) -> History {
         let (tombstones, minutes) = Default::default();
         let log = ChangeLog::starting_at(first);
-        History { start, first_kept: first, log, tombstones, minutes }
+        History { start, empty_compaction: None, first_kept: first, log, tombstones, minutes }
     }
 
     pub(super) fn start(&self) -> HistoryStart {
         self.start
+    }
+
+    pub(super) fn empty_compaction(&self) -> Option<Revision> {
+        self.empty_compaction
+    }
+
+    pub(super) fn note_empty_compaction(&mut self, revision: Revision) {
+        self.empty_compaction = Some(revision);
     }
 
     /// The number of the next change.
@@ -170,7 +185,7 @@ impl History {
     }
 
     /// The number of the first change of this revision, or of a later one.
-    fn first_change_of(&self, revision: Revision) -> u64 {
+    pub(super) fn first_change_of(&self, revision: Revision) -> u64 {
         self.log.partition_point(|change| change.revision() < revision)
     }
 
@@ -271,6 +286,9 @@ impl History {
         for (from, minute) in self.minutes() {
             digest.word(from.0);
             digest.word(minute.into());
+        }
+        if let Some(revision) = self.empty_compaction {
+            digest.word(revision.0);
         }
     }
 }

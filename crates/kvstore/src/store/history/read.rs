@@ -1,6 +1,6 @@
 //! Reads of the past: keys as they were at a revision, and the changes between two.
 
-use super::{History, HistoryStart};
+use super::{FIRST_REVISION, History, HistoryStart};
 use crate::store::Order;
 use crate::store::action::Rejection;
 use crate::store::keyspace::Keyspace;
@@ -14,6 +14,12 @@ impl Keyspace {
     /// Without a history only the present can be read.
     fn history_start(&self) -> HistoryStart {
         self.history().map_or(HistoryStart::after(self.revision()), History::start)
+    }
+
+    /// The revision of the latest compaction, if there was one.
+    pub(in crate::store) fn last_compaction(&self) -> Option<Revision> {
+        let compacted = Some(self.history_start().compacted).filter(|it| *it > FIRST_REVISION);
+        compacted.or_else(|| self.history()?.empty_compaction())
     }
 
     pub(in crate::store) fn check_reached(&self, revision: Revision) -> Result<(), Rejection> {
@@ -65,7 +71,18 @@ impl Keyspace {
         range: &KeyRange,
         order: Order,
     ) -> impl Iterator<Item = &'a Record> + use<'a> {
-        merge(self.records(), self.history().map(|history| &history.tombstones), range, order)
+        self.candidates(range, order, true)
+    }
+
+    /// The newest version of every key of a range that a read of the present or the past may find.
+    pub(in crate::store) fn candidates<'a>(
+        &'a self,
+        range: &KeyRange,
+        order: Order,
+        is_past: bool,
+    ) -> impl Iterator<Item = &'a Record> + use<'a> {
+        let past = self.history().filter(|_| is_past);
+        merge(self.records(), past.map(|history| &history.tombstones), range, order)
     }
 
     /// The keys of a range, each as it was at a revision.
@@ -75,8 +92,7 @@ impl Keyspace {
         order: Order,
         revision: Revision,
     ) -> impl Iterator<Item = ScanStep<'a>> + use<'a> {
-        let past = self.history().filter(|_| revision < self.revision());
-        merge(self.records(), past.map(|history| &history.tombstones), range, order)
+        self.candidates(range, order, revision < self.revision())
             .map(move |newest| self.version_at(newest, revision))
     }
 

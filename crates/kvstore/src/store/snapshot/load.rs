@@ -5,9 +5,9 @@ use serde::de::DeserializeOwned;
 
 use super::history::HistoryLoader;
 use super::{
-    BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, END, End, HEAD, HISTORY_VERSION, Head, KEY, Key,
-    LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, Older, RestoreError, SESSION, Session,
-    TOMBSTONE,
+    BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, EMPTY_COMPACTION, END, End, HEAD,
+    HISTORY_VERSION, Head, KEY, Key, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, Older,
+    RestoreError, SESSION, Session, TOMBSTONE,
 };
 use crate::store::codec::{self, DecodeError};
 use crate::store::history::{History, HistoryStart};
@@ -45,6 +45,7 @@ enum Parsed<'a> {
     LeaseClock(u64),
     Checkpoint(Grant, u64),
     Minute(Revision, u32),
+    EmptyCompaction(Revision),
     Session(SessionRecord),
     End(End),
 }
@@ -117,16 +118,19 @@ impl SnapshotCounter {
             (LEASE, Some(_)) if level >= FeatureLevel::LEASES => {
                 Ok(Parsed::Lease(codec::exact("a lease", body)?))
             }
-            (LEASE_CLOCK, Some(_)) if level >= FeatureLevel::CHECKPOINTS => {
+            (LEASE_CLOCK, Some(_)) if level >= FeatureLevel::ETCD => {
                 Ok(Parsed::LeaseClock(codec::exact("the lease clock", body)?))
             }
-            (CHECKPOINT, Some(_)) if level >= FeatureLevel::CHECKPOINTS => {
+            (CHECKPOINT, Some(_)) if level >= FeatureLevel::ETCD => {
                 let (grant, end_ms) = codec::exact("a lease checkpoint", body)?;
                 Ok(Parsed::Checkpoint(grant, end_ms))
             }
             (MINUTE, Some(_)) if has_history => {
                 let (from, minute) = codec::exact("a minute", body)?;
                 Ok(Parsed::Minute(from, minute))
+            }
+            (EMPTY_COMPACTION, Some(_)) if level >= FeatureLevel::ETCD => {
+                Ok(Parsed::EmptyCompaction(codec::exact("a compaction", body)?))
             }
             (SESSION, Some(summary)) => {
                 let session = match has_history {
@@ -274,6 +278,12 @@ impl SnapshotLoader {
                 self.history.take_older(older, lease, start)?;
             }
             (Parsed::Minute(from, minute), _) => keyspace.mark_minute(from, minute),
+            (Parsed::EmptyCompaction(revision), _) => {
+                keyspace
+                    .history_mut()
+                    .into_iter()
+                    .for_each(|it| it.note_empty_compaction(revision));
+            }
             (Parsed::Session(session), _) => {
                 if !store.sessions.restore(session) {
                     return contradiction("a session is duplicated");
@@ -334,7 +344,7 @@ fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
         store.level = match head.version {
             HISTORY_VERSION => FeatureLevel::HISTORY,
             LEASES_VERSION => FeatureLevel::LEASES,
-            _ => FeatureLevel::CHECKPOINTS,
+            _ => FeatureLevel::ETCD,
         };
         store.keyspace.begin_history(start);
     }

@@ -32,6 +32,7 @@
 //! ```text
 //!   8 clock        the lease clock, unless it is 0                             after all leases
 //!   9 checkpoint   log index of the grant, id, end of the TTL on that clock    oldest lease first
+//!  10 compaction   the revision of a strict compaction that removed nothing  after all minutes
 //! ```
 //!
 //! Add new state to version 4 as a new kind of record. While that state is empty, write no record
@@ -73,6 +74,7 @@ const MINUTE: u8 = 6;
 const LEASE: u8 = 7;
 const LEASE_CLOCK: u8 = 8;
 const CHECKPOINT: u8 = 9;
+const EMPTY_COMPACTION: u8 = 10;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -153,6 +155,7 @@ impl Store {
             out.keys(KEY, self.keyspace.records().iter(), history)?;
             out.keys(TOMBSTONE, history.tombstones(), history)?;
             history.minutes().try_for_each(|minute| out.write(MINUTE, &minute))?;
+            history.empty_compaction().iter().try_for_each(|it| out.write(EMPTY_COMPACTION, it))?;
         } else {
             out.write(HEAD, &self.head(BASE_VERSION))?;
             for EntryRef { key, value, state, .. } in self.keyspace.iter() {

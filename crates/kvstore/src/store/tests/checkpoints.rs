@@ -21,7 +21,7 @@ struct Cluster {
 impl Cluster {
     fn new() -> Cluster {
         let mut log = Log::new(StoreLimits::default());
-        log.act(None, &Action::RaiseLevel(FeatureLevel::CHECKPOINTS));
+        log.act(None, &Action::RaiseLevel(FeatureLevel::ETCD));
         let (timers, now) = (LeaseTimers::new(HEARTBEAT), Duration::ZERO);
         let mut cluster = Cluster { log, timers, now, commands: Vec::new() };
         cluster.run(HEARTBEAT);
@@ -196,7 +196,7 @@ fn a_backup_and_a_recovery_drop_checkpoints() {
     cluster.run(40 * SECOND);
     let mut recovered = cluster.log.store.clone();
     recovered.skip_ahead(1000);
-    let backups = [FeatureLevel::LEASES, FeatureLevel::CHECKPOINTS]
+    let backups = [FeatureLevel::LEASES, FeatureLevel::ETCD]
         .map(|level| cluster.log.store.clone().into_backup(level));
     cluster.change_leader();
     assert!(cluster.remaining(id) < Some(25 * SECOND));

@@ -7,6 +7,8 @@ mod keys;
 mod large_changes;
 mod leases;
 mod model;
+mod nested;
+mod selections;
 mod sessions;
 
 use super::command::Command;

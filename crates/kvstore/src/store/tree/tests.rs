@@ -39,6 +39,7 @@ fn check(node: &Node, is_root: bool) -> u32 {
         }
         Node::Branch(branch) => {
             assert_eq!(branch.bounds.len() + 1, branch.children.len());
+            assert_eq!(branch.total, branch.children.iter().map(|it| it.total()).sum::<u64>());
             check_heads(&branch.key_prefixes, branch.bounds.iter().map(|bound| &bound[..]));
             for (at, bound) in branch.bounds.iter().enumerate() {
                 let (left, right) = (&branch.children[at], &branch.children[at + 1]);
@@ -174,6 +175,7 @@ proptest! {
         let (from, to) = (bound(from_kind, &from), bound(to_kind, &to));
         let is_in = |key: &&Vec<u8>| RangeBounds::<[u8]>::contains(&(from, to), &key[..]);
         let mut wanted = keys.iter().filter(is_in);
+        prop_assert_eq!(tree.count((from, to)), wanted.clone().count() as u64);
         let mut range = tree.range((from, to));
         for from_front in turns {
             let (found, wanted) = match from_front {

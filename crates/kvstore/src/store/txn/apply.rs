@@ -123,11 +123,6 @@ impl Comparison {
                 entry.and_then(|entry| entry.lease).map_or(0, LeaseId::get).cmp(lease)
             }
         };
-        match self.relation {
-            Relation::Equal => ordering.is_eq(),
-            Relation::NotEqual => ordering.is_ne(),
-            Relation::Less => ordering.is_lt(),
-            Relation::Greater => ordering.is_gt(),
-        }
+        self.relation.accepts(ordering)
     }
 }

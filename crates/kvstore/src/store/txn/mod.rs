@@ -167,6 +167,28 @@ pub enum OperationResult {
     },
 }
 
+impl Relation {
+    /// Whether it holds if the left side has this ordering relative to the right side.
+    #[cfg(feature = "server")]
+    pub(super) fn accepts(self, ordering: std::cmp::Ordering) -> bool {
+        match self {
+            Relation::Equal => ordering.is_eq(),
+            Relation::NotEqual => ordering.is_ne(),
+            Relation::Less => ordering.is_lt(),
+            Relation::Greater => ordering.is_gt(),
+        }
+    }
+
+    pub(super) fn symbol(self) -> &'static str {
+        match self {
+            Relation::Equal => "=",
+            Relation::NotEqual => "!=",
+            Relation::Less => "<",
+            Relation::Greater => ">",
+        }
+    }
+}
+
 impl ResultsPage {
     /// Adds the next page, whose first result goes on with the last one of this.
     pub fn append(&mut self, mut page: ResultsPage) {
@@ -303,12 +325,7 @@ impl fmt::Display for Transaction {
 
 impl fmt::Display for Comparison {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let relation = match self.relation {
-            Relation::Equal => "=",
-            Relation::NotEqual => "!=",
-            Relation::Less => "<",
-            Relation::Greater => ">",
-        };
+        let relation = self.relation.symbol();
         let (name, operand): (_, &dyn fmt::Display) = match &self.operand {
             Operand::Value(value) => ("value", &Words(value)),
             Operand::Version(version) => ("version", version),

@@ -240,16 +240,20 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
         let tag = SessionTag { session, sequence: index, lowest_unanswered: 3 };
         store.apply(index, &action.to_bytes((index >= 3).then_some(tag))).unwrap();
     }
-    if level >= FeatureLevel::CHECKPOINTS {
+    if level >= FeatureLevel::ETCD {
         let remaining_ms = store.leases().granted_after(None).map(|it| (it.grant, 900)).collect();
         let checkpoint = LeaseCheckpoint { clock_ms: 500, resets: vec![grant()], remaining_ms };
         let commands = every!(Extension {
             "checkpoint-leases" Extension::CheckpointLeases(_) =>
                 Extension::CheckpointLeases(checkpoint),
+            "nested-txn" Extension::Txn(_) => Extension::Txn(super::nested::txn()),
+            "compact" Extension::Compact(_) => Extension::Compact(Revision(3)),
         });
         for (name, command) in commands {
             golden.add(format!("level-{level}/command/{name}"), &command.to_bytes(None));
-            store.apply(store.applied() + 1, &command.to_bytes(None)).unwrap();
+            if matches!(command, Extension::CheckpointLeases(_)) {
+                store.apply(store.applied() + 1, &command.to_bytes(None)).unwrap();
+            }
         }
     }
     let mut state = Vec::new();
@@ -265,5 +269,6 @@ pub(super) fn add(golden: &mut Golden) {
     leases(golden);
     state(golden, FeatureLevel::HISTORY);
     state(golden, FeatureLevel::LEASES);
-    state(golden, FeatureLevel::CHECKPOINTS);
+    state(golden, FeatureLevel::ETCD);
+    super::nested::add_snapshot(golden);
 }

@@ -8,6 +8,7 @@
 mod forwarding;
 mod handshakes;
 mod history;
+mod nested;
 mod peers;
 mod requests;
 mod responses;

@@ -1,0 +1,40 @@
+//! A nested transaction with every variant of its parts, and the state of a strict compaction.
+
+use raft::StateMachine;
+
+use super::Golden;
+use crate::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
+use crate::store::txn::Relation;
+use crate::store::{Action, Extension, FeatureLevel, Keys, LeaseId, Revision, Store, StoreLimits};
+
+pub(super) fn txn() -> NestedTxn {
+    let targets = [
+        Target::Value("1".into()),
+        Target::Version(2),
+        Target::CreateRevision(3),
+        Target::ModRevision(-4),
+        Target::Lease(-5),
+    ];
+    let compare = |target| Condition { keys: Keys::from("a"), relation: Relation::Less, target };
+    let put = |key: &'static str, value, lease| Step::Put { key: key.into(), value, lease };
+    let mut txn = NestedTxn::default();
+    let nested = txn.nest(Block {
+        conditions: targets.map(compare).into(),
+        then: vec![put("a", Some("1".into()), PutLease::None), put("b", None, PutLease::Keep)],
+        otherwise: vec![put("a", None, PutLease::Existing(LeaseId::new(6).unwrap()))],
+    });
+    txn.root.then = vec![nested, Step::Delete(Keys::Range("c".into(), None))];
+    txn.root.otherwise = vec![Step::Get { keys: Keys::Prefix("d".into()), revision: 7 }];
+    txn
+}
+
+pub(super) fn add_snapshot(golden: &mut Golden) {
+    let mut store = Store::new(StoreLimits::default());
+    store.apply(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap();
+    store.apply(2, &Extension::Compact(Revision(1)).to_bytes(None)).unwrap();
+    let mut state = Vec::new();
+    <Store as StateMachine>::write(store, &mut state).unwrap();
+    let restored = <Store as StateMachine>::restore(&mut &state[..]).unwrap();
+    assert_eq!(restored.view().last_compaction(), Some(Revision(1)));
+    golden.add("level-3/snapshot-after-empty-compaction".to_string(), &state);
+}
