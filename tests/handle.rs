@@ -224,7 +224,7 @@ async fn invalid_commands_are_not_forwarded() {
     for (command, kind) in [
         (Bytes::new(), ErrorKind::Invalid),
         (set("", "1"), ErrorKind::Invalid),
-        (set("key", &"v".repeat((1 << 20) + 1)), ErrorKind::TooLarge),
+        (set("key", &"v".repeat((1536 << 10) + 1)), ErrorKind::TooLarge),
         (Action::MarkMinute(1).to_bytes(None), ErrorKind::Invalid),
         (Action::Compact(Revision(1)).to_bytes(Some(tag)), ErrorKind::Invalid),
     ] {

@@ -76,7 +76,7 @@ fn files_from_windows_are_read() {
 #[test]
 fn a_file_with_a_bad_line_is_refused_before_anything_is_written() {
     let cluster = started(1);
-    let large = line("a", &"x".repeat((1 << 20) + 1));
+    let large = line("a", &"x".repeat((1536 << 10) + 1));
     let lines: [(&[u8], &str); 10] = [
         (br#"{"key":"a","val"#, "incomplete JSON"),
         (b"a=1", "invalid JSON"),
@@ -87,7 +87,7 @@ fn a_file_with_a_bad_line_is_refused_before_anything_is_written() {
         (br#"{"key":"a","value":"","value_b64":""}"#, "both `value` and `value_b64`"),
         (br#"{"key":"a","value":"","zone":1}"#, "unknown field `zone`\n  hint: remove"),
         (b"{\"key\":\"f\xfcr\",\"value\":\"\"}", "the input is not valid UTF-8"),
-        (large.as_bytes(), "the value is too large: 1048577 bytes"),
+        (large.as_bytes(), "the value is too large: 1572865 bytes"),
     ];
     for (bad, words) in lines {
         write(&cluster, "in", [numbered(0..2).as_bytes(), bad].concat());

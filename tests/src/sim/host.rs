@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kvstore::leader::lease_timers::LeaseTimers;
 use kvstore::leader::maintenance::Maintenance;
+use kvstore::leader::quota::Quota;
 use kvstore::peer_identity::KnownPeers;
 use kvstore::service::{
     Caller, ErrorKind, ForwardMessage, Host, Inspection, Operation, Report, Request, Requester,
@@ -92,6 +93,10 @@ impl Host for SimHost<'_> {
         let replica = self.driver.replica();
         let leases = replica.machine()?.store().leases();
         Some((leases, self.maintenance.as_mut()?.lease_timers(replica.node())?))
+    }
+
+    fn quota(&self) -> Option<Quota> {
+        self.maintenance.as_ref()?.quota()
     }
 
     fn known_peers(&self) -> &KnownPeers {

@@ -370,7 +370,7 @@ pub(crate) struct BenchArgs {
     pub(crate) pipeline: u32,
     /// Size of each value in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 100,
-          value_parser = clap::value_parser!(u32).range(0..=1_048_576))]
+          value_parser = clap::value_parser!(u32).range(0..=1_572_864))]
     pub(crate) value_size: u32,
     /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 100_000,

@@ -23,7 +23,7 @@ use crate::text_lines::{TextError, TextLines};
 const HISTORY_LINES_MAX: usize = 1000;
 
 /// The largest request fits, with every byte escaped.
-const LINE_BYTES_MAX: usize = 8 << 20;
+const LINE_BYTES_MAX: usize = 10 << 20;
 
 /// What the shell reads.
 #[derive(Debug, PartialEq, Eq)]

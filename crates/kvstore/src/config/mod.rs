@@ -26,13 +26,14 @@
 //! disk = "inline"
 //!
 //! [history]
+//! compaction = "auto"
 //! age = "7d"
 //! size = "256MiB"
 //! grace = "30s"
 //!
 //! [limits]
 //! key = "4KiB"
-//! value = "1MiB"
+//! value = "1536KiB"
 //! request = "2MiB"
 //! connections = 4096
 //! ```
@@ -55,7 +56,7 @@ pub use address::{InvalidAddress, parse_address};
 pub use data::DataTemplate;
 #[cfg(feature = "server")]
 pub(crate) use data::check_directory;
-pub use history::HistoryConfig;
+pub use history::{Compaction, HistoryConfig};
 #[doc(hidden)]
 pub use outdated::Outdated;
 #[doc(hidden)]

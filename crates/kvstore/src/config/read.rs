@@ -1,13 +1,14 @@
 //! Reads the file by hand, key by key, because the errors are the point: each names the file and
 //! the line, says what is wrong, and what to write instead.
 
+mod history;
+
 use super::address::{InvalidAddress, parse_address};
 use super::encoding::find_copied;
 use super::units::{self, GIBIBYTE, KIBIBYTE, Size};
 use super::{
     Config, ConfigError, ConfigLocation, DataTemplate, ELECTION_HEARTBEATS_MIN, Fsync, FullConfig,
-    HistoryConfig, IO_THREADS_MAX, Limits, RaftConfig, SERVERS_MAX, ServerEntry, Source, WalConfig,
-    WalIo,
+    IO_THREADS_MAX, Limits, RaftConfig, SERVERS_MAX, ServerEntry, Source, WalConfig, WalIo,
 };
 use crate::wire::handshake::{CLUSTER_NAME_BYTES_MAX, NODE_ID_BYTES_MAX};
 use std::collections::BTreeMap;
@@ -31,8 +32,8 @@ const SERVER_KEYS: [&str; 3] = ["id", "addr", "listen"];
 const NODE_KEYS: [&str; 3] = ["data", "cluster_exists", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 2] = ["segment", "disk"];
-const HISTORY_KEYS: [&str; 4] = ["age", "size", "revisions", "grace"];
-const LIMITS_KEYS: [&str; 4] = ["key", "value", "request", "connections"];
+const HISTORY_KEYS: [&str; 5] = ["compaction", "age", "size", "revisions", "grace"];
+const LIMITS_KEYS: [&str; 5] = ["key", "value", "request", "connections", "quota"];
 
 /// Every key that a configuration may hold, tables among them.
 pub fn keys() -> impl Iterator<Item = &'static str> {
@@ -66,9 +67,6 @@ const SNAPSHOT_EVERY_BYTES: RangeInclusive<u64> = 64 * KIBIBYTE..=1024 * GIBIBYT
 const SNAPSHOT_RATE_BYTES: RangeInclusive<u64> = 64 * KIBIBYTE..=1024 * GIBIBYTE;
 /// The sizes that a segment can have.
 const SEGMENT_BYTES: RangeInclusive<u64> = 64 * KIBIBYTE..=GIBIBYTE;
-/// What the history may take. Pages and the results of transactions are read from it, so it cannot
-/// be switched off.
-const HISTORY_BYTES: RangeInclusive<u64> = 64 * KIBIBYTE..=1024 * GIBIBYTE;
 /// The most connections that a server can be allowed.
 const CONNECTIONS_MAX: u64 = 1_000_000;
 
@@ -114,9 +112,7 @@ pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError>
         }
     };
     data.listen = listen;
-    if let Some(history) = root.table("history", &HISTORY_KEYS)? {
-        data.history = history_config(&history, data.history)?;
-    }
+    data.history = history::read(&root)?;
     let raft = match root.table("raft", &RAFT_KEYS)? {
         None => defaults.raft,
         Some(raft) => raft_config(&raft, defaults.raft)?,
@@ -281,21 +277,6 @@ fn wal_config(wal: &Table<'_>, defaults: WalConfig) -> Result<WalConfig, ConfigE
         }
     };
     Ok(WalConfig { segment_bytes, disk })
-}
-
-fn history_config(
-    history: &Table<'_>,
-    defaults: HistoryConfig,
-) -> Result<HistoryConfig, ConfigError> {
-    let age = |text: &str| units::age(text).filter(|age| age.as_secs() >= 1);
-    let remedy = "use an integer with the unit s, m, h or d, such as \"7d\"; the minimum is \"1s\"";
-    let grace_remedy = "use an integer with the unit ms, s, m or h, such as \"30s\"";
-    Ok(HistoryConfig {
-        grace: history.quantity("grace", units::age, grace_remedy)?.unwrap_or(defaults.grace),
-        age_max: history.quantity("age", age, remedy)?.unwrap_or(defaults.age_max),
-        bytes_max: history.size("size", HISTORY_BYTES)?.unwrap_or(defaults.bytes_max),
-        revisions_max: history.number("revisions", 1..=u64::MAX)?,
-    })
 }
 
 /// Limits can only be made stricter: what one server accepts, all must be able to carry.

@@ -176,7 +176,7 @@ fn a_size_or_number_is_answered_with_how_to_write_it() {
         ),
         (
             "[limits]\nvalue = \"2MiB\"",
-            "kv.toml:10: \"value\" in limits cannot be 2MiB; it must be from 1B to 1MiB",
+            "kv.toml:10: \"value\" in limits cannot be 2MiB; it must be from 1B to 1536KiB",
         ),
         (
             "[limits]\nconnections = \"many\"",
@@ -185,11 +185,41 @@ fn a_size_or_number_is_answered_with_how_to_write_it() {
         ),
         (
             "[limits]\nvalue = -1",
-            "kv.toml:10: \"value\" in limits cannot be -1; it must be from 1B to 1MiB",
+            "kv.toml:10: \"value\" in limits cannot be -1; it must be from 1B to 1536KiB",
         ),
         (
             "[limits]\nconnections = -1",
             "kv.toml:10: \"connections\" in limits cannot be -1; it must be from 1 to 1000000",
+        ),
+    ]);
+}
+
+#[test]
+fn the_default_quota_depends_on_who_compacts() {
+    let history = |text: &str| {
+        let text = format!("cluster = \"c\"\n[[server]]\nid = \"s1\"\naddr = \"h:1\"\n{text}");
+        let history = Config::parse(Path::new("kv.toml"), &text).unwrap().history();
+        (history.compaction, history.quota_bytes)
+    };
+    let (clients, quota) = ("[history]\ncompaction = \"clients\"\n", "[limits]\nquota = \"1MiB\"");
+    assert_eq!(history(""), (Compaction::Auto, None));
+    assert_eq!(history(quota), (Compaction::Auto, Some(1 << 20)));
+    assert_eq!(history(clients), (Compaction::Clients, Some(2 << 30)));
+    assert_eq!(history(&format!("{clients}{quota}")), (Compaction::Clients, Some(1 << 20)));
+    check_mistakes(&[
+        (
+            "[history]\ncompaction = \"clients\"\nage = \"1d\"",
+            "kv.toml:11: \"age\" has no effect with compaction = \"clients\"; remove it; to bound \
+             the history, set `quota` in [limits]",
+        ),
+        (
+            "[history]\ncompaction = \"off\"",
+            "kv.toml:10: compaction cannot be \"off\"; use \"auto\", or \"clients\" if a client \
+             such as Kubernetes compacts",
+        ),
+        (
+            "[limits]\nquota = 0",
+            "kv.toml:10: \"quota\" in limits cannot be 0B; it must be from 64KiB to 1024GiB",
         ),
     ]);
 }

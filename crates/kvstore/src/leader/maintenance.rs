@@ -11,9 +11,10 @@ use raft::node::{
 };
 use raft::replica::{Completion, Token};
 
-use crate::config::HistoryConfig;
+use crate::config::{Compaction, HistoryConfig};
 use crate::leader::burst_allowance::BurstAllowance;
 use crate::leader::lease_timers::LeaseTimers;
+use crate::leader::quota::Quota;
 use crate::peer_identity::KnownPeers;
 use crate::store::{Action, Applied, Extension, FeatureLevel, Grant, HistorySize, Revision, Store};
 
@@ -66,6 +67,8 @@ pub struct Maintenance {
     is_compacting: bool,
     retry_at: Duration,
     marked_minute: Option<u32>,
+    /// The latest compaction that the quota has caused, until the server has taken it.
+    quota_compaction: Option<Revision>,
     /// How many keys the store had when a compaction was last considered.
     keys_seen: u64,
     /// Keys were deleted on a nearly full disk, and the history still holds them.
@@ -98,6 +101,17 @@ impl Maintenance {
 
     pub(crate) fn history_config(&self) -> HistoryConfig {
         self.config
+    }
+
+    /// The storage quota, if one is configured.
+    #[must_use]
+    pub fn quota(&self) -> Option<Quota> {
+        self.config.quota_bytes.map(Quota)
+    }
+
+    /// The revision at which the history was compacted for the quota since the last call, if any.
+    pub(crate) fn take_quota_compaction(&mut self) -> Option<Revision> {
+        self.quota_compaction.take()
     }
 
     /// Forgets what was of an earlier term. False if this server does not lead.
@@ -232,6 +246,18 @@ impl Maintenance {
         self.must_free_deletes =
             state.node.is_nearly_full() && bytes > 0 && (self.must_free_deletes || has_deleted);
         let needs_space = state.node.lacks_space() || self.must_free_deletes;
+        if !needs_space
+            && let Some(target) = self.quota().and_then(|quota| quota.history_target(state.store))
+        {
+            let action = compaction_to_size(state.store, target)?;
+            if let Action::Compact(revision) | Action::CompactThrough(revision) = action {
+                self.quota_compaction = Some(revision);
+            }
+            return Some(action);
+        }
+        if self.config.compaction == Compaction::Clients && !needs_space {
+            return (unfreed > 0).then_some(Action::Compact(compacted));
+        }
         let (limit, allowance) = match needs_space {
             true => (0, 0),
             false => (self.config.bytes_max, self.bursts.bytes(state.now)),
@@ -239,12 +265,7 @@ impl Maintenance {
         // It begins below the limit, since writes go on until the compaction is applied.
         let (bytes_max, slack) = (limit + allowance, limit / SLACK_DIVISOR);
         if bytes > bytes_max - slack {
-            let last =
-                state.store.last_revision_beyond(size_after_compaction(limit) + allowance)?;
-            return Some(match last < current {
-                true => Action::Compact(Revision(last.0 + 1)),
-                false => Action::CompactThrough(current),
-            });
+            return compaction_to_size(state.store, size_after_compaction(limit) + allowance);
         }
         let by_count = self.config.revisions_max.and_then(|count| {
             let oldest = current.0.checked_sub(count)?;
@@ -268,6 +289,15 @@ impl Maintenance {
         }
         self.aged_out
     }
+}
+
+/// The smallest compaction that leaves at most `bytes_max` of history.
+fn compaction_to_size(store: &Store, bytes_max: u64) -> Option<Action> {
+    let last = store.last_revision_beyond(bytes_max)?;
+    Some(match last < store.revision() {
+        true => Action::Compact(Revision(last.0 + 1)),
+        false => Action::CompactThrough(store.revision()),
+    })
 }
 
 /// The highest level that every member supports, learners included, if the cluster is below that

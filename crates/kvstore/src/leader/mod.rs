@@ -4,3 +4,4 @@ mod burst_allowance;
 mod lease_checkpoints;
 pub mod lease_timers;
 pub mod maintenance;
+pub mod quota;

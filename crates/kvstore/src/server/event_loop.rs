@@ -170,6 +170,7 @@ impl EventLoop {
             server.emit(&Event::Warning { text: server.no_space() });
         }
         server.warn_of_disk_space();
+        server.warn_of_quota();
         if level != server.level() {
             server.emit(&Event::LevelRaised { level: server.level() });
         }

@@ -6,6 +6,7 @@ use raft::replica::Replica;
 
 use super::state::{Phase, Server};
 use crate::leader::lease_timers::LeaseTimers;
+use crate::leader::quota::Quota;
 use crate::peer_identity::KnownPeers;
 use crate::service::{ForwardMessage, Host, Inspection, Machine, Report, SendError, ServiceError};
 use crate::store::{FeatureLevel, Leases, Store};
@@ -39,6 +40,10 @@ impl Host for Server {
         let Phase::Running(running) = &self.phase else { return None };
         let leases = running.replica().machine()?.store().leases();
         Some((leases, self.maintenance.lease_timers(running.node())?))
+    }
+
+    fn quota(&self) -> Option<Quota> {
+        self.maintenance.quota()
     }
 
     fn known_peers(&self) -> &KnownPeers {

@@ -26,6 +26,13 @@ enum Step {
     WaitForLeader,
 }
 
+/// Where a write stands among those that wait for the quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Queueing {
+    First,
+    Last,
+}
+
 impl<R: Requester> Service<R> {
     /// Submits a request. `now` must have been read after the request arrived: a lease is renewed
     /// from that time on.
@@ -58,7 +65,7 @@ impl<R: Requester> Service<R> {
         {
             return self.respond_to(host, now, origin, Err(error));
         }
-        let key = self.table.insert(Pending { origin, request, arrived: now, bytes });
+        let key = self.table.insert(Pending { origin, request, arrived: now, bytes, reserved: 0 });
         self.dispatch(host, now, key);
     }
 
@@ -80,6 +87,16 @@ impl<R: Requester> Service<R> {
     /// Starts a request that is in the table, or starts it again after an attempt that had no
     /// effect.
     pub(super) fn dispatch(&mut self, host: &mut impl Host, now: Duration, key: usize) {
+        self.dispatch_as(host, now, key, Queueing::Last);
+    }
+
+    pub(super) fn dispatch_as(
+        &mut self,
+        host: &mut impl Host,
+        now: Duration,
+        key: usize,
+        queueing: Queueing,
+    ) {
         let Some(pending) = self.table.get(key) else { return };
         if pending.is_abandoned() {
             return drop(self.table.remove(key));
@@ -90,8 +107,13 @@ impl<R: Requester> Service<R> {
             Ok(Step::WaitForLeader) => return self.wait_for_leader(host, key),
             Err(error) => Err(error),
         };
-        match input {
-            Ok(input) => host.push(input),
+        let admitted = input.and_then(|input| match host.quota() {
+            None => Ok(Some(input)),
+            Some(quota) => Ok(self.reserve_quota(host, quota, key, queueing)?.then_some(input)),
+        });
+        match admitted {
+            Ok(Some(input)) => host.push(input),
+            Ok(None) => {}
             Err(error) => self.respond(host, now, key, Err(error)),
         }
     }
@@ -134,6 +156,16 @@ impl<R: Requester> Service<R> {
             if request.operation.level() > host.level() {
                 return Err(refusal::level_too_low(host, request.operation.level()));
             }
+            if let Operation::Propose(proposal) = &request.operation
+                && host.level() < FeatureLevel::ETCD
+                && let Err(invalid) = proposal.check_old_limits()
+            {
+                return Err(refusal::value_needs_level(&invalid));
+            }
+        }
+        // The entries of earlier leaders have no reservations, so they must be applied first.
+        if access == Access::Write && host.quota().is_some() && !has_applied_own_term(node) {
+            return Ok(Step::WaitForLeader);
         }
         Ok(Step::Replicate)
     }

@@ -11,6 +11,7 @@ use super::forward::message::ForwardMessage;
 use super::request::Inspection;
 use super::response::Report;
 use crate::leader::lease_timers::LeaseTimers;
+use crate::leader::quota::Quota;
 use crate::machine::observed::Machine;
 use crate::peer_identity::KnownPeers;
 use crate::store::{FeatureLevel, Leases, Store};
@@ -49,6 +50,9 @@ pub trait Host {
 
     /// The leases and their timers, if this server leads and has applied an entry of its term.
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)>;
+
+    /// The storage quota that this server enforces while it leads.
+    fn quota(&self) -> Option<Quota>;
 
     /// The feature levels that the peers have announced.
     fn known_peers(&self) -> &KnownPeers;

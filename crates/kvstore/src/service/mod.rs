@@ -13,6 +13,7 @@
 //! | `host.rs` | what the service needs from its server |
 //! | `table.rs`, `state.rs` | the requests in flight |
 //! | `dispatch.rs` | from a request to the replica |
+//! | `quota.rs` | which writes fit the storage quota |
 //! | `turn.rs` | from the replica to a response |
 //! | `waiting.rs` | waits for a leader or a revision, and deadlines |
 //! | `lease.rs`, `admin.rs` | keep-alives; membership changes and leadership transfers |
@@ -24,6 +25,7 @@ mod error;
 mod forward;
 mod host;
 mod lease;
+mod quota;
 mod refusal;
 mod request;
 mod response;

@@ -5,6 +5,7 @@ use raft::node::{Member, ProgressState, RoleName};
 use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
 use crate::store::FeatureLevel;
+use crate::store::command::Invalid;
 use crate::wire::response::{ErrorReply, LeaderHint, ServerRole, ServerState};
 
 pub(crate) fn role_of(role: RoleName) -> ServerRole {
@@ -103,4 +104,15 @@ pub(super) fn level_too_low(host: &impl Host, needed: FeatureLevel) -> ServiceEr
     }
     let message = ErrorReply::level_too_low(needed, &causes.join("; ")).text;
     ServiceError::not_applied(ErrorKind::Unsupported, message)
+}
+
+/// A value exceeds the limit of the older releases that some members may still run.
+#[cold]
+pub(super) fn value_needs_level(invalid: &Invalid) -> ServiceError {
+    let message = format!(
+        "{invalid}\nlarger values need feature level {}: upgrade the members that `kvctl status` \
+         lists",
+        FeatureLevel::ETCD
+    );
+    ServiceError::not_applied(ErrorKind::TooLarge, message)
 }

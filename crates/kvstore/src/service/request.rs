@@ -6,7 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::error::{Effect, Outage, ServiceError};
-use crate::store::command::{self, CommandLimits};
+use crate::store::command::{self, COMMAND_VERSION, CommandLimits, Invalid, LogBody, LogCommand};
+use crate::store::growth::growth_max;
 use crate::store::{FeatureLevel, Revision};
 use crate::wire::admin::MemberChange;
 use crate::wire::lease::LeaseSubject;
@@ -17,6 +18,9 @@ pub const REQUEST_OVERHEAD_BYTES: u64 = 256;
 
 /// No request waits longer than this, whatever its client asks for.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+
+/// The largest value below [`FeatureLevel::ETCD`]: the limit of the releases before it.
+const OLD_VALUE_BYTES_MAX: u32 = 1 << 20;
 
 /// One request.
 #[derive(Clone, Debug)]
@@ -117,6 +121,8 @@ pub enum Inspection {
 pub struct Proposal {
     pub(super) command: Bytes,
     level: FeatureLevel,
+    /// The number of keys that it may create, at most.
+    set_count: u32,
 }
 
 impl Proposal {
@@ -126,7 +132,36 @@ impl Proposal {
     /// It is malformed, exceeds a limit, or is reserved for the leader.
     pub fn new(command: Bytes, limits: &CommandLimits) -> Result<Proposal, ServiceError> {
         command::validate(&command, limits)?;
-        Ok(Proposal { level: command::level_of(&command), command })
+        // A command of version 1 sets at most one key, and need not be decoded again.
+        if command.first() == Some(&COMMAND_VERSION) {
+            return Ok(Proposal { command, level: FeatureLevel::BASE, set_count: 1 });
+        }
+        let body = LogCommand::from_bytes(&command).map_err(Invalid::from)?.body;
+        let level = match &body {
+            LogBody::Operation(_) => FeatureLevel::BASE,
+            LogBody::Action(action) => action.level(),
+            LogBody::Extension(extension) => extension.level(),
+        };
+        let set_count = u32::try_from(body.set_count()).unwrap_or(u32::MAX);
+        Ok(Proposal { command, level, set_count })
+    }
+
+    /// An upper bound of the memory that it adds to the current keys.
+    pub(super) fn growth_max(&self) -> u64 {
+        growth_max(self.command.len(), self.set_count.into())
+    }
+
+    /// Checks the limits that apply until the cluster has [`FeatureLevel::ETCD`].
+    pub(super) fn check_old_limits(&self) -> Result<(), Invalid> {
+        if self.command.len() <= OLD_VALUE_BYTES_MAX as usize {
+            return Ok(());
+        }
+        let limits = CommandLimits {
+            key_bytes_max: u32::MAX,
+            value_bytes_max: OLD_VALUE_BYTES_MAX,
+            command_bytes_max: u32::MAX,
+        };
+        command::validate(&self.command, &limits)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The state of the service, and how a response leaves it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use std::vec::Drain;
@@ -53,7 +53,8 @@ impl Leadership {
 /// The requests of one server. `R` is the return address that its front ends use.
 ///
 /// Invariant: an entry of `table` is in exactly one place: with the replica, in
-/// `waiting_for_leader`, in `waiting_for_reset`, or in both sets of waits for a revision.
+/// `waiting_for_leader`, in `waiting_for_quota`, in `waiting_for_reset`, or in both sets of waits
+/// for a revision.
 #[derive(Debug)]
 pub struct Service<R> {
     pub(super) options: ServiceOptions,
@@ -61,6 +62,8 @@ pub struct Service<R> {
     pub(super) forwarder: Forwarder<R>,
     /// Keys of the table, by the time at which the wait ends.
     pub(super) waiting_for_leader: BTreeSet<(Duration, usize)>,
+    /// Writes that wait for the writes in flight, oldest first.
+    pub(super) waiting_for_quota: VecDeque<usize>,
     /// Confirmed keep-alives that wait for the removal of their lease's checkpoint.
     pub(super) waiting_for_reset: Vec<usize>,
     /// The leader's count of ended checkpoint commands when those keep-alives were last tried.
@@ -89,6 +92,7 @@ impl<R: Requester> Service<R> {
             table: RequestTable::new(),
             forwarder: Forwarder::new(options.nonce, options.election_timeout),
             waiting_for_leader: BTreeSet::new(),
+            waiting_for_quota: VecDeque::new(),
             waiting_for_reset: Vec::new(),
             checkpoints_ended: None,
             waiting_for_revision: BTreeSet::new(),

@@ -31,6 +31,8 @@ pub(super) struct Pending<R> {
     pub(super) arrived: Duration,
     /// The memory that it is assumed to use.
     pub(super) bytes: u64,
+    /// The part of the storage quota that it holds while it is with the replica.
+    pub(super) reserved: u64,
 }
 
 impl<R: Requester> Pending<R> {
@@ -43,16 +45,17 @@ impl<R: Requester> Pending<R> {
     }
 }
 
-/// Invariant: `bytes` is the sum over `entries`.
+/// Invariant: `bytes` and `reserved` are the sums over `entries`.
 #[derive(Debug)]
 pub(super) struct RequestTable<R> {
     entries: Slab<Pending<R>>,
     bytes: u64,
+    reserved: u64,
 }
 
 impl<R> RequestTable<R> {
     pub(super) fn new() -> RequestTable<R> {
-        RequestTable { entries: Slab::new(), bytes: 0 }
+        RequestTable { entries: Slab::new(), bytes: 0, reserved: 0 }
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -62,6 +65,7 @@ impl<R> RequestTable<R> {
     #[inline(always)]
     pub(super) fn insert(&mut self, pending: Pending<R>) -> usize {
         self.bytes += pending.bytes;
+        self.reserved += pending.reserved;
         self.entries.insert(pending)
     }
 
@@ -69,7 +73,19 @@ impl<R> RequestTable<R> {
     pub(super) fn remove(&mut self, key: usize) -> Option<Pending<R>> {
         let pending = self.entries.try_remove(key)?;
         self.bytes -= pending.bytes;
+        self.reserved -= pending.reserved;
         Some(pending)
+    }
+
+    pub(super) fn reserved_bytes(&self) -> u64 {
+        self.reserved
+    }
+
+    /// Replaces the reservation of a request.
+    pub(super) fn reserve(&mut self, key: usize, bytes: u64) {
+        if let Some(pending) = self.entries.get_mut(key) {
+            self.reserved = self.reserved - std::mem::replace(&mut pending.reserved, bytes) + bytes;
+        }
     }
 
     pub(super) fn get(&self, key: usize) -> Option<&Pending<R>> {

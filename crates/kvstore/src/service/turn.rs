@@ -108,10 +108,12 @@ impl<R: Requester> Service<R> {
             // The request never entered the log, or another leader's entry has replaced it.
             Completion::Refused(token, ProposeError::NotLeader { .. })
             | Completion::TransferRefused(token, TransferError::NotLeader { .. }) => {
+                self.table.reserve(key_of(token.0), 0);
                 return self.dispatch(host, now, key_of(token.0));
             }
             // Soon there is another leader, or this one resumes.
             Completion::Refused(token, ProposeError::Transferring { .. }) => {
+                self.table.reserve(key_of(token.0), 0);
                 return self.wait_for_leader(host, key_of(token.0));
             }
             Completion::Refused(token, error) => (token, Err(refused(host, &error))),

@@ -120,6 +120,7 @@ impl<R: Requester> Service<R> {
             let error = refusal::no_leader(host).with_outage(self.outage);
             self.respond(host, now, key, Err(error));
         }
+        self.dispatch_queued_writes(host, now);
         if !self.waiting_for_reset.is_empty() {
             self.retry_keep_alives(host, now);
         }
@@ -160,6 +161,7 @@ impl<R: Requester> Service<R> {
         self.is_stopping = true;
         self.stop_forwarding(host);
         self.dispatch_waiting(host, now);
+        self.dispatch_queued_writes(host, now);
         for (_, key) in std::mem::take(&mut self.revision_deadlines) {
             self.end_revision_wait(host, now, key);
         }

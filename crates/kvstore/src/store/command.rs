@@ -141,7 +141,7 @@ impl Default for CommandLimits {
     fn default() -> CommandLimits {
         CommandLimits {
             key_bytes_max: KEY_BYTES_MAX,
-            value_bytes_max: 1024 * 1024,
+            value_bytes_max: 1536 * 1024,
             command_bytes_max: 2 * 1024 * 1024,
         }
     }
@@ -337,6 +337,12 @@ fn decode_action(input: &[u8]) -> Result<Box<Action>, DecodeError> {
         _ => Ok(()),
     };
     checked.map(|()| Box::new(action)).map_err(|why| DecodeError::malformed("a command", why))
+}
+
+/// Whether these bytes claim to be a command of version 3.
+#[cfg(feature = "server")]
+pub(crate) fn is_extension(command: &[u8]) -> bool {
+    command.first() == Some(&EXTENSION_VERSION)
 }
 
 /// Whether a valid command belongs to a session. The byte after the version is the tag of an

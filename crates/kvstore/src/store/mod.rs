@@ -28,6 +28,8 @@ pub mod watch;
 #[cfg(feature = "server")]
 mod digest;
 #[cfg(feature = "server")]
+pub(crate) mod growth;
+#[cfg(feature = "server")]
 mod history;
 #[cfg(feature = "server")]
 mod keyspace;

@@ -133,6 +133,11 @@ impl Sessions {
         Ok(reply)
     }
 
+    /// Whether the reply to this request is kept, so that a retry is not executed.
+    pub(super) fn has_reply(&self, tag: &SessionTag) -> bool {
+        self.by_id.get(&tag.session).is_some_and(|it| it.replies.get(tag.sequence).is_some())
+    }
+
     /// A session that is not in the table is new, or was forgotten.
     fn check_new(&self, id: &SessionId) -> Result<(), Refusal> {
         match self.evicted_start_max.filter(|evicted_start_max| id.start <= *evicted_start_max) {

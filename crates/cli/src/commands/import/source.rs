@@ -20,7 +20,7 @@ use crate::file_kind::FileKind;
 use crate::text_lines::{TextError, TextLines};
 
 /// The largest key and value fit, with every byte escaped as `\u0000`.
-const LINE_BYTES_MAX: usize = 8 << 20;
+const LINE_BYTES_MAX: usize = 10 << 20;
 
 /// The records of consecutive lines, one for each. A failure is the last item of a pass.
 pub(super) type Batch = Result<Vec<Record>, Failure>;

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use super::errors::undecodable;
 use crate::frontend::watch::subscription::{WAIT_MAX, watcher_bytes};
 use crate::service::{Admin, ErrorKind, Inspection, Operation, Proposal, ServiceError};
-use crate::store::command::{CommandLimits, Invalid};
+use crate::store::command::{CommandLimits, Invalid, is_extension};
 use crate::store::watch::WatchFilter;
 use crate::store::{FeatureLevel, HistoryPosition, Keys};
 use crate::transport::command_buffer::CommandBuffer;
@@ -53,6 +53,11 @@ pub(super) fn decode(
     commands: &mut CommandBuffer,
 ) -> Result<Decoded, ServiceError> {
     let mut write = |timeout_ms, route, command: &[u8]| {
+        if is_extension(command) {
+            let message = "the binary protocol does not accept commands of version 3; use version \
+                           1 or 2, or etcd's API";
+            return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
+        }
         let proposal = Proposal::new(commands.keep(&frame.body, command), limits)?;
         let operation = Operation::Propose(proposal);
         if operation.level() > client_level {

@@ -4,7 +4,7 @@ use raft::bootstrap::NextStep;
 use raft::node::{CampaignBlocker, Member, NodeId, RoleName, StateMachineStatus, Voter};
 
 use super::{FINDINGS_MAX, Observation, PeerWarning};
-use crate::config::{HistoryConfig, Outdated};
+use crate::config::{Compaction, HistoryConfig, Outdated};
 use crate::leader::maintenance::size_after_compaction;
 use crate::server::events::Event;
 use crate::server::state::{Phase, Server};
@@ -115,7 +115,9 @@ impl Server {
     /// Says that a revision is about to be compacted because of its size.
     fn oversized_revision(&self) -> Option<String> {
         self.node().filter(|node| node.role() == RoleName::Leader)?;
-        let HistoryConfig { bytes_max, grace, .. } = self.maintenance.history_config();
+        let config = Some(self.maintenance.history_config());
+        let HistoryConfig { bytes_max, grace, .. } =
+            config.filter(|config| config.compaction == Compaction::Auto)?;
         let revision = self.store()?.oversized_revision(size_after_compaction(bytes_max))?;
         Some(format!(
             "{} (`[history] size` is {} KiB). After {grace:?} for watchers to read it, the values \
@@ -159,6 +161,7 @@ impl Server {
             texts.push(text.to_owned());
         }
         texts.extend(self.disk_problem());
+        texts.extend(self.quota_problem());
         texts.extend(self.unreachable_voters_warning());
         texts.extend(self.relocation_warning());
         texts.extend(self.new_cluster_warning());

@@ -6,6 +6,7 @@
 mod current;
 mod disk_space;
 pub(super) mod new_cluster;
+mod quota;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,6 +35,7 @@ pub(super) struct Warnings {
     removed_since: Option<Index>,
     /// An event has said that the disk is nearly full.
     has_reported_disk: bool,
+    quota: quota::QuotaEvents,
 }
 
 /// Something that was seen, once or again and again.

@@ -16,6 +16,9 @@ const RECORD_OVERHEAD_BYTES: u64 = 72;
 /// What a key takes in the nodes of a tree.
 const TREE_BYTES: u64 = 48;
 
+/// What a current key takes in memory in addition to its key and value.
+pub(in crate::store) const KEY_OVERHEAD_BYTES: u64 = RECORD_OVERHEAD_BYTES + TREE_BYTES;
+
 /// What a delete adds to the history in addition to keys and the value.
 pub(super) const DELETE_OVERHEAD_BYTES: u64 =
     size_of::<Change>() as u64 + 2 * RECORD_OVERHEAD_BYTES + TREE_BYTES;

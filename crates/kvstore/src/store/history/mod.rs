@@ -13,6 +13,7 @@ mod position;
 mod read;
 mod watch;
 
+pub(super) use self::log::KEY_OVERHEAD_BYTES;
 pub use self::watch::WatchReader;
 
 use self::log::{Change, ChangeLog, DELETE_OVERHEAD_BYTES};

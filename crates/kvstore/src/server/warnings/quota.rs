@@ -1,0 +1,72 @@
+//! What a server reports about its storage quota.
+
+use std::time::Duration;
+
+use raft::node::{Node, RoleName};
+use tokio::time::Instant;
+
+use crate::leader::quota::{Quota, StorageUsage};
+use crate::server::events::Event;
+use crate::server::state::Server;
+use crate::server::text::ByteSize;
+
+/// A store stays at its quota for a long time, so each kind of event is logged at most this often.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// When each kind of event was last logged.
+#[derive(Debug, Default)]
+pub(super) struct QuotaEvents {
+    compacted_at: Option<Instant>,
+    reached_at: Option<Instant>,
+}
+
+impl Server {
+    /// How full this server's store is.
+    pub(crate) fn storage_usage(&self) -> StorageUsage {
+        let quota = self.maintenance.quota();
+        let mut usage = self.store().map(|it| StorageUsage::of(it, quota)).unwrap_or_default();
+        usage.refuses_writes |= self.node().is_some_and(Node::lacks_space);
+        usage
+    }
+
+    /// The warning of a leader that refuses writes because of its quota.
+    pub(super) fn quota_problem(&self) -> Option<String> {
+        self.node().filter(|node| node.role() == RoleName::Leader)?;
+        let store = self.store()?;
+        let Quota(quota) = self.maintenance.quota().filter(|quota| quota.is_reached(store))?;
+        Some(format!(
+            "the storage quota of {} is reached, and writes that add data are refused; delete \
+             keys, or raise `[limits] quota`",
+            ByteSize(quota)
+        ))
+    }
+
+    /// Logs that the quota has caused a compaction, or is reached.
+    pub(crate) fn warn_of_quota(&mut self) {
+        let Some(quota) = self.maintenance.quota() else { return };
+        if let Some(revision) = self.maintenance.take_quota_compaction()
+            && is_due(&mut self.warnings.quota.compacted_at)
+        {
+            let text = format!(
+                "keys and history have reached the storage quota of {}; compacting the history at \
+                 revision {revision}. To keep more history, raise `[limits] quota`",
+                ByteSize(quota.0)
+            );
+            self.emit(&Event::Warning { text });
+        }
+        if self.store().is_some_and(|store| quota.is_reached(store))
+            && is_due(&mut self.warnings.quota.reached_at)
+            && let Some(text) = self.quota_problem()
+        {
+            self.emit(&Event::Warning { text });
+        }
+    }
+}
+
+fn is_due(logged_at: &mut Option<Instant>) -> bool {
+    let is_due = logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+    if is_due {
+        *logged_at = Some(Instant::now());
+    }
+    is_due
+}

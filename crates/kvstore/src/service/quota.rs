@@ -1,0 +1,74 @@
+//! Admits writes under the leader's quota.
+//!
+//! Each write in flight reserves the most that it can add. A write is refused only because of what
+//! the store already holds. If its fate depends on the writes in flight, it waits for them, and
+//! later writes queue behind it so that it cannot starve.
+
+use std::time::Duration;
+
+use super::dispatch::Queueing;
+use super::error::{ErrorKind, ServiceError};
+use super::host::Host;
+use super::refusal;
+use super::request::{Operation, Requester};
+use super::state::Service;
+use crate::leader::quota::Quota;
+use crate::store::LogCommand;
+
+impl<R: Requester> Service<R> {
+    /// Decides on a request that is about to go to the replica. Returns false if it has been queued.
+    pub(super) fn reserve_quota(
+        &mut self,
+        host: &impl Host,
+        quota: Quota,
+        key: usize,
+        queueing: Queueing,
+    ) -> Result<bool, ServiceError> {
+        let operation = self.table.get(key).map(|pending| &pending.request.operation);
+        let (Some(Operation::Propose(proposal)), Some(store)) = (operation, host.store()) else {
+            return Ok(true);
+        };
+        let bytes = proposal.growth_max();
+        let is_behind = queueing == Queueing::Last && !self.waiting_for_quota.is_empty();
+        if is_behind || quota.must_wait(store, self.table.reserved_bytes(), bytes) {
+            match queueing {
+                Queueing::First => self.waiting_for_quota.push_front(key),
+                Queueing::Last => self.waiting_for_quota.push_back(key),
+            }
+            return Ok(false);
+        }
+        if quota.refuses(store, bytes)
+            && LogCommand::from_bytes(&proposal.command).is_ok_and(|it| store.would_grow(&it))
+        {
+            let error = exceeded(quota, store.key_bytes(), bytes);
+            return Err(error.with_server(refusal::server_state(host)));
+        }
+        self.table.reserve(key, bytes);
+        Ok(true)
+    }
+
+    /// Restarts the queued writes in order, until one of them must wait again.
+    pub(super) fn dispatch_queued_writes(&mut self, host: &mut impl Host, now: Duration) {
+        while let Some(key) = self.waiting_for_quota.pop_front() {
+            self.dispatch_as(host, now, key, Queueing::First);
+            if self.waiting_for_quota.front() == Some(&key) {
+                return;
+            }
+        }
+    }
+}
+
+#[cold]
+fn exceeded(Quota(quota): Quota, key_bytes: u64, write_bytes: u64) -> ServiceError {
+    let message = match key_bytes >= quota {
+        true => format!(
+            "the storage quota is reached: the keys use {key_bytes} bytes (quota {quota})\ndelete \
+             keys with `kvctl del`, or raise `[limits] quota`"
+        ),
+        false => format!(
+            "the write is larger than the storage quota: {write_bytes} bytes (quota {quota})\n\
+             raise `[limits] quota`"
+        ),
+    };
+    ServiceError::not_applied(ErrorKind::NoSpace, message)
+}
