@@ -44,6 +44,7 @@ mod address;
 mod data;
 mod encoding;
 mod history;
+mod http;
 mod outdated;
 mod read;
 #[cfg(test)]
@@ -57,6 +58,8 @@ pub use data::DataTemplate;
 #[cfg(feature = "server")]
 pub(crate) use data::check_directory;
 pub use history::{Compaction, HistoryConfig};
+#[doc(hidden)]
+pub use http::{HttpAddress, HttpConfig};
 #[doc(hidden)]
 pub use outdated::Outdated;
 #[doc(hidden)]

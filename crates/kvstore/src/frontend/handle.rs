@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use super::queue::{ReplyTo, Submission, SubmissionQueue, Target};
+use super::server_state::{PublishedState, ServerState};
 use super::watch::subscription::Subscription;
 use crate::service::{
     Caller, ErrorKind, Operation, Proposal, Request, Response, ResponseBody, Routing, ServiceError,
@@ -22,7 +23,9 @@ pub(super) struct Shared {
     pub(super) queue: SubmissionQueue,
     pub(super) started: Instant,
     pub(super) limits: CommandLimits,
+    pub(super) election_timeout: Duration,
     pub(super) cluster_id: OnceLock<[u8; 16]>,
+    pub(super) state: PublishedState,
 }
 
 /// A way to make requests to a running server, from any thread.
@@ -106,6 +109,23 @@ impl Handle {
     #[must_use]
     pub fn cluster_id(&self) -> Option<[u8; 16]> {
         self.shared.cluster_id.get().copied()
+    }
+
+    /// The longest election timeout.
+    #[must_use]
+    pub fn election_timeout(&self) -> Duration {
+        self.shared.election_timeout
+    }
+
+    /// The current state of the server. Reading it takes no lock.
+    #[must_use]
+    pub fn state(&self) -> ServerState {
+        self.shared.state.get()
+    }
+
+    /// Waits until the state of the server satisfies `holds`, and returns that state.
+    pub async fn wait_until(&self, holds: impl Fn(&ServerState) -> bool) -> ServerState {
+        self.shared.state.wait_until(holds).await
     }
 
     /// Returns a view when this server has reached `revision`, or else after `timeout`. A worker

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `handle.rs`, `queue.rs` | the way to the event loop |
 //! | `pool.rs`, `worker.rs` | the workers, and the way back from the event loop |
+//! | `server_state.rs` | the IDs, term and leader of the server, readable without a lock |
 //! | `limits.rs`, `views.rs` | what the workers may hold, and how they release a view |
 //! | `watch/` | the watch hub of each worker |
 //! | `native/` | the front end of the binary protocol |
@@ -17,6 +18,7 @@ mod limits;
 mod native;
 mod pool;
 mod queue;
+mod server_state;
 mod views;
 mod watch;
 mod worker;
@@ -26,4 +28,6 @@ pub(crate) use limits::{Permit, Permits};
 pub(crate) use native::NewClient;
 pub(crate) use pool::{PoolOptions, WorkerPool};
 pub(crate) use queue::{ReplyTo, Submission};
+pub use raft::node::Term;
+pub use server_state::{ServerState, member_id};
 pub use watch::watcher::Watcher;

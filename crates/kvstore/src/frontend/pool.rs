@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use raft::node::Member;
 use tokio::runtime::LocalRuntime;
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -13,6 +14,7 @@ use super::handle::{Handle, Shared};
 use super::limits::Permits;
 use super::native::NewClient;
 use super::queue::{Outcome, ReplyTo, Submission, SubmissionQueue, Target};
+use super::server_state::PublishedState;
 use super::worker::{Mail, Worker, WorkerParts};
 use crate::service::PENDING_BYTES_MAX;
 use crate::store::command::CommandLimits;
@@ -35,6 +37,7 @@ pub(crate) struct PoolOptions {
     pub(crate) started: Instant,
     pub(crate) limits: CommandLimits,
     pub(crate) heartbeat: Duration,
+    pub(crate) election_timeout: Duration,
     pub(crate) wake_event_loop: Arc<Notify>,
     /// Builds the runtime of an I/O thread.
     pub(crate) runtime: fn() -> io::Result<LocalRuntime>,
@@ -65,7 +68,9 @@ impl WorkerPool {
             queue: SubmissionQueue::new(Arc::clone(&options.wake_event_loop)),
             started: options.started,
             limits: options.limits,
+            election_timeout: options.election_timeout,
             cluster_id: OnceLock::new(),
+            state: PublishedState::default(),
         });
         let snapshot_downloads = Permits::new(SNAPSHOT_DOWNLOADS_MAX);
         let memory_bytes_max = PENDING_BYTES_MAX / u64::from(options.io_threads.max(1));
@@ -99,8 +104,15 @@ impl WorkerPool {
         self.handle.clone()
     }
 
-    pub(crate) fn set_cluster_id(&self, id: [u8; 16]) {
-        self.shared.cluster_id.get_or_init(|| id);
+    pub(crate) fn set_identity(&self, cluster_id: [u8; 16], me: Member) {
+        if self.shared.cluster_id.set(cluster_id).is_ok() {
+            self.shared.state.set_identity(cluster_id, me);
+        }
+    }
+
+    /// The state of the server, as the front ends see it.
+    pub(crate) fn state(&self) -> &PublishedState {
+        &self.shared.state
     }
 
     /// Passes a client that has finished its handshake to the next I/O thread, if there is one.
@@ -158,6 +170,7 @@ impl WorkerPool {
 impl Drop for WorkerPool {
     fn drop(&mut self) {
         self.shared.queue.close();
+        self.shared.state.set_stopping();
         // Dropping its mailbox ends a thread. All are told before the first is waited for.
         let threads: Vec<JoinHandle<()>> = self.threads.drain(..).map(|it| it.thread).collect();
         for thread in threads {

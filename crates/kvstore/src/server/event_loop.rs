@@ -79,6 +79,7 @@ impl EventLoop {
         {
             let server = &mut *self.server.borrow_mut();
             server.is_stopping = true;
+            self.workers.state().set_stopping();
             self.service.begin_stop(server, server.started.elapsed());
         }
         let workers = Rc::clone(&self.workers);
@@ -157,9 +158,12 @@ impl EventLoop {
         completions.retain(|completion| !server.maintenance.on_completion(completion, *now));
         if self.service.after_turn(server, *now, &events, completions) {
             server.leaderless_since = server.started + self.service.leaderless_since();
-            server.cluster_id().into_iter().for_each(|id| self.workers.set_cluster_id(id));
+            server.cluster_id().into_iter().for_each(|id| self.workers.set_identity(id, server.me));
             // A new cluster gets its level at once, not with the next heartbeat.
             server.propose_maintenance(*now);
+        }
+        if let Some(node) = server.node() {
+            self.workers.state().update(node.term(), node.leader(), server.level());
         }
         server.emit_node_events(events);
         resumed.iter().for_each(|event| server.emit(event));

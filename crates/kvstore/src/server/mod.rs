@@ -170,6 +170,7 @@ fn start_workers(
         started: started.into_std(),
         limits: settings.limits,
         heartbeat: Duration::from_millis(settings.timing.heartbeat_ms.into()),
+        election_timeout: settings.election_timeout_max(),
         wake_event_loop: Arc::clone(&wake),
         runtime: local_runtime,
     });

@@ -85,6 +85,8 @@ pub(super) struct Settings {
     pub(super) address: String,
     /// Where it listens, which may be a name with several addresses.
     pub(super) listen: String,
+    /// The URL at which clients reach its HTTP address, if it serves one.
+    pub(super) client_url: Option<String>,
     /// The name of the cluster; empty as long as a server that joins has not been told.
     pub(super) cluster: String,
     /// The configuration file; `None` without one, and for a server that only joins.
@@ -162,6 +164,7 @@ impl Settings {
             id,
             address,
             listen,
+            client_url: None,
             cluster,
             file: file_of(options),
             initial_servers,

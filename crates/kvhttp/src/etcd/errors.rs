@@ -1,0 +1,120 @@
+//! etcd's errors. Clients compare both the code and the text, so neither gets a hint.
+
+use kvstore::service::{Effect, ErrorKind, ServiceError};
+use kvstore::store::{Refusal, Rejection};
+use tonic::{Code, Status};
+
+macro_rules! errors {
+    ($($name:ident: $code:ident, $text:literal;)*) => {$(
+        #[cold]
+        pub(crate) fn $name() -> Status {
+            Status::new(Code::$code, concat!("etcdserver: ", $text))
+        }
+    )*};
+}
+
+errors! {
+    empty_key: InvalidArgument, "key is not provided";
+    key_not_found: InvalidArgument, "key not found";
+    value_provided: InvalidArgument, "value is provided";
+    lease_provided: InvalidArgument, "lease is provided";
+    too_many_ops: InvalidArgument, "too many operations in txn request";
+    duplicate_key: InvalidArgument, "duplicate key given in txn request";
+    invalid_sort_option: InvalidArgument, "invalid sort option";
+    invalid_client_api_version: InvalidArgument, "invalid client api version";
+    request_too_large: InvalidArgument, "request is too large";
+    compacted: OutOfRange, "mvcc: required revision has been compacted";
+    future_revision: OutOfRange, "mvcc: required revision is a future revision";
+    no_space: ResourceExhausted, "mvcc: database space exceeded";
+    too_many_requests: ResourceExhausted, "too many requests";
+
+    lease_not_found: NotFound, "requested lease not found";
+    lease_exists: FailedPrecondition, "lease already exists";
+    lease_ttl_too_large: OutOfRange, "too large lease TTL";
+
+    member_not_found: NotFound, "member not found";
+    bad_leader_transferee: FailedPrecondition, "bad leader transferee";
+    auth_not_enabled: FailedPrecondition, "authentication is not enabled";
+    user_not_found: FailedPrecondition, "user name not found";
+    role_not_found: FailedPrecondition, "role name not found";
+
+    no_leader: Unavailable, "no leader";
+    not_leader: FailedPrecondition, "not leader";
+    stopped: Unavailable, "server stopped";
+    timed_out: Unavailable, "request timed out";
+}
+
+/// Maps an error of the service. Clients take most errors to mean that nothing was applied, so an
+/// unknown outcome is always a timeout, whatever its cause.
+#[cold]
+pub(crate) fn service(error: ServiceError) -> Status {
+    if error.effect == Effect::Unknown {
+        return timed_out();
+    }
+    match error.kind {
+        ErrorKind::NotLeader => not_leader(),
+        ErrorKind::NoLeader => no_leader(),
+        ErrorKind::Overloaded => too_many_requests(),
+        ErrorKind::TooLarge => request_too_large(),
+        ErrorKind::Timeout => timed_out(),
+        ErrorKind::ShuttingDown => stopped(),
+        ErrorKind::NoSpace => no_space(),
+        ErrorKind::Invalid => Status::invalid_argument(error.to_string()),
+        ErrorKind::NotAnnounced => Status::failed_precondition(error.to_string()),
+        ErrorKind::NotReady | ErrorKind::Unsupported | ErrorKind::Busy => {
+            Status::unavailable(error.to_string())
+        }
+        _ => Status::internal(error.to_string()),
+    }
+}
+
+/// Maps the store's reason for not applying a command or not serving a read.
+#[cold]
+pub(crate) fn rejection(rejection: Rejection) -> Status {
+    match rejection {
+        Rejection::Compacted { .. } => compacted(),
+        Rejection::Future { .. } => future_revision(),
+        Rejection::NoSuchLease(_) => lease_not_found(),
+        Rejection::NoLeaseToKeep => key_not_found(),
+        Rejection::LeaseExists(_) => lease_exists(),
+        Rejection::LevelTooLow => level_too_low(),
+        Rejection::TooManyLeases | Rejection::TooManyKeysCompared => {
+            Status::resource_exhausted(rejection.to_string())
+        }
+        Rejection::FenceFailed(_) => Status::failed_precondition(rejection.to_string()),
+    }
+}
+
+/// Maps a refusal. One that concerns a session does not tell whether an earlier attempt was
+/// applied, so the outcome is unknown.
+#[cold]
+pub(crate) fn refusal(refusal: Refusal) -> Status {
+    match refusal {
+        Refusal::Full { .. } => no_space(),
+        _ => timed_out(),
+    }
+}
+
+/// The cluster, as far as this server knows it, is below the feature level of etcd's API.
+#[cold]
+pub(crate) fn level_too_low() -> Status {
+    Status::unavailable(
+        "etcd's API needs feature level 3, which this server has not reached; start or upgrade \
+         all members, and see `kvctl status`",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_is_a_timeout_whatever_its_cause() {
+        use ErrorKind::{NoLeader, NoSpace, NotLeader, Overloaded, ShuttingDown};
+        for kind in [NotLeader, NoLeader, Overloaded, ShuttingDown, NoSpace] {
+            let status = service(ServiceError::unknown(kind, "cause"));
+            assert_eq!(status.code(), Code::Unavailable);
+            assert_eq!(status.message(), "etcdserver: request timed out");
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! etcd's Lease service.
+
+use crate::rpc::Routes;
+
+pub(crate) fn routes(_routes: &mut Routes) {}

@@ -1,0 +1,5 @@
+//! etcd's Maintenance service.
+
+use crate::rpc::Routes;
+
+pub(crate) fn routes(_routes: &mut Routes) {}

@@ -1,0 +1,34 @@
+//! The services of etcd's v3 API. Each handler serves both gRPC and the JSON gateway.
+
+mod auth;
+mod cluster;
+mod election;
+pub(crate) mod errors;
+mod kv;
+mod lease;
+mod lock;
+mod maintenance;
+mod watch;
+
+use crate::rpc::Routes;
+
+/// The version of etcd that kvctl reports, and is tested against. Clients parse it to decide which
+/// features they use, so it has no suffix.
+pub(crate) const VERSION: &str = "3.7.4";
+
+/// The same without the patch number, as etcd reports its cluster and storage versions.
+pub(crate) const CLUSTER_VERSION: &str = "3.7.0";
+
+/// Returns the routes of all services.
+pub(crate) fn routes() -> Routes {
+    let mut routes = Routes::default();
+    auth::routes(&mut routes);
+    cluster::routes(&mut routes);
+    election::routes(&mut routes);
+    kv::routes(&mut routes);
+    lease::routes(&mut routes);
+    lock::routes(&mut routes);
+    maintenance::routes(&mut routes);
+    watch::routes(&mut routes);
+    routes
+}

@@ -1,0 +1,88 @@
+//! How the result of a handler becomes bytes.
+
+use bytes::Bytes;
+use prost::{Message, Name};
+use prost_reflect::{DynamicMessage, SerializeOptions};
+use tonic::Status;
+
+use crate::pb;
+
+/// The encoding of the messages of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    /// gRPC.
+    Protobuf,
+    /// The gateway.
+    Json,
+}
+
+/// A response message. Every generated message is one. A service implements the trait for a message
+/// that is too large to be built in memory.
+pub(crate) trait Reply: 'static {
+    fn encode(self, encoding: Encoding) -> Result<Encoded, Status>;
+}
+
+/// One encoded message, without the prefix of gRPC or the envelope of a gateway stream.
+pub(crate) enum Encoded {
+    /// The memory belongs to this response.
+    Owned(Vec<u8>),
+    /// The memory may be shared with other responses.
+    Shared(Bytes),
+    Lazy {
+        protobuf_length: usize,
+        chunks: Box<dyn Iterator<Item = Bytes>>,
+    },
+}
+
+impl Encoded {
+    /// A message that was encoded before, for example once for many watchers.
+    pub(crate) fn shared(message: Bytes) -> Encoded {
+        Encoded::Shared(message)
+    }
+
+    /// A message that is the concatenation of `parts`.
+    pub(crate) fn parts(parts: Vec<Bytes>) -> Encoded {
+        Encoded::lazy(parts.iter().map(Bytes::len).sum(), parts.into_iter())
+    }
+
+    /// A message that is produced as the client reads it. Other tasks run after every 64 KiB and
+    /// after every empty chunk, so an iterator can return an empty chunk to pause a long scan.
+    ///
+    /// With [`Encoding::Protobuf`], the chunks must add up to `protobuf_length`. With JSON, the
+    /// length is ignored.
+    pub(crate) fn lazy(
+        protobuf_length: usize,
+        chunks: impl Iterator<Item = Bytes> + 'static,
+    ) -> Encoded {
+        Encoded::Lazy { protobuf_length, chunks: Box::new(chunks) }
+    }
+}
+
+impl Reply for Encoded {
+    fn encode(self, _: Encoding) -> Result<Encoded, Status> {
+        Ok(self)
+    }
+}
+
+impl<M: Message + Name + 'static> Reply for M {
+    fn encode(self, encoding: Encoding) -> Result<Encoded, Status> {
+        match encoding {
+            Encoding::Protobuf => Ok(Encoded::Owned(self.encode_to_vec())),
+            Encoding::Json => to_json(&self).map(Encoded::Owned),
+        }
+    }
+}
+
+/// Encodes a message as the gateway does: with the field names of the `.proto` file, 64-bit numbers
+/// as strings, bytes in base64, and without fields that have their default value.
+pub(crate) fn to_json<M: Message + Name>(message: &M) -> Result<Vec<u8>, Status> {
+    const OPTIONS: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
+    let protobuf = Bytes::from(message.encode_to_vec());
+    let mut json = Vec::with_capacity(128 + protobuf.len() * 3 / 2);
+    let message = DynamicMessage::decode(pb::descriptor::<M>()?, protobuf);
+    let message = message.map_err(|error| Status::internal(error.to_string()))?;
+    let written =
+        message.serialize_with_options(&mut serde_json::Serializer::new(&mut json), &OPTIONS);
+    written.map_err(|error| Status::internal(error.to_string()))?;
+    Ok(json)
+}

@@ -1,0 +1,136 @@
+//! The route table: from the path of a gRPC method or of a gateway request to its handler.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::LocalBoxStream;
+use futures_util::{Stream, StreamExt};
+use prost::{Message, Name};
+use prost_reflect::MessageDescriptor;
+use tonic::Status;
+
+use super::call::Call;
+use super::reply::{Encoded, Reply};
+use crate::pb;
+
+/// The requests of a bidirectional call. The stream ends when the client closes its side.
+pub(crate) type Requests<M> = LocalBoxStream<'static, Result<M, Status>>;
+
+/// The responses of a streaming call. An error ends the call.
+pub(crate) type Replies = LocalBoxStream<'static, Result<Encoded, Status>>;
+
+type Erased<Input, Output> =
+    Box<dyn Fn(Call, Input) -> LocalBoxFuture<'static, Result<Output, Status>>>;
+
+/// A handler that takes protobuf bytes and returns encoded messages.
+pub(crate) enum Handler {
+    Unary(Erased<Bytes, Encoded>),
+    ServerStream(Erased<Bytes, Replies>),
+    Bidirectional(Erased<Requests<Bytes>, Replies>),
+}
+
+pub(crate) struct Route {
+    /// The type of the request messages.
+    pub(crate) request: MessageDescriptor,
+    pub(crate) handler: Handler,
+}
+
+/// The routes of one worker.
+///
+/// Each method registers a handler under the path of its gRPC method, such as
+/// `/etcdserverpb.KV/Range`, and under its paths on the gateway, such as `/v3/kv/range`.
+#[derive(Default)]
+pub(crate) struct Routes {
+    grpc: HashMap<&'static str, Rc<Route>>,
+    gateway: HashMap<&'static str, Rc<Route>>,
+}
+
+impl Routes {
+    /// Registers a call with one request and one response.
+    pub(crate) fn unary<M, R, F>(
+        &mut self,
+        method: &'static str,
+        gateway: &[&'static str],
+        handler: impl Fn(Call, M) -> F + Copy + 'static,
+    ) where
+        M: Message + Name + Default + 'static,
+        R: Reply,
+        F: Future<Output = Result<R, Status>> + 'static,
+    {
+        let handler = Handler::Unary(Box::new(move |call, request| {
+            Box::pin(async move {
+                let encoding = call.encoding();
+                handler(call, decode(request)?).await?.encode(encoding)
+            })
+        }));
+        self.add::<M>(method, gateway, handler);
+    }
+
+    /// Registers a call with one request and a stream of responses.
+    pub(crate) fn server_stream<M, R, S, F>(
+        &mut self,
+        method: &'static str,
+        gateway: &[&'static str],
+        handler: impl Fn(Call, M) -> F + Copy + 'static,
+    ) where
+        M: Message + Name + Default + 'static,
+        R: Reply,
+        S: Stream<Item = Result<R, Status>> + 'static,
+        F: Future<Output = Result<S, Status>> + 'static,
+    {
+        let handler = Handler::ServerStream(Box::new(move |call, request| {
+            Box::pin(async move {
+                let encoding = call.encoding();
+                let replies = handler(call, decode(request)?).await?;
+                Ok(replies.map(move |reply| reply?.encode(encoding)).boxed_local())
+            })
+        }));
+        self.add::<M>(method, gateway, handler);
+    }
+
+    /// Registers a call with a stream of requests and a stream of responses.
+    pub(crate) fn bidirectional<M, R, S, F>(
+        &mut self,
+        method: &'static str,
+        gateway: &[&'static str],
+        handler: impl Fn(Call, Requests<M>) -> F + Copy + 'static,
+    ) where
+        M: Message + Name + Default + 'static,
+        R: Reply,
+        S: Stream<Item = Result<R, Status>> + 'static,
+        F: Future<Output = Result<S, Status>> + 'static,
+    {
+        let handler = Handler::Bidirectional(Box::new(move |call, requests| {
+            Box::pin(async move {
+                let encoding = call.encoding();
+                let requests = requests.map(|request| decode(request?)).boxed_local();
+                let replies = handler(call, requests).await?;
+                Ok(replies.map(move |reply| reply?.encode(encoding)).boxed_local())
+            })
+        }));
+        self.add::<M>(method, gateway, handler);
+    }
+
+    fn add<M: Name>(&mut self, method: &'static str, gateway: &[&'static str], handler: Handler) {
+        // The types and their descriptors are generated together, so none is missing.
+        let Ok(request) = pb::descriptor::<M>() else { return };
+        let route = Rc::new(Route { request, handler });
+        self.gateway.extend(gateway.iter().map(|path| (*path, Rc::clone(&route))));
+        self.grpc.insert(method, route);
+    }
+
+    pub(crate) fn grpc(&self, path: &str) -> Option<&Rc<Route>> {
+        self.grpc.get(path)
+    }
+
+    pub(crate) fn gateway(&self, path: &str) -> Option<&Rc<Route>> {
+        self.gateway.get(path)
+    }
+}
+
+fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+    M::decode(message)
+        .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
+}

@@ -1,0 +1,57 @@
+//! The state that calls share: with all workers of the server, or with their own worker.
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use kvstore::config::HttpConfig;
+use kvstore::frontend::Handle;
+
+/// What all workers of a server share.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) settings: HttpConfig,
+    /// The state of the services, at most one value of each type.
+    states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
+}
+
+/// What the calls of one worker share.
+#[derive(Debug)]
+pub(crate) struct Worker {
+    pub(crate) handle: Handle,
+    pub(crate) shared: Arc<Shared>,
+    /// The state of the services, at most one value of each type.
+    states: RefCell<Vec<Rc<dyn Any>>>,
+}
+
+impl Shared {
+    pub(crate) fn new(settings: HttpConfig) -> Shared {
+        Shared { settings, states: Mutex::default() }
+    }
+
+    pub(super) fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = states.iter().find_map(|state| Arc::clone(state).downcast().ok());
+        found.unwrap_or_else(|| {
+            let state = Arc::new(T::default());
+            states.push(state.clone());
+            state
+        })
+    }
+}
+
+impl Worker {
+    pub(crate) fn new(handle: Handle, shared: Arc<Shared>) -> Worker {
+        Worker { handle, shared, states: RefCell::default() }
+    }
+
+    pub(super) fn state<T: Default + 'static>(&self) -> Rc<T> {
+        let found = self.states.borrow().iter().find_map(|state| Rc::clone(state).downcast().ok());
+        found.unwrap_or_else(|| {
+            let state = Rc::new(T::default());
+            self.states.borrow_mut().push(state.clone());
+            state
+        })
+    }
+}

@@ -1,0 +1,36 @@
+//! The settings of the HTTP address: `http` and `http_listen` of each server, and `[http]`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The settings of the HTTP address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HttpConfig {
+    /// The addresses of the servers that have one, by server ID.
+    pub addresses: BTreeMap<String, HttpAddress>,
+    /// The interval between the progress notifications of an idle watch.
+    pub watch_progress: Duration,
+    /// Host names that the `Host` and `Origin` headers may name, in lower case.
+    pub allowed_hosts: Vec<String>,
+}
+
+/// The HTTP address of one server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HttpAddress {
+    /// Where clients reach the server, as `host:port`.
+    pub advertised: String,
+    /// Where the server listens, if not on the advertised address.
+    pub listen: Option<String>,
+}
+
+impl Default for HttpConfig {
+    fn default() -> HttpConfig {
+        HttpConfig {
+            addresses: BTreeMap::new(),
+            watch_progress: Duration::from_mins(10),
+            allowed_hosts: Vec::new(),
+        }
+    }
+}

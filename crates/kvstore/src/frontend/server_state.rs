@@ -1,0 +1,97 @@
+//! What the event loop publishes about its server, for front ends to read without a lock.
+
+use std::pin::pin;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
+
+use raft::node::{Member, NodeId, Term};
+use tokio::sync::Notify;
+
+use crate::store::FeatureLevel;
+
+/// The state of a server. Each field is current, but the fields may be from consecutive turns of
+/// the event loop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServerState {
+    /// The 64-bit ID of the cluster, or 0 until this server belongs to one.
+    pub cluster_id: u64,
+    /// The [`member_id`] of this server, or 0 until it belongs to a cluster.
+    pub member_id: u64,
+    /// The Raft term.
+    pub term: Term,
+    /// Whether this server knows the leader of its term.
+    pub has_leader: bool,
+    /// The feature level, as far as this server has applied the log.
+    pub level: FeatureLevel,
+    /// Whether this server is shutting down and rejects new requests.
+    pub is_stopping: bool,
+}
+
+/// The number by which etcd's API names a member. It is never 0, and a server with a new data
+/// directory has a new one.
+#[must_use]
+pub fn member_id(member: Member) -> u64 {
+    // The incarnation is a random number already.
+    let name = u64::from(crc32fast::hash(member.id.as_str().as_bytes()));
+    (member.incarnation.0 ^ (name << 32)).max(1)
+}
+
+/// A [`ServerState`] that the event loop writes and any thread reads.
+#[derive(Debug, Default)]
+pub(crate) struct PublishedState {
+    cluster_id: AtomicU64,
+    member_id: AtomicU64,
+    term: AtomicU64,
+    has_leader: AtomicBool,
+    level: AtomicU16,
+    is_stopping: AtomicBool,
+    changed: Notify,
+}
+
+impl PublishedState {
+    pub(super) fn get(&self) -> ServerState {
+        // The level is read first and written last, so the IDs are set whenever the level is.
+        ServerState {
+            level: FeatureLevel(self.level.load(Acquire)),
+            cluster_id: self.cluster_id.load(Acquire),
+            member_id: self.member_id.load(Acquire),
+            term: Term(self.term.load(Acquire)),
+            has_leader: self.has_leader.load(Acquire),
+            is_stopping: self.is_stopping.load(Acquire),
+        }
+    }
+
+    pub(super) async fn wait_until(&self, holds: impl Fn(&ServerState) -> bool) -> ServerState {
+        loop {
+            let changed = pin!(self.changed.notified());
+            let state = self.get();
+            if holds(&state) {
+                return state;
+            }
+            changed.await;
+        }
+    }
+
+    pub(super) fn set_identity(&self, cluster: [u8; 16], me: Member) {
+        // The full ID is a hash, so any part of it identifies the cluster.
+        self.cluster_id.store((u128::from_be_bytes(cluster) as u64).max(1), Release);
+        self.member_id.store(member_id(me), Release);
+    }
+
+    /// Wakes the waiting tasks if anything has changed.
+    pub(crate) fn update(&self, term: Term, leader: Option<NodeId>, level: FeatureLevel) {
+        let before = self.get();
+        if (before.term, before.has_leader, before.level) != (term, leader.is_some(), level) {
+            self.term.store(term.0, Release);
+            self.has_leader.store(leader.is_some(), Release);
+            self.level.store(level.0, Release);
+            self.changed.notify_waiters();
+        }
+    }
+
+    pub(crate) fn set_stopping(&self) {
+        self.is_stopping.store(true, Release);
+        self.changed.notify_waiters();
+    }
+}
