@@ -9,6 +9,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod watch;
+mod work;
 
 use crate::rpc::Routes;
 

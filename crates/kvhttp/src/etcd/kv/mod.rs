@@ -1,5 +1,157 @@
-//! etcd's KV service.
+//! etcd's KV service. `request` validates requests and translates them for the store, `output`
+//! reads their results, and `encode` writes those as the client receives them.
 
-use crate::rpc::Routes;
+mod encode;
+mod output;
+mod request;
 
-pub(crate) fn routes(_routes: &mut Routes) {}
+use futures_util::{Stream, stream};
+use kvstore::Revision;
+use kvstore::service::{Response, ResponseBody};
+use kvstore::store::command::Command;
+use kvstore::store::nested::NestedTxn;
+use kvstore::store::{Applied, Condition, Extension, Operation, Outcome, Reply};
+use kvstore::wire::request::Consistency;
+use prost::Message;
+use tonic::Status;
+
+use self::encode::KvReply;
+use self::output::{Entries, Output};
+use super::errors;
+use super::work::evaluate;
+use crate::pb::etcdserverpb::request_op::Request as Op;
+use crate::pb::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
+    TxnRequest,
+};
+use crate::rpc::{Call, Routes};
+
+/// etcd's default limit for a request that writes.
+const WRITE_BYTES_MAX: usize = 1536 * 1024;
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.unary("/etcdserverpb.KV/Range", &["/v3/kv/range"], range);
+    routes.server_stream("/etcdserverpb.KV/RangeStream", &[], range_stream);
+    routes.unary("/etcdserverpb.KV/Put", &["/v3/kv/put"], put);
+    routes.unary("/etcdserverpb.KV/DeleteRange", &["/v3/kv/deleterange"], delete_range);
+    routes.unary("/etcdserverpb.KV/Txn", &["/v3/kv/txn"], txn);
+    routes.unary("/etcdserverpb.KV/Compact", &["/v3/kv/compaction"], compact);
+}
+
+async fn range(call: Call, range: RangeRequest) -> Result<KvReply, Status> {
+    request::check_range(&range)?;
+    let (view, header) = call.read(consistency(range.serializable)).await?;
+    let revision = u64::try_from(range.revision).ok().filter(|it| *it > 0).map(Revision);
+    let read = evaluate(&call, Output::entry_count, move |work| {
+        Output::range(header, &range, view.reading(revision)?, work)
+    });
+    read.await.map(KvReply::from)
+}
+
+async fn range_stream(
+    call: Call,
+    request: RangeRequest,
+) -> Result<impl Stream<Item = Result<KvReply, Status>>, Status> {
+    request::check_range_stream(&request)?;
+    Ok(stream::iter(range(call, request).await?.into_stream_chunks().map(Ok)))
+}
+
+async fn put(call: Call, put: PutRequest) -> Result<KvReply, Status> {
+    request::check_put(&put)?;
+    if put.lease != 0 || put.prev_kv || put.ignore_value || put.ignore_lease {
+        return single_operation(call, Op::RequestPut(put)).await;
+    }
+    check_size(&put)?;
+    let operation = Operation::Set { key: &put.key, value: &put.value, condition: Condition::None };
+    let response = call.write(Command { session: None, operation }.to_bytes()).await?;
+    let ResponseBody::Applied(_, Applied::Reply(Reply { revision, outcome: Outcome::Set(_) })) =
+        response.body
+    else {
+        return Err(not_applied(&response));
+    };
+    let header = call.header(response.term, revision);
+    Ok(Output::Put { header, previous: Entries::default() }.into())
+}
+
+async fn delete_range(call: Call, delete: DeleteRangeRequest) -> Result<KvReply, Status> {
+    request::check_key(&delete.key)?;
+    let DeleteRangeRequest { key, range_end, prev_kv } = &delete;
+    let key_bytes_max = call.handle().limits().key_bytes_max;
+    if *prev_kv || !range_end.is_empty() || key.len() > key_bytes_max as usize {
+        return single_operation(call, Op::RequestDeleteRange(delete)).await;
+    }
+    let operation = Operation::Delete { key, condition: Condition::None };
+    let response = call.write(Command { session: None, operation }.to_bytes()).await?;
+    let ResponseBody::Applied(_, Applied::Reply(reply)) = response.body else {
+        return Err(not_applied(&response));
+    };
+    let Outcome::Deleted { keys } = reply.outcome else { return Err(not_applied(&response)) };
+    let header = call.header(response.term, reply.revision);
+    Ok(Output::Delete { header, deleted: keys, previous: Entries::default() }.into())
+}
+
+/// Runs a put or a delete that only a transaction can express.
+async fn single_operation(call: Call, operation: Op) -> Result<KvReply, Status> {
+    let success = vec![RequestOp { request: Some(operation) }];
+    let request = TxnRequest { success, ..TxnRequest::default() };
+    let txn = request::translate_txn(&request)?;
+    Ok(write_txn(&call, request, txn).await?.into_only_operation())
+}
+
+async fn txn(call: Call, request: TxnRequest) -> Result<KvReply, Status> {
+    let txn = request::translate_txn(&request)?;
+    if !txn.is_read_only() {
+        return write_txn(&call, request, txn).await;
+    }
+    let (view, header) = call.read(consistency(request::is_serializable(&request))).await?;
+    let read = evaluate(&call, Output::entry_count, move |work| {
+        let outcome = view.read_only_outcome(&txn, work)?;
+        Output::txn(header, &request, view.nested_results(&txn, outcome, work)?, work)
+    });
+    read.await.map(KvReply::from)
+}
+
+async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<KvReply, Status> {
+    check_size(&request)?;
+    let response = call.write(txn.to_command()).await?;
+    let ResponseBody::Txn(_, results) = response.body else { return Err(not_applied(&response)) };
+    let (outcome, view) = (results.outcome, results.view);
+    let header = call.header(response.term, outcome.revision);
+    let read = evaluate(call, Output::entry_count, move |work| {
+        Output::txn(header, &request, view.nested_results(&txn, outcome, work)?, work)
+    });
+    // The transaction was applied, which any other error would deny.
+    read.await.map(KvReply::from).map_err(|_| errors::timed_out())
+}
+
+async fn compact(call: Call, request: CompactionRequest) -> Result<CompactionResponse, Status> {
+    let revision = u64::try_from(request.revision).map_err(|_| errors::compacted())?;
+    let command = Extension::Compact(Revision(revision)).to_bytes(None);
+    let response = call.write(command).await?;
+    match response.body {
+        ResponseBody::Applied(_, Applied::Compacted(_)) => {
+            Ok(CompactionResponse { header: call.header(response.term, response.revision) })
+        }
+        _ => Err(not_applied(&response)),
+    }
+}
+
+fn consistency(is_serializable: bool) -> Consistency {
+    if is_serializable { Consistency::Stale } else { Consistency::Linearizable }
+}
+
+fn check_size(request: &impl Message) -> Result<(), Status> {
+    if request.encoded_len() > WRITE_BYTES_MAX { Err(errors::request_too_large()) } else { Ok(()) }
+}
+
+/// The error for a write whose response is not its result.
+#[cold]
+fn not_applied(response: &Response) -> Status {
+    match response.body {
+        ResponseBody::Applied(_, Applied::Rejected(rejection)) => errors::rejection(rejection),
+        ResponseBody::Applied(_, Applied::Reply(Reply { outcome: Outcome::Refused(why), .. })) => {
+            errors::refusal(why)
+        }
+        _ => errors::timed_out(),
+    }
+}

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 pub use self::results::{BlockResult, StepResult};
 use super::codec;
 use super::command::Words;
+use super::extension::Extension;
 use super::lease::LeaseId;
 use super::range::Keys;
 use super::txn::{Branch, Relation, TXN_LIST_MAX};
@@ -133,6 +134,12 @@ impl NestedTxn {
         let position = u32::try_from(self.nested.len()).unwrap_or(u32::MAX);
         self.nested.push(block);
         Step::Txn(position)
+    }
+
+    /// The command that executes it.
+    #[must_use]
+    pub fn to_command(&self) -> Bytes {
+        Extension::Txn(self.clone()).to_bytes(None)
     }
 
     /// The block that a step runs, if it is a [`Step::Txn`].
