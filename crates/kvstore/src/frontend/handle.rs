@@ -8,6 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::queue::{ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::{PublishedState, ServerState};
+use super::watch::stream::StreamHub;
 use super::watch::subscription::Subscription;
 use crate::service::{
     Caller, ErrorKind, Operation, Proposal, Request, Response, ResponseBody, Routing, ServiceError,
@@ -41,6 +42,7 @@ pub struct Handle {
     shared: Arc<Shared>,
     worker: u16,
     subscriptions: mpsc::Sender<Subscription>,
+    stream_hub: Arc<StreamHub>,
 }
 
 impl Handle {
@@ -49,7 +51,7 @@ impl Handle {
         worker: u16,
         subscriptions: mpsc::Sender<Subscription>,
     ) -> Handle {
-        Handle { shared, worker, subscriptions }
+        Handle { shared, worker, subscriptions, stream_hub: Arc::default() }
     }
 
     /// Makes a request.
@@ -147,6 +149,10 @@ impl Handle {
     /// Passes a watch to the hub of this handle's worker.
     pub(super) async fn subscribe(&self, subscription: Subscription) -> Result<(), ServiceError> {
         self.subscriptions.send(subscription).await.map_err(|_| ServiceError::shutting_down())
+    }
+
+    pub(super) fn stream_hub(&self) -> &Arc<StreamHub> {
+        &self.stream_hub
     }
 
     pub(super) fn submit(&self, batch: &mut Vec<Submission>) {

@@ -30,4 +30,6 @@ pub(crate) use pool::{PoolOptions, WorkerPool};
 pub(crate) use queue::{ReplyTo, Submission};
 pub use raft::node::Term;
 pub use server_state::{ServerState, member_id};
+#[doc(inline)]
+pub use watch::stream;
 pub use watch::watcher::Watcher;

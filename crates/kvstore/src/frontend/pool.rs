@@ -15,8 +15,10 @@ use super::limits::Permits;
 use super::native::NewClient;
 use super::queue::{Outcome, ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::PublishedState;
+use super::watch::stream::StreamHub;
 use super::worker::{Mail, Worker, WorkerParts};
 use crate::service::PENDING_BYTES_MAX;
+use crate::store::View;
 use crate::store::command::CommandLimits;
 use crate::transport::buffered_socket::BufferedSocket;
 
@@ -48,6 +50,7 @@ pub(crate) struct WorkerPool {
     shared: Arc<Shared>,
     local: Worker,
     threads: Vec<IoThread>,
+    stream_hubs: Vec<Arc<StreamHub>>,
     /// The handle for callers outside the workers.
     handle: Handle,
     /// The I/O thread that gets the next connection.
@@ -88,6 +91,7 @@ impl WorkerPool {
         let mut pool = WorkerPool {
             shared: Arc::clone(&shared),
             handle: parts.handle.clone(),
+            stream_hubs: vec![Arc::clone(parts.handle.stream_hub())],
             local: Worker::start(parts),
             threads: Vec::new(),
             next_thread: Cell::new(0),
@@ -95,6 +99,7 @@ impl WorkerPool {
         for worker in 1..=options.io_threads {
             let parts = parts_of(worker);
             pool.handle = parts.handle.clone();
+            pool.stream_hubs.push(Arc::clone(parts.handle.stream_hub()));
             pool.threads.push(IoThread::spawn(parts, options.runtime)?);
         }
         Ok(pool)
@@ -129,6 +134,12 @@ impl WorkerPool {
     /// Exchanges the requests that have arrived with an empty vector.
     pub(crate) fn take_submissions(&self, empty: &mut Vec<Submission>) {
         self.shared.queue.take(empty);
+    }
+
+    /// Passes the store as it was before a compaction to the watch streams. Call it before any
+    /// later view is delivered.
+    pub(crate) fn before_compaction(&self, view: &Arc<View>) {
+        self.stream_hubs.iter().for_each(|hub| hub.before_compaction(view));
     }
 
     /// Passes a batch of responses to the workers. Those of worker 0 are written before it returns.

@@ -13,7 +13,9 @@ use raft::{SlowCommand, StateMachine, Undecodable};
 use super::apply_prefetched;
 use super::background::{BackgroundCommand, INLINE_WORK_MAX};
 use crate::store::command::LogBody;
-use crate::store::{Action, Applied, Extension, LogCommand, SessionTag, Store, TreePath, View};
+use crate::store::{
+    Action, Applied, Extension, LogCommand, Revision, SessionTag, Store, TreePath, View,
+};
 
 /// A store that is observed while it applies commands. Observations are not replicated state.
 #[derive(Debug)]
@@ -29,6 +31,8 @@ struct Observer {
     nonces: Range<u64>,
     /// A transaction was applied after the last view was pinned.
     has_unpinned_txn: bool,
+    /// The revision of the last pinned view.
+    pinned_revision: Revision,
     observations: Observations,
 }
 
@@ -37,8 +41,8 @@ struct Observer {
 pub(crate) struct Observations {
     /// The commands of the observed sessions, in log order.
     pub(crate) commands: Vec<(SessionTag, Index, Applied)>,
-    /// The store just before each compaction that followed a transaction, in log order. The results
-    /// of a transaction are read from the history, which the compaction may remove.
+    /// The store just before each compaction that followed a transaction or a change, in log order.
+    /// Results and watch events are read from the history, which the compaction may remove.
     pub(crate) pinned_views: Vec<Arc<View>>,
 }
 
@@ -147,7 +151,8 @@ impl Observer {
     }
 
     fn pin_view(&mut self, store: &Store) {
-        if std::mem::take(&mut self.has_unpinned_txn) {
+        if std::mem::take(&mut self.has_unpinned_txn) || self.pinned_revision != store.revision() {
+            self.pinned_revision = store.revision();
             self.observations.pinned_views.push(Arc::new(store.view()));
         }
     }
@@ -225,7 +230,7 @@ impl StateMachine for Machine {
 mod tests {
     use super::*;
     use crate::store::txn::{Transaction, TxnOperation};
-    use crate::store::{FeatureLevel, Revision, SetLease, StoreLimits};
+    use crate::store::{FeatureLevel, SetLease, StoreLimits};
 
     #[test]
     fn the_results_of_a_transaction_outlive_a_compaction_in_the_same_turn() {

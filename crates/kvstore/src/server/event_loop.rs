@@ -165,6 +165,7 @@ impl EventLoop {
         if let Some(node) = server.node() {
             self.workers.state().update(node.term(), node.leader(), server.level());
         }
+        self.service.take_pinned_views().iter().for_each(|it| self.workers.before_compaction(it));
         server.emit_node_events(events);
         resumed.iter().for_each(|event| server.emit(event));
         for event in snapshot_events {

@@ -78,6 +78,7 @@ pub struct Service<R> {
     pub(super) leaderless_since: Duration,
     pub(super) next_deadline_scan: Duration,
     pub(super) is_stopping: bool,
+    pub(super) pinned_views: Vec<Arc<View>>,
     /// The view that the responses of the current batch share.
     view: Option<Arc<View>>,
     responses: Vec<(R, Result<Response, ServiceError>)>,
@@ -102,6 +103,7 @@ impl<R: Requester> Service<R> {
             leaderless_since: Duration::ZERO,
             next_deadline_scan: Duration::ZERO,
             is_stopping: false,
+            pinned_views: Vec::new(),
             view: None,
             responses: Vec::new(),
         }

@@ -44,12 +44,18 @@ impl<R: Requester> Service<R> {
         for (tag, index, applied) in observations.commands {
             self.on_own_apply(host, tag, (index, applied), pinned);
         }
+        self.pinned_views = observations.pinned_views;
         if has_changed {
             self.dispatch_waiting(host, now);
         }
         self.end_waits(host, now);
         self.before_turn(host, now);
         has_changed
+    }
+
+    /// Takes the store as it was just before each compaction of the last turn.
+    pub(crate) fn take_pinned_views(&mut self) -> Vec<Arc<View>> {
+        std::mem::take(&mut self.pinned_views)
     }
 
     /// Whether the number of a token or read id belongs to a request of the service.

@@ -72,7 +72,7 @@ pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep
 #[cfg(feature = "server")]
 pub(crate) use command::LogCommand;
 #[cfg(feature = "server")]
-pub use history::{HistorySize, WatchReader};
+pub use history::{EventRef, HistorySize, WatchReader};
 #[cfg(feature = "server")]
 pub use lease::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
 #[cfg(feature = "server")]

@@ -6,6 +6,7 @@
 
 pub(super) mod hub;
 mod index;
+pub mod stream;
 pub(super) mod subscription;
 pub(super) mod watcher;
 mod watchers;

@@ -8,11 +8,13 @@
 //!   changes    1: a, none -> 1    2: b, none -> 7    3: a, 1 -> 3    4: b, 7 -> deleted
 //! ```
 
+mod events;
 mod log;
 mod position;
 mod read;
 mod watch;
 
+pub use self::events::EventRef;
 pub(super) use self::log::KEY_OVERHEAD_BYTES;
 pub use self::watch::WatchReader;
 

@@ -8,7 +8,7 @@ use crate::store::{HistoryPosition, PageBudget, Revision};
 use std::collections::BTreeSet;
 
 /// What skipping a chunk costs a page. The first watcher reads all keys of the chunk.
-const SKIP_STEPS: u64 = 64;
+pub(super) const SKIP_STEPS: u64 = 64;
 
 /// Reads pages for many watchers from one view. Most of them wait at the end of the history for
 /// keys that were not written, so it first asks which keys the latest revisions have changed.

@@ -1,0 +1,157 @@
+//! Pages of encoded events. In a round, all watches with the same filter, position and format share
+//! one page.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::store::watch::WatchFilter;
+use crate::store::{EventRef, HistoryPosition, Rejection, Revision, View};
+
+/// The memory that the pages of one worker may use.
+const PAGES_BYTES_MAX: u64 = 128 << 20;
+
+/// The cache of a round is emptied when it reaches this size.
+const CACHE_BYTES_MAX: u64 = 16 << 20;
+
+/// How a front end encodes events.
+#[derive(Debug)]
+pub struct EventFormat {
+    /// Distinguishes it from the other formats.
+    pub name: &'static str,
+    /// Appends one event. The result must not be empty, and must depend only on the event.
+    pub append: fn(EventRef<'_>, &mut Vec<u8>),
+}
+
+/// Consecutive events of a watch, encoded.
+#[derive(Debug)]
+pub struct Page {
+    bytes: Vec<u8>,
+    revisions: Vec<(Revision, Range<usize>)>,
+    /// Where the next page begins. It is inside a revision only if this page began in that one.
+    pub(super) next: HistoryPosition,
+    memory: PageMemory,
+}
+
+/// The memory that the pages of a worker use.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PageMemory(Arc<AtomicU64>);
+
+/// Identifies a page.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct PageKey {
+    pub(super) from: HistoryPosition,
+    /// The page ends after this revision at the latest.
+    pub(super) through: Revision,
+    pub(super) filter: WatchFilter,
+}
+
+/// Reads the pages of one round.
+#[derive(Debug)]
+pub(super) struct PageReader<'a> {
+    pub(super) view: &'a View,
+    /// The store before recent compactions, oldest first.
+    earlier: &'a [Arc<View>],
+    memory: PageMemory,
+    cache: BTreeMap<(PageKey, &'static str), Arc<Page>>,
+    cache_bytes: u64,
+}
+
+impl Page {
+    /// The events.
+    #[must_use]
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Each revision that has events, with their place in [`bytes`](Self::bytes).
+    #[must_use]
+    pub fn revisions(&self) -> &[(Revision, Range<usize>)] {
+        &self.revisions
+    }
+
+    fn read(
+        view: &View,
+        key: &PageKey,
+        format: &EventFormat,
+        memory: PageMemory,
+    ) -> Result<Page, Rejection> {
+        let (mut bytes, mut revisions) = (Vec::new(), Vec::<(Revision, Range<usize>)>::new());
+        let mut next = view.visit_events(&key.filter, (key.from, key.through), |event| {
+            let (revision, start) = (event.entry.state.mod_revision, bytes.len());
+            (format.append)(event, &mut bytes);
+            match revisions.last_mut().filter(|(last, _)| *last == revision) {
+                Some((_, range)) => range.end = bytes.len(),
+                None => revisions.push((revision, start..bytes.len())),
+            }
+        })?;
+        // An incomplete revision is left to the next page, in which it may fit.
+        if next.revision > key.from.revision {
+            next.offset = 0;
+            if let Some((_, range)) = revisions.pop_if(|(last, _)| *last == next.revision) {
+                bytes.truncate(range.start);
+            }
+        }
+        let page = Page { bytes, revisions, next, memory };
+        page.memory.0.fetch_add(page.allocated_bytes(), Ordering::Relaxed);
+        Ok(page)
+    }
+
+    fn allocated_bytes(&self) -> u64 {
+        (size_of::<Page>() + self.bytes.capacity() + size_of_val(self.revisions())) as u64
+    }
+}
+
+impl Drop for Page {
+    fn drop(&mut self) {
+        self.memory.0.fetch_sub(self.allocated_bytes(), Ordering::Relaxed);
+    }
+}
+
+impl PageMemory {
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.0.load(Ordering::Relaxed) > PAGES_BYTES_MAX
+    }
+}
+
+impl<'a> PageReader<'a> {
+    pub(super) fn new(view: &'a View, earlier: &'a [Arc<View>], memory: PageMemory) -> Self {
+        PageReader { view, earlier, memory, cache: BTreeMap::new(), cache_bytes: 0 }
+    }
+
+    /// Whether there is memory for another page.
+    pub(super) fn can_read(&self) -> bool {
+        !self.memory.is_exhausted()
+    }
+
+    pub(super) fn read(
+        &mut self,
+        key: PageKey,
+        format: &EventFormat,
+    ) -> Result<Arc<Page>, Rejection> {
+        let key = (key, format.name);
+        if let Some(page) = self.cache.get(&key) {
+            return Ok(Arc::clone(page));
+        }
+        let view = self.view_with(key.0.from.revision);
+        let page = Arc::new(Page::read(view, &key.0, format, self.memory.clone())?);
+        if self.cache_bytes >= CACHE_BYTES_MAX {
+            (self.cache, self.cache_bytes) = (BTreeMap::new(), 0);
+        }
+        self.cache_bytes += page.allocated_bytes() + size_of::<PageKey>() as u64;
+        self.cache.insert(key, Arc::clone(&page));
+        Ok(page)
+    }
+
+    /// The latest view that has the changes of `revision`, or else the view of the round.
+    fn view_with(&self, revision: Revision) -> &'a View {
+        let earlier = self.earlier.iter().rev().map(|view| &**view);
+        let has_it = |view: &&View| {
+            view.applied() <= self.view.applied()
+                && view.revision() >= revision
+                && view.check_changes_kept(revision).is_ok()
+        };
+        std::iter::once(self.view).chain(earlier).find(has_it).unwrap_or(self.view)
+    }
+}

@@ -1,0 +1,271 @@
+//! The state of one stream, and its turn in a round.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::task::{Context, Poll, Waker};
+use std::time::Instant;
+
+use super::message::{Command, Notice, Refused, WatchId, WatchOptions};
+use super::page::{EventFormat, PageReader};
+use super::registry::WatchIndex;
+use super::watch::{Phase, Watch, watch_bytes};
+use crate::service::{ErrorKind, ServiceError};
+use crate::store::{Revision, View};
+
+/// No page is read for a stream whose outbox has reached this size.
+const OUTBOX_BYTES_MAX: u64 = 256 << 10;
+
+/// A stream takes no command while this many commands, or this many notices, are queued.
+const COMMANDS_MAX: usize = 128;
+const NOTICES_MAX: usize = 1024;
+
+/// Invariants:
+/// - each watch that is neither idle nor compacted is in `runnable`, which may also have other ids;
+/// - while a watch sends a large revision, it is first in `runnable` and `is_sending` is set.
+#[derive(Debug)]
+pub(super) struct Stream {
+    format: &'static EventFormat,
+    watches: BTreeMap<WatchId, Watch>,
+    watches_bytes: u64,
+    next_id: WatchId,
+    runnable: VecDeque<WatchId>,
+    is_sending: bool,
+    /// Each command, with the number of the first round that may execute it.
+    commands: VecDeque<(u64, Command)>,
+    progress_requests: usize,
+    outbox: VecDeque<Notice>,
+    outbox_bytes: u64,
+    /// When the hub first saw that the client has not read the oldest notice.
+    pub(super) unread_since: Option<Instant>,
+    waker: Option<Waker>,
+    /// Why the stream has ended.
+    pub(super) error: Option<ServiceError>,
+    /// It is in the registry's queue for the next round.
+    pub(super) is_due: bool,
+    /// Its front end has dropped it.
+    pub(super) is_closed: bool,
+}
+
+/// What a stream uses during its turn.
+pub(super) struct Turn<'a, 'v> {
+    pub(super) key: usize,
+    pub(super) round: u64,
+    pub(super) reader: &'a mut PageReader<'v>,
+    pub(super) index: &'a mut WatchIndex,
+    /// The remaining work is left to the next round after this time.
+    pub(super) until: Instant,
+}
+
+impl Stream {
+    pub(super) fn new(format: &'static EventFormat) -> Stream {
+        Stream {
+            format,
+            watches: BTreeMap::new(),
+            watches_bytes: 0,
+            next_id: 0,
+            runnable: VecDeque::new(),
+            is_sending: false,
+            commands: VecDeque::new(),
+            progress_requests: 0,
+            outbox: VecDeque::new(),
+            outbox_bytes: 0,
+            unread_since: None,
+            waker: None,
+            error: None,
+            is_due: false,
+            is_closed: false,
+        }
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.error.is_none()
+            && self.commands.len() < COMMANDS_MAX
+            && self.outbox.len() < NOTICES_MAX
+    }
+
+    /// Whether a turn would do anything.
+    pub(super) fn has_work(&self) -> bool {
+        let can_read = !self.runnable.is_empty() && self.outbox_bytes < OUTBOX_BYTES_MAX;
+        can_read || !self.commands.is_empty() && !self.is_sending
+    }
+
+    pub(super) fn is_behind(&self) -> bool {
+        !self.runnable.is_empty()
+    }
+
+    pub(super) fn has_notices(&self) -> bool {
+        !self.outbox.is_empty()
+    }
+
+    pub(super) fn queue(&mut self, round: u64, command: Command) {
+        if self.error.is_none() {
+            self.commands.push_back((round, command));
+        }
+    }
+
+    pub(super) fn poll_front(
+        &mut self,
+        context: &Context<'_>,
+    ) -> Poll<Result<Notice, ServiceError>> {
+        self.unread_since = None;
+        if let Some(error) = &self.error {
+            return Poll::Ready(Err(error.clone()));
+        }
+        if let Some(notice) = self.outbox.front() {
+            return Poll::Ready(Ok(notice.clone()));
+        }
+        self.waker = Some(context.waker().clone());
+        Poll::Pending
+    }
+
+    pub(super) fn pop(&mut self) {
+        self.outbox_bytes -= self.outbox.pop_front().map_or(0, |notice| notice.bytes());
+    }
+
+    /// A key of the watch has changed in `revision` or later.
+    pub(super) fn wake(&mut self, id: WatchId, revision: Revision) {
+        let is_open = self.error.is_none();
+        if is_open && self.watches.get_mut(&id).is_some_and(|watch| watch.wake(revision)) {
+            self.runnable.push_back(id);
+        }
+    }
+
+    /// Ends the stream and frees its pages. Its watches remain to be removed.
+    pub(super) fn end(&mut self, error: ServiceError) {
+        (self.outbox, self.outbox_bytes) = (VecDeque::new(), 0);
+        (self.runnable, self.commands) = (VecDeque::new(), VecDeque::new());
+        self.error = Some(error);
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Removes any one watch. Returns false if there was none.
+    pub(super) fn remove_one(&mut self, index: &mut WatchIndex) -> bool {
+        self.watches.pop_first().map(|(_, watch)| index.remove(&watch)).is_some()
+    }
+
+    /// Reads one page for each watch that is behind, and then executes commands.
+    ///
+    /// # Errors
+    /// The stream cannot continue.
+    pub(super) fn take_turn(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), ServiceError> {
+        for _ in 0..self.runnable.len() {
+            if self.outbox_bytes >= OUTBOX_BYTES_MAX || !turn.reader.can_read() {
+                break;
+            }
+            self.advance_next(turn.reader)?;
+            if Instant::now() >= turn.until {
+                break;
+            }
+        }
+        let revision = turn.reader.view.revision();
+        self.report_progress(revision);
+        while !self.is_sending
+            && let Some((_, command)) = self.commands.pop_front_if(|it| it.0 <= turn.round)
+        {
+            self.execute(command, turn);
+            self.report_progress(revision);
+            if Instant::now() >= turn.until {
+                break;
+            }
+        }
+        self.waker.take().into_iter().for_each(Waker::wake);
+        Ok(())
+    }
+
+    fn advance_next(&mut self, reader: &mut PageReader<'_>) -> Result<(), ServiceError> {
+        let Some(id) = self.runnable.pop_front() else { return Ok(()) };
+        let is_runnable =
+            |watch: &&mut Watch| !matches!(watch.phase, Phase::Idle | Phase::Compacted);
+        let Some(watch) = self.watches.get_mut(&id).filter(is_runnable) else { return Ok(()) };
+        let notice = watch.advance(id, reader, self.format).map_err(|rejection| {
+            let message = format!("cannot finish a watch response: {rejection}");
+            ServiceError::not_applied(ErrorKind::NotReady, message)
+        })?;
+        self.is_sending = matches!(watch.phase, Phase::Sending(_));
+        match watch.phase {
+            Phase::Sending(_) => self.runnable.push_front(id),
+            Phase::Reading | Phase::Measuring(_) => self.runnable.push_back(id),
+            Phase::Idle | Phase::Compacted => {}
+        }
+        notice.into_iter().for_each(|notice| self.push(notice));
+        Ok(())
+    }
+
+    fn execute(&mut self, command: Command, turn: &mut Turn<'_, '_>) {
+        let view = turn.reader.view;
+        let revision = view.revision();
+        match command {
+            Command::Create(options) => {
+                if let Err(reason) = self.create(turn.key, options, view, turn.index) {
+                    self.push(Notice::Refused(reason, revision));
+                }
+            }
+            Command::Refuse(reason) => self.push(Notice::Refused(reason, revision)),
+            Command::Cancel(id) => {
+                if let Some(watch) = self.watches.remove(&id) {
+                    self.watches_bytes -= watch_bytes(&watch.options.filter);
+                    turn.index.remove(&watch);
+                    self.push(Notice::Canceled(id, revision));
+                }
+            }
+            Command::RequestProgress => {
+                self.progress_requests = COMMANDS_MAX.min(self.progress_requests + 1);
+            }
+            Command::Tick => {
+                let watches = self.watches.iter_mut();
+                let idle = watches.filter_map(|(id, watch)| watch.tick(revision).then_some(*id));
+                for id in idle.collect::<Vec<WatchId>>() {
+                    self.push(Notice::Progress(Some(id), revision));
+                }
+            }
+        }
+    }
+
+    fn create(
+        &mut self,
+        key: usize,
+        options: WatchOptions,
+        view: &View,
+        index: &mut WatchIndex,
+    ) -> Result<(), Refused> {
+        if options.id.is_some_and(|id| self.watches.contains_key(&id)) {
+            return Err(Refused::DuplicateId);
+        }
+        let bytes = self.watches_bytes + watch_bytes(&options.filter);
+        if !index.has_room_for_stream_of(bytes) {
+            return Err(Refused::TooManyWatches);
+        }
+        self.watches_bytes = bytes;
+        let id = options.id.unwrap_or_else(|| self.take_free_id());
+        let slot = index.insert(&options.filter, (key, id));
+        let (watch, compacted) = Watch::new(slot, options, view);
+        self.runnable.extend((watch.phase == Phase::Reading).then_some(id));
+        self.watches.insert(id, watch);
+        self.push(Notice::Created(id, view.revision()));
+        compacted.into_iter().for_each(|oldest| self.push(Notice::Compacted { id, oldest }));
+        Ok(())
+    }
+
+    fn take_free_id(&mut self) -> WatchId {
+        while self.watches.contains_key(&self.next_id) {
+            self.next_id += 1;
+        }
+        self.next_id += 1;
+        self.next_id - 1
+    }
+
+    /// Responds to the progress requests, unless a watch is still behind.
+    fn report_progress(&mut self, revision: Revision) {
+        if self.progress_requests == 0 || self.is_behind() {
+            return;
+        }
+        let requests = std::mem::take(&mut self.progress_requests);
+        if !self.watches.is_empty() && self.watches.values().all(|it| it.is_up_to_date(revision)) {
+            (0..requests).for_each(|_| self.push(Notice::Progress(None, revision)));
+        }
+    }
+
+    fn push(&mut self, notice: Notice) {
+        self.outbox_bytes += notice.bytes();
+        self.outbox.push_back(notice);
+    }
+}
