@@ -85,12 +85,8 @@ impl Observer {
                     ChangeKind::Delete => self.candidates.remove(&change.entry.key),
                 };
             }
-            // A key without a lease is data, not a candidate.
-            let leader = self
-                .candidates
-                .values()
-                .filter(|entry| entry.lease.is_some())
-                .min_by_key(|entry| entry.create_revision);
+            // A key without a lease counts too, because all later candidates wait behind it.
+            let leader = self.candidates.values().min_by_key(|entry| entry.create_revision);
             if !self.has_reported || leader != self.leader.as_ref() {
                 (self.leader, self.has_reported) = (leader.cloned(), true);
                 return Ok(self.leader.clone());
