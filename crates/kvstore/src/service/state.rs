@@ -9,6 +9,7 @@ use raft::node::{Node, NodeId, RoleName, Term};
 
 use super::error::{Outage, ServiceError};
 use super::forward::forwarder::Forwarder;
+use super::forward::watching::Watching;
 use super::host::Host;
 use super::request::Requester;
 use super::response::{Response, ResponseBody};
@@ -60,6 +61,7 @@ pub struct Service<R> {
     pub(super) options: ServiceOptions,
     pub(super) table: RequestTable<R>,
     pub(super) forwarder: Forwarder<R>,
+    pub(super) watching: Watching,
     /// Keys of the table, by the time at which the wait ends.
     pub(super) waiting_for_leader: BTreeSet<(Duration, usize)>,
     /// Writes that wait for the writes in flight, oldest first.
@@ -92,6 +94,7 @@ impl<R: Requester> Service<R> {
             options,
             table: RequestTable::new(),
             forwarder: Forwarder::new(options.nonce, options.election_timeout),
+            watching: Watching::default(),
             waiting_for_leader: BTreeSet::new(),
             waiting_for_quota: VecDeque::new(),
             waiting_for_reset: Vec::new(),

@@ -49,6 +49,7 @@ impl<R: Requester> Service<R> {
             self.dispatch_waiting(host, now);
         }
         self.end_waits(host, now);
+        self.watching.after_turn(host, now);
         self.before_turn(host, now);
         has_changed
     }

@@ -79,7 +79,7 @@ impl<R: Requester> Service<R> {
                 }
                 self.waiting_for_revision.insert((revision, key));
                 self.revision_deadlines.insert((deadline, key));
-                return;
+                return self.watching.on_wait(host, now);
             }
             (Some(store), _) => Ok(ResponseBody::View(self.view(store))),
         };

@@ -42,6 +42,7 @@ impl<R: Requester> Service<R> {
             ForwardMessage::Lease(attempt, result) => {
                 self.on_lease_result(host, (from, attempt), result);
             }
+            ForwardMessage::Watching => self.watching.on_message(host, now, from),
         }
     }
 

@@ -36,6 +36,8 @@ pub enum ForwardMessage {
     Failed(Attempt, ServiceError),
     /// The result of a lease request.
     Lease(Attempt, Result<LeasePage, Rejection>),
+    /// The sender has watchers, and wants to learn of commits without delay.
+    Watching,
 }
 
 /// The operations that are forwarded.

@@ -17,3 +17,4 @@ pub(super) mod forwarder;
 mod leader;
 pub(super) mod message;
 mod sessions;
+pub(super) mod watching;

@@ -32,6 +32,7 @@ fn messages() -> Vec<(&'static str, ForwardMessage)> {
         },
         "failed" M::Failed(..) => M::Failed(ATTEMPT, ServiceError::unknown(ErrorKind::Busy, "why")),
         "lease-result" M::Lease(..) => M::Lease(ATTEMPT, Ok(LeasePage::default())),
+        "watching" M::Watching => M::Watching,
     })
 }
 
