@@ -1,5 +1,204 @@
-//! etcd's Lease service.
+//! etcd's Lease service. Grants and revokes are writes. The leader serves the other calls.
 
-use crate::rpc::Routes;
+use std::num::NonZeroU32;
+use std::sync::Arc;
 
-pub(crate) fn routes(_routes: &mut Routes) {}
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, future};
+use kvstore::service::{Operation, ResponseBody};
+use kvstore::store::{Action, Applied, LeaseId, Rejection, Ttl};
+use kvstore::wire::lease::{LeasePage, LeaseSubject};
+use kvstore::wire::request::Consistency;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::Status;
+
+use super::errors;
+use super::kv::not_applied;
+use crate::pb::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader,
+};
+use crate::rpc::{Call, Encoded, Encoding, Reply, Requests, Routes, to_json};
+
+/// A shorter TTL is raised to this one, as in an etcd with its default election timeout.
+const TTL_SECONDS_MIN: i64 = 2;
+
+/// etcd's limit. The store's own is lower, and a TTL between the two is reduced to it.
+const TTL_SECONDS_MAX: i64 = 9_000_000_000;
+
+/// The number of keep-alives of one stream that are in flight at a time.
+const KEEP_ALIVES_IN_FLIGHT_MAX: usize = 256;
+
+/// The number of responses with more than one page of leases or keys that are built at a time.
+const LONG_LISTS_MAX: usize = 2;
+
+struct LongLists(Arc<Semaphore>);
+
+impl Default for LongLists {
+    fn default() -> LongLists {
+        LongLists(Semaphore::new(LONG_LISTS_MAX).into())
+    }
+}
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.unary("/etcdserverpb.Lease/LeaseGrant", &["/v3/lease/grant"], grant);
+    let paths = ["/v3/lease/revoke", "/v3/kv/lease/revoke"];
+    routes.unary("/etcdserverpb.Lease/LeaseRevoke", &paths, revoke);
+    let paths = ["/v3/lease/keepalive"];
+    routes.bidirectional("/etcdserverpb.Lease/LeaseKeepAlive", &paths, keep_alive);
+    let paths = ["/v3/lease/timetolive", "/v3/kv/lease/timetolive"];
+    routes.unary("/etcdserverpb.Lease/LeaseTimeToLive", &paths, time_to_live);
+    let paths = ["/v3/lease/leases", "/v3/kv/lease/leases"];
+    routes.unary("/etcdserverpb.Lease/LeaseLeases", &paths, leases);
+}
+
+/// The store's id for one of etcd's, which are signed. 0 stands for no lease.
+pub(super) fn lease_id(id: i64) -> Option<LeaseId> {
+    LeaseId::new(id.cast_unsigned())
+}
+
+pub(super) async fn grant(
+    call: Call,
+    request: LeaseGrantRequest,
+) -> Result<LeaseGrantResponse, Status> {
+    if request.ttl > TTL_SECONDS_MAX {
+        return Err(errors::lease_ttl_too_large());
+    }
+    let seconds = u32::try_from(request.ttl.max(TTL_SECONDS_MIN)).ok().and_then(NonZeroU32::new);
+    let ttl = Ttl(seconds.unwrap_or(NonZeroU32::MAX));
+    let response = call.write(Action::Grant(lease_id(request.id), ttl).to_bytes(None)).await?;
+    let ResponseBody::Applied(_, Applied::Granted(id)) = response.body else {
+        return Err(not_applied(&response));
+    };
+    Ok(LeaseGrantResponse {
+        header: call.header(response.term, response.revision),
+        id: id.get().cast_signed(),
+        ttl: ttl.0.get().into(),
+        error: String::new(),
+    })
+}
+
+async fn revoke(call: Call, request: LeaseRevokeRequest) -> Result<LeaseRevokeResponse, Status> {
+    let id = lease_id(request.id).ok_or_else(errors::lease_not_found)?;
+    let response = call.write(Action::Revoke(id).to_bytes(None)).await?;
+    let ResponseBody::Applied(_, Applied::Revoked { revision, .. }) = response.body else {
+        return Err(not_applied(&response));
+    };
+    Ok(LeaseRevokeResponse { header: call.header(response.term, revision) })
+}
+
+async fn keep_alive(
+    call: Call,
+    requests: Requests<LeaseKeepAliveRequest>,
+) -> Result<impl Stream<Item = Result<LeaseKeepAliveResponse, Status>>, Status> {
+    let renewals = requests.map(move |request| {
+        let call = call.clone();
+        async move { renew(&call, request?.id).await }
+    });
+    Ok(renewals.buffered(KEEP_ALIVES_IN_FLIGHT_MAX))
+}
+
+async fn renew(call: &Call, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
+    // The header is from before the renewal, so that the lease existed at its revision.
+    let earlier = async { call.read(Consistency::Stale).await.ok().and_then(|(_, header)| header) };
+    let (earlier, renewed) = future::join(earlier, find(call, id, LeaseSubject::KeepAlive)).await;
+    let (header, page) = renewed?;
+    let ttl = page.leases.first().map_or(0, |lease| lease.ttl.0.get().into());
+    Ok(LeaseKeepAliveResponse { header: earlier.or(header), id, ttl })
+}
+
+async fn time_to_live(call: Call, request: LeaseTimeToLiveRequest) -> Result<Encoded, Status> {
+    let (id, mut keys, mut permit, mut grant) = (request.id, Vec::<Bytes>::new(), None, None);
+    loop {
+        let after = keys.last().cloned().unwrap_or_default();
+        let (header, page) = find(&call, id, |id| LeaseSubject::Show(id, after)).await?;
+        let gone = LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
+        // Between two pages, the lease may have ended and its id may have been granted again.
+        let lease = page.leases.first().filter(|it| *grant.get_or_insert(it.grant) == it.grant);
+        let Some(lease) = lease.copied() else { return gone.encode(call.encoding()) };
+        if request.keys {
+            keys.extend(page.keys);
+        }
+        if !request.keys || !page.has_more {
+            // Like etcd, this rounds down, and never reports the full TTL.
+            let ttl = (lease.remaining_ms.saturating_sub(1) / 1000).cast_signed();
+            let granted_ttl = lease.ttl.0.get().into();
+            let response = LeaseTimeToLiveResponse { ttl, granted_ttl, keys, ..gone };
+            return encode(&call, permit, move || response).await;
+        }
+        admit_long_list(&call, &mut permit).await;
+    }
+}
+
+async fn leases(call: Call, _: LeaseLeasesRequest) -> Result<Encoded, Status> {
+    let (mut all, mut after, mut permit) = (Vec::new(), None, None);
+    let header = loop {
+        let (header, page) = query(&call, LeaseSubject::List(after)).await?;
+        after = page.leases.last().map(|lease| lease.grant);
+        all.extend(page.leases.iter().map(|lease| (lease.remaining_ms, lease.grant.id)));
+        if !page.has_more {
+            break header;
+        }
+        admit_long_list(&call, &mut permit).await;
+    };
+    let response = move || {
+        // etcd lists leases in the order in which they expire.
+        all.sort_by_key(|(remaining_ms, _)| *remaining_ms);
+        let leases = all.iter().map(|(_, id)| LeaseStatus { id: id.get().cast_signed() });
+        LeaseLeasesResponse { header, leases: leases.collect() }
+    };
+    encode(&call, permit, response).await
+}
+
+async fn admit_long_list(call: &Call, permit: &mut Option<OwnedSemaphorePermit>) {
+    if permit.is_none() {
+        *permit = Arc::clone(&call.shared::<LongLists>().0).acquire_owned().await.ok();
+    }
+}
+
+/// Builds and encodes a response, on another thread if it is a long list.
+async fn encode<R: prost::Message + prost::Name + 'static>(
+    call: &Call,
+    long_list: Option<OwnedSemaphorePermit>,
+    response: impl FnOnce() -> R + Send + 'static,
+) -> Result<Encoded, Status> {
+    let encoding = call.encoding();
+    let Some(permit) = long_list else { return Reply::encode(response(), encoding) };
+    let encoded = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        match encoding {
+            Encoding::Protobuf => Ok(response().encode_to_vec()),
+            Encoding::Json => to_json(&response()),
+        }
+    });
+    encoded.await.map_err(|_| errors::stopped())?.map(Encoded::Owned)
+}
+
+/// Makes a request about one lease. The page is empty if the lease does not exist.
+async fn find(
+    call: &Call,
+    id: i64,
+    subject: impl FnOnce(LeaseId) -> LeaseSubject,
+) -> Result<(Option<ResponseHeader>, LeasePage), Status> {
+    match lease_id(id) {
+        Some(id) => query(call, subject(id)).await,
+        None => Ok((call.read(Consistency::Linearizable).await?.1, LeasePage::default())),
+    }
+}
+
+async fn query(
+    call: &Call,
+    subject: LeaseSubject,
+) -> Result<(Option<ResponseHeader>, LeasePage), Status> {
+    let response = call.request(Operation::Lease(Box::new(subject))).await?;
+    let ResponseBody::Lease(result) = response.body else {
+        return Err(Status::internal("a lease request returned no lease"));
+    };
+    let page = match *result {
+        Ok(page) => page,
+        Err(Rejection::NoSuchLease(_)) => LeasePage::default(),
+        Err(rejection) => return Err(errors::rejection(rejection)),
+    };
+    Ok((call.header(response.term, response.revision), page))
+}

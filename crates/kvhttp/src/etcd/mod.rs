@@ -8,6 +8,7 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+mod queue;
 mod watch;
 mod work;
 

@@ -28,6 +28,9 @@ pub(crate) enum Encoded {
     Owned(Vec<u8>),
     /// The memory may be shared with other responses.
     Shared(Bytes),
+    /// Bytes of a stream that already have gRPC's prefix or the gateway's envelope. They can hold
+    /// several messages, or a part of one.
+    Framed(Vec<u8>),
     Lazy {
         protobuf_length: usize,
         chunks: Box<dyn Iterator<Item = Bytes>>,

@@ -16,6 +16,7 @@ use prost::Message;
 use tonic::Status;
 
 use self::encode::KvReply;
+pub(super) use self::encode::{protobuf_entry_bytes, write_entry};
 use self::output::{Entries, Output};
 use super::errors;
 use super::work::evaluate;
@@ -146,7 +147,7 @@ fn check_size(request: &impl Message) -> Result<(), Status> {
 
 /// The error for a write whose response is not its result.
 #[cold]
-fn not_applied(response: &Response) -> Status {
+pub(super) fn not_applied(response: &Response) -> Status {
     match response.body {
         ResponseBody::Applied(_, Applied::Rejected(rejection)) => errors::rejection(rejection),
         ResponseBody::Applied(_, Applied::Reply(Reply { outcome: Outcome::Refused(why), .. })) => {

@@ -13,7 +13,7 @@ use kvstore::store::EntryRef;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
-pub(super) use self::protobuf::entry_bytes as protobuf_entry_bytes;
+pub(in crate::etcd) use self::protobuf::entry_bytes as protobuf_entry_bytes;
 use super::output::{Entries, Output};
 use crate::etcd::work::Held;
 use crate::rpc::{Encoded, Encoding, Reply};
@@ -157,6 +157,18 @@ impl Chunks {
                 }
             }
         }
+    }
+}
+
+/// Writes a whole entry. In protobuf it is the field with this number.
+pub(in crate::etcd) fn write_entry(
+    encoding: Encoding,
+    entry: (u32, EntryRef<'_>),
+    out: &mut Vec<u8>,
+) {
+    let mut value_written = None;
+    while let Some(written) = write_piece(encoding, entry, value_written, out) {
+        value_written = Some(written);
     }
 }
 

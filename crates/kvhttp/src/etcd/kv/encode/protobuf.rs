@@ -77,7 +77,7 @@ pub(super) fn write(output: Output, out: &mut Outline) {
 }
 
 /// The size of an entry as a field of another message.
-pub(in crate::etcd::kv) fn entry_bytes(entry: EntryRef<'_>) -> usize {
+pub(in crate::etcd) fn entry_bytes(entry: EntryRef<'_>) -> usize {
     field_bytes(key_value_bytes(entry))
 }
 

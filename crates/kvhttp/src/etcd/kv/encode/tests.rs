@@ -54,7 +54,7 @@ fn store(value_bytes: usize) -> Store {
 
 fn bytes_of(reply: KvReply, encoding: Encoding) -> Vec<u8> {
     match reply.encode(encoding).unwrap() {
-        Encoded::Owned(bytes) => bytes,
+        Encoded::Owned(bytes) | Encoded::Framed(bytes) => bytes,
         Encoded::Shared(bytes) => bytes.into(),
         Encoded::Lazy { protobuf_length, chunks } => {
             let chunks: Vec<Bytes> = chunks.collect();

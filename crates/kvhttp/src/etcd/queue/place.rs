@@ -1,0 +1,108 @@
+//! A contender's place in the queue: joining, waiting for its turn, and leaving if it gives up.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvstore::frontend::Handle;
+use kvstore::service::Caller;
+use kvstore::store::{Keys, Revision, View};
+use tokio::runtime;
+use tonic::Status;
+
+use super::wait::{KeyWatch, read_patiently};
+use super::{Written, command, delete, if_created_at, last_before, prefix, put, write};
+use crate::etcd::errors;
+use crate::pb::etcdserverpb::ResponseHeader;
+use crate::rpc::Call;
+
+/// How long a server tries to delete the key of a contender that has given up.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// A key in the queue. If the place is dropped before it is first, the key is deleted.
+pub(in crate::etcd) struct Place {
+    pub(in crate::etcd) key: Bytes,
+    /// The create revision of the key, or 0 if it was deleted right after joining.
+    pub(in crate::etcd) revision: i64,
+    /// The header of the transaction that joined the queue.
+    pub(in crate::etcd) header: Option<ResponseHeader>,
+    /// The value of the key, if it existed already.
+    pub(in crate::etcd) earlier_value: Option<Bytes>,
+    prefix: Bytes,
+    /// The store after joining, until it has been looked at.
+    view: Option<Arc<View>>,
+    /// Set while giving up must delete the key.
+    leave: Option<(Handle, Caller)>,
+}
+
+impl Place {
+    /// Creates the contender's key, unless it exists.
+    pub(in crate::etcd) async fn join(
+        call: &Call,
+        name: &[u8],
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Place, Status> {
+        let prefix = prefix(name);
+        let sign = if lease < 0 { "-" } else { "" };
+        let id = format!("{sign}{:x}", lease.unsigned_abs());
+        let key = Bytes::from([&prefix, id.as_bytes()].concat());
+        let call = call.clone();
+        // If the call is cancelled during the write, the task finishes it and drops the place.
+        let joined = tokio::task::spawn_local(async move {
+            let block = if_created_at(&key, 0, put(&key, value, lease));
+            let Written { header, outcome, view } = write(&call, &key, block).await?;
+            let earlier = view.get(&key).filter(|_| !outcome.wrote);
+            let created = outcome.wrote.then_some(outcome.revision);
+            let revision = created.or(earlier.map(|entry| entry.state.create_revision));
+            Ok(Place {
+                revision: revision.map_or(0, |revision| revision.0.cast_signed()),
+                earlier_value: earlier.map(|entry| Bytes::copy_from_slice(entry.value)),
+                leave: outcome.wrote.then(|| (call.handle().clone(), call.caller())),
+                view: Some(view),
+                key,
+                header,
+                prefix,
+            })
+        });
+        joined.await.map_err(|_| errors::stopped())?
+    }
+
+    /// Waits until no earlier key is left. Returns the revision at which that was seen, or `None`
+    /// if the contender's own key is gone by then.
+    pub(in crate::etcd) async fn wait_until_first(
+        &mut self,
+        call: &Call,
+    ) -> Result<Option<Revision>, Status> {
+        loop {
+            let view = match self.view.take() {
+                Some(view) => view,
+                None => read_patiently(call).await?,
+            };
+            let (own, seen) = (self.revision.cast_unsigned(), view.revision());
+            let exists = view.get(&self.key).is_some_and(|it| it.state.create_revision.0 == own);
+            let Some(predecessor) = last_before(call, view, &self.prefix, own).await? else {
+                self.leave = None;
+                return Ok(exists.then_some(seen));
+            };
+            // A key that existed already is deleted only if it does not hold the lock.
+            self.leave = Some((call.handle().clone(), call.caller()));
+            let keys = Keys::Key(Bytes::copy_from_slice(predecessor.get().key));
+            drop(predecessor);
+            KeyWatch::deletes(keys, seen).next(call).await?;
+        }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let (Some((handle, caller)), Ok(runtime)) =
+            (self.leave.take(), runtime::Handle::try_current())
+        else {
+            return;
+        };
+        let command = command(if_created_at(&self.key, self.revision, delete(&self.key)));
+        // If the write fails, the key is deleted when its lease ends.
+        runtime.spawn(async move { handle.write(caller, command, LEAVE_TIMEOUT).await.is_ok() });
+    }
+}

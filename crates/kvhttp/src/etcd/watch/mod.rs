@@ -1,0 +1,110 @@
+//! etcd's Watch service. It translates requests into commands of a [`WatchStream`], which orders all
+//! responses. A call reads requests and notices only while its client takes responses.
+
+mod event;
+mod request;
+mod response;
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::stream::{Fuse, Stream, StreamExt};
+use kvstore::frontend::stream::{Command, WatchStream};
+use kvstore::wire::request::Consistency;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tonic::Status;
+
+use self::response::Writer;
+use super::errors;
+use crate::pb::etcdserverpb::WatchRequest;
+use crate::rpc::{Call, Encoded, Requests, Routes};
+
+/// The shortest interval of periodic progress notifications, as in etcd.
+const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// One poll takes at most this many requests. Those without a command would not fill any queue.
+const REQUESTS_PER_POLL_MAX: usize = 256;
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.bidirectional("/etcdserverpb.Watch/Watch", &["/v3/watch"], watch);
+}
+
+async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<WatchCall, Status> {
+    // A server that has just restarted may be far behind what it has already told its clients.
+    if call.read(Consistency::Stale).await.is_err() {
+        call.read(Consistency::Linearizable).await?;
+    }
+    let stream = WatchStream::open(call.handle(), event::format(call.encoding()));
+    let writer = Writer::new(call.clone());
+    Ok(WatchCall { call, requests: requests.fuse(), stream, writer, progress: None })
+}
+
+/// The responses of one call. It continues after the client has closed its side.
+struct WatchCall {
+    call: Call,
+    requests: Fuse<Requests<WatchRequest>>,
+    stream: WatchStream,
+    writer: Writer,
+    /// Started by the first watch that asks for periodic progress.
+    progress: Option<Interval>,
+}
+
+impl WatchCall {
+    fn send_commands(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
+        if let Some(progress) = &mut self.progress {
+            while self.stream.is_ready() && progress.poll_tick(context).is_ready() {
+                self.stream.send(Command::Tick);
+            }
+        }
+        for _ in 0..REQUESTS_PER_POLL_MAX {
+            if !self.stream.is_ready() {
+                return Ok(());
+            }
+            let Poll::Ready(Some(request)) = self.requests.poll_next_unpin(context) else {
+                return Ok(());
+            };
+            let Some(command) = request::command(request?, self.call.handle().limits()) else {
+                continue;
+            };
+            if matches!(&command, Command::Create(options) if options.wants_ticks) {
+                self.start_progress();
+            }
+            self.stream.send(command);
+        }
+        context.waker().wake_by_ref();
+        Ok(())
+    }
+
+    fn start_progress(&mut self) {
+        let period = self.call.settings().watch_progress.max(PROGRESS_INTERVAL_MIN);
+        self.progress.get_or_insert_with(|| {
+            let mut progress = interval_at(Instant::now() + period, period);
+            progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            progress
+        });
+    }
+}
+
+impl Stream for WatchCall {
+    type Item = Result<Encoded, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.send_commands(context)?;
+        while !self.writer.is_full() {
+            match self.stream.poll_front(context) {
+                Poll::Ready(Ok(notice)) => {
+                    if self.writer.write(&notice)? {
+                        self.stream.pop();
+                    }
+                }
+                Poll::Ready(Err(error)) if self.writer.is_empty() => {
+                    return Poll::Ready(Some(Err(errors::service(error))));
+                }
+                Poll::Pending if self.writer.is_empty() => return Poll::Pending,
+                Poll::Ready(Err(_)) | Poll::Pending => break,
+            }
+        }
+        Poll::Ready(Some(Ok(Encoded::Framed(self.writer.take()))))
+    }
+}
