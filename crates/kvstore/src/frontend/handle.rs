@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::queue::{ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::{PublishedState, ServerState};
-use super::watch::stream::StreamHub;
+use super::watch::stream::hub::StreamHub;
 use super::watch::subscription::Subscription;
 use crate::service::{
     Caller, ErrorKind, Operation, Proposal, Request, Response, ResponseBody, Routing, ServiceError,

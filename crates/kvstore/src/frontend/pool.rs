@@ -15,7 +15,7 @@ use super::limits::Permits;
 use super::native::NewClient;
 use super::queue::{Outcome, ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::PublishedState;
-use super::watch::stream::StreamHub;
+use super::watch::stream::hub::StreamHub;
 use super::worker::{Mail, Worker, WorkerParts};
 use crate::service::PENDING_BYTES_MAX;
 use crate::store::View;

@@ -1,7 +1,6 @@
 //! One worker: the front ends of one thread, with their watch hub.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -13,6 +12,7 @@ use super::limits::{MemoryBudget, Permits};
 use super::native::{Native, NewClient};
 use super::queue::{Outcome, Target};
 use super::watch::hub::WatchHub;
+use super::watch::stream::rounds;
 use super::watch::subscription::Subscription;
 use crate::transport::buffered_socket::DetachedSocket;
 
@@ -52,7 +52,7 @@ impl Worker {
         let budget = Rc::new(MemoryBudget::new(memory_bytes_max));
         let hub = Rc::new(WatchHub::new(handle.clone()));
         spawn_local(Rc::clone(&hub).accept(subscriptions, Rc::clone(&budget)));
-        spawn_local(Arc::clone(handle.stream_hub()).run(handle.clone()));
+        spawn_local(rounds::run(handle.clone()));
         let native = Native::new(handle, Rc::clone(&hub), budget, snapshot_downloads, heartbeat);
         let clients = Rc::clone(&native.clients);
         spawn_local(async move { hub.run(|| clients.flush()).await });

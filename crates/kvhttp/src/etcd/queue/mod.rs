@@ -1,6 +1,6 @@
 //! etcd's recipe for locks and elections. Each contender creates the key `NAME/LEASE-ID` on its
-//! lease, and the key under `NAME/` with the lowest create revision holds the lock. Clients that run
-//! the recipe themselves, and kvctl's own locks, use the same keys.
+//! lease, and the key under `NAME/` with the lowest create revision holds the lock. Clients that
+//! run the recipe themselves, and kvctl's own locks, use the same keys.
 
 mod place;
 mod wait;

@@ -1,5 +1,5 @@
-//! etcd's Watch service. It translates requests into commands of a [`WatchStream`], which orders all
-//! responses. A call reads requests and notices only while its client takes responses.
+//! etcd's Watch service. It translates requests into commands of a [`WatchStream`], which orders
+//! all responses. A call reads requests and notices only while its client takes responses.
 
 mod event;
 mod request;

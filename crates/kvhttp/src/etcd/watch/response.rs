@@ -1,5 +1,6 @@
-//! Writes notices as framed responses. Events are already encoded, so each watch adds only the other
-//! fields. The output is limited in size, and a larger message is continued in the next output.
+//! Writes notices as framed responses. Events are already encoded, so each watch adds only the
+//! other fields. The output is limited in size, and a larger message is continued in the next
+//! output.
 
 use std::ops::Range;
 
@@ -20,8 +21,8 @@ const NO_WATCH: WatchId = -1;
 /// A revision of this size is sent in fragments if the client accepts them, as in etcd.
 const FRAGMENTED_BYTES_MIN: u64 = 2 << 20;
 
-/// Like etcd, a watch that has caught up gets one response for each revision. If more revisions than
-/// this have accumulated, they share a response.
+/// Like etcd, a watch that has caught up gets one response for each revision. If more revisions
+/// than this have accumulated, they share a response.
 const SEPARATE_REVISIONS_MAX: usize = 32;
 
 pub(super) struct Writer {
@@ -60,7 +61,8 @@ impl Writer {
         std::mem::take(&mut self.output)
     }
 
-    /// Writes a notice, or as much as fits. If it returns false, call it again with the same notice.
+    /// Writes a notice, or as much as fits. If it returns false, call it again with the same
+    /// notice.
     pub(super) fn write(&mut self, notice: &Notice) -> Result<bool, Status> {
         let response = match *notice {
             Notice::Events(ref events) => return self.write_events(events),

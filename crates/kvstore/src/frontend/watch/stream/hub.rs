@@ -1,36 +1,16 @@
-//! The task that serves the watch streams of one worker. It works in rounds, each on one view.
+//! What the streams of one worker share with the task that serves them.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
-use tokio::task::yield_now;
-use tokio::time::sleep;
 
-use super::page::PageReader;
-use super::registry::{EARLIER_VIEW_AGE_MAX, Need, Registry};
-use crate::frontend::handle::Handle;
-use crate::frontend::views::release;
+use super::registry::Registry;
 use crate::store::View;
-
-/// The hub yields to the other tasks of its thread after this time. It also limits a stream's turn.
-const SLICE_MAX: Duration = Duration::from_millis(2);
-
-/// The pause after a round: for each stream that had a turn, and at most. With many streams, each
-/// write to a socket then carries more events, and writes to the store keep their rate.
-const PAUSE_PER_TURN: Duration = Duration::from_micros(20);
-const PAUSE_MAX: Duration = Duration::from_millis(20);
-
-/// Timers have a resolution of one millisecond. Shorter pauses add up until they reach it.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-
-/// A wait for a write is renewed after this time, which fails on a server that was removed.
-const WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(in crate::frontend) struct StreamHub {
     registry: Mutex<Registry>,
-    has_work: Notify,
+    pub(super) has_work: Notify,
 }
 
 impl StreamHub {
@@ -49,68 +29,5 @@ impl StreamHub {
             self.has_work.notify_waiters();
         }
         result
-    }
-
-    /// Serves streams forever.
-    pub(in crate::frontend) async fn run(self: Arc<Self>, handle: Handle) {
-        let mut next_round = Instant::now();
-        loop {
-            let has_work = self.has_work.notified();
-            if self.update(|registry| registry.remove_ended(Instant::now() + SLICE_MAX)) {
-                yield_now().await;
-            }
-            for view in self.update(Registry::take_unused_views) {
-                release(view, EARLIER_VIEW_AGE_MAX);
-            }
-            let view = match self.update(|registry| (registry.next_need(), registry.has_work())) {
-                (Need::Nothing, false) => {
-                    has_work.await;
-                    continue;
-                }
-                (Need::Revision(revision), false) => tokio::select! {
-                    biased;
-                    view = handle.view_at_least(revision, WAIT_MAX) => view,
-                    () = has_work => continue,
-                },
-                _ => handle.current_view().await,
-            };
-            let began = Instant::now();
-            let pause = match view {
-                Ok(view) => {
-                    let pause = self.round(&view).await;
-                    release(view, began.elapsed());
-                    pause
-                }
-                Err(error) => {
-                    self.update(|registry| registry.end_all(&error));
-                    Duration::ZERO
-                }
-            };
-            let now = Instant::now();
-            next_round = next_round.max(now) + pause;
-            if next_round >= now + PAUSE_MIN {
-                sleep(next_round - now).await;
-            }
-        }
-    }
-
-    /// Gives a turn to each stream that has work, and returns the pause to follow.
-    async fn round(&self, view: &View) -> Duration {
-        let mut slice_end = Instant::now() + SLICE_MAX;
-        let (turns, earlier, memory) = self.update(|registry| registry.begin_round(view));
-        let mut reader = PageReader::new(view, &earlier, memory);
-        for _ in 0..turns {
-            if Instant::now() >= slice_end {
-                yield_now().await;
-                slice_end = Instant::now() + SLICE_MAX;
-            }
-            self.update(|registry| registry.take_turn(&mut reader, Instant::now() + SLICE_MAX));
-        }
-        match reader.can_read() {
-            true => {
-                PAUSE_PER_TURN.saturating_mul(turns.try_into().unwrap_or(u32::MAX)).min(PAUSE_MAX)
-            }
-            false => PAUSE_MAX,
-        }
     }
 }

@@ -7,22 +7,24 @@
 //! | file | contents |
 //! |---|---|
 //! | `message.rs` | commands and notices |
-//! | `hub.rs` | the task that runs the rounds |
-//! | `registry.rs` | all streams of a worker, and the index of their watches |
+//! | `hub.rs`, `rounds.rs` | the hub, and the task that runs its rounds |
+//! | `registry.rs`, `watch_index.rs` | all streams of a worker, and all their watches |
 //! | `state.rs`, `watch.rs` | what a round does with one stream, and with one watch |
 //! | `page.rs` | encoded events that watches share |
 
-mod hub;
+pub(in crate::frontend) mod hub;
 mod message;
 mod page;
 mod registry;
+pub(in crate::frontend) mod rounds;
 mod state;
 mod watch;
+mod watch_index;
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-pub(in crate::frontend) use self::hub::StreamHub;
+use self::hub::StreamHub;
 pub use self::message::{Command, Events, Notice, Part, Refused, WatchId, WatchOptions};
 pub use self::page::{EventFormat, Page};
 use crate::frontend::handle::Handle;

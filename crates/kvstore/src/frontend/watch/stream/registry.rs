@@ -1,4 +1,4 @@
-//! All streams of one worker, and the index of their watches.
+//! All streams of one worker, and which of them have work.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,22 +6,12 @@ use std::time::{Duration, Instant};
 
 use slab::Slab;
 
-use super::message::{Command, WatchId};
+use super::message::Command;
 use super::page::{EventFormat, PageMemory, PageReader};
 use super::state::{Stream, Turn};
-use super::watch::{Watch, watch_bytes};
-use crate::frontend::watch::index::KeyIndex;
+use super::watch_index::WatchIndex;
 use crate::service::{ErrorKind, ServiceError};
-use crate::store::watch::WatchFilter;
 use crate::store::{Revision, View};
-
-/// The memory that the watches of one worker, and those of one stream, may use.
-const WATCHES_BYTES_MAX: u64 = 256 << 20;
-const STREAM_BYTES_MAX: u64 = 64 << 20;
-
-/// The last quarter of the worker's limit is reserved for streams up to this size, so that a few
-/// large streams cannot lock out all other clients.
-const SMALL_STREAM_BYTES: u64 = 256 << 10;
 
 /// When the memory for pages is exhausted, streams end that were not read for this time.
 const UNREAD_MAX: Duration = Duration::from_secs(1);
@@ -48,14 +38,6 @@ pub(super) struct Registry {
     page_memory: PageMemory,
 }
 
-/// Finds watches by their keys, and counts their memory.
-#[derive(Debug, Default)]
-pub(super) struct WatchIndex {
-    slots: Slab<(usize, WatchId)>,
-    by_keys: KeyIndex,
-    bytes: u64,
-}
-
 /// What the hub waits for.
 pub(super) enum Need {
     Nothing,
@@ -63,27 +45,6 @@ pub(super) enum Need {
     Round,
     /// A view that has this revision.
     Revision(Revision),
-}
-
-impl WatchIndex {
-    /// Whether a stream may add a watch that takes it to this size.
-    pub(super) fn has_room_for_stream_of(&self, bytes: u64) -> bool {
-        let reserved = if bytes <= SMALL_STREAM_BYTES { 0 } else { WATCHES_BYTES_MAX / 4 };
-        bytes <= STREAM_BYTES_MAX && self.bytes + reserved < WATCHES_BYTES_MAX
-    }
-
-    pub(super) fn insert(&mut self, filter: &WatchFilter, owner: (usize, WatchId)) -> usize {
-        let slot = self.slots.insert(owner);
-        self.by_keys.insert(&filter.keys, slot);
-        self.bytes += watch_bytes(filter);
-        slot
-    }
-
-    pub(super) fn remove(&mut self, watch: &Watch) {
-        self.slots.try_remove(watch.slot);
-        self.by_keys.remove(&watch.options.filter.keys, watch.slot);
-        self.bytes -= watch_bytes(&watch.options.filter);
-    }
 }
 
 impl Registry {
@@ -119,7 +80,7 @@ impl Registry {
 
     /// Keeps the store from before a compaction, for the watches that have not read all of it.
     pub(super) fn keep_earlier_view(&mut self, view: &Arc<View>) {
-        if !self.index.slots.is_empty() && self.earlier_views.len() < EARLIER_VIEWS_MAX {
+        if !self.index.is_empty() && self.earlier_views.len() < EARLIER_VIEWS_MAX {
             self.earlier_views.push_back((Instant::now(), Arc::clone(view)));
         }
     }
@@ -132,7 +93,7 @@ impl Registry {
         let is_behind = self.streams.iter().any(|(_, stream)| stream.is_behind());
         let unused = self.earlier_views.iter().take_while(|(since, view)| {
             let was_read = !is_behind && view.revision() < self.next_revision;
-            was_read || self.index.slots.is_empty() || since.elapsed() >= EARLIER_VIEW_AGE_MAX
+            was_read || self.index.is_empty() || since.elapsed() >= EARLIER_VIEW_AGE_MAX
         });
         let count = unused.count();
         self.earlier_views.drain(..count).map(|(_, view)| view).collect()
@@ -141,7 +102,7 @@ impl Registry {
     /// Starts the next round, whose view the hub is about to request.
     pub(super) fn next_need(&mut self) -> Need {
         self.round += 1;
-        match (self.due.is_empty(), self.index.slots.is_empty()) {
+        match (self.due.is_empty(), self.index.is_empty()) {
             (false, _) => Need::Round,
             (true, false) => Need::Revision(self.next_revision),
             (true, true) => Need::Nothing,
@@ -152,13 +113,8 @@ impl Registry {
     /// what a [`PageReader`] needs in addition to `view`.
     pub(super) fn begin_round(&mut self, view: &View) -> (usize, Vec<Arc<View>>, PageMemory) {
         let first = std::mem::replace(&mut self.next_revision, Revision(view.revision().0 + 1));
-        if first < self.next_revision && !self.index.slots.is_empty() {
-            let slots = match view.watch_reader(first).recent_keys() {
-                Some(changed) => self.index.by_keys.matching(changed),
-                None => self.index.slots.iter().map(|(slot, _)| slot).collect(),
-            };
-            for slot in slots {
-                let Some(&(key, id)) = self.index.slots.get(slot) else { continue };
+        if first < self.next_revision && !self.index.is_empty() {
+            for (key, id) in self.index.touched(view, first) {
                 self.stream(key).into_iter().for_each(|stream| stream.wake(id, first));
                 self.schedule(key);
             }
@@ -208,12 +164,8 @@ impl Registry {
     }
 
     fn end_unread_streams(&mut self) {
-        let now = Instant::now();
-        let unread = self.streams.iter_mut().filter_map(|(key, stream)| {
-            let since = stream.has_notices().then(|| *stream.unread_since.get_or_insert(now))?;
-            (now - since >= UNREAD_MAX).then_some(key)
-        });
-        for key in unread.collect::<Vec<usize>>() {
+        let unread = self.streams.iter().filter(|(_, stream)| stream.unread_for() >= UNREAD_MAX);
+        for key in unread.map(|(key, _)| key).collect::<Vec<usize>>() {
             let message = "the client does not read its watch events, and the server needs the \
                            memory; resume the watch";
             self.end(key, ServiceError::not_applied(ErrorKind::NotReady, message));

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::message::{Command, Notice, Refused, WatchId, WatchOptions};
 use super::page::{EventFormat, PageReader};
-use super::registry::WatchIndex;
 use super::watch::{Phase, Watch, watch_bytes};
+use super::watch_index::WatchIndex;
 use crate::service::{ErrorKind, ServiceError};
 use crate::store::{Revision, View};
 
@@ -34,8 +34,8 @@ pub(super) struct Stream {
     progress_requests: usize,
     outbox: VecDeque<Notice>,
     outbox_bytes: u64,
-    /// When the hub first saw that the client has not read the oldest notice.
-    pub(super) unread_since: Option<Instant>,
+    /// When the front end last looked at the outbox, or the outbox was last empty.
+    unread_since: Instant,
     waker: Option<Waker>,
     /// Why the stream has ended.
     pub(super) error: Option<ServiceError>,
@@ -68,7 +68,7 @@ impl Stream {
             progress_requests: 0,
             outbox: VecDeque::new(),
             outbox_bytes: 0,
-            unread_since: None,
+            unread_since: Instant::now(),
             waker: None,
             error: None,
             is_due: false,
@@ -92,8 +92,8 @@ impl Stream {
         !self.runnable.is_empty()
     }
 
-    pub(super) fn has_notices(&self) -> bool {
-        !self.outbox.is_empty()
+    pub(super) fn unread_for(&self) -> Duration {
+        if self.outbox.is_empty() { Duration::ZERO } else { self.unread_since.elapsed() }
     }
 
     pub(super) fn queue(&mut self, round: u64, command: Command) {
@@ -106,7 +106,7 @@ impl Stream {
         &mut self,
         context: &Context<'_>,
     ) -> Poll<Result<Notice, ServiceError>> {
-        self.unread_since = None;
+        self.unread_since = Instant::now();
         if let Some(error) = &self.error {
             return Poll::Ready(Err(error.clone()));
         }
@@ -265,6 +265,9 @@ impl Stream {
     }
 
     fn push(&mut self, notice: Notice) {
+        if self.outbox.is_empty() {
+            self.unread_since = Instant::now();
+        }
         self.outbox_bytes += notice.bytes();
         self.outbox.push_back(notice);
     }

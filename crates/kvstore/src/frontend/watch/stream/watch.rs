@@ -1,7 +1,8 @@
 //! One watch of a stream: its position, and how it advances by one page.
 //!
 //! A client must get a revision in one message, which starts with its length. A revision that does
-//! not fit in a page is therefore read twice: first to measure it, and then to send it page by page.
+//! not fit in a page is therefore read twice: first to measure it, and then to send it page by
+//! page.
 
 use std::sync::Arc;
 
@@ -23,9 +24,9 @@ pub(super) struct Watch {
     pub(super) options: WatchOptions,
     pub(super) phase: Phase,
     position: HistoryPosition,
-    /// The revision that was the compaction point when the watch started at it. etcd cannot read the
-    /// state before that revision, and Kubernetes takes a missing previous version as the sign that
-    /// its position has expired.
+    /// The revision that was the compaction point when the watch started at it. etcd cannot read
+    /// the state before that revision, and Kubernetes takes a missing previous version as the sign
+    /// that its position has expired.
     without_previous: Option<Revision>,
     is_catching_up: bool,
     had_events_since_tick: bool,
