@@ -24,6 +24,7 @@ pub mod reads;
 pub mod refusals;
 pub(crate) mod retention;
 pub mod retirement;
+pub(crate) mod selections;
 pub mod transfers;
 pub(crate) mod watches;
 
@@ -31,7 +32,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 70] = [
+pub const INVARIANTS: [&str; 71] = [
     "a checkpoint keeps the TTL",
     "a contender gets its lock",
     "a damaged frame is refused",
@@ -53,6 +54,7 @@ pub const INVARIANTS: [&str; 70] = [
     "a read sees what was committed",
     "a request ends once",
     "a request is carried out once",
+    "a selection follows the model",
     "a session knows what is open",
     "a snapshot has the version of its level",
     "a sound disk serves",

@@ -233,7 +233,7 @@ impl Past {
 
     /// Reads a store at both ends of its history, and just before the oldest revision.
     pub(crate) fn on_state(&mut self, model: &StoreModel, view: &View) -> Result<(), Broken> {
-        let Bounds { raised_at, current, compacted, changes_from } =
+        let Bounds { raised_at, current, compacted, changes_from, .. } =
             model.bounds_at(Index(view.applied()));
         let Some(raised_at) = raised_at else { return Ok(()) };
         let check = |mut query: Query, invariant: Option<&'static str>| {

@@ -26,6 +26,7 @@ use crate::check::reads::Reads;
 use crate::check::refusals::Refusals;
 use crate::check::retention::Retention;
 use crate::check::retirement::Retirement;
+use crate::check::selections::Selections;
 use crate::check::transfers::Transfers;
 use crate::check::watches::WatchCounts;
 use crate::check::{Broken, Switches};
@@ -62,6 +63,7 @@ pub(super) struct Checks {
     transfers: Transfers,
     pub(super) model: StoreModel,
     pub(super) past: Past,
+    pub(super) selections: Selections,
     pub(super) watches: WatchCounts,
     pub(super) leases: LeaseTimes,
     pub(super) tokens: Tokens,
@@ -164,6 +166,8 @@ impl Checks {
             switches.judge(self.model.check_leases(store))?;
             self.past.restored += u64::from(is_restored && store.history_size().is_some());
             switches.judge(self.past.on_state(&self.model, &store.view()))?;
+            self.selections.after_a_snapshot += u64::from(is_restored && store.level().0 > 0);
+            self.sample_reads(&store.view())?;
         }
         Ok(())
     }
@@ -172,6 +176,7 @@ impl Checks {
     pub(super) fn on_state(&mut self, store: &Store) -> Result<(), Broken> {
         self.switches.judge(self.agreement.on_state(Index(store.applied()), store.hash()))?;
         self.switches.judge(self.model.check_leases(store))?;
+        self.sample_reads(&store.view())?;
         self.switches.judge(self.past.on_state(&self.model, &store.view()))
     }
 

@@ -1,5 +1,6 @@
 //! Clients that do not look for the leader. They write to any server, which forwards for them. Each
-//! write is different from all others, and is submitted once. What they do follows from the seed.
+//! write is submitted once, and only compactions can equal another write. What they do follows from
+//! the seed.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -47,8 +48,20 @@ impl World {
             self.forwarders.latest.set(true);
         }
         let server = rng.place(self.servers.len());
-        let command = self.draw_forwarded(write, &mut rng, true);
-        self.forward(server, (write, command), rng)
+        // Below their level, servers refuse nested transactions, so clients seldom try.
+        let is_raised = self.checks.model.bounds().raised_at.is_some();
+        if !rng.permille(if is_raised { 500 } else { 100 }) {
+            let command = self.draw_forwarded(write, &mut rng, true);
+            return self.forward(server, (write, command), rng);
+        }
+        let compacts = self.draws_compaction(&mut rng);
+        self.forward(server, (write, self.draw_nested_txn(write, &mut rng)), rng)?;
+        if !compacts {
+            return Ok(());
+        }
+        // The server often applies both in one turn, before it reads the transaction's results.
+        let (write, mut rng) = self.next_forwarded();
+        self.forward(server, (write, self.draw_strict_compaction(&mut rng)), rng)
     }
 
     /// Forwards a write through a server, and returns whether it is applied. A cluster with an old
@@ -86,6 +99,7 @@ impl World {
             return Ok(());
         }
         self.checks.forwarding.on_submitted(write, &command);
+        self.begin_nested(write, &command);
         self.trace
             .tell(now, || format!("s{} forwards {}", server + 1, command::describe(&command)));
         let proposal = Proposal::new(command, &CommandLimits::default()).expect("it is valid");
@@ -132,8 +146,9 @@ impl World {
             Ok(ResponseBody::Applied(index, applied)) => Told::Applied(*index, *applied),
             Ok(ResponseBody::Txn(index, txn)) => Told::Applied(*index, Applied::Txn(txn.outcome)),
             Ok(other) => unreachable!("{other:?} is not the result of a write"),
-            Err(error) if error.effect == Effect::Unknown => Told::Unknown,
-            Err(_) => Told::NotApplied,
+            Err(error) if error.effect != Effect::Unknown => Told::NotApplied,
+            Err(error) if error.message.contains("results are lost") => Told::ResultsLost,
+            Err(_) => Told::Unknown,
         };
         let now = self.now();
         self.trace.note(&[write, now.0]);
@@ -141,12 +156,14 @@ impl World {
             Ok(_) => format!("forwarded write {write}: {told:?}"),
             Err(error) => format!("forwarded write {write}: {told:?}: {}", error.message),
         });
+        self.end_nested(write, told);
         let (it, checks) = (&self.servers[server], &mut self.checks);
         let process = it.process.as_ref().expect("only a running server responds");
         // The store is ahead of the node while the rest of a portion waits for a slow command.
         let applied = Index(process.store().map_or(0, Store::applied));
         checks.switches.judge(checks.forwarding.on_told(write, told, (it.member(), applied)))?;
-        let Ok(ResponseBody::Txn(_, results)) = result else { return Ok(()) };
+        let Ok(ResponseBody::Txn(index, results)) = result else { return Ok(()) };
+        checks.on_nested_results(index, &results)?;
         if let Ok(Decoded { session: Some(tag), body: Body::Action(action), .. }) =
             Decoded::from_bytes(&results.command)
             && let Action::Txn(txn) = *action

@@ -13,7 +13,8 @@
 //!
 //! `maintenance` has upgrades and what leaders propose by themselves, `workload` the transactions
 //! and the reads of the past, `watchers` the clients that follow changes, `holders` those with
-//! leases and locks, `forwarders` those whose server forwards their writes.
+//! leases and locks, `forwarders` those whose server forwards their writes, and `nested` the
+//! commands and reads behind etcd's API.
 //!
 //! What happens in a run is data: `schedule` has its faults, requests and mishaps, `script` writes
 //! them down and reads them again, and `minimise` leaves out of a script what a failure does not
@@ -41,6 +42,7 @@ mod leader_isolation;
 mod liveness_deadline;
 mod maintenance;
 pub mod minimise;
+mod nested;
 mod network;
 mod observer;
 mod operator;

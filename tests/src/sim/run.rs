@@ -144,7 +144,10 @@ pub fn draw(script: &Script, switches: Switches) -> String {
 fn run_world(script: &Script, switches: Switches, watch: Watch) -> (Result<(), Broken>, World) {
     let mut world = World::new(script, watch);
     world.checks.switches = switches;
-    let result = catch_unwind(AssertUnwindSafe(|| world.live()));
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        world.live()?;
+        world.checks.check_standalone_store(script.seed)
+    }));
     let result = result.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|it| (*it).to_string()));
@@ -169,6 +172,7 @@ impl World {
         self.checks.switches.judge(refused)?;
         let forwarded = self.checks.forwarding.check(self.checks.agreement.all_commands());
         self.checks.switches.judge(forwarded)?;
+        self.note_nested_commands();
         let carried_out =
             self.history.note_carried_out(self.checks.agreement.commands(), &self.checks.model);
         self.checks.switches.judge(carried_out)?;
@@ -189,6 +193,8 @@ impl World {
             checks: checks
                 .chain(self.checks.watches.named())
                 .chain(self.checks.forwarding.named())
+                .chain(self.checks.model.nested.named())
+                .chain(self.checks.selections.named())
                 .chain(CaseCounts::named(&cases))
                 .collect(),
             answered: tally.answered,

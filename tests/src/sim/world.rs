@@ -18,6 +18,7 @@ use super::happening::Happening;
 use super::history::History;
 use super::holders::Holders;
 use super::maintenance::plan_upgrades;
+use super::nested::NestedTxns;
 use super::network::{ConnectionKey, Network, Outbox};
 use super::observer::Observer;
 use super::operator::LOOK_EVERY;
@@ -44,6 +45,7 @@ pub(super) struct World {
     pub(super) watchers: Watchers,
     pub(super) holders: Holders,
     pub(super) forwarders: Forwarders,
+    pub(super) nested_txns: NestedTxns,
     pub(super) history: History,
     pub(super) checks: Checks,
     pub(super) trace: Trace,
@@ -117,6 +119,7 @@ impl World {
             watchers: Watchers::default(),
             holders: Holders::default(),
             forwarders: Forwarders::default(),
+            nested_txns: NestedTxns::default(),
             history: History::default(),
             checks: Checks::new(&plan),
             trace: Trace::new(watch == Watch::Story),

@@ -4,6 +4,7 @@
 //! a refusal by a session.
 
 mod leases;
+mod nested;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,11 +22,13 @@ use kvstore::wire::request::{Content, Order};
 use raft::node::Index;
 
 use self::leases::{ModelLeases, NewLeases};
+use self::nested::ModelNested;
 use super::Broken;
 use super::leases::Case;
 use super::locks::FENCED;
 
 pub(crate) use self::leases::LeaseEvent;
+pub(crate) use self::nested::Expected;
 
 /// The numbers of a key that is not there.
 const MISSING: KeyState =
@@ -45,6 +48,8 @@ pub struct Bounds {
     pub compacted: Revision,
     /// The oldest revision whose changes can be read.
     pub changes_from: Revision,
+    /// The revision of the latest compaction. Only a strict one counts at revision 0 or 1.
+    pub last_compaction: Option<Revision>,
 }
 
 impl Bounds {
@@ -89,6 +94,7 @@ pub struct StoreModel {
     /// The place of the newest version of each key that exists.
     live: BTreeMap<Bytes, usize>,
     pub(crate) leases: ModelLeases,
+    pub(crate) nested: ModelNested,
     /// The index of the present command, and the nonce of its session.
     index: u64,
     nonce: u64,
@@ -144,7 +150,7 @@ impl StoreModel {
     /// The keys as they were at a revision, ascending.
     pub fn range(&self, keys: &Keys, revision: Revision) -> impl Iterator<Item = &KeyVersion> {
         let later = self.versions.range::<Bytes, _>(lowest(keys)..);
-        let selected = later.filter(move |(key, _)| selects(keys, key));
+        let selected = later.take_while(move |(key, _)| selects(keys, key));
         selected.filter_map(move |(_, places)| self.version_at(places, revision))
     }
 
@@ -217,6 +223,9 @@ impl StoreModel {
             LogBody::Action(action) => self.act(action, &mut results),
             LogBody::Extension(extension) => match &**extension {
                 Extension::CheckpointLeases(checkpoint) => self.checkpoint(checkpoint),
+                _ if level < FeatureLevel::ETCD => Applied::Rejected(Rejection::LevelTooLow),
+                Extension::Txn(txn) => self.transact_nested(txn),
+                Extension::Compact(revision) => self.compact_strictly(*revision),
                 other => unreachable!("the model does not have `{other}`"),
             },
         };
@@ -305,6 +314,9 @@ impl StoreModel {
         }
         bounds.compacted = bounds.compacted.max(revision);
         bounds.changes_from = bounds.changes_from.max(changes_from);
+        if bounds.compacted > Revision(1) {
+            bounds.last_compaction = Some(bounds.compacted);
+        }
         Applied::Compacted(bounds.compacted)
     }
 
