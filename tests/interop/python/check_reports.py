@@ -1,0 +1,88 @@
+"""Checks the JUnit reports of a client library's tests against a list of exclusions.
+
+Usage: check_reports.py EXCLUSIONS DIR/etcd.xml DIR/kvctl.xml (one report is enough)
+
+Every test must pass unless it is excluded, and an excluded test must have exactly the outcome
+that its category states. A line of EXCLUSIONS has the form `TEST CATEGORY REASON`.
+"""
+
+import os
+import sys
+from collections import Counter
+from pathlib import Path
+from xml.etree import ElementTree
+
+KVCTL_ONLY = {"etcd": "passed", "kvctl": "failed"}
+EXPECTED_OUTCOMES = {
+    "auth": KVCTL_ONLY,
+    "metrics": KVCTL_ONLY,
+    "membership": KVCTL_ONLY,
+    "difference": KVCTL_ONLY,
+    "fails-on-etcd": {"etcd": "failed", "kvctl": "failed"},
+    "not-run": {"etcd": "skipped", "kvctl": "skipped"},
+}
+
+
+def read_exclusions(path):
+    """Returns the category and reason of each excluded test."""
+    exclusions = {}
+    for line in path.read_text().splitlines():
+        if line and not line.startswith("#"):
+            name, category, reason = line.split(maxsplit=2)
+            if category not in EXPECTED_OUTCOMES:
+                sys.exit(f"error: {path}: unknown category {category}")
+            exclusions[name] = (category, reason)
+    return exclusions
+
+
+def read_report(path):
+    """Returns the outcome and the output of each test."""
+    if not path.exists():
+        sys.exit(f"error: the run against {path.stem} produced no report")
+    results = {}
+    for case in ElementTree.parse(path).iter("testcase"):
+        name = case.get("name")
+        failures = case.findall("failure") + case.findall("error")
+        # A test whose teardown fails can appear twice.
+        if failures:
+            results[name] = ("failed", failures[0].text or "")
+        else:
+            results.setdefault(name, ("passed" if case.find("skipped") is None else "skipped", ""))
+    return results
+
+
+def check(system, results, exclusions):
+    """Prints the results of one system and returns its problems."""
+    problems = [f"{name} is excluded but does not exist" for name in exclusions.keys() - results]
+    for name, (outcome, output) in results.items():
+        category, reason = exclusions.get(name, (None, None))
+        expected = EXPECTED_OUTCOMES[category][system] if category else "passed"
+        if outcome != expected:
+            problems.append(f"{name}: {outcome}, expected {expected}")
+            print(f"--- {system}: {name}", *output.splitlines()[-25:], sep="\n")
+        elif outcome != "passed":
+            print(f"{system}: {name} {outcome} ({category}): {reason}")
+    counts = Counter(outcome for outcome, _ in results.values())
+    if not counts["passed"]:
+        problems.append("no test passed")
+    line = f"{system}: " + ", ".join(f"{counts[it]} {it}" for it in ("passed", "failed", "skipped"))
+    print(line)
+    with open(os.environ.get("INTEROP_SUMMARY", os.devnull), "a") as summary:
+        print(line, file=summary)
+    return [f"{system}: {problem}" for problem in problems]
+
+
+def main():
+    exclusions = read_exclusions(Path(sys.argv[1]))
+    reports = {Path(path).stem: read_report(Path(path)) for path in sys.argv[2:]}
+    problems = []
+    for system, results in reports.items():
+        problems += check(system, results, exclusions)
+    if len({frozenset(results) for results in reports.values()}) > 1:
+        problems.append("the two systems ran different tests")
+    if problems:
+        sys.exit("\n".join(f"error: {problem}" for problem in problems))
+
+
+if __name__ == "__main__":
+    main()
