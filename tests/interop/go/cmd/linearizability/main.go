@@ -1,0 +1,90 @@
+// Command linearizability records the operations and watch events of official Go clients while it
+// kills, pauses and partitions the members of a cluster, and then checks the history.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"time"
+
+	"kvctl/interop/internal/cluster"
+	"kvctl/interop/internal/suite"
+	"kvctl/interop/internal/summary"
+)
+
+var (
+	duration = flag.Duration("duration", suite.Pick(20*time.Second, 10*time.Minute),
+		"how long to inject faults")
+	rate         = flag.Int("rate", 200, "maximum number of operations per second")
+	seed         = flag.Uint64("seed", 1, "seed for the choice of operations and faults")
+	checkTimeout = flag.Duration("check-timeout", 2*time.Minute, "time limit for Porcupine")
+	serializable = flag.Bool("serializable", false, "request stale reads; the check then fails")
+)
+
+func main() {
+	flag.Parse()
+	suite.Main(func(system cluster.System) error {
+		links := newNetwork()
+		defer links.close()
+		options := cluster.Options{System: system, ClientCompaction: true, PeerProxy: links.proxy}
+		return suite.WithCluster(options, func(c *cluster.Cluster) error {
+			links.attach(c)
+			return run(c, links)
+		})
+	})
+}
+
+func run(c *cluster.Cluster, links *network) error {
+	// One client is tied to each member, so that partitioned members keep receiving requests.
+	// The last client uses all members.
+	var endpoints [][]string
+	for _, endpoint := range c.Endpoints() {
+		endpoints = append(endpoints, []string{endpoint})
+	}
+	endpoints = append(endpoints, c.Endpoints())
+	load, err := newWorkload(endpoints)
+	if err != nil {
+		return err
+	}
+	defer load.close()
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	var watchers []*watcher
+	for i, client := range load.clients {
+		watchers = append(watchers, startWatcher(ctx, client, fmt.Sprint(endpoints[i])))
+	}
+
+	stop := load.start()
+	injector := injector{cluster: c, links: links, random: rand.New(rand.NewPCG(*seed, 0))}
+	faults, err := injector.run(*duration)
+	stop()
+	if err != nil {
+		return err
+	}
+	last, err := load.finish()
+	if err != nil {
+		return err
+	}
+	recorded := history{operations: load.operations}
+	for _, w := range watchers {
+		events, err := w.wait(last)
+		if err != nil {
+			return err
+		}
+		recorded.watches = append(recorded.watches, watched{w.name, events})
+	}
+
+	summary.Printf("%s: %v, %d faults, final term %d, %s", c.System(), *duration, faults,
+		load.term, recorded.counts())
+	if err := recorded.check(filepath.Join(c.Dir(), "history.html")); err != nil {
+		return err
+	}
+	if err := recorded.checkTampered(); err != nil {
+		return err
+	}
+	summary.Printf("linearizable, no gaps in %d watches", len(watchers))
+	return nil
+}
