@@ -41,6 +41,7 @@ mod segment_prealloc;
 mod snapshot_export;
 mod snapshot_file;
 mod snapshot_store;
+mod snapshot_stream;
 mod startup;
 mod unreadable_segments;
 
@@ -68,5 +69,7 @@ pub use snapshot_export::{
 };
 pub use snapshot_file::{SnapshotError, StateHasher, StopFlag};
 pub use snapshot_store::{SnapshotOptions, SnapshotStore};
+#[doc(hidden)]
+pub use snapshot_stream::SnapshotStream;
 pub use startup::{SnapshotFindings, StartupState};
 pub use wal::{Disk, RealDisk};

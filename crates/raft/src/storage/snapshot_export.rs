@@ -12,6 +12,7 @@ use super::snapshot_file::{
     StateWriter, StopFlag, check_block, to_size,
 };
 use super::snapshot_store::SnapshotOptions;
+use super::snapshot_stream::{bytes_before_trailer, check_trailer};
 use crate::node::{Configuration, Position, SnapshotId, SnapshotPoint};
 
 /// A snapshot that is being saved to a file. The file has its name once it is whole and durable;
@@ -154,6 +155,9 @@ pub struct SnapshotFile {
     file: Box<dyn File>,
     path: String,
     header: SnapshotHeader,
+    /// Whether the file ends with the trailer of a [`SnapshotStream`](super::SnapshotStream).
+    has_trailer: bool,
+    file_bytes: u64,
 }
 
 impl SnapshotFile {
@@ -177,14 +181,17 @@ impl SnapshotFile {
         let file = disk.open(name).map_err(unreadable)?;
         // Nothing is lost if the cache stays.
         let _ = file.drop_cache();
-        let header = SnapshotHeader::read(file.as_ref(), &path)?;
-        Ok(Self { file, path, header })
+        let file_bytes = file.len().map_err(unreadable)?;
+        let before_trailer = bytes_before_trailer(file.as_ref(), file_bytes);
+        let bytes = before_trailer.unwrap_or(file_bytes);
+        let header = SnapshotHeader::read_within(file.as_ref(), &path, bytes)?;
+        Ok(Self { file, path, header, has_trailer: before_trailer.is_some(), file_bytes })
     }
 
     /// What it says that it is.
     #[must_use]
     pub fn metadata(&self) -> SnapshotMetadata {
-        self.header.clone().into()
+        SnapshotMetadata { bytes: self.file_bytes, ..self.header.clone().into() }
     }
 
     /// The same file, unless its state is of a later version than `M` reads.
@@ -213,10 +220,20 @@ impl SnapshotFile {
             path: self.path.clone(),
             what: error.to_string(),
         };
-        let mut reader = StateReader::open(self.file.as_ref(), &self.path, &stop)?;
+        // Nothing is lost if the cache stays.
+        let _ = self.file.drop_cache();
+        let mut reader = StateReader::with_header(self.file.as_ref(), self.header.clone(), &stop);
         let state = read(&mut reader).map_err(damaged)?;
         reader.finish().map_err(damaged)?;
+        self.check_trailer().map_err(|range| damaged(io::Error::other(range.what)))?;
         Ok(state)
+    }
+
+    fn check_trailer(&self) -> Result<(), CorruptRange> {
+        match self.has_trailer {
+            true => check_trailer(self.file.as_ref(), self.header.id.bytes),
+            false => Ok(()),
+        }
     }
 
     /// Reads every byte and says which places are damaged, at most [`CORRUPT_RANGES_MAX`] of them.
@@ -237,6 +254,10 @@ impl SnapshotFile {
             corrupt_ranges.push(CorruptRange { offset, bytes: state_offset, what });
         }
         self.check_blocks(&mut corrupt_ranges);
+        // Any other damage also changes the checksum, although the trailer is intact.
+        if corrupt_ranges.is_empty() {
+            corrupt_ranges.extend(self.check_trailer().err());
+        }
         corrupt_ranges
     }
 
@@ -278,6 +299,7 @@ mod tests {
 
     use super::*;
     use crate::node::{Incarnation, Index, Member, NodeId, Term, Voter};
+    use crate::storage::SnapshotStream;
 
     fn point() -> SnapshotPoint {
         let member = Member { id: NodeId::new("s1").unwrap(), incarnation: Incarnation(3) };
@@ -380,6 +402,50 @@ mod tests {
                 corrupt_ranges.len() == 1 && corrupt_ranges.iter().all(covers),
                 "byte {at}: {corrupt_ranges:?}"
             );
+        }
+    }
+
+    fn streamed(state: &[u8]) -> SimDisk {
+        let write_state =
+            |out: &mut dyn Write| state.chunks(999).try_for_each(|it| out.write_all(it));
+        let stream = SnapshotStream::measure(point(), 0, write_state, || true).unwrap();
+        let mut bytes = Vec::new();
+        stream.write(write_state, &mut bytes).unwrap();
+        assert_eq!((bytes.len() as u64, bytes.len() % 512), (stream.bytes(), 32));
+        let disk = SimDisk::new();
+        wal::disk::write_all_at(disk.disk().create("file").unwrap().as_ref(), &bytes, 0).unwrap();
+        disk
+    }
+
+    fn read_all(disk: &SimDisk) -> Result<Vec<u8>, SnapshotError> {
+        let mut state = Vec::new();
+        let file = SnapshotFile::open(disk.disk().as_ref(), "file")?;
+        file.read_state(|input| input.read_to_end(&mut state)).map(|_| state)
+    }
+
+    #[test]
+    fn a_streamed_snapshot_is_read_whether_or_not_it_needs_padding() {
+        let content_bytes = SnapshotOptions::default().block_bytes as usize - 4;
+        // 28 bytes give a file of 32 modulo 512 before the padding, and 508 need no padding.
+        for bytes in [0, 28, 508, 509, content_bytes, 2 * content_bytes + 1] {
+            let state = &state()[..bytes];
+            let disk = streamed(state);
+            assert!(read_all(&disk).unwrap() == state, "{bytes} bytes");
+            assert_eq!(corrupt_ranges(&disk), [], "{bytes} bytes");
+        }
+    }
+
+    #[test]
+    fn any_flipped_byte_of_a_streamed_snapshot_is_located_and_fails_the_read() {
+        let disk = streamed(&state()[..700]);
+        let bytes = SnapshotFile::open(disk.disk().as_ref(), "file").unwrap().metadata().bytes;
+        for at in (0..bytes).step_by(7).chain([bytes - 1]) {
+            let corrupt = disk.fork();
+            assert!(corrupt.corrupt("file", |bytes| bytes[usize::try_from(at).unwrap()] ^= 4));
+            let ranges = corrupt_ranges(&corrupt);
+            let covers = |it: &CorruptRange| (it.offset..it.offset + it.bytes).contains(&at);
+            assert!(ranges.len() == 1 && ranges.iter().all(covers), "byte {at}: {ranges:?}");
+            assert!(read_all(&corrupt).is_err(), "byte {at}");
         }
     }
 

@@ -116,7 +116,7 @@ pub(crate) struct SnapshotHeader {
 
 impl SnapshotHeader {
     /// Header and configuration, as they stand at the beginning.
-    fn encode(&self) -> (Vec<u8>, Vec<u8>) {
+    pub(super) fn encode(&self) -> (Vec<u8>, Vec<u8>) {
         let mut configuration = self.configuration.encode().to_vec();
         let configuration_bytes = u32::try_from(configuration.len()).unwrap_or(u32::MAX);
         configuration.resize(to_size(padded(configuration_bytes) - 4), 0);
@@ -147,7 +147,7 @@ impl SnapshotHeader {
     }
 
     /// The length of the whole file.
-    fn file_bytes(&self) -> Option<u64> {
+    pub(super) fn file_bytes(&self) -> Option<u64> {
         let blocks = self.state_bytes.div_ceil(self.content_bytes());
         let both = self.state_offset().checked_mul(2)?;
         both.checked_add(self.state_bytes)?.checked_add(blocks.checked_mul(4)?)
@@ -163,6 +163,16 @@ impl SnapshotHeader {
     pub(crate) fn read(file: &dyn File, path: &str) -> Result<Self, SnapshotError> {
         let damaged = |what: String| SnapshotError::Damaged { path: path.to_string(), what };
         let bytes = file.len().map_err(|error| damaged(error.to_string()))?;
+        Self::read_within(file, path, bytes)
+    }
+
+    /// The same for a snapshot that fills only the first `bytes` of the file.
+    pub(super) fn read_within(
+        file: &dyn File,
+        path: &str,
+        bytes: u64,
+    ) -> Result<Self, SnapshotError> {
+        let damaged = |what: String| SnapshotError::Damaged { path: path.to_string(), what };
         let mut complaint = None;
         let places = [Some(0), bytes.checked_sub(SECTOR)].into_iter().flatten();
         // What cannot be read is told below.
@@ -271,7 +281,7 @@ pub(super) fn to_size(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-fn block_checksum(number: u64, content: &[u8]) -> u32 {
+pub(super) fn block_checksum(number: u64, content: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&number.to_le_bytes());
     hasher.update(content);
@@ -453,10 +463,18 @@ impl<'a> StateReader<'a> {
     ) -> Result<Self, SnapshotError> {
         // Nothing is lost if the cache stays.
         let _ = file.drop_cache();
-        let header = SnapshotHeader::read(file, path)?;
+        Ok(Self::with_header(file, SnapshotHeader::read(file, path)?, stop))
+    }
+
+    /// Begins to read a file whose header was read before.
+    pub(super) fn with_header(
+        file: &'a dyn File,
+        header: SnapshotHeader,
+        stop: &'a StopFlag,
+    ) -> Self {
         let hash = StateHasher::new(header.id.position, &header.configuration);
         let (offset, left) = (header.state_offset(), header.state_bytes);
-        Ok(Self { file, stop, header, hash, offset, blocks: 0, left, block: Vec::new(), given: 0 })
+        Self { file, stop, header, hash, offset, blocks: 0, left, block: Vec::new(), given: 0 }
     }
 
     /// What was read, if it was all of it and is what the header says.
