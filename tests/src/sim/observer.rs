@@ -188,6 +188,8 @@ fn describe_forward(message: &ForwardMessage) -> String {
         ForwardMessage::Failed(attempt, error) => format!("{attempt:?} failed: {error}"),
         ForwardMessage::Lease(attempt, _) => format!("lease for {attempt:?}"),
         ForwardMessage::Watching => "has watchers".to_owned(),
+        ForwardMessage::ClientUrls(urls) => format!("client URLs {urls}"),
+        ForwardMessage::NoSpace(is_raised) => format!("no space: {is_raised}"),
     }
 }
 

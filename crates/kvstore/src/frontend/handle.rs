@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
+use super::limits::Permits;
 use super::queue::{ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::{PublishedState, ServerState};
 use super::watch::stream::hub::StreamHub;
@@ -25,6 +26,7 @@ pub(super) struct Shared {
     pub(super) started: Instant,
     pub(super) limits: CommandLimits,
     pub(super) election_timeout: Duration,
+    pub(super) snapshot_downloads: Permits,
     pub(super) cluster_id: OnceLock<[u8; 16]>,
     pub(super) state: PublishedState,
 }
@@ -157,6 +159,10 @@ impl Handle {
 
     pub(super) fn submit(&self, batch: &mut Vec<Submission>) {
         self.shared.queue.append(batch);
+    }
+
+    pub(super) fn snapshot_downloads(&self) -> &Permits {
+        &self.shared.snapshot_downloads
     }
 
     pub(super) fn worker(&self) -> u16 {

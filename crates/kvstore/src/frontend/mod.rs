@@ -7,12 +7,15 @@
 //! | file | contents |
 //! |---|---|
 //! | `handle.rs`, `queue.rs` | the way to the event loop |
+//! | `admin.rs`, `backup.rs` | the calls for operators, and the download of a backup |
 //! | `pool.rs`, `worker.rs` | the workers, and the way back from the event loop |
 //! | `server_state.rs` | the IDs, term and leader of the server, readable without a lock |
 //! | `limits.rs`, `views.rs` | what the workers may hold, and how they release a view |
 //! | `watch/` | the watch hub of each worker |
 //! | `native/` | the front end of the binary protocol |
 
+mod admin;
+mod backup;
 mod handle;
 mod limits;
 mod native;
@@ -23,6 +26,7 @@ mod views;
 mod watch;
 mod worker;
 
+pub use backup::Backup;
 pub use handle::Handle;
 pub(crate) use limits::{Permit, Permits};
 pub(crate) use native::NewClient;

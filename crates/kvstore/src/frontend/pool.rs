@@ -72,10 +72,10 @@ impl WorkerPool {
             started: options.started,
             limits: options.limits,
             election_timeout: options.election_timeout,
+            snapshot_downloads: Permits::new(SNAPSHOT_DOWNLOADS_MAX),
             cluster_id: OnceLock::new(),
             state: PublishedState::default(),
         });
-        let snapshot_downloads = Permits::new(SNAPSHOT_DOWNLOADS_MAX);
         let memory_bytes_max = PENDING_BYTES_MAX / u64::from(options.io_threads.max(1));
         let parts_of = |worker: u16| {
             let (sender, subscriptions) = mpsc::channel(SUBSCRIPTIONS_QUEUED_MAX);
@@ -83,7 +83,7 @@ impl WorkerPool {
                 handle: Handle::new(Arc::clone(&shared), worker, sender),
                 subscriptions,
                 memory_bytes_max: memory_bytes_max.max(WORKER_BYTES_MIN),
-                snapshot_downloads: snapshot_downloads.clone(),
+                snapshot_downloads: shared.snapshot_downloads.clone(),
                 heartbeat: options.heartbeat,
             }
         };

@@ -91,6 +91,8 @@ impl StateMachine for Store {
                 Extension::Txn(txn) => txn.only_deletes(),
                 // Keep-alives wait for resets, and for the checkpoints before them in the log.
                 Extension::CheckpointLeases(_) | Extension::Compact(_) => true,
+                // A server is not ready for clients, who may delete keys, until it has published.
+                Extension::SetClientUrls(..) => true,
             },
         })
     }

@@ -192,6 +192,9 @@ impl<R: Requester> Service<R> {
                     host.inspect(inspection).map(|report| ResponseBody::Report(Box::new(report)))
                 }
                 Admin::Snapshot(_) => admin::snapshot(host),
+                Admin::Cluster(_) => {
+                    self.cluster_report(host, now).map(|it| ResponseBody::Cluster(Box::new(it)))
+                }
                 Admin::ChangeMembers(_) | Admin::TransferLeadership(_) => return,
             },
             Operation::Propose(_) => return,
@@ -224,6 +227,13 @@ impl<R: Requester> Service<R> {
         match origin {
             Origin::Local(requester) => self.respond_locally(host, requester, result),
             Origin::Forwarded(origin) => self.respond_to_member(host, now, *origin, result),
+            Origin::ClientUrls(member) => {
+                self.publisher.on_proposal_ended(*member);
+                // The member is not ready for clients until it has applied the entry.
+                if result.is_ok() && host.node().is_some_and(|node| node.me() != *member) {
+                    host.expedite_commit(*member);
+                }
+            }
             Origin::Abandoned => {}
         }
     }
@@ -237,7 +247,7 @@ fn input_for(host: &impl Host, operation: &Operation, key: usize) -> Result<Inpu
         }
         Operation::Read { .. } | Operation::WaitForRevision(_) | Operation::Lease(_) => read,
         Operation::Admin(admin) => match &**admin {
-            Admin::Inspect(_) | Admin::Snapshot(_) => read,
+            Admin::Inspect(_) | Admin::Snapshot(_) | Admin::Cluster(_) => read,
             Admin::ChangeMembers(change) => Input::Change(token, host.resolve_change(change)?),
             Admin::TransferLeadership(None) => Input::TransferToAny(token),
             Admin::TransferLeadership(Some(to)) => Input::Transfer(token, admin::parse_id(to)?),

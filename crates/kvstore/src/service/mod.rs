@@ -17,9 +17,13 @@
 //! | `turn.rs` | from the replica to a response |
 //! | `waiting.rs` | waits for a leader or a revision, and deadlines |
 //! | `lease.rs`, `admin.rs` | keep-alives; membership changes and leadership transfers |
+//! | `cluster.rs`, `client_urls.rs`, `alarm.rs` | the member list, its URLs, and lack of space |
 //! | `forward/` | forwarding, on the follower and on the leader |
 
 mod admin;
+mod alarm;
+mod client_urls;
+mod cluster;
 mod dispatch;
 mod error;
 mod forward;
@@ -36,6 +40,7 @@ mod waiting;
 
 pub use crate::machine::background::BackgroundCommand;
 pub use crate::machine::observed::Machine;
+pub use cluster::{ClusterReport, MemberReport};
 pub use error::{Effect, ErrorKind, Outage, ServiceError};
 pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};
 pub use host::{Host, SendError};

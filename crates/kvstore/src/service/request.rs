@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::error::{Effect, Outage, ServiceError};
 use crate::store::command::{self, COMMAND_VERSION, CommandLimits, Invalid, LogBody, LogCommand};
 use crate::store::growth::growth_max;
-use crate::store::{FeatureLevel, Revision};
+use crate::store::{Extension, FeatureLevel, Revision};
 use crate::wire::admin::MemberChange;
 use crate::wire::lease::LeaseSubject;
 use crate::wire::request::Consistency;
@@ -94,6 +94,8 @@ pub enum Admin {
     Inspect(Inspection),
     /// Returns the whole state, for a backup.
     Snapshot(Consistency),
+    /// Returns the members and the leader. A stale report is made with or without a leader.
+    Cluster(Consistency),
     /// Changes the membership.
     ChangeMembers(MemberChange),
     /// Transfers leadership to this voter, or to the most up-to-date one.
@@ -126,6 +128,11 @@ pub struct Proposal {
 }
 
 impl Proposal {
+    /// A command that the service itself has made, and that no client may send.
+    pub(super) fn internal(command: &Extension) -> Proposal {
+        Proposal { command: command.to_bytes(None), level: command.level() }
+    }
+
     /// Validates an encoded [command](crate::store::command).
     ///
     /// # Errors
@@ -197,8 +204,8 @@ impl Operation {
             Operation::Propose(_) => Access::Write,
             Operation::Lease(_) => Access::LeaderRead,
             Operation::Admin(admin) => match **admin {
-                Admin::Inspect(_) => Access::Local,
-                Admin::Snapshot(consistency) => consistency.into(),
+                Admin::Inspect(_) | Admin::Cluster(Consistency::Stale) => Access::Local,
+                Admin::Snapshot(consistency) | Admin::Cluster(consistency) => consistency.into(),
                 Admin::ChangeMembers(_) | Admin::TransferLeadership(_) => Access::Write,
             },
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raft::node::{Index, NodeId, SnapshotPoint, Term};
 
+use super::cluster::ClusterReport;
 use crate::store::command::{Body, Decoded};
 use crate::store::txn::{ResultsPage, ResultsPosition, TxnOutcome};
 use crate::store::{Action, Applied, PageBudget, Rejection, Revision, Store, View};
@@ -37,6 +38,8 @@ pub enum ResponseBody {
     Lease(Box<Result<LeasePage, Rejection>>),
     /// The result of an inspection.
     Report(Box<Report>),
+    /// The members and the leader.
+    Cluster(Box<ClusterReport>),
     /// The whole state, and its position in the log.
     Snapshot(Box<(SnapshotPoint, Store)>),
     /// A membership change is committed, at this index or before.

@@ -7,6 +7,8 @@ use std::vec::Drain;
 
 use raft::node::{Node, NodeId, RoleName, Term};
 
+use super::alarm::SpaceAlarm;
+use super::client_urls::Publisher;
 use super::error::{Outage, ServiceError};
 use super::forward::forwarder::Forwarder;
 use super::forward::watching::Watching;
@@ -62,6 +64,8 @@ pub struct Service<R> {
     pub(super) table: RequestTable<R>,
     pub(super) forwarder: Forwarder<R>,
     pub(super) watching: Watching,
+    pub(super) publisher: Publisher,
+    pub(super) alarm: SpaceAlarm,
     /// Keys of the table, by the time at which the wait ends.
     pub(super) waiting_for_leader: BTreeSet<(Duration, usize)>,
     /// Writes that wait for the writes in flight, oldest first.
@@ -95,6 +99,8 @@ impl<R: Requester> Service<R> {
             table: RequestTable::new(),
             forwarder: Forwarder::new(options.nonce, options.election_timeout),
             watching: Watching::default(),
+            publisher: Publisher::default(),
+            alarm: SpaceAlarm::default(),
             waiting_for_leader: BTreeSet::new(),
             waiting_for_quota: VecDeque::new(),
             waiting_for_reset: Vec::new(),
@@ -123,7 +129,7 @@ impl<R: Requester> Service<R> {
     pub fn requesters(&self) -> impl Iterator<Item = &R> {
         let local = self.table.iter().filter_map(|(_, pending)| match &pending.origin {
             Origin::Local(requester) => Some(requester),
-            Origin::Forwarded(_) | Origin::Abandoned => None,
+            Origin::Forwarded(_) | Origin::ClientUrls(_) | Origin::Abandoned => None,
         });
         local.chain(self.forwarder.requesters())
     }

@@ -19,6 +19,8 @@ pub(super) enum Origin<R> {
     Local(R),
     /// To the member that forwarded it, which may be this server.
     Forwarded(Box<(Member, Attempt)>),
+    /// To the publisher of client URLs, which has made the proposal for this member.
+    ClientUrls(Box<Member>),
     /// Nowhere: the requester was told of the timeout. The entry stays until the replica has
     /// completed it, so that its key is not reused too early.
     Abandoned,
@@ -39,7 +41,7 @@ impl<R: Requester> Pending<R> {
     pub(super) fn is_abandoned(&self) -> bool {
         match &self.origin {
             Origin::Local(requester) => requester.is_cancelled(),
-            Origin::Forwarded(_) => false,
+            Origin::Forwarded(_) | Origin::ClientUrls(_) => false,
             Origin::Abandoned => true,
         }
     }

@@ -48,6 +48,8 @@ impl<R: Requester> Service<R> {
         if has_changed {
             self.dispatch_waiting(host, now);
         }
+        self.maintain_client_urls(host, now);
+        self.send_space_alarm(host, now);
         self.end_waits(host, now);
         self.watching.after_turn(host, now);
         self.before_turn(host, now);
@@ -85,6 +87,7 @@ impl<R: Requester> Service<R> {
         }
         if before.is_some_and(|before| (before.leader, before.term) != (after.leader, after.term)) {
             self.forwarder.retry_all();
+            self.publisher.on_leadership_changed();
         }
         true
     }

@@ -417,7 +417,9 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
             }
         },
         LogBody::Extension(extension) => match *extension {
-            Extension::CheckpointLeases(_) => return Err(Invalid::NotForClients),
+            Extension::CheckpointLeases(_) | Extension::SetClientUrls(..) => {
+                return Err(Invalid::NotForClients);
+            }
             Extension::Txn(txn) => txn.check_sizes(limits)?,
             Extension::Compact(_) => {}
         },

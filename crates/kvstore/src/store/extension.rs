@@ -13,8 +13,9 @@ use std::fmt;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use super::client_urls::{MemberKey, UrlList};
 use super::codec;
-use super::command::{EXTENSION_VERSION, SessionTag};
+use super::command::{EXTENSION_VERSION, SessionTag, Words};
 use super::lease::LeaseCheckpoint;
 use super::level::FeatureLevel;
 use super::nested::NestedTxn;
@@ -32,6 +33,8 @@ pub enum Extension {
     /// Compacts like [`Action::Compact`](super::Action::Compact), but is rejected with `Compacted`
     /// unless the revision is above that of the last compaction.
     Compact(Revision),
+    /// Replaces the client URLs of a member. Only a leader proposes it.
+    SetClientUrls(MemberKey, UrlList),
 }
 
 impl Extension {
@@ -56,6 +59,9 @@ impl fmt::Display for Extension {
             Extension::CheckpointLeases(checkpoint) => checkpoint.fmt(formatter),
             Extension::Txn(txn) => txn.fmt(formatter),
             Extension::Compact(revision) => write!(formatter, "compact {revision}"),
+            Extension::SetClientUrls(member, urls) => {
+                write!(formatter, "client URLs of {}: {urls}", Words(member.id.as_bytes()))
+            }
         }
     }
 }

@@ -10,6 +10,7 @@
 //! safe, `snapshot` writes all of it down, and `state` ties them together.
 
 mod action;
+mod client_urls;
 pub(crate) mod codec;
 pub mod command;
 mod extension;
@@ -56,6 +57,8 @@ mod view;
 mod work;
 
 pub use action::{Action, Applied, Rejection};
+#[doc(hidden)]
+pub use client_urls::{CLIENT_URL_BYTES_MAX, CLIENT_URLS_MAX, ClientUrls, MemberKey, UrlList};
 pub use command::{Condition, Operation, SessionId, SessionTag, Undecodable};
 #[doc(hidden)]
 pub use extension::Extension;

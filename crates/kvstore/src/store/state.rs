@@ -1,5 +1,6 @@
 //! The state machine itself: what ties keys and sessions together.
 
+use super::client_urls::ClientUrls;
 use super::command::{LogBody, LogCommand, Undecodable};
 use super::digest::Digest;
 use super::history::{FIRST_REVISION, History, HistorySize, HistoryStart};
@@ -24,6 +25,7 @@ pub struct Store {
     pub(super) applied: u64,
     pub(super) keyspace: Keyspace,
     pub(super) sessions: Sessions,
+    pub(super) client_urls: ClientUrls,
 }
 
 /// What a store holds, in numbers.
@@ -48,6 +50,7 @@ impl Store {
             applied: 0,
             keyspace: Keyspace::default(),
             sessions: Sessions::new(limits.sessions),
+            client_urls: ClientUrls::default(),
         }
     }
 
@@ -99,9 +102,13 @@ impl Store {
             LogBody::Action(action) => {
                 execute_action(keyspace, level, seed(), action, live_bytes_max)
             }
-            LogBody::Extension(extension) => {
-                execute_extension(keyspace, *level, extension, live_bytes_max)
-            }
+            LogBody::Extension(extension) => execute_extension(
+                keyspace,
+                &mut self.client_urls,
+                *level,
+                extension,
+                live_bytes_max,
+            ),
         };
         let Some(tag) = session else { return execute() };
         // The same bytes mean something else in another version.
@@ -122,7 +129,9 @@ impl Store {
 
     /// Raises the applied index and the revision by `gap`, for a new cluster that starts with this
     /// state. Keys keep their revisions, and sessions their replies. Leases get their full TTL.
+    /// The client URLs of the old members are dropped.
     pub fn skip_ahead(&mut self, gap: u64) {
+        self.client_urls = ClientUrls::default();
         self.keyspace.leases_mut().drop_checkpoints();
         if gap == 0 {
             return;
@@ -164,6 +173,12 @@ impl Store {
         self.keyspace.leases()
     }
 
+    /// The URLs that the members have published.
+    #[doc(hidden)]
+    pub fn client_urls(&self) -> &ClientUrls {
+        &self.client_urls
+    }
+
     /// Which commands it has been allowed to apply.
     pub fn level(&self) -> FeatureLevel {
         self.level
@@ -203,6 +218,7 @@ impl Store {
             self.level = level;
             self.sessions.evict_with_actions();
         }
+        self.client_urls = ClientUrls::default();
         self.keyspace.leases_mut().drop_checkpoints();
         if self.level < FeatureLevel::LEASES {
             self.keyspace.remove_all_leases();
@@ -237,6 +253,7 @@ impl Store {
         }
         self.keyspace.digest(&mut digest);
         self.sessions.digest(&mut digest);
+        self.client_urls.digest(&mut digest);
         digest.finish()
     }
 }
@@ -284,6 +301,7 @@ fn execute_action(
 /// Executes a command of version 3.
 fn execute_extension(
     keyspace: &mut Keyspace,
+    client_urls: &mut ClientUrls,
     level: FeatureLevel,
     extension: &Extension,
     live_bytes_max: u64,
@@ -296,6 +314,10 @@ fn execute_extension(
         }
         Extension::Txn(txn) => keyspace.transact_nested(txn, live_bytes_max),
         Extension::Compact(revision) => compact_strictly(keyspace, *revision),
+        Extension::SetClientUrls(member, urls) => {
+            client_urls.set(member, urls);
+            Applied::Recorded
+        }
     }
 }
 

@@ -1,6 +1,9 @@
 //! What reads see: the keys of a store at one revision.
 
+use bytes::Bytes;
+
 use super::action::Rejection;
+use super::digest::Digest;
 use super::keyspace::Keyspace;
 use super::range::{KeyRange, Keys};
 use super::reply::{EntryRef, Revision};
@@ -67,6 +70,18 @@ impl View {
     /// How many keys lie in a range. Takes time in proportion to their number.
     pub fn count(&self, range: &KeyRange) -> u64 {
         self.range(range, Order::Ascending).count() as u64
+    }
+
+    /// A digest of the keys that exist at the view's revision, with their values, revisions and
+    /// leases. It does not depend on the history. Takes time in proportion to their size.
+    #[doc(hidden)]
+    pub fn hash_keys(&self) -> u64 {
+        let mut digest = Digest::new();
+        for entry in self.range(&KeyRange::prefix(Bytes::new()), Order::Ascending) {
+            digest.bytes(entry.key);
+            entry.digest_without_key(&mut digest);
+        }
+        digest.finish()
     }
 
     /// The changes of some keys up to the revision of the view: from a position on, or all.

@@ -219,7 +219,7 @@ impl Native {
                 return clients.respond(client, id, &Transferred { to: to.to_string() });
             }
             ResponseBody::Txn(_, txn) => return self.send_txn(client, id, &txn),
-            ResponseBody::Applied(..) | ResponseBody::View(_) => {
+            ResponseBody::Applied(..) | ResponseBody::View(_) | ResponseBody::Cluster(_) => {
                 return clients.fail(client, id, &mismatch());
             }
         };

@@ -15,7 +15,7 @@ use tokio::task::{spawn_blocking, spawn_local};
 
 use super::connection::ClientConnection;
 use super::state::Native;
-use crate::service::{ErrorKind, ServiceError};
+use crate::frontend::admin::too_many_downloads;
 use crate::store::Store;
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::response::{ErrorCode, ErrorReply};
@@ -31,9 +31,7 @@ impl Native {
     ) {
         let Some(permit) = self.snapshot_downloads.try_acquire().filter(|_| client.begin_stream())
         else {
-            let message = "this server is already sending too many snapshots; retry later";
-            let error = ServiceError::not_applied(ErrorKind::Overloaded, message);
-            return self.clients.fail(client, request_id, &error);
+            return self.clients.fail(client, request_id, &too_many_downloads());
         };
         let client = Rc::clone(client);
         spawn_local(async move {

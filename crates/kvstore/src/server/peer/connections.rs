@@ -178,7 +178,7 @@ impl PeerConnections {
         // A leader's queue may be full of entries, and a keep-alive must still get its response.
         let bytes_max = match message {
             ForwardMessage::Request { .. } | ForwardMessage::Watching => FORWARD_QUEUED_BYTES_MAX,
-            ForwardMessage::Failed(..) | ForwardMessage::Lease(..) => QUEUED_BYTES_MAX,
+            _ => QUEUED_BYTES_MAX,
         };
         if open.socket.queued_bytes() > bytes_max {
             open.flush();

@@ -176,7 +176,7 @@ impl<R: Requester> Service<R> {
     }
 }
 
-pub(super) fn current_leader(node: &Node) -> Option<Member> {
+pub(in crate::service) fn current_leader(node: &Node) -> Option<Member> {
     let id = node.leader()?;
     node.last_leading_member().filter(|member| member.id == id)
 }

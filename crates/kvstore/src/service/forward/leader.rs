@@ -43,6 +43,8 @@ impl<R: Requester> Service<R> {
                 self.on_lease_result(host, (from, attempt), result);
             }
             ForwardMessage::Watching => self.watching.on_message(host, now, from),
+            ForwardMessage::ClientUrls(urls) => self.on_client_urls(host, now, from, urls),
+            ForwardMessage::NoSpace(is_raised) => self.on_space_alarm(now, from, is_raised),
         }
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::service::error::ServiceError;
 use crate::service::request::Caller;
-use crate::store::Rejection;
+use crate::store::{Rejection, UrlList};
 use crate::wire::lease::{LeasePage, LeaseSubject};
 
 /// Identifies one attempt of a forwarded request.
@@ -38,6 +38,10 @@ pub enum ForwardMessage {
     Lease(Attempt, Result<LeasePage, Rejection>),
     /// The sender has watchers, and wants to learn of commits without delay.
     Watching,
+    /// The sender requests that the leader publish these as the sender's client URLs.
+    ClientUrls(UrlList),
+    /// Whether the sender, as the leader, refuses writes for lack of space.
+    NoSpace(bool),
 }
 
 /// The operations that are forwarded.

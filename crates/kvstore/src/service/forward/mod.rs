@@ -18,3 +18,5 @@ mod leader;
 pub(super) mod message;
 mod sessions;
 pub(super) mod watching;
+
+pub(super) use follower::current_leader;

@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 
 use super::history::HistoryLoader;
 use super::{
-    BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, EMPTY_COMPACTION, END, End, HEAD,
+    BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS, EMPTY_COMPACTION, END, End, HEAD,
     HISTORY_VERSION, Head, KEY, Key, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, Older,
     RestoreError, SESSION, Session, TOMBSTONE,
 };
@@ -16,8 +16,8 @@ use crate::store::record::Record;
 use crate::store::session::SessionRecord;
 use crate::store::tree::Records;
 use crate::store::{
-    Applied, EntryRef, FeatureLevel, Grant, KeyState, LeaseId, LeaseRecord, Revision,
-    SessionLimits, Store, StoreLimits,
+    Applied, EntryRef, FeatureLevel, Grant, KeyState, LeaseId, LeaseRecord, MemberKey, Revision,
+    SessionLimits, Store, StoreLimits, UrlList,
 };
 
 /// What a snapshot of a store has in it.
@@ -46,6 +46,7 @@ enum Parsed<'a> {
     Checkpoint(Grant, u64),
     Minute(Revision, u32),
     EmptyCompaction(Revision),
+    ClientUrls(MemberKey, UrlList),
     Session(SessionRecord),
     End(End),
 }
@@ -131,6 +132,10 @@ impl SnapshotCounter {
             }
             (EMPTY_COMPACTION, Some(_)) if level >= FeatureLevel::ETCD => {
                 Ok(Parsed::EmptyCompaction(codec::exact("a compaction", body)?))
+            }
+            (CLIENT_URLS, Some(_)) if level >= FeatureLevel::ETCD => {
+                let (member, urls) = codec::exact("client URLs", body)?;
+                Ok(Parsed::ClientUrls(member, urls))
             }
             (SESSION, Some(summary)) => {
                 let session = match has_history {
@@ -284,6 +289,7 @@ impl SnapshotLoader {
                     .into_iter()
                     .for_each(|it| it.note_empty_compaction(revision));
             }
+            (Parsed::ClientUrls(member, urls), _) => store.client_urls.set(&member, &urls),
             (Parsed::Session(session), _) => {
                 if !store.sessions.restore(session) {
                     return contradiction("a session is duplicated");

@@ -33,6 +33,7 @@
 //!   8 clock        the lease clock, unless it is 0                             after all leases
 //!   9 checkpoint   log index of the grant, id, end of the TTL on that clock    oldest lease first
 //!  10 compaction   the revision of a strict compaction that removed nothing  after all minutes
+//!  11 client URLs  server id, incarnation, its URLs              before all sessions, ascending
 //! ```
 //!
 //! Add new state to version 4 as a new kind of record. While that state is empty, write no record
@@ -75,6 +76,7 @@ const LEASE: u8 = 7;
 const LEASE_CLOCK: u8 = 8;
 const CHECKPOINT: u8 = 9;
 const EMPTY_COMPACTION: u8 = 10;
+const CLIENT_URLS: u8 = 11;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -156,6 +158,7 @@ impl Store {
             out.keys(TOMBSTONE, history.tombstones(), history)?;
             history.minutes().try_for_each(|minute| out.write(MINUTE, &minute))?;
             history.empty_compaction().iter().try_for_each(|it| out.write(EMPTY_COMPACTION, it))?;
+            self.client_urls.iter().try_for_each(|it| out.write(CLIENT_URLS, &it))?;
         } else {
             out.write(HEAD, &self.head(BASE_VERSION))?;
             for EntryRef { key, value, state, .. } in self.keyspace.iter() {
@@ -262,7 +265,8 @@ impl Store {
         let leases = self.leases();
         let checkpoints = leases.checkpoints().len() as u64 * CHECKPOINT_BYTES_MAX;
         let leases = leases.count() * LEASE_BYTES_MAX + leases.key_count() * LEASE_ID_BYTES_MAX;
-        [keys, history, leases, checkpoints, self.size().live_bytes, self.sessions.bytes()]
+        let urls = self.client_urls.records_bytes_max();
+        [keys, history, leases, checkpoints, urls, self.size().live_bytes, self.sessions.bytes()]
             .into_iter()
             .fold(HEAD_AND_END_BYTES_MAX, u64::saturating_add)
     }

@@ -1,6 +1,7 @@
 //! The state machine, told as stories and checked against a naive model.
 
 mod checkpoints;
+mod client_urls;
 mod commands;
 mod history;
 mod keys;

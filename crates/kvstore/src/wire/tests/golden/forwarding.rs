@@ -2,14 +2,16 @@
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
+use raft::StateMachine;
 use raft::node::{Boot, Incarnation};
 
 use super::{Golden, every, units};
 use crate::service::{
     Attempt, Caller, Effect, ErrorKind, ForwardMessage, ForwardedOperation, ServiceError,
 };
-use crate::store::FeatureLevel;
-use crate::store::codec;
+use crate::store::{
+    Action, Extension, FeatureLevel, MemberKey, Store, StoreLimits, UrlList, codec,
+};
 use crate::wire::handshake::level_of_version;
 use crate::wire::lease::{LeasePage, LeaseSubject};
 use crate::wire::peer::Recipient;
@@ -23,6 +25,23 @@ fn request(operation: ForwardedOperation) -> ForwardMessage {
     ForwardMessage::Request { attempt: ATTEMPT, caller, timeout_ms: 5000, operation }
 }
 
+fn urls() -> UrlList {
+    UrlList::new(vec!["http://a:1".into(), "http://b:2".into()]).unwrap()
+}
+
+pub(super) fn set_client_urls() -> Extension {
+    Extension::SetClientUrls(MemberKey { id: "s1".into(), incarnation: 9 }, urls())
+}
+
+fn snapshot_with_client_urls() -> Vec<u8> {
+    let mut store = Store::new(StoreLimits::default());
+    store.apply(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap();
+    store.apply(2, &set_client_urls().to_bytes(None)).unwrap();
+    let mut state = Vec::new();
+    <Store as StateMachine>::write(store, &mut state).unwrap();
+    state
+}
+
 fn messages() -> Vec<(&'static str, ForwardMessage)> {
     use {ForwardMessage as M, ForwardedOperation as O};
     every!(ForwardMessage {
@@ -33,6 +52,8 @@ fn messages() -> Vec<(&'static str, ForwardMessage)> {
         "failed" M::Failed(..) => M::Failed(ATTEMPT, ServiceError::unknown(ErrorKind::Busy, "why")),
         "lease-result" M::Lease(..) => M::Lease(ATTEMPT, Ok(LeasePage::default())),
         "watching" M::Watching => M::Watching,
+        "client-urls" M::ClientUrls(_) => M::ClientUrls(urls()),
+        "no-space" M::NoSpace(_) => M::NoSpace(true),
     })
 }
 
@@ -53,6 +74,7 @@ pub(super) fn add(golden: &mut Golden) {
         let read = |frame: &Frame| forward::decode(frame, Bytes::copy_from_slice);
         golden.add_frame(format!("forward/{name}"), &encoded(&message), &(TO, message), read);
     }
+    golden.add("level-3/snapshot-with-client-urls".to_string(), &snapshot_with_client_urls());
     let kinds = units!(ErrorKind {
         "not-leader" NotLeader, "no-leader" NoLeader, "overloaded" Overloaded,
         "too-large" TooLarge, "invalid" Invalid, "timeout" Timeout, "shutting-down" ShuttingDown,

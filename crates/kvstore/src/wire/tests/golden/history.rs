@@ -248,6 +248,7 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
                 Extension::CheckpointLeases(checkpoint),
             "nested-txn" Extension::Txn(_) => Extension::Txn(super::nested::txn()),
             "compact" Extension::Compact(_) => Extension::Compact(Revision(3)),
+            "set-client-urls" Extension::SetClientUrls(..) => super::forwarding::set_client_urls(),
         });
         for (name, command) in commands {
             golden.add(format!("level-{level}/command/{name}"), &command.to_bytes(None));

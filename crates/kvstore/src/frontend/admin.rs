@@ -1,0 +1,84 @@
+//! The calls of a [`Handle`] for operators: the state of the cluster, and backups.
+
+use std::time::Duration;
+
+use raft::node::SnapshotPoint;
+
+use super::backup::Backup;
+use super::handle::Handle;
+use crate::service::{
+    Admin, Caller, ClusterReport, ErrorKind, Operation, Response, ResponseBody, ServiceError,
+};
+use crate::store::Store;
+use crate::wire::request::Consistency;
+
+impl Handle {
+    /// Reports on the cluster. A stale report needs no leader.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call).
+    pub async fn cluster(
+        &self,
+        caller: Caller,
+        consistency: Consistency,
+        timeout: Duration,
+    ) -> Result<ClusterReport, ServiceError> {
+        match self.admin(caller, Admin::Cluster(consistency), timeout).await?.body {
+            ResponseBody::Cluster(report) => Ok(*report),
+            _ => Err(unexpected_response()),
+        }
+    }
+
+    /// Returns a copy of the whole store, which takes constant time, and its position in the log.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call).
+    pub async fn state(
+        &self,
+        caller: Caller,
+        consistency: Consistency,
+        timeout: Duration,
+    ) -> Result<(SnapshotPoint, Store), ServiceError> {
+        match self.admin(caller, Admin::Snapshot(consistency), timeout).await?.body {
+            ResponseBody::Snapshot(state) => Ok(*state),
+            _ => Err(unexpected_response()),
+        }
+    }
+
+    /// Starts the download of a backup. `timeout` does not limit the download itself.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call), or this server is already sending too many snapshots.
+    pub async fn backup(
+        &self,
+        caller: Caller,
+        consistency: Consistency,
+        timeout: Duration,
+    ) -> Result<Backup, ServiceError> {
+        let state = self.state(caller, consistency, timeout).await?;
+        let permit = self.snapshot_downloads().try_acquire();
+        Backup::start(state, permit.ok_or_else(too_many_downloads)?).await
+    }
+
+    /// Makes an operator's request.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call).
+    pub async fn admin(
+        &self,
+        caller: Caller,
+        admin: Admin,
+        timeout: Duration,
+    ) -> Result<Response, ServiceError> {
+        self.call(caller, Operation::Admin(Box::new(admin)), timeout).await
+    }
+}
+
+pub(super) fn too_many_downloads() -> ServiceError {
+    let message = "this server is already sending too many snapshots; retry later";
+    ServiceError::not_applied(ErrorKind::Overloaded, message)
+}
+
+fn unexpected_response() -> ServiceError {
+    ServiceError::not_applied(ErrorKind::Internal, "the response does not match the request")
+}

@@ -1,0 +1,65 @@
+//! Tells every member whether the leader refuses writes for lack of space.
+//!
+//! Only the leader knows that, so it notifies the other members. A notification expires unless it
+//! is repeated, so that a lost message or a lost leader cannot leave an alarm behind.
+
+use std::time::Duration;
+
+use raft::node::{Member, RoleName};
+
+use super::forward::current_leader;
+use super::forward::message::ForwardMessage;
+use super::host::Host;
+use super::request::Requester;
+use super::state::Service;
+
+/// The leader repeats an alarm once per election timeout, and it expires after this many.
+const VALID_TIMEOUTS: u32 = 3;
+
+/// What this server has sent and received about a lack of space.
+#[derive(Debug, Default)]
+pub(super) struct SpaceAlarm {
+    /// When this server repeats its alarm. `None` if it has raised none.
+    repeat_at: Option<Duration>,
+    /// The member that has reported an alarm, and when that report expires.
+    received: Option<(Member, Duration)>,
+}
+
+impl<R: Requester> Service<R> {
+    /// The leader, if it refuses writes for lack of space.
+    pub(super) fn leader_without_space(&self, host: &impl Host, now: Duration) -> Option<Member> {
+        let node = host.node()?;
+        if node.role() == RoleName::Leader {
+            return self.refuses_writes(host).then(|| node.me());
+        }
+        let (member, expires_at) = self.alarm.received?;
+        (now < expires_at && current_leader(node) == Some(member)).then_some(member)
+    }
+
+    /// Called after each turn of the replica.
+    pub(super) fn send_space_alarm(&mut self, host: &mut impl Host, now: Duration) {
+        let is_raised = self.refuses_writes(host);
+        let is_due = self.alarm.repeat_at.map_or(is_raised, |at| !is_raised || now >= at);
+        let Some(node) = host.node().filter(|_| is_due) else { return };
+        self.alarm.repeat_at = is_raised.then(|| now + self.options.election_timeout);
+        let others = node.configuration().members().filter(|member| *member != node.me());
+        for member in others.collect::<Vec<Member>>() {
+            // The next notification, or the expiry, makes up for one that is not sent.
+            let _ = host.send(member, &ForwardMessage::NoSpace(is_raised));
+        }
+    }
+
+    /// `from` has raised or cleared its alarm.
+    pub(super) fn on_space_alarm(&mut self, now: Duration, from: Member, is_raised: bool) {
+        if is_raised {
+            let expires_at = now + self.options.election_timeout * VALID_TIMEOUTS;
+            self.alarm.received = Some((from, expires_at));
+        } else {
+            self.alarm.received.take_if(|(member, _)| *member == from);
+        }
+    }
+
+    fn refuses_writes(&self, host: &impl Host) -> bool {
+        host.node().is_some_and(|node| node.role() == RoleName::Leader && node.lacks_space())
+    }
+}
