@@ -33,7 +33,7 @@ impl Handle {
     ///
     /// # Errors
     /// As for [`call`](Self::call).
-    pub async fn state(
+    pub async fn store(
         &self,
         caller: Caller,
         consistency: Consistency,
@@ -55,7 +55,7 @@ impl Handle {
         consistency: Consistency,
         timeout: Duration,
     ) -> Result<Backup, ServiceError> {
-        let state = self.state(caller, consistency, timeout).await?;
+        let state = self.store(caller, consistency, timeout).await?;
         let permit = self.snapshot_downloads().try_acquire();
         Backup::start(state, permit.ok_or_else(too_many_downloads)?).await
     }

@@ -80,6 +80,7 @@ use self::rarely::rarely_ready;
 use self::state::{Server, SharedServer};
 use crate::frontend::{PoolOptions, WorkerPool};
 use crate::service::{Service, ServiceOptions};
+use crate::store::UrlList;
 
 /// The time that requests in flight have to finish when the server shuts down.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -175,11 +176,14 @@ fn start_workers(
         runtime: local_runtime,
     });
     let workers = Rc::new(workers.map_err(ServeError::Runtime)?);
-    let service = Service::new(ServiceOptions {
+    let mut service = Service::new(ServiceOptions {
         election_timeout: settings.election_timeout_max(),
         limits: settings.limits,
         nonce: getrandom::u64()?,
     });
+    // The configuration limits the length of an address, so the list is valid.
+    service
+        .advertise(UrlList::new(Vec::from_iter(settings.client_url.clone())).unwrap_or_default());
     let timer = LoopTimer::new(wake);
     Ok((Rc::clone(&workers), EventLoop::new(Rc::clone(server), service, workers, timer)))
 }

@@ -12,6 +12,8 @@ use super::forward::message::ForwardMessage;
 use super::host::Host;
 use super::request::Requester;
 use super::state::Service;
+use crate::leader::quota::StorageUsage;
+use crate::store::FeatureLevel;
 
 /// The leader repeats an alarm once per election timeout, and it expires after this many.
 const VALID_TIMEOUTS: u32 = 3;
@@ -30,7 +32,7 @@ impl<R: Requester> Service<R> {
     pub(super) fn leader_without_space(&self, host: &impl Host, now: Duration) -> Option<Member> {
         let node = host.node()?;
         if node.role() == RoleName::Leader {
-            return self.refuses_writes(host).then(|| node.me());
+            return refuses_writes(host).then(|| node.me());
         }
         let (member, expires_at) = self.alarm.received?;
         (now < expires_at && current_leader(node) == Some(member)).then_some(member)
@@ -38,7 +40,7 @@ impl<R: Requester> Service<R> {
 
     /// Called after each turn of the replica.
     pub(super) fn send_space_alarm(&mut self, host: &mut impl Host, now: Duration) {
-        let is_raised = self.refuses_writes(host);
+        let is_raised = refuses_writes(host) && host.level() >= FeatureLevel::ETCD;
         let is_due = self.alarm.repeat_at.map_or(is_raised, |at| !is_raised || now >= at);
         let Some(node) = host.node().filter(|_| is_due) else { return };
         self.alarm.repeat_at = is_raised.then(|| now + self.options.election_timeout);
@@ -58,8 +60,12 @@ impl<R: Requester> Service<R> {
             self.alarm.received.take_if(|(member, _)| *member == from);
         }
     }
+}
 
-    fn refuses_writes(&self, host: &impl Host) -> bool {
-        host.node().is_some_and(|node| node.role() == RoleName::Leader && node.lacks_space())
-    }
+/// Whether this server leads, and its disk is full or its quota is reached.
+fn refuses_writes(host: &impl Host) -> bool {
+    let leader = host.node().filter(|node| node.role() == RoleName::Leader);
+    leader.zip(host.store()).is_some_and(|(node, store)| {
+        node.lacks_space() || StorageUsage::of(store, host.quota()).refuses_writes
+    })
 }

@@ -12,6 +12,7 @@ use super::host::Host;
 use super::refusal;
 use super::request::Requester;
 use super::state::Service;
+use crate::leader::quota::StorageUsage;
 use crate::store::{FeatureLevel, Revision};
 
 /// What a server knows of its cluster.
@@ -34,10 +35,8 @@ pub struct ClusterReport {
     pub revision: Revision,
     /// The feature level as of the last applied entry.
     pub level: FeatureLevel,
-    /// The size of the keys and their history.
-    pub stored_bytes: u64,
-    /// The limit of that size.
-    pub quota_bytes: u64,
+    /// How full this server's store is.
+    pub storage: StorageUsage,
     /// The leader, while it refuses writes because its disk is full or the quota is reached.
     pub no_space: Option<Member>,
     /// Whether this server has applied the entry that publishes its client URLs. From then on,
@@ -90,8 +89,7 @@ impl<R: Requester> Service<R> {
             applied,
             revision: store.revision(),
             level: store.level(),
-            stored_bytes: store.size().live_bytes + store.history_size().map_or(0, |it| it.bytes),
-            quota_bytes: store.limits().live_bytes_max,
+            storage: StorageUsage::of(store, host.quota()),
             no_space: self.leader_without_space(host, now),
             is_published: self.publisher.is_published(store, me),
         })

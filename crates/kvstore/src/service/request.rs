@@ -130,7 +130,7 @@ pub struct Proposal {
 impl Proposal {
     /// A command that the service itself has made, and that no client may send.
     pub(super) fn internal(command: &Extension) -> Proposal {
-        Proposal { command: command.to_bytes(None), level: command.level() }
+        Proposal { command: command.to_bytes(None), level: command.level(), set_count: 0 }
     }
 
     /// Validates an encoded [command](crate::store::command).

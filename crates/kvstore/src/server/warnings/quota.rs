@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use raft::node::{Node, RoleName};
+use raft::node::RoleName;
 use tokio::time::Instant;
 
-use crate::leader::quota::{Quota, StorageUsage};
+use crate::leader::quota::Quota;
 use crate::server::events::Event;
 use crate::server::state::Server;
 use crate::server::text::ByteSize;
@@ -21,14 +21,6 @@ pub(super) struct QuotaEvents {
 }
 
 impl Server {
-    /// How full this server's store is.
-    pub(crate) fn storage_usage(&self) -> StorageUsage {
-        let quota = self.maintenance.quota();
-        let mut usage = self.store().map(|it| StorageUsage::of(it, quota)).unwrap_or_default();
-        usage.refuses_writes |= self.node().is_some_and(Node::lacks_space);
-        usage
-    }
-
     /// The warning of a leader that refuses writes because of its quota.
     pub(super) fn quota_problem(&self) -> Option<String> {
         self.node().filter(|node| node.role() == RoleName::Leader)?;

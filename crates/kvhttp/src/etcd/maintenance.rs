@@ -1,5 +1,0 @@
-//! etcd's Maintenance service.
-
-use crate::rpc::Routes;
-
-pub(crate) fn routes(_routes: &mut Routes) {}

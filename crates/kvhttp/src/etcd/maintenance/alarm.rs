@@ -1,0 +1,36 @@
+//! The Alarm call. kvctl has one alarm, NOSPACE, which is active exactly while the leader refuses
+//! writes for lack of space. Clients can neither raise nor clear it.
+
+use kvstore::frontend::member_id;
+use kvstore::wire::request::Consistency;
+use tonic::Status;
+
+use crate::etcd::cluster::report;
+use crate::pb::etcdserverpb::alarm_request::AlarmAction;
+use crate::pb::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
+use crate::rpc::Call;
+
+pub(super) async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+    let action = AlarmAction::try_from(request.action).map_err(|_| {
+        Status::invalid_argument(format!("unknown alarm action {}", request.action))
+    })?;
+    let report = report(&call, Consistency::Linearizable).await?;
+    let alarm = AlarmType::Nospace.into();
+    let active = report.no_space.map(|it| AlarmMember { member_id: member_id(it), alarm });
+    let names_no_type = request.alarm == i32::from(AlarmType::None);
+    let alarms = match action {
+        AlarmAction::Get => active.filter(|it| names_no_type || it.alarm == request.alarm),
+        AlarmAction::Activate if !names_no_type => {
+            return Err(Status::unimplemented("kvctl does not let clients activate alarms"));
+        }
+        AlarmAction::Deactivate if active.is_some() && request.alarm == alarm => {
+            return Err(Status::failed_precondition(
+                "the cluster still lacks space; delete keys, raise the quota or free disk space, \
+                 and the alarm clears itself",
+            ));
+        }
+        AlarmAction::Activate | AlarmAction::Deactivate => None,
+    };
+    let header = call.header(report.term, report.revision);
+    Ok(AlarmResponse { header, alarms: alarms.into_iter().collect() })
+}

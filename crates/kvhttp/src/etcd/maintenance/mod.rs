@@ -1,0 +1,112 @@
+//! etcd's Maintenance service: status, alarms, hashes, leadership transfers and backups.
+
+mod alarm;
+mod hash;
+mod snapshot;
+
+use kvstore::frontend::member_id;
+use kvstore::service::{Admin, ErrorKind, ServiceError};
+use kvstore::wire::request::Consistency;
+use tonic::Status;
+
+use super::cluster::report;
+use super::{CLUSTER_VERSION, VERSION, errors};
+use crate::pb::etcdserverpb::{
+    DefragmentRequest, DefragmentResponse, DowngradeInfo, DowngradeRequest, DowngradeResponse,
+    MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse,
+};
+use crate::rpc::{Call, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.unary("/etcdserverpb.Maintenance/Status", &["/v3/maintenance/status"], status);
+    routes.unary("/etcdserverpb.Maintenance/Alarm", &["/v3/maintenance/alarm"], alarm::alarm);
+    routes.unary("/etcdserverpb.Maintenance/Hash", &["/v3/maintenance/hash"], hash::hash);
+    routes.unary("/etcdserverpb.Maintenance/HashKV", &["/v3/maintenance/hashkv"], hash::hash_kv);
+    routes.unary("/etcdserverpb.Maintenance/Downgrade", &["/v3/maintenance/downgrade"], downgrade);
+    routes.unary(
+        "/etcdserverpb.Maintenance/Defragment",
+        &["/v3/maintenance/defragment"],
+        defragment,
+    );
+    routes.unary(
+        "/etcdserverpb.Maintenance/MoveLeader",
+        &["/v3/maintenance/transfer-leadership"],
+        move_leader,
+    );
+    routes.server_stream(
+        "/etcdserverpb.Maintenance/Snapshot",
+        &["/v3/maintenance/snapshot"],
+        snapshot::snapshot,
+    );
+}
+
+/// Reports on this server, with or without a leader.
+async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Status> {
+    let report = report(&call, Consistency::Stale).await?;
+    let no_leader = report.leader.is_none().then(|| errors::no_leader().message().to_owned());
+    let no_space = report.no_space.map(|it| format!("memberID:{} alarm:NOSPACE", member_id(it)));
+    // Clients divide by the size, or take 0 to mean that it is unknown.
+    let db_size = signed(report.storage.used_bytes.max(1));
+    Ok(StatusResponse {
+        header: call.header(report.term, report.revision),
+        version: VERSION.to_owned(),
+        db_size,
+        leader: report.leader.map_or(0, member_id),
+        raft_index: report.commit.0,
+        raft_term: report.term.0,
+        raft_applied_index: report.applied.0,
+        errors: no_leader.into_iter().chain(no_space).collect(),
+        db_size_in_use: db_size,
+        is_learner: report.members.iter().any(|it| it.member == report.me && it.is_learner),
+        storage_version: CLUSTER_VERSION.to_owned(),
+        db_size_quota: signed(report.storage.quota_bytes),
+        downgrade_info: Some(DowngradeInfo::default()),
+    })
+}
+
+/// A compaction frees memory and the next snapshot frees the disk, so there is nothing to do.
+async fn defragment(_: Call, _: DefragmentRequest) -> Result<DefragmentResponse, Status> {
+    Ok(DefragmentResponse::default())
+}
+
+async fn downgrade(_: Call, _: DowngradeRequest) -> Result<DowngradeResponse, Status> {
+    Err(Status::unimplemented(
+        "kvctl cannot lower the feature level of a cluster; restore a backup with the older release",
+    ))
+}
+
+/// Responds when this server knows that the target leads.
+async fn move_leader(call: Call, request: MoveLeaderRequest) -> Result<MoveLeaderResponse, Status> {
+    let before = report(&call, Consistency::Stale).await?;
+    if before.leader != Some(before.me) {
+        return Err(errors::not_leader());
+    }
+    let mut voters = before.members.iter().filter(|it| !it.is_learner).map(|it| it.member);
+    let target = voters.find(|member| member_id(*member) == request.target_id);
+    let target = target.ok_or_else(errors::bad_leader_transferee)?;
+    if target != before.me {
+        let transfer = Admin::TransferLeadership(Some(target.id.to_string()));
+        let transferred = call.handle().admin(call.caller(), transfer, call.timeout()).await;
+        transferred.map_err(not_transferred)?;
+        if report(&call, Consistency::Linearizable).await?.leader != Some(target) {
+            return Err(transfer_timed_out());
+        }
+    }
+    Ok(MoveLeaderResponse::default())
+}
+
+fn not_transferred(error: ServiceError) -> Status {
+    match error.kind {
+        ErrorKind::Timeout => transfer_timed_out(),
+        ErrorKind::Invalid => errors::bad_leader_transferee(),
+        _ => errors::service(error),
+    }
+}
+
+fn transfer_timed_out() -> Status {
+    Status::unknown("etcdserver: request timed out, leader transfer took too long")
+}
+
+fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
