@@ -1,8 +1,69 @@
 //! What a kvctl server offers on its HTTP address: etcd's v3 API, over gRPC and as JSON.
+//!
+//! The server accepts connections and passes them to [`FrontEnd`] on its workers. Requests reach
+//! the store only through `kvstore`'s `Handle`, so this crate decides nothing about consistency.
+//!
+//! # Guarantees
+//!
+//! - A call behaves alike over gRPC and over the gateway, because one handler serves both.
+//! - A write whose outcome is unknown never fails with an error that means "not applied".
+//! - Requests and unsent responses use bounded memory, and large ones do not delay heartbeats.
+//!
+//! # Reading order
+//!
+//! | module | contents |
+//! |---|---|
+//! | `rpc/` | routes, calls and replies, independent of the transport |
+//! | `etcd/` | the handlers of etcd's services, and etcd's errors |
+//! | `router.rs`, `browser.rs` | from an HTTP request to one of the modules below |
+//! | `grpc.rs`, `gateway/` | messages as gRPC frames, and as JSON |
+//! | `transport/` | HTTP/1.1 and HTTP/2 connections |
+//! | `pb.rs` | the messages, generated from `proto/` |
+//!
+//! There is no TLS, authentication, compression or WebSocket support.
 
-// Removed when the connections are served.
-#![allow(dead_code, unused_imports)]
-
+mod browser;
 mod etcd;
+mod gateway;
+mod grpc;
 mod pb;
+mod router;
 mod rpc;
+mod transport;
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kvstore::config::{HttpAddress, HttpConfig};
+use kvstore::frontend::{Handle, HttpConnection, HttpFrontEnd};
+
+use self::browser::BrowserRules;
+use self::router::Router;
+use self::rpc::{Shared, Worker};
+
+/// The front end of one server's HTTP address.
+#[derive(Debug)]
+pub struct FrontEnd {
+    shared: Arc<Shared>,
+    browser: BrowserRules,
+}
+
+impl FrontEnd {
+    /// Creates the front end of the server that has the HTTP address `address`.
+    #[must_use]
+    pub fn new(settings: HttpConfig, address: &HttpAddress) -> FrontEnd {
+        let browser = BrowserRules::new(&settings, address);
+        FrontEnd { shared: Arc::new(Shared::new(settings)), browser }
+    }
+}
+
+impl HttpFrontEnd for FrontEnd {
+    fn start_worker(&self, handle: Handle) -> Box<dyn Fn(HttpConnection)> {
+        let worker = Rc::new(Worker::new(handle, Arc::clone(&self.shared)));
+        let browser = self.browser.clone();
+        let router = Rc::new(Router { worker, routes: etcd::routes(), browser });
+        Box::new(move |connection| {
+            tokio::task::spawn_local(transport::serve(Rc::clone(&router), connection));
+        })
+    }
+}

@@ -281,6 +281,13 @@ pub(crate) struct ServeArgs {
     /// a published container port
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) listen: Option<String>,
+    /// Address for etcd's API, over gRPC and JSON [default: this server's `http` in the
+    /// configuration; 127.0.0.1:2379 without a configuration file and --join]
+    #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
+    pub(crate) http: Option<String>,
+    /// Address to listen on for etcd's API if it differs from --http, such as 0.0.0.0:2379
+    #[arg(long, value_name = "HOST:PORT", value_parser = values::address, requires = "http")]
+    pub(crate) http_listen: Option<String>,
     /// Allow listening on a non-loopback address, although there is no TLS or authentication
     #[arg(long)]
     pub(crate) insecure: bool,

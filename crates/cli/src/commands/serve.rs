@@ -3,12 +3,14 @@
 use std::cell::Cell;
 use std::io::{self, IsTerminal};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kvstore::config::FullConfig;
-use kvstore::server::{self, Event, Exposure, Field, Launch, ServeError, ServeOptions};
+use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, Source};
+use kvstore::server::{
+    self, Event, Exposure, Field, HttpLaunch, HttpListening, Launch, ServeError, ServeOptions,
+};
 use raft::node::RestoreError;
 use raft::storage::DataDirError;
 use rustix::process::{Pid, getppid};
@@ -24,6 +26,9 @@ use crate::platform;
 use crate::quote::quoted;
 use crate::signals::{EarlySignals, ServerSignal, ServerSignals};
 
+/// The HTTP address of a server without a configuration file. The port is etcd's.
+const DEFAULT_HTTP_ADDRESS: &str = "127.0.0.1:2379";
+
 /// `kvctl serve`.
 pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
     let early = EarlySignals::hold();
@@ -31,7 +36,9 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
         end_with_parent(parent)?;
     }
     abort_on_panic();
-    let FullConfig { base: config, io_threads, .. } = global.full_configuration()?;
+    let FullConfig { base: config, io_threads, http, .. } = global.full_configuration()?;
+    let event_writer = Arc::new(event_writer());
+    let http = http_launch(&args, &config, http, Arc::clone(&event_writer));
     // Commands that events name go to the cluster that this server joins.
     let invocation = Invocation { endpoints: args.join.clone(), ..global.invocation.clone() };
     let options = ServeOptions {
@@ -46,12 +53,12 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
     };
     let data = options.data.clone().unwrap_or_else(|| options.config.data.directory(&args.id));
     let id = args.id.clone();
-    let event_writer = Arc::new(event_writer());
     let (events, manager) = event_sink(args.id, invocation.clone(), Arc::clone(&event_writer));
     let has_hung_up = Cell::new(false);
     let shutdown = shutdown(early, Arc::clone(&events), &has_hung_up);
     let mut launch = Launch::from(options);
     launch.io_threads = args.io_threads.or(io_threads);
+    launch.http = http;
     let served = server::serve_launch(launch, events, shutdown);
     event_writer.end();
     if let Some(manager) = manager.as_ref() {
@@ -73,6 +80,31 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
         true => Err(Failure::new(Exit::Interrupted, "the terminal was closed")),
         false => Ok(()),
     }
+}
+
+/// Returns how the server serves its HTTP address, if it has one.
+fn http_launch(
+    args: &ServeArgs,
+    config: &Config,
+    http: HttpConfig,
+    event_writer: Arc<EventWriter>,
+) -> Option<HttpLaunch> {
+    let chosen = match args.http.clone() {
+        Some(advertised) => Some(HttpAddress { advertised, listen: args.http_listen.clone() }),
+        None => http.addresses.get(&args.id).cloned(),
+    };
+    let is_optional = chosen.is_none();
+    // A server that joins would advertise the default to clients on other machines.
+    let has_default = config.source == Source::Default && args.join.is_empty();
+    let default = || HttpAddress { advertised: DEFAULT_HTTP_ADDRESS.to_owned(), listen: None };
+    let address = chosen.or_else(|| has_default.then(default))?;
+    let front_end = Arc::new(kvhttp::FrontEnd::new(http, &address));
+    let id = args.id.clone();
+    let on_listening = Box::new(move |event: &HttpListening| {
+        let line = event_line(&id, HttpListening::NAME, event.fields(), &event.to_string());
+        event_writer.tell(line, |lines| dropped_line(&id, lines));
+    });
+    Some(HttpLaunch { address, is_optional, front_end, on_listening })
 }
 
 /// Damage is not the end of the world, but an operator has to look at it.
@@ -102,20 +134,11 @@ fn event_sink(
     invocation: Invocation,
     event_writer: Arc<EventWriter>,
 ) -> (EventSink, Arc<Option<ServiceManager>>) {
-    let is_for_people = io::stderr().is_terminal();
-    let line = move |event: &Event| {
+    let print = move |event: &Event| {
         let story = invocation.typed(&event.to_string());
-        match is_for_people {
-            true => format!("{} {id} {story}\n", time_of_day(now_ms())),
-            false => format!("{}\n", event_json(&id, event, &story)),
-        }
+        let line = event_line(&id, event.name(), event.fields(), &story);
+        event_writer.tell(line, |lines| dropped_line(&id, lines));
     };
-    let missing = |lines: u64| Event::Warning {
-        text: format!(
-            "{lines} event lines were dropped because the output was not read fast enough"
-        ),
-    };
-    let print = move |event: &Event| event_writer.tell(line(event), |lines| line(&missing(lines)));
     let manager = ServiceManager::from_environment().unwrap_or_else(|text| {
         print(&Event::Warning { text });
         None
@@ -152,16 +175,28 @@ fn time_of_day(unix_ms: u64) -> String {
     format!("{hours:02}:{minutes:02}:{:02}.{ms:03}Z", seconds % 60)
 }
 
-fn event_json(id: &str, event: &Event, story: &str) -> Value {
+fn dropped_line(id: &str, lines: u64) -> String {
+    let text =
+        format!("{lines} event lines were dropped because the output was not read fast enough");
+    let event = Event::Warning { text };
+    event_line(id, event.name(), event.fields(), &event.to_string())
+}
+
+/// Formats an event as text on a terminal, and as JSON otherwise.
+fn event_line(id: &str, name: &str, fields: Vec<(&str, Field)>, story: &str) -> String {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stderr().is_terminal());
+    if *IS_TERMINAL {
+        return format!("{} {id} {story}\n", time_of_day(now_ms()));
+    }
     let mut object = Map::new();
     object.insert("time_ms".to_owned(), json!(now_ms()));
     object.insert("server".to_owned(), json!(id));
-    object.insert("event".to_owned(), json!(event.name()));
+    object.insert("event".to_owned(), json!(name));
     object.insert("story".to_owned(), json!(story));
-    for (name, field) in event.fields() {
+    for (name, field) in fields {
         object.insert(name.to_owned(), field_json(field));
     }
-    Value::Object(object)
+    format!("{}\n", Value::Object(object))
 }
 
 fn field_json(field: Field) -> Value {

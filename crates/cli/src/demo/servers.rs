@@ -22,6 +22,8 @@ use crate::failure::Failure;
 
 /// The port of the first server; the others follow.
 const FIRST_PORT: u16 = 10_000;
+/// The port of the first server for etcd's API; the others follow.
+const FIRST_HTTP_PORT: u16 = 2379;
 /// How long a server may take to end in good order.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
 /// How many loopback addresses are tried before giving up.
@@ -38,6 +40,7 @@ enum Life {
 struct Server {
     id: String,
     address: SocketAddrV4,
+    http: SocketAddrV4,
     process: Option<Child>,
     life: Life,
 }
@@ -68,6 +71,7 @@ impl Servers {
             .map(|(address, number)| Server {
                 id: format!("s{number}"),
                 address,
+                http: http_address(address),
                 process: None,
                 life: Life::Ended,
             })
@@ -86,6 +90,12 @@ impl Servers {
             address: server.address.to_string(),
         };
         servers.map(address).collect()
+    }
+
+    /// The URL of etcd's API on the first server.
+    pub(crate) fn first_url(&self) -> String {
+        let first = self.servers.first().map(|server| server.http);
+        first.map(|address| format!("http://{address}")).unwrap_or_default()
     }
 
     /// Where their data is, while the demo runs.
@@ -241,12 +251,22 @@ impl Drop for Server {
     }
 }
 
+/// The HTTP address of the server at `address`. Another program may have the usual port on all
+/// addresses, as an installed etcd often does, so higher ones are tried too.
+fn http_address(address: SocketAddrV4) -> SocketAddrV4 {
+    let usual = FIRST_HTTP_PORT + (address.port() - FIRST_PORT);
+    let at = |port| SocketAddrV4::new(*address.ip(), port);
+    let mut candidates = (usual..FIRST_PORT).step_by(100).map(at);
+    candidates.find(|candidate| TcpListener::bind(candidate).is_ok()).unwrap_or(at(usual))
+}
+
 fn config_text(servers: &[Server], directory: &TempDir) -> String {
     let mut text = "cluster = \"demo\"\n".to_owned();
     for server in servers {
         // Writing to a String cannot fail.
         let _ =
             write!(text, "\n[[server]]\nid = \"{}\"\naddr = \"{}\"\n", server.id, server.address);
+        let _ = writeln!(text, "http = \"{}\"", server.http);
     }
     let data = toml_string(&format!("{}/{{id}}", directory.path().display()));
     let _ = write!(text, "\n[node]\ndata = {data}\n");

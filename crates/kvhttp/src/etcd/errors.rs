@@ -36,6 +36,7 @@ errors! {
     bad_leader_transferee: FailedPrecondition, "bad leader transferee";
     auth_not_enabled: FailedPrecondition, "authentication is not enabled";
     user_not_found: FailedPrecondition, "user name not found";
+    permission_not_given: InvalidArgument, "permission not given";
     role_not_found: FailedPrecondition, "role name not found";
 
     no_leader: Unavailable, "no leader";

@@ -4,6 +4,7 @@ mod auth;
 mod cluster;
 mod election;
 pub(crate) mod errors;
+pub(crate) mod health;
 mod kv;
 mod lease;
 mod lock;
@@ -27,6 +28,7 @@ pub(crate) fn routes() -> Routes {
     auth::routes(&mut routes);
     cluster::routes(&mut routes);
     election::routes(&mut routes);
+    health::routes(&mut routes);
     kv::routes(&mut routes);
     lease::routes(&mut routes);
     lock::routes(&mut routes);

@@ -4,11 +4,20 @@
 //! All futures and streams of a call stay on the worker of its connection, so they need not be
 //! `Send`. Dropping them cancels the call.
 
+mod budget;
 mod call;
+mod chunks;
+mod dispatch;
 mod reply;
 mod routes;
+mod shape;
 mod worker;
 
+pub(crate) use budget::Reservation;
 pub(crate) use call::Call;
+pub(crate) use chunks::{Chunks, ResponseAborted};
+pub(crate) use dispatch::{Metadata, Output, RequestSource, dispatch};
 pub(crate) use reply::{Encoded, Encoding, Reply, to_json};
-pub(crate) use routes::{Requests, Routes};
+pub(crate) use routes::{Replies, Requests, Routes};
+pub(crate) use shape::{DEPTH_MAX, MESSAGE_BYTES_MAX, message_too_large, too_many_items};
+pub(crate) use worker::{Shared, Worker};

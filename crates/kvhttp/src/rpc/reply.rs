@@ -48,7 +48,7 @@ impl Encoded {
         Encoded::lazy(parts.iter().map(Bytes::len).sum(), parts.into_iter())
     }
 
-    /// A message that is produced as the client reads it. Other tasks run after every 64 KiB and
+    /// A message that is produced as the client reads it. Other tasks run between large chunks and
     /// after every empty chunk, so an iterator can return an empty chunk to pause a long scan.
     ///
     /// With [`Encoding::Protobuf`], the chunks must add up to `protobuf_length`. With JSON, the

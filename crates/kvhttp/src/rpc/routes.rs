@@ -13,6 +13,7 @@ use tonic::Status;
 
 use super::call::Call;
 use super::reply::{Encoded, Reply};
+use super::shape::undecodable;
 use crate::pb;
 
 /// The requests of a bidirectional call. The stream ends when the client closes its side.
@@ -35,6 +36,8 @@ pub(crate) struct Route {
     /// The type of the request messages.
     pub(crate) request: MessageDescriptor,
     pub(crate) handler: Handler,
+    /// Whether calls fail below the feature level of etcd's API. Health checks report it instead.
+    pub(crate) needs_level: bool,
 }
 
 /// The routes of one worker.
@@ -116,7 +119,8 @@ impl Routes {
     fn add<M: Name>(&mut self, method: &'static str, gateway: &[&'static str], handler: Handler) {
         // The types and their descriptors are generated together, so none is missing.
         let Ok(request) = pb::descriptor::<M>() else { return };
-        let route = Rc::new(Route { request, handler });
+        let needs_level = !M::PACKAGE.starts_with("grpc.");
+        let route = Rc::new(Route { request, handler, needs_level });
         self.gateway.extend(gateway.iter().map(|path| (*path, Rc::clone(&route))));
         self.grpc.insert(method, route);
     }
@@ -125,12 +129,16 @@ impl Routes {
         self.grpc.get(path)
     }
 
+    /// Whether any gRPC method has a path that starts with `/service/`.
+    pub(crate) fn has_service(&self, service: &str) -> bool {
+        self.grpc.keys().any(|path| path.split('/').nth(1) == Some(service))
+    }
+
     pub(crate) fn gateway(&self, path: &str) -> Option<&Rc<Route>> {
         self.gateway.get(path)
     }
 }
 
 fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
-    M::decode(message)
-        .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
+    M::decode(message).map_err(undecodable)
 }

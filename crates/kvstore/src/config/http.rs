@@ -17,7 +17,6 @@ pub struct HttpConfig {
 
 /// The HTTP address of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HttpAddress {
     /// Where clients reach the server, as `host:port`.
     pub advertised: String,

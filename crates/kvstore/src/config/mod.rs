@@ -8,6 +8,8 @@
 //! id = "s1"
 //! addr = "kv1.internal:10000"
 //! listen = "0.0.0.0:10000"
+//! http = "kv1.internal:2379"
+//! http_listen = "0.0.0.0:2379"
 //!
 //! [node]
 //! data = "./data/{id}"
@@ -30,6 +32,10 @@
 //! age = "7d"
 //! size = "256MiB"
 //! grace = "30s"
+//!
+//! [http]
+//! watch_progress = "10m"
+//! allowed_hosts = []
 //!
 //! [limits]
 //! key = "4KiB"
@@ -119,6 +125,8 @@ pub struct FullConfig {
     pub base: Config,
     /// Threads that serve client connections; `None` follows the number of cores.
     pub io_threads: Option<u64>,
+    /// The HTTP addresses of the servers, and `[http]`.
+    pub http: HttpConfig,
 }
 
 /// Where a configuration came from.
@@ -284,7 +292,7 @@ impl FullConfig {
 
 impl From<Config> for FullConfig {
     fn from(base: Config) -> FullConfig {
-        FullConfig { base, io_threads: None }
+        FullConfig { base, io_threads: None, http: HttpConfig::default() }
     }
 }
 

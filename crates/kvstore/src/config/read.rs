@@ -2,6 +2,7 @@
 //! the line, says what is wrong, and what to write instead.
 
 mod history;
+mod http;
 
 use super::address::{InvalidAddress, parse_address};
 use super::encoding::find_copied;
@@ -27,19 +28,21 @@ const HEARTBEATS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duratio
 /// The longest time that a server may wait for a leader before it campaigns.
 const ELECTION_MAX: Duration = Duration::from_secs(3600);
 // What stands in the file outside of tables, and in each of its tables.
-const ROOT_KEYS: [&str; 7] = ["cluster", "server", "node", "raft", "wal", "limits", "history"];
-const SERVER_KEYS: [&str; 3] = ["id", "addr", "listen"];
+const ROOT_KEYS: [&str; 8] =
+    ["cluster", "server", "node", "raft", "wal", "limits", "history", "http"];
+const SERVER_KEYS: [&str; 5] = ["id", "addr", "listen", "http", "http_listen"];
 const NODE_KEYS: [&str; 3] = ["data", "cluster_exists", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 2] = ["segment", "disk"];
 const HISTORY_KEYS: [&str; 5] = ["compaction", "age", "size", "revisions", "grace"];
+const HTTP_KEYS: [&str; 2] = ["watch_progress", "allowed_hosts"];
 const LIMITS_KEYS: [&str; 5] = ["key", "value", "request", "connections", "quota"];
 
 /// Every key that a configuration may hold, tables among them.
 pub fn keys() -> impl Iterator<Item = &'static str> {
     let tables =
         [SERVER_KEYS.as_slice(), &NODE_KEYS, &RAFT_KEYS, &WAL_KEYS, &LIMITS_KEYS, &HISTORY_KEYS];
-    ROOT_KEYS.into_iter().chain(tables.into_iter().flatten().copied())
+    ROOT_KEYS.into_iter().chain(tables.into_iter().flatten().copied()).chain(HTTP_KEYS)
 }
 
 /// Checks that a configuration could give a cluster this name.
@@ -100,7 +103,7 @@ pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError>
     let cluster = root.name("cluster", CLUSTER_NAME_BYTES_MAX)?.ok_or_else(|| {
         file.error(None, "the cluster has no name", "begin the file with: cluster = \"demo\"")
     })?;
-    let (servers, listen) = servers(&root)?;
+    let (servers, listen, http_addresses) = servers(&root)?;
     let mut io_threads = None;
     let mut data = match root.table("node", &NODE_KEYS)? {
         None => defaults.data,
@@ -129,12 +132,15 @@ pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError>
     Ok(FullConfig {
         base: Config { source, cluster, servers, data, raft, wal, limits },
         io_threads,
+        http: http::read(&root, http_addresses)?,
     })
 }
 
 /// The list of servers, and where those listen that are reached elsewhere. Ids and addresses must
 /// differ, or servers would take each other's place.
-fn servers(root: &Table<'_>) -> Result<(Vec<ServerEntry>, ListenAddresses), ConfigError> {
+fn servers(
+    root: &Table<'_>,
+) -> Result<(Vec<ServerEntry>, ListenAddresses, http::Addresses), ConfigError> {
     let remedy = "add for each server:\n[[server]]\nid = \"s1\"\naddr = \"127.0.0.1:10000\"";
     let Some((span, value)) = root.entries.get("server") else {
         return Err(root.file.error(None, "no servers are listed", remedy));
@@ -149,6 +155,7 @@ fn servers(root: &Table<'_>) -> Result<(Vec<ServerEntry>, ListenAddresses), Conf
         return Err(root.file.error(Some(span.clone()), problem, remedy));
     }
     let (mut servers, mut listen): (Vec<ServerEntry>, _) = (Vec::new(), BTreeMap::new());
+    let mut http_addresses = http::Addresses::new();
     for value in listed {
         let Some(table) = value.get_ref().as_table() else {
             return Err(root.file.error(Some(value.span()), "each server must be a table", remedy));
@@ -178,11 +185,12 @@ fn servers(root: &Table<'_>) -> Result<(Vec<ServerEntry>, ListenAddresses), Conf
             listen.insert(id.clone(), own);
         }
         servers.push(ServerEntry { id, address });
+        http::read_address(&server, &servers, &mut http_addresses)?;
     }
     if servers.is_empty() {
         return Err(root.file.error(Some(span.clone()), "no servers are listed", remedy));
     }
-    Ok((servers, listen))
+    Ok((servers, listen, http_addresses))
 }
 
 /// An address below one of a server's keys.

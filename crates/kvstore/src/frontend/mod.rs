@@ -13,10 +13,12 @@
 //! | `limits.rs`, `views.rs` | what the workers may hold, and how they release a view |
 //! | `watch/` | the watch hub of each worker |
 //! | `native/` | the front end of the binary protocol |
+//! | `http.rs` | the interface to the front end of the HTTP address |
 
 mod admin;
 mod backup;
 mod handle;
+mod http;
 mod limits;
 mod native;
 mod pool;
@@ -28,6 +30,8 @@ mod worker;
 
 pub use backup::Backup;
 pub use handle::Handle;
+pub(crate) use http::SlotMonitor;
+pub use http::{ConnectionSlot, HttpConnection, HttpFrontEnd};
 pub(crate) use limits::{Permit, Permits};
 pub(crate) use native::NewClient;
 pub(crate) use pool::{PoolOptions, WorkerPool};

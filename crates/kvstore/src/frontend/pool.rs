@@ -11,6 +11,7 @@ use tokio::runtime::LocalRuntime;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::handle::{Handle, Shared};
+use super::http::{HttpConnection, HttpFrontEnd};
 use super::limits::Permits;
 use super::native::NewClient;
 use super::queue::{Outcome, ReplyTo, Submission, SubmissionQueue, Target};
@@ -41,6 +42,7 @@ pub(crate) struct PoolOptions {
     pub(crate) heartbeat: Duration,
     pub(crate) election_timeout: Duration,
     pub(crate) wake_event_loop: Arc<Notify>,
+    pub(crate) http: Option<Arc<dyn HttpFrontEnd>>,
     /// Builds the runtime of an I/O thread.
     pub(crate) runtime: fn() -> io::Result<LocalRuntime>,
 }
@@ -85,6 +87,7 @@ impl WorkerPool {
                 memory_bytes_max: memory_bytes_max.max(WORKER_BYTES_MIN),
                 snapshot_downloads: shared.snapshot_downloads.clone(),
                 heartbeat: options.heartbeat,
+                http: options.http.clone(),
             }
         };
         let parts = parts_of(0);
@@ -122,13 +125,26 @@ impl WorkerPool {
 
     /// Passes a client that has finished its handshake to the next I/O thread, if there is one.
     pub(crate) fn serve(&self, client: NewClient<BufferedSocket>) -> io::Result<()> {
-        let Some(thread) = self.threads.get(self.next_thread.get()) else {
+        let Some(thread) = self.take_next_thread() else {
             self.local.native.serve(client);
             return Ok(());
         };
-        self.next_thread.set((self.next_thread.get() + 1) % self.threads.len());
         thread.send(Mail::Client(Box::new(client.try_map(BufferedSocket::detach)?)));
         Ok(())
+    }
+
+    /// The same for a connection to the HTTP address.
+    pub(crate) fn serve_http(&self, connection: HttpConnection) {
+        match self.take_next_thread() {
+            Some(thread) => thread.send(Mail::Http(Box::new(connection))),
+            None => self.local.serve_http(connection),
+        }
+    }
+
+    fn take_next_thread(&self) -> Option<&IoThread> {
+        let thread = self.threads.get(self.next_thread.get())?;
+        self.next_thread.set((self.next_thread.get() + 1) % self.threads.len());
+        Some(thread)
     }
 
     /// Exchanges the requests that have arrived with an empty vector.

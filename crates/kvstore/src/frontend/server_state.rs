@@ -24,7 +24,7 @@ pub struct ServerState {
     pub has_leader: bool,
     /// The feature level, as far as this server has applied the log.
     pub level: FeatureLevel,
-    /// Whether this server is shutting down and rejects new requests.
+    /// Whether this server has begun to shut down. It serves requests for a moment longer.
     pub is_stopping: bool,
 }
 

@@ -1,6 +1,7 @@
 //! One worker: the front ends of one thread, with their watch hub.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -8,6 +9,7 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::handle::Handle;
+use super::http::{HttpConnection, HttpFrontEnd};
 use super::limits::{MemoryBudget, Permits};
 use super::native::{Native, NewClient};
 use super::queue::{Outcome, Target};
@@ -25,6 +27,7 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub(super) enum Mail {
     Responses(Vec<(Target, Outcome)>),
     Client(Box<NewClient<DetachedSocket>>),
+    Http(Box<HttpConnection>),
     /// The worker is to signal when its clients have all their responses.
     Drain(oneshot::Sender<()>),
 }
@@ -37,18 +40,27 @@ pub(super) struct WorkerParts {
     pub(super) memory_bytes_max: u64,
     pub(super) snapshot_downloads: Permits,
     pub(super) heartbeat: Duration,
+    pub(super) http: Option<Arc<dyn HttpFrontEnd>>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Worker {
     pub(super) native: Rc<Native>,
+    http: Option<Rc<dyn Fn(HttpConnection)>>,
 }
 
 impl Worker {
     /// Starts a worker on the current thread.
     pub(super) fn start(parts: WorkerParts) -> Worker {
-        let WorkerParts { handle, subscriptions, memory_bytes_max, snapshot_downloads, heartbeat } =
-            parts;
+        let WorkerParts {
+            handle,
+            subscriptions,
+            memory_bytes_max,
+            snapshot_downloads,
+            heartbeat,
+            http,
+        } = parts;
+        let http = http.map(|http| Rc::from(http.start_worker(handle.clone())));
         let budget = Rc::new(MemoryBudget::new(memory_bytes_max));
         let hub = Rc::new(WatchHub::new(handle.clone()));
         spawn_local(Rc::clone(&hub).accept(subscriptions, Rc::clone(&budget)));
@@ -56,7 +68,13 @@ impl Worker {
         let native = Native::new(handle, Rc::clone(&hub), budget, snapshot_downloads, heartbeat);
         let clients = Rc::clone(&native.clients);
         spawn_local(async move { hub.run(|| clients.flush()).await });
-        Worker { native: Rc::new(native) }
+        Worker { native: Rc::new(native), http }
+    }
+
+    pub(super) fn serve_http(&self, connection: HttpConnection) {
+        if let Some(serve) = &self.http {
+            serve(connection);
+        }
     }
 
     #[inline(always)]
@@ -94,6 +112,7 @@ impl Worker {
                         self.native.serve(client);
                     }
                 }
+                Mail::Http(connection) => self.serve_http(*connection),
                 Mail::Drain(done) => {
                     let drained = self.clone().drain();
                     spawn_local(async move {

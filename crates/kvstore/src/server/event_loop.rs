@@ -79,7 +79,6 @@ impl EventLoop {
         {
             let server = &mut *self.server.borrow_mut();
             server.is_stopping = true;
-            self.workers.state().set_stopping();
             self.service.begin_stop(server, server.started.elapsed());
         }
         let workers = Rc::clone(&self.workers);

@@ -1,5 +1,5 @@
-//! The server: one process and one port. Clients and other servers connect to the same address, and
-//! say in their first frame which they are.
+//! The server. Clients of the binary protocol and other servers connect to the same address, and
+//! say in their first frame which they are. An optional second address serves HTTP.
 //!
 //! The calling thread runs the event loop. Tasks read the sockets of peers into an inbox, and front
 //! ends queue the requests of clients. One turn of the loop passes all of that to the replica:
@@ -59,10 +59,12 @@ use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 pub use error::ServeError;
-pub use events::{EVENT_NAMES, Event, Field};
 #[doc(hidden)]
-pub use options::Launch;
+pub use events::HttpListening;
+pub use events::{EVENT_NAMES, Event, Field};
 pub use options::{Exposure, ServeOptions};
+#[doc(hidden)]
+pub use options::{HttpLaunch, Launch};
 #[doc(hidden)]
 pub use quorum_loss::{
     FirstRevisionError, NewClusterError, Restored, check_restore_directory, prepare_recovery_at,
@@ -74,16 +76,21 @@ use self::error::Failures;
 use self::event_loop::EventLoop;
 use self::loop_timer::LoopTimer;
 use self::net::bind::Bound;
+use self::net::connection_limits::ConnectionLimits;
+use self::net::http_listener::BoundHttp;
 use self::net::process_limits::{self, ClientLimit};
 use self::options::Settings;
 use self::rarely::rarely_ready;
 use self::state::{Server, SharedServer};
-use crate::frontend::{PoolOptions, WorkerPool};
+use crate::frontend::{HttpFrontEnd, PoolOptions, WorkerPool};
 use crate::service::{Service, ServiceOptions};
 use crate::store::UrlList;
 
 /// The time that requests in flight have to finish when the server shuts down.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time that HTTP connections have to close before that.
+const HTTP_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// So many tasks may run before the next turn: whatever a thousand clients have sent is to share
 /// one write, and a turn is not to wait for more than that.
@@ -164,6 +171,7 @@ fn start_workers(
     server: &SharedServer,
     io_threads: u16,
     wake: Arc<Notify>,
+    http: Option<Arc<dyn HttpFrontEnd>>,
 ) -> Result<(Rc<WorkerPool>, EventLoop), ServeError> {
     let Server { settings, started, .. } = &*server.borrow();
     let workers = WorkerPool::start(&PoolOptions {
@@ -173,6 +181,7 @@ fn start_workers(
         heartbeat: Duration::from_millis(settings.timing.heartbeat_ms.into()),
         election_timeout: settings.election_timeout_max(),
         wake_event_loop: Arc::clone(&wake),
+        http,
         runtime: local_runtime,
     });
     let workers = Rc::new(workers.map_err(ServeError::Runtime)?);
@@ -193,12 +202,16 @@ async fn run(
     events: Arc<dyn Fn(&Event) + Send + Sync>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let (io_threads, Launch { options, on_start, .. }) = (launch.io_threads(), launch);
+    let (io_threads, Launch { options, on_start, http, .. }) = (launch.io_threads(), launch);
     let limit = ClientLimit::of_process(options.config.limits.connections_max, io_threads);
     let wake = Arc::new(Notify::new());
     let mut settings = Settings::new(&options, &wake)?;
     let bound = Bound::take(&settings.listen, options.exposure).await?;
     settings.name_port(bound.addresses());
+    let http = match http {
+        Some(http) => BoundHttp::take(http, options.exposure, &mut settings).await?,
+        None => None,
+    };
     let data_dir = settings.open_data_dir()?;
     let (failures, mut failed) = Failures::new();
     let mut warnings = settings.warnings.clone();
@@ -218,7 +231,8 @@ async fn run(
     if is_over(shutdown.as_mut()).await {
         return server.borrow_mut().close();
     }
-    let (workers, mut event_loop) = start_workers(&server, io_threads, wake)?;
+    let front_end = http.as_ref().map(|http| Arc::clone(&http.launch.front_end));
+    let (workers, mut event_loop) = start_workers(&server, io_threads, wake, front_end)?;
     if let Some(on_start) = on_start {
         on_start(workers.handle());
     }
@@ -226,12 +240,16 @@ async fn run(
         address: server.borrow().settings.listen.clone(),
         source,
     })?;
+    let limits = Rc::new(ConnectionLimits::new(limit));
+    let mut accepting = net::listener::accept_all(&server, &workers, listeners, &limits);
+    let announce_http =
+        http.map(|http| http.accept(&mut accepting, &workers, &limits)).transpose()?;
     server.borrow().emit_listening(listens_on);
+    announce_http.into_iter().for_each(|announce| announce());
     server.borrow_mut().advance_bootstrap()?;
     spawn_local(peer::outbound::follow_members(Rc::clone(&server)));
     spawn_local(peer::join::request_to_join(Rc::clone(&server)));
     spawn_local(peer::relocate::run(Rc::clone(&server)));
-    let mut accepting = net::listener::accept_all(&server, &workers, listeners, limit);
     spawn_local(end_discovery_after(discovery_time, Rc::clone(&server), failures.clone()));
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server), failures));
     tokio::select! {
@@ -241,13 +259,25 @@ async fn run(
     }
     accepting.abort_all();
     scrubbing.abort();
-    stop(&server, &mut event_loop).await
+    workers.state().set_stopping();
+    stop(&server, &mut event_loop, &limits).await
 }
 
 /// Stops in good order: another server leads, every client has its answer, the log is closed.
-async fn stop(server: &SharedServer, event_loop: &mut EventLoop) -> Result<(), ServeError> {
+async fn stop(
+    server: &SharedServer,
+    event_loop: &mut EventLoop,
+    limits: &ConnectionLimits,
+) -> Result<(), ServeError> {
     server.borrow().emit(&Event::Stopping);
     event_loop.transfer_leadership().await?;
+    // etcd's clients do not retry writes, so requests are served until the clients have moved to
+    // another server.
+    tokio::select! {
+        biased;
+        _ = timeout(HTTP_STOP_TIMEOUT, http_closed(limits)) => {}
+        error = event_loop.run() => return Err(error),
+    }
     // What has not ended by then is unknown to its client, as after any lost connection.
     if let Ok(result) = timeout(STOP_TIMEOUT, event_loop.drain()).await {
         result?;
@@ -255,6 +285,12 @@ async fn stop(server: &SharedServer, event_loop: &mut EventLoop) -> Result<(), S
     server.borrow_mut().close()?;
     server.borrow().emit(&Event::Stopped);
     Ok(())
+}
+
+async fn http_closed(limits: &ConnectionLimits) {
+    while limits.has_http_connections() {
+        sleep(Duration::from_millis(2)).await;
+    }
 }
 
 /// Whether the server was asked to end before it listens. The first poll of `shutdown` also begins

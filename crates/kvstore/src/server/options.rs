@@ -11,8 +11,11 @@ use raft::storage::{DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions, 
 use tokio::sync::Notify;
 
 use super::error::ServeError;
-use crate::config::{Config, Fsync, HistoryConfig, RaftConfig, Source, WalIo, check_directory};
-use crate::frontend::Handle;
+use super::events::HttpListening;
+use crate::config::{
+    Config, Fsync, HistoryConfig, HttpAddress, RaftConfig, Source, WalIo, check_directory,
+};
+use crate::frontend::{Handle, HttpFrontEnd};
 use crate::store::command::CommandLimits;
 use crate::wire::handshake::Timing;
 
@@ -47,11 +50,36 @@ pub struct Launch {
     pub io_threads: Option<u64>,
     /// Receives the server's handle before the server listens.
     pub on_start: Option<Box<dyn FnOnce(Handle) + Send>>,
+    /// The HTTP address, if the server has one.
+    pub http: Option<HttpLaunch>,
+}
+
+/// How a server serves its HTTP address.
+#[doc(hidden)]
+pub struct HttpLaunch {
+    /// The address.
+    pub address: HttpAddress,
+    /// If the address cannot be used, the server warns and runs without it.
+    pub is_optional: bool,
+    /// Serves the connections.
+    pub front_end: Arc<dyn HttpFrontEnd>,
+    /// Called once the server listens on the address.
+    pub on_listening: Box<dyn FnOnce(&HttpListening) + Send>,
+}
+
+impl HttpLaunch {
+    pub(super) fn listen_address(&self) -> &str {
+        self.address.listen.as_deref().unwrap_or(&self.address.advertised)
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("http://{}", self.address.advertised)
+    }
 }
 
 impl From<ServeOptions> for Launch {
     fn from(options: ServeOptions) -> Launch {
-        Launch { options, io_threads: None, on_start: None }
+        Launch { options, io_threads: None, on_start: None, http: None }
     }
 }
 

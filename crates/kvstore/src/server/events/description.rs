@@ -143,10 +143,15 @@ pub(super) struct Description {
 /// Describes an event of this name, which must be among [`EVENT_NAMES`].
 pub(super) fn event(name: &'static str) -> Description {
     debug_assert!(EVENT_NAMES.contains(&name), "{name} is missing in EVENT_NAMES");
-    Description { name, fields: Vec::new(), line: String::new() }
+    Description::named(name)
 }
 
 impl Description {
+    /// Describes an event that is newer than [`EVENT_NAMES`], whose length is part of its type.
+    pub(super) fn named(name: &'static str) -> Self {
+        Description { name, fields: Vec::new(), line: String::new() }
+    }
+
     pub(super) fn field(mut self, name: &'static str, value: impl Into<Field>) -> Self {
         self.fields.push((name, value.into()));
         self

@@ -27,6 +27,32 @@ use crate::store::FeatureLevel;
 /// Where events go.
 pub(super) type EventSink = Arc<dyn Fn(&Event) + Send + Sync>;
 
+/// The event that the HTTP address is open. It is not an [`Event`], because programs match on that
+/// enum exhaustively.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct HttpListening {
+    pub(super) url: String,
+    pub(super) listens_on: Vec<SocketAddr>,
+}
+
+impl HttpListening {
+    /// The name of the event.
+    pub const NAME: &str = "http";
+
+    /// The fields of the event.
+    #[must_use]
+    pub fn fields(&self) -> Vec<(&'static str, Field)> {
+        process::http_listening(&self.url, &self.listens_on).fields
+    }
+}
+
+impl fmt::Display for HttpListening {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&process::http_listening(&self.url, &self.listens_on).line)
+    }
+}
+
 /// One thing that happened.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {

@@ -43,6 +43,18 @@ pub(super) fn listening(address: &str, listens_on: &[SocketAddr], data: &str) ->
         .line("listening", format!("on {place}, data directory {data}"))
 }
 
+pub(super) fn http_listening(url: &str, listens_on: &[SocketAddr]) -> Description {
+    let listens_on: Vec<String> = listens_on.iter().map(ToString::to_string).collect();
+    let place = match listens_on.as_slice() {
+        [only] if url.strip_prefix("http://") == Some(only) => url.to_owned(),
+        _ => format!("{}, advertised as {url}", listens_on.join(" and ")),
+    };
+    Description::named("http")
+        .field("url", url)
+        .field("listen", listens_on.join(","))
+        .line("http", format!("etcd's API on {place}"))
+}
+
 pub(super) fn level_raised(level: FeatureLevel) -> Description {
     let text = format!(
         "level {level} enables history, transactions and leases; older kvctl versions can no \

@@ -14,6 +14,18 @@ use crate::server::platform::{self, ReservedAddress};
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 1024;
 
+/// The settings that a warning about an address refers to.
+struct Names {
+    address_key: &'static str,
+    listen_key: &'static str,
+    listen_option: &'static str,
+}
+
+const NATIVE_NAMES: Names =
+    Names { address_key: "addr", listen_key: "listen", listen_option: "--listen" };
+const HTTP_NAMES: Names =
+    Names { address_key: "http", listen_key: "http_listen", listen_option: "--http-listen" };
+
 /// The sockets of a server. The kernel refuses connections until they listen.
 #[derive(Debug)]
 pub(crate) struct Bound {
@@ -72,6 +84,26 @@ impl Bound {
     /// What may keep others from reaching a server that listens on `listen` and is dialed at
     /// `address`.
     pub(crate) fn warnings(&self, listen: &str, address: &str, exposure: Exposure) -> Vec<String> {
+        self.warnings_naming(&NATIVE_NAMES, listen, address, exposure)
+    }
+
+    /// The same for the HTTP address.
+    pub(crate) fn http_warnings(
+        &self,
+        listen: &str,
+        address: &str,
+        exposure: Exposure,
+    ) -> Vec<String> {
+        self.warnings_naming(&HTTP_NAMES, listen, address, exposure)
+    }
+
+    fn warnings_naming(
+        &self,
+        names: &Names,
+        listen: &str,
+        address: &str,
+        exposure: Exposure,
+    ) -> Vec<String> {
         let taken = self.taken.iter().map(|taken| {
             format!(
                 "another program listens on {taken}, which {listen} also resolves to; connections \
@@ -79,10 +111,10 @@ impl Bound {
             )
         });
         let hidden = match exposure {
-            Exposure::Insecure => hidden_name(&self.addresses, listen),
+            Exposure::Insecure => hidden_name(names, &self.addresses, listen),
             Exposure::LoopbackOnly => None,
         };
-        taken.chain(hidden).chain(unreachable_address(&self.addresses, address)).collect()
+        taken.chain(hidden).chain(unreachable_address(names, &self.addresses, address)).collect()
     }
 
     /// Lets connections come.
@@ -103,21 +135,23 @@ fn bind(address: SocketAddr) -> io::Result<(TcpSocket, ReservedAddress)> {
 
 /// Many machines have their own name at a loopback address in `/etc/hosts`. No other machine
 /// reaches a server that listens there.
-fn hidden_name(listens_on: &[SocketAddr], listen: &str) -> Option<String> {
+fn hidden_name(names: &Names, listens_on: &[SocketAddr], listen: &str) -> Option<String> {
     let first = listens_on.iter().find(|_| listens_on.iter().all(|it| it.ip().is_loopback()))?;
     let is_meant = listen.starts_with("localhost:") || listen.parse::<SocketAddr>().is_ok();
     (!is_meant).then(|| {
         format!(
             "{listen} resolves to {first}, which other machines cannot reach; listen on \
-             0.0.0.0:{} with --listen or \"listen\" in the configuration",
-            first.port()
+             0.0.0.0:{} with {} or \"{}\" in the configuration",
+            first.port(),
+            names.listen_option,
+            names.listen_key
         )
     })
 }
 
 /// A server that listens for other machines must not send them to an address that means the machine
 /// on which it is dialed.
-fn unreachable_address(listens_on: &[SocketAddr], address: &str) -> Option<String> {
+fn unreachable_address(names: &Names, listens_on: &[SocketAddr], address: &str) -> Option<String> {
     let means_itself = address
         .parse::<SocketAddr>()
         .is_ok_and(|it| it.ip().is_loopback() || it.ip().is_unspecified());
@@ -125,8 +159,9 @@ fn unreachable_address(listens_on: &[SocketAddr], address: &str) -> Option<Strin
     (means_itself && is_exposed).then(|| {
         format!(
             "this server advertises {address}, which clients and servers on other machines \
-             resolve to their own machine; set \"addr\" to this server's host name and \"listen\" \
-             to the address to listen on"
+             resolve to their own machine; set \"{}\" to this server's host name and \"{}\" to \
+             the address to listen on",
+            names.address_key, names.listen_key
         )
     })
 }
@@ -181,14 +216,17 @@ mod tests {
 
     #[test]
     fn a_name_that_only_its_own_machine_reaches_is_found() {
-        let hidden = hidden_name(&addresses(&["127.0.1.1:1"]), "kv1:1").unwrap();
+        let hidden = hidden_name(&NATIVE_NAMES, &addresses(&["127.0.1.1:1"]), "kv1:1").unwrap();
         assert!(
             hidden.contains("kv1:1 resolves to 127.0.1.1:1") && hidden.contains("0.0.0.0:1"),
             "{hidden}"
         );
-        assert_eq!(hidden_name(&addresses(&["127.0.1.1:1", "10.0.0.1:1"]), "kv1:1"), None);
+        assert_eq!(
+            hidden_name(&NATIVE_NAMES, &addresses(&["127.0.1.1:1", "10.0.0.1:1"]), "kv1:1"),
+            None
+        );
         for meant in ["127.0.0.1:1", "localhost:1"] {
-            assert_eq!(hidden_name(&addresses(&["127.0.0.1:1"]), meant), None);
+            assert_eq!(hidden_name(&NATIVE_NAMES, &addresses(&["127.0.0.1:1"]), meant), None);
         }
     }
 
@@ -196,10 +234,10 @@ mod tests {
     fn others_are_not_to_be_sent_to_their_own_machine() {
         let (all, own) = (addresses(&["0.0.0.0:1"]), addresses(&["127.0.0.1:1"]));
         for address in ["127.0.0.1:1", "0.0.0.0:1", "[::]:1"] {
-            assert!(unreachable_address(&all, address).is_some(), "{address}");
-            assert_eq!(unreachable_address(&own, address), None);
+            assert!(unreachable_address(&NATIVE_NAMES, &all, address).is_some(), "{address}");
+            assert_eq!(unreachable_address(&NATIVE_NAMES, &own, address), None);
         }
-        assert_eq!(unreachable_address(&all, "kv1:1"), None);
-        assert_eq!(unreachable_address(&all, "10.0.0.1:1"), None);
+        assert_eq!(unreachable_address(&NATIVE_NAMES, &all, "kv1:1"), None);
+        assert_eq!(unreachable_address(&NATIVE_NAMES, &all, "10.0.0.1:1"), None);
     }
 }

@@ -1,29 +1,34 @@
 //! Who may be connected. Clients have places of their own, and so have other servers: however many
 //! clients there are, and however many connections say nothing at all, a server of the cluster gets
 //! in. A connection without a handshake is closed when its place is needed: the oldest of the
-//! address that has most of them.
+//! address that has most of them. An idle HTTP connection is closed when a client needs its place.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use tokio::sync::Notify;
 
 use super::process_limits::{
     ClientLimit, MEMBER_CONNECTIONS_MAX, PENDING_HANDSHAKES_MAX, UNKNOWN_SERVER_CONNECTIONS_MAX,
 };
-use crate::frontend::{Permit, Permits};
+use crate::frontend::{ConnectionSlot, Permit, Permits, SlotMonitor};
 
 /// The places that there are, and who has them.
 #[derive(Debug)]
-pub(super) struct ConnectionLimits {
+pub(crate) struct ConnectionLimits {
     limit: ClientLimit,
     clients: Permits,
     members: Permits,
     unknown_servers: Permits,
     /// Connections that have not said what they are, the oldest first.
     pending: RefCell<VecDeque<Rc<PendingHandshake>>>,
+    /// The connections to the HTTP address, including some that have closed.
+    http: RefCell<Vec<SlotMonitor>>,
+    http_clock: Arc<AtomicU64>,
 }
 
 /// What a connection turned out to be.
@@ -45,13 +50,15 @@ pub(super) struct PendingHandshake {
 }
 
 impl ConnectionLimits {
-    pub(super) fn new(limit: ClientLimit) -> Self {
+    pub(crate) fn new(limit: ClientLimit) -> Self {
         Self {
             limit,
             clients: Permits::new(limit.clients_max),
             members: Permits::new(MEMBER_CONNECTIONS_MAX),
             unknown_servers: Permits::new(UNKNOWN_SERVER_CONNECTIONS_MAX),
             pending: RefCell::default(),
+            http: RefCell::default(),
+            http_clock: Arc::default(),
         }
     }
 
@@ -83,6 +90,37 @@ impl ConnectionLimits {
             ConnectionKind::Member => self.members.try_acquire(),
             ConnectionKind::UnknownServer => self.unknown_servers.try_acquire(),
         }
+    }
+
+    /// A slot for a connection to the HTTP address, unless the limit of clients is reached.
+    pub(super) fn admit_http(&self) -> Option<ConnectionSlot> {
+        let (slot, monitor) = ConnectionSlot::new(self.clients.try_acquire()?, &self.http_clock);
+        let mut http = self.http.borrow_mut();
+        if http.len() as u64 > 2 * u64::from(self.clients.taken()) {
+            http.retain(SlotMonitor::is_open);
+        }
+        http.push(monitor);
+        Some(slot)
+    }
+
+    /// While the limit of clients is reached, closes the HTTP connection that has been idle longest.
+    pub(super) async fn make_room_for_client(&self) {
+        while self.clients.taken() >= self.limit.clients_max
+            && let Some(idle) = self.take_longest_idle()
+        {
+            idle.evict().await;
+        }
+    }
+
+    fn take_longest_idle(&self) -> Option<SlotMonitor> {
+        let mut http = self.http.borrow_mut();
+        let open = http.iter().enumerate().filter(|(_, monitor)| monitor.is_open());
+        let (_, at) = open.filter_map(|(at, monitor)| Some((monitor.idle_since()?, at))).min()?;
+        Some(http.swap_remove(at))
+    }
+
+    pub(crate) fn has_http_connections(&self) -> bool {
+        self.http.borrow().iter().any(SlotMonitor::is_open)
     }
 
     /// Why a connection is refused when all places of its kind are taken.

@@ -11,7 +11,6 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use super::connection_limits::{ConnectionKind, ConnectionLimits, PendingHandshake};
-use super::process_limits::ClientLimit;
 use crate::frontend::{NewClient, Permit, WorkerPool};
 use crate::peer_identity::{PeerSession, read_hello};
 use crate::server::peer;
@@ -26,20 +25,19 @@ use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role, level_o
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Wait after a failed accept, when there are too many open files for instance.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Accepts connections on every listener, for as long as the tasks are kept.
 pub(crate) fn accept_all(
     server: &SharedServer,
     workers: &Rc<WorkerPool>,
     listeners: Vec<TcpListener>,
-    limit: ClientLimit,
+    limits: &Rc<ConnectionLimits>,
 ) -> JoinSet<()> {
-    let limits = Rc::new(ConnectionLimits::new(limit));
     let mut tasks = JoinSet::new();
     for listener in listeners {
         let (server, workers) = (Rc::clone(server), Rc::clone(workers));
-        tasks.spawn_local(accept(server, workers, listener, Rc::clone(&limits)));
+        tasks.spawn_local(accept(server, workers, listener, Rc::clone(limits)));
     }
     tasks
 }
@@ -70,7 +68,7 @@ async fn accept(
 /// Has the kernel end a connection whose other side has vanished: a machine that lost its power or
 /// its network says no goodbye, and would keep its place for ever. A silent one is asked from time
 /// to time whether it is still there, and one that owes an answer has [`UNACKNOWLEDGED_MAX`].
-fn notice_vanished(socket: &TcpStream) -> io::Result<()> {
+pub(super) fn notice_vanished(socket: &TcpStream) -> io::Result<()> {
     use rustix::net::sockopt;
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, KEEPALIVE_AFTER)?;
@@ -112,10 +110,12 @@ async fn shake_hands(
     limits.handshake_done(pending);
     let first = first.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     let accepted = match first {
-        Ok(frame) => identify(server, &frame).and_then(|(version, accepted)| {
-            let permit = admit(server, limits, &accepted)?;
-            Ok((version, accepted, permit))
-        }),
+        Ok(frame) => match identify(server, &frame) {
+            Ok((version, accepted)) => {
+                admit(server, limits, &accepted).await.map(|permit| (version, accepted, permit))
+            }
+            Err(refused) => Err(refused),
+        },
         Err(error) => Err(Refused::new(
             RefusedReason::WrongMagic,
             format!("this is a kvctl server, and the connection sent no kvctl handshake: {error}"),
@@ -144,13 +144,16 @@ async fn shake_hands(
 }
 
 /// A permit for a connection of that kind, unless there are too many.
-fn admit(
+async fn admit(
     server: &SharedServer,
     limits: &ConnectionLimits,
     accepted: &Accepted,
 ) -> Result<Permit, Refused> {
     let kind = match accepted {
-        Accepted::Client(_) => ConnectionKind::Client,
+        Accepted::Client(_) => {
+            limits.make_room_for_client().await;
+            ConnectionKind::Client
+        }
         Accepted::Peer(peer) | Accepted::Snapshots(peer) => {
             match server.borrow().is_listed(peer.member.id) {
                 true => ConnectionKind::Member,

@@ -2,6 +2,7 @@
 //! peers.
 
 pub(super) mod bind;
-mod connection_limits;
+pub(super) mod connection_limits;
+pub(super) mod http_listener;
 pub(super) mod listener;
 pub(super) mod process_limits;

@@ -1,0 +1,75 @@
+//! Keeps web pages from using a visitor's browser to reach the server.
+//!
+//! A page on another site can send a request here, and the browser then names that site in
+//! `Origin`. A page can also point its own host name at a loopback address (DNS rebinding), and the
+//! browser then puts that name in `Host`.
+
+use std::net::IpAddr;
+
+use http::StatusCode;
+use http::header::{HOST, ORIGIN};
+use http::request::Parts;
+use kvstore::config::{HttpAddress, HttpConfig};
+
+#[derive(Clone, Debug)]
+pub(crate) struct BrowserRules {
+    /// `[http] allowed_hosts`.
+    allowed: Vec<String>,
+    /// The hosts of this server's HTTP address.
+    own: Vec<String>,
+}
+
+impl BrowserRules {
+    pub(crate) fn new(settings: &HttpConfig, address: &HttpAddress) -> BrowserRules {
+        let own = [&address.advertised].into_iter().chain(&address.listen);
+        let own = own.map(|address| host_of(address).to_owned()).collect();
+        BrowserRules { allowed: settings.allowed_hosts.clone(), own }
+    }
+
+    /// Returns the status and text with which a request is rejected.
+    pub(crate) fn check(
+        &self,
+        head: &Parts,
+        is_loopback: bool,
+    ) -> Result<(), (StatusCode, String)> {
+        let header = |name| head.headers.get(name).map(|value| value.to_str().unwrap_or("?"));
+        let authority = head.uri.authority().map(|it| it.as_str()).or_else(|| header(HOST));
+        let hint = "hint: to allow it, add the host to `allowed_hosts` in [http]";
+        if let Some(host) = authority.map(host_of)
+            && is_loopback
+            && !(is_local(host) || is_listed(&self.own, host) || is_listed(&self.allowed, host))
+        {
+            let text = format!("the host {host:?} is not a name of this server\n{hint}\n");
+            return Err((StatusCode::MISDIRECTED_REQUEST, text));
+        }
+        let Some(origin) = header(ORIGIN) else { return Ok(()) };
+        let is_allowed = origin.split_once("://").is_some_and(|(_, site)| {
+            authority.is_some_and(|authority| authority.eq_ignore_ascii_case(site))
+                || is_listed(&self.allowed, host_of(site))
+        });
+        if is_allowed {
+            return Ok(());
+        }
+        let text = format!("requests from the origin {origin:?} are not allowed\n{hint}\n");
+        Err((StatusCode::FORBIDDEN, text))
+    }
+}
+
+/// Removes the port, and the brackets of an IPv6 address.
+fn host_of(authority: &str) -> &str {
+    let (host, _) = match authority.strip_prefix('[') {
+        Some(rest) => rest.split_once(']'),
+        None => authority.rsplit_once(':'),
+    }
+    .unwrap_or((authority, ""));
+    host
+}
+
+fn is_local(host: &str) -> bool {
+    let is_own = |address: IpAddr| address.is_loopback() || address.is_unspecified();
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_own)
+}
+
+fn is_listed(hosts: &[String], host: &str) -> bool {
+    hosts.iter().any(|listed| listed.eq_ignore_ascii_case(host))
+}

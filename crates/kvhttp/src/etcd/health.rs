@@ -1,0 +1,97 @@
+//! `/version`, `/health` and gRPC's health checking protocol.
+
+use futures_util::{Stream, stream};
+use http::StatusCode;
+use kvstore::frontend::ServerState;
+use kvstore::store::FeatureLevel;
+use kvstore::wire::request::Consistency;
+use serde_json::json;
+use tonic::Status;
+
+use super::{CLUSTER_VERSION, VERSION, errors};
+use crate::pb::grpc::health::v1::health_check_response::ServingStatus;
+use crate::pb::grpc::health::v1::{
+    HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
+};
+use crate::rpc::{Call, Routes};
+
+pub(crate) fn routes(routes: &mut Routes) {
+    routes.unary("/grpc.health.v1.Health/Check", &[], check);
+    routes.unary("/grpc.health.v1.Health/List", &[], list);
+    routes.server_stream("/grpc.health.v1.Health/Watch", &[], watch);
+}
+
+/// The body of `/version`.
+pub(crate) fn version() -> String {
+    let versions = json!({
+        "etcdserver": VERSION,
+        "etcdcluster": CLUSTER_VERSION,
+        "storage": CLUSTER_VERSION,
+        "kvctl": env!("CARGO_PKG_VERSION"),
+    });
+    versions.to_string()
+}
+
+/// The status and body of `/health`.
+pub(crate) async fn report(call: &Call, query: &str) -> (StatusCode, String) {
+    match diagnose(call, query).await {
+        Ok(()) => (StatusCode::OK, json!({ "health": "true", "reason": "" }).to_string()),
+        Err(reason) => {
+            let report = json!({ "health": "false", "reason": reason });
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{report}\n"))
+        }
+    }
+}
+
+async fn diagnose(call: &Call, query: &str) -> Result<(), String> {
+    let has = |parameter| query.split('&').any(|given| given == parameter);
+    let read_error = |status: Status| format!("RANGE ERROR:{}", status.message());
+    let state = call.handle().state();
+    let consistency = match has("serializable=true") {
+        true => Consistency::Stale,
+        false if state.has_leader => Consistency::Linearizable,
+        false => return Err("RAFT NO LEADER".to_owned()),
+    };
+    if state.is_stopping {
+        return Err(read_error(errors::stopped()));
+    }
+    if state.level < FeatureLevel::ETCD {
+        return Err(read_error(errors::level_too_low()));
+    }
+    call.read(consistency).await.map(drop).map_err(read_error)
+}
+
+/// The status of the whole server, which is the only service that etcd reports on.
+fn response(state: &ServerState) -> HealthCheckResponse {
+    let status = match state.level >= FeatureLevel::ETCD && !state.is_stopping {
+        true => ServingStatus::Serving,
+        false => ServingStatus::NotServing,
+    };
+    HealthCheckResponse { status: status.into() }
+}
+
+async fn check(call: Call, request: HealthCheckRequest) -> Result<HealthCheckResponse, Status> {
+    match request.service.as_str() {
+        "" => Ok(response(&call.handle().state())),
+        _ => Err(Status::not_found("unknown service")),
+    }
+}
+
+async fn list(call: Call, _: HealthListRequest) -> Result<HealthListResponse, Status> {
+    Ok(HealthListResponse { statuses: [(String::new(), response(&call.handle().state()))].into() })
+}
+
+async fn watch(
+    call: Call,
+    request: HealthCheckRequest,
+) -> Result<impl Stream<Item = Result<HealthCheckResponse, Status>>, Status> {
+    let is_known = request.service.is_empty();
+    let current = move |state: &ServerState| match is_known {
+        true => response(state),
+        false => HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() },
+    };
+    Ok(stream::unfold((call, None), move |(call, sent)| async move {
+        let changed = current(&call.handle().wait_until(|it| Some(current(it)) != sent).await);
+        Some((Ok(changed), (call, Some(changed))))
+    }))
+}

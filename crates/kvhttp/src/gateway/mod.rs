@@ -1,0 +1,140 @@
+//! etcd's JSON gateway: each call is a `POST` with JSON in place of protobuf. A streaming call has
+//! one line for each response, and takes any number of concatenated requests.
+
+mod messages;
+mod transcode;
+
+use std::borrow::Cow;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use http::{HeaderValue, Method, Response, StatusCode};
+use serde_json::json;
+use tonic::{Code, Status};
+
+use self::messages::Messages;
+use crate::rpc::{
+    Chunks, Encoded, Metadata, Output, Replies, ResponseAborted, Routes, Worker, dispatch,
+};
+use crate::transport::{RequestBody, ResponseBody};
+
+pub(crate) fn serves(path: &str) -> bool {
+    path.starts_with("/v3/") || path.starts_with("/v3beta/")
+}
+
+pub(crate) async fn serve(
+    worker: &Rc<Worker>,
+    routes: &Routes,
+    head: Parts,
+    body: RequestBody,
+) -> Response<ResponseBody> {
+    match call(worker, routes, head, body).await {
+        Ok(Output::One(message)) => json(StatusCode::OK, one(worker, message).await),
+        Ok(Output::Many(replies)) => many(worker, replies).await,
+        Err(status) => {
+            // `error` is what etcd 3.5 and older send. Clients written for them read only that.
+            let (code, message) = (status.code() as i32, status.message());
+            let error = json!({ "error": message, "code": code, "message": message });
+            json(http_status(status.code()), ResponseBody::Whole(error.to_string().into()))
+        }
+    }
+}
+
+pub(crate) fn json(status: StatusCode, body: ResponseBody) -> Response<ResponseBody> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+async fn call(
+    worker: &Rc<Worker>,
+    routes: &Routes,
+    head: Parts,
+    body: RequestBody,
+) -> Result<Output, Status> {
+    let path = match head.uri.path().strip_prefix("/v3beta/") {
+        Some(rest) => Cow::Owned(format!("/v3/{rest}")),
+        None => Cow::Borrowed(head.uri.path()),
+    };
+    let route = routes.gateway(&path).ok_or_else(|| Status::not_found("Not Found"))?;
+    if head.method != Method::POST {
+        return Err(Status::unimplemented("Method Not Allowed"));
+    }
+    let timeout = head.headers.get("grpc-timeout").filter(|value| !value.is_empty());
+    let metadata = Metadata::parse(timeout, head.headers.get("grpc-metadata-hasleader"));
+    let metadata = metadata.ok_or_else(|| {
+        let timeout = String::from_utf8_lossy(timeout.map_or(&[], HeaderValue::as_bytes));
+        Status::invalid_argument(format!("invalid grpc-timeout: {timeout}"))
+    })?;
+    drop(head);
+    dispatch(worker, route, metadata, Messages::new(worker, route.request.clone(), body)).await
+}
+
+/// The body of a call with one response. A small one gets a `Content-Length`.
+async fn one(worker: &Rc<Worker>, message: Encoded) -> ResponseBody {
+    let mut chunks = Chunks::new(worker, &[], message, &[]);
+    match chunks.next().await {
+        Ok(first) if chunks.is_done() => ResponseBody::Whole(first.unwrap_or_default()),
+        first => {
+            let chunks = stream::iter(first.transpose()).chain(into_stream(chunks));
+            ResponseBody::Stream(chunks.boxed_local())
+        }
+    }
+}
+
+/// The response of a streaming call. Its first message or error decides the HTTP status.
+async fn many(worker: &Rc<Worker>, mut replies: Replies) -> Response<ResponseBody> {
+    let first = replies.next().await;
+    let status = match &first {
+        Some(Err(status)) => http_status(status.code()),
+        _ => StatusCode::OK,
+    };
+    let worker = Rc::clone(worker);
+    let lines = stream::iter(first).chain(replies).flat_map(move |reply| {
+        into_stream(match reply {
+            Ok(message) => Chunks::new(&worker, b"{\"result\":", message, b"}\n"),
+            Err(status) => Chunks::new(&worker, b"{\"error\":", stream_error(&status), b"}\n"),
+        })
+    });
+    json(status, ResponseBody::Stream(lines.boxed_local()))
+}
+
+fn into_stream(chunks: Chunks) -> impl Stream<Item = Result<Bytes, ResponseAborted>> {
+    stream::try_unfold(chunks, async |mut chunks| Ok(chunks.next().await?.map(|it| (it, chunks))))
+}
+
+/// An error in a stream, with the fields of etcd 3.7 and those of etcd 3.5 and older.
+fn stream_error(status: &Status) -> Encoded {
+    let (code, http) = (status.code() as i32, http_status(status.code()));
+    let error = json!({
+        "code": code,
+        "grpc_code": code,
+        "http_code": http.as_u16(),
+        "http_status": http.canonical_reason().unwrap_or_default(),
+        "message": status.message(),
+    });
+    Encoded::Owned(error.to_string().into_bytes())
+}
+
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::Ok => StatusCode::OK,
+        Code::Cancelled => StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST),
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
+            StatusCode::BAD_REQUEST
+        }
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}

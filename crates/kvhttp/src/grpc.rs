@@ -1,0 +1,219 @@
+//! gRPC over an HTTP/2 stream: messages with a length prefix, and a status in the trailers.
+
+use std::pin::pin;
+use std::rc::Rc;
+
+use bytes::{Buf, Bytes};
+use futures_util::StreamExt;
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
+use tonic::Status;
+
+use crate::etcd::errors;
+use crate::rpc::{
+    Chunks, Encoded, Encoding, MESSAGE_BYTES_MAX, Metadata, Output, RequestSource, Reservation,
+    ResponseAborted, Routes, Worker, dispatch, message_too_large,
+};
+use crate::transport::{RequestBody, Responder, Sender};
+
+/// A flag for compression, and the length of the message.
+const PREFIX_BYTES: usize = 5;
+
+/// The largest response message. gRPC libraries keep its length in a signed 32-bit number.
+const RESPONSE_BYTES_MAX: u32 = i32::MAX as u32;
+
+pub(crate) fn is_grpc(head: &Parts) -> bool {
+    let content_type = head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let subtype = content_type.and_then(|value| value.strip_prefix(b"application/grpc"));
+    head.method == Method::POST && matches!(subtype, Some([] | [b'+' | b';', ..]))
+}
+
+/// Serves one call.
+pub(crate) async fn serve(
+    worker: &Rc<Worker>,
+    routes: &Routes,
+    head: Parts,
+    body: RequestBody,
+    mut responder: Responder,
+) -> Result<(), ResponseAborted> {
+    let call = async {
+        let route = routes.grpc(head.uri.path()).ok_or_else(|| unknown(routes, head.uri.path()))?;
+        let metadata = metadata(&head.headers)?;
+        drop(head);
+        dispatch(worker, route, metadata, Messages::new(worker, body)).await
+    };
+    let mut response = Response::new(());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    let output = match responder.unless_reset(pin!(call)).await? {
+        Ok(output) => output,
+        Err(status) => {
+            status.add_header(response.headers_mut()).map_err(|_| ResponseAborted)?;
+            return responder.end(response);
+        }
+    };
+    let mut sender = responder.start(response)?;
+    let result = match output {
+        Output::One(message) => send(worker, &mut sender, message).await?,
+        Output::Many(mut replies) => loop {
+            let result = match sender.unless_reset(pin!(replies.next())).await? {
+                Some(Ok(message)) => send(worker, &mut sender, message).await?,
+                Some(Err(status)) => Err(status),
+                None => break Ok(()),
+            };
+            if result.is_err() {
+                break result;
+            }
+        },
+    };
+    let mut trailers = HeaderMap::new();
+    match result {
+        Ok(()) => {
+            let name = const { HeaderName::from_static("grpc-status") };
+            trailers.insert(name, HeaderValue::from_static("0"));
+        }
+        Err(status) => status.add_header(&mut trailers).map_err(|_| ResponseAborted)?,
+    }
+    sender.end_with(trailers)
+}
+
+fn metadata(headers: &HeaderMap) -> Result<Metadata, Status> {
+    let (mut timeout, mut has_leader) = (None, None);
+    // One pass is faster than hashing each name.
+    for (name, value) in headers {
+        match name.as_str() {
+            "grpc-timeout" => timeout = Some(value),
+            "hasleader" => has_leader = has_leader.or(Some(value)),
+            "client-api-version" if str::from_utf8(value.as_bytes()).is_err() => {
+                return Err(errors::invalid_client_api_version());
+            }
+            "grpc-encoding" if value != "identity" => {
+                let text =
+                    format!("grpc: Decompressor is not installed for grpc-encoding {value:?}");
+                return Err(Status::unimplemented(text));
+            }
+            _ => {}
+        }
+    }
+    Metadata::parse(timeout, has_leader).ok_or_else(|| Status::internal("malformed grpc-timeout"))
+}
+
+#[cold]
+fn unknown(routes: &Routes, path: &str) -> Status {
+    Status::unimplemented(match path.trim_start_matches('/').rsplit_once('/') {
+        Some((service, method)) if routes.has_service(service) => {
+            format!("unknown method {method} for service {service}")
+        }
+        Some((service, _)) => format!("unknown service {service}"),
+        None => format!("malformed method name: {path:?}"),
+    })
+}
+
+/// Sends one message. The inner error ends the call, and means that nothing was sent.
+async fn send(
+    worker: &Rc<Worker>,
+    sender: &mut Sender,
+    message: Encoded,
+) -> Result<Result<(), Status>, ResponseAborted> {
+    let length = message.protobuf_length();
+    let Some(prefix) = u32::try_from(length).ok().filter(|it| *it <= RESPONSE_BYTES_MAX) else {
+        return Ok(Err(Status::resource_exhausted(format!(
+            "grpc: trying to send message larger than max ({length} vs. {RESPONSE_BYTES_MAX})"
+        ))));
+    };
+    let [a, b, c, d] = prefix.to_be_bytes();
+    let mut unsent = length + if matches!(message, Encoded::Framed(_)) { 0 } else { PREFIX_BYTES };
+    let mut chunks = Chunks::new(worker, &[0, a, b, c, d], message, &[]);
+    // A message that differs from its announced length would corrupt the rest of the stream.
+    while let Some(chunk) = chunks.next().await? {
+        unsent = unsent.checked_sub(chunk.len()).ok_or(ResponseAborted)?;
+        sender.send(chunk).await?;
+    }
+    if unsent == 0 { Ok(Ok(())) } else { Err(ResponseAborted) }
+}
+
+/// The request messages of a call.
+struct Messages {
+    worker: Rc<Worker>,
+    body: RequestBody,
+    /// The rest of the last chunk.
+    unread: Bytes,
+    /// Covers `unread` and the message that is being read.
+    reservation: Reservation,
+}
+
+impl Messages {
+    fn new(worker: &Rc<Worker>, body: RequestBody) -> Messages {
+        let reservation = worker.shared.requests.empty();
+        Messages { worker: Rc::clone(worker), body, unread: Bytes::new(), reservation }
+    }
+
+    /// Reads a message whose first bytes are due. It is copied, because a handler may keep a part of
+    /// it, which must not keep a read buffer in memory.
+    async fn read(&mut self) -> Result<Bytes, Status> {
+        let mut prefix = [0; PREFIX_BYTES];
+        for byte in &mut prefix {
+            self.fill().await?;
+            *byte = self.unread.get_u8();
+        }
+        let [flags, length @ ..] = prefix;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > MESSAGE_BYTES_MAX {
+            return Err(message_too_large(length, MESSAGE_BYTES_MAX));
+        }
+        if flags != 0 {
+            return Err(Status::internal(
+                "grpc: compressed flag set with identity or empty encoding",
+            ));
+        }
+        let mut message = Vec::new();
+        while message.len() < length {
+            self.fill().await?;
+            let taken = self.unread.len().min(length - message.len());
+            // Memory follows the bytes that have arrived, not the length that the client claims.
+            if message.capacity() < message.len() + taken {
+                let capacity = (2 * (message.len() + taken)).min(length);
+                if message.len() + taken < length {
+                    self.reservation.resize(capacity)?;
+                }
+                message.reserve_exact(capacity - message.len());
+            }
+            message.extend_from_slice(self.unread.get(..taken).unwrap_or_default());
+            self.unread.advance(taken);
+        }
+        self.worker.pace(length).await;
+        self.body.end_message();
+        if self.unread.is_empty() {
+            self.unread = Bytes::new();
+        }
+        self.reservation.resize(self.unread.len())?;
+        Ok(message.into())
+    }
+
+    /// Makes `unread` non-empty.
+    async fn fill(&mut self) -> Result<(), Status> {
+        while self.unread.is_empty() {
+            let chunk = self.body.next_chunk().await?;
+            self.unread = chunk.ok_or_else(|| Status::internal("unexpected EOF"))?;
+        }
+        Ok(())
+    }
+}
+
+impl RequestSource for Messages {
+    const ENCODING: Encoding = Encoding::Protobuf;
+
+    async fn only(mut self) -> Result<Bytes, Status> {
+        self.read().await
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        // One chunk can hold thousands of messages.
+        tokio::task::coop::consume_budget().await;
+        while self.unread.is_empty() {
+            let Some(chunk) = self.body.first_chunk().await? else { return Ok(None) };
+            self.unread = chunk;
+        }
+        self.read().await.map(Some)
+    }
+}

@@ -1,0 +1,82 @@
+//! A limit on memory that all workers share. Nothing waits for it: a reservation succeeds or fails.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use tonic::Status;
+
+use crate::etcd::errors;
+
+/// Larger reservations cannot use the last quarter of a budget, so small requests, such as
+/// keep-alives, still succeed while large ones are refused.
+const SMALL_BYTES_MAX: usize = 16 << 10;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Budget {
+    used: Arc<AtomicUsize>,
+    bytes_max: usize,
+}
+
+/// A part of a [`Budget`], which is returned on drop.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    budget: Budget,
+    bytes: usize,
+}
+
+impl Budget {
+    pub(super) fn new(bytes_max: usize) -> Budget {
+        Budget { used: Arc::default(), bytes_max }
+    }
+
+    /// Returns a reservation of no bytes.
+    pub(crate) fn empty(&self) -> Reservation {
+        Reservation { budget: self.clone(), bytes: 0 }
+    }
+
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<Reservation, Status> {
+        let mut reservation = self.empty();
+        reservation.resize(bytes)?;
+        Ok(reservation)
+    }
+}
+
+impl Reservation {
+    /// Changes the size. Shrinking always succeeds.
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Status> {
+        let Budget { used, bytes_max } = &self.budget;
+        if bytes > self.bytes {
+            let more = bytes - self.bytes;
+            let limit = if bytes > SMALL_BYTES_MAX { bytes_max / 4 * 3 } else { *bytes_max };
+            let grow = |used: usize| Some(used + more).filter(|used| *used <= limit);
+            used.fetch_update(Relaxed, Relaxed, grow).map_err(|_| errors::too_many_requests())?;
+        } else if bytes < self.bytes {
+            used.fetch_sub(self.bytes - bytes, Relaxed);
+        }
+        self.bytes = bytes;
+        Ok(())
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let _ = self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_reservations_leave_room_for_small_ones() {
+        let budget = Budget::new(4 << 20);
+        let large = budget.reserve(3 << 20).unwrap();
+        assert!(budget.reserve(SMALL_BYTES_MAX + 1).is_err());
+        let small: Vec<_> = std::iter::from_fn(|| budget.reserve(SMALL_BYTES_MAX).ok()).collect();
+        assert_eq!(small.len(), (1 << 20) / SMALL_BYTES_MAX);
+        drop((large, small));
+        assert!(budget.reserve(3 << 20).is_ok());
+    }
+}

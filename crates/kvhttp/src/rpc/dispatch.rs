@@ -1,0 +1,203 @@
+//! Runs a call: admits it, passes its requests to the handler, and ends it at its deadline, without
+//! a leader, or at shutdown.
+
+use std::future::pending;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryFutureExt, stream};
+use http::HeaderValue;
+use kvstore::frontend::{Handle, ServerState};
+use kvstore::store::FeatureLevel;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tonic::Status;
+
+use super::call::Call;
+use super::reply::{Encoded, Encoding};
+use super::routes::{Handler, Replies, Requests, Route};
+use super::shape;
+use super::worker::Worker;
+use crate::etcd::errors;
+
+/// The memory that a call is assumed to use in addition to its requests.
+const CALL_BYTES: usize = 4 << 10;
+
+/// How long a new call that requires a leader waits for one. It covers a failover after a crash.
+const FAILOVER_WAIT: Duration = Duration::from_millis(250);
+
+/// How long a call with one response may continue after the server has begun to shut down.
+const STOP_GRACE: Duration = Duration::from_millis(1500);
+
+/// The request messages of a call, as protobuf.
+pub(crate) trait RequestSource: 'static {
+    const ENCODING: Encoding;
+
+    /// Returns the message of a call that has only one.
+    async fn only(self) -> Result<Bytes, Status>;
+
+    /// Returns the next message, or `None` when the client has closed its side.
+    async fn next(&mut self) -> Result<Option<Bytes>, Status>;
+}
+
+/// What the headers of a call request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Metadata {
+    timeout: Option<Duration>,
+    requires_leader: bool,
+}
+
+/// The responses of a call.
+pub(crate) enum Output {
+    One(Encoded),
+    Many(Replies),
+}
+
+impl Metadata {
+    /// Reads the values of `grpc-timeout` and `hasleader`. Returns `None` if the first is invalid.
+    pub(crate) fn parse(
+        timeout: Option<&HeaderValue>,
+        has_leader: Option<&HeaderValue>,
+    ) -> Option<Metadata> {
+        let timeout = match timeout {
+            Some(timeout) => Some(parse_timeout(timeout.to_str().ok()?)?),
+            None => None,
+        };
+        Some(Metadata { timeout, requires_leader: has_leader.is_some_and(|value| value == "true") })
+    }
+}
+
+fn parse_timeout(text: &str) -> Option<Duration> {
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_hours(1),
+        "M" => Duration::from_mins(1),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(number.parse().ok()?)
+}
+
+/// Runs a call until it has its response or its stream of responses.
+pub(crate) async fn dispatch<S: RequestSource>(
+    worker: &Rc<Worker>,
+    route: &Rc<Route>,
+    metadata: Metadata,
+    source: S,
+) -> Result<Output, Status> {
+    let mut reservation = worker.shared.requests.reserve(CALL_BYTES)?;
+    let deadline = metadata.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    let call = Call::new(Rc::clone(worker), S::ENCODING, metadata.timeout);
+    let mut check = |message: Bytes| {
+        let decoded_bytes = shape::check(&route.request, &message)?;
+        reservation.resize(CALL_BYTES + message.len() + decoded_bytes)?;
+        Ok::<_, Status>(message)
+    };
+    // A handler does nothing until its future is polled.
+    let start = match &route.handler {
+        Handler::Unary(handler) => {
+            let response = handler(call, check(source.only().await?)?);
+            let response = async {
+                admit(&worker.handle, route, metadata).await?;
+                response.await
+            };
+            return tokio::select! {
+                biased;
+                response = response => response.map(Output::One),
+                status = expired(deadline) => Err(status),
+                // The handler may have proposed a write.
+                () = stopping(&worker.handle, STOP_GRACE) => Err(errors::timed_out()),
+            };
+        }
+        Handler::ServerStream(handler) => handler(call, check(source.only().await?)?),
+        Handler::Bidirectional(handler) => handler(call, requests(route, source)),
+    };
+    let (handle, route) = (worker.handle.clone(), Rc::clone(route));
+    let interrupted = interrupted(handle.clone(), metadata, deadline);
+    let start = async move {
+        admit(&handle, &route, metadata).await?;
+        start.await
+    };
+    let mut running =
+        Some((Box::pin(start.try_flatten_stream()), Box::pin(interrupted), reservation));
+    let replies = stream::poll_fn(move |context| {
+        let Some((replies, interrupted, _)) = &mut running else { return Poll::Ready(None) };
+        let reply = match interrupted.as_mut().poll(context) {
+            Poll::Ready(status) => Some(Err(status)),
+            Poll::Pending => std::task::ready!(replies.poll_next_unpin(context)),
+        };
+        if !matches!(reply, Some(Ok(_))) {
+            running = None;
+        }
+        Poll::Ready(reply)
+    });
+    Ok(Output::Many(replies.boxed_local()))
+}
+
+/// The checked requests of a bidirectional call. An error is the last item.
+fn requests(route: &Rc<Route>, source: impl RequestSource) -> Requests<Bytes> {
+    let requests = stream::try_unfold((source, Rc::clone(route)), async |(mut source, route)| {
+        let Some(message) = source.next().await? else { return Ok(None) };
+        shape::check(&route.request, &message)?;
+        Ok(Some((message, (source, route))))
+    });
+    requests.fuse().boxed_local()
+}
+
+/// Waits until the server can serve a new call, or fails.
+async fn admit(handle: &Handle, route: &Route, metadata: Metadata) -> Result<(), Status> {
+    let has_level = |state: &ServerState| state.level >= FeatureLevel::ETCD || !route.needs_level;
+    let has_leader = |state: &ServerState| state.has_leader || !metadata.requires_leader;
+    let state = handle.state();
+    if has_leader(&state) && has_level(&state) {
+        return Ok(());
+    }
+    // The waits are boxed to keep the future of every call small.
+    let waits = Box::pin(async {
+        let leader = timeout(FAILOVER_WAIT, handle.wait_until(has_leader));
+        leader.await.map_err(|_| errors::no_leader())?;
+        // A server that has just started learns the level when it applies its log.
+        let level = timeout(2 * handle.election_timeout(), handle.wait_until(has_level));
+        level.await.map(drop).map_err(|_| errors::level_too_low())
+    });
+    waits.await
+}
+
+/// Completes when a stream must end, with the reason.
+async fn interrupted(handle: Handle, metadata: Metadata, deadline: Option<Instant>) -> Status {
+    tokio::select! {
+        biased;
+        _ = handle.wait_until(|state| state.is_stopping) => errors::stopped(),
+        status = expired(deadline) => status,
+        () = leader_lost(&handle), if metadata.requires_leader => errors::no_leader(),
+    }
+}
+
+async fn expired(deadline: Option<Instant>) -> Status {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => pending().await,
+    }
+    Status::deadline_exceeded("context deadline exceeded")
+}
+
+async fn stopping(handle: &Handle, grace: Duration) {
+    handle.wait_until(|state| state.is_stopping).await;
+    sleep(grace).await;
+}
+
+/// Completes when the server has had no leader for two election timeouts. Restarting a watch can
+/// cost its client a full list, so a stream outlasts an election that needs a second round.
+async fn leader_lost(handle: &Handle) {
+    loop {
+        handle.wait_until(|state| !state.has_leader).await;
+        let elected = handle.wait_until(|state| state.has_leader);
+        if timeout(2 * handle.election_timeout(), elected).await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The bodies of requests and responses, for both versions of HTTP.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::{Bytes, BytesMut};
+use futures_util::stream::LocalBoxStream;
+use h2::RecvStream;
+use http_body::Body;
+use hyper::body::Incoming;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+use super::SLOW_CLIENT_TIMEOUT;
+use crate::rpc::{Reservation, ResponseAborted};
+
+/// The body of a response that is not gRPC.
+pub(crate) enum ResponseBody {
+    Whole(Bytes),
+    Stream(LocalBoxStream<'static, Result<Bytes, ResponseAborted>>),
+}
+
+pub(crate) struct RequestBody {
+    source: Source,
+    /// When the message that is being read must be complete. It is set by the first wait.
+    deadline: Option<Instant>,
+}
+
+enum Source {
+    Http1(Incoming),
+    Http2(Rc<RefCell<Inbound>>),
+}
+
+/// The receiving half of an HTTP/2 stream.
+struct Inbound {
+    stream: RecvStream,
+    /// Data that has arrived while the handler was not reading. Flow control still counts it.
+    backlog: BytesMut,
+    reservation: Reservation,
+    /// What follows the backlog, once it is known.
+    end: Option<Result<(), Status>>,
+    reader: Option<Waker>,
+}
+
+/// Moves the data that a handler does not read out of the HTTP/2 library, whose buffers are limited
+/// for each connection only, and counts it towards the server's budget.
+pub(super) struct Backlog(Weak<RefCell<Inbound>>);
+
+impl RequestBody {
+    pub(super) fn http1(body: Incoming) -> RequestBody {
+        RequestBody { source: Source::Http1(body), deadline: None }
+    }
+
+    pub(super) fn http2(stream: RecvStream, reservation: Reservation) -> (RequestBody, Backlog) {
+        let backlog = BytesMut::new();
+        let inbound = Inbound { stream, backlog, reservation, end: None, reader: None };
+        let inbound = Rc::new(RefCell::new(inbound));
+        let backlog = Backlog(Rc::downgrade(&inbound));
+        (RequestBody { source: Source::Http2(inbound), deadline: None }, backlog)
+    }
+
+    /// Waits without limit for the first chunk of a message. Returns `None` at the end of the body.
+    pub(crate) async fn first_chunk(&mut self) -> Result<Option<Bytes>, Status> {
+        self.end_message();
+        poll_fn(|context| self.poll_chunk(context)).await
+    }
+
+    /// Waits for a chunk of a message that must be complete within [`SLOW_CLIENT_TIMEOUT`].
+    pub(crate) async fn next_chunk(&mut self) -> Result<Option<Bytes>, Status> {
+        let too_slow = || Status::deadline_exceeded("the request was not received within 30 s");
+        if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            return Err(too_slow());
+        }
+        // Most requests arrive with their headers, and need no timer.
+        if let Poll::Ready(chunk) = poll_fn(|context| Poll::Ready(self.poll_chunk(context))).await {
+            return chunk;
+        }
+        let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + SLOW_CLIENT_TIMEOUT);
+        let chunk = Box::pin(timeout_at(deadline, poll_fn(|context| self.poll_chunk(context))));
+        chunk.await.map_err(|_| too_slow())?
+    }
+
+    /// Gives the next message a deadline of its own.
+    pub(crate) fn end_message(&mut self) {
+        self.deadline = None;
+    }
+
+    /// Discards the rest of the body, and returns its length. Many HTTP/1.1 clients read no response
+    /// until they have sent their whole request.
+    pub(crate) async fn discard(&mut self) -> usize {
+        let mut length = 0;
+        while let Ok(Some(chunk)) = self.next_chunk().await {
+            length += chunk.len();
+        }
+        length
+    }
+
+    fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        match &mut self.source {
+            Source::Http1(body) => Pin::new(body).poll_frame(context).map(|frame| {
+                Ok(frame.transpose().map_err(broken)?.and_then(|frame| frame.into_data().ok()))
+            }),
+            Source::Http2(inbound) => inbound.borrow_mut().poll_chunk(context),
+        }
+    }
+}
+
+impl Inbound {
+    fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        let chunk = if !self.backlog.is_empty() {
+            self.reservation.resize(0)?;
+            std::mem::take(&mut self.backlog).freeze()
+        } else if let Some(end) = &self.end {
+            return Poll::Ready(end.clone().map(|()| None));
+        } else {
+            let polled = self.stream.poll_data(context);
+            self.reader = polled.is_pending().then(|| context.waker().clone());
+            let Some(chunk) = ready!(polled) else { return Poll::Ready(Ok(None)) };
+            chunk.map_err(broken)?
+        };
+        self.stream.flow_control().release_capacity(chunk.len()).map_err(broken)?;
+        Poll::Ready(Ok(Some(chunk)))
+    }
+}
+
+impl Backlog {
+    /// Takes what has arrived. Fails if the budget is exhausted.
+    pub(super) fn collect(&self, context: &mut Context<'_>) -> Result<(), Status> {
+        let Some(inbound) = self.0.upgrade() else { return Ok(()) };
+        let inbound = &mut *inbound.borrow_mut();
+        while inbound.end.is_none()
+            && let Poll::Ready(chunk) = inbound.stream.poll_data(context)
+        {
+            match chunk {
+                Some(Ok(chunk)) => inbound.backlog.extend_from_slice(&chunk),
+                Some(Err(error)) => inbound.end = Some(Err(broken(error))),
+                None => inbound.end = Some(Ok(())),
+            }
+            inbound.reservation.resize(inbound.backlog.capacity())?;
+            inbound.reader.take().into_iter().for_each(Waker::wake);
+        }
+        Ok(())
+    }
+}
+
+#[cold]
+fn broken(error: impl std::fmt::Display) -> Status {
+    Status::cancelled(format!("cannot read the request: {error}"))
+}

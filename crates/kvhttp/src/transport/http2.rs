@@ -1,0 +1,126 @@
+//! An HTTP/2 connection. Each stream has a task of its own.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt};
+use h2::server::{Builder, SendResponse};
+use h2::{Reason, RecvStream};
+use http::{Method, Request, Response};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::spawn_local;
+
+use super::HEADER_BYTES_MAX;
+use super::body::{RequestBody, ResponseBody};
+use super::connection::{Connection, InFlight};
+use super::sender::Responder;
+use super::socket::Socket;
+use crate::grpc;
+use crate::rpc::ResponseAborted;
+
+/// The most streams of one connection. gRPC clients put all their calls on one connection, and
+/// make further calls wait.
+const STREAMS_MAX: u32 = 16_384;
+
+/// The bytes that a client may send ahead on one stream, and on all streams of a connection.
+const STREAM_WINDOW_BYTES: u32 = 512 << 10;
+const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
+
+/// The bytes of one stream that may wait for the socket.
+const SEND_BUFFER_BYTES: usize = 128 << 10;
+
+/// The allowance for the overhead of small frames that have been read from the socket and not yet
+/// by their streams. A client renews thousands of leases in one burst, with one frame for each.
+const FRAME_OVERHEAD_BYTES_MAX: usize = 32 << 20;
+
+pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
+    connection: &Rc<Connection>,
+    socket: Socket<T>,
+) {
+    let handshake = Builder::new()
+        .max_concurrent_streams(STREAMS_MAX)
+        // A client cancels all its calls at once when their common deadline passes.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        .initial_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_send_buffer_size(SEND_BUFFER_BYTES)
+        .max_header_list_size(HEADER_BYTES_MAX)
+        .data_frame_budget(FRAME_OVERHEAD_BYTES_MAX)
+        .handshake::<_, Bytes>(socket.share());
+    let mut protocol = None;
+    let accept = async {
+        let Ok(ready) = handshake.await else { return };
+        let protocol = protocol.insert(ready);
+        let mut stopping = pin!(connection.stopping().fuse());
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut stopping => protocol.graceful_shutdown(),
+                stream = protocol.accept() => {
+                    let Some(Ok((request, respond))) = stream else { return };
+                    spawn_local(serve_stream(connection.begin_request(), request, respond));
+                }
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = socket.drive(accept) => return,
+        () = connection.evicted() => {}
+    }
+    // GOAWAY tells the client that it may repeat the calls that it is just sending.
+    if let Some(protocol) = &mut protocol {
+        protocol.abrupt_shutdown(Reason::NO_ERROR);
+        socket.drive(poll_fn(|context| protocol.poll_closed(context))).now_or_never();
+    }
+}
+
+async fn serve_stream(
+    in_flight: InFlight,
+    request: Request<RecvStream>,
+    respond: SendResponse<Bytes>,
+) {
+    let Connection { router, is_loopback, .. } = &*in_flight.0;
+    let (head, body) = request.into_parts();
+    let (body, backlog) = RequestBody::http2(body, router.worker.shared.requests.empty());
+    let responder = Responder::new(respond);
+    let mut served = pin!(async {
+        if grpc::is_grpc(&head) {
+            return grpc::serve(&router.worker, &router.routes, head, body, responder).await;
+        }
+        let has_body = head.method != Method::HEAD;
+        let response = router.respond(Request::from_parts(head, body), *is_loopback);
+        Box::pin(send(response, has_body, responder)).await
+    });
+    // Dropping a response that is not complete resets its stream.
+    poll_fn(|context| {
+        match served.as_mut().poll(context).is_ready() || backlog.collect(context).is_err() {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    })
+    .await;
+}
+
+/// Sends a response that is not gRPC.
+async fn send(
+    response: impl Future<Output = Response<ResponseBody>>,
+    has_body: bool,
+    mut responder: Responder,
+) -> Result<(), ResponseAborted> {
+    let (head, body) = responder.unless_reset(pin!(response)).await?.into_parts();
+    let mut sender = responder.start(Response::from_parts(head, ()))?;
+    match body {
+        _ if !has_body => {}
+        ResponseBody::Whole(data) => sender.send(data).await?,
+        ResponseBody::Stream(mut chunks) => {
+            while let Some(chunk) = sender.unless_reset(pin!(chunks.next())).await? {
+                sender.send(chunk?).await?;
+            }
+        }
+    }
+    sender.end()
+}

@@ -1,0 +1,57 @@
+//! HTTP connections. The first bytes of a connection tell HTTP/2 from HTTP/1.1.
+
+mod body;
+mod connection;
+mod http1;
+mod http2;
+mod sender;
+mod socket;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use kvstore::frontend::HttpConnection;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::net::TcpStream;
+
+pub(crate) use self::body::{RequestBody, ResponseBody};
+use self::connection::Connection;
+pub(crate) use self::sender::{Responder, Sender};
+use self::socket::Socket;
+use crate::router::Router;
+
+/// A client that takes this long to send one message, or to read any part of a response, loses the
+/// call or the connection.
+const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The most bytes in the headers of a request.
+const HEADER_BYTES_MAX: u32 = 64 << 10;
+
+/// Serves a connection until it closes.
+pub(crate) async fn serve(router: Rc<Router>, accepted: HttpConnection) {
+    let HttpConnection { stream, is_loopback, slot, .. } = accepted;
+    let connection = Rc::new(Connection::new(router, is_loopback, slot));
+    if let Ok(stream) = TcpStream::from_std(stream) {
+        serve_stream(&connection, stream).await;
+    }
+}
+
+async fn serve_stream(
+    connection: &Rc<Connection>,
+    mut stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+) {
+    // A connection has no buffers until it has sent something.
+    let mut first = [0; 4];
+    let is_open = tokio::select! {
+        read = stream.read_exact(&mut first) => read.is_ok(),
+        () = connection.evicted() => false,
+        () = connection.stopping() => false,
+    };
+    if is_open {
+        let socket = Socket::new(stream, &first);
+        match &first {
+            b"PRI " => Box::pin(http2::serve(connection, socket)).await,
+            _ => Box::pin(http1::serve(connection, socket)).await,
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! A socket that collects writes, so that one system call carries many responses.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, Bytes};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
+
+use super::SLOW_CLIENT_TIMEOUT;
+
+/// The most bytes that are collected for one write.
+const OUTPUT_BYTES_MAX: usize = 128 << 10;
+
+/// A larger buffer is freed when it is empty, because most connections are idle.
+const OUTPUT_BYTES_KEPT: usize = 4 << 10;
+
+/// The HTTP libraries flush after every large frame. This socket ignores their flushes, and writes
+/// when its buffer is full or [`drive`](Self::drive) finds that they have nothing more to do.
+pub(super) struct Socket<T>(Rc<RefCell<State<T>>>);
+
+struct State<T> {
+    stream: T,
+    /// Bytes that were read to detect the protocol.
+    unread: Bytes,
+    output: Vec<u8>,
+    /// How much of `output` has been written.
+    written: usize,
+    /// Runs while the client does not read.
+    stall: Option<Pin<Box<Sleep>>>,
+}
+
+impl<T: AsyncWrite + Unpin> Socket<T> {
+    pub(super) fn new(stream: T, unread: &[u8]) -> Socket<T> {
+        let unread = Bytes::copy_from_slice(unread);
+        let state = State { stream, unread, output: Vec::new(), written: 0, stall: None };
+        Socket(Rc::new(RefCell::new(state)))
+    }
+
+    /// Returns another reference to this socket, for the HTTP library.
+    pub(super) fn share(&self) -> Socket<T> {
+        Socket(Rc::clone(&self.0))
+    }
+
+    /// Runs the protocol of the connection, and writes its output whenever it waits and at its end.
+    pub(super) async fn drive(&self, protocol: impl Future) {
+        let mut protocol = pin!(protocol);
+        let mut has_ended = false;
+        poll_fn(|context| {
+            has_ended = has_ended || protocol.as_mut().poll(context).is_ready();
+            match self.0.borrow_mut().poll_output(context) {
+                Poll::Ready(result) if has_ended || result.is_err() => Poll::Ready(()),
+                _ => Poll::Pending,
+            }
+        })
+        .await;
+    }
+}
+
+impl<T: AsyncWrite + Unpin> State<T> {
+    /// Writes all collected output.
+    fn poll_output(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let Some(rest) = self.output.get(self.written..).filter(|rest| !rest.is_empty()) {
+            match Pin::new(&mut self.stream).poll_write(context, rest)? {
+                Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                Poll::Ready(written) => (self.written, self.stall) = (self.written + written, None),
+                Poll::Pending => {
+                    let stall =
+                        self.stall.get_or_insert_with(|| Box::pin(sleep(SLOW_CLIENT_TIMEOUT)));
+                    ready!(stall.as_mut().poll(context));
+                    return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+                }
+            }
+        }
+        self.written = 0;
+        match self.output.capacity() > OUTPUT_BYTES_KEPT {
+            true => self.output = Vec::new(),
+            false => self.output.clear(),
+        }
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for Socket<T> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let state = &mut *self.0.borrow_mut();
+        if state.unread.has_remaining() {
+            buffer.put_slice(&state.unread.split_to(state.unread.len().min(buffer.remaining())));
+            return Poll::Ready(Ok(()));
+        }
+        Pin::new(&mut state.stream).poll_read(context, buffer)
+    }
+}
+
+impl<T: AsyncWrite + Unpin> AsyncWrite for Socket<T> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let state = &mut *self.0.borrow_mut();
+        if state.output.len() >= OUTPUT_BYTES_MAX {
+            ready!(state.poll_output(context))?;
+            state.output.reserve(OUTPUT_BYTES_MAX);
+        }
+        let accepted = data.get(..OUTPUT_BYTES_MAX - state.output.len()).unwrap_or(data);
+        state.output.extend_from_slice(accepted);
+        Poll::Ready(Ok(accepted.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let state = &mut *self.0.borrow_mut();
+        ready!(state.poll_output(context))?;
+        Pin::new(&mut state.stream).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,103 @@
+//! The interface to the front end of the HTTP address, which is in another crate. The server
+//! accepts and counts the connections, and the front end serves them on the workers.
+
+use std::fmt::Debug;
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use tokio::sync::{Notify, oneshot};
+
+use super::handle::Handle;
+use super::limits::Permit;
+
+/// The value of [`Activity::idle_since`] while a request is in flight.
+const BUSY: u64 = u64::MAX;
+
+/// The front end of the HTTP address.
+pub trait HttpFrontEnd: Debug + Send + Sync {
+    /// Called once on the thread of each worker. Returns the function that starts to serve a
+    /// connection on that worker.
+    fn start_worker(&self, handle: Handle) -> Box<dyn Fn(HttpConnection)>;
+}
+
+/// An accepted connection.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct HttpConnection {
+    /// The socket, in non-blocking mode.
+    pub stream: TcpStream,
+    /// Whether the listener is bound to a loopback address.
+    pub is_loopback: bool,
+    /// The front end keeps this until it has closed the socket.
+    pub slot: ConnectionSlot,
+}
+
+/// One of the server's client connections. When all are in use, the server takes back the slot of
+/// the HTTP connection that has been idle longest.
+#[derive(Debug)]
+pub struct ConnectionSlot {
+    activity: Arc<Activity>,
+    /// Counts the accepted connections. It orders idle connections without reading a clock.
+    clock: Arc<AtomicU64>,
+    // Fields are dropped in order, so the permit is free when the listener learns of the close.
+    _permit: Permit,
+    _closed: oneshot::Sender<()>,
+}
+
+/// The listener's end of a [`ConnectionSlot`].
+#[derive(Debug)]
+pub(crate) struct SlotMonitor {
+    activity: Arc<Activity>,
+    closed: oneshot::Receiver<()>,
+}
+
+#[derive(Debug)]
+struct Activity {
+    idle_since: AtomicU64,
+    evicted: Notify,
+}
+
+impl ConnectionSlot {
+    pub(crate) fn new(permit: Permit, clock: &Arc<AtomicU64>) -> (ConnectionSlot, SlotMonitor) {
+        let idle_since = AtomicU64::new(clock.fetch_add(1, Relaxed));
+        let activity = Arc::new(Activity { idle_since, evicted: Notify::new() });
+        let (sender, closed) = oneshot::channel();
+        let monitor = SlotMonitor { activity: Arc::clone(&activity), closed };
+        let clock = Arc::clone(clock);
+        (ConnectionSlot { activity, clock, _permit: permit, _closed: sender }, monitor)
+    }
+
+    /// Records that the connection has a request in flight.
+    pub fn set_busy(&self) {
+        self.activity.idle_since.store(BUSY, Relaxed);
+    }
+
+    /// Records that the last request in flight has ended.
+    pub fn set_idle(&self) {
+        self.activity.idle_since.store(self.clock.load(Relaxed), Relaxed);
+    }
+
+    /// Completes when the server needs the slot. The connection must then close without waiting.
+    pub async fn evicted(&self) {
+        self.activity.evicted.notified().await;
+    }
+}
+
+impl SlotMonitor {
+    pub(crate) fn is_open(&self) -> bool {
+        Arc::strong_count(&self.activity) > 1
+    }
+
+    /// A number that is lower for a connection that has been idle longer. `None` if it is busy.
+    pub(crate) fn idle_since(&self) -> Option<u64> {
+        Some(self.activity.idle_since.load(Relaxed)).filter(|since| *since != BUSY)
+    }
+
+    /// Closes the connection, and waits until its slot is free.
+    pub(crate) async fn evict(self) {
+        self.activity.evicted.notify_one();
+        let _ = self.closed.await;
+    }
+}

@@ -1,0 +1,106 @@
+//! The HTTP address: binds it, and passes its connections to the workers.
+
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::bind::Bound;
+use super::connection_limits::{ConnectionKind, ConnectionLimits};
+use super::listener::{ACCEPT_PAUSE, notice_vanished};
+use crate::frontend::{HttpConnection, WorkerPool};
+use crate::server::error::ServeError;
+use crate::server::events::HttpListening;
+use crate::server::options::{Exposure, HttpLaunch, Settings};
+
+/// The HTTP address of a server that does not listen yet.
+pub(crate) struct BoundHttp {
+    bound: Bound,
+    pub(crate) launch: HttpLaunch,
+}
+
+impl BoundHttp {
+    /// Binds the address, and records its URL or a warning in `settings`. Returns `None` if the
+    /// address is optional and cannot be used.
+    pub(in crate::server) async fn take(
+        launch: HttpLaunch,
+        exposure: Exposure,
+        settings: &mut Settings,
+    ) -> Result<Option<BoundHttp>, ServeError> {
+        let (listen, advertised) = (launch.listen_address(), &launch.address.advertised);
+        let bound = match Bound::take(listen, exposure).await {
+            Ok(bound) => bound,
+            Err(ServeError::Listen { source, .. }) if launch.is_optional => {
+                settings.warnings.push(format!(
+                    "etcd's API is not served: cannot listen on {listen}: {source}; choose another \
+                     address with --http"
+                ));
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+        settings.warnings.extend(bound.http_warnings(listen, advertised, exposure));
+        settings.client_url = Some(launch.url());
+        Ok(Some(BoundHttp { bound, launch }))
+    }
+
+    /// Starts to accept connections, and returns the function that announces it.
+    pub(in crate::server) fn accept(
+        self,
+        tasks: &mut JoinSet<()>,
+        workers: &Rc<WorkerPool>,
+        limits: &Rc<ConnectionLimits>,
+    ) -> Result<impl FnOnce() + use<>, ServeError> {
+        let BoundHttp { bound, launch } = self;
+        let listens_on = bound.addresses().to_vec();
+        let listeners = bound.listen().map_err(|source| ServeError::Listen {
+            address: launch.listen_address().to_owned(),
+            source,
+        })?;
+        for (listener, address) in listeners.into_iter().zip(&listens_on) {
+            tasks.spawn_local(accept(listener, *address, Rc::clone(workers), Rc::clone(limits)));
+        }
+        let event = HttpListening { url: launch.url(), listens_on };
+        Ok(move || (launch.on_listening)(&event))
+    }
+}
+
+async fn accept(
+    listener: TcpListener,
+    address: SocketAddr,
+    workers: Rc<WorkerPool>,
+    limits: Rc<ConnectionLimits>,
+) {
+    let is_loopback = address.ip().is_loopback();
+    loop {
+        let Ok((socket, _)) = listener.accept().await else {
+            sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        // A socket that cannot be set up has been closed by its client.
+        let Ok(mut stream) = prepare(socket) else { continue };
+        limits.make_room_for_client().await;
+        match limits.admit_http() {
+            Some(slot) => workers.serve_http(HttpConnection { stream, is_loopback, slot }),
+            None => drop(stream.write(refusal(&limits).as_bytes())),
+        }
+    }
+}
+
+fn prepare(socket: TcpStream) -> io::Result<std::net::TcpStream> {
+    socket.set_nodelay(true)?;
+    notice_vanished(&socket)?;
+    socket.into_std()
+}
+
+/// The response to a connection above the limit. An HTTP/2 client sees only that it was closed.
+fn refusal(limits: &ConnectionLimits) -> String {
+    let text = limits.refusal(ConnectionKind::Client);
+    format!(
+        "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{text}\n",
+        text.len() + 1
+    )
+}
