@@ -39,7 +39,7 @@ func (r *runner) startBlocked(name string, request proto.Message, key []byte) fu
 
 	read := grpcRequest(methods["Range"], &pb.RangeRequest{Key: key})
 	for deadline := time.Now().Add(r.timeout); time.Now().Before(deadline); {
-		replies := r.sendNow(&operation{member: op.member, wire: [2]wireRequest{read, read}})
+		replies := r.sendUncompared(op.member, read)
 		if at(replies[reference], 0, "response", "kvs") != nil &&
 			at(replies[candidate], 0, "response", "kvs") != nil {
 			break

@@ -275,7 +275,8 @@ func (r *runner) wideTxn(width int) *pb.TxnRequest {
 		key := fmt.Appendf(nil, "a/%d", i)
 		switch list {
 		case 0:
-			request.Compare = append(request.Compare, &pb.Compare{Key: key, Result: pb.Compare_NOT_EQUAL})
+			compare := &pb.Compare{Key: key, Result: pb.Compare_NOT_EQUAL}
+			request.Compare = append(request.Compare, compare)
 		case 1:
 			request.Success = append(request.Success, requestOp(&pb.RangeRequest{Key: key}))
 		default:

@@ -52,7 +52,7 @@ func (r *runner) leaseBounds() {
 		r.call("LeaseGrant", &pb.LeaseGrantRequest{ID: id, TTL: ttl})
 		// The replies are not compared, because a short lease may have expired by now.
 		revoke := grpcRequest(methods["LeaseRevoke"], &pb.LeaseRevokeRequest{ID: id})
-		r.sendNow(&operation{wire: [2]wireRequest{revoke, revoke}})
+		r.sendUncompared(0, revoke)
 		r.lagging = [memberCount]bool{true, true, true}
 	}
 }

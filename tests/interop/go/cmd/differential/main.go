@@ -44,7 +44,7 @@ type options struct {
 }
 
 func parseFlags() (o options) {
-	flag.StringVar(&o.candidate, "candidate", "kvctl", "the system to compare with etcd: kvctl or etcd")
+	flag.StringVar(&o.candidate, "candidate", "kvctl", "the second system: kvctl or etcd")
 	transport := flag.String("transport", "both", "grpc, gateway or both")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the operations")
 	flag.IntVar(&o.operationCount, "operations", 100_000, "number of operations on each transport")
@@ -68,8 +68,11 @@ func parseFlags() (o options) {
 
 func main() {
 	o := parseFlags()
-	// The heap is small and short-lived, and the servers need the CPU time.
+	// Up to twelve servers share the machine, and each has one request at a time. These settings
+	// of Go's runtime, which etcd inherits, save the CPU time of idle threads and collections.
 	debug.SetGCPercent(800)
+	_ = os.Setenv("GOGC", "400")
+	_ = os.Setenv("GOMAXPROCS", "1")
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	codes := make([]int, len(o.transports))
 	var group sync.WaitGroup
@@ -106,6 +109,7 @@ func compareSystems(ctx context.Context, o options, transport string, out *strin
 	both(func(side int) {
 		clusters[side], errs[side] = cluster.Start(cluster.Options{
 			System: cluster.System(names[side]), NoFsync: true, ClientCompaction: true,
+			EtcdFlags: []string{"--log-level=error"},
 		})
 		if errs[side] == nil {
 			r.systems[side], errs[side] = connect(ctx, names[side], clusters[side].URLs())

@@ -26,8 +26,12 @@ func readsLocalState(op *operation) bool {
 	case *pb.RangeRequest:
 		return request.Serializable
 	case *pb.TxnRequest:
-		return !slices.ContainsFunc(slices.Concat(request.Success, request.Failure),
-			func(operation *pb.RequestOp) bool { return !operation.GetRequestRange().GetSerializable() })
+		for _, operation := range slices.Concat(request.Success, request.Failure) {
+			if !operation.GetRequestRange().GetSerializable() {
+				return false
+			}
+		}
+		return true
 	default:
 		return !slices.Contains(writes, op.name)
 	}
@@ -221,6 +225,18 @@ func avoidReferenceCrash(request *pb.TxnRequest) {
 func avoidRaisingAlarm(request *pb.AlarmRequest) {
 	if request.Action == pb.AlarmRequest_ACTIVATE {
 		request.Alarm = pb.AlarmType_NONE
+	}
+}
+
+// keepStreamBodyShort keeps a body with several requests within 512 bytes. etcd's gateway reads
+// that much at once, and discards the rest if its first response is ready before the next read.
+func keepStreamBodyShort(spelling spelling, requestCount int) {
+	if requestCount > 1 {
+		for _, name := range []string{
+			"unknown fields", "explicit defaults", "null for defaults", "indented",
+		} {
+			delete(spelling, name)
+		}
 	}
 }
 

@@ -159,6 +159,7 @@ func (r *runner) prepare(name string, member int, requests [2][]proto.Message) *
 	var spelling spelling
 	if r.gateway {
 		spelling = randomSpelling(r.random)
+		keepStreamBodyShort(spelling, len(requests[reference]))
 		for name := range spelling {
 			r.report.count("spelling", name)
 		}
@@ -223,6 +224,11 @@ func (r *runner) sendNow(op *operation) (replies [2][]any) {
 	return replies
 }
 
+// sendUncompared sends a request that the runner needs for its own purposes.
+func (r *runner) sendUncompared(member int, request wireRequest) [2][]any {
+	return r.sendNow(&operation{member: member, wire: [2]wireRequest{request, request}})
+}
+
 // both runs a function for the two systems concurrently.
 func both(run func(side int)) {
 	done := make(chan struct{})
@@ -240,7 +246,7 @@ func (r *runner) catchUp(member int) {
 		return
 	}
 	read := grpcRequest(methods["Range"], &pb.RangeRequest{Key: []byte("none"), CountOnly: true})
-	for side, replies := range r.sendNow(&operation{member: member, wire: [2]wireRequest{read, read}}) {
+	for side, replies := range r.sendUncompared(member, read) {
 		if at(replies, 0, "response") == nil {
 			panic(stop{fmt.Sprintf("a read from %s failed: %s", r.systems[side].name, show(replies))})
 		}
@@ -283,7 +289,7 @@ func (r *runner) compare(op *operation, replies [2][]any) doc {
 
 func (r *runner) sameRevision() bool {
 	read := grpcRequest(methods["Range"], &pb.RangeRequest{Key: []byte("none")})
-	replies := r.sendNow(&operation{wire: [2]wireRequest{read, read}})
+	replies := r.sendUncompared(0, read)
 	path := []any{0, "response", "header", "revision"}
 	return at(replies[reference], path...) == at(replies[candidate], path...)
 }

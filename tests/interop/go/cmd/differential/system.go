@@ -42,7 +42,7 @@ func connect(ctx context.Context, name string, urls []string) (*system, error) {
 			return nil, err
 		}
 		s.conns = append(s.conns, conn)
-		status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+		status, err := settledStatus(ctx, conn)
 		if err != nil {
 			return nil, fmt.Errorf("status of %s at %s: %w", name, url, err)
 		}
@@ -53,6 +53,20 @@ func connect(ctx context.Context, name string, urls []string) (*system, error) {
 		s.aliases[url] = fmt.Sprint("URL of member ", member)
 	}
 	return s, nil
+}
+
+// settledStatus waits for the storage version, which etcd sets some time after it is healthy.
+func settledStatus(ctx context.Context, conn *grpc.ClientConn) (*pb.StatusResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for {
+		status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+		storage := strings.TrimSuffix(status.GetStorageVersion(), "0")
+		if err != nil || storage != "" && strings.HasPrefix(status.Version, storage) {
+			return status, err
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
 }
 
 func (s *system) close() {

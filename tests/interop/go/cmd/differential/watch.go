@@ -121,7 +121,9 @@ func (r *runner) prepareWatchesForCompaction() {
 // watchEdgeCases sends several requests at once on new streams, which the gateway allows too.
 func (r *runner) watchEdgeCases() {
 	create := func(id, start int64) *pb.WatchRequest {
-		return createRequest(&pb.WatchCreateRequest{Key: []byte("a"), WatchId: id, StartRevision: start})
+		return createRequest(&pb.WatchCreateRequest{
+			Key: []byte("a"), WatchId: id, StartRevision: start,
+		})
 	}
 	r.put("a", r.value())
 	r.compact(r.anyMember(), &pb.CompactionRequest{Revision: r.revision - 1})

@@ -241,5 +241,6 @@ func (r *runner) dropStream(stream *watchStream) {
 	stream.closed = true
 	stream.cancel()
 	// The list is copied because a caller may be iterating over it.
-	r.streams = slices.DeleteFunc(slices.Clone(r.streams), func(s *watchStream) bool { return s.closed })
+	isClosed := func(other *watchStream) bool { return other.closed }
+	r.streams = slices.DeleteFunc(slices.Clone(r.streams), isClosed)
 }
