@@ -4,9 +4,14 @@
 use std::net::SocketAddrV4;
 
 use bytes::{BufMut, BytesMut};
+use kvstore::store::nested::{Block, NestedTxn, Step};
+use kvstore::store::txn::{Transaction, TxnOperation};
+use kvstore::store::{Extension, Keys, Revision};
 use kvstore::wire::frame::{self, FRAME_BYTES_MAX, Kind};
 use kvstore::wire::handshake::VersionRange;
-use kvstore::wire::{Answer, ClusterClaim, RefusedReason};
+use kvstore::wire::read_txn::ReadTxn;
+use kvstore::wire::request::Write;
+use kvstore::wire::{Answer, ClusterClaim, Consistency, ErrorCode, RefusedReason, Response, Route};
 use verify::cluster::{Cluster, Raw};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
@@ -125,6 +130,30 @@ fn an_unknown_kind_of_request_gets_an_answer() {
     send_unknown_kind(&mut raw);
     let frame = raw.next_frame().unwrap();
     assert_eq!((frame.kind, frame.request_id), (Kind::ERROR, 7));
+    assert_still_serves(&cluster);
+}
+
+#[test]
+fn a_command_in_the_wrong_kind_of_request_is_refused() {
+    let (cluster, address) = cluster();
+    let (timeout_ms, route, consistency) = (5000, Route::Any, Consistency::Linearizable);
+    let delete = Keys::Key("ana".into());
+    let nested = Block { then: vec![Step::Delete(delete.clone())], ..Block::default() };
+    let mut out = BytesMut::new();
+    for extension in [Extension::Txn(NestedTxn::new(nested)), Extension::Compact(Revision(2))] {
+        let write = Write { timeout_ms, route, command: extension.to_bytes(None) };
+        frame::encode(&mut out, 1, &write, FRAME_BYTES_MAX).unwrap();
+    }
+    let txn = Transaction { then: vec![TxnOperation::Delete(delete)], ..Transaction::default() };
+    let read = ReadTxn { timeout_ms, consistency, route, txn: Box::new(txn) };
+    frame::encode(&mut out, 1, &read, FRAME_BYTES_MAX).unwrap();
+    let mut raw = Raw::welcomed(address);
+    raw.send(&out);
+    for words in ["version 3", "version 3", "send it as a write"] {
+        let response = Response::decode(&raw.next_frame().unwrap()).unwrap();
+        let Response::Error(error) = response else { panic!("{response:?}") };
+        assert!(error.code == ErrorCode::Invalid && error.text.contains(words), "{error:?}");
+    }
     assert_still_serves(&cluster);
 }
 

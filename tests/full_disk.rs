@@ -106,6 +106,7 @@ fn full_of_keys() {
     println!("{written} keys of {VALUE_BYTES} bytes; then: {}", refusal.stderr);
     assert!(refusal.stderr.contains("kvctl del"), "{}", refusal.stderr);
     assert_eq!(unfinished(&cluster), BTreeMap::new());
+    cluster.kvctl(&["txn", "--text", "if version(key-0000) = 1 then get key-0000"]).expect_code(0);
 
     // They start as full as they were, and still take deletes.
     cluster.kill_all();

@@ -10,11 +10,12 @@ use bytes::Bytes;
 use kvstore::frontend::{Handle, Watcher};
 use kvstore::service::{Admin, Caller, Effect, ErrorKind, Operation, Response, ResponseBody};
 use kvstore::store::command::{self, Command};
+use kvstore::store::nested::{Block, NestedTxn, PutLease, Step};
 use kvstore::store::txn::{OperationResult, ResultsPosition, Transaction, TxnOperation};
 use kvstore::store::watch::{WatchFilter, WatchItem};
 use kvstore::store::{
-    Action, Applied, Condition, Content, FeatureLevel, Keys, Order, Outcome, PageBudget, Rejection,
-    Reply, Revision, SessionId, SessionTag, SetLease, Ttl, View,
+    Action, Applied, Condition, Content, Extension, FeatureLevel, Keys, Order, Outcome, PageBudget,
+    Rejection, Reply, Revision, SessionId, SessionTag, SetLease, Ttl, View,
 };
 use kvstore::testing::Cluster;
 use kvstore::wire::admin::MemberChange;
@@ -41,6 +42,13 @@ fn set(key: &str, value: &str) -> Bytes {
     let (key, value) = (key.as_bytes(), value.as_bytes());
     let operation = command::Operation::Set { key, value, condition: Condition::None };
     Command { session: None, operation }.to_bytes()
+}
+
+fn nested_put(value: Vec<u8>) -> Bytes {
+    let put = Step::Put { key: "key".into(), value: Some(value.into()), lease: PutLease::None };
+    let mut txn = NestedTxn::default();
+    txn.root.otherwise = vec![txn.nest(Block { then: vec![put], ..Block::default() })];
+    Extension::Txn(txn).to_bytes(None)
 }
 
 fn applied(response: &Response) -> Applied {
@@ -225,6 +233,7 @@ async fn invalid_commands_are_not_forwarded() {
         (Bytes::new(), ErrorKind::Invalid),
         (set("", "1"), ErrorKind::Invalid),
         (set("key", &"v".repeat((1536 << 10) + 1)), ErrorKind::TooLarge),
+        (nested_put(vec![0; (1536 << 10) + 1]), ErrorKind::TooLarge),
         (Action::MarkMinute(1).to_bytes(None), ErrorKind::Invalid),
         (Action::Compact(Revision(1)).to_bytes(Some(tag)), ErrorKind::Invalid),
     ] {

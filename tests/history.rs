@@ -192,3 +192,46 @@ fn status_version_and_snapshots_name_the_feature_level() {
     done(&cluster, "snapshot save saved");
     assert_eq!(done(&cluster, "snapshot inspect saved -o json").json()["feature_level"], 3);
 }
+
+const QUOTA: &str = "[history]\ncompaction = \"clients\"\n[limits]\nquota = \"256KiB\"\n";
+
+#[test]
+fn at_the_quota_the_oldest_history_is_compacted_and_writes_go_on() {
+    let cluster = with_changes(1, QUOTA);
+    let set = |number: u32| {
+        let value = format!("{number:020000}");
+        cluster.kvctl_with_input(&["set", "large", "-"], value.as_bytes()).expect_code(0);
+    };
+    (0..10).for_each(set);
+    assert_eq!(done(&cluster, "get a/1 --rev 3").stdout, "one\n");
+    (10..20).for_each(set);
+    let is_logged = |event: &Value| event.to_string().contains("compacting the history");
+    cluster.server("s1").events().wait_for("a compaction", LIMIT, is_logged);
+    assert_says(&cluster, "get a/1 --rev 3", 13, "compacted");
+    assert!(done(&cluster, "get large --rev 20").stdout.ends_with("013\n"));
+}
+
+#[test]
+fn keys_that_fill_the_quota_stop_only_writes_that_add_data() {
+    let cluster = with_changes(1, QUOTA);
+    let lease = done(&cluster, "lease grant 1h -o value").stdout;
+    done(&cluster, &format!("set leased 1 --lease {}", lease.trim()));
+    let line =
+        |number| format!("{}\n", json!({"key": format!("k/{number}"), "value": "v".repeat(9880)}));
+    let burst: String = (0..300).map(line).collect();
+    let import = cluster.kvctl_with_input(&["import", "-", "--timeout=30s"], burst.as_bytes());
+    import.expect_text(1, "the storage quota is reached");
+    // Each key takes about 10,000 bytes, and only the last one may cross the quota.
+    assert_eq!(done(&cluster, "get --prefix k/ --count").stdout, "27\n");
+    assert_says(&cluster, "set new 1", 6, "the storage quota is reached");
+    assert_says(&cluster, "set b longer", 6, "the storage quota is reached");
+    assert_says(&cluster, "status", 0, "storage quota of 256 KiB");
+
+    done(&cluster, &format!("lease revoke {}", lease.trim()));
+    let revision = &done(&cluster, "set b 3 -o json").json()["revision"];
+    done(&cluster, &format!("compact {revision}"));
+    done(&cluster, "del --prefix k/ --yes");
+    done(&cluster, "set new 1");
+    let too_large = cluster.kvctl_with_input(&["set", "k", "-"], &vec![b'v'; 300_000]);
+    too_large.expect_text(6, "larger than the storage quota");
+}

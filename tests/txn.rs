@@ -321,3 +321,37 @@ fn json_is_verbatim_in_conditions_too_and_a_failed_condition_is_named() {
     cluster.kvctl(&["cas", "n", "7", "8"]).expect_text(5, "has the value `7`");
     cluster.kvctl(&["del", "n", "--if-rev", "99"]).expect_text(5, "at revision 99");
 }
+
+#[test]
+fn a_transaction_that_only_reads_writes_no_log_entry() {
+    let cluster = Cluster::started(KVCTL, 3);
+    // Comparisons of this many bytes are evaluated on a helper thread.
+    for number in 0..9 {
+        let key = format!("big/{number}");
+        cluster.kvctl_with_input(&["set", &key, "-"], &vec![b'v'; 1 << 20]).expect_code(0);
+    }
+    let token = txn(&cluster, &["-o", "json"], "set a 1").json()["revision"].to_string();
+    let follower = cluster.server(&cluster.follower()).address();
+    let read = |code, options: &[&str], text| {
+        let arguments = [&["txn", "--timeout=30s", "--text", text], options].concat();
+        cluster.kvctl_at(follower, &arguments).expect_code(code).stdout
+    };
+    assert_eq!(read(0, &[], "if value(a) = 1 then get a"), "1\n");
+    assert_eq!(read(9, &[], "if value(a) = 2 then get b else get a"), "1\n");
+    assert_eq!(read(0, &[], "if version(--prefix big/) = 1 then get a"), "1\n");
+    assert_eq!(read(0, &[], "get --prefix big/").lines().count(), 9);
+    read(0, &["--fence", &format!("a:{token}")], "get a");
+    read(12, &["--fence", "a:1"], "get a");
+    let logged = || {
+        let leader = cluster.server(&cluster.leader()).address();
+        let log = cluster.kvctl_at(leader, &["log"]).expect_code(0).stdout;
+        log.matches("txn").count()
+    };
+    assert_eq!(logged(), 1);
+
+    // With a request ID, a retry must return the first results.
+    let request = ["--request", "00000000000000070:1"];
+    assert_eq!(read(0, &request, "get a"), "1\n");
+    printed(&cluster, "set a 2");
+    assert_eq!(read(0, &request, "get a"), "1\n");
+}

@@ -8,6 +8,7 @@ use super::server_pool::PooledConnection;
 use super::session::RequestId;
 use super::stream_link::StreamLink;
 use super::transport::Inner;
+use crate::store::txn::Transaction;
 use crate::store::{Action, Operation};
 use crate::wire::request::Request;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -39,6 +40,8 @@ pub(super) struct Call<'a> {
 pub(super) enum CallKind<'a> {
     /// Something that changes nothing.
     Read(Request),
+    /// A linearizable transaction that changes nothing.
+    ReadTxn(&'a Transaction),
     /// A write, perhaps one that was tried before under this name.
     Write(WriteBody<'a>, Option<RequestId>),
     /// Something for the leader that no session makes safe to repeat.
@@ -52,6 +55,13 @@ pub(super) enum WriteBody<'a> {
     Action(&'a Action),
 }
 
+impl CallKind<'_> {
+    /// Whether the call changes nothing, so that it can always be retried.
+    pub(super) fn is_read(&self) -> bool {
+        matches!(self, CallKind::Read(_) | CallKind::ReadTxn(_))
+    }
+}
+
 /// Without a tokio runtime nothing can be sent.
 pub(super) fn check_runtime() -> Result<(), ClientError> {
     let text = "a call must run inside a tokio runtime; use kvstore::blocking without one";
@@ -61,7 +71,7 @@ pub(super) fn check_runtime() -> Result<(), ClientError> {
 impl<'a> Call<'a> {
     pub(super) fn new(inner: &'a Inner, kind: CallKind<'a>, timeout: Duration) -> Call<'a> {
         let request = match &kind {
-            CallKind::Read(_) | CallKind::Admin(_) => None,
+            CallKind::Read(_) | CallKind::ReadTxn(_) | CallKind::Admin(_) => None,
             CallKind::Write(_, request) => *request,
         };
         let reserved = request.and_then(|request| inner.sessions.take_reserved(&request));
@@ -99,7 +109,7 @@ impl<'a> Call<'a> {
     pub(super) fn patience_ms(&self, pooled: &PooledConnection) -> u32 {
         let remaining = self.remaining_ms();
         match (&self.kind, self.inner.options.redirect) {
-            (CallKind::Read(_), Redirect::Follow) if pooled.others > 0 => {
+            (kind, Redirect::Follow) if kind.is_read() && pooled.others > 0 => {
                 remaining.min((remaining / READ_SHARE).max(READ_PATIENCE_MIN_MS))
             }
             _ => remaining,

@@ -79,6 +79,7 @@ impl Call<'_> {
                 ),
                 response @ Response::Store(_),
             )
+            | (CallKind::ReadTxn(_), response @ Response::Store(_))
             | (CallKind::Read(Request::Snapshot(_)), response @ Response::SnapshotPart(_)) => {
                 pool.note_answer(pooled.index);
                 Retry::Stop(CallResult::Answered(response))
@@ -151,11 +152,13 @@ impl Call<'_> {
             }
             ErrorCode::Timeout => Retry::Stop(match self.kind {
                 CallKind::Write(..) | CallKind::Admin(_) => CallResult::Failed(refused),
-                CallKind::Read(_) => CallResult::Settled(ClientError::ReadTimeout {
-                    server: pooled.server(),
-                    timeout: self.timeout,
-                    why: attempts.why.clone(),
-                }),
+                CallKind::Read(_) | CallKind::ReadTxn(_) => {
+                    CallResult::Settled(ClientError::ReadTimeout {
+                        server: pooled.server(),
+                        timeout: self.timeout,
+                        why: attempts.why.clone(),
+                    })
+                }
             }),
             ErrorCode::TooLarge
             | ErrorCode::Invalid
@@ -170,7 +173,7 @@ impl Call<'_> {
     fn after_passing_refusal(&self, code: ErrorCode) -> Retry {
         match (code, &self.kind) {
             // Any server can read; only the leader can write.
-            (ErrorCode::Overloaded, CallKind::Read(_)) => Retry::AfterPause,
+            (ErrorCode::Overloaded, CallKind::Read(_) | CallKind::ReadTxn(_)) => Retry::AfterPause,
             (ErrorCode::Overloaded, CallKind::Write(..) | CallKind::Admin(_)) => {
                 Retry::SameServerAfterLongPause
             }
@@ -186,16 +189,16 @@ impl Call<'_> {
             CallKind::Read(Request::Query(query)) => query.consistency == Consistency::Stale,
             CallKind::Read(Request::Watch(watch)) => watch.consistency == Consistency::Stale,
             CallKind::Read(Request::Snapshot(save)) => save.consistency == Consistency::Stale,
-            CallKind::Read(_) | CallKind::Write(..) | CallKind::Admin(_) => false,
+            CallKind::Read(_) | CallKind::ReadTxn(_) | CallKind::Write(..) | CallKind::Admin(_) => {
+                false
+            }
         }
     }
 
     /// Whether a read that one server could not answer in time may be asked of another one.
     fn may_ask_another(&self, pooled: &PooledConnection) -> bool {
         let follows = self.inner.options.redirect == Redirect::Follow && pooled.others > 0;
-        follows
-            && matches!(self.kind, CallKind::Read(_))
-            && self.has_time_for_another(Duration::ZERO)
+        follows && self.kind.is_read() && self.has_time_for_another(Duration::ZERO)
     }
 
     /// The state machine answered that it has not applied this attempt.
@@ -305,7 +308,7 @@ impl Call<'_> {
     fn unknown(&self, why: String) -> Option<ClientError> {
         let mut attempts = self.attempts();
         let given = match &self.kind {
-            CallKind::Read(_) => return None,
+            CallKind::Read(_) | CallKind::ReadTxn(_) => return None,
             CallKind::Admin(_) => {
                 let sent_to = attempts.unanswered.clone();
                 return (!sent_to.is_empty()).then_some(ClientError::InDoubt { sent_to, why });

@@ -3,7 +3,7 @@
 //! writes, and the client's revisions, leases and locks belong to the old one.
 
 use super::attempts::Retry;
-use super::call::{Call, CallKind};
+use super::call::Call;
 use super::connection::ConnectError;
 use super::diagnose::STATUS_TIMEOUT;
 use super::error::{ClientError, ServerCondition, ServerReport};
@@ -47,7 +47,7 @@ impl Call<'_> {
         tokio::select! {
             biased;
             result = attempts => result,
-            error = self.replaced(), if matches!(self.kind, CallKind::Read(_)) => Err(error),
+            error = self.replaced(), if self.kind.is_read() => Err(error),
         }
     }
 

@@ -6,13 +6,14 @@ use super::error::ClientError;
 use super::options::{Redirect, WriteOptions};
 use super::server_pool::refresh_members;
 use super::transport::Transport;
+use crate::store::txn::Transaction;
 use crate::store::watch::WatchFilter;
 use crate::store::{Action, HistoryPosition, LeaseId, Operation, Reply};
 use crate::wire::lease::{LeaseRequest, LeaseSubject};
 use crate::wire::query::{Query, QuerySubject, StoreAnswer, Watch};
 use crate::wire::request::Get;
 use crate::wire::response::{Found, Value};
-use crate::wire::{Consistency, Request, Response};
+use crate::wire::{Consistency, ErrorCode, Request, Response};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +55,25 @@ impl Transport {
     ) -> Result<Response, ClientError> {
         let kind = CallKind::Write(WriteBody::Action(action), options.request);
         Call::new(&self.inner, kind, self.inner.timeout(options.timeout)?).run().await
+    }
+
+    /// Runs a transaction. One that only reads bypasses the log, unless the server is too old for
+    /// that, or the transaction has a request ID and a retry must return the first results.
+    pub(crate) async fn txn(
+        &self,
+        txn: &Transaction,
+        mut options: WriteOptions,
+    ) -> Result<Response, ClientError> {
+        if options.request.is_none() && txn.is_read_only() {
+            let timeout = self.inner.timeout(options.timeout)?;
+            let call = Call::new(&self.inner, CallKind::ReadTxn(txn), timeout);
+            match call.run().await {
+                Err(ClientError::Refused { code: ErrorCode::UnknownKind, .. }) => {}
+                result => return result,
+            }
+            options.timeout = Some(Duration::from_millis(call.remaining_ms().into()));
+        }
+        self.act(&Action::Txn(txn.clone()), options).await
     }
 
     /// Reads from the history.

@@ -9,9 +9,11 @@ use super::options::Redirect;
 use super::server_pool::{PooledConnection, ServerChoice, ServerIndex};
 use super::session::{OpenRequest, RequestId};
 use crate::store::command::{Command, SessionTag};
-use crate::wire::frame::{Frame, FrameError};
+use crate::store::txn::Transaction;
+use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, FrameError};
+use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{self, Request};
-use crate::wire::{Response, Route};
+use crate::wire::{Consistency, Response, Route};
 use bytes::BytesMut;
 use std::pin::pin;
 use std::time::Duration;
@@ -38,6 +40,7 @@ enum FirstAttempt {
 /// What an attempt sends. A write stays a command until it is encoded into the connection's buffer.
 enum Draft<'a> {
     Request(Request),
+    ReadTxn(ReadTxn),
     Write(Route, SessionTag, WriteBody<'a>),
 }
 
@@ -47,6 +50,10 @@ impl Draft<'_> {
             Draft::Request(request) => {
                 request.set_timeout_ms(timeout_ms);
                 request.encode(out, id)
+            }
+            Draft::ReadTxn(request) => {
+                request.timeout_ms = timeout_ms;
+                frame::encode(out, id, request, FRAME_BYTES_MAX)
             }
             Draft::Write(route, tag, body) => {
                 let session = Some(*tag);
@@ -139,7 +146,7 @@ impl<'a> Call<'a> {
                 Redirect::Follow,
                 CallKind::Write(..) | CallKind::Admin(_) | CallKind::Read(Request::Lease(_)),
             ) => ServerChoice::Leader,
-            (Redirect::Follow, CallKind::Read(_)) => ServerChoice::Any,
+            (Redirect::Follow, CallKind::Read(_) | CallKind::ReadTxn(_)) => ServerChoice::Any,
         }
     }
 
@@ -215,6 +222,7 @@ impl<'a> Call<'a> {
             CallKind::Read(request) | CallKind::Admin(request) => {
                 Some(Draft::Request(request.clone()))
             }
+            CallKind::ReadTxn(txn) => Some(self.read_txn(txn)),
             CallKind::Write(operation, Some(request)) => {
                 Some(self.write(operation, self.named_tag(request)))
             }
@@ -231,6 +239,7 @@ impl<'a> Call<'a> {
             CallKind::Read(request) | CallKind::Admin(request) => {
                 Ok(Draft::Request(request.clone()))
             }
+            CallKind::ReadTxn(txn) => Ok(self.read_txn(txn)),
             CallKind::Write(operation, Some(request)) => {
                 Ok(self.write(operation, self.named_tag(request)))
             }
@@ -245,6 +254,11 @@ impl<'a> Call<'a> {
     fn named_tag(&self, request: &RequestId) -> SessionTag {
         let attempts = self.attempts();
         attempts.open.as_ref().map_or_else(|| request.tag(), OpenRequest::tag)
+    }
+
+    fn read_txn(&self, txn: &Transaction) -> Draft<'a> {
+        let (consistency, route) = (Consistency::Linearizable, self.inner.route());
+        Draft::ReadTxn(ReadTxn { timeout_ms: 0, consistency, route, txn: Box::new(txn.clone()) })
     }
 
     fn write(&self, body: &WriteBody<'a>, tag: SessionTag) -> Draft<'a> {

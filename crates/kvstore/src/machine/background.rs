@@ -8,7 +8,7 @@ use super::observed::Machine;
 use crate::store::{Applied, LogCommand, Store};
 
 /// The work that the event loop does for one portion of entries: a few milliseconds.
-pub(super) const INLINE_WORK_MAX: u64 = 2048;
+pub(crate) const INLINE_WORK_MAX: u64 = 2048;
 
 /// A command that would delay heartbeats if the event loop applied it.
 #[derive(Debug)]

@@ -20,7 +20,7 @@ impl fmt::Display for ByteSize {
         let Some((unit, name)) = UNITS.into_iter().find(|(unit, _)| self.0 >= *unit) else {
             return write!(f, "{} bytes", self.0);
         };
-        let tenths = self.0 / (unit / 10);
+        let tenths = self.0.saturating_mul(10) / unit;
         match tenths < 100 && !tenths.is_multiple_of(10) {
             true => write!(f, "{}.{} {name}", tenths / 10, tenths % 10),
             false => write!(f, "{} {name}", tenths / 10),

@@ -16,7 +16,7 @@ use crate::leader::quota::Quota;
 use crate::store::LogCommand;
 
 impl<R: Requester> Service<R> {
-    /// Decides on a request that is about to go to the replica. Returns false if it has been queued.
+    /// Decides on a request that is about to go to the replica. Returns false if it is queued.
     pub(super) fn reserve_quota(
         &mut self,
         host: &impl Host,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::command::{LogBody, LogCommand, Operation};
 use super::nested::{NestedTxn, Step};
 use super::txn::{Transaction, TxnOperation};
-use super::{Action, EntryRef, Extension, KeyRange, Keys, LeaseId, Store};
+use super::{Action, EntryRef, Extension, KeyRange, Keys, LeaseId, Store, View};
 
 const PAGE_BYTES: usize = 4096;
 
@@ -69,6 +69,15 @@ impl Store {
     fn lease_work(&self, id: LeaseId, limit: u64) -> u64 {
         let keys = self.leases().keys_after(id, Bytes::new());
         1 + sum_work(keys.filter_map(|key| self.get(key)), limit)
+    }
+}
+
+impl View {
+    /// The work of a transaction's comparisons of ranges. Counting stops above `limit`.
+    pub(crate) fn comparison_work(&self, txn: &Transaction, limit: u64) -> u64 {
+        let selections = txn.comparisons.iter().map(|it| &it.keys);
+        let ranges = selections.filter(|keys| !matches!(keys, Keys::Key(_)));
+        sum_work(ranges.flat_map(|keys| self.keyspace.range(&keys.to_range())), limit)
     }
 }
 

@@ -68,6 +68,8 @@ impl Kind {
     pub const WATCH: Kind = Kind(0x1b);
     /// Renew a lease, or look at leases.
     pub const LEASE: Kind = Kind(0x1c);
+    /// Evaluate a transaction that only reads. From version 5 on.
+    pub const READ_TXN: Kind = Kind(0x1d);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);

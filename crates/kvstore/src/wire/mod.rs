@@ -24,6 +24,8 @@ pub mod lease;
 #[cfg(feature = "server")]
 pub mod peer;
 pub mod query;
+#[doc(hidden)]
+pub mod read_txn;
 pub mod request;
 pub mod response;
 pub mod snapshot;
@@ -47,3 +49,5 @@ pub const PROTOCOL_VERSION_MAX: u16 = 5;
 pub const PROTOCOL_VERSION_LEVELS: u16 = 4;
 /// The first version in which servers forward requests to the leader.
 pub const PROTOCOL_VERSION_FORWARDING: u16 = 5;
+/// The first version in which a transaction that only reads needs no log entry.
+pub const PROTOCOL_VERSION_READ_TXN: u16 = 5;

@@ -17,7 +17,7 @@ use std::pin::pin;
 use std::time::Instant;
 
 use kvstore::store::txn::{Transaction, TxnOperation};
-use kvstore::{ErrorKind, Keys, RequestId, TxnResponse};
+use kvstore::{ErrorKind, Keys, RequestId, Txn, TxnResponse};
 use serde_json::json;
 
 use super::TypedCommand;
@@ -40,10 +40,12 @@ pub(super) async fn run(
         () = &mut given_up => return Err(Failure::interrupted()),
     };
     let start = Instant::now();
-    let call = context.client().txn().with_transaction(txn.clone()).request_id(request);
+    let call = context.client().txn().with_transaction(txn.clone());
+    let call = request.into_iter().fold(call, Txn::request_id);
     let done = tokio::select! {
         done = call => done.map_err(Failure::from),
         () = given_up => {
+            let Some(request) = request else { return Err(Failure::interrupted()) };
             let text = "interrupted: the transaction was in flight and its outcome is unknown";
             Err(Failure::new(Exit::Interrupted, text).request(request.to_string()))
         }
@@ -54,14 +56,15 @@ pub(super) async fn run(
     })?;
     context.trace(done.revision, start);
     if let Err(error) = done.results() {
-        let text = match error.kind() {
-            ErrorKind::Compacted => error.to_string(),
-            _ => {
-                let failure = Failure::from(error).request(request.to_string());
+        let request = request.map(|request| request.to_string());
+        let text = match (error.kind(), request.clone()) {
+            (ErrorKind::Compacted, _) | (_, None) => error.to_string(),
+            (_, Some(request)) => {
+                let failure = Failure::from(error).request(request);
                 source.with_repetition(failure, line).to_string()
             }
         };
-        context.notice(&text, &json!({ "warning": text, "request": request.to_string() }));
+        context.notice(&text, &json!({ "warning": text, "request": request }));
     }
     let deletes_range = |operation: &TxnOperation| match operation {
         TxnOperation::Delete(keys) => !matches!(keys, Keys::Key(_)),
@@ -74,11 +77,11 @@ pub(super) async fn run(
 }
 
 /// The request gets its id before it is sent: Ctrl-C may come while large results are fetched, when
-/// the client no longer counts the write as unknown.
+/// the client no longer counts the write as unknown. A transaction that only reads needs no id.
 async fn prepare(
     context: &CommandContext,
     args: TxnArgs,
-) -> Result<(Source, Transaction, RequestId), Failure> {
+) -> Result<(Source, Transaction, Option<RequestId>), Failure> {
     let (request, own) = (args.request, context.clone());
     // On another thread, so that Ctrl-C is heard meanwhile.
     let reading = tokio::task::spawn_blocking(move || {
@@ -88,8 +91,8 @@ async fn prepare(
     let (source, txn) =
         reading.await.map_err(|error| Failure::new(Exit::Unexpected, error.to_string()))??;
     let request = match request {
-        Some(request) => request,
-        None => context.client().request_id().await?,
+        None if !txn.is_read_only() => Some(context.client().request_id().await?),
+        given => given,
     };
     Ok((source, txn, request))
 }

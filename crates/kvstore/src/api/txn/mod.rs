@@ -14,7 +14,7 @@ use crate::store::command::{CommandLimits, Words};
 use crate::store::txn::{
     Branch, OperationResult, ResultsPage, Transaction, TxnOperation, TxnOutcome,
 };
-use crate::store::{Action, KeyState, Keys, Rejection, Revision, SetLease};
+use crate::store::{KeyState, Keys, Rejection, Revision, SetLease};
 use crate::wire::query::{QuerySubject, StoreAnswer};
 use crate::wire::request::Content;
 use crate::wire::{Consistency, Response};
@@ -33,6 +33,9 @@ impl Client {
 /// If all comparisons are true, the [`then`](Txn::then) operations run; if not, the
 /// [`otherwise`](Txn::otherwise) operations run. They run atomically, at one revision. Each of the
 /// three lists holds at most 128 entries.
+///
+/// A transaction that only reads in both branches, and has no [request ID](Txn::request_id), is a
+/// linearizable read: any server can serve it, and it writes no log entry.
 ///
 /// ```no_run
 /// use kvstore::{Compare, Op, OpResult, Relation};
@@ -161,7 +164,7 @@ impl Txn {
         self.mistake.clone().map_or(Ok(()), Err)?;
         self.keep_fences_on_their_leases()?;
         self.txn.validate(&CommandLimits::default()).map_err(Error::invalid)?;
-        let answer = self.client.act(&Action::Txn(self.txn.clone()), self.options).await?;
+        let answer = self.client.txn(&self.txn, self.options).await?;
         if let Response::Store(answer) = &answer
             && let StoreAnswer::Rejected(rejection @ Rejection::FenceFailed(place)) = **answer
             && let Some(fence) = self.txn.fences.get(place as usize)

@@ -5,18 +5,22 @@ use std::time::Duration;
 
 use arrayvec::ArrayVec;
 use bytes::{Bytes, BytesMut};
+use serde::Serialize;
 
 use super::errors::undecodable;
 use crate::frontend::watch::subscription::{WAIT_MAX, watcher_bytes};
 use crate::service::{Admin, ErrorKind, Inspection, Operation, Proposal, ServiceError};
 use crate::store::command::{CommandLimits, Invalid, is_extension};
+use crate::store::txn::Transaction;
 use crate::store::watch::WatchFilter;
 use crate::store::{FeatureLevel, HistoryPosition, Keys};
 use crate::transport::command_buffer::CommandBuffer;
-use crate::wire::DecodeError;
-use crate::wire::frame::{Frame, Kind};
+use crate::wire::frame::{Frame, Kind, Message};
+use crate::wire::handshake::level_of_version;
 use crate::wire::query::{PinnedRevision, QuerySubject, ScanAt};
+use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{Consistency, Request, Route, Scan, Write};
+use crate::wire::{DecodeError, PROTOCOL_VERSION_READ_TXN};
 
 /// A key up to this length is stored without an allocation.
 const INLINE_KEY_BYTES_MAX: usize = 52;
@@ -31,6 +35,8 @@ pub(super) enum Query {
     Key(Box<[u8]>),
     Scan(Option<PinnedRevision>, Box<Scan>),
     History(Box<QuerySubject>),
+    /// A transaction that only reads.
+    Txn(Box<Transaction>),
     /// A page from this position, or else where the history ends; and how long to wait for events.
     Watch(Box<WatchFilter>, Option<HistoryPosition>, Duration),
 }
@@ -71,6 +77,9 @@ pub(super) fn decode(
         let (timeout_ms, route, command) =
             Write::split_body(&frame.body).map_err(|error| undecodable(&error))?;
         return write(timeout_ms, route, command);
+    }
+    if frame.kind == Kind::READ_TXN && client_level >= level_of_version(PROTOCOL_VERSION_READ_TXN) {
+        return read_txn(frame);
     }
     let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
     let timeout_ms = request.timeout_ms();
@@ -114,6 +123,18 @@ pub(super) fn decode(
         Request::Transfer(it) => admin(Admin::TransferLeadership(it.to), Route::Any),
     };
     Ok(Decoded { operation, query, route, timeout_ms })
+}
+
+fn read_txn(frame: &Frame) -> Result<Decoded, ServiceError> {
+    let ReadTxn { timeout_ms, consistency, route, txn } =
+        ReadTxn::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
+    if !txn.is_read_only() {
+        let message = "the transaction sets or deletes keys; send it as a write";
+        return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
+    }
+    txn.validate(&CommandLimits::default())?;
+    let operation = read(consistency, FeatureLevel::HISTORY);
+    Ok(Decoded { operation, query: Query::Txn(txn), route, timeout_ms })
 }
 
 fn read(consistency: Consistency, level: FeatureLevel) -> Operation {
@@ -160,15 +181,26 @@ impl Query {
             Query::Key(key) => key.len() as u64,
             Query::Scan(_, scan) => (size_of::<Scan>() + scan.bytes()) as u64,
             Query::History(subject) => history_query_bytes(subject) as u64,
+            Query::Txn(txn) => (encoded_bytes(txn) + list_bytes(txn)) as u64,
             Query::Watch(filter, ..) => watcher_bytes(filter),
         }
     }
 }
 
 fn history_query_bytes(subject: &QuerySubject) -> usize {
+    match subject {
+        QuerySubject::TxnResults { txn, .. } => encoded_bytes(subject) + list_bytes(txn),
+        QuerySubject::Key { .. } | QuerySubject::Changes { .. } => encoded_bytes(subject),
+    }
+}
+
+fn encoded_bytes(value: &impl Serialize) -> usize {
     let mut encoded = BytesMut::new();
-    crate::store::codec::append(&mut encoded, subject);
-    let QuerySubject::TxnResults { txn, .. } = subject else { return encoded.len() };
+    crate::store::codec::append(&mut encoded, value);
+    encoded.len()
+}
+
+fn list_bytes(txn: &Transaction) -> usize {
     let operations = size_of_val(&*txn.then) + size_of_val(&*txn.otherwise);
-    encoded.len() + size_of_val(&*txn.comparisons) + size_of_val(&*txn.fences) + operations
+    size_of_val(&*txn.comparisons) + size_of_val(&*txn.fences) + operations
 }

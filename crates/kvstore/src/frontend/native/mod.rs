@@ -9,6 +9,7 @@ mod clients;
 mod connection;
 mod decode;
 mod errors;
+mod read_txn;
 mod reader;
 mod respond;
 mod scan;

@@ -66,7 +66,7 @@ impl Native {
         match query {
             // The hub waits for room itself.
             Query::Watch(_, Some(_), _) => true,
-            Query::History(_) => client.has_room() && self.has_history_time(),
+            Query::History(_) | Query::Txn(_) => client.has_room() && self.has_history_time(),
             _ => client.has_room(),
         }
     }
@@ -128,6 +128,7 @@ impl Native {
             Query::History(subject) => {
                 self.timed(|| self.send_history(client, id, *subject, view.clone()));
             }
+            Query::Txn(txn) => self.timed(|| self.begin_read_txn(client, id, txn, view, memory)),
             Query::Watch(filter, from, wait) => {
                 self.begin_watch(client, id, (*filter, from, wait), view, memory);
             }

@@ -5,6 +5,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use slab::Slab;
+use tokio::sync::Mutex;
 
 use super::clients::Clients;
 use super::connection::ClientConnection;
@@ -54,6 +55,8 @@ pub(in crate::frontend) struct Native {
     pub(super) snapshot_downloads: Permits,
     /// The time that reads of the history have taken in the current batch.
     pub(super) history_time: Cell<Duration>,
+    /// Held while a transaction is evaluated on a helper thread, so that a worker uses only one.
+    pub(super) slow_txn_slot: Rc<Mutex<()>>,
     pub(super) heartbeat: Duration,
     budget: Rc<MemoryBudget>,
 }
@@ -66,7 +69,7 @@ impl Native {
         snapshot_downloads: Permits,
         heartbeat: Duration,
     ) -> Native {
-        let (clients, requests, history_time) = Default::default();
+        let (clients, requests, history_time, slow_txn_slot) = Default::default();
         Native {
             clients,
             handle,
@@ -74,6 +77,7 @@ impl Native {
             requests,
             snapshot_downloads,
             history_time,
+            slow_txn_slot,
             heartbeat,
             budget,
         }

@@ -10,7 +10,20 @@ use crate::store::keyspace::Keyspace;
 use crate::store::lease::{LeaseId, LeaseSeed, SetLease, Ttl};
 use crate::store::reply::{EntryRef, KeyState, Outcome, Refusal, Revision};
 use crate::store::tree::TreePath;
+use crate::store::view::View;
 use std::collections::BTreeMap;
+
+impl View {
+    /// The outcome of a transaction that only reads, in the latest state that this view has.
+    ///
+    /// # Errors
+    /// A fence does not hold, or the comparisons cover too many keys.
+    #[doc(hidden)]
+    pub fn read_txn(&self, txn: &Transaction) -> Result<TxnOutcome, Rejection> {
+        let branch = self.keyspace.branch_of(txn)?;
+        Ok(TxnOutcome { revision: self.keyspace.revision(), branch, wrote: false })
+    }
+}
 
 impl Keyspace {
     /// Carries out a transaction, all of it or nothing.
@@ -20,10 +33,7 @@ impl Keyspace {
         txn: &Transaction,
         live_bytes_max: u64,
     ) -> Applied {
-        if let Some(failed) = txn.fences.iter().position(|fence| !self.fence_holds(fence)) {
-            return Applied::Rejected(Rejection::FenceFailed(failed as u32));
-        }
-        let branch = match self.choose_branch(&txn.comparisons) {
+        let branch = match self.branch_of(txn) {
             Ok(branch) => branch,
             Err(rejection) => return Applied::Rejected(rejection),
         };
@@ -46,6 +56,14 @@ impl Keyspace {
             return Applied::Reply(self.reply(Outcome::Refused(full)));
         }
         Applied::Txn(TxnOutcome { revision: self.revision(), branch, wrote })
+    }
+
+    /// Checks the fences, and then the comparisons.
+    fn branch_of(&self, txn: &Transaction) -> Result<Branch, Rejection> {
+        if let Some(failed) = txn.fences.iter().position(|fence| !self.fence_holds(fence)) {
+            return Err(Rejection::FenceFailed(failed as u32));
+        }
+        self.choose_branch(&txn.comparisons)
     }
 
     fn fence_holds(&self, fence: &Fence) -> bool {

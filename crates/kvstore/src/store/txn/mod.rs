@@ -230,6 +230,11 @@ impl Transaction {
         self.sets().next().is_none() && operations.any(|it| matches!(it, TxnOperation::Delete(_)))
     }
 
+    /// Whether neither branch sets or deletes a key.
+    pub fn is_read_only(&self) -> bool {
+        self.then.iter().chain(&self.otherwise).all(|it| matches!(it, TxnOperation::Get { .. }))
+    }
+
     /// What its results depend on: neither comparisons nor values, which the history has.
     pub fn for_results(&self) -> Transaction {
         let mut txn = Transaction { comparisons: Vec::new(), fences: Vec::new(), ..self.clone() };

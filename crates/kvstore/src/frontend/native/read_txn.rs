@@ -1,0 +1,80 @@
+//! Transactions that only read. They are evaluated on a view, like any other read.
+
+use std::rc::Rc;
+
+use tokio::task::{spawn_blocking, spawn_local};
+
+use super::connection::ClientConnection;
+use super::errors::error_reply;
+use super::state::Native;
+use crate::frontend::handle::Handle;
+use crate::frontend::limits::Reservation;
+use crate::machine::background::INLINE_WORK_MAX;
+use crate::service::{ErrorKind, ServiceError};
+use crate::store::txn::{ResultsPosition, Transaction};
+use crate::store::{PageBudget, View};
+use crate::wire::frame::{self, FRAME_BYTES_MAX};
+use crate::wire::query::StoreAnswer;
+
+impl Native {
+    /// Responds at once, unless the comparisons would delay other requests and heartbeats.
+    pub(super) fn begin_read_txn(
+        &self,
+        client: &Rc<ClientConnection>,
+        request_id: u64,
+        txn: Box<Transaction>,
+        view: &View,
+        memory: Reservation,
+    ) {
+        if view.comparison_work(&txn, INLINE_WORK_MAX) <= INLINE_WORK_MAX {
+            return self.clients.respond(client, request_id, &evaluate(view, &txn));
+        }
+        if !client.begin_stream() {
+            let message = "too many large reads are in flight on this connection; retry later";
+            let error = ServiceError::not_applied(ErrorKind::Overloaded, message);
+            return self.clients.fail(client, request_id, &error);
+        }
+        let (client, handle, slot) =
+            (Rc::clone(client), self.handle.clone(), Rc::clone(&self.slow_txn_slot));
+        spawn_local(async move {
+            client.wait_for_room().await;
+            let _slot = slot.lock().await;
+            if !client.socket.is_closed() {
+                respond_from_thread(&handle, &client, request_id, txn).await;
+            }
+            client.end_stream();
+            drop(memory);
+        });
+    }
+}
+
+/// The outcome, with the first page of the results.
+fn evaluate(view: &View, txn: &Transaction) -> StoreAnswer {
+    view.read_txn(txn).map_or_else(StoreAnswer::Rejected, |outcome| {
+        let (from, budget) = (ResultsPosition::default(), PageBudget::default());
+        StoreAnswer::Txn(outcome, view.txn_results(txn, outcome, from, budget))
+    })
+}
+
+async fn respond_from_thread(
+    handle: &Handle,
+    client: &ClientConnection,
+    request_id: u64,
+    txn: Box<Transaction>,
+) {
+    // The read is confirmed, so any later view is fresh enough, and none is held during the wait.
+    let result = match handle.current_view().await {
+        Ok(view) => spawn_blocking(move || evaluate(&view, &txn))
+            .await
+            .map_err(|error| ServiceError::not_applied(ErrorKind::Internal, error.to_string())),
+        Err(error) => Err(error),
+    };
+    let encoded = client.socket.append(|out| match &result {
+        Ok(answer) => frame::encode(out, request_id, answer, FRAME_BYTES_MAX),
+        Err(error) => frame::encode(out, request_id, &error_reply(error), FRAME_BYTES_MAX),
+    });
+    match encoded {
+        Ok(()) => client.socket.flush(),
+        Err(_) => client.socket.close(),
+    }
+}
