@@ -8,6 +8,7 @@
 pub mod features;
 pub mod history;
 pub mod kept;
+pub mod large_values;
 pub mod program;
 pub mod record;
 mod record_features;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::features::FeatureLoad;
+use super::large_values;
 use super::replay::EXTRA;
 use super::traffic::Traffic;
 use crate::cluster::{Cluster, Settings, clean_command, eventually, run};
@@ -29,6 +30,7 @@ const TXN: &[u8] = b"if version(txn/a) = 0\nthen set txn/a 1\nset txn/b 2\n";
 /// # Panics
 /// If a server does not start, or the cluster does not go on.
 pub fn upgrade(old: &Path, new: &Path) -> Result<(), String> {
+    large_values::check(&old.to_string_lossy(), feature_level(old), &new.to_string_lossy());
     let settings = Settings { extra: EXTRA.to_owned(), ..Settings::default() };
     let mut cluster = Cluster::with(&old.to_string_lossy(), &settings);
     cluster.start_all();
@@ -64,7 +66,7 @@ fn feature_level(program: &Path) -> u32 {
     level.map_or(0, |level| level.parse().expect("a level is a number"))
 }
 
-fn transfer_leadership(cluster: &Cluster, to: &str) {
+pub(super) fn transfer_leadership(cluster: &Cluster, to: &str) {
     eventually("a transfer of leadership", LIMIT, || {
         cluster.kvctl(&["leader", "transfer", to]);
         (cluster.leader() == to).then_some(())
