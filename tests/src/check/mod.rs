@@ -20,6 +20,7 @@ pub mod log_matching;
 pub mod model;
 pub(crate) mod past;
 pub mod progress;
+pub(crate) mod quota;
 pub mod reads;
 pub mod refusals;
 pub(crate) mod retention;
@@ -32,7 +33,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 71] = [
+pub const INVARIANTS: [&str; 73] = [
     "a checkpoint keeps the TTL",
     "a contender gets its lock",
     "a damaged frame is refused",
@@ -74,6 +75,7 @@ pub const INVARIANTS: [&str; 71] = [
     "elections end",
     "history begins with the level",
     "history comes within its limits",
+    "keys stay within the quota",
     "leader append-only",
     "leader completeness",
     "linearizability",
@@ -88,6 +90,7 @@ pub const INVARIANTS: [&str; 71] = [
     "no start is counted twice",
     "one cluster",
     "one vote per term",
+    "only keys fill the quota",
     "progress is not ahead of an event",
     "service",
     "state machine safety",

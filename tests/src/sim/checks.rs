@@ -22,6 +22,7 @@ use crate::check::log_matching::LogMatching;
 use crate::check::model::StoreModel;
 use crate::check::past::Past;
 use crate::check::progress::Progress;
+use crate::check::quota::QuotaChecks;
 use crate::check::reads::Reads;
 use crate::check::refusals::Refusals;
 use crate::check::retention::Retention;
@@ -69,6 +70,7 @@ pub(super) struct Checks {
     pub(super) tokens: Tokens,
     pub(super) levels: Levels,
     pub(super) retention: Retention,
+    pub(super) quota: QuotaChecks,
     /// How many servers were restarted with the newer program.
     pub(super) upgrades: u64,
     /// How many requests servers refused because the level was too low.

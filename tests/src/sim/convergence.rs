@@ -45,11 +45,13 @@ impl World {
         self.trace.tell(now, || format!("calm for {quorum:?} alone"));
         self.set_apart(&quorum)?;
         self.come_to_rest("a quorum alone", &quorum)?;
+        self.empty_quota("a quorum alone", &quorum)?;
         self.check_service("a quorum alone", &quorum)?;
         self.checks.quorums += 1;
         self.heal_all()?;
         let all: Vec<usize> = (0..self.servers.len()).collect();
         self.come_to_rest("everybody", &all)?;
+        self.empty_quota("everybody", &all)?;
         self.await_holders()?;
         // Requests that a client has given up may still be on their way.
         while self.travelling > 0 {
@@ -202,6 +204,17 @@ impl World {
             self.step()?;
         }
         Ok(place)
+    }
+
+    /// Deletes the keys that fill the quota, so that other writes must succeed.
+    fn empty_quota(&mut self, who: &'static str, servers: &[usize]) -> Result<(), Broken> {
+        if !self.has_quota() {
+            return Ok(());
+        }
+        self.ask_until_served(who, "the quota stays full", |world| {
+            let leader = world.leader_among(servers).map(|leader| leader.number);
+            world.free_quota(leader.unwrap_or(servers[0]))
+        })
     }
 
     /// Asks again and again, but not for ever.

@@ -65,4 +65,6 @@ pub(super) enum Happening {
     HolderRequest { server: usize, request: Box<HolderRequest> },
     /// A client submits a write that its server forwards.
     Forwarder,
+    /// The client that fills the quota sends the burst with this number.
+    Filler(u64),
 }

@@ -25,6 +25,7 @@ use crate::check::Broken;
 use super::client::Sent;
 use super::holders::HolderRequest;
 use super::network::{Network, Purpose, Said};
+use super::quota::is_quota_refusal;
 use super::recording_store::RecordingStore;
 use super::server::{Asked, Process, address, number_of};
 use super::world::World;
@@ -43,6 +44,10 @@ pub(super) enum Waiter {
     },
     /// The forwarded write with this number, which is cancelled when the flag is set.
     Forwarder(u64, Rc<Cell<bool>>),
+    /// A write of the client that fills the quota.
+    Filler {
+        is_delete: bool,
+    },
 }
 
 impl Requester for Waiter {
@@ -153,6 +158,15 @@ impl World {
         call(service, &mut host, it.clock.read(moment));
         let SimHost { sent, requires_turn, .. } = host;
         let responses: Vec<_> = service.take_responses().collect();
+        let refuses_peer = sent.iter().any(|said| {
+            matches!(said, Said::Forward(_, ForwardMessage::Failed(_, it)) if is_quota_refusal(it))
+        });
+        let refuses_client = responses.iter().any(
+            |response| matches!(response, (Waiter::Client(..), Err(it)) if is_quota_refusal(it)),
+        );
+        if refuses_peer || refuses_client {
+            self.on_quota_refusal(server)?;
+        }
         for said in &sent {
             self.send(server, said, 0)?;
         }
@@ -226,6 +240,9 @@ impl World {
             Waiter::Watcher { watcher, timer } => {
                 self.respond_to_watcher(watcher, timer, &result);
                 Ok(())
+            }
+            Waiter::Filler { is_delete } => {
+                self.respond_to_filler(is_delete, result.as_ref().err())
             }
             Waiter::Forwarder(write, _) => self.respond_to_forwarder(server, write, result),
         }

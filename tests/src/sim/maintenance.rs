@@ -11,8 +11,8 @@ use kvstore::store::{Action, Extension, FeatureLevel, LeaseCheckpoint};
 use raft::driver::Input;
 use raft::node::{Change, Member};
 
-use crate::check::Broken;
 use crate::check::leases::Proposal;
+use crate::check::{Broken, quota};
 
 use super::agenda::{Agenda, Moment, SECOND};
 use super::happening::Happening;
@@ -81,6 +81,7 @@ impl World {
         if !leads {
             return Ok(());
         }
+        checks.switches.judge(quota::check_bound(state.store, &plan.store.history()))?;
         process.revision_times.note(state.store.revision(), state.now);
         let (term, elected) = (state.node.term(), process.elected_at);
         let proposal = Proposal { server, term, elected, at: state.now };
@@ -93,6 +94,11 @@ impl World {
             }
             if let Action::Compact(revision) | Action::CompactThrough(revision) = action {
                 let (limits, times) = (plan.store.history(), &process.revision_times);
+                let needs_limit = checks.quota.on_compaction(revision, &limits, &state);
+                if needs_limit != Ok(true) {
+                    checks.switches.judge(needs_limit.map(drop))?;
+                    continue;
+                }
                 let is_due = checks.retention.on_proposed(revision, &limits, &state, times);
                 checks.switches.judge(is_due)?;
                 let times = &process.applied_times;
@@ -170,6 +176,8 @@ impl World {
         let is_within = size.bytes <= limits.bytes_max
             && kept <= limits.revisions_max.saturating_add(limits.revisions_max / 16)
             && (limits.age_max == NEVER || kept == 0);
+        let is_within = (is_within || limits.clients_compact)
+            && !quota::has_excess_history(store, &limits.history(), 0);
         if !is_within || size.unfreed > 0 {
             let what = format!("{kept} revisions, {size:?}; {:?}", limits.history());
             return Err(Broken::new("history comes within its limits", what));

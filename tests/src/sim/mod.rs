@@ -47,6 +47,7 @@ mod network;
 mod observer;
 mod operator;
 mod plan;
+mod quota;
 mod recording_store;
 pub mod repeat;
 pub mod report;

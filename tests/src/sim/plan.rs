@@ -4,13 +4,14 @@
 
 use std::time::Duration;
 
-use kvstore::config::HistoryConfig;
+use kvstore::config::{Compaction, HistoryConfig};
 use kvstore::store::{PageBudget, StoreLimits};
 use raft::node::Config;
 use raft::storage::SnapshotOptions;
 use wal::sim_disk::Random;
 
 use super::agenda::{MILLISECOND, SECOND};
+use super::quota::plan_quota;
 use super::rng::RandomExt;
 
 /// One run.
@@ -63,6 +64,9 @@ pub(super) struct StorePlan {
     pub(super) holders: usize,
     /// The mean time between two forwarded writes.
     pub(super) forwards_every: u64,
+    pub(super) quota_bytes: u64,
+    /// The limits of the history are configured, but leaders must ignore them.
+    pub(super) clients_compact: bool,
 }
 
 impl StorePlan {
@@ -94,6 +98,8 @@ impl StorePlan {
             watchers: rng.pick(&[0, 2, 3, 3]),
             holders: rng.pick(&[0, 4, 6, 6]),
             forwards_every: rng.pick(&[NEVER, 20 * MILLISECOND, 80 * MILLISECOND]),
+            quota_bytes: NEVER,
+            clients_compact: false,
         }
     }
 
@@ -103,6 +109,10 @@ impl StorePlan {
         config.bytes_max = self.bytes_max;
         config.grace = Duration::from_micros(SECOND / 2);
         config.revisions_max = Some(self.revisions_max).filter(|count| *count != NEVER);
+        config.quota_bytes = Some(self.quota_bytes).filter(|bytes| *bytes != NEVER);
+        if self.clients_compact {
+            config.compaction = Compaction::Clients;
+        }
         config
     }
 
@@ -326,6 +336,7 @@ impl Plan {
             rng.pick(&[None, None, Some(SECOND), Some(5 * SECOND)]);
         plan.network.clients_repeated_permille = rng.pick(&[0, 0, 50, 200]);
         plan.store = StorePlan::draw(rng, &plan);
+        plan_quota(&mut plan, rng);
         plan.turn_off(allowed);
         plan
     }

@@ -272,7 +272,12 @@ impl World {
                 process.scans.insert(id, Scanning { asked, view, next, to, values });
                 self.go_on_scanning(server, id);
             }
-            Sent::Query(query) => self.answer_page(server, asked, query, view)?,
+            Sent::Query(query) => {
+                let txn = self.draw_read_txn(self.values);
+                let compared = self.checks.model.check_read_txn(view, &txn);
+                self.checks.switches.judge(compared)?;
+                self.answer_page(server, asked, query, view)?;
+            }
             Sent::Write(_) => unreachable!("a write is no read"),
         }
         Ok(())

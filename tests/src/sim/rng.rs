@@ -61,6 +61,8 @@ pub(super) enum Single {
     Holder,
     /// A forwarded write, by its number.
     Forwarder,
+    /// A burst of writes that fills the quota, by its number.
+    Filler,
 }
 
 impl RngStreams {

@@ -195,6 +195,7 @@ impl World {
                 .chain(self.checks.forwarding.named())
                 .chain(self.checks.model.nested.named())
                 .chain(self.checks.selections.named())
+                .chain(self.checks.quota.named())
                 .chain(CaseCounts::named(&cases))
                 .collect(),
             answered: tally.answered,

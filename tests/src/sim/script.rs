@@ -122,6 +122,8 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
         ("watchers", Count(&mut store.watchers)),
         ("holders", Count(&mut store.holders)),
         ("forwards_every", Number(&mut store.forwards_every)),
+        ("quota_bytes", Number(&mut store.quota_bytes)),
+        ("clients_compact", Flag(&mut store.clients_compact)),
     ]);
     fields
 }

@@ -54,6 +54,16 @@ impl World {
         })
     }
 
+    /// Draws a transaction that only reads.
+    pub(super) fn draw_read_txn(&self, name: u64) -> Transaction {
+        let rng = self.rng.single(Single::Request, [name, 9, 0]);
+        let mut txn = Draw { rng, model: &self.checks.model, key_count: self.plan.keys }.txn(0);
+        for list in [&mut txn.then, &mut txn.otherwise] {
+            list.retain(|operation| matches!(operation, TxnOperation::Get { .. }));
+        }
+        txn
+    }
+
     /// Draws what a watch selects, and its first revision; `None` is now.
     pub(super) fn draw_watch(&self, mut rng: Random) -> (WatchFilter, Option<Revision>) {
         let (puts, deletes) = rng.pick(&[(true, true), (true, true), (true, false), (false, true)]);

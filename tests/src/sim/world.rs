@@ -106,6 +106,9 @@ impl World {
             agenda.plan(Moment(planned_fault.at), Happening::PlannedFault(*planned_fault));
         }
         agenda.plan(Moment(LOOK_EVERY), Happening::Look);
+        if plan.store.quota_bytes != NEVER {
+            agenda.plan(Moment(1), Happening::Filler(0));
+        }
         if plan.store.forwards_every != NEVER {
             agenda.plan(Moment(plan.store.forwards_every), Happening::Forwarder);
         }
@@ -233,6 +236,7 @@ impl World {
             Happening::HolderRequest { server, request } => {
                 self.on_holder_request(server, *request)
             }
+            Happening::Filler(burst) => self.on_filler(burst),
             Happening::Forwarder => self.on_forwarder(),
         }
     }

@@ -5,6 +5,7 @@
 
 mod leases;
 mod nested;
+mod read_txn;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
