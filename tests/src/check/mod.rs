@@ -4,6 +4,7 @@
 
 pub mod acknowledgements;
 pub mod agreement;
+pub(crate) mod client_urls;
 pub mod committed;
 pub mod configurations;
 pub mod damage;
@@ -33,7 +34,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 73] = [
+pub const INVARIANTS: [&str; 75] = [
     "a checkpoint keeps the TTL",
     "a contender gets its lock",
     "a damaged frame is refused",
@@ -66,6 +67,8 @@ pub const INVARIANTS: [&str; 73] = [
     "a watcher gets each revision once",
     "acknowledged is durable",
     "an abandoned lease expires",
+    "client URLs are the member's own",
+    "client URLs converge",
     "cold restart",
     "committed is durable",
     "committed is immutable",

@@ -7,6 +7,7 @@ use raft::node::{Configuration, Envelope, Index, Member, Message, Node, Position
 
 use crate::check::acknowledgements::Acknowledgements;
 use crate::check::agreement::Agreement;
+use crate::check::client_urls::ClientUrls;
 use crate::check::committed::Committed;
 use crate::check::configurations::Configurations;
 use crate::check::damage::Damage;
@@ -60,6 +61,7 @@ pub(super) struct Checks {
     reads: Reads,
     pub(super) refusals: Refusals,
     pub(super) forwarding: Forwarding,
+    pub(super) client_urls: ClientUrls,
     retirement: Retirement,
     transfers: Transfers,
     pub(super) model: StoreModel,
@@ -149,7 +151,9 @@ impl Checks {
         for AppliedCommand { index, command, reply } in &commands {
             switches.judge(self.agreement.on_applied(*index, command, *reply))?;
             switches.judge(self.model.on_applied(*index, command, *reply))?;
+            switches.judge(self.client_urls.on_applied(command))?;
         }
+        self.client_urls.on_seen(node);
         for image in &images {
             let level = self.model.bounds_at(Index(image.applied())).level();
             switches.judge(self.levels.on_snapshot(image, level))?;

@@ -6,6 +6,7 @@ use raft::StateMachine;
 use raft::node::{Configuration, Learner, LearnerPlan, Member, Node, Term};
 
 use crate::check::Broken;
+use crate::check::client_urls::published_by;
 
 use super::agenda::{MILLISECOND, SECOND};
 use super::history::ClientRequest;
@@ -61,6 +62,7 @@ impl World {
         self.miss_the_leader()?;
         self.await_expiries()?;
         self.await_maintenance()?;
+        self.await_client_urls()?;
         self.lose_the_leader()?;
         self.come_to_rest("everybody", &all)?;
         self.check_equal_states()?;
@@ -395,7 +397,11 @@ impl World {
         let mut before = before;
         let was_at = before.applied();
         for (index, command, _) in self.checks.agreement.commands() {
-            let is_own = || leader_action(command).is_some() || checkpoint_of(command).is_some();
+            let is_own = || {
+                leader_action(command).is_some()
+                    || checkpoint_of(command).is_some()
+                    || published_by(command).is_some()
+            };
             if (was_at + 1..=after.applied()).contains(&index.0) && is_own() {
                 before.apply(index.0, command).expect("a server has applied it");
             }

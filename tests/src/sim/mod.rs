@@ -24,6 +24,7 @@ mod agenda;
 mod budget;
 mod checks;
 mod client;
+mod client_urls;
 mod clock;
 mod commits;
 mod convergence;

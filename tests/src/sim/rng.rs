@@ -63,6 +63,8 @@ pub(super) enum Single {
     Forwarder,
     /// A burst of writes that fills the quota, by its number.
     Filler,
+    /// The client URLs of a server, by the server and its life.
+    ClientUrls,
 }
 
 impl RngStreams {

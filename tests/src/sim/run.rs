@@ -196,6 +196,7 @@ impl World {
                 .chain(self.checks.model.nested.named())
                 .chain(self.checks.selections.named())
                 .chain(self.checks.quota.named())
+                .chain(self.checks.client_urls.named())
                 .chain(CaseCounts::named(&cases))
                 .collect(),
             answered: tally.answered,

@@ -299,6 +299,7 @@ impl World {
     fn on_entered(&mut self, server: usize) -> Result<(), Broken> {
         let now = self.now();
         self.trace.tell(now, || format!("s{} runs as a member", server + 1));
+        self.advertise_client_urls(server);
         let World { servers, budget, checks, .. } = self;
         let it = &servers[server];
         if let Some(process) = &it.process {

@@ -227,6 +227,7 @@ impl StoreModel {
                 _ if level < FeatureLevel::ETCD => Applied::Rejected(Rejection::LevelTooLow),
                 Extension::Txn(txn) => self.transact_nested(txn),
                 Extension::Compact(revision) => self.compact_strictly(*revision),
+                Extension::SetClientUrls(..) => Applied::Recorded,
                 other => unreachable!("the model does not have `{other}`"),
             },
         };
