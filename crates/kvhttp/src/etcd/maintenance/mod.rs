@@ -71,7 +71,7 @@ async fn defragment(_: Call, _: DefragmentRequest) -> Result<DefragmentResponse,
 
 async fn downgrade(_: Call, _: DowngradeRequest) -> Result<DowngradeResponse, Status> {
     Err(Status::unimplemented(
-        "kvctl cannot lower the feature level of a cluster; restore a backup with the older release",
+        "kvctl cannot lower the feature level; restore a backup with the older release",
     ))
 }
 
