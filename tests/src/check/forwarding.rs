@@ -135,13 +135,13 @@ impl Forwarding {
     }
 
     /// How often each case came about.
-    pub(crate) fn named(&self) -> [(&'static str, u64); 6] {
+    pub(crate) fn named(&self) -> [(&'static str, u64); 5] {
+        let is_unknown = |told: &Told| matches!(told, Told::Unknown | Told::ResultsLost);
         let count = |is_it: fn(&Told) -> bool| self.told.values().filter(|it| is_it(it)).count();
         [
             ("forwarded_write_applied", count(|it| matches!(it, Told::Applied(..))) as u64),
             ("forwarded_write_not_applied", count(|it| *it == Told::NotApplied) as u64),
-            ("forwarded_write_unknown", count(|it| *it == Told::Unknown) as u64),
-            ("forwarded_txn_results_lost", count(|it| *it == Told::ResultsLost) as u64),
+            ("forwarded_write_unknown", count(is_unknown) as u64),
             ("forwarded_write_twice_in_the_log", self.repeated),
             ("forwarded_write_in_an_evicted_session", self.expired),
         ]

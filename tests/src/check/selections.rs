@@ -24,9 +24,10 @@ pub(crate) struct Selections {
     out_of_work: u64,
     results: u64,
     results_of_a_retry: u64,
+    results_lost: u64,
     read_only: u64,
     pub(crate) after_a_snapshot: u64,
-    pub(crate) standalone_stores: u64,
+    standalone_stores: u64,
 }
 
 impl Selections {
@@ -73,13 +74,14 @@ impl Selections {
         let oldest = if outcome.wrote { changes_from } else { compacted };
         let is_lost = outcome.revision < oldest || expected.iter().any(reads_compacted);
         let is_retry = index > first_index;
+        self.results_of_a_retry += u64::from(is_retry && !is_lost);
+        self.results_lost += u64::from(is_lost);
         let compared = match view.nested_results(txn, outcome, &mut Work::unlimited()) {
             Ok(results) if !is_lost => self.compare_results(&results, expected),
             Err(_) if is_lost && is_retry => return Ok(()),
             other => Err(format!("the results are {other:?}, compacted at {compacted}")),
         };
         self.results += 1;
-        self.results_of_a_retry += u64::from(is_retry);
         compared.map_err(|what| Broken::new(KEEPS_RESULTS, format!("`{txn}` at {index}: {what}")))
     }
 
@@ -176,7 +178,15 @@ impl Selections {
         Err(format!("{selector:?} gives {selection:?}, not {entries:?} of {count}, {has_more}"))
     }
 
-    pub(crate) fn named(&self) -> [(&'static str, u64); 9] {
+    /// Adds the retries of a standalone store. In a cluster, a server reads results after a retry
+    /// only if a snapshot has skipped the first entry, which is rare.
+    pub(crate) fn add_standalone(&mut self, standalone: &Selections) {
+        self.standalone_stores += 1;
+        self.results_of_a_retry += standalone.results_of_a_retry;
+        self.results_lost += standalone.results_lost;
+    }
+
+    pub(crate) fn named(&self) -> [(&'static str, u64); 10] {
         [
             ("selection_of_the_present", self.present),
             ("selection_of_the_past", self.past),
@@ -186,6 +196,7 @@ impl Selections {
             ("selection_on_a_standalone_store", self.standalone_stores),
             ("nested_txn_results", self.results),
             ("nested_txn_results_of_a_retry", self.results_of_a_retry),
+            ("nested_txn_results_compacted", self.results_lost),
             ("nested_txn_read_only", self.read_only),
         ]
     }

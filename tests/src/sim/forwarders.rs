@@ -55,7 +55,8 @@ impl World {
             return self.forward(server, (write, command), rng);
         }
         let compacts = self.draws_compaction(&mut rng);
-        self.forward(server, (write, self.draw_nested_txn(write, &mut rng)), rng)?;
+        let command = self.draw_nested_txn(write, &mut rng, compacts);
+        self.forward(server, (write, command), rng)?;
         if !compacts {
             return Ok(());
         }

@@ -18,6 +18,8 @@ use wal::sim_disk::Random;
 
 use crate::check::Broken;
 use crate::check::forwarding::{MARK, Told};
+use crate::check::model::Bounds;
+use crate::check::past::ALL_KEYS;
 
 use self::draw::Draw;
 use super::checks::Checks;
@@ -52,25 +54,31 @@ impl World {
     /// Draws whether a forwarder follows its transaction with a strict compaction. Most runs have
     /// few or none, because they would hide the compactions that leaders propose.
     pub(super) fn draws_compaction(&self, rng: &mut Random) -> bool {
-        let permille = self.rng.single(Single::Forwarder, [0, 0, 0]).pick(&[0, 20, 20, 300]);
+        let permille = self.rng.single(Single::Forwarder, [0, 0, 0]).pick(&[0, 30, 300]);
         let is_first = self.checks.model.bounds().last_compaction.is_none();
         rng.permille(if is_first { 500 } else { permille })
     }
 
-    pub(super) fn draw_nested_txn(&self, write: u64, rng: &mut Random) -> Bytes {
+    /// If a compaction follows, the transaction reads a revision that the compaction may remove.
+    pub(super) fn draw_nested_txn(&self, write: u64, rng: &mut Random, compacts: bool) -> Bytes {
         let value = value_bytes(FIRST_VALUE + write).into();
         let mut txn = self.draw_for_forwarder(rng).txn(Some(&value));
+        if compacts {
+            let Bounds { compacted, current, .. } = self.checks.model.bounds();
+            let revision = compacted.0.max(current.0.saturating_sub(1)).cast_signed();
+            txn.root.then.push(Step::Get { keys: ALL_KEYS, revision });
+        }
         // This step makes the command unique.
         let keys = Keys::Key(format!("{}{write}", char::from(MARK)).into());
         txn.root.otherwise.push(Step::Get { keys, revision: 0 });
         Extension::Txn(txn).to_bytes(None)
     }
 
-    /// Some compactions name a revision that the writes in flight have yet to create.
+    /// Many compactions name the current revision, or one that writes in flight have yet to create.
     pub(super) fn draw_strict_compaction(&self, rng: &mut Random) -> Bytes {
         let bounds = self.checks.model.bounds();
-        let revision = match bounds.last_compaction > Some(Revision(0)) && rng.permille(400) {
-            true => Revision(bounds.current.0 + rng.between(1, 3)),
+        let revision = match bounds.last_compaction > Some(Revision(0)) && rng.permille(600) {
+            true => Revision(bounds.current.0 + rng.pick(&[0, 0, 0, 1, 2])),
             false => self.draw_for_forwarder(rng).compaction(),
         };
         Extension::Compact(revision).to_bytes(None)

@@ -26,8 +26,8 @@ const EVERY_SEEDS: u64 = 16;
 const KEYS: usize = 1200;
 const PUTS_PER_TXN: usize = 100;
 
-/// The number of random operations after the store is filled.
-const OPERATIONS: u64 = 24;
+/// The number of random transactions after the store is filled.
+const TXNS: u64 = 16;
 
 struct Standalone {
     rng: Random,
@@ -43,11 +43,12 @@ impl Checks {
         if !seed.is_multiple_of(EVERY_SEEDS) {
             return Ok(());
         }
-        self.selections.standalone_stores += 1;
-        let result = Standalone::new(seed).run().map_err(|Broken { invariant, what }| Broken {
+        let mut standalone = Standalone::new(seed);
+        let result = standalone.run().map_err(|Broken { invariant, what }| Broken {
             invariant,
             what: format!("the standalone store: {what}"),
         });
+        self.selections.add_standalone(&standalone.selections);
         self.switches.judge(result)
     }
 }
@@ -74,17 +75,18 @@ impl Standalone {
         self.fill()?;
         (0..4).try_for_each(|_| self.sample())?;
         self.reload()?;
-        for number in 0..OPERATIONS {
+        for number in 1..=TXNS {
             self.sample()?;
-            match self.rng.below(16) {
+            let txn = self.draw().txn(Some(&number.to_string().into()));
+            self.transact(&txn, number)?;
+            match self.rng.below(10) {
                 0 => self.reload()?,
                 1 => self.restore(),
                 2..=3 => self.compact()?,
-                _ => {
-                    let txn = self.draw().txn(Some(&number.to_string().into()));
-                    self.transact(&txn)?;
-                }
+                _ => continue,
             }
+            // The session has kept the outcome, but the results may be gone.
+            self.transact(&txn, number)?;
         }
         self.sample()
     }
@@ -104,10 +106,10 @@ impl Standalone {
         Ok(())
     }
 
-    fn transact(&mut self, txn: &NestedTxn) -> Result<(), Broken> {
+    fn transact(&mut self, txn: &NestedTxn, sequence: u64) -> Result<(), Broken> {
         let index = Index(self.store.applied() + 1);
         let session = SessionId { start: 0, nonce: 1 };
-        let tag = SessionTag { session, sequence: index.0, lowest_unanswered: index.0 };
+        let tag = SessionTag { session, sequence, lowest_unanswered: sequence };
         let applied = self.apply(&Extension::Txn(txn.clone()).to_bytes(Some(tag)))?;
         assert!(applied.reply().is_none(), "the store has room and knows the session");
         let Applied::Txn(outcome) = applied else { return Ok(()) };
