@@ -35,7 +35,8 @@ impl Keyspace {
         let (branch, steps) = match self.checked_path(txn, &mut Work::unlimited()) {
             Ok(path) => path,
             Err(ReadError::Rejected(rejection)) => return Applied::Rejected(rejection),
-            Err(ReadError::TooMuchWork) => unreachable!("the work of a command is unlimited"),
+            // The work is unlimited, so only the limit on compared keys can end the evaluation.
+            Err(ReadError::TooMuchWork) => return Applied::Rejected(Rejection::TooManyKeysCompared),
         };
         let put_bytes = steps.iter().map(|step| match step {
             Step::Put { key, value: Some(value), .. } => (key.len() + value.len()) as u64,
