@@ -82,17 +82,18 @@ func selects(watch *pb.WatchCreateRequest, event *mvccpb.Event) bool {
 	if event.Type == mvccpb.Event_DELETE {
 		filter = pb.WatchCreateRequest_NODELETE
 	}
-	start, key := watch.Key, event.Kv.Key
+	start := watch.Key
 	if len(start) == 0 {
 		start = []byte{0}
 	}
-	switch {
-	case slices.Contains(watch.Filters, filter):
-		return false
-	case len(watch.RangeEnd) == 0:
+	return !slices.Contains(watch.Filters, filter) && contains(start, watch.RangeEnd, event.Kv.Key)
+}
+
+// contains is true if a key is in a range as etcd's requests express it.
+func contains(start, end, key []byte) bool {
+	if len(end) == 0 {
 		return bytes.Equal(key, start)
-	default:
-		unbounded := bytes.Equal(watch.RangeEnd, []byte{0})
-		return bytes.Compare(key, start) >= 0 && (unbounded || bytes.Compare(key, watch.RangeEnd) < 0)
 	}
+	unbounded := bytes.Equal(end, []byte{0})
+	return bytes.Compare(key, start) >= 0 && (unbounded || bytes.Compare(key, end) < 0)
 }

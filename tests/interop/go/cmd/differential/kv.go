@@ -72,6 +72,7 @@ func (r *runner) randomRangeStream() {
 	if r.percent(50) {
 		request.SortOrder, request.SortTarget = 0, 0
 	}
+	avoidSortedChunks(request)
 	r.call("RangeStream", request)
 }
 
@@ -204,17 +205,18 @@ func (r *runner) txnRequest(depth int, readOnly bool) *pb.TxnRequest {
 	return request
 }
 
-// operationsOf returns the operations of both branches at every depth.
-func operationsOf(request *pb.TxnRequest) (result []*pb.RequestOp) {
-	for _, operation := range slices.Concat(request.GetSuccess(), request.GetFailure()) {
-		result = append(append(result, operation), operationsOf(operation.GetRequestTxn())...)
+// flatten returns an operation and all operations that are nested in it.
+func flatten(operation *pb.RequestOp) []*pb.RequestOp {
+	result, nested := []*pb.RequestOp{operation}, operation.GetRequestTxn()
+	for _, inner := range slices.Concat(nested.GetSuccess(), nested.GetFailure()) {
+		result = append(result, flatten(inner)...)
 	}
 	return result
 }
 
 func (r *runner) randomTxn() {
 	request := r.txnRequest(0, r.percent(15))
-	avoidReferenceCrash(request)
+	avoidUndetectedDuplicates(request)
 	response := r.call("Txn", request)
 	if response == nil {
 		return
@@ -262,7 +264,7 @@ func (r *runner) txnAtOperationLimit() {
 		r.call("Txn", request)
 	}
 	deep := &pb.TxnRequest{}
-	for range pick(r, 10, 40, 127, 128, 129, 300) {
+	for range pick(r, 10, nestingMax, 129, 300) {
 		deep = &pb.TxnRequest{Success: []*pb.RequestOp{requestOp(deep)}}
 	}
 	r.call("Txn", deep)

@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -203,20 +204,48 @@ func normalizeTies(request any, response doc) {
 // request header, whose size depends on the member and the time.
 const sizeMargin = 64
 
-// avoidReferenceCrash clears ignore_value and ignore_lease in a transaction that deletes to the
-// end of the key space. etcd's check for duplicate keys misses such a delete, and all members
-// panic when the put then finds no key.
-func avoidReferenceCrash(request *pb.TxnRequest) {
-	operations := operationsOf(request)
-	if !slices.ContainsFunc(operations, func(operation *pb.RequestOp) bool {
-		return bytes.Equal(operation.GetRequestDeleteRange().GetRangeEnd(), []byte{0})
-	}) {
-		return
-	}
-	for _, operation := range operations {
-		if put := operation.GetRequestPut(); put != nil {
-			put.IgnoreValue, put.IgnoreLease = false, false
+// avoidUndetectedDuplicates empties the deletes that cover a put of the same transaction unnoticed
+// by etcd: deletes to the end of the key space, and deletes in a nested transaction that follows
+// the nested transaction of the put. etcd then changes one key twice in a revision, and panics on
+// all members if the put has ignore_value. kvctl rejects them like any other duplicate key.
+func avoidUndetectedDuplicates(request *pb.TxnRequest) {
+	for _, branch := range [][]*pb.RequestOp{request.GetSuccess(), request.GetFailure()} {
+		for i, first := range branch {
+			avoidUndetectedDuplicates(first.GetRequestTxn())
+			for j, second := range branch {
+				if i != j {
+					siblings := i < j && first.GetRequestTxn() != nil && second.GetRequestTxn() != nil
+					separate(flatten(first), flatten(second), siblings)
+				}
+			}
 		}
+	}
+}
+
+func separate(puts, deletes []*pb.RequestOp, siblings bool) {
+	for _, operation := range deletes {
+		span := operation.GetRequestDeleteRange()
+		if span == nil || !siblings && !bytes.Equal(span.RangeEnd, []byte{0}) {
+			continue
+		}
+		if slices.ContainsFunc(puts, func(put *pb.RequestOp) bool {
+			return contains(span.Key, span.RangeEnd, put.GetRequestPut().GetKey())
+		}) {
+			span.Key, span.RangeEnd = []byte("none"), nil
+		}
+	}
+}
+
+// nestingMax is kvctl's limit for nested transactions. etcd allows 128 levels, so the depths in
+// between are not sent.
+const nestingMax = 32
+
+// avoidSortedChunks clears a sort target that comes without an order in a RangeStream over several
+// keys. etcd sorts each chunk and continues after its last key, so it repeats keys and miscounts.
+// kvctl returns the same result as Range.
+func avoidSortedChunks(request *pb.RangeRequest) {
+	if request.SortOrder == pb.RangeRequest_NONE && len(request.RangeEnd) > 0 {
+		request.SortTarget = pb.RangeRequest_KEY
 	}
 }
 
@@ -246,33 +275,34 @@ func (r *runner) hashMayBeCached(revision int64) bool {
 	return slices.Contains(r.compactions, revision)
 }
 
-// avoidUndefinedReplay moves the start of a watch past the compaction revision if that revision
-// changed a key twice. A background task of etcd removes the first change at some point.
-func (r *runner) avoidUndefinedReplay(request *pb.WatchCreateRequest) {
-	if request.StartRevision != r.compacted {
-		return
-	}
-	changed := map[string]bool{}
-	for _, event := range r.changes.through(r.compacted, r.timeout)[r.compacted] {
-		if changed[string(event.Kv.Key)] {
-			request.StartRevision++
-			return
-		}
-		changed[string(event.Kv.Key)] = true
-	}
-}
-
 // Accepted differences.
 
-func acceptDifferences(op *operation, replies [2][]any) {
+func acceptDifferences(op *operation, replies *[2][]any) {
 	for side := range replies {
 		for _, reply := range replies[side] {
 			dropLegacyErrorFields(docAt(reply, "error"))
 		}
 	}
 	want, got := docAt(replies[reference], 0, "error"), docAt(replies[candidate], 0, "error")
-	if op.malformed && isParserError(want) && textAt(got, "message") != "" {
+	switch {
+	case op.malformed && isParserError(want) && textAt(got, "message") != "":
 		got["message"] = want["message"]
+
+	// etcd ends a gateway stream without an error if its first request is invalid JSON. kvctl
+	// reports the error, because the client could not otherwise tell why it got no response.
+	case op.malformed && len(replies[reference]) == 0 && isParserError(docAt(got, "error")):
+		replies[candidate] = nil
+
+	// kvctl has no authentication, and says so. etcd's error tells the client to add a user.
+	case op.name == "AuthEnable" && want != nil && got["code"] == float64(codes.Unimplemented):
+		replies[candidate] = replies[reference]
+
+	// kvctl reduces a TTL of more than 136 years to its own maximum.
+	case op.name == "LeaseGrant" && intAt(replies[reference], 0, "response", "TTL") > math.MaxUint32:
+		response := docAt(replies[candidate], 0, "response")
+		if intAt(response, "TTL") == math.MaxUint32 {
+			response["TTL"] = at(replies[reference], 0, "response", "TTL")
+		}
 	}
 }
 

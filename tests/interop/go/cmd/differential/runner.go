@@ -263,7 +263,7 @@ func (r *runner) compare(op *operation, replies [2][]any) doc {
 	for side, system := range r.systems {
 		replies[side] = system.normalize(op, replies[side])
 	}
-	acceptDifferences(op, replies)
+	acceptDifferences(op, &replies)
 	response := docAt(replies[reference], 0, "response")
 	isWrite := slices.Contains(writes, op.name)
 	if isWrite {

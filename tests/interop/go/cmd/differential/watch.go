@@ -42,7 +42,6 @@ func (r *runner) watchRequest() *pb.WatchRequest {
 	for range pick(r, 0, 0, 0, 1, 1, 2) {
 		request.Filters = append(request.Filters, pb.WatchCreateRequest_FilterType(r.enum(2)))
 	}
-	r.avoidUndefinedReplay(request)
 	return createRequest(request)
 }
 
