@@ -122,7 +122,8 @@ async fn send(
         ))));
     };
     let [a, b, c, d] = prefix.to_be_bytes();
-    let mut unsent = length + if matches!(message, Encoded::Framed(_)) { 0 } else { PREFIX_BYTES };
+    let mut unsent =
+        length + if matches!(message, Encoded::Framed { .. }) { 0 } else { PREFIX_BYTES };
     let mut chunks = Chunks::new(worker, &[0, a, b, c, d], message, &[]);
     // A message that differs from its announced length would corrupt the rest of the stream.
     while let Some(chunk) = chunks.next().await? {
@@ -148,8 +149,8 @@ impl Messages {
         Messages { worker: Rc::clone(worker), body, unread: Bytes::new(), reservation }
     }
 
-    /// Reads a message whose first bytes are due. It is copied, because a handler may keep a part of
-    /// it, which must not keep a read buffer in memory.
+    /// Reads a message whose first bytes are due. It is copied, because a handler may keep a part
+    /// of it, which must not keep a read buffer in memory.
     async fn read(&mut self) -> Result<Bytes, Status> {
         let mut prefix = [0; PREFIX_BYTES];
         for byte in &mut prefix {
@@ -181,7 +182,7 @@ impl Messages {
             message.extend_from_slice(self.unread.get(..taken).unwrap_or_default());
             self.unread.advance(taken);
         }
-        self.worker.pace(length).await;
+        self.worker.pacer.pace(length).await;
         self.body.end_message();
         if self.unread.is_empty() {
             self.unread = Bytes::new();

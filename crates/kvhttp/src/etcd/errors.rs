@@ -32,7 +32,6 @@ errors! {
     lease_exists: FailedPrecondition, "lease already exists";
     lease_ttl_too_large: OutOfRange, "too large lease TTL";
 
-    member_not_found: NotFound, "member not found";
     bad_leader_transferee: FailedPrecondition, "bad leader transferee";
     auth_not_enabled: FailedPrecondition, "authentication is not enabled";
     user_not_found: FailedPrecondition, "user name not found";

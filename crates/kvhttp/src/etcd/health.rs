@@ -58,7 +58,16 @@ async fn diagnose(call: &Call, query: &str) -> Result<(), String> {
     if state.level < FeatureLevel::ETCD {
         return Err(read_error(errors::level_too_low()));
     }
-    call.read(consistency).await.map(drop).map_err(read_error)
+    let report = call.handle().cluster(call.caller(), consistency, call.timeout()).await;
+    let report = report.map_err(|error| read_error(errors::service(error)))?;
+    if report.no_space.is_some() && !has("exclude=NOSPACE") {
+        return Err("ALARM NOSPACE".to_owned());
+    }
+    // Clients replace their endpoints with the member list, so it must name every healthy server.
+    match report.is_published || consistency == Consistency::Stale {
+        true => Ok(()),
+        false => Err("CLIENT URL NOT PUBLISHED".to_owned()),
+    }
 }
 
 /// The status of the whole server, which is the only service that etcd reports on.

@@ -69,9 +69,9 @@ impl Messages {
             }
             let chunk = self.body.next_chunk().await?;
             self.unread = chunk.ok_or_else(|| Status::invalid_argument("unexpected EOF"))?;
-            self.worker.pace(self.unread.len()).await;
+            self.worker.pacer.pace(self.unread.len()).await;
         }
-        self.worker.pace(json.len()).await;
+        self.worker.pacer.pace(json.len()).await;
         self.body.end_message();
         self.reservation.resize(self.unread.len())?;
         let message = to_protobuf(&self.descriptor, &json)?;

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 
 use super::budget::Reservation;
+use super::pacer::BYTES_PER_TURN;
 use super::reply::Encoded;
-use super::worker::{BYTES_PER_TURN, Worker};
+use super::worker::Worker;
 
 /// Smaller parts of a message are copied together, so that each does not become a frame.
 const COPIED_BYTES_MAX: usize = 4 << 10;
@@ -49,8 +50,7 @@ impl Encoded {
     /// The length of the message, if its encoding is protobuf.
     pub(crate) fn protobuf_length(&self) -> usize {
         match self {
-            Encoded::Owned(message) | Encoded::Framed(message) => message.len(),
-            Encoded::Shared(message) => message.len(),
+            Encoded::Owned(message) | Encoded::Framed { bytes: message, .. } => message.len(),
             Encoded::Lazy { protobuf_length, .. } => *protobuf_length,
         }
     }
@@ -64,21 +64,22 @@ impl Chunks {
         suffix: &'static [u8],
     ) -> Chunks {
         let (prefix, suffix) = match message {
-            Encoded::Framed(_) => Default::default(),
+            Encoded::Framed { .. } => Default::default(),
             _ => (prefix, suffix),
         };
         let capacity = prefix.len() + message.protobuf_length() + suffix.len();
         let mut copied = BytesMut::with_capacity(capacity.min(COPIED_BYTES_MAX));
         copied.extend_from_slice(prefix);
         let (next, rest) = match message {
-            Encoded::Owned(message) | Encoded::Framed(message)
+            Encoded::Owned(message) | Encoded::Framed { bytes: message, .. }
                 if message.len() <= COPIED_BYTES_MAX =>
             {
                 copied.extend_from_slice(&message);
                 (None, None)
             }
-            Encoded::Owned(message) | Encoded::Framed(message) => (Some(message.into()), None),
-            Encoded::Shared(message) => (Some(message), None),
+            Encoded::Owned(message) | Encoded::Framed { bytes: message, .. } => {
+                (Some(message.into()), None)
+            }
             Encoded::Lazy { chunks, .. } => (None, Some(chunks.fuse())),
         };
         Chunks { worker: Rc::clone(worker), copied, next, rest, suffix }
@@ -107,7 +108,7 @@ impl Chunks {
             }
             false => chunk,
         };
-        self.worker.pace(length).await;
+        self.worker.pacer.pace(length).await;
         Ok(Some(chunk))
     }
 
@@ -119,7 +120,7 @@ impl Chunks {
                 break;
             };
             match part.len() {
-                0 => self.worker.pace(BYTES_PER_TURN).await,
+                0 => self.worker.pacer.pace(BYTES_PER_TURN).await,
                 ..=COPIED_BYTES_MAX => self.copied.extend_from_slice(&part),
                 _ if self.copied.is_empty() => return part,
                 _ => {

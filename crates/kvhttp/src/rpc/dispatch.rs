@@ -124,12 +124,17 @@ pub(crate) async fn dispatch<S: RequestSource>(
     };
     let mut running =
         Some((Box::pin(start.try_flatten_stream()), Box::pin(interrupted), reservation));
+    let mut is_in_message = false;
     let replies = stream::poll_fn(move |context| {
         let Some((replies, interrupted, _)) = &mut running else { return Poll::Ready(None) };
-        let reply = match interrupted.as_mut().poll(context) {
+        // A status cannot be sent in the middle of a message.
+        let interruption =
+            if is_in_message { Poll::Pending } else { interrupted.as_mut().poll(context) };
+        let reply = match interruption {
             Poll::Ready(status) => Some(Err(status)),
             Poll::Pending => std::task::ready!(replies.poll_next_unpin(context)),
         };
+        is_in_message = matches!(reply, Some(Ok(Encoded::Framed { is_complete: false, .. })));
         if !matches!(reply, Some(Ok(_))) {
             running = None;
         }

@@ -8,6 +8,7 @@ mod budget;
 mod call;
 mod chunks;
 mod dispatch;
+mod pacer;
 mod reply;
 mod routes;
 mod shape;

@@ -24,13 +24,13 @@ pub(crate) trait Reply: 'static {
 
 /// One encoded message, without the prefix of gRPC or the envelope of a gateway stream.
 pub(crate) enum Encoded {
-    /// The memory belongs to this response.
     Owned(Vec<u8>),
-    /// The memory may be shared with other responses.
-    Shared(Bytes),
     /// Bytes of a stream that already have gRPC's prefix or the gateway's envelope. They can hold
-    /// several messages, or a part of one.
-    Framed(Vec<u8>),
+    /// several messages, or a part of one. `is_complete` tells whether a message ends with them.
+    Framed {
+        bytes: Vec<u8>,
+        is_complete: bool,
+    },
     Lazy {
         protobuf_length: usize,
         chunks: Box<dyn Iterator<Item = Bytes>>,
@@ -38,16 +38,6 @@ pub(crate) enum Encoded {
 }
 
 impl Encoded {
-    /// A message that was encoded before, for example once for many watchers.
-    pub(crate) fn shared(message: Bytes) -> Encoded {
-        Encoded::Shared(message)
-    }
-
-    /// A message that is the concatenation of `parts`.
-    pub(crate) fn parts(parts: Vec<Bytes>) -> Encoded {
-        Encoded::lazy(parts.iter().map(Bytes::len).sum(), parts.into_iter())
-    }
-
     /// A message that is produced as the client reads it. Other tasks run between large chunks and
     /// after every empty chunk, so an iterator can return an empty chunk to pause a long scan.
     ///

@@ -36,7 +36,7 @@ pub(crate) struct Route {
     /// The type of the request messages.
     pub(crate) request: MessageDescriptor,
     pub(crate) handler: Handler,
-    /// Whether calls fail below the feature level of etcd's API. Health checks report it instead.
+    /// Whether calls fail below the feature level of etcd's API. Status and health checks do not.
     pub(crate) needs_level: bool,
 }
 
@@ -119,7 +119,7 @@ impl Routes {
     fn add<M: Name>(&mut self, method: &'static str, gateway: &[&'static str], handler: Handler) {
         // The types and their descriptors are generated together, so none is missing.
         let Ok(request) = pb::descriptor::<M>() else { return };
-        let needs_level = !M::PACKAGE.starts_with("grpc.");
+        let needs_level = !method.starts_with("/grpc.health.") && !method.ends_with("/Status");
         let route = Rc::new(Route { request, handler, needs_level });
         self.gateway.extend(gateway.iter().map(|path| (*path, Rc::clone(&route))));
         self.grpc.insert(method, route);

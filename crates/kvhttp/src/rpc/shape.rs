@@ -1,5 +1,5 @@
 //! Checks the size, depth and number of items of a request before it is decoded. Two bytes of
-//! protobuf can decode to a struct of over a hundred bytes, so the size alone does not bound memory.
+//! protobuf can decode to a struct of over a hundred bytes, so size alone does not bound memory.
 
 use std::fmt::Display;
 

@@ -17,6 +17,9 @@ use tonic::Status;
 use super::SLOW_CLIENT_TIMEOUT;
 use crate::rpc::{Reservation, ResponseAborted};
 
+/// The most bytes that are read and dropped so that a client can read its error.
+const DISCARDED_BYTES_MAX: usize = 64 << 20;
+
 /// The body of a response that is not gRPC.
 pub(crate) enum ResponseBody {
     Whole(Bytes),
@@ -27,6 +30,7 @@ pub(crate) struct RequestBody {
     source: Source,
     /// When the message that is being read must be complete. It is set by the first wait.
     deadline: Option<Instant>,
+    discarded: usize,
 }
 
 enum Source {
@@ -51,7 +55,7 @@ pub(super) struct Backlog(Weak<RefCell<Inbound>>);
 
 impl RequestBody {
     pub(super) fn http1(body: Incoming) -> RequestBody {
-        RequestBody { source: Source::Http1(body), deadline: None }
+        RequestBody { source: Source::Http1(body), deadline: None, discarded: 0 }
     }
 
     pub(super) fn http2(stream: RecvStream, reservation: Reservation) -> (RequestBody, Backlog) {
@@ -59,7 +63,7 @@ impl RequestBody {
         let inbound = Inbound { stream, backlog, reservation, end: None, reader: None };
         let inbound = Rc::new(RefCell::new(inbound));
         let backlog = Backlog(Rc::downgrade(&inbound));
-        (RequestBody { source: Source::Http2(inbound), deadline: None }, backlog)
+        (RequestBody { source: Source::Http2(inbound), deadline: None, discarded: 0 }, backlog)
     }
 
     /// Waits without limit for the first chunk of a message. Returns `None` at the end of the body.
@@ -88,14 +92,15 @@ impl RequestBody {
         self.deadline = None;
     }
 
-    /// Discards the rest of the body, and returns its length. Many HTTP/1.1 clients read no response
-    /// until they have sent their whole request.
+    /// Discards the rest of the body, up to a limit, and returns its length. Many HTTP/1.1 clients
+    /// read no response until they have sent their whole request.
     pub(crate) async fn discard(&mut self) -> usize {
-        let mut length = 0;
-        while let Ok(Some(chunk)) = self.next_chunk().await {
-            length += chunk.len();
+        while self.discarded < DISCARDED_BYTES_MAX
+            && let Ok(Some(chunk)) = self.next_chunk().await
+        {
+            self.discarded += chunk.len();
         }
-        length
+        self.discarded
     }
 
     fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {

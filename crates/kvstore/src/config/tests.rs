@@ -22,6 +22,31 @@ fn with(more: &str) -> Result<Config, String> {
 }
 
 #[test]
+fn http_settings_are_read_and_checked() {
+    let read = |server: &str, rest: &str| {
+        let text = format!("cluster = 'c'\n[[server]]\nid = 's1'\naddr = 'h:1'\n{server}\n{rest}");
+        super::read::config(Path::new("kv.toml"), &text).map(|config| config.http)
+    };
+    let table = "[http]\nwatch_progress = '50ms'\nallowed_hosts = ['KV.test', '::1']";
+    let http = read("http = 'h:2'\nhttp_listen = '0.0.0.0:2'", table).unwrap();
+    assert_eq!(http.addresses["s1"].advertised, "h:2");
+    assert_eq!(http.addresses["s1"].listen.as_deref(), Some("0.0.0.0:2"));
+    assert_eq!(http.watch_progress, Duration::from_millis(50));
+    assert_eq!(http.allowed_hosts, ["kv.test", "::1"]);
+
+    for (server, rest, words) in [
+        ("http = 'h:1'", "", "kv.toml:5: h:1 is already an address of s1"),
+        ("http = 'h:2'", "[[server]]\nid = 's2'\naddr = 'h:2'", "already an address of s1"),
+        ("http_listen = 'h:2'", "", "requires \"http\""),
+        ("", "[http]\nwatch_progress = '0s'", "cannot be \"0s\""),
+        ("", "[http]\nallowed_hosts = ['h:2']", "omit schemes and ports"),
+    ] {
+        let error = read(server, rest).unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+#[test]
 fn two_servers_and_a_name_are_enough() {
     let config = parse(DEMO).unwrap();
     assert_eq!(config.cluster, "demo");

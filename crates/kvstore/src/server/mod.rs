@@ -56,7 +56,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 pub use error::ServeError;
 #[doc(hidden)]
@@ -89,7 +89,7 @@ use crate::store::UrlList;
 /// The time that requests in flight have to finish when the server shuts down.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The time that HTTP connections have to close before that.
+/// The part of that time in which the server waits for its HTTP connections to close.
 const HTTP_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// So many tasks may run before the next turn: whatever a thousand clients have sent is to share
@@ -271,6 +271,7 @@ async fn stop(
 ) -> Result<(), ServeError> {
     server.borrow().emit(&Event::Stopping);
     event_loop.transfer_leadership().await?;
+    let deadline = Instant::now() + STOP_TIMEOUT;
     // etcd's clients do not retry writes, so requests are served until the clients have moved to
     // another server.
     tokio::select! {
@@ -279,7 +280,7 @@ async fn stop(
         error = event_loop.run() => return Err(error),
     }
     // What has not ended by then is unknown to its client, as after any lost connection.
-    if let Ok(result) = timeout(STOP_TIMEOUT, event_loop.drain()).await {
+    if let Ok(result) = timeout_at(deadline, event_loop.drain()).await {
         result?;
     }
     server.borrow_mut().close()?;

@@ -105,6 +105,6 @@ impl Stream for WatchCall {
                 Poll::Ready(Err(_)) | Poll::Pending => break,
             }
         }
-        Poll::Ready(Some(Ok(Encoded::Framed(self.writer.take()))))
+        Poll::Ready(Some(Ok(self.writer.take())))
     }
 }

@@ -10,7 +10,7 @@ use prost::Message;
 use tonic::Status;
 
 use crate::pb::etcdserverpb::WatchResponse;
-use crate::rpc::{Call, Encoding, to_json};
+use crate::rpc::{Call, Encoded, Encoding, to_json};
 
 /// The output is full at this size. A client that does not read holds one output.
 const OUTPUT_BYTES_MAX: usize = 32 << 10;
@@ -30,6 +30,8 @@ pub(super) struct Writer {
     output: Vec<u8>,
     /// How much of the current notice's page was written.
     page_bytes_written: usize,
+    /// Whether a response ends where the output ends.
+    is_complete: bool,
 }
 
 /// The part of a page that belongs to one response.
@@ -46,7 +48,7 @@ struct Piece {
 
 impl Writer {
     pub(super) fn new(call: Call) -> Writer {
-        Writer { call, output: Vec::new(), page_bytes_written: 0 }
+        Writer { call, output: Vec::new(), page_bytes_written: 0, is_complete: true }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -57,8 +59,8 @@ impl Writer {
         self.output.len() >= OUTPUT_BYTES_MAX
     }
 
-    pub(super) fn take(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.output)
+    pub(super) fn take(&mut self) -> Encoded {
+        Encoded::Framed { bytes: std::mem::take(&mut self.output), is_complete: self.is_complete }
     }
 
     /// Writes a notice, or as much as fits. If it returns false, call it again with the same
@@ -114,7 +116,8 @@ impl Writer {
             }
             self.output.extend_from_slice(events.page.bytes().get(from..to).unwrap_or_default());
             self.page_bytes_written = to;
-            if is_json && piece.ends && to == piece.bytes.end {
+            self.is_complete = piece.ends && to == piece.bytes.end;
+            if is_json && self.is_complete {
                 self.output.extend_from_slice(b"]}}\n");
             }
         }

@@ -103,7 +103,7 @@ impl ConnectionLimits {
         Some(slot)
     }
 
-    /// While the limit of clients is reached, closes the HTTP connection that has been idle longest.
+    /// At the limit of clients, closes the HTTP connection that has been idle longest.
     pub(super) async fn make_room_for_client(&self) {
         while self.clients.taken() >= self.limit.clients_max
             && let Some(idle) = self.take_longest_idle()

@@ -100,7 +100,8 @@ fn prepare(socket: TcpStream) -> io::Result<std::net::TcpStream> {
 fn refusal(limits: &ConnectionLimits) -> String {
     let text = limits.refusal(ConnectionKind::Client);
     format!(
-        "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{text}\n",
+        "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\n\
+         content-length: {}\r\n\r\n{text}\n",
         text.len() + 1
     )
 }

@@ -54,8 +54,7 @@ fn store(value_bytes: usize) -> Store {
 
 fn bytes_of(reply: KvReply, encoding: Encoding) -> Vec<u8> {
     match reply.encode(encoding).unwrap() {
-        Encoded::Owned(bytes) | Encoded::Framed(bytes) => bytes,
-        Encoded::Shared(bytes) => bytes.into(),
+        Encoded::Owned(bytes) | Encoded::Framed { bytes, .. } => bytes,
         Encoded::Lazy { protobuf_length, chunks } => {
             let chunks: Vec<Bytes> = chunks.collect();
             assert!(chunks.iter().all(|chunk| chunk.len() < 2 * CHUNK_BYTES));
