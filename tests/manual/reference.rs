@@ -23,7 +23,9 @@ fn configurations(page: &Page) -> Vec<Config> {
 fn every_event_has_a_table_row() {
     let page = Page::read("docs/OPERATIONS.md");
     let rows = rows(&page);
-    for name in kvstore::server::EVENT_NAMES {
+    for name in
+        kvstore::server::EVENT_NAMES.into_iter().chain([kvstore::server::HttpListening::NAME])
+    {
         let has_row = rows.iter().any(|row| row[0].split(", ").any(|it| it == format!("`{name}`")));
         assert!(has_row, "{name} is missing");
     }

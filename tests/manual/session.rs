@@ -27,8 +27,9 @@ const HOST: &str = "127.0.0.1";
 /// Printed after each command that succeeds.
 const SEPARATOR: &str = "<<<end of command>>>";
 /// The configuration that kvctl uses without a file. As a file, it can have the session's address.
-const SINGLE_SERVER: &str =
-    "cluster = 'default'\nserver = [{ id = 's1', addr = '127.0.0.1:10000' }]\n";
+const SINGLE_SERVER: &str = "cluster = 'default'
+server = [{ id = 's1', addr = '127.0.0.1:10000', http = '127.0.0.1:2379' }]
+";
 
 struct Step {
     line: usize,

@@ -1,0 +1,7 @@
+//! etcd's API on real servers. These tests cover what a comparison with etcd (`tests/interop`)
+//! cannot show: limits, failover and shutdown.
+
+mod connections;
+mod gateway;
+mod grpc;
+mod harness;
