@@ -58,3 +58,48 @@ impl LogBody<'_> {
 pub(crate) fn growth_max(command_bytes: usize, set_count: u64) -> u64 {
     command_bytes as u64 + set_count * KEY_OVERHEAD_BYTES
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::store::nested::{Block, NestedTxn, PutLease};
+    use crate::store::{FeatureLevel, Keys, Revision, SessionId, SessionTag, StoreLimits};
+
+    /// A transaction with one step, in a nested block of the branch that does not run.
+    fn nested(step: Step) -> Extension {
+        let mut txn = NestedTxn::default();
+        txn.root.otherwise = vec![txn.nest(Block { then: vec![step], ..Block::default() })];
+        Extension::Txn(txn)
+    }
+
+    fn put(key: &'static str, value: Option<&'static str>) -> Step {
+        Step::Put { key: key.into(), value: value.map(Bytes::from), lease: PutLease::None }
+    }
+
+    #[test]
+    fn only_new_keys_and_longer_values_grow_the_store() {
+        let mut store = Store::new(StoreLimits::default());
+        let root = Block { then: vec![put("a", Some("12"))], ..Block::default() };
+        let session = SessionId { start: 1, nonce: 1 };
+        let tag = Some(SessionTag { session, sequence: 1, lowest_unanswered: 1 });
+        store.apply(1, &Action::RaiseLevel(FeatureLevel::SUPPORTED).to_bytes(None)).unwrap();
+        store.apply(2, &Extension::Txn(NestedTxn::new(root)).to_bytes(None)).unwrap();
+        store.apply(3, &nested(put("b", Some(""))).to_bytes(tag)).unwrap();
+        assert_eq!(store.key_bytes(), 123);
+        for (extension, tag, grows) in [
+            (nested(put("b", Some(""))), None, true),
+            (nested(put("b", Some(""))), tag, false),
+            (nested(put("a", Some("123"))), None, true),
+            (nested(put("a", Some("34"))), None, false),
+            (nested(put("a", None)), None, false),
+            (nested(Step::Delete(Keys::Key("a".into()))), None, false),
+            (Extension::Compact(Revision(2)), None, false),
+        ] {
+            let command = extension.to_bytes(tag);
+            let command = LogCommand::from_bytes(&command).unwrap();
+            assert_eq!(store.would_grow(&command), grows, "{extension}, {tag:?}");
+        }
+    }
+}

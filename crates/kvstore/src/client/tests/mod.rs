@@ -7,6 +7,7 @@ mod leaderless;
 mod moves;
 mod named;
 mod outcomes;
+mod read_txns;
 mod scans;
 mod sessions;
 mod sharing;

@@ -3,9 +3,11 @@
 
 use super::*;
 use crate::store::command::{Command, KEY_BYTES_MAX, SessionId, SessionTag};
-use crate::store::{Condition, KeyState, Operation, Outcome, Refusal, Reply, Revision};
+use crate::store::txn::{Transaction, TxnOperation};
+use crate::store::{Condition, KeyState, Keys, Operation, Outcome, Refusal, Reply, Revision};
 use crate::wire::admin::{Change, Changed, MemberChange, Transfer, Transferred};
 use crate::wire::handshake::{Epoch, Timing, VersionRange};
+use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{Content, Order, Selection};
 use crate::wire::response;
 use crate::wire::response::{
@@ -104,6 +106,9 @@ fn requests() -> Vec<(&'static str, BytesMut)> {
     };
     let (old, new) = ("s3".to_owned(), "s6".to_owned());
     let change = MemberChange::Replace { old, new, address: None };
+    let (keys, order, content) = (Keys::Key(key.clone()), scan.order, scan.content);
+    let then = vec![TxnOperation::Get { keys, order, content, limit: None }];
+    let txn = Box::new(Transaction { then, ..Transaction::default() });
     vec![
         ("get", encoded(1, &request::Get { timeout_ms, consistency, route, key })),
         ("write", encoded(2, &request::Write { timeout_ms, route, command: command() })),
@@ -113,6 +118,7 @@ fn requests() -> Vec<(&'static str, BytesMut)> {
         ("change", encoded(6, &Change { timeout_ms, change })),
         ("transfer", encoded(7, &Transfer { timeout_ms, to: Some("s2".to_owned()) })),
         ("save", encoded(8, &SnapshotRequest { timeout_ms, consistency, route })),
+        ("read-txn", encoded(9, &ReadTxn { timeout_ms, consistency, route, txn })),
     ]
 }
 

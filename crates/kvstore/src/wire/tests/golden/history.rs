@@ -1,12 +1,13 @@
 //! What protocol version 4 and feature levels 1 to 3 add.
 
-use super::{Golden, every, units};
+use super::{Golden, Message, encoded, every, units};
 use crate::store::codec;
 use crate::store::txn::*;
 use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::*;
 use crate::wire::lease::*;
 use crate::wire::query::*;
+use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{Consistency, Route};
 use bytes::BytesMut;
 use raft::StateMachine;
@@ -218,6 +219,12 @@ fn leases(golden: &mut Golden) {
     add_all(golden, "lease", subjects);
     let fenced = Transaction { fences: vec![Fence::new("a", Revision(7))], ..txn() };
     add_all(golden, "txn", vec![("fenced", fenced)]);
+    let Query { timeout_ms, consistency, route, .. } = query();
+    let txn = Box::new(Transaction { comparisons: txn().comparisons, ..Transaction::default() });
+    let read = ReadTxn { timeout_ms, consistency, route, txn };
+    golden.add_frame("request/read-txn", &encoded(1, &read), &read, |frame| {
+        ReadTxn::decode_body(&frame.body)
+    });
 }
 
 /// A snapshot with every kind of record that this level has.
