@@ -5,3 +5,7 @@ mod connections;
 mod gateway;
 mod grpc;
 mod harness;
+mod lease;
+mod locks;
+mod watch;
+mod watch_limits;
