@@ -119,23 +119,9 @@ impl SnapshotCounter {
             (LEASE, Some(_)) if level >= FeatureLevel::LEASES => {
                 Ok(Parsed::Lease(codec::exact("a lease", body)?))
             }
-            (LEASE_CLOCK, Some(_)) if level >= FeatureLevel::ETCD => {
-                Ok(Parsed::LeaseClock(codec::exact("the lease clock", body)?))
-            }
-            (CHECKPOINT, Some(_)) if level >= FeatureLevel::ETCD => {
-                let (grant, end_ms) = codec::exact("a lease checkpoint", body)?;
-                Ok(Parsed::Checkpoint(grant, end_ms))
-            }
             (MINUTE, Some(_)) if has_history => {
                 let (from, minute) = codec::exact("a minute", body)?;
                 Ok(Parsed::Minute(from, minute))
-            }
-            (EMPTY_COMPACTION, Some(_)) if level >= FeatureLevel::ETCD => {
-                Ok(Parsed::EmptyCompaction(codec::exact("a compaction", body)?))
-            }
-            (CLIENT_URLS, Some(_)) if level >= FeatureLevel::ETCD => {
-                let (member, urls) = codec::exact("client URLs", body)?;
-                Ok(Parsed::ClientUrls(member, urls))
             }
             (SESSION, Some(summary)) => {
                 let session = match has_history {
@@ -156,6 +142,7 @@ impl SnapshotCounter {
                 self.is_complete = true;
                 Ok(Parsed::End(end))
             }
+            (_, Some(_)) if level >= FeatureLevel::ETCD => read_version_4_record(kind, body),
             _ => contradiction("unexpected record kind"),
         }
     }
@@ -170,6 +157,23 @@ impl SnapshotCounter {
         let summary = self.summary.filter(|_| self.is_complete);
         summary.ok_or(RestoreError::Contradiction("the end record is missing"))
     }
+}
+
+/// Reads one of the records that version 4 adds.
+fn read_version_4_record(kind: u8, body: &[u8]) -> Result<Parsed<'static>, RestoreError> {
+    Ok(match kind {
+        LEASE_CLOCK => Parsed::LeaseClock(codec::exact("the lease clock", body)?),
+        CHECKPOINT => {
+            let (grant, end_ms) = codec::exact("a lease checkpoint", body)?;
+            Parsed::Checkpoint(grant, end_ms)
+        }
+        EMPTY_COMPACTION => Parsed::EmptyCompaction(codec::exact("a compaction", body)?),
+        CLIENT_URLS => {
+            let (member, urls) = codec::exact("client URLs", body)?;
+            Parsed::ClientUrls(member, urls)
+        }
+        _ => return contradiction("unexpected record kind"),
+    })
 }
 
 /// A live key or a tombstone, and the change that wrote it.
