@@ -33,9 +33,9 @@ func (t *target) floods() []step {
 		{name: fmt.Sprint(*connections, " idle connections"), run: t.idleConnections},
 		{name: "requests whose responses are never read", run: t.unreadResponses},
 		{name: "watches that are never read", run: t.unreadWatches, extraMiB: 3 * *storeMiB},
-		{name: "watches of the history that are never read", run: t.unreadHistory},
-		{name: "lists that are never read", run: t.unreadLists},
-		{name: fmt.Sprintf("%d lists of %d MiB", clients, *storeMiB), run: t.concurrentLists},
+		{name: "past events that are never read", run: t.unreadHistory, needsStore: true},
+		{name: "lists that are never read", run: t.unreadLists, needsStore: true},
+		{name: fmt.Sprint(clients, " concurrent lists"), run: t.concurrentLists, needsStore: true},
 	}
 }
 
@@ -72,31 +72,25 @@ func (r *repeated) Read(buffer []byte) (int, error) {
 	return length, nil
 }
 
-// endlessBodies sends JSON strings that never end. The server must respond with an error or close
-// the connection; a client that is still sending cannot always read the error.
+// endlessBodies sends JSON strings that never end. Within a minute, the server must respond with an
+// error or close the connection; a client that is still sending cannot always read the error.
 func (t *target) endlessBodies(ctx context.Context) error {
-	const limit = 1 << 30
-	paths := []string{"kv/put", "watch"}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
 	return concurrently(10, func(i int) error {
-		rest := &io.LimitedReader{R: &repeated{pattern: bytes.Repeat([]byte("A"), 1<<16)}, N: limit}
-		body := io.MultiReader(strings.NewReader(`{"key":"`), rest, atEnd{})
-		response, err := gateway(paths[i%2], "").open(ctx, t.leader, body)
+		r := gateway([]string{"kv/put", "watch"}[i%2], "")
+		rest := &repeated{pattern: bytes.Repeat([]byte("A"), 1<<16)}
+		response, err := r.open(ctx, t.leader, io.MultiReader(strings.NewReader(`{"key":"`), rest))
 		if err == nil {
 			defer response.Body.Close()
-			_, err = io.Copy(io.Discard, response.Body)
+			_, _ = io.Copy(io.Discard, response.Body) // The server may reset the connection.
 		}
-		if errors.Is(err, errAtEnd) || ctx.Err() != nil {
-			return fmt.Errorf("the server did not reject an endless body: %w", err)
+		if ctx.Err() != nil {
+			return fmt.Errorf("%s did not reject an endless body", r.path)
 		}
 		return nil
 	})
 }
-
-var errAtEnd = errors.New("it read 1 GiB")
-
-type atEnd struct{}
-
-func (atEnd) Read([]byte) (int, error) { return 0, errAtEnd }
 
 // idleConnections opens connections that stay silent, stop within a request, stop after a request
 // or stop after the HTTP/2 preface. The server may close them.
@@ -172,6 +166,15 @@ func (t *target) unreadWatches(ctx context.Context) error {
 	if err := t.openUnread(ctx, watch(0), watchJSON(0)); err != nil {
 		return err
 	}
+	return t.writeStore(ctx)
+}
+
+// writeStore writes the large store, unless an earlier step has written it.
+func (t *target) writeStore(ctx context.Context) error {
+	if t.hasStore {
+		return nil
+	}
+	t.hasStore = true
 	const writers = 8
 	value := strings.Repeat("x", valueBytes)
 	return concurrently(writers, func(writer int) error {

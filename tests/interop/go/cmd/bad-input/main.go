@@ -7,6 +7,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -20,6 +22,7 @@ var (
 	storeMiB    = flag.Int("store", suite.Pick(20, 200), "size of the large store, in MiB")
 	growthMiB   = flag.Int("growth", 256, "how far a step may raise a server's memory, in MiB")
 	connections = flag.Int("connections", 10_000, "number of idle connections")
+	only        = flag.String("only", "", "run only the steps whose name contains this `text`")
 	hold        = flag.Duration("hold", suite.Pick(2*time.Second, 10*time.Second),
 		"how long clients stay idle")
 )
@@ -29,8 +32,9 @@ type target struct {
 	*cluster.Cluster
 	leader, follower string
 	// client connects before the first step.
-	client *clientv3.Client
-	term   uint64
+	client   *clientv3.Client
+	term     uint64
+	hasStore bool
 	// peakMiB is the highest resident memory of any server so far.
 	peakMiB int
 }
@@ -38,6 +42,8 @@ type target struct {
 type step struct {
 	name string
 	run  func(context.Context) error
+	// needsStore means that the step reads the large store.
+	needsStore bool
 	// extraMiB is the data that the step adds to the store, with its copies in the log.
 	extraMiB int
 }
@@ -73,6 +79,10 @@ func run(c *cluster.Cluster) error {
 	} else {
 		fmt.Println("etcd: the floods are not run, because its memory is not bounded")
 	}
+	steps = slices.DeleteFunc(steps, func(s step) bool { return !strings.Contains(s.name, *only) })
+	if len(steps) == 0 {
+		return fmt.Errorf("no step matches %q", *only)
+	}
 	failed := 0
 	for _, s := range steps {
 		if err := t.runStep(s); err != nil {
@@ -89,13 +99,19 @@ func run(c *cluster.Cluster) error {
 }
 
 func (t *target) runStep(s step) error {
+	timeout := suite.Pick(2*time.Minute, 10*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	if s.needsStore {
+		if err := t.writeStore(ctx); err != nil {
+			return err
+		}
+	}
 	before, err := resetPeakMemory(t.Cluster)
 	if err != nil {
 		return err
 	}
 	start := time.Now()
-	timeout := suite.Pick(2*time.Minute, 10*time.Minute)
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	err = s.run(ctx)
 	cancel()
 	peaks, peakErr := memory(t.Cluster, "VmHWM")
