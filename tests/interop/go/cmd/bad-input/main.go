@@ -55,12 +55,19 @@ func main() {
 	})
 }
 
+// findLeader runs before each step, because a failed step may have caused an election.
+func (t *target) findLeader() error {
+	leader, err := t.Leader()
+	t.leader, t.follower = t.Endpoints()[leader], t.Endpoints()[(leader+1)%t.Size()]
+	return err
+}
+
 func run(c *cluster.Cluster) error {
-	leader, err := c.Leader()
+	t := &target{Cluster: c}
+	err := t.findLeader()
 	if err != nil {
 		return err
 	}
-	t := &target{Cluster: c, leader: c.Endpoints()[leader], follower: c.Endpoints()[(leader+1)%3]}
 	if t.client, err = suite.NewClient(t.leader); err != nil {
 		return err
 	}
@@ -106,6 +113,9 @@ func (t *target) runStep(s step) error {
 		if err := t.writeStore(ctx); err != nil {
 			return err
 		}
+	}
+	if err := t.findLeader(); err != nil {
+		return err
 	}
 	before, err := resetPeakMemory(t.Cluster)
 	if err != nil {
