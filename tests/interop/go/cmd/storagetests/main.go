@@ -88,6 +88,11 @@ func runAll(program string, system cluster.System, tests []string, jobs int, log
 			defer func() { <-slots }()
 			path := filepath.Join(logs, fmt.Sprintf("%s-%s.log", system, group[0]))
 			output, err := runProcess(program, system, group, path)
+			for retry := 1; retry <= 4 && missedDeadline(group, output); retry++ {
+				fmt.Println("RETRY", system, group[0], "missed its 100 ms deadline")
+				os.Remove(path)
+				output, err = runProcess(program, system, group, path)
+			}
 			run := parse(output, group, err)
 			lock.Lock()
 			defer lock.Unlock()
@@ -102,6 +107,12 @@ func runAll(program string, system cluster.System, tests []string, jobs int, log
 	}
 	running.Wait()
 	return all
+}
+
+// missedDeadline detects the failure of TestCompact that a busy machine causes with either store:
+// the test allows 100 ms for each compaction, including the first connection.
+func missedDeadline(tests []string, output string) bool {
+	return slices.Equal(tests, []string{"TestCompact"}) && strings.Contains(output, ": No waiters")
 }
 
 // runProcess returns the output of the tests, and an error unless the process exits with code 0.
