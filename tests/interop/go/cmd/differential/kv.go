@@ -264,7 +264,7 @@ func (r *runner) txnAtOperationLimit() {
 		r.call("Txn", request)
 	}
 	deep := &pb.TxnRequest{}
-	for range pick(r, 10, nestingMax, 129, 300) {
+	for range pick(r, 10, nestingMax, 130, 300) - 1 {
 		deep = &pb.TxnRequest{Success: []*pb.RequestOp{requestOp(deep)}}
 	}
 	r.call("Txn", deep)

@@ -236,8 +236,8 @@ func separate(puts, deletes []*pb.RequestOp, siblings bool) {
 	}
 }
 
-// nestingMax is kvctl's limit for nested transactions. etcd allows 128 levels, so the depths in
-// between are not sent.
+// nestingMax is kvctl's limit for the levels of a transaction, including the outermost. etcd
+// allows 129, so the depths in between are not sent.
 const nestingMax = 32
 
 // avoidSortedChunks clears a sort target that comes without an order in a RangeStream over several
