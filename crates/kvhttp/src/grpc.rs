@@ -135,7 +135,6 @@ async fn send(
 
 /// The request messages of a call.
 struct Messages {
-    worker: Rc<Worker>,
     body: RequestBody,
     /// The rest of the last chunk.
     unread: Bytes,
@@ -144,9 +143,9 @@ struct Messages {
 }
 
 impl Messages {
-    fn new(worker: &Rc<Worker>, body: RequestBody) -> Messages {
+    fn new(worker: &Worker, body: RequestBody) -> Messages {
         let reservation = worker.shared.requests.empty();
-        Messages { worker: Rc::clone(worker), body, unread: Bytes::new(), reservation }
+        Messages { body, unread: Bytes::new(), reservation }
     }
 
     /// Reads a message whose first bytes are due. It is copied, because a handler may keep a part
@@ -182,7 +181,6 @@ impl Messages {
             message.extend_from_slice(self.unread.get(..taken).unwrap_or_default());
             self.unread.advance(taken);
         }
-        self.worker.pacer.pace(length).await;
         self.body.end_message();
         if self.unread.is_empty() {
             self.unread = Bytes::new();

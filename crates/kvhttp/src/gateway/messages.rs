@@ -69,7 +69,6 @@ impl Messages {
             }
             let chunk = self.body.next_chunk().await?;
             self.unread = chunk.ok_or_else(|| Status::invalid_argument("unexpected EOF"))?;
-            self.worker.pacer.pace(self.unread.len()).await;
         }
         self.worker.pacer.pace(json.len()).await;
         self.body.end_message();

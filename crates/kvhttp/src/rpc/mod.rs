@@ -18,6 +18,7 @@ pub(crate) use budget::Reservation;
 pub(crate) use call::Call;
 pub(crate) use chunks::{Chunks, ResponseAborted};
 pub(crate) use dispatch::{Metadata, Output, RequestSource, dispatch};
+pub(crate) use pacer::Pacer;
 pub(crate) use reply::{Encoded, Encoding, Reply, to_json};
 pub(crate) use routes::{Replies, Requests, Routes};
 pub(crate) use shape::{DEPTH_MAX, MESSAGE_BYTES_MAX, message_too_large, too_many_items};

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::task::{spawn_local, yield_now};
 
 /// The bytes that a worker processes before its other work gets a turn.
-pub(super) const BYTES_PER_TURN: usize = 256 << 10;
+pub(super) const BYTES_PER_TURN: usize = 1 << 20;
 
 /// Smaller messages are limited only by the number of tasks that run in a turn.
 const PACED_BYTES_MIN: usize = 4 << 10;

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::SLOW_CLIENT_TIMEOUT;
-use crate::rpc::{Reservation, ResponseAborted};
+use crate::rpc::{Pacer, Reservation, ResponseAborted, Worker};
 
 /// The most bytes that are read and dropped so that a client can read its error.
 const DISCARDED_BYTES_MAX: usize = 64 << 20;
@@ -28,6 +28,7 @@ pub(crate) enum ResponseBody {
 
 pub(crate) struct RequestBody {
     source: Source,
+    pacer: Rc<Pacer>,
     /// When the message that is being read must be complete. It is set by the first wait.
     deadline: Option<Instant>,
     discarded: usize,
@@ -54,22 +55,27 @@ struct Inbound {
 pub(super) struct Backlog(Weak<RefCell<Inbound>>);
 
 impl RequestBody {
-    pub(super) fn http1(body: Incoming) -> RequestBody {
-        RequestBody { source: Source::Http1(body), deadline: None, discarded: 0 }
+    fn new(worker: &Worker, source: Source) -> RequestBody {
+        RequestBody { source, pacer: Rc::clone(&worker.pacer), deadline: None, discarded: 0 }
     }
 
-    pub(super) fn http2(stream: RecvStream, reservation: Reservation) -> (RequestBody, Backlog) {
-        let backlog = BytesMut::new();
+    pub(super) fn http1(worker: &Worker, body: Incoming) -> RequestBody {
+        RequestBody::new(worker, Source::Http1(body))
+    }
+
+    pub(super) fn http2(worker: &Worker, stream: RecvStream) -> (RequestBody, Backlog) {
+        let (backlog, reservation) = (BytesMut::new(), worker.shared.requests.empty());
         let inbound = Inbound { stream, backlog, reservation, end: None, reader: None };
         let inbound = Rc::new(RefCell::new(inbound));
         let backlog = Backlog(Rc::downgrade(&inbound));
-        (RequestBody { source: Source::Http2(inbound), deadline: None, discarded: 0 }, backlog)
+        (RequestBody::new(worker, Source::Http2(inbound)), backlog)
     }
 
     /// Waits without limit for the first chunk of a message. Returns `None` at the end of the body.
     pub(crate) async fn first_chunk(&mut self) -> Result<Option<Bytes>, Status> {
         self.end_message();
-        poll_fn(|context| self.poll_chunk(context)).await
+        let chunk = poll_fn(|context| self.poll_chunk(context)).await?;
+        Ok(self.paced(chunk).await)
     }
 
     /// Waits for a chunk of a message that must be complete within [`SLOW_CLIENT_TIMEOUT`].
@@ -80,11 +86,18 @@ impl RequestBody {
         }
         // Most requests arrive with their headers, and need no timer.
         if let Poll::Ready(chunk) = poll_fn(|context| Poll::Ready(self.poll_chunk(context))).await {
-            return chunk;
+            return Ok(self.paced(chunk?).await);
         }
         let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + SLOW_CLIENT_TIMEOUT);
         let chunk = Box::pin(timeout_at(deadline, poll_fn(|context| self.poll_chunk(context))));
-        chunk.await.map_err(|_| too_slow())?
+        let chunk = chunk.await.map_err(|_| too_slow())??;
+        Ok(self.paced(chunk).await)
+    }
+
+    /// Keeps a fast sender from occupying the worker.
+    async fn paced(&self, chunk: Option<Bytes>) -> Option<Bytes> {
+        self.pacer.pace(chunk.as_ref().map_or(0, Bytes::len)).await;
+        chunk
     }
 
     /// Gives the next message a deadline of its own.

@@ -29,7 +29,8 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin + 'static>(
         let in_flight = connection.begin_request();
         async move {
             let Connection { router, is_loopback, .. } = &*in_flight.0;
-            let response = router.respond(request.map(RequestBody::http1), *is_loopback).await;
+            let request = request.map(|body| RequestBody::http1(&router.worker, body));
+            let response = router.respond(request, *is_loopback).await;
             Ok::<_, Infallible>(response.map(|body| Http1Body { body, _in_flight: in_flight }))
         }
     });

@@ -85,7 +85,7 @@ async fn serve_stream(
 ) {
     let Connection { router, is_loopback, .. } = &*in_flight.0;
     let (head, body) = request.into_parts();
-    let (body, backlog) = RequestBody::http2(body, router.worker.shared.requests.empty());
+    let (body, backlog) = RequestBody::http2(&router.worker, body);
     let responder = Responder::new(respond);
     let mut served = pin!(async {
         if grpc::is_grpc(&head) {

@@ -180,8 +180,7 @@ impl Settings {
             }
         };
         let listen = options.listen.as_deref().or(config.listen_address(&options.id));
-        let listen = listen.unwrap_or(&address).to_owned();
-        let raft = &config.raft;
+        let (listen, raft) = (listen.unwrap_or(&address).to_owned(), &config.raft);
         let tick = raft.heartbeat / NodeConfig::TICKS_PER_HEARTBEAT;
         let ticks = |time: Duration| {
             u32::try_from(time.as_nanos().div_ceil(tick.as_nanos().max(1))).unwrap_or(u32::MAX)

@@ -7,15 +7,14 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use tokio::sync::Notify;
 
+use super::http_connections::HttpConnections;
 use super::process_limits::{
     ClientLimit, MEMBER_CONNECTIONS_MAX, PENDING_HANDSHAKES_MAX, UNKNOWN_SERVER_CONNECTIONS_MAX,
 };
-use crate::frontend::{ConnectionSlot, Permit, Permits, SlotMonitor};
+use crate::frontend::{ConnectionSlot, Permit, Permits};
 
 /// The places that there are, and who has them.
 #[derive(Debug)]
@@ -26,9 +25,7 @@ pub(crate) struct ConnectionLimits {
     unknown_servers: Permits,
     /// Connections that have not said what they are, the oldest first.
     pending: RefCell<VecDeque<Rc<PendingHandshake>>>,
-    /// The connections to the HTTP address, including some that have closed.
-    http: RefCell<Vec<SlotMonitor>>,
-    http_clock: Arc<AtomicU64>,
+    http: RefCell<HttpConnections>,
 }
 
 /// What a connection turned out to be.
@@ -58,7 +55,6 @@ impl ConnectionLimits {
             unknown_servers: Permits::new(UNKNOWN_SERVER_CONNECTIONS_MAX),
             pending: RefCell::default(),
             http: RefCell::default(),
-            http_clock: Arc::default(),
         }
     }
 
@@ -94,33 +90,19 @@ impl ConnectionLimits {
 
     /// A slot for a connection to the HTTP address, unless the limit of clients is reached.
     pub(super) fn admit_http(&self) -> Option<ConnectionSlot> {
-        let (slot, monitor) = ConnectionSlot::new(self.clients.try_acquire()?, &self.http_clock);
-        let mut http = self.http.borrow_mut();
-        if http.len() as u64 > 2 * u64::from(self.clients.taken()) {
-            http.retain(SlotMonitor::is_open);
-        }
-        http.push(monitor);
-        Some(slot)
+        Some(self.http.borrow_mut().add(self.clients.try_acquire()?, self.clients.taken()))
     }
 
     /// At the limit of clients, closes the HTTP connection that has been idle longest.
     pub(super) async fn make_room_for_client(&self) {
-        while self.clients.taken() >= self.limit.clients_max
-            && let Some(idle) = self.take_longest_idle()
-        {
+        while self.clients.taken() >= self.limit.clients_max {
+            let Some(idle) = self.http.borrow_mut().take_longest_idle() else { return };
             idle.evict().await;
         }
     }
 
-    fn take_longest_idle(&self) -> Option<SlotMonitor> {
-        let mut http = self.http.borrow_mut();
-        let open = http.iter().enumerate().filter(|(_, monitor)| monitor.is_open());
-        let (_, at) = open.filter_map(|(at, monitor)| Some((monitor.idle_since()?, at))).min()?;
-        Some(http.swap_remove(at))
-    }
-
     pub(crate) fn has_http_connections(&self) -> bool {
-        self.http.borrow().iter().any(SlotMonitor::is_open)
+        self.http.borrow().is_any_open()
     }
 
     /// Why a connection is refused when all places of its kind are taken.

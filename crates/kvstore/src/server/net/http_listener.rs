@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
 
 use super::bind::Bound;
@@ -15,6 +15,10 @@ use crate::frontend::{HttpConnection, WorkerPool};
 use crate::server::error::ServeError;
 use crate::server::events::HttpListening;
 use crate::server::options::{Exposure, HttpLaunch, Settings};
+
+/// The connections that are accepted before the event loop gets a turn. A flood of connections
+/// would otherwise keep the thread busy for longer than an election timeout.
+const ACCEPTS_PER_TURN: u64 = 16;
 
 /// The HTTP address of a server that does not listen yet.
 pub(crate) struct BoundHttp {
@@ -75,7 +79,10 @@ async fn accept(
     limits: Rc<ConnectionLimits>,
 ) {
     let is_loopback = address.ip().is_loopback();
-    loop {
+    for count in 1_u64.. {
+        if count.is_multiple_of(ACCEPTS_PER_TURN) {
+            yield_now().await;
+        }
         let Ok((socket, _)) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
@@ -85,7 +92,11 @@ async fn accept(
         limits.make_room_for_client().await;
         match limits.admit_http() {
             Some(slot) => workers.serve_http(HttpConnection { stream, is_loopback, slot }),
-            None => drop(stream.write(refusal(&limits).as_bytes())),
+            None => {
+                let _ = stream.write(refusal(&limits).as_bytes());
+                // The search for an idle connection has looked at all of them.
+                yield_now().await;
+            }
         }
     }
 }
