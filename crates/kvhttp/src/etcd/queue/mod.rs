@@ -11,7 +11,7 @@ use bytes::Bytes;
 use kvstore::service::{Response, ResponseBody};
 use kvstore::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
 use kvstore::store::txn::{Relation, TxnOutcome};
-use kvstore::store::{Entry, Extension, Keys, Order, Selector, SortKey, View, Work};
+use kvstore::store::{Entry, Keys, Order, Selector, SortKey, View, Work};
 use tonic::{Code, Status};
 
 pub(super) use self::place::Place;
@@ -74,16 +74,12 @@ pub(super) fn if_created_at(key: &Bytes, revision: i64, step: Step) -> Block {
     Block { conditions, then: vec![step], otherwise: Vec::new() }
 }
 
-fn command(block: Block) -> Bytes {
-    Extension::Txn(NestedTxn::new(block)).to_bytes(None)
-}
-
 /// Applies a transaction on `key`.
 pub(super) async fn write(call: &Call, key: &[u8], block: Block) -> Result<Written, Status> {
     if key.is_empty() {
         return Err(errors::empty_key());
     }
-    match call.write(command(block)).await? {
+    match call.write(NestedTxn::new(block).to_command()).await? {
         Response { term, body: ResponseBody::Txn(_, txn), .. } => {
             let header = call.header(term, txn.outcome.revision);
             Ok(Written { header, outcome: txn.outcome, view: txn.view })

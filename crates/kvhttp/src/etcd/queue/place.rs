@@ -6,12 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvstore::frontend::Handle;
 use kvstore::service::Caller;
+use kvstore::store::nested::{Block, Condition, NestedTxn, Target};
+use kvstore::store::txn::Relation;
 use kvstore::store::{Keys, Revision, View};
 use tokio::runtime;
 use tonic::Status;
 
 use super::wait::{KeyWatch, read_patiently};
-use super::{Written, command, delete, if_created_at, last_before, prefix, put, write};
+use super::{Written, delete, if_created_at, last_before, prefix, put, write};
 use crate::etcd::errors;
 use crate::pb::etcdserverpb::ResponseHeader;
 use crate::rpc::Call;
@@ -19,7 +21,7 @@ use crate::rpc::Call;
 /// How long a server tries to delete the key of a contender that has given up.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// A key in the queue. If the place is dropped before it is first, the key is deleted.
+/// A key in the queue. If the place is dropped while the key is waiting, the key is deleted.
 pub(in crate::etcd) struct Place {
     pub(in crate::etcd) key: Bytes,
     /// The create revision of the key, or 0 if it was deleted right after joining.
@@ -85,7 +87,6 @@ impl Place {
                 self.leave = None;
                 return Ok(exists.then_some(seen));
             };
-            // A key that existed already is deleted only if it does not hold the lock.
             self.leave = Some((call.handle().clone(), call.caller()));
             let keys = Keys::Key(Bytes::copy_from_slice(predecessor.get().key));
             drop(predecessor);
@@ -101,8 +102,42 @@ impl Drop for Place {
         else {
             return;
         };
-        let command = command(if_created_at(&self.key, self.revision, delete(&self.key)));
+        let command = leave(&self.prefix, &self.key, self.revision).to_command();
         // If the write fails, the key is deleted when its lease ends.
         runtime.spawn(async move { handle.write(caller, command, LEAVE_TIMEOUT).await.is_ok() });
+    }
+}
+
+/// Deletes a contender's key unless it holds the lock. The client may have repeated the call with
+/// the same lease, on any server, and that call may have returned the lock already.
+fn leave(prefix: &Bytes, key: &Bytes, revision: i64) -> NestedTxn {
+    let is_first = Condition {
+        keys: Keys::Prefix(prefix.clone()),
+        relation: Relation::Greater,
+        target: Target::CreateRevision(revision - 1),
+    };
+    let mut txn = NestedTxn::new(Block { conditions: vec![is_first], ..Block::default() });
+    txn.root.otherwise = vec![txn.nest(if_created_at(key, revision, delete(key)))];
+    txn
+}
+
+#[cfg(test)]
+mod tests {
+    use kvstore::store::{Action, FeatureLevel, Store, StoreLimits};
+
+    use super::*;
+
+    #[test]
+    fn a_late_leave_removes_a_waiter_but_never_the_holder() {
+        let keys = ["lock/b", "lock/c", "lock/a"].map(Bytes::from);
+        let join = |key| NestedTxn::new(if_created_at(key, 0, put(key, Bytes::new(), 0)));
+        let leave = |at: usize, revision| leave(&prefix(b"lock"), &keys[at], revision);
+        let mut store = Store::new(StoreLimits::default());
+        store.apply(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap();
+        // The last one is the leave of an earlier contender with the same key.
+        for txn in keys.iter().map(join).chain([leave(0, 2), leave(1, 3), leave(2, 3)]) {
+            store.apply(store.applied() + 1, &txn.to_command()).unwrap();
+        }
+        assert_eq!(keys.each_ref().map(|key| store.get(key).is_some()), [true, false, true]);
     }
 }
