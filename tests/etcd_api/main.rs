@@ -6,6 +6,7 @@ mod connections;
 mod gateway;
 mod grpc;
 mod harness;
+mod kv;
 mod lease;
 mod locks;
 mod maintenance;

@@ -107,10 +107,8 @@ impl<R: Requester> Service<R> {
             Ok(Step::WaitForLeader) => return self.wait_for_leader(host, key),
             Err(error) => Err(error),
         };
-        let admitted = input.and_then(|input| match host.quota() {
-            None => Ok(Some(input)),
-            Some(quota) => Ok(self.reserve_quota(host, quota, key, queueing)?.then_some(input)),
-        });
+        let admitted =
+            input.and_then(|input| Ok(self.reserve_quota(host, key, queueing)?.then_some(input)));
         match admitted {
             Ok(Some(input)) => host.push(input),
             Ok(None) => {}

@@ -3,6 +3,9 @@
 //! Each write in flight reserves the most that it can add. A write is refused only because of what
 //! the store already holds. If its fate depends on the writes in flight, it waits for them, and
 //! later writes queue behind it so that it cannot starve.
+//!
+//! A put that keeps its value is small in the log and large in the history. Such writes are limited
+//! in the same way even without a quota, so that compaction can keep up with them.
 
 use std::time::Duration;
 
@@ -15,12 +18,15 @@ use super::state::Service;
 use crate::leader::quota::Quota;
 use crate::store::LogCommand;
 
+/// The most that the writes in flight may copy if there is no quota.
+const COPIED_BYTES_MAX: u64 = 256 << 20;
+
 impl<R: Requester> Service<R> {
     /// Decides on a request that is about to go to the replica. Returns false if it is queued.
+    #[inline]
     pub(super) fn reserve_quota(
         &mut self,
         host: &impl Host,
-        quota: Quota,
         key: usize,
         queueing: Queueing,
     ) -> Result<bool, ServiceError> {
@@ -28,22 +34,29 @@ impl<R: Requester> Service<R> {
         let (Some(Operation::Propose(proposal)), Some(store)) = (operation, host.store()) else {
             return Ok(true);
         };
-        let bytes = proposal.growth_max();
-        let is_behind = queueing == Queueing::Last && !self.waiting_for_quota.is_empty();
-        if is_behind || quota.must_wait(store, self.table.reserved_bytes(), bytes) {
+        let (quota, copied) = (host.quota(), proposal.copied_bytes_max());
+        if quota.is_none() && copied == 0 {
+            return Ok(true);
+        }
+        let (bytes, in_flight) = (proposal.growth_max(), self.table.reserved_bytes());
+        let must_wait = match quota {
+            Some(quota) => quota.must_wait(store, in_flight, bytes + copied),
+            None => in_flight > 0 && in_flight + copied > COPIED_BYTES_MAX,
+        };
+        if must_wait || queueing == Queueing::Last && !self.waiting_for_quota.is_empty() {
             match queueing {
                 Queueing::First => self.waiting_for_quota.push_front(key),
                 Queueing::Last => self.waiting_for_quota.push_back(key),
             }
             return Ok(false);
         }
-        if quota.refuses(store, bytes)
+        if let Some(quota) = quota.filter(|quota| quota.refuses(store, bytes))
             && LogCommand::from_bytes(&proposal.command).is_ok_and(|it| store.would_grow(&it))
         {
             let error = exceeded(quota, store.key_bytes(), bytes);
             return Err(error.with_server(refusal::server_state(host)));
         }
-        self.table.reserve(key, bytes);
+        self.table.reserve(key, bytes + copied);
         Ok(true)
     }
 

@@ -125,12 +125,18 @@ pub struct Proposal {
     level: FeatureLevel,
     /// The number of keys that it may create, at most.
     set_count: u32,
+    kept_values: u16,
 }
 
 impl Proposal {
     /// A command that the service itself has made, and that no client may send.
     pub(super) fn internal(command: &Extension) -> Proposal {
-        Proposal { command: command.to_bytes(None), level: command.level(), set_count: 0 }
+        Proposal {
+            command: command.to_bytes(None),
+            level: command.level(),
+            set_count: 0,
+            kept_values: 0,
+        }
     }
 
     /// Validates an encoded [command](crate::store::command).
@@ -141,7 +147,12 @@ impl Proposal {
         command::validate(&command, limits)?;
         // A command of version 1 sets at most one key, and need not be decoded again.
         if command.first() == Some(&COMMAND_VERSION) {
-            return Ok(Proposal { command, level: FeatureLevel::BASE, set_count: 1 });
+            return Ok(Proposal {
+                command,
+                level: FeatureLevel::BASE,
+                set_count: 1,
+                kept_values: 0,
+            });
         }
         let body = LogCommand::from_bytes(&command).map_err(Invalid::from)?.body;
         let level = match &body {
@@ -150,7 +161,14 @@ impl Proposal {
             LogBody::Extension(extension) => extension.level(),
         };
         let set_count = u32::try_from(body.set_count()).unwrap_or(u32::MAX);
-        Ok(Proposal { command, level, set_count })
+        let kept_values = u16::try_from(body.kept_value_count()).unwrap_or(u16::MAX);
+        Ok(Proposal { command, level, set_count, kept_values })
+    }
+
+    /// An upper bound of the values that it copies without containing them. Their current size is no
+    /// bound, because writes in flight can change it.
+    pub(super) fn copied_bytes_max(&self) -> u64 {
+        u64::from(self.kept_values) * u64::from(CommandLimits::default().value_bytes_max)
     }
 
     /// An upper bound of the memory that it adds to the current keys.

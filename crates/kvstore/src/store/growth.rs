@@ -32,6 +32,13 @@ impl LogBody<'_> {
         count
     }
 
+    /// The number of puts that keep the value of their key. Each adds a copy of it to the history.
+    pub(crate) fn kept_value_count(&self) -> usize {
+        let LogBody::Extension(extension) = self else { return 0 };
+        let Extension::Txn(txn) = &**extension else { return 0 };
+        txn.steps().filter(|step| matches!(step, Step::Put { value: None, .. })).count()
+    }
+
     fn for_each_set(&self, mut visit: impl FnMut(&[u8], &[u8])) {
         match self {
             LogBody::Operation(Operation::Set { key, value, .. }) => visit(key, value),
