@@ -36,7 +36,7 @@ pub(crate) type Held<T> = (T, Option<OwnedSemaphorePermit>);
 
 /// Whose turn it is on a worker.
 #[derive(Default)]
-struct MediumReads(Mutex<()>);
+struct Turn(Mutex<()>);
 
 struct LargeReads {
     threads: Arc<Semaphore>,
@@ -64,6 +64,13 @@ pub(crate) async fn evaluate<T: Send + 'static>(
     Box::pin(timeout(WAIT_MAX, in_turn)).await.map_err(|_| errors::too_many_requests())?
 }
 
+/// Lets one caller continue in each turn of the worker, for a millisecond or two of work.
+pub(crate) async fn take_turn(call: &Call) {
+    let turn = call.local::<Turn>();
+    let _held = turn.0.lock().await;
+    yield_now().await;
+}
+
 async fn evaluate_in_turn<T: Send + 'static, R>(
     call: &Call,
     entries_of: fn(&T) -> usize,
@@ -72,11 +79,9 @@ async fn evaluate_in_turn<T: Send + 'static, R>(
 where
     R: Fn(&mut Work) -> Result<T, ReadError> + Send + 'static,
 {
-    let medium = call.local::<MediumReads>();
-    let turn = medium.0.lock().await;
-    yield_now().await;
+    take_turn(call).await;
     match read.0.as_ref().map(|read| read(&mut Work(MEDIUM_WORK))) {
-        Some(Err(ReadError::TooMuchWork)) | None => drop(turn),
+        Some(Err(ReadError::TooMuchWork)) | None => {}
         Some(result) => return Ok((result.map_err(status)?, None)),
     }
     let large = call.shared::<LargeReads>();

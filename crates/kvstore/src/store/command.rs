@@ -321,7 +321,7 @@ impl LogBody<'_> {
 fn decode_extension(input: &[u8]) -> Result<Box<Extension>, DecodeError> {
     let extension = codec::exact("a command", input)?;
     if let Extension::Txn(txn) = &extension {
-        txn.check_structure().map_err(|why| DecodeError::malformed("a command", why))?;
+        txn.check_tree()?;
     }
     Ok(Box::new(extension))
 }
@@ -420,7 +420,7 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
             Extension::CheckpointLeases(_) | Extension::SetClientUrls(..) => {
                 return Err(Invalid::NotForClients);
             }
-            Extension::Txn(txn) => txn.check_sizes(limits)?,
+            Extension::Txn(txn) => txn.validate(limits)?,
             Extension::Compact(_) => {}
         },
     }

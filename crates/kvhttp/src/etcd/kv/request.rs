@@ -103,6 +103,15 @@ fn revisions(min: i64, max: i64) -> RangeInclusive<u64> {
     u64::try_from(min).unwrap_or(0)..=max
 }
 
+/// The number of operations at all depths.
+pub(super) fn operation_count(txn: &TxnRequest) -> usize {
+    let count = |operation: &RequestOp| match &operation.request {
+        Some(Op::RequestTxn(nested)) => 1 + operation_count(nested),
+        _ => 1,
+    };
+    txn.success.iter().chain(&txn.failure).map(count).sum()
+}
+
 pub(super) fn translate_txn(request: &TxnRequest) -> Result<NestedTxn, Status> {
     let mut txn = NestedTxn::default();
     txn.root = block(&mut txn, request, TXN_LIST_MAX)?;

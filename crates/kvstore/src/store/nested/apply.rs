@@ -36,7 +36,9 @@ impl Keyspace {
             Ok(path) => path,
             Err(ReadError::Rejected(rejection)) => return Applied::Rejected(rejection),
             // The work is unlimited, so only the limit on compared keys can end the evaluation.
-            Err(ReadError::TooMuchWork) => return Applied::Rejected(Rejection::TooManyKeysCompared),
+            Err(ReadError::TooMuchWork) => {
+                return Applied::Rejected(Rejection::TooManyKeysCompared);
+            }
         };
         let put_bytes = steps.iter().map(|step| match step {
             Step::Put { key, value: Some(value), .. } => (key.len() + value.len()) as u64,

@@ -1,7 +1,7 @@
-//! Validates a transaction before it is proposed. The store relies on the checks of its structure,
-//! so the decoder of commands repeats them.
+//! Validates a transaction before it is proposed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::{NESTED_DEPTH_MAX, NESTED_ITEMS_MAX, NestedTxn, Step};
 use crate::store::Keys;
@@ -9,9 +9,10 @@ use crate::store::codec::DecodeError;
 use crate::store::command::{CommandLimits, Invalid, Undecodable, Words, check_size};
 
 impl NestedTxn {
-    /// Checks the sizes of what the transaction stores. Keys that are only read, compared or
-    /// deleted may have any length, because they simply match nothing.
-    pub(in crate::store) fn check_sizes(&self, limits: &CommandLimits) -> Result<(), Invalid> {
+    /// Checks a transaction that was decoded. Keys that are only read, compared or deleted may have
+    /// any length, because they simply match nothing.
+    pub(in crate::store) fn validate(&self, limits: &CommandLimits) -> Result<(), Invalid> {
+        self.check_written_once()?;
         self.steps().try_for_each(|step| {
             let Step::Put { key, value, .. } = step else { return Ok(()) };
             Keys::Key(key.clone()).validate(limits)?;
@@ -25,16 +26,16 @@ impl NestedTxn {
     /// # Errors
     /// [`Invalid::WrittenTwice`], or [`Invalid::Undecodable`] with the limit that is exceeded.
     pub fn check_structure(&self) -> Result<(), Invalid> {
-        self.check_tree()
-            .map_err(|why| Undecodable::Body(DecodeError::malformed("a transaction", why)))?;
-        if self.steps().filter(|step| step.is_write()).nth(1).is_some() {
-            self.writes_of(&self.root.then)?;
-            self.writes_of(&self.root.otherwise)?;
-        }
-        Ok(())
+        self.check_tree().map_err(Undecodable::Body)?;
+        self.check_written_once()
     }
 
-    fn check_tree(&self) -> Result<(), String> {
+    /// Checks what every walk through the blocks relies on.
+    pub(in crate::store) fn check_tree(&self) -> Result<(), DecodeError> {
+        self.check_references().map_err(|why| DecodeError::malformed("a transaction", why))
+    }
+
+    fn check_references(&self) -> Result<(), String> {
         let items = self.conditions().count() + self.steps().count();
         if items > NESTED_ITEMS_MAX {
             return Err(format!("it has {items} operations (limit {NESTED_ITEMS_MAX})"));
@@ -61,24 +62,46 @@ impl NestedTxn {
         }
     }
 
-    /// Everything that these steps may write.
-    fn writes_of<'a>(&'a self, steps: &'a [Step]) -> Result<Writes<'a>, Invalid> {
+    fn check_written_once(&self) -> Result<(), Invalid> {
+        if self.steps().filter(|step| step.is_write()).nth(1).is_none() {
+            return Ok(());
+        }
+        let put_keys = self.steps().filter_map(|step| match step {
+            Step::Put { key, .. } => Some(&**key),
+            _ => None,
+        });
+        let mut keys: Vec<&[u8]> = put_keys.collect();
+        keys.sort_unstable();
+        keys.dedup();
+        [&self.root.then, &self.root.otherwise].into_iter().try_for_each(|steps| {
+            self.writes_of(steps, &keys).map(drop).map_err(|rank| Invalid::WrittenTwice {
+                key: Words(keys.get(rank).copied().unwrap_or_default()).to_string(),
+            })
+        })
+    }
+
+    /// Everything that these steps may write, or else a key that they may write twice. Only the keys
+    /// that the transaction puts matter, and each is represented by its rank in `keys`.
+    fn writes_of(&self, steps: &[Step], keys: &[&[u8]]) -> Result<Writes, usize> {
         let mut all = Writes::default();
         for step in steps {
             let mut own = Writes::default();
             match (step, self.block_of(step)) {
-                (Step::Put { key, .. }, _) => own.puts.extend([&**key]),
-                (Step::Delete(keys), _) => own.deletes.push(keys),
+                (Step::Put { key, .. }, _) => own.puts.extend(keys.binary_search(&&**key)),
+                (Step::Delete(deleted), _) => {
+                    let start = keys.partition_point(|key| *key < deleted.lowest());
+                    let later = keys.get(start..).unwrap_or_default();
+                    own.add_delete(start..start + later.partition_point(|it| deleted.contains(it)));
+                }
                 // Only one branch runs, so the two cannot conflict.
                 (_, Some(block)) => {
-                    own = self.writes_of(&block.then)?.union(self.writes_of(&block.otherwise)?);
+                    let then = self.writes_of(&block.then, keys)?;
+                    own = then.union(self.writes_of(&block.otherwise, keys)?);
                 }
                 (_, None) => continue,
             }
-            let put_twice = own.puts.intersection(&all.puts).next().copied();
-            if let Some(key) = put_twice.or_else(|| all.deleted(&own)).or_else(|| own.deleted(&all))
-            {
-                return Err(Invalid::WrittenTwice { key: Words(key).to_string() });
+            if let Some(rank) = all.conflict(&own) {
+                return Err(rank);
             }
             all = all.union(own);
         }
@@ -86,30 +109,54 @@ impl NestedTxn {
     }
 }
 
+/// Operations on two of these iterate over the smaller one, so that no shape of a transaction takes
+/// quadratic time.
 #[derive(Default)]
-struct Writes<'a> {
-    puts: BTreeSet<&'a [u8]>,
-    deletes: Vec<&'a Keys>,
+struct Writes {
+    puts: BTreeSet<usize>,
+    /// The end of each deleted range, by its start. The ranges do not overlap.
+    deletes: BTreeMap<usize, usize>,
 }
 
-impl<'a> Writes<'a> {
-    /// Moves the smaller set into the larger one, so that deep nesting does not copy every key at
-    /// every level.
-    fn union(mut self, mut other: Writes<'a>) -> Writes<'a> {
-        if self.puts.len() < other.puts.len() {
-            std::mem::swap(&mut self.puts, &mut other.puts);
-        }
-        self.puts.extend(other.puts);
-        self.deletes.append(&mut other.deletes);
-        self
+impl Writes {
+    fn len(&self) -> usize {
+        self.puts.len() + self.deletes.len()
     }
 
-    /// A key that `self` puts and `other` deletes.
-    fn deleted(&self, other: &Writes<'a>) -> Option<&'a [u8]> {
-        self.puts.first()?;
-        other.deletes.iter().find_map(|keys| {
-            let first = self.puts.range::<&[u8], _>(keys.lowest()..).next();
-            first.copied().filter(|key| keys.contains(key))
-        })
+    fn add_delete(&mut self, Range { mut start, mut end }: Range<usize>) {
+        if start == end {
+            return;
+        }
+        while let Some((&from, &to)) = self.deletes.range(..=end).next_back()
+            && to >= start
+        {
+            self.deletes.remove(&from);
+            (start, end) = (start.min(from), end.max(to));
+        }
+        self.deletes.insert(start, end);
+    }
+
+    fn union(self, other: Writes) -> Writes {
+        let (small, mut large) =
+            if self.len() < other.len() { (self, other) } else { (other, self) };
+        large.puts.extend(small.puts);
+        small.deletes.into_iter().for_each(|(start, end)| large.add_delete(start..end));
+        large
+    }
+
+    /// A key that one puts and the other writes.
+    fn conflict(&self, other: &Writes) -> Option<usize> {
+        let (small, large) = if self.len() < other.len() { (self, other) } else { (other, self) };
+        let is_written = |rank: &&usize| {
+            let deleted = large.deletes.range(..=**rank).next_back();
+            large.puts.contains(rank) || deleted.is_some_and(|(_, end)| *rank < end)
+        };
+        let deleted = |(&start, &end): (&usize, &usize)| large.puts.range(start..end).next();
+        small
+            .puts
+            .iter()
+            .find(is_written)
+            .or_else(|| small.deletes.iter().find_map(deleted))
+            .copied()
     }
 }
