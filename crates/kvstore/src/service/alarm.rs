@@ -7,11 +7,8 @@ use std::time::Duration;
 
 use raft::node::{Member, RoleName};
 
-use super::forward::current_leader;
 use super::forward::message::ForwardMessage;
-use super::host::Host;
-use super::request::Requester;
-use super::state::Service;
+use super::host::{Host, current_leader};
 use crate::leader::quota::StorageUsage;
 use crate::store::FeatureLevel;
 
@@ -19,31 +16,36 @@ use crate::store::FeatureLevel;
 const VALID_TIMEOUTS: u32 = 3;
 
 /// What this server has sent and received about a lack of space.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct SpaceAlarm {
+    election_timeout: Duration,
     /// When this server repeats its alarm. `None` if it has raised none.
     repeat_at: Option<Duration>,
     /// The member that has reported an alarm, and when that report expires.
     received: Option<(Member, Duration)>,
 }
 
-impl<R: Requester> Service<R> {
+impl SpaceAlarm {
+    pub(super) fn new(election_timeout: Duration) -> SpaceAlarm {
+        SpaceAlarm { election_timeout, repeat_at: None, received: None }
+    }
+
     /// The leader, if it refuses writes for lack of space.
     pub(super) fn leader_without_space(&self, host: &impl Host, now: Duration) -> Option<Member> {
         let node = host.node()?;
         if node.role() == RoleName::Leader {
             return refuses_writes(host).then(|| node.me());
         }
-        let (member, expires_at) = self.alarm.received?;
+        let (member, expires_at) = self.received?;
         (now < expires_at && current_leader(node) == Some(member)).then_some(member)
     }
 
     /// Called after each turn of the replica.
-    pub(super) fn send_space_alarm(&mut self, host: &mut impl Host, now: Duration) {
+    pub(super) fn after_turn(&mut self, host: &mut impl Host, now: Duration) {
         let is_raised = refuses_writes(host) && host.level() >= FeatureLevel::ETCD;
-        let is_due = self.alarm.repeat_at.map_or(is_raised, |at| !is_raised || now >= at);
+        let is_due = self.repeat_at.map_or(is_raised, |at| !is_raised || now >= at);
         let Some(node) = host.node().filter(|_| is_due) else { return };
-        self.alarm.repeat_at = is_raised.then(|| now + self.options.election_timeout);
+        self.repeat_at = is_raised.then(|| now + self.election_timeout);
         let others = node.configuration().members().filter(|member| *member != node.me());
         for member in others.collect::<Vec<Member>>() {
             // The next notification, or the expiry, makes up for one that is not sent.
@@ -52,12 +54,12 @@ impl<R: Requester> Service<R> {
     }
 
     /// `from` has raised or cleared its alarm.
-    pub(super) fn on_space_alarm(&mut self, now: Duration, from: Member, is_raised: bool) {
+    pub(super) fn on_message(&mut self, now: Duration, from: Member, is_raised: bool) {
         if is_raised {
-            let expires_at = now + self.options.election_timeout * VALID_TIMEOUTS;
-            self.alarm.received = Some((from, expires_at));
+            let expires_at = now + self.election_timeout * VALID_TIMEOUTS;
+            self.received = Some((from, expires_at));
         } else {
-            self.alarm.received.take_if(|(member, _)| *member == from);
+            self.received.take_if(|(member, _)| *member == from);
         }
     }
 }

@@ -5,52 +5,18 @@
 //! sides compare states instead of tracking requests, so a lost, late or repeated message needs no
 //! special handling.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raft::node::{Incarnation, Member, Node, NodeId, RoleName};
 
-use super::forward::current_leader;
 use super::forward::message::ForwardMessage;
-use super::host::{Host, SendError};
+use super::host::{Host, SendError, current_leader};
+use super::publisher::urls_of;
 use super::request::{Caller, Operation, Proposal, Request, Requester, Routing, TIMEOUT_MAX};
 use super::state::Service;
 use super::table::Origin;
 use crate::leader::maintenance::has_applied_own_term;
-use crate::store::{Extension, FeatureLevel, MemberKey, Store, UrlList};
-
-/// This server's part in the replication of client URLs.
-#[derive(Debug, Default)]
-pub(super) struct Publisher {
-    /// The URLs that this server is configured with.
-    own: UrlList,
-    /// The earliest time of the next announcement.
-    announce_at: Duration,
-    /// The earliest time at which the leader looks for removed members again.
-    prune_at: Duration,
-    /// The members for which this server has a proposal in flight.
-    proposing: BTreeSet<Member>,
-}
-
-impl Publisher {
-    pub(super) fn own(&self) -> &[String] {
-        self.own.as_slice()
-    }
-
-    /// Whether `store` has exactly this server's URLs.
-    pub(super) fn is_published(&self, store: &Store, me: Member) -> bool {
-        urls_of(store, me) == self.own()
-    }
-
-    /// A new leader has not received the announcements that its predecessor did.
-    pub(super) fn on_leadership_changed(&mut self) {
-        self.announce_at = Duration::ZERO;
-    }
-
-    pub(super) fn on_proposal_ended(&mut self, member: Member) {
-        self.proposing.remove(&member);
-    }
-}
+use crate::store::{Extension, FeatureLevel, MemberKey, UrlList};
 
 impl<R: Requester> Service<R> {
     /// Sets the URLs at which this server serves HTTP clients. By default it has none.
@@ -126,10 +92,6 @@ impl<R: Requester> Service<R> {
         };
         self.admit(host, now, Origin::ClientUrls(Box::new(member)), request);
     }
-}
-
-pub(super) fn urls_of(store: &Store, member: Member) -> &[String] {
-    store.client_urls().of(member.id.as_str(), member.incarnation.0)
 }
 
 /// On the leader, the members that still have URLs although their removal is committed.

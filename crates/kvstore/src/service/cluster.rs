@@ -3,60 +3,16 @@
 
 use std::time::Duration;
 
-use raft::node::{Index, Member, Term};
+use raft::node::Index;
 
-use super::client_urls::urls_of;
 use super::error::ServiceError;
-use super::forward::current_leader;
-use super::host::Host;
+use super::host::{Host, current_leader};
+use super::publisher::urls_of;
 use super::refusal;
 use super::request::Requester;
+use super::response::{ClusterReport, MemberReport};
 use super::state::Service;
 use crate::leader::quota::StorageUsage;
-use crate::store::{FeatureLevel, Revision};
-
-/// What a server knows of its cluster.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct ClusterReport {
-    /// This server.
-    pub me: Member,
-    /// The leader, if this server knows one.
-    pub leader: Option<Member>,
-    /// The members as of the last applied entry.
-    pub members: Vec<MemberReport>,
-    /// The Raft term of this server.
-    pub term: Term,
-    /// The last index that this server knows to be committed.
-    pub commit: Index,
-    /// The last index that this server has applied.
-    pub applied: Index,
-    /// The revision of this server's store.
-    pub revision: Revision,
-    /// The feature level as of the last applied entry.
-    pub level: FeatureLevel,
-    /// How full this server's store is.
-    pub storage: StorageUsage,
-    /// The leader, while it refuses writes because its disk is full or the quota is reached.
-    pub no_space: Option<Member>,
-    /// Whether this server has applied the entry that publishes its client URLs. From then on,
-    /// every linearizable report of any member includes them.
-    pub is_published: bool,
-}
-
-/// One member in a [`ClusterReport`].
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct MemberReport {
-    /// Its id and incarnation.
-    pub member: Member,
-    /// The address at which its peers reach it.
-    pub address: String,
-    /// Whether it has no vote.
-    pub is_learner: bool,
-    /// Its published URLs. A server reports its own even before they are published.
-    pub client_urls: Vec<String>,
-}
 
 impl<R: Requester> Service<R> {
     pub(super) fn cluster_report(
@@ -90,7 +46,7 @@ impl<R: Requester> Service<R> {
             revision: store.revision(),
             level: store.level(),
             storage: StorageUsage::of(store, host.quota()),
-            no_space: self.leader_without_space(host, now),
+            no_space: self.alarm.leader_without_space(host, now),
             is_published: self.publisher.is_published(store, me),
         })
     }

@@ -102,3 +102,9 @@ pub trait Host {
         self.store().map_or(FeatureLevel::BASE, Store::level)
     }
 }
+
+/// The member that this node follows, or the node itself if it leads.
+pub(super) fn current_leader(node: &Node) -> Option<Member> {
+    let id = node.leader()?;
+    node.last_leading_member().filter(|member| member.id == id)
+}

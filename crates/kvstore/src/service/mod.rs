@@ -29,6 +29,7 @@ mod error;
 mod forward;
 mod host;
 mod lease;
+mod publisher;
 mod quota;
 mod refusal;
 mod request;
@@ -40,7 +41,6 @@ mod waiting;
 
 pub use crate::machine::background::BackgroundCommand;
 pub use crate::machine::observed::Machine;
-pub use cluster::{ClusterReport, MemberReport};
 pub use error::{Effect, ErrorKind, Outage, ServiceError};
 pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};
 pub use host::{Host, SendError};
@@ -48,7 +48,7 @@ pub use request::{
     Admin, Caller, Inspection, Operation, Proposal, REQUEST_OVERHEAD_BYTES, Request, Requester,
     Routing,
 };
-pub use response::{Report, Response, ResponseBody, TxnResults};
+pub use response::{ClusterReport, MemberReport, Report, Response, ResponseBody, TxnResults};
 pub use state::{Service, ServiceOptions};
 pub(crate) use {
     admin::parse_id, refusal::role_of, request::TIMEOUT_MAX, table::PENDING_BYTES_MAX,

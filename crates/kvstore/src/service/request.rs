@@ -165,8 +165,8 @@ impl Proposal {
         Ok(Proposal { command, level, set_count, kept_values })
     }
 
-    /// An upper bound of the values that it copies without containing them. Their current size is no
-    /// bound, because writes in flight can change it.
+    /// An upper bound of the values that it copies without containing them. Their current size is
+    /// no bound, because writes in flight can change it.
     pub(super) fn copied_bytes_max(&self) -> u64 {
         u64::from(self.kept_values) * u64::from(CommandLimits::default().value_bytes_max)
     }

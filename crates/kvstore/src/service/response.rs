@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft::node::{Index, NodeId, SnapshotPoint, Term};
+use raft::node::{Index, Member, NodeId, SnapshotPoint, Term};
 
-use super::cluster::ClusterReport;
+use crate::leader::quota::StorageUsage;
 use crate::store::command::{Body, Decoded};
 use crate::store::txn::{ResultsPage, ResultsPosition, TxnOutcome};
-use crate::store::{Action, Applied, PageBudget, Rejection, Revision, Store, View};
+use crate::store::{Action, Applied, FeatureLevel, PageBudget, Rejection, Revision, Store, View};
 use crate::wire::lease::LeasePage;
 use crate::wire::query::FeatureReport;
 use crate::wire::response::{LogEntries, StatusReport};
@@ -57,6 +57,49 @@ pub enum Report {
     Features(FeatureReport),
     /// Log entries.
     Log(LogEntries),
+}
+
+/// What a server knows of its cluster.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ClusterReport {
+    /// This server.
+    pub me: Member,
+    /// The leader, if this server knows one.
+    pub leader: Option<Member>,
+    /// The members as of the last applied entry.
+    pub members: Vec<MemberReport>,
+    /// The Raft term of this server.
+    pub term: Term,
+    /// The last index that this server knows to be committed.
+    pub commit: Index,
+    /// The last index that this server has applied.
+    pub applied: Index,
+    /// The revision of this server's store.
+    pub revision: Revision,
+    /// The feature level as of the last applied entry.
+    pub level: FeatureLevel,
+    /// How full this server's store is.
+    pub storage: StorageUsage,
+    /// The leader, while it refuses writes because its disk is full or the quota is reached.
+    pub no_space: Option<Member>,
+    /// Whether this server has applied the entry that publishes its client URLs. From then on,
+    /// every linearizable report of any member includes them.
+    pub is_published: bool,
+}
+
+/// One member in a [`ClusterReport`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct MemberReport {
+    /// Its id and incarnation.
+    pub member: Member,
+    /// The address at which its peers reach it.
+    pub address: String,
+    /// Whether it has no vote.
+    pub is_learner: bool,
+    /// Its published URLs. A server reports its own even before they are published.
+    pub client_urls: Vec<String>,
 }
 
 /// A transaction that was applied, with a view from which its results can be read.

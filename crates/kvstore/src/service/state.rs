@@ -8,11 +8,11 @@ use std::vec::Drain;
 use raft::node::{Node, NodeId, RoleName, Term};
 
 use super::alarm::SpaceAlarm;
-use super::client_urls::Publisher;
 use super::error::{Outage, ServiceError};
 use super::forward::forwarder::Forwarder;
 use super::forward::watching::Watching;
 use super::host::Host;
+use super::publisher::Publisher;
 use super::request::Requester;
 use super::response::{Response, ResponseBody};
 use super::table::{Origin, RequestTable};
@@ -100,7 +100,7 @@ impl<R: Requester> Service<R> {
             forwarder: Forwarder::new(options.nonce, options.election_timeout),
             watching: Watching::default(),
             publisher: Publisher::default(),
-            alarm: SpaceAlarm::default(),
+            alarm: SpaceAlarm::new(options.election_timeout),
             waiting_for_leader: BTreeSet::new(),
             waiting_for_quota: VecDeque::new(),
             waiting_for_reset: Vec::new(),

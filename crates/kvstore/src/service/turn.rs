@@ -49,7 +49,7 @@ impl<R: Requester> Service<R> {
             self.dispatch_waiting(host, now);
         }
         self.maintain_client_urls(host, now);
-        self.send_space_alarm(host, now);
+        self.alarm.after_turn(host, now);
         self.end_waits(host, now);
         self.watching.after_turn(host, now);
         self.before_turn(host, now);

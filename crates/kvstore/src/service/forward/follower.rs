@@ -8,7 +8,7 @@ use raft::node::{Index, Member, Node};
 use super::forwarder::Forwarded;
 use super::message::Attempt;
 use crate::service::error::{Effect, ErrorKind, ServiceError};
-use crate::service::host::{Host, SendError};
+use crate::service::host::{Host, SendError, current_leader};
 use crate::service::refusal;
 use crate::service::request::{Operation, Request, Requester};
 use crate::service::response::ResponseBody;
@@ -174,11 +174,6 @@ impl<R: Requester> Service<R> {
             self.respond_locally(host, forwarded.requester, result);
         }
     }
-}
-
-pub(in crate::service) fn current_leader(node: &Node) -> Option<Member> {
-    let id = node.leader()?;
-    node.last_leading_member().filter(|member| member.id == id)
 }
 
 /// Whether a later attempt can succeed without any action of the client or an operator.

@@ -44,7 +44,7 @@ impl<R: Requester> Service<R> {
             }
             ForwardMessage::Watching => self.watching.on_message(host, now, from),
             ForwardMessage::ClientUrls(urls) => self.on_client_urls(host, now, from, urls),
-            ForwardMessage::NoSpace(is_raised) => self.on_space_alarm(now, from, is_raised),
+            ForwardMessage::NoSpace(is_raised) => self.alarm.on_message(now, from, is_raised),
         }
     }
 

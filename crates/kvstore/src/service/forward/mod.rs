@@ -18,5 +18,3 @@ mod leader;
 pub(super) mod message;
 mod sessions;
 pub(super) mod watching;
-
-pub(super) use follower::current_leader;

@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use raft::node::{Index, Member, RoleName};
 
-use super::follower::current_leader;
 use super::message::ForwardMessage;
-use crate::service::host::Host;
+use crate::service::host::{Host, current_leader};
 
 /// A follower repeats its message at most this often.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,45 @@
+//! The state with which a server publishes client URLs. `client_urls.rs` has the protocol.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use raft::node::Member;
+
+use crate::store::{Store, UrlList};
+
+/// This server's part in the replication of client URLs.
+#[derive(Debug, Default)]
+pub(super) struct Publisher {
+    /// The URLs that this server is configured with.
+    pub(super) own: UrlList,
+    /// The earliest time of the next announcement.
+    pub(super) announce_at: Duration,
+    /// The earliest time at which the leader looks for removed members again.
+    pub(super) prune_at: Duration,
+    /// The members for which this server has a proposal in flight.
+    pub(super) proposing: BTreeSet<Member>,
+}
+
+impl Publisher {
+    pub(super) fn own(&self) -> &[String] {
+        self.own.as_slice()
+    }
+
+    /// Whether `store` has exactly this server's URLs.
+    pub(super) fn is_published(&self, store: &Store, me: Member) -> bool {
+        urls_of(store, me) == self.own()
+    }
+
+    /// A new leader has not received the announcements that its predecessor did.
+    pub(super) fn on_leadership_changed(&mut self) {
+        self.announce_at = Duration::ZERO;
+    }
+
+    pub(super) fn on_proposal_ended(&mut self, member: Member) {
+        self.proposing.remove(&member);
+    }
+}
+
+pub(super) fn urls_of(store: &Store, member: Member) -> &[String] {
+    store.client_urls().of(member.id.as_str(), member.incarnation.0)
+}
