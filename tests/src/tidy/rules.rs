@@ -136,7 +136,10 @@ pub fn ignored_tests(source: &Source) -> Vec<Violation> {
 
 /// Libraries tell their callers; only the command line prints, and examples do.
 pub fn no_printing_libraries(source: &Source) -> Vec<Violation> {
-    if source.path().starts_with("crates/cli/") || source.path().contains("/examples/") {
+    let path = source.path();
+    // A build script talks to cargo through its output.
+    if path.starts_with("crates/cli/") || path.contains("/examples/") || path.ends_with("/build.rs")
+    {
         return Vec::new();
     }
     source.check_product(|line| {

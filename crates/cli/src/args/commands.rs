@@ -282,7 +282,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) listen: Option<String>,
     /// Address for etcd's API, over gRPC and JSON [default: this server's `http` in the
-    /// configuration; 127.0.0.1:2379 without a configuration file and --join]
+    /// configuration; 127.0.0.1:2379 for a local server without a configuration file]
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) http: Option<String>,
     /// Address to listen on for etcd's API if it differs from --http, such as 0.0.0.0:2379

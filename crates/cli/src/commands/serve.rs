@@ -94,8 +94,9 @@ fn http_launch(
         None => http.addresses.get(&args.id).cloned(),
     };
     let is_optional = chosen.is_none();
-    // A server that joins would advertise the default to clients on other machines.
-    let has_default = config.source == Source::Default && args.join.is_empty();
+    // A server that other machines can reach would advertise a loopback URL to their clients.
+    let is_local = args.join.is_empty() && args.addr.as_deref().is_none_or(is_loopback);
+    let has_default = config.source == Source::Default && is_local;
     let default = || HttpAddress { advertised: DEFAULT_HTTP_ADDRESS.to_owned(), listen: None };
     let address = chosen.or_else(|| has_default.then(default))?;
     let front_end = Arc::new(kvhttp::FrontEnd::new(http, &address));
@@ -105,6 +106,11 @@ fn http_launch(
         event_writer.tell(line, |lines| dropped_line(&id, lines));
     });
     Some(HttpLaunch { address, is_optional, front_end, on_listening })
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:")
+        || address.parse::<std::net::SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
 }
 
 /// Damage is not the end of the world, but an operator has to look at it.

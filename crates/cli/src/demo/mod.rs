@@ -80,12 +80,13 @@ fn banner(servers: &Servers) -> String {
          \n\
          Try: set ana 4, get ana, show, .status\n\
          Then: .kill leader, and watch the others elect a new one. More: .help\n\
-         From another terminal: etcdctl --endpoints {} get ana\n\
+         etcd's API, from another terminal:\n\
+         etcdctl --endpoints {} get ana\n\
          \n\
          The first server listens on {first}. Press Enter twice to exit; this deletes\n\
          the data in {}.\n\n",
         addresses.len(),
-        servers.first_url(),
+        servers.http_endpoints(),
         servers.directory().display()
     )
 }

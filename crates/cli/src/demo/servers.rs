@@ -92,10 +92,9 @@ impl Servers {
         servers.map(address).collect()
     }
 
-    /// The URL of etcd's API on the first server.
-    pub(crate) fn first_url(&self) -> String {
-        let first = self.servers.first().map(|server| server.http);
-        first.map(|address| format!("http://{address}")).unwrap_or_default()
+    /// The addresses of etcd's API, separated by commas.
+    pub(crate) fn http_endpoints(&self) -> String {
+        self.servers.iter().map(|server| server.http.to_string()).collect::<Vec<_>>().join(",")
     }
 
     /// Where their data is, while the demo runs.

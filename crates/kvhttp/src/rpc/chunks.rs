@@ -16,7 +16,7 @@ const COPIED_BYTES_MAX: usize = 4 << 10;
 /// The size at which copied parts are sent.
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// A smaller chunk is covered by the memory that is reserved for its call.
+/// A smaller chunk is covered by the memory that is reserved for its stream.
 const RESERVED_BYTES_MIN: usize = 1 << 10;
 
 /// A response cannot be completed. It ends without a status, so its outcome is unknown.
@@ -121,7 +121,7 @@ impl Chunks {
             };
             match part.len() {
                 0 => self.worker.pacer.pace(BYTES_PER_TURN).await,
-                ..=COPIED_BYTES_MAX => self.copied.extend_from_slice(&part),
+                1..=COPIED_BYTES_MAX => self.copied.extend_from_slice(&part),
                 _ if self.copied.is_empty() => return part,
                 _ => {
                     self.next = Some(part);

@@ -22,7 +22,7 @@ const RESPONSE_BYTES_MAX: usize = 512 << 20;
 pub(crate) struct Shared {
     pub(crate) settings: HttpConfig,
     pub(crate) requests: Budget,
-    pub(super) responses: Budget,
+    pub(crate) responses: Budget,
     /// The state of the services, at most one value of each type.
     states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
 }

@@ -25,6 +25,9 @@ use crate::rpc::ResponseAborted;
 /// make further calls wait.
 const STREAMS_MAX: u32 = 16_384;
 
+/// The memory that a stream is assumed to use until its response has been sent.
+const STREAM_BYTES: usize = 4 << 10;
+
 /// The bytes that a client may send ahead on one stream, and on all streams of a connection.
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
@@ -81,9 +84,12 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
 async fn serve_stream(
     in_flight: InFlight,
     request: Request<RecvStream>,
-    respond: SendResponse<Bytes>,
+    mut respond: SendResponse<Bytes>,
 ) {
     let Connection { router, is_loopback, .. } = &*in_flight.0;
+    let Ok(_reservation) = router.worker.shared.responses.reserve(STREAM_BYTES) else {
+        return respond.send_reset(Reason::REFUSED_STREAM);
+    };
     let (head, body) = request.into_parts();
     let (body, backlog) = RequestBody::http2(&router.worker, body);
     let responder = Responder::new(respond);

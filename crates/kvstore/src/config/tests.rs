@@ -25,7 +25,7 @@ fn with(more: &str) -> Result<Config, String> {
 fn http_settings_are_read_and_checked() {
     let read = |server: &str, rest: &str| {
         let text = format!("cluster = 'c'\n[[server]]\nid = 's1'\naddr = 'h:1'\n{server}\n{rest}");
-        super::read::config(Path::new("kv.toml"), &text).map(|config| config.http)
+        read::config(Path::new("kv.toml"), &text).map(|config| config.http)
     };
     let table = "[http]\nwatch_progress = '50ms'\nallowed_hosts = ['KV.test', '::1']";
     let http = read("http = 'h:2'\nhttp_listen = '0.0.0.0:2'", table).unwrap();
@@ -117,9 +117,13 @@ fn a_misspelt_key_is_answered_with_the_closest() {
         (
             "[backup]\nkeep = \"1h\"",
             "kv.toml:9: unknown key \"backup\" in the file; valid keys: cluster, server, node, \
-             raft, wal, limits, history",
+             raft, wal, limits, history, http",
         ),
-        ("raft = 1", "kv.toml:9: unknown key \"raft\" in [[server]]; valid keys: id, addr, listen"),
+        (
+            "raft = 1",
+            "kv.toml:9: unknown key \"raft\" in [[server]]; valid keys: id, addr, listen, http, \
+             http_listen",
+        ),
     ]);
 }
 

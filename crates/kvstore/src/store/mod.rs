@@ -75,7 +75,10 @@ pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep
 #[cfg(feature = "server")]
 pub(crate) use command::LogCommand;
 #[cfg(feature = "server")]
-pub use history::{EventRef, HistorySize, WatchReader};
+#[doc(hidden)]
+pub use history::EventRef;
+#[cfg(feature = "server")]
+pub use history::{HistorySize, WatchReader};
 #[cfg(feature = "server")]
 pub use lease::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
 #[cfg(feature = "server")]

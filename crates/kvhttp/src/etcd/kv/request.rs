@@ -170,8 +170,8 @@ fn condition(compare: &Compare) -> Result<Condition, Status> {
         CompareResult::Less => Relation::Less,
         CompareResult::NotEqual => Relation::NotEqual,
     });
-    // etcd accepts unknown enum values. An unknown target compares as equal, and an unknown relation
-    // holds, except for the value of a missing key.
+    // etcd accepts unknown enum values. An unknown target compares as equal, and an unknown
+    // relation holds, except for the value of a missing key.
     let (relation, target) = match (relation, target(compare)) {
         (Some(relation), Some(target)) => (relation, target),
         (None, Some(Target::Value(_))) => (Relation::Greater, Target::Version(0)),

@@ -56,9 +56,12 @@ pub(super) fn http_listening(url: &str, listens_on: &[SocketAddr]) -> Descriptio
 }
 
 pub(super) fn level_raised(level: FeatureLevel) -> Description {
+    let features = match level >= FeatureLevel::ETCD {
+        true => "history, transactions, leases and etcd's API",
+        false => "history, transactions and leases",
+    };
     let text = format!(
-        "level {level} enables history, transactions and leases; older kvctl versions can no \
-         longer run in this cluster"
+        "level {level} enables {features}; older kvctl versions can no longer run in this cluster"
     );
     event("feature-level").field("level", u64::from(level.0)).line("features", text)
 }

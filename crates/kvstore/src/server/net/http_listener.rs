@@ -22,8 +22,17 @@ const ACCEPTS_PER_TURN: u64 = 16;
 
 /// The HTTP address of a server that does not listen yet.
 pub(crate) struct BoundHttp {
-    bound: Bound,
+    listeners: Listeners,
+    listens_on: Vec<SocketAddr>,
     pub(crate) launch: HttpLaunch,
+}
+
+enum Listeners {
+    /// Connections are refused until the server has opened its data.
+    Later(Bound),
+    /// An optional address listens at once, because another program could still take a port that
+    /// is only bound, and that must not stop the server.
+    Listening(Vec<TcpListener>),
 }
 
 impl BoundHttp {
@@ -35,8 +44,17 @@ impl BoundHttp {
         settings: &mut Settings,
     ) -> Result<Option<BoundHttp>, ServeError> {
         let (listen, advertised) = (launch.listen_address(), &launch.address.advertised);
-        let bound = match Bound::take(listen, exposure).await {
-            Ok(bound) => bound,
+        let taken = Bound::take(listen, exposure).await.and_then(|bound| {
+            let warnings = bound.http_warnings(listen, advertised, exposure);
+            let listens_on = bound.addresses().to_vec();
+            let listeners = match launch.is_optional {
+                true => Listeners::Listening(start_listening(bound, &launch)?),
+                false => Listeners::Later(bound),
+            };
+            Ok((listeners, listens_on, warnings))
+        });
+        let (listeners, listens_on, warnings) = match taken {
+            Ok(taken) => taken,
             Err(ServeError::Listen { source, .. }) if launch.is_optional => {
                 settings.warnings.push(format!(
                     "etcd's API is not served: cannot listen on {listen}: {source}; choose another \
@@ -46,9 +64,9 @@ impl BoundHttp {
             }
             Err(error) => return Err(error),
         };
-        settings.warnings.extend(bound.http_warnings(listen, advertised, exposure));
+        settings.warnings.extend(warnings);
         settings.client_url = Some(launch.url());
-        Ok(Some(BoundHttp { bound, launch }))
+        Ok(Some(BoundHttp { listeners, listens_on, launch }))
     }
 
     /// Starts to accept connections, and returns the function that announces it.
@@ -58,18 +76,22 @@ impl BoundHttp {
         workers: &Rc<WorkerPool>,
         limits: &Rc<ConnectionLimits>,
     ) -> Result<impl FnOnce() + use<>, ServeError> {
-        let BoundHttp { bound, launch } = self;
-        let listens_on = bound.addresses().to_vec();
-        let listeners = bound.listen().map_err(|source| ServeError::Listen {
-            address: launch.listen_address().to_owned(),
-            source,
-        })?;
+        let BoundHttp { listeners, listens_on, launch } = self;
+        let listeners = match listeners {
+            Listeners::Later(bound) => start_listening(bound, &launch)?,
+            Listeners::Listening(listeners) => listeners,
+        };
         for (listener, address) in listeners.into_iter().zip(&listens_on) {
             tasks.spawn_local(accept(listener, *address, Rc::clone(workers), Rc::clone(limits)));
         }
         let event = HttpListening { url: launch.url(), listens_on };
         Ok(move || (launch.on_listening)(&event))
     }
+}
+
+fn start_listening(bound: Bound, launch: &HttpLaunch) -> Result<Vec<TcpListener>, ServeError> {
+    let address = launch.listen_address().to_owned();
+    bound.listen().map_err(|source| ServeError::Listen { address, source })
 }
 
 async fn accept(

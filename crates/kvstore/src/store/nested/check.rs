@@ -80,8 +80,8 @@ impl NestedTxn {
         })
     }
 
-    /// Everything that these steps may write, or else a key that they may write twice. Only the keys
-    /// that the transaction puts matter, and each is represented by its rank in `keys`.
+    /// Everything that these steps may write, or else a key that they may write twice. Only the
+    /// keys that the transaction puts matter, and each is represented by its rank in `keys`.
     fn writes_of(&self, steps: &[Step], keys: &[&[u8]]) -> Result<Writes, usize> {
         let mut all = Writes::default();
         for step in steps {
