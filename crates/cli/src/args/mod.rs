@@ -53,7 +53,7 @@ use command_line::CommandLine;
 #[command(
     name = "kvctl",
     version,
-    about = "A linearizable key-value store replicated with Raft: server, client and tools",
+    about = "A linearizable key-value store with etcd's API: server, client and tools",
     disable_help_subcommand = true,
     subcommand_required = true,
     arg_required_else_help = true,

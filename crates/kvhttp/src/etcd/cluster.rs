@@ -28,7 +28,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.unary(
         "/etcdserverpb.Cluster/MemberRemove",
         &["/v3/cluster/member/remove"],
-        |_, _: MemberRemoveRequest| unimplemented("run `kvctl member remove`"),
+        |_, _: MemberRemoveRequest| unimplemented("run `kvctl member remove NAME`"),
     );
     routes.unary(
         "/etcdserverpb.Cluster/MemberUpdate",
@@ -40,7 +40,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.unary(
         "/etcdserverpb.Cluster/MemberPromote",
         &["/v3/cluster/member/promote"],
-        |_, _: MemberPromoteRequest| unimplemented("run `kvctl member promote`"),
+        |_, _: MemberPromoteRequest| unimplemented("run `kvctl member promote NAME`"),
     );
 }
 

@@ -163,6 +163,10 @@ async fn shake_hands(address: &str, expected: &Expected) -> Result<Handshaken, C
 
     let mut input = BytesMut::new();
     let first = loop {
+        if input.starts_with(b"HTTP") {
+            let text = "is an HTTP address; use the server's `addr` (port 10000 by default)";
+            return Err(ConnectError::Wrong(text.to_owned()));
+        }
         let decoded = frame::decode(&mut input, HANDSHAKE_FRAME_BYTES_MAX);
         if let Some(frame) = decoded.map_err(|error| not_ours(&error))? {
             break frame;

@@ -236,7 +236,7 @@ async fn something_else_at_the_address_is_called_what_it_is() {
     tokio::select! {
         read = client.get("a") => {
             let text = read.unwrap_err().to_string();
-            assert!(text.contains("is not a kvctl server: frame too large"), "{text}");
+            assert!(text.contains("is an HTTP address; use the server's `addr`"), "{text}");
         }
         () = script => {}
     }
