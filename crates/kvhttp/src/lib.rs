@@ -24,6 +24,8 @@
 
 mod browser;
 mod etcd;
+#[doc(hidden)]
+pub mod fuzzing;
 mod gateway;
 mod grpc;
 mod pb;

@@ -16,6 +16,7 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 use self::messages::Messages;
+pub(crate) use self::transcode::to_protobuf;
 use crate::rpc::{
     Chunks, Encoded, Metadata, Output, Replies, ResponseAborted, Routes, Worker, dispatch,
 };

@@ -20,7 +20,7 @@ use crate::rpc::{DEPTH_MAX, too_many_items};
 /// The most fields and list elements in a request. It bounds the time for the conversion.
 const VALUES_MAX: usize = 16 * NESTED_ITEMS_MAX;
 
-pub(super) fn to_protobuf(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, Status> {
+pub(crate) fn to_protobuf(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, Status> {
     let mut output = Output { bytes: Vec::with_capacity(json.len() * 3 / 4), depth: 0, values: 0 };
     let mut parser = serde_json::Deserializer::from_slice(json);
     match parser.deserialize_map(Object { descriptor, output: &mut output }) {

@@ -26,7 +26,7 @@ const ITEMS_MAX: usize = 4 * NESTED_ITEMS_MAX;
 const ITEM_BYTES: usize = 256;
 
 /// Returns the memory that decoding `message` takes in addition to the message itself.
-pub(super) fn check(descriptor: &MessageDescriptor, message: &[u8]) -> Result<usize, Status> {
+pub(crate) fn check(descriptor: &MessageDescriptor, message: &[u8]) -> Result<usize, Status> {
     // Each level and each item takes at least two bytes.
     if message.len() < 2 * DEPTH_MAX {
         return Ok(0);

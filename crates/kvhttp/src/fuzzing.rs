@@ -1,0 +1,61 @@
+//! The properties of the request parsers, for a property test and for the fuzz target.
+
+use prost::Message;
+
+use crate::gateway::to_protobuf;
+use crate::pb::descriptor;
+use crate::pb::etcdserverpb::TxnRequest;
+use crate::rpc::check_shape;
+
+/// Parses `data` as a transaction in JSON and in protobuf. Returns whether the JSON is valid.
+///
+/// # Panics
+/// A parser has a bug.
+pub fn parse_txn(data: &[u8]) -> bool {
+    let Ok(txn) = descriptor::<TxnRequest>() else { return false };
+    if check_shape(&txn, data).is_ok() {
+        drop(TxnRequest::decode(data));
+    }
+    let Ok(protobuf) = to_protobuf(&txn, data) else { return false };
+    let decoded = TxnRequest::decode(protobuf.as_slice());
+    assert!(decoded.is_ok(), "JSON must convert to valid protobuf: {decoded:?}");
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::{Index, select};
+
+    use super::*;
+
+    const JSON: &str = r#"{"compare":[{"key":"YQ==","target":"MOD","result":1,"modRevision":"-7"}],
+        "success":[{"request_put":{"key":"YQ","value":"-_8","lease":1e2,"prev_kv":true}},
+        {"requestTxn":{"failure":[{"request_range":{"key":"YQ","range_end":"AA==","limit":3}},
+        {"request_delete_range":{"key":"Yg=="}}]}}],"unknown":[{"a":null}]}"#;
+
+    fn corrupt(mut data: Vec<u8>, edits: &[(Index, usize, &str)]) -> Vec<u8> {
+        for (at, removed, inserted) in edits {
+            let at = at.index(data.len());
+            data.splice(at..data.len().min(at + removed), inserted.bytes());
+        }
+        data
+    }
+
+    proptest! {
+        #[test]
+        fn a_corrupted_request_is_rejected_or_decodes(edits in prop::collection::vec(
+            (any::<Index>(), 0..3_usize, select(vec![
+                "", "\"", "{", "}", "[", "]", ",", ":", "-", "=", "\\", "0", "e999", "null",
+                "\u{ff}", "99999999999999999999", "\x12\x7f", "\x13",
+            ])),
+            1..4,
+        )) {
+            prop_assert!(parse_txn(JSON.as_bytes()));
+            let protobuf = to_protobuf(&descriptor::<TxnRequest>().unwrap(), JSON.as_bytes());
+            parse_txn(&corrupt(JSON.into(), &edits));
+            // Short messages are not checked, so the message is repeated.
+            parse_txn(&corrupt(protobuf.unwrap().repeat(4), &edits));
+        }
+    }
+}
