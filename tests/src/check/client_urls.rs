@@ -30,6 +30,12 @@ impl ClientUrls {
         self.advertised.entry(member).or_default().push(urls);
     }
 
+    /// A running server has become another member, and goes on advertising its URLs.
+    pub(crate) fn on_moved(&mut self, before: Member, after: Member) {
+        let latest = self.advertised.get(&before).and_then(|all| all.last()).cloned();
+        self.advertised.entry(after).or_default().extend(latest);
+    }
+
     pub(crate) fn on_seen(&mut self, node: &Node) {
         if node.role() == RoleName::Leader {
             let is_unlisted = |member: &&Member| !node.configuration().contains(**member);

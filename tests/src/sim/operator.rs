@@ -243,6 +243,7 @@ impl World {
         self.trace.tell(now, || format!("s{} has moved", server + 1));
         self.budget.lose(member);
         self.servers[server].reincarnate();
+        self.checks.client_urls.on_moved(member, self.servers[server].member());
         self.close_all_of(server)?;
         self.dial_all_of(server);
         self.wake(server);
