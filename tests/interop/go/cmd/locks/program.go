@@ -8,13 +8,15 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 
 	"kvctl/interop/internal/cluster"
 	"kvctl/interop/internal/process"
 )
 
 // program is the command line of kvctl or etcdctl, up to the subcommand. Both programs print a
-// line when they hold a lock or win an election, and release it on SIGINT.
+// line when they hold a lock or win an election, and release it on SIGTERM. A background
+// job ignores SIGINT.
 type program []string
 
 func etcdctl(c *cluster.Cluster) program {
@@ -45,7 +47,7 @@ func (p program) hold(ctx context.Context, arguments ...string) (func() error, e
 	}
 	return func() error {
 		defer output.Close()
-		if err := child.Signal(os.Interrupt); err != nil {
+		if err := child.Signal(syscall.SIGTERM); err != nil {
 			return err
 		}
 		if state := child.Wait(); !state.Success() {
