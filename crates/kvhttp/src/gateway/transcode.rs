@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use kvstore::store::nested::NESTED_ITEMS_MAX;
-use prost::encoding::{WireType, encode_key, encode_varint};
+use prost::encoding::{WireType, encode_key, encode_varint, key_len};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use tonic::Status;
@@ -49,6 +49,15 @@ impl Output {
     fn put_varint(&mut self, field: &FieldDescriptor, value: u64) {
         encode_key(field.number(), WireType::Varint, &mut self.bytes);
         encode_varint(value, &mut self.bytes);
+    }
+
+    /// Removes the field written from `start` on if it is a scalar with its default value. Encoders
+    /// omit such fields, so they must not count toward the size limit.
+    fn omit_default(&mut self, field: &FieldDescriptor, start: usize) {
+        let content = self.bytes.get(start + key_len(field.number())..);
+        if content == Some(&[0]) && !field.is_list() && !field.supports_presence() {
+            self.bytes.truncate(start);
+        }
     }
 
     /// Writes a field whose content `fill` appends.
@@ -97,6 +106,7 @@ impl<'de> Visitor<'de> for Object<'_> {
             numbers.push(field.number());
             let length = self.output.bytes.len();
             map.next_value_seed(Value { field: &field, is_element: false, output: self.output })?;
+            self.output.omit_default(&field, length);
             if let Some(oneof) = field.containing_oneof()
                 && self.output.bytes.len() > length
             {
@@ -276,6 +286,16 @@ mod tests {
         ] {
             assert_eq!(parse::<RangeRequest>(json).unwrap(), expected, "{json}");
         }
+    }
+
+    #[test]
+    fn default_values_take_no_bytes_unless_their_presence_has_a_meaning() {
+        let json = r#"{"compare":[{"key":"","result":"EQUAL","version":0}],
+            "success":[{"request_range":{"limit":0,"keys_only":false}}]}"#;
+        let request = parse::<TxnRequest>(json).unwrap();
+        assert!(request.compare[0].target_union.is_some() && request.success[0].request.is_some());
+        let transcoded = to_protobuf(&descriptor::<TxnRequest>().unwrap(), json.as_bytes());
+        assert_eq!(transcoded.unwrap(), request.encode_to_vec());
     }
 
     #[test]

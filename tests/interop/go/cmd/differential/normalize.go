@@ -297,11 +297,6 @@ func acceptDifferences(op *operation, replies *[2][]any) {
 	case op.name == "AuthEnable" && want != nil && got["code"] == float64(codes.Unimplemented):
 		replies[candidate] = replies[reference]
 
-	// The size that kvctl reports for an oversized JSON request includes fields that are present
-	// with their default value. Only replies of the gateway have an HTTP status.
-	case at(replies[reference], 0, "status") != nil && isOversized(want) && isOversized(got):
-		got["message"] = want["message"]
-
 	// kvctl reduces a TTL of more than 136 years to its own maximum.
 	case op.name == "LeaseGrant" && intAt(replies[reference], 0, "response", "TTL") > math.MaxUint32:
 		response := docAt(replies[candidate], 0, "response")
@@ -309,10 +304,6 @@ func acceptDifferences(op *operation, replies *[2][]any) {
 			response["TTL"] = at(replies[reference], 0, "response", "TTL")
 		}
 	}
-}
-
-func isOversized(body doc) bool {
-	return strings.HasPrefix(textAt(body, "message"), "grpc: received message larger than max")
 }
 
 // dropLegacyErrorFields removes the fields that etcd 3.5 has in gateway errors and etcd 3.7
