@@ -20,12 +20,22 @@ impl History {
         newest: &'a Record,
         number: u64,
     ) -> (Option<&'a Record>, u64) {
+        self.last_version_before(newest, |version| version.change() >= number)
+    }
+
+    /// The newest version of a key for which `is_later` is false, and how many later ones were
+    /// passed. `is_later` must be true of all versions after one of which it is true.
+    pub(super) fn last_version_before<'a>(
+        &'a self,
+        newest: &'a Record,
+        is_later: impl Fn(&Record) -> bool,
+    ) -> (Option<&'a Record>, u64) {
         let (mut version, mut later_versions) = (Some(newest), 0);
-        while let Some(later) = version.filter(|it| it.change() >= number) {
+        while let Some(later) = version.filter(|it| is_later(it)) {
             let change = self.kept(later.change());
             assert!(change.is_some(), "all changes after a readable position must be kept");
             version = change.and_then(|change| match self.kept(change.skip_to) {
-                Some(earlier) if change.skip_to >= number => Some(&earlier.after),
+                Some(earlier) if is_later(&earlier.after) => Some(&earlier.after),
                 _ => change.before.as_ref(),
             });
             later_versions += 1;

@@ -51,17 +51,14 @@ impl Keyspace {
         newest: &'a Record,
         revision: Revision,
     ) -> ScanStep<'a> {
-        let (mut version, mut later_versions) = (Some(newest), 0);
-        while let Some(later) = version.filter(|it| it.state().mod_revision > revision) {
-            let kept = |number| self.history()?.kept(number);
-            let change = kept(later.change());
-            assert!(change.is_some(), "all changes after a readable revision must be kept");
-            version = change.and_then(|change| match kept(change.skip_to) {
-                Some(earlier) if earlier.revision() > revision => Some(&earlier.after),
-                _ => change.before.as_ref(),
-            });
-            later_versions += 1;
-        }
+        let is_later = |version: &Record| version.state().mod_revision > revision;
+        let (version, later_versions) = match self.history() {
+            Some(history) => history.last_version_before(newest, is_later),
+            None => {
+                assert!(!is_later(newest), "without a history only the present is readable");
+                (Some(newest), 0)
+            }
+        };
         ScanStep { key: newest.key(), entry: version.and_then(Record::live_entry), later_versions }
     }
 
