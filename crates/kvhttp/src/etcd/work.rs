@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvstore::store::{ReadError, Work};
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -34,10 +34,6 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The result of a read, and its share of [`HELD_ENTRIES_MAX`].
 pub(crate) type Held<T> = (T, Option<OwnedSemaphorePermit>);
 
-/// Whose turn it is on a worker.
-#[derive(Default)]
-struct Turn(Mutex<()>);
-
 struct LargeReads {
     threads: Arc<Semaphore>,
     entries: Arc<Semaphore>,
@@ -64,13 +60,6 @@ pub(crate) async fn evaluate<T: Send + 'static>(
     Box::pin(timeout(WAIT_MAX, in_turn)).await.map_err(|_| errors::too_many_requests())?
 }
 
-/// Lets one caller continue in each turn of the worker, for a millisecond or two of work.
-pub(crate) async fn take_turn(call: &Call) {
-    let turn = call.local::<Turn>();
-    let _held = turn.0.lock().await;
-    yield_now().await;
-}
-
 async fn evaluate_in_turn<T: Send + 'static, R>(
     call: &Call,
     entries_of: fn(&T) -> usize,
@@ -79,7 +68,7 @@ async fn evaluate_in_turn<T: Send + 'static, R>(
 where
     R: Fn(&mut Work) -> Result<T, ReadError> + Send + 'static,
 {
-    take_turn(call).await;
+    call.take_turn().await;
     match read.0.as_ref().map(|read| read(&mut Work(MEDIUM_WORK))) {
         Some(Err(ReadError::TooMuchWork)) | None => {}
         Some(result) => return Ok((result.map_err(status)?, None)),

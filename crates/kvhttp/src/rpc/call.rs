@@ -13,6 +13,7 @@ use kvstore::store::{FeatureLevel, View};
 use kvstore::wire::request::Consistency;
 use tonic::Status;
 
+use super::pacer::BYTES_PER_TURN;
 use super::reply::Encoding;
 use super::worker::Worker;
 use crate::etcd::errors;
@@ -74,6 +75,11 @@ impl Call {
     /// This worker's only value of type `T`, created on first use.
     pub(crate) fn local<T: Default + 'static>(&self) -> Rc<T> {
         self.worker.state()
+    }
+
+    /// Waits for a turn of the worker in which no other call does a millisecond or two of work.
+    pub(crate) async fn take_turn(&self) {
+        self.worker.pacer.pace(BYTES_PER_TURN).await;
     }
 
     /// The `header` field of a response.

@@ -20,7 +20,7 @@ use self::encode::KvReply;
 pub(super) use self::encode::{protobuf_entry_bytes, write_entry};
 use self::output::{Entries, Output};
 use super::errors;
-use super::work::{evaluate, take_turn};
+use super::work::evaluate;
 use crate::pb::etcdserverpb::request_op::Request as Op;
 use crate::pb::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
@@ -103,7 +103,7 @@ async fn single_operation(call: Call, operation: Op) -> Result<KvReply, Status> 
 async fn txn(call: Call, request: TxnRequest) -> Result<KvReply, Status> {
     // Validating a large transaction takes milliseconds, here and on the leader.
     if request::operation_count(&request) > 2 * TXN_LIST_MAX {
-        take_turn(&call).await;
+        call.take_turn().await;
     }
     let txn = request::translate_txn(&request)?;
     if !txn.is_read_only() {
