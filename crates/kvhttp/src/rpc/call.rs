@@ -72,11 +72,6 @@ impl Call {
         self.worker.shared.state()
     }
 
-    /// This worker's only value of type `T`, created on first use.
-    pub(crate) fn local<T: Default + 'static>(&self) -> Rc<T> {
-        self.worker.state()
-    }
-
     /// Waits for a turn of the worker in which no other call does a millisecond or two of work.
     pub(crate) async fn take_turn(&self) {
         self.worker.pacer.pace(BYTES_PER_TURN).await;

@@ -1,7 +1,6 @@
 //! The state that calls share: with all workers of the server, or with their own worker.
 
 use std::any::Any;
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -33,8 +32,6 @@ pub(crate) struct Worker {
     pub(crate) handle: Handle,
     pub(crate) shared: Arc<Shared>,
     pub(crate) pacer: Rc<Pacer>,
-    /// The state of the services, at most one value of each type.
-    states: RefCell<Vec<Rc<dyn Any>>>,
 }
 
 impl Shared {
@@ -57,15 +54,6 @@ impl Shared {
 
 impl Worker {
     pub(crate) fn new(handle: Handle, shared: Arc<Shared>) -> Worker {
-        Worker { handle, shared, pacer: Rc::default(), states: RefCell::default() }
-    }
-
-    pub(super) fn state<T: Default + 'static>(&self) -> Rc<T> {
-        let found = self.states.borrow().iter().find_map(|state| Rc::clone(state).downcast().ok());
-        found.unwrap_or_else(|| {
-            let state = Rc::new(T::default());
-            self.states.borrow_mut().push(state.clone());
-            state
-        })
+        Worker { handle, shared, pacer: Rc::default() }
     }
 }
