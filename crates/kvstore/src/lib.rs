@@ -80,6 +80,9 @@ pub mod service;
 pub mod store;
 #[cfg(feature = "testing")]
 pub mod testing;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub mod tls;
 #[cfg(feature = "server")]
 mod transport;
 pub mod wire;

@@ -105,7 +105,7 @@ fn holds_data(directory: &Path) -> bool {
 }
 
 /// The first part of a path that looks as if something were to take its place.
-fn find_unreplaced(path: &str) -> Option<&str> {
+pub(super) fn find_unreplaced(path: &str) -> Option<&str> {
     let mut rest = path;
     if let Some(piece) = piece_at(rest, true) {
         return Some(piece);

@@ -60,6 +60,12 @@ pub(super) fn decode(path: &Path, bytes: Vec<u8>) -> Result<String, ConfigError>
     Ok(plain_lines(&text))
 }
 
+/// The text of a file in UTF-16 or UTF-32; `None` for any other file.
+#[cfg(feature = "tls")]
+pub(crate) fn decode_wide(bytes: &[u8]) -> Option<String> {
+    find_wide(bytes)?.decode(bytes)
+}
+
 /// The text without its byte-order mark, and with lines that end as TOML has them, where all of
 /// them end as on old Macs.
 fn plain_lines(text: &str) -> String {

@@ -55,6 +55,7 @@ mod outdated;
 mod read;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod units;
 
 #[doc(hidden)]
@@ -63,6 +64,8 @@ pub use address::{InvalidAddress, parse_address};
 pub use data::DataTemplate;
 #[cfg(feature = "server")]
 pub(crate) use data::check_directory;
+#[cfg(feature = "tls")]
+pub(crate) use encoding::decode_wide;
 pub use history::{Compaction, HistoryConfig};
 #[doc(hidden)]
 pub use http::{HttpAddress, HttpConfig};
@@ -71,6 +74,8 @@ pub use outdated::Outdated;
 #[doc(hidden)]
 pub use read::check_cluster_name;
 pub use read::keys;
+#[doc(hidden)]
+pub use tls::{KeyPairPaths, PathTemplate, TlsConfig, TlsOverrides, Transition};
 #[doc(hidden)]
 pub use units::parse_duration;
 
@@ -127,6 +132,8 @@ pub struct FullConfig {
     pub io_threads: Option<u64>,
     /// The HTTP addresses of the servers, and `[http]`.
     pub http: HttpConfig,
+    /// `[tls]`, if the file has that table.
+    pub tls: Option<TlsConfig>,
 }
 
 /// Where a configuration came from.
@@ -281,7 +288,7 @@ impl FullConfig {
     }
 
     /// Reads the configuration in a file.
-    fn load(path: &Path) -> Result<FullConfig, ConfigError> {
+    pub fn load(path: &Path) -> Result<FullConfig, ConfigError> {
         let bytes = encoding::read(path).map_err(|source| ConfigError::Unreadable {
             path: path.to_owned(),
             source: name_missing_target(path, source),
@@ -292,7 +299,7 @@ impl FullConfig {
 
 impl From<Config> for FullConfig {
     fn from(base: Config) -> FullConfig {
-        FullConfig { base, io_threads: None, http: HttpConfig::default() }
+        FullConfig { base, io_threads: None, http: HttpConfig::default(), tls: None }
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod history;
 mod http;
+mod tls;
 
 use super::address::{InvalidAddress, parse_address};
 use super::encoding::find_copied;
@@ -28,8 +29,8 @@ const HEARTBEATS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duratio
 /// The longest time that a server may wait for a leader before it campaigns.
 const ELECTION_MAX: Duration = Duration::from_secs(3600);
 // What stands in the file outside of tables, and in each of its tables.
-const ROOT_KEYS: [&str; 8] =
-    ["cluster", "server", "node", "raft", "wal", "limits", "history", "http"];
+const ROOT_KEYS: [&str; 9] =
+    ["cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls"];
 const SERVER_KEYS: [&str; 5] = ["id", "addr", "listen", "http", "http_listen"];
 const NODE_KEYS: [&str; 3] = ["data", "cluster_exists", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
@@ -42,7 +43,8 @@ const LIMITS_KEYS: [&str; 5] = ["key", "value", "request", "connections", "quota
 pub fn keys() -> impl Iterator<Item = &'static str> {
     let tables =
         [SERVER_KEYS.as_slice(), &NODE_KEYS, &RAFT_KEYS, &WAL_KEYS, &LIMITS_KEYS, &HISTORY_KEYS];
-    ROOT_KEYS.into_iter().chain(tables.into_iter().flatten().copied()).chain(HTTP_KEYS)
+    let tables = tables.into_iter().flatten().copied();
+    ROOT_KEYS.into_iter().chain(tables).chain(HTTP_KEYS).chain(tls::keys())
 }
 
 /// Checks that a configuration could give a cluster this name.
@@ -133,6 +135,7 @@ pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError>
         base: Config { source, cluster, servers, data, raft, wal, limits },
         io_threads,
         http: http::read(&root, http_addresses)?,
+        tls: tls::read(&root)?,
     })
 }
 
@@ -331,11 +334,21 @@ impl<'a> Table<'a> {
 
     /// The table inside this one.
     fn table(&self, key: &'a str, known: &[&str]) -> Result<Option<Table<'a>>, ConfigError> {
+        self.inner_table(key, key, known)
+    }
+
+    /// The table at `key`, whose full name is `name`.
+    fn inner_table(
+        &self,
+        key: &str,
+        name: &'a str,
+        known: &[&str],
+    ) -> Result<Option<Table<'a>>, ConfigError> {
         let Some((_, value)) = self.entries.get(key) else { return Ok(None) };
         match value.get_ref().as_table() {
-            Some(table) => Table::new(self.file, key, table, known).map(Some),
+            Some(table) => Table::new(self.file, name, table, known).map(Some),
             None => {
-                let remedy = format!("put [{key}] on its own line, followed by its keys");
+                let remedy = format!("put [{name}] on its own line, followed by its keys");
                 Err(self.error(key, format!("\"{key}\" must be a table"), remedy))
             }
         }

@@ -1,0 +1,75 @@
+//! The names and the validity of a certificate, which rustls does not expose.
+
+use std::net::IpAddr;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use x509_parser::extensions::GeneralName;
+use x509_parser::parse_x509_certificate;
+use x509_parser::time::ASN1Time;
+
+/// What a certificate says. Parsing it does not verify it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CertificateInfo {
+    /// The common name of the subject. Of several, it is the last, as in etcd.
+    pub common_name: Option<String>,
+    /// The DNS names and IP addresses among the subject alternative names.
+    pub hosts: Vec<String>,
+    /// The start of the validity, in seconds since the Unix epoch.
+    pub not_before: i64,
+    /// The end of the validity, in seconds since the Unix epoch.
+    pub not_after: i64,
+    /// Whether the extended key usage allows the certificate to identify a server.
+    pub allows_server_auth: bool,
+    /// Whether the extended key usage allows the certificate to identify a client.
+    pub allows_client_auth: bool,
+}
+
+impl CertificateInfo {
+    /// Parses a certificate in DER.
+    #[must_use]
+    pub fn parse(der: &[u8]) -> Option<CertificateInfo> {
+        let (_, certificate) = parse_x509_certificate(der).ok()?;
+        let common_name = certificate.subject().iter_common_name().last();
+        let common_name = common_name.and_then(|name| name.as_str().ok());
+        let names = certificate.subject_alternative_name().ok().flatten();
+        let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(host);
+        let usage = certificate.extended_key_usage().ok().flatten().map(|usage| usage.value);
+        Some(CertificateInfo {
+            common_name: common_name.filter(|name| !name.is_empty()).map(str::to_owned),
+            hosts: hosts.collect(),
+            not_before: certificate.validity().not_before.timestamp(),
+            not_after: certificate.validity().not_after.timestamp(),
+            allows_server_auth: usage.is_none_or(|usage| usage.server_auth),
+            allows_client_auth: usage.is_none_or(|usage| usage.client_auth),
+        })
+    }
+}
+
+fn host(name: &GeneralName<'_>) -> Option<String> {
+    match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+            address.ok().map(|address| address.to_string())
+        }
+        _ => None,
+    }
+}
+
+/// Formats seconds since the Unix epoch as in RFC 3339: `2030-01-31T12:00:00Z`.
+#[must_use]
+pub fn utc_time(seconds: i64) -> String {
+    let Ok(time) = ASN1Time::from_timestamp(seconds) else { return format!("@{seconds}") };
+    let time = time.to_datetime();
+    let (hour, minute, second) = time.to_hms();
+    format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date())
+}
+
+/// The current time, in seconds since the Unix epoch.
+#[must_use]
+pub fn unix_now() -> i64 {
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,176 @@
+//! Names the cause of a failed handshake. The side that rejects a certificate knows the details.
+//! The other side receives only an alert, from which the cause can usually be told.
+
+use std::io;
+
+use rustls::pki_types::UnixTime;
+use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
+
+use super::utc_time;
+
+/// The most names of a certificate that a message lists.
+const NAMES_MAX: usize = 8;
+
+/// The other side of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Remote {
+    /// This program is a client, and has dialed a server.
+    Server,
+    /// This program is a server, and a client has connected.
+    Client,
+    /// Both sides are servers.
+    Peer,
+}
+
+impl Remote {
+    /// How a message refers to the other side, and to this one.
+    fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Remote::Server => ("the server", "the client certificate"),
+            Remote::Client => ("the client", "this server's certificate"),
+            Remote::Peer => ("the peer", "this server's certificate"),
+        }
+    }
+}
+
+/// Whether `bytes`, the first of a connection, begin a TLS handshake or alert.
+#[must_use]
+pub fn is_tls_record(bytes: &[u8]) -> bool {
+    matches!(bytes, [0x15 | 0x16, 3, 0..=4, ..])
+}
+
+/// The cause of an error that came from TLS; `None` for any other error.
+///
+/// In TLS 1.3 a client completes its handshake before the server has verified it, so the server's
+/// rejection is the error of the first read.
+#[must_use]
+pub fn explain(error: &io::Error, remote: Remote) -> Option<String> {
+    Some(explain_tls(error.get_ref()?.downcast_ref()?, remote))
+}
+
+/// The cause of an error of rustls.
+#[must_use]
+pub fn explain_tls(error: &Error, remote: Remote) -> String {
+    let (other, _) = remote.names();
+    match error {
+        Error::InvalidCertificate(error) => {
+            format!("{other}'s certificate {}", certificate_problem(error))
+        }
+        Error::NoCertificatesPresented => {
+            format!("{other} presented no certificate, and a certificate is required")
+        }
+        Error::AlertReceived(alert) => explain_alert(*alert, remote),
+        Error::InvalidMessage(
+            InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
+        ) => format!("{other} does not use TLS: it sent plaintext"),
+        Error::InvalidCertRevocationList(error) => format!(
+            "{other}'s certificate cannot be checked: the CRL for its CA is invalid or was signed \
+             by another CA of the same name ({error:?})"
+        ),
+        Error::NoApplicationProtocol => {
+            format!("{other} requested a protocol (ALPN) that this address does not serve")
+        }
+        Error::PeerIncompatible(reason) => format!(
+            "{other} supports no TLS version or cipher in common; TLS 1.2 or 1.3 is required \
+             ({reason:?})"
+        ),
+        error => format!("TLS error: {error}"),
+    }
+}
+
+/// Completes the sentence "the certificate ...".
+pub(super) fn certificate_problem(error: &CertificateError) -> String {
+    let date = |time: &UnixTime| utc_time(i64::try_from(time.as_secs()).unwrap_or(i64::MAX));
+    let problem = match error {
+        CertificateError::ExpiredContext { not_after, .. } => {
+            return format!("expired at {}", date(not_after));
+        }
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            return format!("is not valid before {}; check the clocks", date(not_before));
+        }
+        CertificateError::NotValidForNameContext { expected, presented } => {
+            let (host, names) = (expected.to_str(), list_names(presented));
+            return format!("is not valid for the host {host}: it names {names}");
+        }
+        CertificateError::InvalidPurposeContext { required, .. } => {
+            return format!("does not allow {required} in its extended key usage");
+        }
+        CertificateError::Expired => "has expired",
+        CertificateError::NotValidYet => "is not valid yet; check the clocks",
+        CertificateError::NotValidForName => "is not valid for this host",
+        CertificateError::Revoked => "has been revoked",
+        CertificateError::UnknownIssuer => "is signed by an unknown CA",
+        CertificateError::BadSignature => {
+            "is signed by an unknown CA that has the name of a trusted one, or is damaged"
+        }
+        CertificateError::BadEncoding => "is damaged",
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
+            "is signed with an unsupported algorithm, such as SHA-1 or ECDSA with P-521"
+        }
+        CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "is signed by an unknown CA that has the name of a trusted one, or with an unsupported \
+             algorithm"
+        }
+        // rustls wraps these errors of webpki without exporting their type.
+        CertificateError::Other(other) => match format!("{:?}", other.0).as_str() {
+            "UnsupportedCertVersion" => {
+                "is of X.509 version 1; issue it with an extension, such as extendedKeyUsage, to \
+                 get version 3"
+            }
+            "CaUsedAsEndEntity" => "is a CA certificate; use a certificate that the CA has issued",
+            other => return format!("is invalid: {other}"),
+        },
+        other => return format!("is invalid: {other}"),
+    };
+    problem.to_owned()
+}
+
+/// Lists names that webpki has formatted as `DnsName("a")` or `IpAddress(10.0.0.1)`.
+fn list_names(presented: &[String]) -> String {
+    let bare = |name: &String| {
+        let inner = name.split_once('(').map_or(name.as_str(), |(_, inner)| inner);
+        inner.trim_matches([')', '"']).escape_debug().take(255).collect::<String>()
+    };
+    let names: Vec<String> = presented.iter().take(NAMES_MAX).map(bare).collect();
+    match presented.len() {
+        0 => "no host in its subject alternative names".to_owned(),
+        1..=NAMES_MAX => names.join(", "),
+        count => format!("{} and {} more", names.join(", "), count - NAMES_MAX),
+    }
+}
+
+fn explain_alert(alert: AlertDescription, remote: Remote) -> String {
+    let (other, own) = remote.names();
+    let cause = match (alert, remote) {
+        (AlertDescription::CertificateExpired, _) => "it has expired or is not valid yet",
+        (AlertDescription::CertificateRevoked, _) => "it has been revoked",
+        (AlertDescription::UnknownCA, _) => "it is signed by an unknown CA",
+        (AlertDescription::DecryptError, _) => {
+            "its signature is invalid; it may be signed by an unknown CA with the name of a \
+             trusted one"
+        }
+        (AlertDescription::UnsupportedCertificate, _) => {
+            "its extended key usage does not allow this use"
+        }
+        (AlertDescription::BadCertificate, Remote::Peer) => "it is not valid for this host",
+        // Go sends this alert for every certificate that it cannot verify.
+        (AlertDescription::BadCertificate, Remote::Client) => {
+            "it is not valid for the host that the client dialed, or the client does not trust it"
+        }
+        (AlertDescription::BadCertificate | AlertDescription::CertificateUnknown, _) => {
+            "it is invalid"
+        }
+        (AlertDescription::CertificateRequired, _) => {
+            return format!("{other} requires a client certificate, and none was presented");
+        }
+        (AlertDescription::NoApplicationProtocol, _) => {
+            return format!("{other} serves another protocol on this address; check the port");
+        }
+        (AlertDescription::ProtocolVersion, Remote::Server | Remote::Peer) => {
+            return format!("{other} does not use TLS on this address: it expects plaintext");
+        }
+        (alert, _) => return format!("{other} ended the TLS connection with the alert {alert:?}"),
+    };
+    format!("{other} rejected {own}: {cause}")
+}

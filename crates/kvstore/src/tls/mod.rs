@@ -1,0 +1,22 @@
+//! TLS for clients and servers, on rustls.
+//!
+//! - `file.rs` reads a file, and `pem.rs` finds the certificates, keys and CRLs in it.
+//! - `credentials.rs` checks them and builds what rustls needs.
+//! - `certificate.rs` reads the names and the validity of a certificate.
+//! - `explain.rs` names the cause of a failed handshake.
+
+mod certificate;
+mod credentials;
+mod explain;
+mod file;
+mod pem;
+
+pub use certificate::{CertificateInfo, unix_now, utc_time};
+pub use credentials::{Identity, Trust, client_config, host_of, provider, server_name};
+pub use explain::{Remote, explain, explain_tls, is_tls_record};
+pub use file::{FileError, PemFile};
+
+/// The ALPN protocol of clients of the binary protocol. A client may also offer none.
+pub const CLIENT_PROTOCOL: &[u8] = b"kvctl";
+/// The ALPN protocol with which a server dials another.
+pub const PEER_PROTOCOL: &[u8] = b"kvctl-peer";
