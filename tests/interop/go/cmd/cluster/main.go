@@ -24,12 +24,15 @@ servers are kept. COMMAND receives these variables; lists are comma-separated, i
 
   CLUSTER_SYSTEM            etcd or kvctl
   CLUSTER_ENDPOINTS         HOST:PORT of etcd's API
-  CLUSTER_URLS              the same as http://HOST:PORT
+  CLUSTER_URLS              the same as http://HOST:PORT or https://HOST:PORT
   CLUSTER_NATIVE_ENDPOINTS  HOST:PORT of kvctl's binary protocol; empty for etcd
   CLUSTER_PIDS              process ids
   CLUSTER_LEADER            index of the leader at the start, from 0
   CLUSTER_HOST              a loopback address for the command's own servers
   CLUSTER_DIR               the temporary directory
+  CLUSTER_CACERT            the CA's certificate; empty without -tls
+  CLUSTER_CERT, CLUSTER_KEY a client certificate for the user root; empty without -tls
+  CLUSTER_ROOT_PASSWORD     the password that -auth gives to the user root
 
 Flags:
 `
@@ -57,6 +60,9 @@ func parseFlags() cluster.Options {
 	flag.BoolVar(&o.NoFsync, "no-fsync", false, "turn off fsync")
 	flag.DurationVar(&o.ProgressInterval, "progress", 0, "interval of watch progress notifications")
 	flag.BoolVar(&o.ClientCompaction, "client-compaction", false, "leave compaction to clients")
+	flag.StringVar((*string)(&o.TLS), "tls", "", "server or mutual, with generated certificates")
+	flag.BoolVar(&o.Auth, "auth", false, "add the user root and enable authentication")
+	flag.DurationVar(&o.TokenTTL, "token-ttl", 0, "lifetime of a login token")
 	flag.Func("kvctl-config", "additional kvctl setting, as `TABLE.KEY=VALUE` in TOML (repeatable)",
 		func(setting string) error {
 			table, line, _ := strings.Cut(setting, ".")
@@ -100,7 +106,11 @@ func run(c *cluster.Cluster, args []string) (code int, err error) {
 		"CLUSTER_PIDS="+strings.Join(pids, ","),
 		"CLUSTER_LEADER="+strconv.Itoa(leader),
 		"CLUSTER_HOST="+c.Host(),
-		"CLUSTER_DIR="+c.Dir())
+		"CLUSTER_DIR="+c.Dir(),
+		"CLUSTER_CACERT="+c.Certificates().CA,
+		"CLUSTER_CERT="+c.Certificates().Client.Cert,
+		"CLUSTER_KEY="+c.Certificates().Client.Key,
+		"CLUSTER_ROOT_PASSWORD="+cluster.RootPassword)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 	child, err := process.Start(command)

@@ -7,6 +7,7 @@
 package cluster
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -22,10 +23,13 @@ import (
 
 // Cluster is a running cluster.
 type Cluster struct {
-	options     Options
-	dir         string
-	reservation net.Listener
-	members     []*member
+	options      Options
+	dir          string
+	reservation  net.Listener
+	members      []*member
+	certificates Certificates
+	clientTLS    *tls.Config
+	authEnabled  bool
 }
 
 type member struct {
@@ -88,6 +92,9 @@ func (c *Cluster) bootstrap(network string) (err error) {
 		}
 		c.members = append(c.members, m)
 	}
+	if err := c.prepareTLS(); err != nil {
+		return err
+	}
 	if c.options.System == Kvctl {
 		if err := os.WriteFile(c.ConfigFile(), []byte(c.kvctlConfig()), 0o600); err != nil {
 			return err
@@ -98,7 +105,10 @@ func (c *Cluster) bootstrap(network string) (err error) {
 			return err
 		}
 	}
-	return c.WaitHealthy()
+	if err := c.WaitHealthy(); err != nil || !c.options.Auth {
+		return err
+	}
+	return c.enableAuth()
 }
 
 // Close kills the servers and removes their data. If failed is true, it keeps the directory
@@ -138,9 +148,21 @@ func (c *Cluster) Endpoints() []string {
 	return c.each(func(m *member) string { return m.client })
 }
 
-// URLs returns the endpoints as http://HOST:PORT.
+// URLs returns the endpoints as http://HOST:PORT, or with TLS as https://HOST:PORT.
 func (c *Cluster) URLs() []string {
-	return c.each(func(m *member) string { return "http://" + m.client })
+	return c.each(func(m *member) string { return c.url(m.client) })
+}
+
+func (c *Cluster) url(address string) string {
+	if c.options.TLS == Plaintext {
+		return "http://" + address
+	}
+	return "https://" + address
+}
+
+// PeerEndpoints returns the HOST:PORT on which each member listens for peers.
+func (c *Cluster) PeerEndpoints() []string {
+	return c.each(func(m *member) string { return m.peerListen })
 }
 
 // NativeEndpoints returns the HOST:PORT of kvctl's binary protocol on each member, bypassing
@@ -149,7 +171,7 @@ func (c *Cluster) NativeEndpoints() []string {
 	if c.options.System != Kvctl {
 		return nil
 	}
-	return c.each(func(m *member) string { return m.peerListen })
+	return c.PeerEndpoints()
 }
 
 func (c *Cluster) each(field func(*member) string) (values []string) {

@@ -44,6 +44,14 @@ type Options struct {
 	ProgressInterval time.Duration
 	// ClientCompaction turns off kvctl's automatic compaction. etcd has none by default.
 	ClientCompaction bool
+	// TLS applies to all addresses. The default is plaintext.
+	TLS TLSMode
+	// Issuer provides the certificates for TLS. By default they are generated.
+	Issuer Issuer
+	// Auth adds the user root with RootPassword, and enables authentication.
+	Auth bool
+	// TokenTTL is the lifetime of a login token, in whole seconds.
+	TokenTTL time.Duration
 	// KvctlConfig has additional TOML lines by table, such as {"limits": {`quota = "1GiB"`}}.
 	KvctlConfig map[string][]string
 	// EtcdFlags has additional arguments for each etcd server.
@@ -62,6 +70,12 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Members < 1 || o.Members > 9 {
 		return o, fmt.Errorf("%d members: expected 1 to 9", o.Members)
 	}
+	if o.TLS != Plaintext && o.TLS != ServerTLS && o.TLS != MutualTLS {
+		return o, fmt.Errorf("unknown TLS mode %q: expected server or mutual", o.TLS)
+	}
+	if o.Issuer == nil {
+		o.Issuer = generate
+	}
 	variable := strings.ToUpper(string(o.System)) + "_BIN"
 	if o.Binary = cmp.Or(o.Binary, os.Getenv(variable)); o.Binary == "" {
 		return o, fmt.Errorf("%s is not set: run the suite with tests/interop/run", variable)
@@ -75,17 +89,23 @@ func (c *Cluster) command(m *member) *exec.Cmd {
 	}
 	var peers []string
 	for _, peer := range c.members {
-		peers = append(peers, peer.name+"=http://"+peer.peerAdvertised)
+		peers = append(peers, peer.name+"="+c.url(peer.peerAdvertised))
 	}
 	args := []string{
 		"--name=" + m.name,
 		"--data-dir=" + filepath.Join(c.dir, m.name),
-		"--listen-client-urls=http://" + m.client,
-		"--advertise-client-urls=http://" + m.client,
-		"--listen-peer-urls=http://" + m.peerListen,
-		"--initial-advertise-peer-urls=http://" + m.peerAdvertised,
+		"--listen-client-urls=" + c.url(m.client),
+		"--advertise-client-urls=" + c.url(m.client),
+		"--listen-peer-urls=" + c.url(m.peerListen),
+		"--initial-advertise-peer-urls=" + c.url(m.peerAdvertised),
 		"--initial-cluster=" + strings.Join(peers, ","),
 		fmt.Sprint("--unsafe-no-fsync=", c.options.NoFsync),
+		// The lowest cost keeps logins short.
+		"--bcrypt-cost=4",
+	}
+	args = append(args, c.etcdTLSFlags(m)...)
+	if ttl := c.options.TokenTTL; ttl > 0 {
+		args = append(args, fmt.Sprint("--auth-token-ttl=", int(ttl.Seconds())))
 	}
 	if interval := c.options.ProgressInterval; interval > 0 {
 		args = append(args, "--watch-progress-notify-interval="+interval.String())
@@ -113,6 +133,10 @@ func (c *Cluster) kvctlConfig() string {
 	if c.options.ClientCompaction {
 		tables["history"] = []string{`compaction = "clients"`}
 	}
+	if ttl := c.options.TokenTTL; ttl > 0 {
+		tables["auth"] = []string{fmt.Sprintf(`token_ttl = "%ds"`, int(ttl.Seconds()))}
+	}
+	c.addKvctlTLS(tables)
 	for name, lines := range c.options.KvctlConfig {
 		tables[name] = append(tables[name], lines...)
 	}

@@ -1,21 +1,21 @@
 package cluster
 
 import (
-	"encoding/json"
+	"context"
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 )
 
 // timeout limits each wait. It is long because tests share the machine.
 const timeout = 60 * time.Second
 
-var httpClient = http.Client{
-	Timeout:   2 * time.Second,
-	Transport: &http.Transport{DisableKeepAlives: true},
-}
+// probeTimeout limits one request for the health or the status of a member.
+const probeTimeout = 2 * time.Second
 
 // WaitHealthy waits until GET /health succeeds on the given members, or on all members if none
 // is given. It fails at once if one of them has exited.
@@ -25,11 +25,15 @@ func (c *Cluster) WaitHealthy(members ...int) error {
 			members = append(members, i)
 		}
 	}
+	client := http.Client{
+		Timeout:   probeTimeout,
+		Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.ClientTLS()},
+	}
 	deadline := time.Now().Add(timeout)
 	for _, i := range members {
 		m := c.members[i]
 		for {
-			_, err := body(httpClient.Get("http://" + m.client + "/health"))
+			_, err := body(client.Get(c.url(m.client) + "/health"))
 			if err == nil {
 				break
 			}
@@ -49,15 +53,15 @@ func (c *Cluster) WaitHealthy(members ...int) error {
 // Leader waits until a majority reports the same leader, and that member confirms it.
 func (c *Cluster) Leader() (int, error) {
 	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); {
-		votes, claims := map[string]int{}, map[string]int{}
+		votes, claims := map[uint64]int{}, map[uint64]int{}
 		for i, m := range c.members {
 			if m.paused.Load() {
 				continue
 			}
-			if id, leader, err := m.status(); err == nil && leader != "" {
-				votes[leader]++
-				if id == leader {
-					claims[id] = i
+			if status, err := c.Status(i); err == nil && status.Leader != 0 {
+				votes[status.Leader]++
+				if status.GetHeader().GetMemberId() == status.Leader {
+					claims[status.Leader] = i
 				}
 			}
 		}
@@ -71,20 +75,18 @@ func (c *Cluster) Leader() (int, error) {
 	return 0, fmt.Errorf("%s has no leader after %v", c.options.System, timeout)
 }
 
-func (m *member) status() (id, leader string, err error) {
-	url := "http://" + m.client + "/v3/maintenance/status"
-	text, err := body(httpClient.Post(url, "application/json", strings.NewReader("{}")))
-	if err != nil {
-		return "", "", err
+// Status returns the status of member i.
+func (c *Cluster) Status(i int) (status *pb.StatusResponse, err error) {
+	limit := probeTimeout
+	if c.authEnabled {
+		// The login can wait for a leader and for other logins.
+		limit = timeout / 4
 	}
-	var status struct {
-		Header struct {
-			MemberID string `json:"member_id"`
-		}
-		Leader string
-	}
-	err = json.Unmarshal(text, &status)
-	return status.Header.MemberID, status.Leader, err
+	err = c.AsRoot(i, limit, func(ctx context.Context, conn *grpc.ClientConn) error {
+		status, err = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+		return err
+	})
+	return status, err
 }
 
 func body(response *http.Response, err error) ([]byte, error) {

@@ -47,12 +47,15 @@ func WithCluster(options cluster.Options, test func(*cluster.Cluster) error) err
 
 // NewClient returns an official client that does not log and that reconnects without delay.
 func NewClient(endpoints ...string) (*clientv3.Client, error) {
+	return Connect(clientv3.Config{Endpoints: endpoints})
+}
+
+// Connect is like NewClient, for a client with more settings, such as TLS or a user.
+func Connect(config clientv3.Config) (*clientv3.Client, error) {
 	reconnect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: time.Minute}
 	reconnect.Backoff.BaseDelay = 100 * time.Millisecond
 	reconnect.Backoff.MaxDelay = 300 * time.Millisecond
-	return clientv3.New(clientv3.Config{
-		Endpoints:   endpoints,
-		Logger:      zap.NewNop(),
-		DialOptions: []grpc.DialOption{grpc.WithConnectParams(reconnect)},
-	})
+	config.Logger = zap.NewNop()
+	config.DialOptions = []grpc.DialOption{grpc.WithConnectParams(reconnect)}
+	return clientv3.New(config)
 }
