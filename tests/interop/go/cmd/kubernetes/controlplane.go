@@ -49,7 +49,7 @@ func (c *controlPlane) start(watchCache bool) error {
 	if err := c.writeCredentials(); err != nil {
 		return err
 	}
-	err := c.spawn("kube-apiserver",
+	err := c.spawn("kube-apiserver", append(c.storeTLSFlags(),
 		"--etcd-servers="+strings.Join(c.store.URLs(), ","),
 		fmt.Sprint("--watch-cache=", watchCache),
 		fmt.Sprint("--etcd-compaction-interval=", compactionInterval),
@@ -64,7 +64,7 @@ func (c *controlPlane) start(watchCache bool) error {
 		"--authorization-mode=RBAC",
 		"--service-account-issuer="+c.url,
 		"--service-account-key-file=key.pem",
-		"--service-account-signing-key-file=key.pem")
+		"--service-account-signing-key-file=key.pem")...)
 	if err != nil {
 		return err
 	}
@@ -83,6 +83,18 @@ func (c *controlPlane) start(watchCache bool) error {
 		"--root-ca-file=cert.pem",
 		// The controller manager creates this directory, by default under /usr.
 		"--flex-volume-plugin-dir="+filepath.Join(c.store.Dir(), "volume-plugins"))
+}
+
+func (c *controlPlane) storeTLSFlags() []string {
+	files := c.store.Certificates()
+	if files.CA == "" {
+		return nil
+	}
+	return []string{
+		"--etcd-cafile=" + files.CA,
+		"--etcd-certfile=" + files.Client.Cert,
+		"--etcd-keyfile=" + files.Client.Key,
+	}
 }
 
 // writeCredentials creates a token and a self-signed certificate, and configures the client.

@@ -3,15 +3,19 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
+	"strconv"
 	"sync"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 )
 
 const history = defaultNamespace + "/configmaps?fieldSelector=metadata.name%3Dhistory"
@@ -51,8 +55,8 @@ func (s *suite) compaction() error {
 		return err
 	}
 	// The watch cache can return 410 by itself, so read from each server of the store too.
-	for _, server := range s.store.URLs() {
-		err := s.eventually(func() error { return compacted(server, s.oldRevision) })
+	for member := range s.store.Size() {
+		err := s.eventually(func() error { return s.compacted(member) })
 		if err != nil {
 			return err
 		}
@@ -60,19 +64,19 @@ func (s *suite) compaction() error {
 	return s.expectHistory("", "new")
 }
 
-func compacted(server, revision string) error {
-	client := http.Client{Timeout: timeout}
-	response, err := client.Post(server+"/v3/kv/range", "application/json",
-		strings.NewReader(fmt.Sprintf(`{"key": "AA==", "revision": %s}`, revision)))
+func (s *suite) compacted(member int) error {
+	revision, err := strconv.ParseInt(s.oldRevision, 10, 64)
 	if err != nil {
 		return err
 	}
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	if err == nil && !strings.Contains(string(text), "required revision has been compacted") {
-		err = fmt.Errorf("%s has not compacted revision %s: %s", server, revision, text)
+	err = s.store.AsRoot(member, timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+		_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, Revision: revision})
+		return err
+	})
+	if !errors.Is(err, rpctypes.ErrGRPCCompacted) {
+		return fmt.Errorf("member %d has not compacted revision %d: %v", member, revision, err)
 	}
-	return err
+	return nil
 }
 
 func (s *suite) pagination() error {

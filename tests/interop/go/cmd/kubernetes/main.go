@@ -1,5 +1,5 @@
 // Command kubernetes tests kube-apiserver and kube-controller-manager on three servers of each
-// target, with and without the watch cache.
+// target, with and without the watch cache. With -kubeadm it tests the certificates of kubeadm.
 package main
 
 import (
@@ -16,8 +16,9 @@ import (
 const pauseLimit = 500 * time.Millisecond
 
 var (
-	binDir = flag.String("bin", "", "directory of kube-apiserver and kube-controller-manager")
-	quick  = flag.Bool("quick", false, "use fewer objects, and do not limit the write pause")
+	binDir  = flag.String("bin", "", "directory of kube-apiserver and kube-controller-manager")
+	quick   = flag.Bool("quick", false, "use fewer objects, and do not limit the write pause")
+	kubeadm = flag.Bool("kubeadm", false, "use mutual TLS with kubeadm's certificates")
 )
 
 // suite is the state that the checks of one control plane share.
@@ -29,11 +30,23 @@ type suite struct {
 	leaderPause time.Duration
 }
 
-// The checks run in this order. Compaction is late so that the other checks fill its interval.
-var checks = []struct {
+type check struct {
 	name string
 	run  func(*suite) error
-}{
+}
+
+// A variant is one control plane on a cluster of its own.
+type variant struct {
+	name       string
+	store      cluster.Options
+	watchCache bool
+	// prepare runs before Kubernetes starts.
+	prepare func(*suite) error
+	checks  []check
+}
+
+// The checks run in this order. Compaction is late so that the other checks fill its interval.
+var checks = []check{
 	{"a list at an earlier revision", (*suite).earlierRevision},
 	{"a Deployment gets its Pods", (*suite).deployment},
 	{"a 1 MiB Secret", (*suite).largeSecret},
@@ -47,34 +60,54 @@ var checks = []struct {
 
 func main() {
 	flag.Parse()
+	variants := []variant{
+		{name: "--watch-cache=true", watchCache: true, checks: checks},
+		{name: "--watch-cache=false", checks: checks},
+	}
+	if *kubeadm {
+		variants = kubeadmVariants
+	}
 	code := 0
+	report := func(label string, test func() (string, error)) {
+		fmt.Println("--", label)
+		result, err := test()
+		if err != nil {
+			fmt.Println("FAIL", err)
+			code = 1
+		}
+		summary.Printf("%s: %s", label, result)
+	}
 	for _, system := range cluster.Targets() {
-		for _, watchCache := range []bool{true, false} {
-			label := fmt.Sprintf("%s, --watch-cache=%t", system, watchCache)
-			fmt.Println("--", label)
-			result, err := run(system, watchCache)
-			if err != nil {
-				fmt.Println("FAIL", err)
-				code = 1
-			}
-			summary.Printf("%s: %s", label, result)
+		for _, v := range variants {
+			report(fmt.Sprintf("%s, %s", system, v.name), func() (string, error) { return v.run(system) })
+		}
+		if *kubeadm {
+			report(fmt.Sprint(system, ", client as a peer"), func() (string, error) {
+				return clientAsPeer(system)
+			})
 		}
 	}
 	os.Exit(code)
 }
 
-func run(system cluster.System, watchCache bool) (result string, err error) {
-	store, err := cluster.Start(cluster.Options{System: system, ClientCompaction: true})
+func (v variant) run(system cluster.System) (result string, err error) {
+	v.store.System, v.store.ClientCompaction = system, true
+	store, err := cluster.Start(v.store)
 	if err != nil {
 		return "the store did not start", err
 	}
 	defer func() { store.Close(err != nil) }()
 	s := &suite{controlPlane: &controlPlane{store: store}}
 	defer s.stop()
-	if err := s.start(watchCache); err != nil {
+	if v.prepare != nil {
+		if err := v.prepare(s); err != nil {
+			return "the store could not be prepared", err
+		}
+	}
+	if err := s.start(v.watchCache); err != nil {
 		return "Kubernetes did not start", err
 	}
-	for _, check := range checks {
+	for _, check := range v.checks {
 		start := time.Now()
 		if err := check.run(s); err != nil {
 			return "failed: " + check.name, fmt.Errorf("%s: %w", check.name, err)
@@ -82,8 +115,8 @@ func run(system cluster.System, watchCache bool) (result string, err error) {
 		fmt.Printf("PASS %s (%.1f s)\n", check.name, time.Since(start).Seconds())
 	}
 	result = fmt.Sprintf("%d checks passed, write pause %d ms",
-		len(checks), s.leaderPause.Milliseconds())
-	if system == cluster.Kvctl && !*quick && s.leaderPause >= pauseLimit {
+		len(v.checks), s.leaderPause.Milliseconds())
+	if system == cluster.Kvctl && !*quick && !*kubeadm && s.leaderPause >= pauseLimit {
 		return result, fmt.Errorf("writes paused for %v (limit %v)", s.leaderPause, pauseLimit)
 	}
 	return result, s.exited()
