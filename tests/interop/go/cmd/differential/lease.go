@@ -21,12 +21,13 @@ func (r *runner) randomGrant() {
 
 func (r *runner) randomRevoke() {
 	id := r.lease()
-	r.revoke(id)
-	r.leases = slices.DeleteFunc(r.leases, func(other int64) bool { return other == id })
+	if r.revoke(id) != nil {
+		r.leases = slices.DeleteFunc(r.leases, func(other int64) bool { return other == id })
+	}
 }
 
-func (r *runner) revoke(id int64) {
-	r.call("LeaseRevoke", &pb.LeaseRevokeRequest{ID: id})
+func (r *runner) revoke(id int64) doc {
+	return r.call("LeaseRevoke", &pb.LeaseRevokeRequest{ID: id})
 }
 
 func (r *runner) randomKeepAlive() {

@@ -1,9 +1,10 @@
 // Command differential sends the same seeded random operations to a cluster of etcd (the
 // reference) and to a second cluster (the candidate), and compares responses, errors and watch
-// events. normalize.go lists everything that the comparison ignores.
+// events. normalize.go and stricter.go list everything that the comparison ignores.
 //
 // Read runner.go first. The scenarios are in kv.go, lease.go, watch.go, concurrency.go,
-// maintenance.go, large.go and raw.go.
+// maintenance.go, large.go and raw.go. The operations with authentication come last; they start in
+// permissions.go.
 package main
 
 import (
@@ -34,13 +35,14 @@ const (
 )
 
 type options struct {
-	candidate      string
-	transports     []string
-	seed           uint64
-	operationCount int
-	keepGoing      bool
-	perturb        string
-	timeout        time.Duration
+	candidate          string
+	transports         []string
+	seed               uint64
+	operationCount     int
+	authOperationCount int
+	keepGoing          bool
+	perturb            string
+	timeout            time.Duration
 }
 
 func parseFlags() (o options) {
@@ -48,6 +50,8 @@ func parseFlags() (o options) {
 	transport := flag.String("transport", "both", "grpc, gateway or both")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the operations")
 	flag.IntVar(&o.operationCount, "operations", 100_000, "number of operations on each transport")
+	flag.IntVar(&o.authOperationCount, "auth", 30_000,
+		"number of further operations on each transport, with random users, roles and grants")
 	flag.BoolVar(&o.keepGoing, "keep-going", false,
 		"continue while the systems have the same state, and group the mismatches by kind")
 	flag.StringVar(&o.perturb, "perturb", "",
@@ -57,7 +61,7 @@ func parseFlags() (o options) {
 	o.transports = map[string][]string{
 		"grpc": {"grpc"}, "gateway": {"gateway"}, "both": {"grpc", "gateway"},
 	}[*transport]
-	if flag.NArg() > 0 || o.transports == nil ||
+	if flag.NArg() > 0 || o.transports == nil || max(o.operationCount, o.authOperationCount) <= 0 ||
 		!slices.Contains([]string{"kvctl", "etcd"}, o.candidate) ||
 		!slices.Contains([]string{"", "value", "event"}, o.perturb) {
 		flag.Usage()
@@ -109,7 +113,7 @@ func compareSystems(ctx context.Context, o options, transport string, out *strin
 	both(func(side int) {
 		clusters[side], errs[side] = cluster.Start(cluster.Options{
 			System: cluster.System(names[side]), NoFsync: true, ClientCompaction: true,
-			EtcdFlags: []string{"--log-level=error"},
+			TokenTTL: 24 * time.Hour, EtcdFlags: []string{"--log-level=error"},
 		})
 		if errs[side] == nil {
 			r.systems[side], errs[side] = connect(ctx, names[side], clusters[side].URLs())
@@ -136,13 +140,14 @@ func compareSystems(ctx context.Context, o options, transport string, out *strin
 	r.run()
 	fmt.Fprintf(out, "== %s: etcd and %s\n", transport, o.candidate)
 	result := "PASS"
-	if !r.report.print(out, r.gateway) {
+	if !r.report.print(out, r.required()) {
 		result, code = "FAIL", exitFailure
 	}
 	if len(r.report.mismatches) > 0 {
 		code = exitMismatch
 	}
-	fmt.Fprintf(out, "%s %s: seed %d, %d operations, %d kinds of mismatch, %.0f s\n", result,
-		transport, o.seed, r.operations, len(r.report.mismatches), time.Since(start).Seconds())
+	fmt.Fprintf(out, "%s %s: seed %d, %d operations (%d with auth), %d kinds of mismatch, %.0f s\n",
+		result, transport, o.seed, r.operations, r.operations-r.operationsWithoutAuth,
+		len(r.report.mismatches), time.Since(start).Seconds())
 	return code
 }

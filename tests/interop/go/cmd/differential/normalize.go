@@ -1,5 +1,6 @@
 // Everything that the comparison ignores is in this file, with its reason: values that cannot be
-// equal, requests that are not sent, and differences that docs/ETCD_API.md lists.
+// equal, requests that are not sent, and differences that docs/ETCD_API.md lists. Only the
+// differences in access control have a file of their own, stricter.go.
 
 package main
 
@@ -111,6 +112,10 @@ func (s *system) normalize(op *operation, replies []any) []any {
 			"raftIndex", "raftAppliedIndex", "raftTerm")
 		if strings.HasPrefix(s.aliases[textAt(response, "leader")], "member") {
 			response["leader"] = "a member"
+		}
+	case methods["Authenticate"]:
+		if textAt(response, "token") != "" {
+			response["token"] = "set"
 		}
 	case methods["HashKV"]:
 		// etcd hashes its storage format. hashAcrossCompaction checks each system's hashes.
@@ -292,10 +297,6 @@ func acceptDifferences(op *operation, replies *[2][]any) {
 	// reports the error, because the client could not otherwise tell why it got no response.
 	case op.malformed && len(replies[reference]) == 0 && isParserError(docAt(got, "error")):
 		replies[candidate] = nil
-
-	// kvctl has no authentication, and says so. etcd's error tells the client to add a user.
-	case op.name == "AuthEnable" && want != nil && got["code"] == float64(codes.Unimplemented):
-		replies[candidate] = replies[reference]
 
 	// kvctl reduces a TTL of more than 136 years to its own maximum.
 	case op.name == "LeaseGrant" && intAt(replies[reference], 0, "response", "TTL") > math.MaxUint32:

@@ -80,7 +80,55 @@ func (r *report) addMismatch(kind, example string) {
 }
 
 // required returns the cases that a complete run must include.
-func required(gateway bool) map[string][]string {
+func (r *runner) required() map[string][]string {
+	cases := map[string][]string{}
+	if r.operationCount > 0 {
+		cases = requiredWithoutAuth(r.gateway)
+		for field, count := range r.report.fields {
+			if count == 0 {
+				cases["field"] = append(cases["field"], string(field.FullName()))
+			}
+		}
+	}
+	if r.authOperationCount > 0 {
+		for category, names := range requiredWithAuth() {
+			cases[category] = append(cases[category], names...)
+		}
+	}
+	return cases
+}
+
+func requiredWithAuth() map[string][]string {
+	cases := map[string][]string{
+		"error": {
+			permissionDenied, userEmpty, invalidToken,
+			"etcdserver: authentication failed, invalid user ID or password",
+			"etcdserver: root user does not exist",
+			"etcdserver: root user does not have root role",
+			"etcdserver: user name already exists",
+			"etcdserver: user name not found",
+			"etcdserver: role name already exists",
+			"etcdserver: role name not found",
+			"etcdserver: role name is empty",
+			"etcdserver: role is not granted to the user",
+			"etcdserver: permission not given",
+			"etcdserver: permission is not granted to the role",
+			"etcdserver: invalid auth management",
+		},
+		"watch": {"created", "rpc error: code = PermissionDenied desc = " + permissionDenied},
+	}
+	for name, method := range methods {
+		if strings.HasPrefix(method.grpcPath, "/etcdserverpb.Auth/") {
+			cases["operation"] = append(cases["operation"], name)
+		}
+	}
+	for _, name := range []string{"Range", "Put", "DeleteRange", "Txn"} {
+		cases["access"] = append(cases["access"], name+" allowed", name+" denied")
+	}
+	return cases
+}
+
+func requiredWithoutAuth(gateway bool) map[string][]string {
 	cases := map[string][]string{
 		"operation": strings.Fields(`Range Put DeleteRange Txn Compact Watch LeaseGrant LeaseRevoke
 			LeaseKeepAlive LeaseTimeToLive LeaseLeases Lock Unlock Campaign Proclaim Leader Observe
@@ -126,17 +174,12 @@ func required(gateway bool) map[string][]string {
 	return cases
 }
 
-func (r *report) missing(gateway bool) (result []string) {
-	for category, names := range required(gateway) {
+func (r *report) missing(required map[string][]string) (result []string) {
+	for category, names := range required {
 		for _, name := range names {
 			if r.counts[category][name] == 0 {
 				result = append(result, category+" "+name)
 			}
-		}
-	}
-	for field, count := range r.fields {
-		if count == 0 {
-			result = append(result, "field "+string(field.FullName()))
 		}
 	}
 	slices.Sort(result)
@@ -144,7 +187,7 @@ func (r *report) missing(gateway bool) (result []string) {
 }
 
 // print returns whether the run passed.
-func (r *report) print(out io.Writer, gateway bool) bool {
+func (r *report) print(out io.Writer, required map[string][]string) bool {
 	for _, category := range slices.Sorted(maps.Keys(r.counts)) {
 		fmt.Fprintf(out, "%s:\n", category)
 		for _, name := range slices.Sorted(maps.Keys(r.counts[category])) {
@@ -158,7 +201,7 @@ func (r *report) print(out io.Writer, gateway bool) bool {
 		fmt.Fprintf(out, "STOPPED: %s\n", r.stopped)
 		return false
 	}
-	missing := r.missing(gateway)
+	missing := r.missing(required)
 	for _, name := range missing {
 		fmt.Fprintf(out, "NEVER OCCURRED: %s\n", name)
 	}

@@ -28,7 +28,8 @@ type runner struct {
 	report  *report
 
 	// operations counts the requests that were sent to both systems and compared.
-	operations int
+	operations            int
+	operationsWithoutAuth int
 	// revision, compacted and leases describe the reference. The generators aim at them.
 	revision  int64
 	compacted int64
@@ -37,6 +38,10 @@ type runner struct {
 	compactions []int64
 	// lagging marks the members that may not have applied the last write.
 	lagging [memberCount]bool
+
+	// caller sends the operations of the current scenario.
+	caller   caller
+	accounts accounts
 
 	changes *changeLog
 	streams []*watchStream
@@ -95,16 +100,34 @@ func (r *runner) run() {
 		}
 	}()
 	r.changes = followChanges(r.ctx, r.systems[reference])
+	if r.operationCount > 0 {
+		r.runWithoutAuth()
+	}
+	if r.authOperationCount > 0 {
+		r.runWithAuth()
+	}
+}
+
+func (r *runner) runWithoutAuth() {
+	defer func() { r.operationsWithoutAuth = r.operations }()
 	r.emptyStore()
 	r.openWatchOfAllKeys()
 	r.fixedCases()
-	// Each scenario runs at least once, however short the run is.
+	r.runScenarios(scenarios, r.operationCount, func() {})
+	r.compareAllKeys()
+	r.closeWatches()
+}
+
+// runScenarios runs each scenario once, and then random ones until the limit of operations.
+func (r *runner) runScenarios(scenarios []scenario, limit int, beforeEach func()) {
 	total := 0
 	for _, scenario := range scenarios {
+		beforeEach()
 		scenario.run(r)
 		total += scenario.weight
 	}
-	for r.operations < r.operationCount {
+	for r.operations < limit {
+		beforeEach()
 		ticket := r.random.IntN(total)
 		for _, scenario := range scenarios {
 			if ticket -= scenario.weight; ticket < 0 {
@@ -113,14 +136,13 @@ func (r *runner) run() {
 			}
 		}
 	}
-	r.compareAllKeys()
-	r.closeWatches()
 }
 
 // An operation is one call to the same member of each system.
 type operation struct {
 	name   string
 	member int
+	caller caller
 	// requests are the same for both systems, except for generated ids.
 	requests [2][]proto.Message
 	wire     [2]wireRequest
@@ -132,6 +154,8 @@ type operation struct {
 var writes = []string{
 	"Put", "DeleteRange", "Txn", "Compact", "LeaseGrant", "LeaseRevoke",
 	"Lock", "Unlock", "Campaign", "Proclaim", "Resign",
+	"AuthEnable", "AuthDisable", "UserAdd", "UserDelete", "UserChangePassword", "UserGrantRole",
+	"UserRevokeRole", "RoleAdd", "RoleDelete", "RoleGrantPermission", "RoleRevokePermission",
 }
 
 func (op *operation) String() string {
@@ -147,6 +171,9 @@ func (op *operation) String() string {
 		}
 	}
 	target := strings.TrimSpace(wire.verb + " " + wire.path)
+	if op.caller.label != "" {
+		target += " as " + op.caller.label
+	}
 	return fmt.Sprintf("%s on member %d: %s", target, op.member, strings.Join(parts, " "))
 }
 
@@ -154,7 +181,7 @@ func (r *runner) anyMember() int { return r.random.IntN(memberCount) }
 
 // prepare encodes an operation for the transport of this run.
 func (r *runner) prepare(name string, member int, requests [2][]proto.Message) *operation {
-	op := &operation{name: name, member: member, requests: requests}
+	op := &operation{name: name, member: member, caller: r.caller, requests: requests}
 	method := methods[name]
 	var spelling spelling
 	if r.gateway {
@@ -170,6 +197,7 @@ func (r *runner) prepare(name string, member int, requests [2][]proto.Message) *
 		} else {
 			op.wire[side] = grpcRequest(method, requests[side]...)
 		}
+		op.wire[side].token, op.wire[side].tokenHeader = r.caller.tokens[side], r.caller.header
 	}
 	for _, request := range requests[reference] {
 		r.report.countFields(request.ProtoReflect())
@@ -224,9 +252,13 @@ func (r *runner) sendNow(op *operation) (replies [2][]any) {
 	return replies
 }
 
-// sendUncompared sends a request that the runner needs for its own purposes.
+// sendUncompared sends a request that the runner needs for its own purposes, as root.
 func (r *runner) sendUncompared(member int, request wireRequest) [2][]any {
-	return r.sendNow(&operation{member: member, wire: [2]wireRequest{request, request}})
+	op := &operation{member: member, wire: [2]wireRequest{request, request}}
+	for side, token := range r.root().tokens {
+		op.wire[side].token = token
+	}
+	return r.sendNow(op)
 }
 
 // both runs a function for the two systems concurrently.
@@ -260,6 +292,7 @@ func (r *runner) compare(op *operation, replies [2][]any) doc {
 	if message := errorMessage(at(replies[reference], 0)); message != "" && !op.malformed {
 		r.report.count("error", message)
 	}
+	r.countAccess(op, at(replies[reference], 0))
 	for side, system := range r.systems {
 		replies[side] = system.normalize(op, replies[side])
 	}

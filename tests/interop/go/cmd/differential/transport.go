@@ -5,6 +5,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"google.golang.org/genproto/googleapis/api/annotations"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -87,6 +89,8 @@ type wireRequest struct {
 	// verb is empty for gRPC.
 	verb        string
 	contentType string
+	// token is empty for an anonymous request. tokenHeader replaces gRPC's header "token".
+	token, tokenHeader string
 	// keepOpen leaves a gRPC stream open for more messages.
 	keepOpen bool
 }
@@ -124,6 +128,9 @@ type grpcStream struct {
 }
 
 func openGRPC(ctx context.Context, conn *grpc.ClientConn, request wireRequest) replyStream {
+	if request.token != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, cmp.Or(request.tokenHeader, "token"), request.token)
+	}
 	stream, err := conn.NewStream(ctx, &request.method.stream, request.path,
 		grpc.ForceCodec(rawCodec{}), grpc.MaxCallRecvMsgSize(1<<30))
 	if err != nil {
@@ -181,6 +188,9 @@ func openGateway(ctx context.Context, client *http.Client, url string, request w
 	}
 	if request.contentType != "" {
 		outgoing.Header.Set("Content-Type", request.contentType)
+	}
+	if request.token != "" {
+		outgoing.Header.Set("Authorization", request.token)
 	}
 	response, err := client.Do(outgoing)
 	if err != nil {

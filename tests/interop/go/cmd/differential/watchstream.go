@@ -17,6 +17,7 @@ import (
 
 type watchStream struct {
 	member      int
+	caller      caller
 	cancel      context.CancelFunc
 	transcripts [2]*transcript
 	// senders are nil on the gateway.
@@ -65,7 +66,9 @@ func fence() *pb.WatchRequest {
 // openStream starts a stream. The last request must be a create request.
 func (r *runner) openStream(member int, requests ...proto.Message) *watchStream {
 	ctx, cancel := context.WithCancel(r.ctx)
-	stream := &watchStream{member: member, cancel: cancel, watches: map[int64]*watch{}}
+	stream := &watchStream{
+		member: member, caller: r.caller, cancel: cancel, watches: map[int64]*watch{},
+	}
 	r.streams = append(r.streams, stream)
 	op := r.prepare("Watch", member, [2][]proto.Message{requests, requests})
 	r.catchUp(member)
@@ -91,6 +94,7 @@ func (r *runner) sendOn(stream *watchStream, requests ...proto.Message) {
 		return
 	}
 	op := r.prepare("Watch", stream.member, [2][]proto.Message{requests, requests})
+	op.caller = stream.caller
 	r.catchUp(stream.member)
 	for side, sender := range stream.senders {
 		sender.send(op.wire[side].messages)
@@ -240,7 +244,11 @@ func (r *runner) closeStream(stream *watchStream) {
 func (r *runner) dropStream(stream *watchStream) {
 	stream.closed = true
 	stream.cancel()
+	r.detachStream(stream)
+}
+
+func (r *runner) detachStream(stream *watchStream) {
 	// The list is copied because a caller may be iterating over it.
-	isClosed := func(other *watchStream) bool { return other.closed }
-	r.streams = slices.DeleteFunc(slices.Clone(r.streams), isClosed)
+	isStream := func(other *watchStream) bool { return other == stream }
+	r.streams = slices.DeleteFunc(slices.Clone(r.streams), isStream)
 }
