@@ -20,6 +20,7 @@ install_sdist() {
 
 # run_client_suite NAME COMMAND...: runs COMMAND once for each target, and checks the results
 # against clients/NAME.exclusions. COMMAND writes a JUnit report to the file named by $JUNIT_REPORT.
+# The variable TOKEN_TTL sets the lifetime of login tokens.
 #
 # The suites expect one server on localhost:2379, so each run has its own network namespace.
 run_client_suite() {
@@ -39,8 +40,8 @@ run_client_suite() {
         # Excluded tests make COMMAND fail, so only the report decides the result.
         PATH=$work:$PATH TMPDIR=$work JUNIT_REPORT=$work/$target.xml no_proxy='*' \
             "${namespace[@]}" sh -c 'ip link set lo up && exec "$@"' sh \
-            "$cluster" -system "$target" -members 1 -localhost -- timeout 900 "$@" \
-            >"$work/$target.log" 2>&1 || true
+            "$cluster" -system "$target" -members 1 -localhost -token-ttl "${TOKEN_TTL:-0}" \
+            -- timeout 900 "$@" >"$work/$target.log" 2>&1 || true
     done
     python3 "$INTEROP_DIR/python/check_reports.py" \
         "$INTEROP_DIR/clients/$name.exclusions" "${reports[@]}" ||

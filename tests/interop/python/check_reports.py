@@ -14,7 +14,6 @@ from xml.etree import ElementTree
 
 KVCTL_ONLY = {"etcd": "passed", "kvctl": "failed"}
 EXPECTED_OUTCOMES = {
-    "auth": KVCTL_ONLY,
     "metrics": KVCTL_ONLY,
     "membership": KVCTL_ONLY,
     "difference": KVCTL_ONLY,

@@ -2,21 +2,19 @@
 
 import base64
 import contextlib
-import json
 import os
 import shutil
 import signal
 import sys
 import tempfile
 import time
-import urllib.request
 from pathlib import Path
 
 import psycopg
 from patroni_node import TTL_SECONDS, Node, prepare_directory
+from patroni_store import CA_FILE, ENDPOINTS, encode, post, prepare_store
 
-SYSTEM = os.environ["CLUSTER_SYSTEM"]
-ENDPOINTS = os.environ["CLUSTER_ENDPOINTS"].split(",")
+SYSTEM = os.environ["CLUSTER_SYSTEM"] + (" with TLS and a password" if CA_FILE else "")
 
 
 def require(condition, problem):
@@ -35,15 +33,9 @@ def wait_until(description, condition):
     sys.exit(f"error: {SYSTEM}: timed out waiting until {description}")
 
 
-def post(endpoint, path, request):
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with opener.open(f"http://{endpoint}/v3/{path}", json.dumps(request).encode(), 30) as response:
-        return json.load(response)
-
-
 def leader_key(endpoint):
     """Returns Patroni's leader key with its revisions and its lease."""
-    key = base64.b64encode(b"/service/interop/leader").decode()
+    key = encode("/service/interop/leader")
     return post(endpoint, "kv/range", {"key": key}).get("kvs")
 
 
@@ -99,7 +91,8 @@ def check_failover(primary, replica, endpoint, row):
 
 def run(directory, stack):
     python, user = prepare_directory(directory)
-    primary, replica = (Node(number, directory, ENDPOINTS) for number in (1, 2))
+    store = prepare_store(directory)
+    primary, replica = (Node(number, directory, store) for number in (1, 2))
     stack.callback(primary.kill)
     stack.callback(replica.kill)
     primary.start(python, user)

@@ -34,24 +34,24 @@ def prepare_directory(directory):
 class Node:
     """A Patroni process, which starts its own PostgreSQL server."""
 
-    def __init__(self, number, directory, store_endpoints):
+    def __init__(self, number, directory, store):
         self.name = f"pg{number}"
         self.directory = directory
         self.api = f"{HOST}:{8007 + number}"
         self.port = 15431 + number
         self.log = directory / f"{self.name}.log"
         self.config = directory / f"{self.name}.yml"
-        self.config.write_text(json.dumps(self.settings(store_endpoints)))
+        self.config.write_text(json.dumps(self.settings(store)))
         self.config.chmod(0o644)
         self.process = None
 
-    def settings(self, store_endpoints):
+    def settings(self, store):
         address = f"{HOST}:{self.port}"
         return {
             "scope": "interop",
             "name": self.name,
             "restapi": {"listen": self.api, "connect_address": self.api},
-            "etcd3": {"hosts": store_endpoints},
+            "etcd3": store,
             "bootstrap": {
                 "dcs": {"ttl": TTL_SECONDS, "loop_wait": 2, "retry_timeout": 9},
                 "initdb": ["no-sync", {"locale": "C"}, {"encoding": "UTF8"}],
