@@ -4,8 +4,11 @@
 package main
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"flag"
+	"fmt"
 	"log"
 	"os"
 	"slices"
@@ -67,6 +70,22 @@ func measure(request func(caller int) error, callers int, seconds float64) repor
 	return result
 }
 
+func connect(endpoints []string, caFile, login string) (*clientv3.Client, error) {
+	config := clientv3.Config{Endpoints: endpoints}
+	config.Username, config.Password, _ = strings.Cut(login, ":")
+	if caFile != "" {
+		bundle, err := os.ReadFile(caFile)
+		if err != nil {
+			return nil, err
+		}
+		config.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+		if !config.TLS.RootCAs.AppendCertsFromPEM(bundle) {
+			return nil, fmt.Errorf("%s has no certificate", caFile)
+		}
+	}
+	return clientv3.New(config)
+}
+
 func main() {
 	endpoint := flag.String("endpoint", "", "the address of the leader, or a comma-separated list")
 	operation := flag.String("operation", "put", "put, get or update")
@@ -76,6 +95,8 @@ func main() {
 	keys := flag.Int("keys", 100_000, "the number of keys; at least --pipeline")
 	valueBytes := flag.Int("value-bytes", 100, "the size of a value")
 	fill := flag.Bool("fill", false, "write every key once and exit")
+	caFile := flag.String("cacert", "", "use TLS, and verify the servers with this CA")
+	login := flag.String("user", "", "log in with NAME:PASSWORD")
 	flag.Parse()
 	load := newWorkload(*keys, *valueBytes, *callers)
 	requests := map[string]func(int) error{"put": load.put, "get": load.get, "update": load.update}
@@ -84,7 +105,7 @@ func main() {
 		flag.Usage()
 		os.Exit(2)
 	}
-	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(*endpoint, ",")})
+	client, err := connect(strings.Split(*endpoint, ","), *caFile, *login)
 	if err != nil {
 		log.Fatal(err)
 	}

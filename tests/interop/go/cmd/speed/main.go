@@ -1,5 +1,6 @@
 // Command speed measures etcd and kvctl through the official Go client, with the load generator of
 // benches/peers/etcd. With both systems, it fails unless kvctl is faster in every workload.
+// With -secure it measures the cost of TLS and authentication instead.
 package main
 
 import (
@@ -26,6 +27,7 @@ var (
 	loadProgram = flag.String("load", "etcd-load", "the load generator")
 	rounds      = flag.Int("rounds", suite.Pick(1, 3), "number of rounds")
 	seconds     = flag.Float64("seconds", suite.Pick(1.0, 2.5), "duration of one measurement")
+	secure      = flag.Bool("secure", false, "compare TLS and a login with plaintext")
 )
 
 type workload struct {
@@ -46,6 +48,9 @@ func main() {
 	if flag.Parse(); *rounds < 1 || *seconds <= 0 {
 		flag.Usage()
 		os.Exit(2)
+	}
+	if *secure {
+		suite.Main(compareWithPlaintext)
 	}
 	all, err := measureRounds()
 	if err == nil {
@@ -121,12 +126,16 @@ func measure(c *cluster.Cluster, w workload) (sample, error) {
 }
 
 func runLoad(c *cluster.Cluster, arguments ...string) ([]byte, error) {
+	return runProgram(*loadProgram, append(append(arguments, loginFlags(c)...),
+		"--endpoint="+strings.Join(c.Endpoints(), ","),
+		fmt.Sprint("--pipeline=", callers), fmt.Sprint("--keys=", callers*keysPerCaller))...)
+}
+
+func runProgram(program string, arguments ...string) ([]byte, error) {
 	limit := time.Minute + time.Duration(*seconds*float64(time.Second))
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	command := exec.CommandContext(ctx, *loadProgram, append(arguments,
-		"--endpoint="+strings.Join(c.Endpoints(), ","),
-		fmt.Sprint("--pipeline=", callers), fmt.Sprint("--keys=", callers*keysPerCaller))...)
+	command := exec.CommandContext(ctx, program, arguments...)
 	command.Stderr = os.Stderr
 	return command.Output()
 }
