@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvstore::frontend::{Handle, Watcher};
-use kvstore::service::{Admin, Caller, Effect, ErrorKind, Operation, Response, ResponseBody};
+use kvstore::service::{
+    Admin, Caller, Effect, ErrorKind, Operation, Response, ResponseBody, Scope,
+};
 use kvstore::store::command::{self, Command};
 use kvstore::store::nested::{Block, NestedTxn, PutLease, Step};
 use kvstore::store::txn::{OperationResult, ResultsPosition, Transaction, TxnOperation};
@@ -57,7 +59,10 @@ fn applied(response: &Response) -> Applied {
 }
 
 async fn stale_view(handle: &Handle) -> Arc<View> {
-    handle.read(CALLER, (Consistency::Stale, FeatureLevel::BASE), TIMEOUT).await.unwrap()
+    handle
+        .read(CALLER, (Consistency::Stale, FeatureLevel::BASE), Scope::Root, TIMEOUT)
+        .await
+        .unwrap()
 }
 
 async fn watch(handle: &Handle, prefix: &'static str) -> Watcher {
@@ -211,7 +216,9 @@ async fn a_write_that_never_had_a_leader_is_not_applied_whether_it_times_out_or_
     others.iter().for_each(|id| cluster.kill(id).unwrap());
     let needs = (Consistency::Linearizable, FeatureLevel::BASE);
     let short = Duration::from_millis(200);
-    while handle.read(CALLER, needs, short).await.unwrap_err().kind != ErrorKind::NoLeader {}
+    while handle.read(CALLER, needs, Scope::Root, short).await.unwrap_err().kind
+        != ErrorKind::NoLeader
+    {}
 
     let error = handle.write(CALLER, set("timed out", "1"), short).await.unwrap_err();
     assert_eq!((error.kind, error.effect), (ErrorKind::NoLeader, Effect::NotApplied));

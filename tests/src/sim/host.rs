@@ -13,7 +13,8 @@ use kvstore::service::{
     Caller, ErrorKind, ForwardMessage, Host, Inspection, Operation, Report, Request, Requester,
     Response, Routing, SendError, Service, ServiceError,
 };
-use kvstore::store::{Applied, Leases};
+use kvstore::store::Leases;
+use kvstore::store::auth::Verdict;
 use kvstore::wire::admin::MemberChange;
 use kvstore::wire::response::LeaderHint;
 use raft::driver::{Driver, Input};
@@ -198,7 +199,7 @@ impl World {
         &mut self,
         server: usize,
         events: &[Event],
-        completions: Vec<Completion<Applied>>,
+        completions: Vec<Completion<Verdict>>,
     ) -> Result<(), Broken> {
         let now = Duration::from_micros(self.servers[server].clock.shown());
         let Some(process) = &mut self.servers[server].process else { return Ok(()) };
@@ -250,7 +251,7 @@ impl World {
 }
 
 /// The number of the token or read id.
-fn name_of(completion: &Completion<Applied>) -> u64 {
+fn name_of(completion: &Completion<Verdict>) -> u64 {
     let (Completion::Applied(Token(name), ..)
     | Completion::Refused(Token(name), _)
     | Completion::Unknown(Token(name))

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use kvstore::service::{BackgroundCommand, Machine};
+use kvstore::store::auth::Verdict;
 use kvstore::store::{Applied, Store, StoreLimits};
 use raft::node::Index;
 use raft::{SlowCommand, StateMachine, Undecodable};
@@ -63,25 +64,33 @@ impl SlowCommand<RecordingStore> for BackgroundCommand {
         SlowCommand::<Machine>::run(self);
     }
 
-    fn finish(&mut self, store: &mut RecordingStore) -> Applied {
+    fn finish(&mut self, store: &mut RecordingStore) -> Verdict {
         let reply = self.finish(&mut store.machine);
         let (index, command) = self.entry();
         let recording = store.recording.get_mut().expect("nobody panics with it");
-        recording.commands.push(AppliedCommand { index, command: command.clone(), reply });
+        recording.commands.push(AppliedCommand {
+            index,
+            command: command.clone(),
+            reply: reply.expect("auth is disabled"),
+        });
         recording.slow_commands += 1;
         reply
     }
 }
 
 impl StateMachine for RecordingStore {
-    type Reply = Applied;
+    type Reply = Verdict;
     type Image = Store;
 
     const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
 
-    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Applied, Undecodable> {
+    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Verdict, Undecodable> {
         let reply = StateMachine::apply(&mut self.machine, index, command)?;
-        let applied = AppliedCommand { index, command: command.clone(), reply };
+        let applied = AppliedCommand {
+            index,
+            command: command.clone(),
+            reply: reply.expect("auth is disabled"),
+        };
         self.recording.get_mut().expect("nobody panics with it").commands.push(applied);
         Ok(reply)
     }
@@ -89,7 +98,7 @@ impl StateMachine for RecordingStore {
     fn apply_until_slow<'a>(
         &mut self,
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        mut answer: impl FnMut(Applied),
+        mut answer: impl FnMut(Verdict),
     ) -> Result<Option<Box<dyn SlowCommand<Self>>>, Undecodable> {
         // Simulated stores are small. Each server begins its portions at other indexes, so a
         // command is slow on some servers only.
@@ -102,7 +111,7 @@ impl StateMachine for RecordingStore {
             applied_log.push(AppliedCommand {
                 index: *index,
                 command: Bytes::clone(command),
-                reply,
+                reply: reply.expect("auth is disabled"),
             });
             answer(reply);
         })?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvstore::service::{
-    Effect, ErrorKind, Operation, Proposal, ResponseBody, ServiceError, TxnResults,
+    Effect, ErrorKind, Operation, Proposal, ResponseBody, Scope, ServiceError, TxnResults,
 };
 use kvstore::store::command::{Body, CommandLimits, Decoded};
 use kvstore::store::{Action, Applied, FeatureLevel, KeyRange, View};
@@ -191,7 +191,11 @@ impl World {
             self.answer(asked, Answer::NothingHappened { leader: None });
             return Ok(());
         }
-        let read = |level| Operation::Read { consistency: Consistency::Linearizable, level };
+        let read = |level| Operation::Read {
+            consistency: Consistency::Linearizable,
+            level,
+            scope: Scope::AnyUser,
+        };
         let operation = match &what {
             Sent::Write(command) => {
                 let proposal = Proposal::new(command.clone(), &CommandLimits::default());

@@ -4,7 +4,7 @@
 //!
 //! They begin when the level is raised. All that they do follows from the seed.
 
-use kvstore::service::{Operation, ResponseBody, ServiceError};
+use kvstore::service::{Operation, ResponseBody, Scope, ServiceError};
 use kvstore::store::watch::{WatchFilter, WatchPage};
 use kvstore::store::{FeatureLevel, HistoryPosition, PageBudget, Rejection, Revision};
 use kvstore::wire::request::Consistency;
@@ -164,7 +164,7 @@ impl World {
             self.enter_stage(watcher, Stage::Confirming, WAIT_MICROS);
             let waiter = Waiter::Watcher { watcher, timer: self.watchers.all[watcher].timer };
             let (consistency, level) = (Consistency::Linearizable, FeatureLevel::HISTORY);
-            let read = Operation::Read { consistency, level };
+            let read = Operation::Read { consistency, level, scope: Scope::AnyUser };
             return self.submit(number, waiter, (read, REDIRECT), WAIT_MICROS);
         }
         let (from, timer) = (it.buffer.as_ref().map(CheckedBuffer::position), it.timer);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kvstore::Revision;
 use kvstore::config::HttpConfig;
 use kvstore::frontend::{Handle, Term};
-use kvstore::service::{Caller, Operation, Response, ResponseBody};
+use kvstore::service::{Caller, Operation, Response, ResponseBody, Scope};
 use kvstore::store::{FeatureLevel, View};
 use kvstore::wire::request::Consistency;
 use tonic::Status;
@@ -104,7 +104,8 @@ impl Call {
         consistency: Consistency,
     ) -> Result<(Arc<View>, Option<ResponseHeader>), Status> {
         let level = FeatureLevel::ETCD;
-        let response = self.request(Operation::Read { consistency, level }).await?;
+        let response =
+            self.request(Operation::Read { consistency, level, scope: Scope::Root }).await?;
         match response.body {
             ResponseBody::View(view) => Ok((view, self.header(response.term, response.revision))),
             _ => Err(Status::internal("a read returned no view")),

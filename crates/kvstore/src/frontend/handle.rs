@@ -4,16 +4,18 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::limits::Permits;
+use super::passwords::Passwords;
 use super::queue::{ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::{PublishedState, ServerState};
+use super::tokens::IssuedTokens;
 use super::watch::stream::hub::StreamHub;
 use super::watch::subscription::Subscription;
 use crate::service::{
-    Caller, ErrorKind, Operation, Proposal, Request, Response, ResponseBody, Routing, ServiceError,
-    TIMEOUT_MAX,
+    Caller, ErrorKind, Operation, Proposal, Request, Response, ResponseBody, Routing, Scope,
+    ServiceError, TIMEOUT_MAX,
 };
 use crate::store::command::CommandLimits;
 use crate::store::{FeatureLevel, Revision, View};
@@ -29,6 +31,8 @@ pub(super) struct Shared {
     pub(super) snapshot_downloads: Permits,
     pub(super) cluster_id: OnceLock<[u8; 16]>,
     pub(super) state: PublishedState,
+    pub(super) passwords: Passwords,
+    pub(super) issued_tokens: Mutex<IssuedTokens>,
 }
 
 /// A way to make requests to a running server, from any thread.
@@ -90,7 +94,8 @@ impl Handle {
         self.call(caller, Operation::Propose(proposal), timeout).await
     }
 
-    /// Returns a view of the store for a query that needs the feature level `level`.
+    /// Returns a view of the store for a query that needs the feature level `level`, and that
+    /// reveals no more than `scope`.
     ///
     /// # Errors
     /// As for [`call`](Self::call).
@@ -98,9 +103,10 @@ impl Handle {
         &self,
         caller: Caller,
         (consistency, level): (Consistency, FeatureLevel),
+        scope: Scope,
         timeout: Duration,
     ) -> Result<Arc<View>, ServiceError> {
-        into_view(self.call(caller, Operation::Read { consistency, level }, timeout).await?)
+        into_view(self.call(caller, Operation::Read { consistency, level, scope }, timeout).await?)
     }
 
     /// The limits for commands.
@@ -133,14 +139,15 @@ impl Handle {
     }
 
     /// Returns a view when this server has reached `revision`, or else after `timeout`. A worker
-    /// uses it to continue requests that the service has already admitted.
+    /// uses it to continue requests that the service has already admitted, and must authorize
+    /// them again on this view.
     pub(super) async fn view_at_least(
         &self,
         revision: Revision,
         timeout: Duration,
     ) -> Result<Arc<View>, ServiceError> {
         let operation = Operation::WaitForRevision(revision);
-        into_view(self.call(Caller::Anonymous, operation, timeout).await?)
+        into_view(self.call(Caller::Server, operation, timeout).await?)
     }
 
     /// Returns a view that is not older than any that was returned before.
@@ -163,6 +170,14 @@ impl Handle {
 
     pub(super) fn snapshot_downloads(&self) -> &Permits {
         &self.shared.snapshot_downloads
+    }
+
+    pub(super) fn passwords(&self) -> &Passwords {
+        &self.shared.passwords
+    }
+
+    pub(super) fn issued_tokens(&self) -> &Mutex<IssuedTokens> {
+        &self.shared.issued_tokens
     }
 
     pub(super) fn worker(&self) -> u16 {

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `handle.rs`, `queue.rs` | the way to the event loop |
 //! | `admin.rs`, `backup.rs` | the calls for operators, and the download of a backup |
+//! | `auth.rs`, `passwords.rs`, `tokens.rs` | logins, and the management of users and roles |
 //! | `pool.rs`, `worker.rs` | the workers, and the way back from the event loop |
 //! | `server_state.rs` | the IDs, term and leader of the server, readable without a lock |
 //! | `limits.rs`, `views.rs` | what the workers may hold, and how they release a view |
@@ -16,28 +17,34 @@
 //! | `http.rs` | the interface to the front end of the HTTP address |
 
 mod admin;
+mod auth;
 mod backup;
 mod handle;
 mod http;
 mod limits;
 mod native;
+mod passwords;
 mod pool;
 mod queue;
 mod server_state;
+mod tokens;
 mod views;
 mod watch;
 mod worker;
 
+pub use auth::Stamped;
 pub use backup::Backup;
 pub use handle::Handle;
 pub(crate) use http::SlotMonitor;
 pub use http::{ConnectionSlot, HttpConnection, HttpFrontEnd};
 pub(crate) use limits::{Permit, Permits};
 pub(crate) use native::NewClient;
+pub use passwords::hash_password;
 pub(crate) use pool::{PoolOptions, WorkerPool};
 pub(crate) use queue::{ReplyTo, Submission};
 pub use raft::node::Term;
 pub use server_state::{ServerState, member_id};
+pub use tokens::token_caller;
 #[doc(inline)]
 pub use watch::stream;
 pub use watch::watcher::Watcher;

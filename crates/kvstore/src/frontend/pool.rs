@@ -77,6 +77,8 @@ impl WorkerPool {
             snapshot_downloads: Permits::new(SNAPSHOT_DOWNLOADS_MAX),
             cluster_id: OnceLock::new(),
             state: PublishedState::default(),
+            passwords: Default::default(),
+            issued_tokens: Default::default(),
         });
         let memory_bytes_max = PENDING_BYTES_MAX / u64::from(options.io_threads.max(1));
         let parts_of = |worker: u16| {

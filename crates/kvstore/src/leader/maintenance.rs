@@ -16,7 +16,8 @@ use crate::leader::burst_allowance::BurstAllowance;
 use crate::leader::lease_timers::LeaseTimers;
 use crate::leader::quota::Quota;
 use crate::peer_identity::KnownPeers;
-use crate::store::{Action, Applied, Extension, FeatureLevel, Grant, HistorySize, Revision, Store};
+use crate::store::auth::{Caller, Envelope, Verdict};
+use crate::store::{Action, Extension, FeatureLevel, Grant, HistorySize, Revision, Store};
 
 // No request has these tokens.
 const LEVEL: Token = Token(u64::MAX - 1);
@@ -89,6 +90,14 @@ pub fn has_applied_own_term(node: &Node) -> bool {
 /// The size to which a history is compacted when it reaches its size limit.
 pub(crate) fn size_after_compaction(limit_bytes: u64) -> u64 {
     limit_bytes - 2 * (limit_bytes / SLACK_DIVISOR)
+}
+
+/// Clients can request a compaction too, so the leader's own needs a caller. If auth is enabled
+/// before an anonymous one is applied, it is denied and proposed again.
+fn as_server(store: &Store, action: &Action) -> Payload {
+    let command = action.to_bytes(None);
+    let envelope = Envelope { caller: Caller::Server, ..Envelope::default() };
+    Payload::new(if store.auth().is_enabled() { envelope.wrap(&command) } else { command })
 }
 
 impl Maintenance {
@@ -166,7 +175,7 @@ impl Maintenance {
             && let Some(action) = self.compaction(state)
         {
             self.is_compacting = true;
-            propose(COMPACTION, action);
+            proposals.push(Input::Propose(COMPACTION, as_server(state.store, &action)));
         }
         if is_ready {
             proposals.extend(self.lease_checkpoint(state));
@@ -182,7 +191,7 @@ impl Maintenance {
 
     /// Takes the end of one of these proposals. False if it is the end of something else.
     #[inline]
-    pub fn on_completion(&mut self, completion: &Completion<Applied>, now: Duration) -> bool {
+    pub fn on_completion(&mut self, completion: &Completion<Verdict>, now: Duration) -> bool {
         let (token, has_failed) = match completion {
             Completion::Applied(token, ..) => (*token, false),
             Completion::Refused(token, _) | Completion::Unknown(token) => (*token, true),
@@ -227,7 +236,7 @@ impl Maintenance {
         Some(Input::Propose(CHECKPOINT, Payload::new(command)))
     }
 
-    fn on_checkpoint_ended(&mut self, completion: &Completion<Applied>) {
+    fn on_checkpoint_ended(&mut self, completion: &Completion<Verdict>) {
         match completion {
             Completion::Applied(..) => self.lease_timers.on_checkpoint_applied(),
             // The proposal belongs to a term that is over, and says nothing about the present one.

@@ -5,6 +5,7 @@ use raft::SlowCommand;
 use raft::node::Index;
 
 use super::observed::Machine;
+use crate::store::auth::Verdict;
 use crate::store::{Applied, LogCommand, Store};
 
 /// The work that the event loop does for one portion of entries: a few milliseconds.
@@ -17,7 +18,7 @@ pub struct BackgroundCommand {
     store: Store,
     index: Index,
     command: Bytes,
-    reply: Option<Applied>,
+    reply: Option<Verdict>,
 }
 
 impl BackgroundCommand {
@@ -33,13 +34,13 @@ impl BackgroundCommand {
 
 impl SlowCommand<Machine> for BackgroundCommand {
     fn run(&mut self) {
-        self.reply = self.store.apply(self.index.0, &self.command).ok();
+        self.reply = self.store.execute(self.index.0, &self.command).ok();
     }
 
-    fn finish(&mut self, machine: &mut Machine) -> Applied {
+    fn finish(&mut self, machine: &mut Machine) -> Verdict {
         let done = LogCommand::from_bytes(&self.command).ok().zip(self.reply.take());
         assert!(done.is_some(), "a background command was decoded before, and has run");
-        let Some((command, reply)) = done else { return Applied::Recorded };
+        let Some((command, reply)) = done else { return Ok(Applied::Recorded) };
         machine.swap_store(&mut self.store, &command, reply);
         reply
     }
@@ -97,7 +98,7 @@ mod tests {
             replies.push(command.finish(&mut machine));
             slow += 1;
         }
-        let expected = (1..).zip(commands).map(|(index, it)| plain.apply(index, it).unwrap());
+        let expected = (1..).zip(commands).map(|(index, it)| plain.execute(index, it).unwrap());
         assert_eq!(replies, expected.collect::<Vec<_>>());
         assert_eq!(machine.store().hash(), plain.hash());
         slow

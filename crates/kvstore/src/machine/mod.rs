@@ -16,7 +16,7 @@ use raft::{StateMachine, Undecodable};
 use crate::store::command::{LogBody, Operation};
 use crate::store::{
     Action, Applied, Extension, FeatureLevel, LogCommand, PREFETCHED_MAX, RECORD_BYTES_MAX,
-    SnapshotCounter, SnapshotLoader, SnapshotSummary, Store, TreePath,
+    SnapshotCounter, SnapshotLoader, SnapshotSummary, Store, TreePath, released_result,
 };
 
 /// Records are small, and what they are written to or read from is not fast with small pieces.
@@ -38,7 +38,7 @@ impl StateMachine for Store {
         mut answer: impl FnMut(Applied),
     ) -> Result<(), Undecodable> {
         apply_prefetched(self, commands, |store, (index, _), command, path| {
-            answer(store.apply_decoded(index.0, command, path));
+            answer(released_result(store.apply_decoded(index.0, command, path)));
             ControlFlow::Continue(())
         })
     }
@@ -93,6 +93,8 @@ impl StateMachine for Store {
                 Extension::CheckpointLeases(_) | Extension::Compact(_) => true,
                 // A server is not ready for clients, who may delete keys, until it has published.
                 Extension::SetClientUrls(..) => true,
+                // Deleting keys may need a login, and a revocation must not wait for space.
+                Extension::Auth(_) => true,
             },
         })
     }

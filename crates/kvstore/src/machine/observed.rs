@@ -12,10 +12,9 @@ use raft::{SlowCommand, StateMachine, Undecodable};
 
 use super::apply_prefetched;
 use super::background::{BackgroundCommand, INLINE_WORK_MAX};
+use crate::store::auth::Verdict;
 use crate::store::command::LogBody;
-use crate::store::{
-    Action, Applied, Extension, LogCommand, Revision, SessionTag, Store, TreePath, View,
-};
+use crate::store::{Action, Extension, LogCommand, Revision, SessionTag, Store, TreePath, View};
 
 /// A store that is observed while it applies commands. Observations are not replicated state.
 #[derive(Debug)]
@@ -40,7 +39,7 @@ struct Observer {
 #[derive(Debug, Default)]
 pub(crate) struct Observations {
     /// The commands of the observed sessions, in log order.
-    pub(crate) commands: Vec<(SessionTag, Index, Applied)>,
+    pub(crate) commands: Vec<(SessionTag, Index, Verdict)>,
     /// The store just before each compaction that followed a transaction or a change, in log order.
     /// Results and watch events are read from the history, which the compaction may remove.
     pub(crate) pinned_views: Vec<Arc<View>>,
@@ -80,7 +79,7 @@ impl Machine {
         &mut self,
         work_max: u64,
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        mut answer: impl FnMut(Applied),
+        mut answer: impl FnMut(Verdict),
     ) -> Result<Option<BackgroundCommand>, Undecodable> {
         let observer = self.observer.get_mut();
         let (mut work_left, mut slow) = (work_max, None);
@@ -101,14 +100,14 @@ impl Machine {
         &mut self,
         next: &mut Store,
         command: &LogCommand<'_>,
-        reply: Applied,
+        reply: Verdict,
     ) {
         let index = Index(next.applied());
         assert_eq!(index.0, self.store.applied() + 1, "a slow command must be the next entry");
         let observer = self.observer.get_mut();
         observer.before_command(&self.store, command);
         std::mem::swap(&mut self.store, next);
-        observer.after_command(index, command, reply);
+        observer.after_command(&self.store, (index, command), reply);
     }
 }
 
@@ -119,16 +118,24 @@ impl Observer {
         index: Index,
         command: &LogCommand<'_>,
         path: &TreePath,
-    ) -> Applied {
+    ) -> Verdict {
         self.before_command(store, command);
         let applied = store.apply_decoded(index.0, command, path);
-        self.after_command(index, command, applied);
+        self.after_command(store, (index, command), applied);
         applied
     }
 
     #[inline]
-    fn after_command(&mut self, index: Index, command: &LogCommand<'_>, applied: Applied) {
-        if let Some(tag) = command.session.filter(|tag| self.nonces.contains(&tag.session.nonce)) {
+    fn after_command(
+        &mut self,
+        store: &Store,
+        (index, command): (Index, &LogCommand<'_>),
+        applied: Verdict,
+    ) {
+        // A client can name any session. The result of its command is not that of a forwarded one.
+        if let Some(tag) = command.session.filter(|tag| self.nonces.contains(&tag.session.nonce))
+            && (command.is_forwarded() || !store.auth().is_enabled())
+        {
             self.observations.commands.push((tag, index, applied));
         }
     }
@@ -165,12 +172,12 @@ impl AsRef<Machine> for Machine {
 }
 
 impl StateMachine for Machine {
-    type Reply = Applied;
+    type Reply = Verdict;
     type Image = Store;
 
     const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
 
-    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Applied, Undecodable> {
+    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Verdict, Undecodable> {
         let decoded = LogCommand::from_bytes(command);
         let decoded = decoded.map_err(|error| super::undecodable(index, &error))?;
         Ok(self.observer.get_mut().apply(&mut self.store, index, &decoded, &TreePath::default()))
@@ -179,7 +186,7 @@ impl StateMachine for Machine {
     fn apply_all<'a>(
         &mut self,
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        answer: impl FnMut(Applied),
+        answer: impl FnMut(Verdict),
     ) -> Result<(), Undecodable> {
         self.apply_within(u64::MAX, commands, answer).map(drop)
     }
@@ -187,7 +194,7 @@ impl StateMachine for Machine {
     fn apply_until_slow<'a>(
         &mut self,
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        answer: impl FnMut(Applied),
+        answer: impl FnMut(Verdict),
     ) -> Result<Option<Box<dyn SlowCommand<Machine>>>, Undecodable> {
         let slow = self.apply_within(INLINE_WORK_MAX, commands, answer)?;
         Ok(slow.map(|command| Box::new(command) as _))
@@ -230,7 +237,7 @@ impl StateMachine for Machine {
 mod tests {
     use super::*;
     use crate::store::txn::{Transaction, TxnOperation};
-    use crate::store::{FeatureLevel, SetLease, StoreLimits};
+    use crate::store::{Applied, FeatureLevel, SetLease, StoreLimits};
 
     #[test]
     fn the_results_of_a_transaction_outlive_a_compaction_in_the_same_turn() {
@@ -243,7 +250,7 @@ mod tests {
         let commands = commands.map(|action| action.to_bytes(None));
         let (mut machine, mut replies) = (Machine::new(Store::new(StoreLimits::default())), vec![]);
         machine.apply_all((1..).map(Index).zip(&commands), |it| replies.push(it)).unwrap();
-        let Applied::Txn(outcome) = replies[1] else { panic!("{replies:?}") };
+        let Ok(Applied::Txn(outcome)) = replies[1] else { panic!("{replies:?}") };
         assert!(machine.store().view().check_txn_results(outcome).is_err());
         let pinned = machine.take_observations().pinned_views;
         assert_eq!(

@@ -31,6 +31,7 @@ impl Server {
             let text = "the cluster is not bootstrapped yet, so this server has no log";
             return Err(ServiceError::not_applied(ErrorKind::NotReady, text));
         };
+        running.check_auth_is_current()?;
         let status = running.replica().status();
         let entries = running
             .driver_mut()

@@ -42,6 +42,7 @@ mod snapshot_jobs;
 mod state;
 mod status;
 mod text;
+mod unapplied_auth;
 mod warnings;
 
 use std::cell::RefCell;

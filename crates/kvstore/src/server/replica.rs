@@ -11,7 +11,9 @@ use raft::storage::{DataDir, StartupState};
 
 use super::error::ServeError;
 use super::options::Settings;
+use super::unapplied_auth::UnappliedAuth;
 use crate::service::Machine;
+use crate::service::ServiceError;
 
 /// What runs from the moment at which a server belongs to a cluster.
 pub(super) struct RunningReplica {
@@ -22,6 +24,7 @@ pub(super) struct RunningReplica {
     cluster_id: [u8; 16],
     /// What was known to be committed when this server started: what its snapshot covers.
     commit_at_start: Index,
+    unapplied_auth: UnappliedAuth,
     /// Keeps the directory locked.
     data_dir: DataDir,
 }
@@ -47,9 +50,10 @@ impl RunningReplica {
         let seed = getrandom::u64()?;
         let replica = Replica::new(config, recovered, seed)?;
         let commit_at_start = replica.node().commit();
+        let unapplied_auth = UnappliedAuth::new(replica.node().last().index);
         let cluster_id = initial_cluster.cluster_id().0;
         let driver = Driver::new(replica, settings.tick, clock);
-        Ok(Self { driver, initial_cluster, cluster_id, commit_at_start, data_dir })
+        Ok(Self { driver, initial_cluster, cluster_id, commit_at_start, unapplied_auth, data_dir })
     }
 
     pub(super) fn replica(&self) -> &Replica<Machine> {
@@ -97,6 +101,11 @@ impl RunningReplica {
         let has_heard = node.commit() > self.commit_at_start;
         let last = node.last().index;
         (!has_heard && last > self.commit_at_start).then_some(last)
+    }
+
+    /// Succeeds if the store's users and roles are as new as those before the restart.
+    pub(super) fn check_auth_is_current(&mut self) -> Result<(), ServiceError> {
+        self.unapplied_auth.check(self.driver.replica_mut())
     }
 
     /// Closes the log, and then unlocks the directory.

@@ -12,10 +12,11 @@ use raft::node::{Incarnation, Member, Node, NodeId, RoleName};
 use super::forward::message::ForwardMessage;
 use super::host::{Host, SendError, current_leader};
 use super::publisher::urls_of;
-use super::request::{Caller, Operation, Proposal, Request, Requester, Routing, TIMEOUT_MAX};
+use super::request::{Operation, Proposal, Request, Requester, Routing, TIMEOUT_MAX};
 use super::state::Service;
 use super::table::Origin;
 use crate::leader::maintenance::has_applied_own_term;
+use crate::store::auth::Caller;
 use crate::store::{Extension, FeatureLevel, MemberKey, UrlList};
 
 impl<R: Requester> Service<R> {
@@ -85,7 +86,7 @@ impl<R: Requester> Service<R> {
         }
         let key = MemberKey { id: member.id.to_string(), incarnation: member.incarnation.0 };
         let request = Request {
-            caller: Caller::Anonymous,
+            caller: Caller::Server,
             deadline: now + TIMEOUT_MAX,
             routing: Routing::LeaderOnly,
             operation: Operation::Propose(Proposal::internal(&Extension::SetClientUrls(key, urls))),

@@ -6,21 +6,24 @@ use raft::driver::Input;
 use raft::node::{Payload, ReadId, RoleName};
 use raft::replica::Token;
 
-use super::error::ServiceError;
+use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
 use super::lease::Served;
 use super::request::{Access, Admin, Operation, Request, Requester, Routing};
 use super::response::ResponseBody;
 use super::state::Service;
 use super::table::{Origin, PENDING_BYTES_MAX, Pending};
-use super::{admin, lease, refusal};
+use super::{admin, authorize, lease, refusal};
 use crate::leader::maintenance::has_applied_own_term;
 use crate::store::FeatureLevel;
+use crate::store::auth::{AuthError, Caller};
 
 /// What happens next to a request.
 enum Step {
     /// The replica must confirm or replicate it.
     Replicate,
+    /// It is a write that is authorized only after the replica has confirmed it like a read.
+    Confirm,
     /// It is served from what this server has applied.
     ServeLocally,
     WaitForLeader,
@@ -54,7 +57,9 @@ impl<R: Requester> Service<R> {
         origin: Origin<R>,
         request: Request,
     ) {
-        if let Operation::Lease(subject) = &request.operation {
+        if let Operation::Lease(subject) = &request.operation
+            && authorize::may_renew_early(host, &request)
+        {
             lease::renew_on_arrival(host, subject, now);
         }
         let bytes = request.operation.bytes();
@@ -102,7 +107,8 @@ impl<R: Requester> Service<R> {
             return drop(self.table.remove(key));
         }
         let input = match self.next_step(host, &pending.request) {
-            Ok(Step::Replicate) => input_for(host, &pending.request.operation, key),
+            Ok(Step::Replicate) => input_for(host, pending, key),
+            Ok(Step::Confirm) => return host.push(Input::Read(ReadId(key as u64))),
             Ok(Step::ServeLocally) => return self.serve_read(host, now, key),
             Ok(Step::WaitForLeader) => return self.wait_for_leader(host, key),
             Err(error) => Err(error),
@@ -124,12 +130,7 @@ impl<R: Requester> Service<R> {
         self.check_serving(host)?;
         let Some(node) = host.node() else { return Ok(Step::WaitForLeader) };
         if access == Access::StaleRead {
-            let Some(last) = host.unconfirmed_through() else { return Ok(Step::ServeLocally) };
-            let message = format!(
-                "this server has log entries up to {last} but has not learned since its restart \
-                 which of them are committed; a stale read could miss them all"
-            );
-            return Err(refusal::not_ready(host, message));
+            return self.check_stale_read(host).map(|()| Step::ServeLocally);
         }
         if access == Access::LinearizableRead
             && let Some(error) = refusal::awaiting_snapshot(host)
@@ -165,12 +166,56 @@ impl<R: Requester> Service<R> {
         if access == Access::Write && host.quota().is_some() && !has_applied_own_term(node) {
             return Ok(Step::WaitForLeader);
         }
+        if access == Access::Write && authorize::needs_confirmation(host, request) {
+            return Ok(Step::Confirm);
+        }
         Ok(Step::Replicate)
+    }
+
+    fn check_stale_read(&self, host: &impl Host) -> Result<(), ServiceError> {
+        let message = match host.unconfirmed_through() {
+            Some(last) => format!(
+                "this server has log entries up to {last} but has not learned since its restart \
+                 which of them are committed; a stale read could miss them all"
+            ),
+            None if self.has_replayed_log || authorize::has_replayed_log(host) => return Ok(()),
+            None => "this server is still applying its log after a restart; retry".into(),
+        };
+        Err(refusal::not_ready(host, message))
+    }
+
+    /// Ends a request that this server's state does not allow. A token that another member has just
+    /// issued may be unknown here, so a stale read with it starts again as a linearizable one.
+    #[cold]
+    fn deny(&mut self, host: &mut impl Host, now: Duration, key: usize, error: ServiceError) {
+        if error.kind == ErrorKind::Auth(AuthError::InvalidLogin)
+            && host.node().is_some_and(|node| node.leader().is_some())
+            && let Some(Pending { request, .. }) = self.table.get_mut(key)
+            && matches!(request.caller, Caller::Token(_))
+            && request.operation.require_freshness()
+        {
+            return self.dispatch(host, now, key);
+        }
+        self.respond(host, now, key, Err(error));
+    }
+
+    /// Starts a membership change or a transfer that was confirmed and is authorized.
+    fn start_confirmed(&mut self, host: &mut impl Host, now: Duration, key: usize) {
+        let Some(pending) = self.table.get(key).filter(|it| !it.is_abandoned()) else {
+            return drop(self.table.remove(key));
+        };
+        match self.check_serving(host).and_then(|()| input_for(host, pending, key)) {
+            Ok(input) => host.push(input),
+            Err(error) => self.respond(host, now, key, Err(error)),
+        }
     }
 
     /// Serves a read that needs no confirmation, or has been confirmed.
     pub(super) fn serve_read(&mut self, host: &mut impl Host, now: Duration, key: usize) {
         let Some(pending) = self.table.get(key) else { return };
+        if let Err(error) = authorize::check(host, &pending.request) {
+            return self.deny(host, now, key, error);
+        }
         let result = match &pending.request.operation {
             Operation::Read { level, .. } => match host.store() {
                 Some(store) if *level <= store.level() => Ok(ResponseBody::View(self.view(store))),
@@ -193,9 +238,11 @@ impl<R: Requester> Service<R> {
                 Admin::Cluster(_) => {
                     self.cluster_report(host, now).map(|it| ResponseBody::Cluster(Box::new(it)))
                 }
-                Admin::ChangeMembers(_) | Admin::TransferLeadership(_) => return,
+                Admin::ChangeMembers(_) | Admin::TransferLeadership(_) => {
+                    return self.start_confirmed(host, now, key);
+                }
             },
-            Operation::Propose(_) => return,
+            Operation::Propose(_) => return self.dispatch(host, now, key),
         };
         self.respond(host, now, key, result);
     }
@@ -237,11 +284,14 @@ impl<R: Requester> Service<R> {
     }
 }
 
-fn input_for(host: &impl Host, operation: &Operation, key: usize) -> Result<Input, ServiceError> {
+fn input_for<R>(host: &impl Host, pending: &Pending<R>, key: usize) -> Result<Input, ServiceError> {
     let (token, read) = (Token(key as u64), Input::Read(ReadId(key as u64)));
+    let Request { caller, operation, .. } = &pending.request;
     Ok(match operation {
         Operation::Propose(proposal) => {
-            Input::Propose(token, Payload::new(proposal.command.clone()))
+            let is_forwarded = matches!(pending.origin, Origin::Forwarded(_));
+            let entry = authorize::entry_for(host, caller, proposal, is_forwarded)?;
+            Input::Propose(token, Payload::new(entry))
         }
         Operation::Read { .. } | Operation::WaitForRevision(_) | Operation::Lease(_) => read,
         Operation::Admin(admin) => match &**admin {

@@ -5,6 +5,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
+use crate::store::auth::AuthError;
 use crate::store::command::Invalid;
 use crate::wire::response::{LeaderHint, ServerState};
 
@@ -64,6 +65,8 @@ pub enum ErrorKind {
     Busy,
     /// The server that is to be added has not asked to join.
     NotAnnounced,
+    /// The caller may not make the request, or users and roles cannot be changed as requested.
+    Auth(AuthError),
 }
 
 /// Whether a failed request can have changed anything.
@@ -152,5 +155,14 @@ impl From<Invalid> for ServiceError {
             _ => ErrorKind::Invalid,
         };
         ServiceError::not_applied(kind, error.to_string())
+    }
+}
+
+impl From<AuthError> for ServiceError {
+    #[cold]
+    fn from(error: AuthError) -> ServiceError {
+        let effect =
+            if error == AuthError::RetryDenied { Effect::Unknown } else { Effect::NotApplied };
+        ServiceError::new(ErrorKind::Auth(error), effect, error.to_string())
     }
 }

@@ -9,11 +9,12 @@ use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
 use super::response::ResponseBody;
 use crate::leader::lease_timers::{LeaseTimers, Renewal};
+use crate::store::auth::LEASE_PAGE_MAX;
 use crate::store::{LeaseRecord, Leases, PageBudget, Rejection};
 use crate::wire::lease::{LeasePage, LeaseStatus, LeaseSubject};
 
-/// The maximum number of leases or keys in one response.
-const PAGE_ENTRIES_MAX: usize = 1024;
+/// The maximum number of leases or keys in one response. Authorization checks that many leases.
+const PAGE_ENTRIES_MAX: usize = LEASE_PAGE_MAX;
 
 /// Renews a lease when its keep-alive arrives, so that it does not expire while a slow disk delays
 /// the confirmation.

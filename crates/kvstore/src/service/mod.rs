@@ -13,6 +13,7 @@
 //! | `host.rs` | what the service needs from its server |
 //! | `table.rs`, `state.rs` | the requests in flight |
 //! | `dispatch.rs` | from a request to the replica |
+//! | `authorize.rs` | what each operation needs, and when that is checked |
 //! | `quota.rs` | which writes fit the storage quota |
 //! | `turn.rs` | from the replica to a response |
 //! | `waiting.rs` | waits for a leader or a revision, and deadlines |
@@ -22,6 +23,7 @@
 
 mod admin;
 mod alarm;
+mod authorize;
 mod client_urls;
 mod cluster;
 mod dispatch;
@@ -41,12 +43,13 @@ mod waiting;
 
 pub use crate::machine::background::BackgroundCommand;
 pub use crate::machine::observed::Machine;
+pub use crate::store::auth::Caller;
 pub use error::{Effect, ErrorKind, Outage, ServiceError};
 pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};
 pub use host::{Host, SendError};
 pub use request::{
-    Admin, Caller, Inspection, Operation, Proposal, REQUEST_OVERHEAD_BYTES, Request, Requester,
-    Routing,
+    Admin, Inspection, Operation, Proposal, REQUEST_OVERHEAD_BYTES, Request, Requester, Routing,
+    Scope,
 };
 pub use response::{ClusterReport, MemberReport, Report, Response, ResponseBody, TxnResults};
 pub use state::{Service, ServiceOptions};

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 use super::error::{Effect, Outage, ServiceError};
+use crate::store::auth::Caller;
 use crate::store::command::{self, COMMAND_VERSION, CommandLimits, Invalid, LogBody, LogCommand};
 use crate::store::growth::growth_max;
-use crate::store::{Extension, FeatureLevel, Revision};
+use crate::store::nested::NESTED_ITEMS_MAX;
+use crate::store::{Extension, FeatureLevel, Keys, Revision};
 use crate::wire::admin::MemberChange;
 use crate::wire::lease::LeaseSubject;
 use crate::wire::request::Consistency;
@@ -42,14 +43,6 @@ pub trait Requester {
     fn is_cancelled(&self) -> bool;
 }
 
-/// The identity of a client. The order of the variants is part of the forwarding protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum Caller {
-    /// A client that has not logged in.
-    Anonymous,
-}
-
 /// What a server that is not the leader does with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Routing {
@@ -76,8 +69,11 @@ pub enum Operation {
         consistency: Consistency,
         /// The feature level that the query needs.
         level: FeatureLevel,
+        /// What the query will reveal to the caller.
+        scope: Scope,
     },
-    /// Returns a view when this server has reached the revision, or else at the deadline.
+    /// Returns a view when this server has reached the revision, or else at the deadline. The front
+    /// end makes this request as the server, and authorizes each use of the view.
     WaitForRevision(Revision),
     /// Replicates and applies a command.
     Propose(Proposal),
@@ -85,6 +81,29 @@ pub enum Operation {
     Lease(Box<LeaseSubject>),
     /// An operator's request.
     Admin(Box<Admin>),
+}
+
+/// What a read reveals, which decides who may make it.
+#[derive(Clone, Debug)]
+pub enum Scope {
+    /// Only that the read has succeeded, as for a health check.
+    Public,
+    /// What any user may know, such as the revision.
+    AnyUser,
+    /// Anything.
+    Root,
+    /// These keys, at any revision.
+    Keys(Box<[Keys]>),
+    /// The roles of this user.
+    User(Box<str>),
+    /// The permissions of this role.
+    Role(Box<str>),
+}
+
+impl From<Keys> for Scope {
+    fn from(keys: Keys) -> Scope {
+        Scope::Keys(Box::new([keys]))
+    }
 }
 
 /// An operator's request.
@@ -126,6 +145,7 @@ pub struct Proposal {
     /// The number of keys that it may create, at most.
     set_count: u32,
     kept_values: u16,
+    reads: Option<Box<[Keys]>>,
 }
 
 impl Proposal {
@@ -136,6 +156,7 @@ impl Proposal {
             level: command.level(),
             set_count: 0,
             kept_values: 0,
+            reads: None,
         }
     }
 
@@ -152,6 +173,7 @@ impl Proposal {
                 level: FeatureLevel::BASE,
                 set_count: 1,
                 kept_values: 0,
+                reads: None,
             });
         }
         let body = LogCommand::from_bytes(&command).map_err(Invalid::from)?.body;
@@ -162,7 +184,30 @@ impl Proposal {
         };
         let set_count = u32::try_from(body.set_count()).unwrap_or(u32::MAX);
         let kept_values = u16::try_from(body.kept_value_count()).unwrap_or(u16::MAX);
-        Ok(Proposal { command, level, set_count, kept_values })
+        Ok(Proposal { command, level, set_count, kept_values, reads: None })
+    }
+
+    /// Declares that the response will contain the previous values of these keys. The command is
+    /// then applied only if the caller may read them.
+    ///
+    /// # Errors
+    /// The command and these keys together are too large.
+    pub fn reading(self, keys: Vec<Keys>) -> Result<Proposal, ServiceError> {
+        let proposal = Proposal { reads: Some(keys.into()), ..self };
+        let (bytes, bytes_max) =
+            (proposal.bytes() as u64, CommandLimits::default().command_bytes_max);
+        if bytes > u64::from(bytes_max) || proposal.reads().len() > NESTED_ITEMS_MAX {
+            return Err(Invalid::TooLarge { part: "request", bytes, bytes_max }.into());
+        }
+        Ok(proposal)
+    }
+
+    pub(super) fn reads(&self) -> &[Keys] {
+        self.reads.as_deref().unwrap_or_default()
+    }
+
+    fn bytes(&self) -> usize {
+        self.command.len() + keys_bytes(self.reads())
     }
 
     /// An upper bound of the values that it copies without containing them. Their current size is
@@ -247,7 +292,8 @@ impl Operation {
     /// The memory that the operation is assumed to use while it is in flight.
     pub(crate) fn bytes(&self) -> u64 {
         let own = match self {
-            Operation::Propose(proposal) => proposal.command.len(),
+            Operation::Propose(proposal) => proposal.bytes(),
+            Operation::Read { scope: Scope::Keys(keys), .. } => keys_bytes(keys),
             Operation::Lease(subject) => match &**subject {
                 LeaseSubject::Show(_, after) => after.len(),
                 LeaseSubject::KeepAlive(_) | LeaseSubject::List(_) => 0,
@@ -256,4 +302,10 @@ impl Operation {
         };
         REQUEST_OVERHEAD_BYTES + own as u64
     }
+}
+
+/// An upper bound of the size of these keys when they are encoded.
+fn keys_bytes(keys: &[Keys]) -> usize {
+    const OVERHEAD_BYTES: usize = 8;
+    keys.iter().map(|keys| keys.bytes() + OVERHEAD_BYTES).sum()
 }

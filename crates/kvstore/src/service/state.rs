@@ -84,6 +84,8 @@ pub struct Service<R> {
     pub(super) leaderless_since: Duration,
     pub(super) next_deadline_scan: Duration,
     pub(super) is_stopping: bool,
+    /// Whether the store has caught up, since this server's start, with the log that it had then.
+    pub(super) has_replayed_log: bool,
     pub(super) pinned_views: Vec<Arc<View>>,
     /// The view that the responses of the current batch share.
     view: Option<Arc<View>>,
@@ -112,6 +114,7 @@ impl<R: Requester> Service<R> {
             leaderless_since: Duration::ZERO,
             next_deadline_scan: Duration::ZERO,
             is_stopping: false,
+            has_replayed_log: false,
             pinned_views: Vec::new(),
             view: None,
             responses: Vec::new(),

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use raft::node::{Event, Index, ProposeError, StepDown, TransferError};
 use raft::replica::{Completion, Token};
 
+use super::authorize::has_replayed_log;
 use super::error::{Effect, ErrorKind, ServiceError};
 use super::host::Host;
 use super::request::{Operation, Requester};
@@ -16,6 +17,7 @@ use super::state::{Leadership, Service};
 use super::table::{Pending, key_of};
 use super::{admin, refusal};
 use crate::machine::observed::Machine;
+use crate::store::auth::Verdict;
 use crate::store::{Applied, View};
 
 impl<R: Requester> Service<R> {
@@ -33,9 +35,10 @@ impl<R: Requester> Service<R> {
         host: &mut impl Host,
         now: Duration,
         events: &[Event],
-        completions: impl IntoIterator<Item = Completion<Applied>>,
+        completions: impl IntoIterator<Item = Completion<Verdict>>,
     ) -> bool {
         let has_changed = self.observe_leadership(host, now, events);
+        self.has_replayed_log = self.has_replayed_log || has_replayed_log(host);
         let observations = host.machine().map(Machine::take_observations).unwrap_or_default();
         let pinned = &observations.pinned_views;
         for completion in completions {
@@ -97,7 +100,7 @@ impl<R: Requester> Service<R> {
         &mut self,
         host: &mut impl Host,
         now: Duration,
-        completion: Completion<Applied>,
+        completion: Completion<Verdict>,
         pinned: &[Arc<View>],
     ) {
         let (Token(number), result) = match completion {
@@ -143,9 +146,10 @@ impl<R: Requester> Service<R> {
         &mut self,
         host: &impl Host,
         command: Bytes,
-        (index, applied): (Index, Applied),
+        (index, applied): (Index, Verdict),
         pinned: &[Arc<View>],
     ) -> Result<ResponseBody, ServiceError> {
+        let applied = applied?;
         let Applied::Txn(outcome) = applied else {
             return Ok(ResponseBody::Applied(index, applied));
         };

@@ -6,9 +6,10 @@
 //! ```
 //! The operation comes last, so that its bytes can be digested where they lie: a retry carries
 //! the same operation behind another tag. Version 2 has an [`Action`] in its place, and
-//! version 3 an `Extension`.
+//! version 3 an `Extension`. Version 4 is an `Envelope` around one of them, with its caller.
 
 use super::action::Action;
+use super::auth::{ENVELOPE_VERSION, Envelope};
 use super::extension::Extension;
 use super::level::FeatureLevel;
 use super::txn::TXN_LIST_MAX;
@@ -111,7 +112,7 @@ pub enum Undecodable {
     /// Another encoding than this build knows.
     #[error(
         "unsupported command version {version}; this build supports versions up to \
-         {EXTENSION_VERSION}"
+         {ENVELOPE_VERSION}"
     )]
     Version {
         /// The version of the command.
@@ -209,6 +210,8 @@ pub enum Invalid {
 #[derive(Clone, Debug)]
 #[doc(hidden)]
 pub struct LogCommand<'a> {
+    /// Who has requested the command, unless that was an anonymous client.
+    pub envelope: Option<Box<Envelope>>,
     /// The session and sequence number of the request.
     pub session: Option<SessionTag>,
     /// What the command does.
@@ -291,6 +294,10 @@ impl<'a> Decoded<'a> {
 impl<'a> LogCommand<'a> {
     /// Reads a command that this program can apply.
     pub fn from_bytes(input: &'a [u8]) -> Result<LogCommand<'a>, Undecodable> {
+        let (envelope, input) = match input.split_first() {
+            Some((&ENVELOPE_VERSION, rest)) => decode_envelope(rest)?,
+            _ => (None, input),
+        };
         let (&version, rest) = input.split_first().ok_or(Undecodable::Empty)?;
         if !(COMMAND_VERSION..=EXTENSION_VERSION).contains(&version) {
             return Err(Undecodable::Version { version });
@@ -301,7 +308,13 @@ impl<'a> LogCommand<'a> {
             ACTION_VERSION => LogBody::Action(decode_action(body_bytes)?),
             _ => LogBody::Extension(decode_extension(body_bytes)?),
         };
-        Ok(LogCommand { session, body, body_bytes })
+        Ok(LogCommand { envelope, session, body, body_bytes })
+    }
+
+    /// Whether the command is in a session of a member.
+    #[must_use]
+    pub fn is_forwarded(&self) -> bool {
+        self.envelope.as_ref().is_some_and(|envelope| envelope.is_forwarded)
     }
 }
 
@@ -315,6 +328,11 @@ impl LogBody<'_> {
             LogBody::Extension(_) => 2,
         }
     }
+}
+
+#[inline(never)]
+fn decode_envelope(input: &[u8]) -> Result<(Option<Box<Envelope>>, &[u8]), DecodeError> {
+    codec::take("a command", input).map(|(envelope, command)| (Some(Box::new(envelope)), command))
 }
 
 #[inline(never)]
@@ -393,6 +411,9 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
     };
 
     let command = LogCommand::from_bytes(input)?;
+    if command.envelope.is_some() {
+        return Err(Invalid::NotForClients);
+    }
     match command.body {
         LogBody::Operation(Operation::Set { key, value, condition }) => {
             check_key(key)?;
@@ -406,22 +427,19 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
         LogBody::Operation(Operation::DeletePrefix { prefix }) => {
             check_size("prefix", prefix, limits.key_bytes_max)?;
         }
-        LogBody::Action(action) => match *action {
-            Action::Txn(txn) => txn.validate(limits)?,
-            Action::Compact(_) | Action::Grant(..) | Action::Revoke(_) => {}
-            Action::RaiseLevel(_)
-            | Action::CompactThrough(_)
-            | Action::MarkMinute(_)
-            | Action::Expire(_) => {
-                return Err(Invalid::NotForClients);
+        LogBody::Action(action) if action.is_maintenance() => return Err(Invalid::NotForClients),
+        LogBody::Action(action) => {
+            if let Action::Txn(txn) = *action {
+                txn.validate(limits)?;
             }
-        },
+        }
+        LogBody::Extension(it) if it.is_maintenance() => return Err(Invalid::NotForClients),
         LogBody::Extension(extension) => match *extension {
-            Extension::CheckpointLeases(_) | Extension::SetClientUrls(..) => {
-                return Err(Invalid::NotForClients);
-            }
             Extension::Txn(txn) => txn.validate(limits)?,
-            Extension::Compact(_) => {}
+            Extension::Auth(change) => change.validate()?,
+            Extension::CheckpointLeases(_)
+            | Extension::SetClientUrls(..)
+            | Extension::Compact(_) => {}
         },
     }
     check_size("request", input, limits.command_bytes_max)?;

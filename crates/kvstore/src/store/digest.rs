@@ -51,6 +51,13 @@ impl Digest {
         self.word(u64::from_le_bytes(last));
     }
 
+    /// Feeds the encoding of a value.
+    pub(super) fn encoded(&mut self, value: &impl serde::Serialize) {
+        let mut encoded = BytesMut::new();
+        codec::append(&mut encoded, value);
+        self.bytes(&encoded);
+    }
+
     /// The digest of all that was fed.
     pub(crate) fn finish(mut self) -> u64 {
         self.word(STATE_SEED);
@@ -64,9 +71,7 @@ impl Applied {
         if let Applied::Reply(reply) = self {
             return reply.digest(digest);
         }
-        let mut encoded = BytesMut::new();
-        codec::append(&mut encoded, self);
-        digest.bytes(&encoded);
+        digest.encoded(self);
     }
 }
 

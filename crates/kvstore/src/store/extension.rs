@@ -13,6 +13,7 @@ use std::fmt;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use super::auth::AuthChange;
 use super::client_urls::{MemberKey, UrlList};
 use super::codec;
 use super::command::{EXTENSION_VERSION, SessionTag, Words};
@@ -35,12 +36,19 @@ pub enum Extension {
     Compact(Revision),
     /// Replaces the client URLs of a member. Only a leader proposes it.
     SetClientUrls(MemberKey, UrlList),
+    /// Changes users or roles.
+    Auth(AuthChange),
 }
 
 impl Extension {
     /// The lowest feature level at which the store executes this command.
     pub fn level(&self) -> FeatureLevel {
         FeatureLevel::ETCD
+    }
+
+    /// Whether only a leader proposes it, on its own initiative.
+    pub(super) fn is_maintenance(&self) -> bool {
+        matches!(self, Extension::CheckpointLeases(_) | Extension::SetClientUrls(..))
     }
 
     /// Encodes the command.
@@ -58,6 +66,7 @@ impl fmt::Display for Extension {
         match self {
             Extension::CheckpointLeases(checkpoint) => checkpoint.fmt(formatter),
             Extension::Txn(txn) => txn.fmt(formatter),
+            Extension::Auth(change) => change.fmt(formatter),
             Extension::Compact(revision) => write!(formatter, "compact {revision}"),
             Extension::SetClientUrls(member, urls) => {
                 write!(formatter, "client URLs of {}: {urls}", Words(member.id.as_bytes()))

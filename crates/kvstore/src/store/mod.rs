@@ -7,9 +7,12 @@
 //! Reading order: [`command`] is what comes in, [`Reply`] what comes out, and clients know no more
 //! than these. [`Action`] and [`txn`] are the commands that need a [`FeatureLevel`]. `keyspace`
 //! holds the keys, `history` their past, `lease` which of them expire, `session` makes retries
-//! safe, `snapshot` writes all of it down, and `state` ties them together.
+//! safe, `auth` and `admission` decide who may do what, `snapshot` writes all of it down, and
+//! `state` ties them together.
 
 mod action;
+#[doc(hidden)]
+pub mod auth;
 mod client_urls;
 pub(crate) mod codec;
 pub mod command;
@@ -26,6 +29,8 @@ pub mod txn;
 mod version;
 pub mod watch;
 
+#[cfg(feature = "server")]
+mod admission;
 #[cfg(feature = "server")]
 mod digest;
 #[cfg(feature = "server")]
@@ -91,6 +96,8 @@ pub use select::{Selection, Selector, SortKey};
 pub use snapshot::{
     RECORD_BYTES_MAX, RestoreError, SnapshotCounter, SnapshotLoader, SnapshotSummary,
 };
+#[cfg(feature = "server")]
+pub(crate) use state::released_result;
 #[cfg(feature = "server")]
 pub use state::{Store, StoreSize};
 #[cfg(feature = "server")]

@@ -109,6 +109,14 @@ impl fmt::Display for Keys {
     }
 }
 
+/// The first key after all keys with this prefix, if there is one.
+pub(super) fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
+    let position = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
+    let mut end = prefix.get(..=position)?.to_vec();
+    *end.last_mut()? += 1;
+    Some(end.into())
+}
+
 /// A range of keys. It may be empty, also by having its ends the wrong way round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
@@ -124,13 +132,7 @@ impl KeyRange {
 
     /// All keys that begin with `prefix`.
     pub fn prefix(prefix: Bytes) -> KeyRange {
-        // The first key behind all of them: the prefix with its last byte that can be raised
-        // raised, and what follows cut off. A prefix of 0xff bytes has no such key.
-        let end = prefix.iter().rposition(|byte| *byte < u8::MAX).and_then(|position| {
-            let mut end = prefix.get(..=position)?.to_vec();
-            *end.last_mut()? += 1;
-            Some(Bytes::from(end))
-        });
+        let end = prefix_end(&prefix);
         KeyRange {
             from: Bound::Included(prefix),
             to: end.map_or(Bound::Unbounded, Bound::Excluded),

@@ -11,13 +11,14 @@
 //! A start that is not below the entry's own index is refused too. Without that rule a session
 //! could claim any start, and one eviction would shut out every other new session.
 
-use super::action::Applied;
+use super::auth::Verdict;
 use super::command::{SessionId, SessionTag};
 use super::digest::Digest;
 use super::limits::SessionLimits;
 use super::reply::Refusal;
 use imbl::OrdMap;
 use replies::{CachedReply, Replies};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 mod replies;
@@ -27,6 +28,15 @@ const SESSION_BYTES: u64 = 128;
 /// What a kept reply is taken to cost. Part of the definition of the state: it decides when
 /// sessions are forgotten.
 const REPLY_BYTES: u64 = 96;
+
+/// Who may use a session while auth is enabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Owner {
+    /// The members, which forward the writes of their clients in it.
+    Member,
+    /// The user that the entry at this index has added.
+    User(u64),
+}
 
 /// One session.
 ///
@@ -39,6 +49,8 @@ struct Session {
     /// The index of the session's latest command.
     last_used: u64,
     replies: Replies,
+    /// `None` until it is used by a member, or while auth is enabled.
+    owner: Option<Owner>,
 }
 
 /// All sessions of a store.
@@ -66,7 +78,8 @@ pub(super) struct SessionRecord {
     pub(super) acked_below: u64,
     pub(super) last_used: u64,
     /// Sequence, digest of the request, reply; by ascending sequence.
-    pub(super) replies: Vec<(u64, u64, Applied)>,
+    pub(super) replies: Vec<(u64, u64, Verdict)>,
+    pub(super) owner: Option<Owner>,
 }
 
 impl Sessions {
@@ -98,8 +111,8 @@ impl Sessions {
         index: u64,
         tag: &SessionTag,
         digest: u64,
-        execute: impl FnOnce() -> Applied,
-    ) -> Result<Applied, Refusal> {
+        execute: impl FnOnce() -> Verdict,
+    ) -> Result<Verdict, Refusal> {
         let SessionTag { session: id, sequence, lowest_unanswered: acked_below } = *tag;
         if id.start >= index {
             return Err(Refusal::SessionStart { start: id.start, index });
@@ -111,8 +124,12 @@ impl Sessions {
                 self.limits.check_window(sequence, acked_below)?;
                 self.by_use.insert(index, id);
                 self.bytes += SESSION_BYTES;
-                let session =
-                    Session { acked_below, last_used: index, replies: Replies::default() };
+                let session = Session {
+                    acked_below,
+                    last_used: index,
+                    replies: Replies::default(),
+                    owner: None,
+                };
                 self.by_id.entry(id).or_insert(Arc::new(session))
             }
         };
@@ -135,7 +152,31 @@ impl Sessions {
 
     /// Whether the reply to this request is kept, so that a retry is not executed.
     pub(super) fn has_reply(&self, tag: &SessionTag) -> bool {
-        self.by_id.get(&tag.session).is_some_and(|it| it.replies.get(tag.sequence).is_some())
+        self.reply(tag).is_some()
+    }
+
+    /// The reply that is kept for this request.
+    pub(super) fn reply(&self, tag: &SessionTag) -> Option<Verdict> {
+        Some(self.by_id.get(&tag.session)?.replies.get(tag.sequence)?.reply)
+    }
+
+    pub(super) fn owner(&self, id: SessionId) -> Option<Owner> {
+        self.by_id.get(&id)?.owner
+    }
+
+    /// Does nothing if there is no such session.
+    pub(super) fn set_owner(&mut self, id: SessionId, owner: Owner) {
+        if let Some(session) = self.by_id.get_mut(&id) {
+            Arc::make_mut(session).owner = Some(owner);
+        }
+    }
+
+    /// Removes all owners, which earlier releases do not know.
+    pub(super) fn drop_owners(&mut self) {
+        let owned = self.by_id.iter().filter(|(_, session)| session.owner.is_some());
+        for id in owned.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.by_id.get_mut(&id).into_iter().for_each(|it| Arc::make_mut(it).owner = None);
+        }
     }
 
     /// A session that is not in the table is new, or was forgotten.
@@ -175,7 +216,7 @@ impl Sessions {
     pub(super) fn evict_with_actions(&mut self) {
         for (used, id) in self.by_use.clone() {
             let replies = self.by_id.get(&id).map(|session| session.replies.in_order());
-            if replies.iter().flatten().any(|cached| cached.reply.reply().is_none()) {
+            if replies.iter().flatten().any(|it| !it.reply.is_ok_and(|it| it.reply().is_some())) {
                 self.by_use.remove(&used);
                 self.evict(id);
             }
@@ -196,6 +237,7 @@ impl Sessions {
                 acked_below: session.acked_below,
                 last_used: session.last_used,
                 replies,
+                owner: session.owner,
             }
         })
     }
@@ -207,7 +249,7 @@ impl Sessions {
 
     /// Adds a session as it was. False if it is there already, or its numbers make no sense.
     pub(super) fn restore(&mut self, record: SessionRecord) -> bool {
-        let SessionRecord { id, acked_below, last_used, replies: given } = record;
+        let SessionRecord { id, acked_below, last_used, replies: given, owner } = record;
         let mut replies = Replies::default();
         for (sequence, digest, reply) in given {
             if !replies.are_below(sequence)
@@ -222,7 +264,7 @@ impl Sessions {
         }
         self.bytes += SESSION_BYTES + replies.len() * REPLY_BYTES;
         self.by_use.insert(last_used, id);
-        self.by_id.insert(id, Arc::new(Session { acked_below, last_used, replies }));
+        self.by_id.insert(id, Arc::new(Session { acked_below, last_used, replies, owner }));
         true
     }
 
@@ -243,8 +285,12 @@ impl Sessions {
             for cached in session.replies.in_order() {
                 digest.word(cached.sequence);
                 digest.word(cached.digest);
-                cached.reply.digest(digest);
+                match cached.reply {
+                    Ok(applied) => applied.digest(digest),
+                    Err(error) => digest.encoded(&(u8::MAX, error)),
+                }
             }
+            session.owner.iter().for_each(|owner| digest.encoded(owner));
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The state machine itself: what ties keys and sessions together.
 
+use super::admission::Admission;
+use super::auth::{Auth, AuthError, Caller, Need, Principal, Verdict, authorize};
 use super::client_urls::ClientUrls;
 use super::command::{LogBody, LogCommand, Undecodable};
 use super::digest::Digest;
@@ -9,9 +11,10 @@ use super::session::Sessions;
 use super::tree::{PREFETCHED_MAX, TreePath};
 use super::{
     Action, Applied, EntryRef, Extension, FeatureLevel, LeaseSeed, Leases, Operation, Outcome,
-    Rejection, Revision, StoreLimits, View,
+    Rejection, Revision, SessionTag, StoreLimits, View,
 };
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// The state machine.
 ///
@@ -26,6 +29,7 @@ pub struct Store {
     pub(super) keyspace: Keyspace,
     pub(super) sessions: Sessions,
     pub(super) client_urls: ClientUrls,
+    pub(super) auth: Arc<Auth>,
 }
 
 /// What a store holds, in numbers.
@@ -51,6 +55,7 @@ impl Store {
             keyspace: Keyspace::default(),
             sessions: Sessions::new(limits.sessions),
             client_urls: ClientUrls::default(),
+            auth: Arc::default(),
         }
     }
 
@@ -77,7 +82,16 @@ impl Store {
     ///
     /// Bytes that are not a command change nothing. They mean that this build cannot follow the
     /// log any further, and the server must stop.
+    ///
+    /// [`Applied`] cannot express an error of users and permissions. Such a command changes
+    /// nothing, and is reported as [`Rejection::LevelTooLow`].
     pub fn apply(&mut self, index: u64, command: &Bytes) -> Result<Applied, Undecodable> {
+        self.execute(index, command).map(released_result)
+    }
+
+    /// Like [`apply`](Self::apply), with errors of users and permissions.
+    #[doc(hidden)]
+    pub fn execute(&mut self, index: u64, command: &Bytes) -> Result<Verdict, Undecodable> {
         let decoded = LogCommand::from_bytes(command)?;
         Ok(self.apply_decoded(index, &decoded, &TreePath::default()))
     }
@@ -88,33 +102,63 @@ impl Store {
         index: u64,
         decoded: &LogCommand<'_>,
         path: &TreePath,
-    ) -> Applied {
+    ) -> Verdict {
         self.advance(index);
-        let LogCommand { session, body, body_bytes } = decoded;
+        let Admission { denial, new_owner } = match self.admit(decoded) {
+            Ok(admission) => admission,
+            Err(verdict) => return verdict,
+        };
+        let LogCommand { session, body, body_bytes, .. } = decoded;
         let seed = || LeaseSeed { index, nonce: session.map_or(0, |tag| tag.session.nonce) };
         let live_bytes_max = self.limits.live_bytes_max;
         let (keyspace, level) = (&mut self.keyspace, &mut self.level);
         let is_action = !matches!(body, LogBody::Operation(_));
         // Below the level, snapshots have no place for the replies to actions.
         let session = session.as_ref().filter(|_| !is_action || *level >= FeatureLevel::HISTORY);
-        let mut execute = || match body {
-            LogBody::Operation(it) => Applied::Reply(keyspace.execute(it, path, live_bytes_max)),
-            LogBody::Action(action) => {
-                execute_action(keyspace, level, seed(), action, live_bytes_max)
-            }
-            LogBody::Extension(extension) => execute_extension(
-                keyspace,
-                &mut self.client_urls,
-                *level,
-                extension,
-                live_bytes_max,
-            ),
+        let mut execute = || {
+            denial.map_or(Ok(()), Err)?;
+            Ok(match body {
+                LogBody::Operation(it) => {
+                    Applied::Reply(keyspace.execute(it, path, live_bytes_max))
+                }
+                LogBody::Action(action) => {
+                    execute_action(keyspace, level, seed(), action, live_bytes_max)
+                }
+                LogBody::Extension(it) if *level < it.level() => {
+                    Applied::Rejected(Rejection::LevelTooLow)
+                }
+                LogBody::Extension(extension) => {
+                    let state = (&mut *keyspace, &mut self.client_urls, &mut self.auth);
+                    execute_extension(state, index, extension, live_bytes_max)?
+                }
+            })
         };
         let Some(tag) = session else { return execute() };
         // The same bytes mean something else in another version.
         let digest = Digest::of(body_bytes) ^ body.digest_salt();
         let answer = self.sessions.answer(index, tag, digest, execute);
-        answer.unwrap_or_else(|it| Applied::Reply(self.keyspace.reply(Outcome::Refused(it))))
+        if let Some(owner) = new_owner {
+            self.sessions.set_owner(tag.session, owner);
+        }
+        answer.unwrap_or_else(|it| Ok(Applied::Reply(self.keyspace.reply(Outcome::Refused(it)))))
+    }
+
+    /// The users and roles.
+    #[doc(hidden)]
+    pub fn auth(&self) -> &Auth {
+        &self.auth
+    }
+
+    /// Calls [`authorize`] with this state.
+    #[doc(hidden)]
+    #[inline]
+    pub fn authorize(&self, caller: &Caller, need: Need<'_>) -> Result<Principal, AuthError> {
+        authorize(&self.auth, self.leases(), caller, need)
+    }
+
+    /// Whether a session keeps the result of this request.
+    pub(crate) fn has_reply(&self, tag: &SessionTag) -> bool {
+        self.sessions.has_reply(tag)
     }
 
     /// Notes that the log has gone on to `index`, where there is nothing for the store.
@@ -129,8 +173,9 @@ impl Store {
 
     /// Raises the applied index and the revision by `gap`, for a new cluster that starts with this
     /// state. Keys keep their revisions, and sessions their replies. Leases get their full TTL.
-    /// The client URLs of the old members are dropped.
+    /// The client URLs and the tokens of the old cluster are dropped.
     pub fn skip_ahead(&mut self, gap: u64) {
+        Arc::make_mut(&mut self.auth).drop_tokens();
         self.client_urls = ClientUrls::default();
         self.keyspace.leases_mut().drop_checkpoints();
         if gap == 0 {
@@ -160,7 +205,8 @@ impl Store {
 
     /// The keys as they are now, for as long as the view is held. Takes constant time.
     pub fn view(&self) -> View {
-        View { applied: self.applied, keyspace: self.keyspace.clone(), revision: self.revision() }
+        let (keyspace, auth) = (self.keyspace.clone(), Arc::clone(&self.auth));
+        View { applied: self.applied, keyspace, revision: self.revision(), auth }
     }
 
     /// The limits that it enforces.
@@ -218,6 +264,11 @@ impl Store {
             self.level = level;
             self.sessions.evict_with_actions();
         }
+        if self.level < FeatureLevel::ETCD {
+            self.auth = Arc::default();
+            self.sessions.drop_owners();
+        }
+        Arc::make_mut(&mut self.auth).drop_tokens();
         self.client_urls = ClientUrls::default();
         self.keyspace.leases_mut().drop_checkpoints();
         if self.level < FeatureLevel::LEASES {
@@ -254,8 +305,14 @@ impl Store {
         self.keyspace.digest(&mut digest);
         self.sessions.digest(&mut digest);
         self.client_urls.digest(&mut digest);
+        self.auth.digest(&mut digest);
         digest.finish()
     }
+}
+
+/// The result of a command in the released type.
+pub(crate) fn released_result(verdict: Verdict) -> Applied {
+    verdict.unwrap_or(Applied::Rejected(Rejection::LevelTooLow))
 }
 
 /// Carries out an action.
@@ -300,25 +357,19 @@ fn execute_action(
 
 /// Executes a command of version 3.
 fn execute_extension(
-    keyspace: &mut Keyspace,
-    client_urls: &mut ClientUrls,
-    level: FeatureLevel,
+    (keyspace, client_urls, auth): (&mut Keyspace, &mut ClientUrls, &mut Arc<Auth>),
+    index: u64,
     extension: &Extension,
     live_bytes_max: u64,
-) -> Applied {
+) -> Verdict {
     match extension {
-        _ if level < extension.level() => Applied::Rejected(Rejection::LevelTooLow),
-        Extension::CheckpointLeases(checkpoint) => {
-            keyspace.leases_mut().apply_checkpoint(checkpoint);
-            Applied::Recorded
-        }
-        Extension::Txn(txn) => keyspace.transact_nested(txn, live_bytes_max),
-        Extension::Compact(revision) => compact_strictly(keyspace, *revision),
-        Extension::SetClientUrls(member, urls) => {
-            client_urls.set(member, urls);
-            Applied::Recorded
-        }
+        Extension::Txn(txn) => return Ok(keyspace.transact_nested(txn, live_bytes_max)),
+        Extension::Compact(revision) => return Ok(compact_strictly(keyspace, *revision)),
+        Extension::CheckpointLeases(it) => keyspace.leases_mut().apply_checkpoint(it),
+        Extension::SetClientUrls(member, urls) => client_urls.set(member, urls),
+        Extension::Auth(change) => Arc::make_mut(auth).apply(index, change)?,
     }
+    Ok(Applied::Recorded)
 }
 
 fn compact_strictly(keyspace: &mut Keyspace, revision: Revision) -> Applied {

@@ -1,8 +1,11 @@
 //! What reads see: the keys of a store at one revision.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::action::Rejection;
+use super::auth::{Auth, AuthError, Caller, Need, authorize};
 use super::digest::Digest;
 use super::keyspace::Keyspace;
 use super::range::{KeyRange, Keys};
@@ -18,9 +21,23 @@ pub struct View {
     pub(super) keyspace: Keyspace,
     /// The revision that is read: that of the keyspace, or one within its history.
     pub(super) revision: Revision,
+    pub(super) auth: Arc<Auth>,
 }
 
 impl View {
+    /// The users and roles. While the pointer is the same, nothing about them has changed.
+    #[doc(hidden)]
+    pub fn auth(&self) -> &Arc<Auth> {
+        &self.auth
+    }
+
+    /// Calls [`authorize`] with this state. The newest permissions apply to earlier revisions too.
+    #[doc(hidden)]
+    #[inline]
+    pub fn authorize(&self, caller: &Caller, need: Need<'_>) -> Result<(), AuthError> {
+        authorize(&self.auth, self.keyspace.leases(), caller, need).map(drop)
+    }
+
     /// The index of the last entry that the store had applied.
     pub fn applied(&self) -> u64 {
         self.applied

@@ -21,8 +21,11 @@ pub fn encode(
 ) -> Result<(), FrameError> {
     frame::encode_with(out, FORWARD, 0, FRAME_BYTES_MAX, |out| {
         codec::append(out, &(to, message));
-        if let ForwardMessage::Request { operation: ForwardedOperation::Write(command), .. } =
-            message
+        if let ForwardMessage::Request {
+            operation:
+                ForwardedOperation::Write(command) | ForwardedOperation::WriteAndRead(command, _),
+            ..
+        } = message
         {
             out.put_slice(command);
         }
@@ -40,7 +43,11 @@ pub fn decode(
     const WHAT: &str = "a forwarded message";
     let ((to, mut message), rest) = codec::take(WHAT, &frame.body)?;
     match &mut message {
-        ForwardMessage::Request { operation: ForwardedOperation::Write(command), .. } => {
+        ForwardMessage::Request {
+            operation:
+                ForwardedOperation::Write(command) | ForwardedOperation::WriteAndRead(command, _),
+            ..
+        } => {
             *command = keep(rest);
         }
         _ => codec::exact::<()>(WHAT, rest)?,

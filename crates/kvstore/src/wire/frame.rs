@@ -70,6 +70,10 @@ impl Kind {
     pub const LEASE: Kind = Kind(0x1c);
     /// Evaluate a transaction that only reads. From version 5 on.
     pub const READ_TXN: Kind = Kind(0x1d);
+    /// Log in as a user. From version 5 on.
+    pub const LOGIN: Kind = Kind(0x1e);
+    /// Read or change users and roles. From version 5 on.
+    pub const AUTH: Kind = Kind(0x1f);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);
@@ -91,6 +95,10 @@ impl Kind {
     pub const STORE_ANSWER: Kind = Kind(0x28);
     /// In version 4, one of the answers to `SCAN` or `SCAN_AT` that has keys.
     pub const KEYS_CHUNK: Kind = Kind(0x29);
+    /// The response to `LOGIN` or `AUTH`.
+    pub const AUTH_RESPONSE: Kind = Kind(0x2a);
+    /// From version 5 on, the response to any request that authentication or authorization ends.
+    pub const AUTH_FAILURE: Kind = Kind(0x2b);
     /// Answer to any request that could not be served.
     pub const ERROR: Kind = Kind(0x2f);
 

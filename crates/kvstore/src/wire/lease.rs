@@ -1,6 +1,7 @@
 //! What only the leader knows of leases: their time. Grants and revokes are writes.
 
 use super::request::Route;
+use crate::store::command::KEY_BYTES_MAX;
 use crate::store::{Grant, LeaseId, Ttl};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,23 @@ pub enum LeaseSubject {
     Show(LeaseId, Bytes),
     /// The leases that were granted after this one, or from the oldest on.
     List(Option<Grant>),
+}
+
+/// No key comes after this one.
+static LAST_KEY: [u8; KEY_BYTES_MAX as usize] = [u8::MAX; KEY_BYTES_MAX as usize];
+
+impl LeaseSubject {
+    /// Shows a lease without its keys, which needs no permission on them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_keys(id: LeaseId) -> LeaseSubject {
+        LeaseSubject::Show(id, Bytes::from_static(&LAST_KEY))
+    }
+
+    #[cfg(feature = "server")]
+    pub(crate) fn is_without_keys(&self) -> bool {
+        matches!(self, LeaseSubject::Show(_, after) if *after == LAST_KEY[..])
+    }
 }
 
 /// The answer to a [`LeaseRequest`].

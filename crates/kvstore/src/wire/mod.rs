@@ -15,6 +15,8 @@
 //! Everything is written down byte by byte in `docs/WIRE_PROTOCOL.md`, whose examples a test reads.
 
 pub mod admin;
+#[doc(hidden)]
+pub mod auth;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod forward;
@@ -51,3 +53,5 @@ pub const PROTOCOL_VERSION_LEVELS: u16 = 4;
 pub const PROTOCOL_VERSION_FORWARDING: u16 = 5;
 /// The first version in which a transaction that only reads needs no log entry.
 pub const PROTOCOL_VERSION_READ_TXN: u16 = 5;
+/// The first version that has logins, users and roles.
+pub const PROTOCOL_VERSION_AUTH: u16 = 5;

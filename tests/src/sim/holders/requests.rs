@@ -1,7 +1,9 @@
 //! The requests of holders at the service of a server, and the checks of its responses.
 
 use kvstore::holder::lock_prefix;
-use kvstore::service::{ErrorKind, Operation, Proposal, ResponseBody, Routing, ServiceError};
+use kvstore::service::{
+    ErrorKind, Operation, Proposal, ResponseBody, Routing, Scope, ServiceError,
+};
 use kvstore::store::command::{Body, CommandLimits, Decoded};
 use kvstore::store::txn::{OperationResult, ResultsPosition};
 use kvstore::store::{
@@ -45,7 +47,7 @@ impl World {
             }
             Request::ReadQueue => {
                 let (consistency, level) = (Consistency::Linearizable, FeatureLevel::LEASES);
-                (Operation::Read { consistency, level }, REDIRECT)
+                (Operation::Read { consistency, level, scope: Scope::AnyUser }, REDIRECT)
             }
             Request::KeepAlive(id) => {
                 let lease = process.store().and_then(|it| it.leases().get(*id));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvstore::frontend::Watcher;
-use kvstore::service::{ErrorKind, ServiceError};
+use kvstore::service::{ErrorKind, Scope, ServiceError};
 use kvstore::store::watch::{WatchFilter, WatchItem, WatchPage};
 use kvstore::store::{FeatureLevel, KeyVersion, Keys, Rejection, Revision, View};
 use kvstore::wire::request::Consistency;
@@ -79,7 +79,7 @@ fn change(item: WatchItem) -> Option<KeyVersion> {
 pub(in crate::etcd) async fn read_patiently(call: &Call) -> Result<Arc<View>, Status> {
     let needs = (Consistency::Linearizable, FeatureLevel::ETCD);
     loop {
-        match call.handle().read(call.caller(), needs, call.timeout()).await {
+        match call.handle().read(call.caller(), needs, Scope::Root, call.timeout()).await {
             Ok(view) => return Ok(view),
             Err(error) => wait_out(error).await?,
         }

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use slab::Slab;
 
 use super::connection::ClientConnection;
-use super::errors::error_reply;
+use super::errors::encode_error;
 use crate::service::ServiceError;
 use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError, Message};
 
@@ -51,7 +51,7 @@ impl Clients {
 
     #[cold]
     pub(super) fn fail(&self, client: &Rc<ClientConnection>, id: u64, error: &ServiceError) {
-        self.respond(client, id, &error_reply(error));
+        self.respond_with(client, |out| encode_error(out, (id, client.level), error));
     }
 
     /// Writes all queued responses.

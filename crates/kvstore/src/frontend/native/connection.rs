@@ -1,7 +1,7 @@
 //! One client's connection: its responses and its requests in flight. What a client can make
 //! this server hold is bounded.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use tokio::time::{Duration, timeout};
 
 use super::decode::Query;
 use crate::frontend::limits::Reservation;
-use crate::service::{Outage, ResponseBody};
+use crate::service::{Caller, Outage, ResponseBody};
 use crate::store::FeatureLevel;
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
 
@@ -51,6 +51,8 @@ pub(super) struct ClientConnection {
     pub(super) socket: BufferedSocket,
     /// The feature level whose requests and responses its protocol version has.
     pub(super) level: FeatureLevel,
+    /// Its certificate, or its latest login.
+    caller: RefCell<Caller>,
     /// Requests that have no response yet.
     in_flight: Cell<u64>,
     /// Streamed responses in flight.
@@ -67,11 +69,12 @@ pub(super) struct ClientConnection {
 }
 
 impl ClientConnection {
-    pub(super) fn new(socket: BufferedSocket, level: FeatureLevel) -> Rc<Self> {
+    pub(super) fn new(socket: BufferedSocket, level: FeatureLevel, caller: Caller) -> Rc<Self> {
         let (paused, is_to_flush) = (Cell::new(false), Cell::new(false));
         Rc::new(Self {
             socket,
             level,
+            caller: RefCell::new(caller),
             in_flight: Cell::new(0),
             streams: Cell::new(0),
             reports: Cell::new(0),
@@ -80,6 +83,14 @@ impl ClientConnection {
             paused,
             is_to_flush,
         })
+    }
+
+    pub(super) fn caller(&self) -> Ref<'_, Caller> {
+        self.caller.borrow()
+    }
+
+    pub(super) fn set_caller(&self, caller: Caller) {
+        self.caller.replace(caller);
     }
 
     /// Whether the client has read enough of its responses to be given more.

@@ -1,6 +1,7 @@
 //! Turns a frame into an operation for the service and, for a read, the query that this front end
 //! evaluates on the view that it gets back.
 
+use std::slice;
 use std::time::Duration;
 
 use arrayvec::ArrayVec;
@@ -9,17 +10,20 @@ use serde::Serialize;
 
 use super::errors::undecodable;
 use crate::frontend::watch::subscription::{WAIT_MAX, watcher_bytes};
-use crate::service::{Admin, ErrorKind, Inspection, Operation, Proposal, ServiceError};
+use crate::service::{
+    Admin, Caller, ErrorKind, Inspection, Operation, Proposal, Scope, ServiceError,
+};
+use crate::store::auth::{AuthError, Need};
 use crate::store::command::{CommandLimits, Invalid, is_extension};
 use crate::store::txn::Transaction;
 use crate::store::watch::WatchFilter;
-use crate::store::{FeatureLevel, HistoryPosition, Keys};
+use crate::store::{FeatureLevel, HistoryPosition, Keys, View};
 use crate::transport::command_buffer::CommandBuffer;
 use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::handshake::level_of_version;
 use crate::wire::query::{PinnedRevision, QuerySubject, ScanAt};
 use crate::wire::read_txn::ReadTxn;
-use crate::wire::request::{Consistency, Request, Route, Scan, Write};
+use crate::wire::request::{Consistency, Request, Route, Scan, Selection, Write};
 use crate::wire::{DecodeError, PROTOCOL_VERSION_READ_TXN};
 
 /// A key up to this length is stored without an allocation.
@@ -138,7 +142,8 @@ fn read_txn(frame: &Frame) -> Result<Decoded, ServiceError> {
 }
 
 fn read(consistency: Consistency, level: FeatureLevel) -> Operation {
-    Operation::Read { consistency, level }
+    // `Query::authorize` checks the keys, without a copy of them and on the view that is read.
+    Operation::Read { consistency, level, scope: Scope::AnyUser }
 }
 
 #[inline]
@@ -173,6 +178,33 @@ fn check_history_query(subject: &QuerySubject) -> Result<(), Invalid> {
 }
 
 impl Query {
+    /// Whether a client may see the result. There is no wildcard arm, so a new query needs a rule.
+    #[inline]
+    pub(super) fn authorize(&self, caller: &Caller, view: &View) -> Result<(), AuthError> {
+        let scanned;
+        let need = match self {
+            Query::None => Need::Root,
+            Query::ShortKey(key) => Need::ReadKey(key),
+            Query::Key(key) => Need::ReadKey(key),
+            // The cursor only narrows the selection.
+            Query::Scan(_, scan) => {
+                scanned = [match scan.selection.clone() {
+                    Selection::Prefix(prefix) => Keys::Prefix(prefix),
+                    Selection::Range { from, to } => Keys::Range(from, to),
+                }];
+                Need::Read(&scanned)
+            }
+            Query::History(subject) => match &**subject {
+                QuerySubject::Key { key, .. } => Need::ReadKey(key),
+                QuerySubject::Changes { keys, .. } => Need::Read(slice::from_ref(keys)),
+                QuerySubject::TxnResults { txn, .. } => Need::Results(txn),
+            },
+            Query::Txn(txn) => Need::Results(txn),
+            Query::Watch(filter, ..) => Need::Read(slice::from_ref(&filter.keys)),
+        };
+        view.authorize(caller, need)
+    }
+
     /// The memory that it uses outside the table of requests.
     #[inline]
     pub(super) fn bytes(&self) -> u64 {

@@ -1,8 +1,29 @@
 //! Service errors in the binary protocol.
 
+use bytes::BytesMut;
+
 use crate::service::{Effect, ErrorKind, ServiceError};
-use crate::wire::DecodeError;
+use crate::store::FeatureLevel;
+use crate::wire::auth::AuthFailure;
+use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError};
+use crate::wire::handshake::level_of_version;
 use crate::wire::response::{ErrorCode, ErrorReply, RequestOutcome};
+use crate::wire::{DecodeError, PROTOCOL_VERSION_AUTH};
+
+/// Appends an error in the form that a client with this feature level understands.
+pub(super) fn encode_error(
+    out: &mut BytesMut,
+    (id, level): (u64, FeatureLevel),
+    error: &ServiceError,
+) -> Result<(), FrameError> {
+    let reply = error_reply(error);
+    match error.kind {
+        ErrorKind::Auth(error) if level >= level_of_version(PROTOCOL_VERSION_AUTH) => {
+            frame::encode(out, id, &AuthFailure { error, outcome: reply.outcome }, FRAME_BYTES_MAX)
+        }
+        _ => frame::encode(out, id, &reply, FRAME_BYTES_MAX),
+    }
+}
 
 pub(super) fn error_reply(error: &ServiceError) -> ErrorReply {
     let code = match error.kind {
@@ -10,7 +31,7 @@ pub(super) fn error_reply(error: &ServiceError) -> ErrorReply {
         ErrorKind::NoLeader => ErrorCode::NoLeader,
         ErrorKind::Overloaded => ErrorCode::Overloaded,
         ErrorKind::TooLarge => ErrorCode::TooLarge,
-        ErrorKind::Invalid => ErrorCode::Invalid,
+        ErrorKind::Invalid | ErrorKind::Auth(_) => ErrorCode::Invalid,
         ErrorKind::Timeout => ErrorCode::Timeout,
         ErrorKind::ShuttingDown => ErrorCode::ShuttingDown,
         ErrorKind::NoSpace => ErrorCode::NoSpace,

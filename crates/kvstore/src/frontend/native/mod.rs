@@ -5,6 +5,7 @@
 //! per batch. A get or a write needs no task, channel or wake-up of its own; a scan or a snapshot
 //! has a task.
 
+mod auth;
 mod clients;
 mod connection;
 mod decode;

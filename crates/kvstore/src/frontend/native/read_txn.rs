@@ -5,12 +5,13 @@ use std::rc::Rc;
 use tokio::task::{spawn_blocking, spawn_local};
 
 use super::connection::ClientConnection;
-use super::errors::error_reply;
+use super::errors::encode_error;
 use super::state::Native;
 use crate::frontend::handle::Handle;
 use crate::frontend::limits::Reservation;
 use crate::machine::background::INLINE_WORK_MAX;
 use crate::service::{ErrorKind, ServiceError};
+use crate::store::auth::Need;
 use crate::store::txn::{ResultsPosition, Transaction};
 use crate::store::{PageBudget, View};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
@@ -63,7 +64,11 @@ async fn respond_from_thread(
     txn: Box<Transaction>,
 ) {
     // The read is confirmed, so any later view is fresh enough, and none is held during the wait.
+    let caller = client.caller().clone();
     let result = match handle.current_view().await {
+        Ok(view) if let Err(error) = view.authorize(&caller, Need::Results(&txn)) => {
+            Err(error.into())
+        }
         Ok(view) => spawn_blocking(move || evaluate(&view, &txn))
             .await
             .map_err(|error| ServiceError::not_applied(ErrorKind::Internal, error.to_string())),
@@ -71,7 +76,7 @@ async fn respond_from_thread(
     };
     let encoded = client.socket.append(|out| match &result {
         Ok(answer) => frame::encode(out, request_id, answer, FRAME_BYTES_MAX),
-        Err(error) => frame::encode(out, request_id, &error_reply(error), FRAME_BYTES_MAX),
+        Err(error) => encode_error(out, (request_id, client.level), error),
     });
     match encoded {
         Ok(()) => client.socket.flush(),

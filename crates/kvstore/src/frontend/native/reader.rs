@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use super::connection::ClientConnection;
 use super::state::Native;
 use crate::frontend::limits::Permit;
+use crate::service::Caller;
 use crate::store::FeatureLevel;
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
@@ -33,6 +34,8 @@ pub(crate) struct NewClient<Socket> {
     pub(crate) input: BytesMut,
     /// The feature level whose requests and responses its protocol version has.
     pub(crate) level: FeatureLevel,
+    /// The holder of its verified certificate, if it has presented one.
+    pub(crate) caller: Caller,
     pub(crate) permit: Permit,
 }
 
@@ -41,16 +44,16 @@ impl<Socket> NewClient<Socket> {
         self,
         convert: impl FnOnce(Socket) -> io::Result<Other>,
     ) -> io::Result<NewClient<Other>> {
-        let NewClient { socket, input, level, permit } = self;
-        Ok(NewClient { socket: convert(socket)?, input, level, permit })
+        let NewClient { socket, input, level, caller, permit } = self;
+        Ok(NewClient { socket: convert(socket)?, input, level, caller, permit })
     }
 }
 
 impl Native {
     /// Serves a client until it disconnects or violates the protocol.
     pub(in crate::frontend) fn serve(self: &Rc<Self>, client: NewClient<BufferedSocket>) {
-        let NewClient { socket, input, level, permit } = client;
-        let (native, client) = (Rc::clone(self), ClientConnection::new(socket, level));
+        let NewClient { socket, input, level, caller, permit } = client;
+        let (native, client) = (Rc::clone(self), ClientConnection::new(socket, level, caller));
         let key = self.clients.add(&client);
         spawn_local(async move {
             // Whatever the error, the client is gone and cannot be told.

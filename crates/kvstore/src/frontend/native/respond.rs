@@ -121,6 +121,10 @@ impl Native {
         view: &View,
         memory: Reservation,
     ) {
+        let allowed = query.authorize(&client.caller(), view);
+        if let Err(error) = allowed {
+            return self.clients.fail(client, id, &error.into());
+        }
         match query {
             Query::ShortKey(key) => self.send_value(client, id, &key, view),
             Query::Key(key) => self.send_value(client, id, &key, view),

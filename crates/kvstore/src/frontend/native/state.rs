@@ -14,16 +14,24 @@ use crate::frontend::handle::Handle;
 use crate::frontend::limits::{MemoryBudget, Permits, Reservation};
 use crate::frontend::queue::{ReplyTo, Submission, Target};
 use crate::frontend::watch::hub::WatchHub;
-use crate::service::{Admin, Caller, Operation, Request, Routing, ServiceError, TIMEOUT_MAX};
+use crate::service::{Admin, Operation, Request, Routing, ServiceError, TIMEOUT_MAX};
 use crate::store::PageBudget;
 use crate::transport::command_buffer::CommandBuffer;
-use crate::wire::frame::Frame;
+use crate::wire::PROTOCOL_VERSION_AUTH;
+use crate::wire::frame::{Frame, Kind};
+use crate::wire::handshake::level_of_version;
 use crate::wire::lease::LeaseSubject;
 use crate::wire::request::Route;
 
 /// A request ends this long before its client gives up, so that the client learns why it was not
 /// served. A request with a short timeout ends after three quarters of it.
 const RESPOND_BEFORE_MS_MAX: u32 = 200;
+
+/// The time that a request has if its client waits for `timeout_ms`.
+pub(super) fn wait_for(timeout_ms: u32) -> Duration {
+    let wait_ms = timeout_ms - (timeout_ms / 4).min(RESPOND_BEFORE_MS_MAX);
+    Duration::from_millis(u64::from(wait_ms).min(TIMEOUT_MAX.as_secs() * 1000))
+}
 
 /// A request that the service holds.
 #[derive(Debug)]
@@ -58,7 +66,7 @@ pub(in crate::frontend) struct Native {
     /// Held while a transaction is evaluated on a helper thread, so that a worker uses only one.
     pub(super) slow_txn_slot: Rc<Mutex<()>>,
     pub(super) heartbeat: Duration,
-    budget: Rc<MemoryBudget>,
+    pub(super) budget: Rc<MemoryBudget>,
 }
 
 impl Native {
@@ -87,7 +95,13 @@ impl Native {
     #[inline]
     pub(super) fn on_frame(&self, client: &Rc<ClientConnection>, frame: &Frame, now: Duration) {
         client.on_request();
-        if let Err(error) = self.admit(client, frame, now) {
+        let admitted = match frame.kind {
+            Kind::LOGIN | Kind::AUTH if client.level >= level_of_version(PROTOCOL_VERSION_AUTH) => {
+                self.begin_auth(client, frame)
+            }
+            _ => self.admit(client, frame, now),
+        };
+        if let Err(error) = admitted {
             self.clients.fail(client, frame.request_id, &error);
         }
     }
@@ -115,18 +129,17 @@ impl Native {
         if is_report {
             client.begin_report();
         }
-        let wait_ms = timeout_ms - (timeout_ms / 4).min(RESPOND_BEFORE_MS_MAX);
-        let deadline =
-            now + Duration::from_millis(u64::from(wait_ms).min(TIMEOUT_MAX.as_secs() * 1000));
+        let deadline = now + wait_for(timeout_ms);
         let routing = match route {
             Route::Any => Routing::Redirect { returns_during: client.known_outage(now) },
             Route::LeaderOnly => Routing::LeaderOnly,
         };
+        let caller = client.caller().clone();
         let (client, request_id) = (Rc::downgrade(client), frame.request_id);
         let key =
             pending.insert(Pending { client, request_id, query, deadline, is_report, memory });
         let reply_to = ReplyTo { worker: self.handle.worker(), target: Target::Native(key) };
-        batch.push((reply_to, Request { caller: Caller::Anonymous, deadline, routing, operation }));
+        batch.push((reply_to, Request { caller: caller, deadline, routing, operation }));
         Ok(())
     }
 

@@ -41,7 +41,7 @@ impl Watcher {
         from: Option<Revision>,
     ) -> Result<Watcher, ServiceError> {
         filter.keys.validate(&CommandLimits::default())?;
-        let current = confirm(handle, caller).await?;
+        let current = confirm(handle, &caller, &filter).await?;
         let position = HistoryPosition::start_of(from.unwrap_or(Revision(current.0 + 1)));
         Ok(Watcher { handle: handle.clone(), caller, filter, position, must_confirm: false })
     }
@@ -60,7 +60,7 @@ impl Watcher {
     /// partitioned or removed. The inner one says that the position is compacted.
     pub async fn next_page(&mut self) -> PageResult {
         let revision_min = match self.must_confirm {
-            true => confirm(&self.handle, self.caller).await?,
+            true => confirm(&self.handle, &self.caller, &self.filter).await?,
             false => Revision(0),
         };
         let (filter, from) = (self.filter.clone(), self.position);
@@ -77,9 +77,16 @@ impl Watcher {
 }
 
 /// Returns the current revision of the cluster.
-async fn confirm(handle: &Handle, caller: Caller) -> Result<Revision, ServiceError> {
+async fn confirm(
+    handle: &Handle,
+    caller: &Caller,
+    filter: &WatchFilter,
+) -> Result<Revision, ServiceError> {
     let needs = (Consistency::Linearizable, FeatureLevel::HISTORY);
-    Ok(handle.read(caller, needs, CONFIRM_TIMEOUT).await?.revision())
+    Ok(handle
+        .read(caller.clone(), needs, filter.keys.clone().into(), CONFIRM_TIMEOUT)
+        .await?
+        .revision())
 }
 
 impl Subscriber for oneshot::Sender<PageResult> {

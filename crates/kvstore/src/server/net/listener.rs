@@ -135,7 +135,13 @@ async fn shake_hands(
         .map_err(io::Error::other)?;
     socket.flush();
     match accepted {
-        Accepted::Client(level) => workers.serve(NewClient { socket, input, level, permit }),
+        Accepted::Client(level) => workers.serve(NewClient {
+            socket,
+            input,
+            level,
+            caller: crate::service::Caller::Anonymous,
+            permit,
+        }),
         Accepted::Peer(session) => peer::inbound::serve(server, socket, session, input).await,
         Accepted::Snapshots(session) => {
             peer::snapshots::serve(server, socket, session, input).await

@@ -14,6 +14,7 @@ use crate::service::request::{Operation, Request, Requester};
 use crate::service::response::ResponseBody;
 use crate::service::state::Service;
 use crate::service::waiting::timed_out;
+use crate::store::auth::Verdict;
 use crate::store::command::has_session;
 use crate::store::{Applied, Outcome, Refusal, Rejection, Reply, SessionTag, View};
 use crate::wire::lease::LeasePage;
@@ -111,13 +112,13 @@ impl<R: Requester> Service<R> {
         &mut self,
         host: &impl Host,
         tag: SessionTag,
-        (index, applied): (Index, Applied),
+        (index, applied): (Index, Verdict),
         pinned: &[Arc<View>],
     ) {
         let Some((id, _)) = self.forwarder.find(tag) else { return };
         let Some(forwarded) = self.forwarder.remove(id) else { return };
         let Forwarded { requester, request, write, undecided, .. } = forwarded;
-        let result = match session_refusal(applied) {
+        let result = match applied.ok().and_then(session_refusal) {
             None => {
                 let command = write.map(|(_, command)| command).unwrap_or_default();
                 self.result_of(host, command, (index, applied), pinned).and_then(with_results)

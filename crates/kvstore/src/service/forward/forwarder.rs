@@ -147,10 +147,18 @@ impl<R> Forwarder<R> {
             (Operation::Lease(subject), None) => ForwardedOperation::Lease((**subject).clone()),
             _ => return None,
         };
+        let operation = match (operation, &forwarded.request.operation) {
+            (ForwardedOperation::Write(command), Operation::Propose(it))
+                if !it.reads().is_empty() =>
+            {
+                ForwardedOperation::WriteAndRead(command, it.reads().into())
+            }
+            (operation, _) => operation,
+        };
         let timeout = forwarded.request.deadline.saturating_sub(now);
         Some(ForwardMessage::Request {
             attempt: Attempt { request: id, number: forwarded.attempts + 1 },
-            caller: forwarded.request.caller,
+            caller: forwarded.request.caller.clone(),
             timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
             operation,
         })
@@ -202,7 +210,7 @@ impl<R> Forwarded<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::request::{Caller, Routing};
+    use crate::service::{Caller, Routing};
     use crate::wire::lease::LeaseSubject;
 
     #[test]

@@ -63,6 +63,9 @@ impl<R: Requester> Service<R> {
             ForwardedOperation::Write(command) => {
                 Operation::Propose(Proposal::new(command, &self.options.limits)?)
             }
+            ForwardedOperation::WriteAndRead(command, reads) => {
+                Operation::Propose(Proposal::new(command, &self.options.limits)?.reading(reads)?)
+            }
             ForwardedOperation::Lease(subject) => Operation::Lease(Box::new(subject)),
         })
     }

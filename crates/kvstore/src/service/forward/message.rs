@@ -5,8 +5,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::service::error::ServiceError;
-use crate::service::request::Caller;
-use crate::store::{Rejection, UrlList};
+use crate::store::auth::Caller;
+use crate::store::nested::NESTED_ITEMS_MAX;
+use crate::store::{Keys, Rejection, UrlList, codec};
 use crate::wire::lease::{LeasePage, LeaseSubject};
 
 /// Identifies one attempt of a forwarded request.
@@ -51,4 +52,9 @@ pub enum ForwardedOperation {
     Write(#[serde(skip)] Bytes),
     /// A keep-alive or a lease query.
     Lease(LeaseSubject),
+    /// Like `Write`, with the keys whose previous values the caller will be told.
+    WriteAndRead(
+        #[serde(skip)] Bytes,
+        #[serde(deserialize_with = "codec::at_most::<NESTED_ITEMS_MAX, _, _>")] Vec<Keys>,
+    ),
 }

@@ -5,7 +5,7 @@ use crate::store::digest::Digest;
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
-use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Bound::{self, Excluded, Unbounded};
 
 /// A lease as the store keeps it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,6 +159,13 @@ impl Leases {
     pub fn keys_after(&self, id: LeaseId, last: Bytes) -> impl Iterator<Item = &Bytes> {
         let later = self.keys.range((Excluded((id, last)), Unbounded));
         later.map_while(move |(lease, key)| (*lease == id).then_some(key))
+    }
+
+    /// The first key of a lease from this bound on.
+    pub(in crate::store) fn first_key(&self, id: LeaseId, from: Bound<Bytes>) -> Option<&Bytes> {
+        let from = if from == Unbounded { Bound::Included(Bytes::new()) } else { from };
+        let (lease, key) = self.keys.range((from.map(|key| (id, key)), Unbounded)).next()?;
+        (*lease == id).then_some(key)
     }
 
     /// Adds a lease without keys. False if its id is taken.

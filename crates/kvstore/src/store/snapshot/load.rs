@@ -1,14 +1,17 @@
 //! Reads the records of a snapshot: to count them, or to make a store of them.
 
+use std::sync::Arc;
+
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::history::HistoryLoader;
 use super::{
-    BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS, EMPTY_COMPACTION, END, End, HEAD,
-    HISTORY_VERSION, Head, KEY, Key, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, Older,
-    RestoreError, SESSION, Session, TOMBSTONE,
+    AUTH, BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS, EMPTY_COMPACTION, END, End,
+    HEAD, HISTORY_VERSION, Head, KEY, Key, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER,
+    OWNED_SESSION, Older, ROLE, RestoreError, SESSION, Session, TOMBSTONE, USER,
 };
+use crate::store::auth::{Permission, User};
 use crate::store::codec::{self, DecodeError};
 use crate::store::history::{History, HistoryStart};
 use crate::store::keyspace::Keyspace;
@@ -47,8 +50,15 @@ enum Parsed<'a> {
     Minute(Revision, u32),
     EmptyCompaction(Revision),
     ClientUrls(MemberKey, UrlList),
+    Auth(AuthRecord),
     Session(SessionRecord),
     End(End),
+}
+
+enum AuthRecord {
+    Head((bool, u64)),
+    Role(String, Vec<Permission>),
+    User(User),
 }
 
 /// Goes through records and counts them: their order and their numbers must be right. It keeps
@@ -123,8 +133,11 @@ impl SnapshotCounter {
                 let (from, minute) = codec::exact("a minute", body)?;
                 Ok(Parsed::Minute(from, minute))
             }
-            (SESSION, Some(summary)) => {
+            (SESSION | OWNED_SESSION, Some(summary))
+                if kind == SESSION || level >= FeatureLevel::ETCD =>
+            {
                 let session = match has_history {
+                    true if kind == OWNED_SESSION => read_owned_session(body)?,
                     true => read_session(body, |applied| applied)?,
                     false => read_session(body, Applied::Reply)?,
                 };
@@ -172,6 +185,12 @@ fn read_version_4_record(kind: u8, body: &[u8]) -> Result<Parsed<'static>, Resto
             let (member, urls) = codec::exact("client URLs", body)?;
             Parsed::ClientUrls(member, urls)
         }
+        AUTH => Parsed::Auth(AuthRecord::Head(codec::exact("the state of auth", body)?)),
+        ROLE => {
+            let (name, permissions) = codec::exact("a role", body)?;
+            Parsed::Auth(AuthRecord::Role(name, permissions))
+        }
+        USER => Parsed::Auth(AuthRecord::User(codec::exact("a user", body)?)),
         _ => return contradiction("unexpected record kind"),
     })
 }
@@ -220,8 +239,23 @@ fn read_session<R: DeserializeOwned>(
     applied: fn(R) -> Applied,
 ) -> Result<SessionRecord, DecodeError> {
     let Session { id, acked_below, last_used, replies } = codec::exact("a session", body)?;
-    let replies = replies.into_iter().map(|(sequence, digest, it)| (sequence, digest, applied(it)));
-    Ok(SessionRecord { id, acked_below, last_used, replies: replies.collect() })
+    let replies =
+        replies.into_iter().map(|(sequence, digest, it)| (sequence, digest, Ok(applied(it))));
+    Ok(SessionRecord { id, acked_below, last_used, replies: replies.collect(), owner: None })
+}
+
+fn read_owned_session(body: &[u8]) -> Result<SessionRecord, DecodeError> {
+    let (Session { id, acked_below, last_used, replies }, owner) = codec::exact("a session", body)?;
+    Ok(SessionRecord { id, acked_below, last_used, replies, owner })
+}
+
+fn restore_auth(store: &mut Store, record: AuthRecord) {
+    let auth = Arc::make_mut(&mut store.auth);
+    match record {
+        AuthRecord::Head(head) => auth.restore_head(head),
+        AuthRecord::Role(name, permissions) => auth.insert_role(&name, permissions),
+        AuthRecord::User(user) => auth.insert_user(user),
+    }
 }
 
 /// A store in the making, out of records.
@@ -294,6 +328,7 @@ impl SnapshotLoader {
                     .for_each(|it| it.note_empty_compaction(revision));
             }
             (Parsed::ClientUrls(member, urls), _) => store.client_urls.set(&member, &urls),
+            (Parsed::Auth(record), _) => restore_auth(store, record),
             (Parsed::Session(session), _) => {
                 if !store.sessions.restore(session) {
                     return contradiction("a session is duplicated");

@@ -34,6 +34,10 @@
 //!   9 checkpoint   log index of the grant, id, end of the TTL on that clock    oldest lease first
 //!  10 compaction   the revision of a strict compaction that removed nothing  after all minutes
 //!  11 client URLs  server id, incarnation, its URLs              before all sessions, ascending
+//!  12 auth         whether it is enabled, number of changes     after all URLs, unless that is 0
+//!  13 role         name, permissions                                                 by name
+//!  14 user         name, id, password hash, roles, digests of tokens                 by name
+//!  15 session      like 2 with `Verdict`s, then its owner     if it has an owner or an auth error
 //! ```
 //!
 //! Add new state to version 4 as a new kind of record. While that state is empty, write no record
@@ -77,6 +81,10 @@ const LEASE_CLOCK: u8 = 8;
 const CHECKPOINT: u8 = 9;
 const EMPTY_COMPACTION: u8 = 10;
 const CLIENT_URLS: u8 = 11;
+const AUTH: u8 = 12;
+const ROLE: u8 = 13;
+const USER: u8 = 14;
+const OWNED_SESSION: u8 = 15;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -159,22 +167,16 @@ impl Store {
             history.minutes().try_for_each(|minute| out.write(MINUTE, &minute))?;
             history.empty_compaction().iter().try_for_each(|it| out.write(EMPTY_COMPACTION, it))?;
             self.client_urls.iter().try_for_each(|it| out.write(CLIENT_URLS, &it))?;
+            self.auth.head().iter().try_for_each(|head| out.write(AUTH, head))?;
+            self.auth.roles().try_for_each(|role| out.write(ROLE, &role))?;
+            self.auth.users().try_for_each(|user| out.write(USER, user))?;
         } else {
             out.write(HEAD, &self.head(BASE_VERSION))?;
             for EntryRef { key, value, state, .. } in self.keyspace.iter() {
                 out.write(KEY, &Key { key, value, state })?;
             }
         }
-        for SessionRecord { id, acked_below, last_used, replies } in self.sessions.records() {
-            if history.is_some() {
-                out.write(SESSION, &Session { id, acked_below, last_used, replies })?;
-                continue;
-            }
-            let released = replies.iter().filter_map(|it| Some((it.0, it.1, it.2.reply()?)));
-            let released: Vec<_> = released.collect();
-            assert_eq!(released.len(), replies.len(), "replies to actions need the feature level");
-            out.write(SESSION, &Session { id, acked_below, last_used, replies: released })?;
-        }
+        self.sessions.records().try_for_each(|session| out.session(session, history.is_some()))?;
         let (keys, sessions) = (self.keyspace.len(), self.sessions.len());
         out.write(END, &End { keys, sessions, digest: self.hash() })
     }
@@ -206,6 +208,23 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
         self.record.clear();
         codec::append(&mut self.record, &(kind, body));
         (self.sink)(&self.record)
+    }
+
+    /// Writes a session in the oldest form that can hold it.
+    fn session(&mut self, session: SessionRecord, has_history: bool) -> Result<(), E> {
+        let SessionRecord { id, acked_below, last_used, replies, owner } = session;
+        let applied = replies.iter().map(|it| Some((it.0, it.1, it.2.ok()?)));
+        let (None, Some(replies)) = (owner, applied.collect::<Option<Vec<_>>>()) else {
+            let session = Session { id, acked_below, last_used, replies };
+            return self.write(OWNED_SESSION, &(session, owner));
+        };
+        if has_history {
+            return self.write(SESSION, &Session { id, acked_below, last_used, replies });
+        }
+        let released = replies.iter().filter_map(|it| Some((it.0, it.1, it.2.reply()?)));
+        let released: Vec<_> = released.collect();
+        assert_eq!(released.len(), replies.len(), "replies to actions need the feature level");
+        self.write(SESSION, &Session { id, acked_below, last_used, replies: released })
     }
 
     /// Writes a version of a key.
@@ -265,8 +284,8 @@ impl Store {
         let leases = self.leases();
         let checkpoints = leases.checkpoints().len() as u64 * CHECKPOINT_BYTES_MAX;
         let leases = leases.count() * LEASE_BYTES_MAX + leases.key_count() * LEASE_ID_BYTES_MAX;
-        let urls = self.client_urls.records_bytes_max();
-        [keys, history, leases, checkpoints, urls, self.size().live_bytes, self.sessions.bytes()]
+        let other = self.client_urls.records_bytes_max() + self.auth.records_bytes_max();
+        [keys, history, leases, checkpoints, other, self.size().live_bytes, self.sessions.bytes()]
             .into_iter()
             .fold(HEAD_AND_END_BYTES_MAX, u64::saturating_add)
     }

@@ -1,0 +1,210 @@
+//! Hashes and verifies passwords with bcrypt. That takes tens of milliseconds by design, so it runs
+//! on other threads, and few at a time.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::limits::Permits;
+use crate::service::{ErrorKind, ServiceError};
+use crate::store::auth::{AuthError, PasswordHash};
+use crate::wire::auth::{PASSWORD_BYTES_MAX, Secret};
+
+/// The cost of new hashes, as in etcd.
+const COST: u32 = 10;
+
+/// A hash with a higher cost would occupy a thread for seconds with each login.
+const COST_MAX: u32 = 14;
+
+/// The number of passwords that may wait for a thread.
+const WAITING_MAX: u32 = 1024;
+
+/// The cache is emptied at this size. Only deleted users and old passwords let it grow so far.
+const CACHED_MAX: usize = 16_384;
+
+/// Stands in for the hash of a user that does not exist, so that the login takes as long. No known
+/// password has this hash, and a match would be ignored.
+const DECOY_HASH: &str = "$2b$10$......................AAAAAAAAAAAAAAAAAAAAAAAAAAAAAA.";
+
+/// The password work of one server.
+#[derive(Debug)]
+pub(super) struct Passwords {
+    threads: Arc<Semaphore>,
+    waiting: Permits,
+    /// For each password that was verified: the index that set it, and a keyed hash of it. A client
+    /// that logs in again then needs no bcrypt, and wrong logins of others do not delay it.
+    verified: Mutex<HashMap<u64, blake3::Hash>>,
+    cache_key: OnceLock<CacheKey>,
+}
+
+struct CacheKey([u8; 32]);
+
+impl std::fmt::Debug for CacheKey {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("CacheKey(..)")
+    }
+}
+
+impl Default for Passwords {
+    fn default() -> Passwords {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Passwords {
+            threads: Arc::new(Semaphore::new(cores.div_ceil(4))),
+            waiting: Permits::new(WAITING_MAX),
+            verified: Mutex::default(),
+            cache_key: OnceLock::new(),
+        }
+    }
+}
+
+impl Passwords {
+    /// Hashes a new password.
+    pub(super) async fn hash(
+        &self,
+        password: Secret,
+        wait_max: Duration,
+    ) -> Result<PasswordHash, ServiceError> {
+        check_length(&password)?;
+        let thread = self.wait_for_thread(wait_max).await?;
+        // The permit stays with the thread, which continues if the request is cancelled.
+        spawn_blocking(move || (hash_password(&password), thread).0).await.map_err(|_| stopped())?
+    }
+
+    /// Checks a password against the one that an index has set, and returns that index. `expected`
+    /// is `None` if the user is unknown or has no password.
+    pub(super) async fn verify(
+        &self,
+        password: Secret,
+        expected: Option<(u64, PasswordHash)>,
+        wait_max: Duration,
+    ) -> Result<u64, ServiceError> {
+        // A waiting login must not hold a large request.
+        let password = password.0.bytes().take(PASSWORD_BYTES_MAX).collect::<Vec<u8>>();
+        let (index, hash) = expected.unzip();
+        let keyed = blake3::keyed_hash(&self.cache_key()?.0, &password);
+        // Hashes are compared in constant time.
+        let cached = || index.filter(|index| self.verified().get(index) == Some(&keyed));
+        if let Some(index) = cached() {
+            return Ok(index);
+        }
+        let thread = self.wait_for_thread(wait_max).await?;
+        if let Some(index) = cached() {
+            return Ok(index);
+        }
+        let hash = hash.map_or_else(|| DECOY_HASH.into(), |hash| hash.0);
+        let check = move || bcrypt::verify(password, &hash).unwrap_or(false);
+        // The permit is returned only after the cache is filled, for those who wait for it.
+        let (is_right, _thread) =
+            spawn_blocking(move || (check(), thread)).await.map_err(|_| stopped())?;
+        let index = index.filter(|_| is_right).ok_or(AuthError::WrongPassword)?;
+        let mut verified = self.verified();
+        if verified.len() >= CACHED_MAX {
+            verified.clear();
+        }
+        verified.insert(index, keyed);
+        Ok(index)
+    }
+
+    fn verified(&self) -> MutexGuard<'_, HashMap<u64, blake3::Hash>> {
+        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn cache_key(&self) -> Result<&CacheKey, ServiceError> {
+        match self.cache_key.get() {
+            Some(key) => Ok(key),
+            None => random_bytes().map(|key| self.cache_key.get_or_init(|| CacheKey(key))),
+        }
+    }
+
+    async fn wait_for_thread(
+        &self,
+        wait_max: Duration,
+    ) -> Result<OwnedSemaphorePermit, ServiceError> {
+        let busy = || {
+            let message = format!(
+                "too many passwords are waiting to be checked (limit {WAITING_MAX}); retry later"
+            );
+            ServiceError::not_applied(ErrorKind::Overloaded, message)
+        };
+        let _waiting = self.waiting.try_acquire().ok_or_else(busy)?;
+        let thread = timeout(wait_max, Arc::clone(&self.threads).acquire_owned()).await;
+        thread.map_err(|_| busy())?.map_err(|_| stopped())
+    }
+}
+
+fn stopped() -> ServiceError {
+    ServiceError::shutting_down()
+}
+
+fn internal(error: impl std::fmt::Display) -> ServiceError {
+    ServiceError::not_applied(ErrorKind::Internal, error.to_string())
+}
+
+pub(super) fn random_bytes() -> Result<[u8; 32], ServiceError> {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes).map(|()| bytes).map_err(internal)
+}
+
+fn check_length(password: &Secret) -> Result<(), ServiceError> {
+    let bytes = password.0.len();
+    if bytes > PASSWORD_BYTES_MAX {
+        let message =
+            format!("the password is too long: {bytes} bytes, limit {PASSWORD_BYTES_MAX}");
+        return Err(ServiceError::not_applied(ErrorKind::Invalid, message));
+    }
+    Ok(())
+}
+
+/// Hashes a password on the current thread, which takes tens of milliseconds.
+///
+/// # Errors
+/// The password is too long.
+pub fn hash_password(password: &Secret) -> Result<PasswordHash, ServiceError> {
+    check_length(password)?;
+    bcrypt::hash(&password.0, COST).map(PasswordHash).map_err(internal)
+}
+
+/// Checks a hash that was not made here.
+pub(super) fn check_hash(hash: &PasswordHash) -> Result<(), ServiceError> {
+    match hash.0.parse::<bcrypt::HashParts>() {
+        Ok(parts) if parts.get_cost() <= COST_MAX => Ok(()),
+        _ => {
+            let message =
+                format!("the password hash is not bcrypt with a cost of up to {COST_MAX}");
+            Err(ServiceError::not_applied(ErrorKind::Invalid, message))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_right_password_of_the_right_user_is_accepted_with_or_without_the_cache() {
+        let (passwords, wait) = (Passwords::default(), Duration::MAX);
+        let hash = PasswordHash(bcrypt::hash("right", 4).unwrap());
+        let verify = async |password: &str, expected| {
+            let verified = passwords.verify(Secret(password.into()), expected, wait).await;
+            verified.map_err(|error| error.kind)
+        };
+        let wrong = Err(ErrorKind::Auth(AuthError::WrongPassword));
+        for _ in 0..2 {
+            assert_eq!(verify("wrong", Some((7, hash.clone()))).await, wrong);
+            assert_eq!(verify("right", Some((7, hash.clone()))).await, Ok(7));
+        }
+        let changed = PasswordHash(bcrypt::hash("new", 4).unwrap());
+        assert_eq!(verify("right", Some((8, changed))).await, wrong);
+        assert_eq!(verify("right", None).await, wrong);
+    }
+
+    #[test]
+    fn the_decoy_takes_the_work_of_a_real_hash() {
+        assert_eq!(DECOY_HASH.parse::<bcrypt::HashParts>().unwrap().get_cost(), COST);
+        assert!(!bcrypt::verify("", DECOY_HASH).unwrap());
+    }
+}

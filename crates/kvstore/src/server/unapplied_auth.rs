@@ -1,0 +1,59 @@
+//! After a restart, a store is as old as its snapshot until the server learns what is committed. It
+//! may then allow what later entries of the log forbid. Only `kvctl log` shows data in that state,
+//! so it first looks for such entries.
+
+use raft::node::{EntryKind, Index};
+use raft::replica::Replica;
+
+use crate::service::{ErrorKind, Machine, ServiceError};
+use crate::store::command::LogBody;
+use crate::store::{Extension, LogCommand};
+
+/// How much of the log one request examines, so that it does not delay heartbeats.
+const SCANNED_ENTRIES_MAX: u32 = 32_768;
+const SCANNED_BYTES_MAX: u64 = 8 << 20;
+
+/// The search through the entries that a server had when it started.
+#[derive(Debug)]
+pub(super) struct UnappliedAuth {
+    last_at_start: Index,
+    /// No unapplied entry up to this one changes users or roles.
+    clear_through: Index,
+}
+
+impl UnappliedAuth {
+    pub(super) fn new(last_at_start: Index) -> UnappliedAuth {
+        UnappliedAuth { last_at_start, clear_through: Index(0) }
+    }
+
+    /// Succeeds if the store's users and roles are as new as those before the restart.
+    pub(super) fn check(&mut self, replica: &mut Replica<Machine>) -> Result<(), ServiceError> {
+        let end = self.last_at_start.min(replica.node().last().index);
+        self.clear_through = self.clear_through.max(replica.node().applied());
+        if self.clear_through >= end {
+            return Ok(());
+        }
+        let entries = replica
+            .log_entries(self.clear_through.next(), SCANNED_ENTRIES_MAX, SCANNED_BYTES_MAX)
+            .map_err(|error| ServiceError::not_applied(ErrorKind::Internal, error.to_string()))?;
+        for entry in entries.iter().take_while(|entry| entry.index <= end) {
+            if entry.kind == EntryKind::Command && changes_auth(&entry.payload.bytes) {
+                let message = "this server has restarted and has not applied its latest users and \
+                               roles, so it cannot show its log yet; wait for a leader, or stop \
+                               the server and run `kvctl wal dump`";
+                return Err(ServiceError::not_applied(ErrorKind::NotReady, message));
+            }
+            self.clear_through = entry.index;
+        }
+        if self.clear_through < end {
+            let message = "this server is still examining its log after a restart; retry";
+            return Err(ServiceError::not_applied(ErrorKind::Busy, message));
+        }
+        Ok(())
+    }
+}
+
+fn changes_auth(command: &[u8]) -> bool {
+    let body = LogCommand::from_bytes(command).map(|command| command.body);
+    matches!(body, Ok(LogBody::Extension(it)) if matches!(*it, Extension::Auth(_)))
+}
