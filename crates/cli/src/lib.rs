@@ -30,6 +30,7 @@
 
 mod args;
 mod bench;
+mod cert;
 mod child;
 mod commands;
 mod completion;
@@ -51,6 +52,7 @@ mod runtime;
 mod shell;
 mod signals;
 mod snapshot;
+mod staged_file;
 mod text_lines;
 mod wal;
 
@@ -104,6 +106,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Version => print(&commands::version()),
         Command::Completions(args) => print(&completion::script(&args.shell)?),
         Command::Wal(args) => wal::run(&global, args),
+        Command::Cert(args) => cert::run(&global, args.command),
         Command::Lock(args) => lock::lock(&global, args),
         Command::Elect(args) => lock::elect(&global, args),
         Command::Recover(args) => commands::recover::run(&global, args),

@@ -1,6 +1,7 @@
 //! The arguments: one parser for the command line and for every line of the shell, so that what
 //! works in one works in the other.
 
+mod cert;
 mod cluster;
 mod command_line;
 mod commands;
@@ -23,6 +24,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use kvstore::RequestId;
 
+pub(crate) use cert::{CertArgs, CertCommand, CertFileArgs, IssueArgs};
 pub(crate) use cluster::{
     AddArgs, LeaderArgs, LeaderCommand, MemberArgs, MemberCommand, RemoveArgs, ReplaceArgs,
     TransferArgs,
@@ -196,6 +198,8 @@ Examples:
     Member(MemberArgs),
     /// Show the cluster's leader, or transfer leadership
     Leader(LeaderArgs),
+    /// Create a CA and TLS certificates for servers and clients
+    Cert(CertArgs),
     /// Save, inspect and restore snapshots (backups) of the cluster
     Snapshot(SnapshotArgs),
     /// Export all keys, or those with a prefix, as JSON Lines
@@ -258,10 +262,11 @@ impl Command {
 }
 
 /// The groups of the overview, in the order in which a newcomer meets them.
-pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
+pub(crate) const GROUPS: [(&str, &[&str]); 7] = [
     ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact"]),
     ("Coordination", &["lease", "lock", "elect"]),
     ("Cluster", &["status", "log", "serve", "member", "leader"]),
+    ("Security", &["cert"]),
     ("Backup and recovery", &["snapshot", "export", "import", "wal", "recover"]),
     ("Tools", &["demo", "shell", "bench"]),
     ("Help", &["help", "completions", "version"]),
@@ -364,8 +369,8 @@ fn explained(error: clap::Error, line: &CommandLine<'_>) -> clap::Error {
 }
 
 /// The commands that are no use at the prompt of a shell.
-pub(crate) const COMMAND_LINE_ONLY: [&str; 8] =
-    ["lock", "elect", "serve", "wal", "recover", "demo", "shell", "completions"];
+pub(crate) const COMMAND_LINE_ONLY: [&str; 9] =
+    ["lock", "elect", "serve", "cert", "wal", "recover", "demo", "shell", "completions"];
 
 /// The parser of the command line, with the commands grouped in its help.
 pub(crate) fn command() -> clap::Command {

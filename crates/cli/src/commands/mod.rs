@@ -135,6 +135,7 @@ async fn run(
                 )))
         }
         Command::Serve(_)
+        | Command::Cert(_)
         | Command::Wal(_)
         | Command::Recover(_)
         | Command::Demo(_)
