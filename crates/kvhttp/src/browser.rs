@@ -11,6 +11,18 @@ use http::header::{HOST, ORIGIN};
 use http::request::Parts;
 use kvstore::config::{HttpAddress, HttpConfig};
 
+/// How a request has arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Channel {
+    /// In plaintext, at a loopback listener.
+    Loopback,
+    /// In plaintext, at any other listener.
+    Network,
+    /// Over TLS. The browser has checked the host against the certificate, which rules out DNS
+    /// rebinding.
+    Tls,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct BrowserRules {
     /// `[http] allowed_hosts`.
@@ -27,25 +39,23 @@ impl BrowserRules {
     }
 
     /// Returns the status and text with which a request is rejected.
-    pub(crate) fn check(
-        &self,
-        head: &Parts,
-        is_loopback: bool,
-    ) -> Result<(), (StatusCode, String)> {
+    pub(crate) fn check(&self, head: &Parts, channel: Channel) -> Result<(), (StatusCode, String)> {
         let header = |name| head.headers.get(name).map(|value| value.to_str().unwrap_or("?"));
         let authority = head.uri.authority().map(|it| it.as_str()).or_else(|| header(HOST));
         let hint = "hint: to allow it, add the host to `allowed_hosts` in [http]";
         if let Some(host) = authority.map(host_of)
-            && is_loopback
+            && channel == Channel::Loopback
             && !(is_local(host) || is_listed(&self.own, host) || is_listed(&self.allowed, host))
         {
             let text = format!("the host {host:?} is not a name of this server\n{hint}\n");
             return Err((StatusCode::MISDIRECTED_REQUEST, text));
         }
         let Some(origin) = header(ORIGIN) else { return Ok(()) };
-        let is_allowed = origin.split_once("://").is_some_and(|(_, site)| {
-            authority.is_some_and(|authority| authority.eq_ignore_ascii_case(site))
-                || is_listed(&self.allowed, host_of(site))
+        let is_allowed = origin.split_once("://").is_some_and(|(scheme, site)| {
+            // A page that was loaded in plaintext must not use the browser's client certificate.
+            let is_downgrade = channel == Channel::Tls && !scheme.eq_ignore_ascii_case("https");
+            let is_same = authority.is_some_and(|authority| authority.eq_ignore_ascii_case(site));
+            is_same && !is_downgrade || is_listed(&self.allowed, host_of(site))
         });
         if is_allowed {
             return Ok(());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 
-use crate::browser::BrowserRules;
+use crate::browser::{BrowserRules, Channel};
 use crate::etcd::health;
 use crate::gateway;
 use crate::rpc::{Call, Encoding, Routes, Worker};
@@ -20,14 +20,13 @@ pub(crate) struct Router {
 }
 
 impl Router {
-    /// `is_loopback` tells whether the request arrived at a loopback listener.
     pub(crate) async fn respond(
         &self,
         request: Request<RequestBody>,
-        is_loopback: bool,
+        channel: Channel,
     ) -> Response<ResponseBody> {
         let (head, body) = request.into_parts();
-        if let Err((status, reason)) = self.browser.check(&head, is_loopback) {
+        if let Err((status, reason)) = self.browser.check(&head, channel) {
             return text(status, reason);
         }
         match (head.uri.path(), &head.method) {

@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, Source};
 use kvstore::server::{
     self, Event, Exposure, Field, HttpLaunch, HttpListening, Launch, ServeError, ServeOptions,
+    TlsEvent, TlsEventSink,
 };
 use raft::node::RestoreError;
 use raft::storage::DataDirError;
@@ -55,8 +56,11 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
     let id = args.id.clone();
     let (events, manager) = event_sink(args.id, invocation.clone(), Arc::clone(&event_writer));
     let has_hung_up = Cell::new(false);
-    let shutdown = shutdown(early, Arc::clone(&events), &has_hung_up);
     let mut launch = Launch::from(options);
+    let tls_events = tls_event_sink(id.clone(), Arc::clone(&event_writer));
+    let on_reload = reload_handler(&launch, Arc::clone(&events), Arc::clone(&tls_events));
+    let shutdown = shutdown(early, on_reload, &has_hung_up);
+    launch.on_tls_event = Some(tls_events);
     launch.io_threads = args.io_threads.or(io_threads);
     launch.http = http;
     let served = server::serve_launch(launch, events, shutdown);
@@ -160,6 +164,29 @@ fn event_sink(
     (sink, manager)
 }
 
+fn tls_event_sink(id: String, event_writer: Arc<EventWriter>) -> TlsEventSink {
+    Arc::new(move |event| {
+        let line = event_line(&id, event.name(), event.fields(), &event.to_string());
+        event_writer.tell(line, |lines| dropped_line(&id, lines));
+    })
+}
+
+/// Returns what to do on a signal that requests a reload. Only the files of `[tls]` are reloaded.
+fn reload_handler(
+    launch: &Launch,
+    events: EventSink,
+    tls_events: TlsEventSink,
+) -> impl Fn(&str) + use<> {
+    let reload = launch.options.config.tls().map(|_| Arc::clone(&launch.reload));
+    move |signal| match &reload {
+        Some(reload) => {
+            tls_events(&TlsEvent::reload_requested(signal));
+            reload.notify_one();
+        }
+        None => events(&Event::ReloadRequested { signal: signal.to_owned() }),
+    }
+}
+
 /// Where the story is written.
 fn event_writer() -> EventWriter {
     match io::stderr().is_terminal() {
@@ -216,7 +243,7 @@ fn field_json(field: Field) -> Value {
 
 /// Completes at the first signal that wants the server to end, and notes whether that was the end
 /// of its terminal. A second one ends the process at once.
-async fn shutdown(early: EarlySignals, story: EventSink, has_hung_up: &Cell<bool>) {
+async fn shutdown(early: EarlySignals, on_reload: impl Fn(&str), has_hung_up: &Cell<bool>) {
     let Ok(mut signals) = ServerSignals::listen(early) else {
         // Without signals the server still ends the way that every process can be ended.
         return std::future::pending().await;
@@ -228,9 +255,7 @@ async fn shutdown(early: EarlySignals, story: EventSink, has_hung_up: &Cell<bool
                 has_hung_up.set(true);
                 break;
             }
-            ServerSignal::Reload(signal) => {
-                story(&Event::ReloadRequested { signal: signal.to_owned() });
-            }
+            ServerSignal::Reload(signal) => on_reload(signal),
         }
     }
     tokio::spawn(async move {

@@ -3,14 +3,18 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use http::Request;
 use kvstore::frontend::ConnectionSlot;
+use kvstore::service::Caller;
 
+use crate::browser::Channel;
 use crate::router::Router;
 
 pub(super) struct Connection {
     pub(super) router: Rc<Router>,
-    /// Whether the listener is bound to a loopback address.
-    pub(super) is_loopback: bool,
+    pub(super) channel: Channel,
+    /// The holder of the client certificate; anonymous without one.
+    caller: Caller,
     slot: ConnectionSlot,
     in_flight: Cell<usize>,
 }
@@ -19,8 +23,20 @@ pub(super) struct Connection {
 pub(super) struct InFlight(pub(super) Rc<Connection>);
 
 impl Connection {
-    pub(super) fn new(router: Rc<Router>, is_loopback: bool, slot: ConnectionSlot) -> Connection {
-        Connection { router, is_loopback, slot, in_flight: Cell::new(0) }
+    pub(super) fn new(
+        router: Rc<Router>,
+        channel: Channel,
+        caller: Caller,
+        slot: ConnectionSlot,
+    ) -> Connection {
+        Connection { router, channel, caller, slot, in_flight: Cell::new(0) }
+    }
+
+    /// Passes the holder of the client certificate with a request, as an extension.
+    pub(super) fn identify<Body>(&self, request: &mut Request<Body>) {
+        if self.caller != Caller::Anonymous {
+            request.extensions_mut().insert(self.caller.clone());
+        }
     }
 
     pub(super) fn begin_request(self: &Rc<Self>) -> InFlight {

@@ -25,12 +25,13 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin + 'static>(
     connection: &Rc<Connection>,
     socket: Socket<T>,
 ) {
-    let service = service_fn(|request: Request<Incoming>| {
+    let service = service_fn(|mut request: Request<Incoming>| {
+        connection.identify(&mut request);
         let in_flight = connection.begin_request();
         async move {
-            let Connection { router, is_loopback, .. } = &*in_flight.0;
+            let Connection { router, channel, .. } = &*in_flight.0;
             let request = request.map(|body| RequestBody::http1(&router.worker, body));
-            let response = router.respond(request, *is_loopback).await;
+            let response = router.respond(request, *channel).await;
             Ok::<_, Infallible>(response.map(|body| Http1Body { body, _in_flight: in_flight }))
         }
     });

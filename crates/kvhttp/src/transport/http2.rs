@@ -63,7 +63,8 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
                 biased;
                 () = &mut stopping => protocol.graceful_shutdown(),
                 stream = protocol.accept() => {
-                    let Some(Ok((request, respond))) = stream else { return };
+                    let Some(Ok((mut request, respond))) = stream else { return };
+                    connection.identify(&mut request);
                     spawn_local(serve_stream(connection.begin_request(), request, respond));
                 }
             }
@@ -86,7 +87,7 @@ async fn serve_stream(
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
 ) {
-    let Connection { router, is_loopback, .. } = &*in_flight.0;
+    let Connection { router, channel, .. } = &*in_flight.0;
     let Ok(_reservation) = router.worker.shared.responses.reserve(STREAM_BYTES) else {
         return respond.send_reset(Reason::REFUSED_STREAM);
     };
@@ -98,7 +99,7 @@ async fn serve_stream(
             return grpc::serve(&router.worker, &router.routes, head, body, responder).await;
         }
         let has_body = head.method != Method::HEAD;
-        let response = router.respond(Request::from_parts(head, body), *is_loopback);
+        let response = router.respond(Request::from_parts(head, body), *channel);
         Box::pin(send(response, has_body, responder)).await
     });
     // Dropping a response that is not complete resets its stream.

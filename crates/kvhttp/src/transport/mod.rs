@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use kvstore::frontend::HttpConnection;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
-use tokio::net::TcpStream;
 
 pub(crate) use self::body::{RequestBody, ResponseBody};
 use self::connection::Connection;
 pub(crate) use self::sender::{Responder, Sender};
 use self::socket::Socket;
+use crate::browser::Channel;
 use crate::router::Router;
 
 /// A client that takes this long to send one message, or to read any part of a response, loses the
@@ -29,9 +29,14 @@ const HEADER_BYTES_MAX: u32 = 64 << 10;
 
 /// Serves a connection until it closes.
 pub(crate) async fn serve(router: Rc<Router>, accepted: HttpConnection) {
-    let HttpConnection { stream, is_loopback, slot, .. } = accepted;
-    let connection = Rc::new(Connection::new(router, is_loopback, slot));
-    if let Ok(stream) = TcpStream::from_std(stream) {
+    let HttpConnection { stream, caller, is_loopback, slot, .. } = accepted;
+    let channel = match (stream.is_tls(), is_loopback) {
+        (true, _) => Channel::Tls,
+        (false, true) => Channel::Loopback,
+        (false, false) => Channel::Network,
+    };
+    let connection = Rc::new(Connection::new(router, channel, caller, slot));
+    if let Ok(stream) = stream.attach() {
         serve_stream(&connection, stream).await;
     }
 }

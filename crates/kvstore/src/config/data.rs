@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{ConfigError, ConfigLocation, HistoryConfig};
+use super::{ConfigError, ConfigLocation, HistoryConfig, TlsConfig};
 
 /// The path of a data directory, in which `{id}` is replaced by the server's id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub struct DataTemplate {
     pub(super) listen: BTreeMap<String, String>,
     /// See [`Config::history`](super::Config::history); kept here for the same reason.
     pub(super) history: HistoryConfig,
+    /// See [`Config::tls`](super::Config::tls); kept here for the same reason.
+    pub(super) tls: Option<Box<TlsConfig>>,
 }
 
 impl Default for DataTemplate {
@@ -32,6 +34,7 @@ impl Default for DataTemplate {
             cluster_exists: false,
             listen: BTreeMap::new(),
             history: HistoryConfig::default(),
+            tls: None,
         }
     }
 }

@@ -299,7 +299,8 @@ impl FullConfig {
 
 impl From<Config> for FullConfig {
     fn from(base: Config) -> FullConfig {
-        FullConfig { base, io_threads: None, http: HttpConfig::default(), tls: None }
+        let tls = base.tls().cloned();
+        FullConfig { base, io_threads: None, http: HttpConfig::default(), tls }
     }
 }
 
@@ -337,6 +338,13 @@ impl Config {
     #[must_use]
     pub fn history(&self) -> HistoryConfig {
         self.data.history
+    }
+
+    /// The `[tls]` table. A server that is started with this configuration uses it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tls(&self) -> Option<&TlsConfig> {
+        self.data.tls.as_deref()
     }
 
     /// The server with this id.

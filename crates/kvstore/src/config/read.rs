@@ -130,12 +130,14 @@ pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError>
         None => defaults.limits,
         Some(limits) => limits_config(&limits, defaults.limits)?,
     };
+    let tls = tls::read(&root)?;
+    data.tls = tls.clone().map(Box::new);
     let source = Source::File(path.to_owned());
     Ok(FullConfig {
         base: Config { source, cluster, servers, data, raft, wal, limits },
         io_threads,
         http: http::read(&root, http_addresses)?,
-        tls: tls::read(&root)?,
+        tls,
     })
 }
 

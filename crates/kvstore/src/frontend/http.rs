@@ -2,7 +2,6 @@
 //! accepts and counts the connections, and the front end serves them on the workers.
 
 use std::fmt::Debug;
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,7 +9,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::{Notify, oneshot};
 
 use super::handle::Handle;
+use super::http_stream::DetachedHttpStream;
 use super::limits::Permit;
+use crate::service::Caller;
 
 /// The value of [`Activity::idle_since`] while a request is in flight.
 const BUSY: u64 = u64::MAX;
@@ -26,8 +27,10 @@ pub trait HttpFrontEnd: Debug + Send + Sync {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct HttpConnection {
-    /// The socket, in non-blocking mode.
-    pub stream: TcpStream,
+    /// The bytes of the connection, after any TLS handshake.
+    pub stream: DetachedHttpStream,
+    /// The holder of the client certificate; anonymous without one.
+    pub caller: Caller,
     /// Whether the listener is bound to a loopback address.
     pub is_loopback: bool,
     /// The front end keeps this until it has closed the socket.

@@ -14,13 +14,14 @@
 //! | `limits.rs`, `views.rs` | what the workers may hold, and how they release a view |
 //! | `watch/` | the watch hub of each worker |
 //! | `native/` | the front end of the binary protocol |
-//! | `http.rs` | the interface to the front end of the HTTP address |
+//! | `http.rs`, `http_stream.rs` | the interface to the front end of the HTTP address |
 
 mod admin;
 mod auth;
 mod backup;
 mod handle;
 mod http;
+mod http_stream;
 mod limits;
 mod native;
 mod passwords;
@@ -37,6 +38,8 @@ pub use backup::Backup;
 pub use handle::Handle;
 pub(crate) use http::SlotMonitor;
 pub use http::{ConnectionSlot, HttpConnection, HttpFrontEnd};
+pub(crate) use http_stream::Layer;
+pub use http_stream::{DetachedHttpStream, HttpStream};
 pub(crate) use limits::{Permit, Permits};
 pub(crate) use native::NewClient;
 pub use passwords::hash_password;

@@ -48,10 +48,11 @@ pub enum ServeError {
         /// The directory.
         path: PathBuf,
     },
-    /// Other machines can reach the address, and the operator did not say `--insecure`.
+    /// Other machines can reach the address in plaintext, and the operator did not say `--insecure`.
     #[error(
-        "{address} is reachable from other machines, and this server has no encryption or \
-         authentication; listen on 127.0.0.1, or use --insecure if the network is trusted"
+        "{address} is reachable from other machines, and this server accepts plaintext; set up \
+         [tls] with `kvctl cert init`, listen on 127.0.0.1, or use --insecure if the network is \
+         trusted (also while [tls] has a transition)"
     )]
     Exposed {
         /// The address.

@@ -47,6 +47,15 @@ impl Server {
                 );
                 return Err(ServiceError::not_applied(ErrorKind::Invalid, text));
             }
+            if address.is_none() && self.is_unconfirmed_applicant(id) {
+                let text = format!(
+                    "{id} is not in the leader's configuration file, and any holder of a server \
+                     certificate can request to join; if {} is the right address, repeat the \
+                     command with it",
+                    request.address
+                );
+                return Err(ServiceError::not_applied(ErrorKind::Invalid, text));
+            }
             return Ok((request.member, request.address.clone()));
         }
         if let Some(configuration) = self.members() {

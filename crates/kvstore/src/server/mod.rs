@@ -14,6 +14,7 @@
 //! | `bootstrap` | `bootstrap/` | the steps from an empty directory into a cluster |
 //! | `phase` | `replica.rs` | the replica and its data directory, once there is a cluster |
 //! | `maintenance` | `../leader/` | what a leader proposes: level, minutes, compactions, expiries |
+//! | `tls` | `tls/` | certificates, handshakes and reloads |
 //! | `warnings` | `warnings/` | the warnings that `kvctl status` shows |
 //!
 //! Read `state.rs` first, then `event_loop.rs`. Requests are handled in `../service/`, for which
@@ -42,6 +43,7 @@ mod snapshot_jobs;
 mod state;
 mod status;
 mod text;
+mod tls;
 mod unapplied_auth;
 mod warnings;
 
@@ -60,9 +62,9 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 pub use error::ServeError;
-#[doc(hidden)]
-pub use events::HttpListening;
 pub use events::{EVENT_NAMES, Event, Field};
+#[doc(hidden)]
+pub use events::{HttpListening, TlsEvent, TlsEventSink};
 pub use options::{Exposure, ServeOptions};
 #[doc(hidden)]
 pub use options::{HttpLaunch, Launch};
@@ -83,6 +85,7 @@ use self::net::process_limits::{self, ClientLimit};
 use self::options::Settings;
 use self::rarely::rarely_ready;
 use self::state::{Server, SharedServer};
+use self::tls::ServerTls;
 use crate::frontend::{HttpFrontEnd, PoolOptions, WorkerPool};
 use crate::service::{Service, ServiceOptions};
 use crate::store::UrlList;
@@ -198,28 +201,47 @@ fn start_workers(
     Ok((Rc::clone(&workers), EventLoop::new(Rc::clone(server), service, workers, timer)))
 }
 
+/// Loads the certificates, takes the addresses and opens the data directory.
+async fn open(
+    options: &ServeOptions,
+    http: Option<HttpLaunch>,
+    events: Arc<dyn Fn(&Event) + Send + Sync>,
+    wake: &Arc<Notify>,
+    failures: &Failures,
+) -> Result<(Server, Bound, Option<BoundHttp>), ServeError> {
+    let mut settings = Settings::new(options, wake)?;
+    let tls = options.config.tls().map(|tls| ServerTls::load(tls, &options.id)).transpose()?;
+    let exposure = options.allowed_exposure();
+    let bound = Bound::take(&settings.listen, exposure).await?;
+    settings.name_port(bound.addresses());
+    let http = match http {
+        Some(http) => BoundHttp::take(http, exposure, tls.as_ref(), &mut settings).await?,
+        None => None,
+    };
+    let data_dir = settings.open_data_dir()?;
+    let mut warnings = settings.warnings.clone();
+    warnings.extend(bound.warnings(&settings.listen, &settings.address, exposure));
+    let mut server = Server::new(settings, data_dir, events, Arc::clone(wake), failures.clone());
+    server.tls = tls.map(Rc::new);
+    server.set_configured_servers(&options.config);
+    warnings.into_iter().for_each(|text| server.warn_of_start(text));
+    Ok((server, bound, http))
+}
+
 async fn run(
     launch: Launch,
     events: Arc<dyn Fn(&Event) + Send + Sync>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let (io_threads, Launch { options, on_start, http, .. }) = (launch.io_threads(), launch);
+    let (io_threads, Launch { options, on_start, http, on_tls_event, reload, .. }) =
+        (launch.io_threads(), launch);
     let limit = ClientLimit::of_process(options.config.limits.connections_max, io_threads);
     let wake = Arc::new(Notify::new());
-    let mut settings = Settings::new(&options, &wake)?;
-    let bound = Bound::take(&settings.listen, options.exposure).await?;
-    settings.name_port(bound.addresses());
-    let http = match http {
-        Some(http) => BoundHttp::take(http, options.exposure, &mut settings).await?,
-        None => None,
-    };
-    let data_dir = settings.open_data_dir()?;
     let (failures, mut failed) = Failures::new();
-    let mut warnings = settings.warnings.clone();
-    warnings.extend(bound.warnings(&settings.listen, &settings.address, options.exposure));
+    let (mut server, bound, http) = open(&options, http, events, &wake, &failures).await?;
     let limited = [limit.warning(), process_limits::file_size_warning()].into_iter().flatten();
-    let mut server = Server::new(settings, data_dir, events, Arc::clone(&wake), failures.clone());
-    warnings.into_iter().chain(limited).for_each(|text| server.warn_of_start(text));
+    limited.for_each(|text| server.warn_of_start(text));
+    on_tls_event.into_iter().for_each(|events| server.send_tls_events_to(events));
     let server = Rc::new(RefCell::new(server));
     // While a log is being opened, dials are refused: a server that asks whether the last process
     // of this one is gone is not kept waiting for its answer.
@@ -243,8 +265,9 @@ async fn run(
     })?;
     let limits = Rc::new(ConnectionLimits::new(limit));
     let mut accepting = net::listener::accept_all(&server, &workers, listeners, &limits);
-    let announce_http =
-        http.map(|http| http.accept(&mut accepting, &workers, &limits)).transpose()?;
+    let announce_http = http
+        .map(|http| http.accept(&server.borrow(), &mut accepting, &workers, &limits))
+        .transpose()?;
     server.borrow().emit_listening(listens_on);
     announce_http.into_iter().for_each(|announce| announce());
     server.borrow_mut().advance_bootstrap()?;
@@ -252,6 +275,8 @@ async fn run(
     spawn_local(peer::join::request_to_join(Rc::clone(&server)));
     spawn_local(peer::relocate::run(Rc::clone(&server)));
     spawn_local(end_discovery_after(discovery_time, Rc::clone(&server), failures.clone()));
+    spawn_local(tls::reload::run(Rc::clone(&server), reload));
+    spawn_local(warnings::security::log_changes(Rc::clone(&server)));
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server), failures));
     tokio::select! {
         error = event_loop.run() => return Err(error),
@@ -306,6 +331,9 @@ async fn is_over(mut shutdown: Pin<&mut impl Future<Output = ()>>) -> bool {
 /// any, have dialled it: they try again and again while it is away.
 async fn end_discovery_after(time: Duration, server: SharedServer, failures: Failures) {
     sleep(time).await;
+    while server.borrow_mut().bootstrap.take_postponement() {
+        sleep(time).await;
+    }
     let advanced = server.borrow_mut().end_discovery();
     if let Err(error) = advanced {
         failures.report(error);

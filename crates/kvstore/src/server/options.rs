@@ -11,7 +11,8 @@ use raft::storage::{DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions, 
 use tokio::sync::Notify;
 
 use super::error::ServeError;
-use super::events::HttpListening;
+use super::events::{HttpListening, TlsEventSink};
+use super::tls::ServerTls;
 use crate::config::{
     Config, Fsync, HistoryConfig, HttpAddress, RaftConfig, Source, WalIo, check_directory,
 };
@@ -52,6 +53,10 @@ pub struct Launch {
     pub on_start: Option<Box<dyn FnOnce(Handle) + Send>>,
     /// The HTTP address, if the server has one.
     pub http: Option<HttpLaunch>,
+    /// Receives the events of TLS. Without it, they are warnings.
+    pub on_tls_event: Option<TlsEventSink>,
+    /// Notify it to make the server reload the files of `[tls]` at once.
+    pub reload: Arc<Notify>,
 }
 
 /// How a server serves its HTTP address.
@@ -72,14 +77,16 @@ impl HttpLaunch {
         self.address.listen.as_deref().unwrap_or(&self.address.advertised)
     }
 
-    pub(super) fn url(&self) -> String {
-        format!("http://{}", self.address.advertised)
+    pub(super) fn url(&self, tls: Option<&ServerTls>) -> String {
+        let scheme = if tls.is_some_and(ServerTls::is_preferred) { "https" } else { "http" };
+        format!("{scheme}://{}", self.address.advertised)
     }
 }
 
 impl From<ServeOptions> for Launch {
     fn from(options: ServeOptions) -> Launch {
-        Launch { options, io_threads: None, on_start: None, http: None }
+        let (on_tls_event, reload) = (None, Arc::default());
+        Launch { options, io_threads: None, on_start: None, http: None, on_tls_event, reload }
     }
 }
 
@@ -96,13 +103,24 @@ impl Launch {
     }
 }
 
-/// Who may reach a server, which neither encrypts nor asks for a password.
+/// Who may reach a server that accepts plaintext. One that requires TLS may listen on any address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exposure {
     /// Only this machine: any other address is refused.
     LoopbackOnly,
     /// Every machine that reaches the address; the operator has been warned.
     Insecure,
+}
+
+impl ServeOptions {
+    fn requires_tls(&self) -> bool {
+        self.config.tls().is_some_and(|tls| tls.transition.is_none())
+    }
+
+    /// The addresses on which the server may listen.
+    pub(super) fn allowed_exposure(&self) -> Exposure {
+        if self.requires_tls() { Exposure::Insecure } else { self.exposure }
+    }
 }
 
 /// What a server was started with, checked.
@@ -119,6 +137,8 @@ pub(super) struct Settings {
     pub(super) cluster: String,
     /// The configuration file; `None` without one, and for a server that only joins.
     pub(super) file: Option<PathBuf>,
+    /// The configuration file, also of a server that only joins.
+    pub(super) config_file: Option<PathBuf>,
     /// The servers of the configuration file, which found the cluster.
     pub(super) initial_servers: Vec<ServerAddr>,
     /// Where a server that only joins announces itself.
@@ -193,7 +213,8 @@ impl Settings {
             listen,
             client_url: None,
             cluster,
-            file: file_of(options),
+            file: file_of(config).filter(|_| options.join.is_none()),
+            config_file: file_of(config),
             initial_servers,
             join: options.join.clone(),
             data,
@@ -249,11 +270,10 @@ impl Settings {
     }
 }
 
-/// The configuration file of a server that is listed there.
-fn file_of(options: &ServeOptions) -> Option<PathBuf> {
-    match &options.config.source {
-        Source::File(path) if options.join.is_none() => Some(path.clone()),
-        _ => None,
+fn file_of(config: &Config) -> Option<PathBuf> {
+    match &config.source {
+        Source::File(path) => Some(path.clone()),
+        Source::Default => None,
     }
 }
 
@@ -275,9 +295,12 @@ fn warnings(options: &ServeOptions) -> Vec<String> {
             .push("fsync is \"unsafe-never\": a power failure can lose acknowledged writes".into());
     }
     if options.exposure == Exposure::Insecure {
-        warnings.push(
-            "--insecure: any client that can reach the port can read and write all data".into(),
-        );
+        warnings.push(match options.requires_tls() {
+            true => "--insecure has no effect, because this server requires TLS; remove it".into(),
+            false => {
+                "--insecure: any client that can reach the port can read and write all data".into()
+            }
+        });
     }
     warnings
 }

@@ -20,12 +20,13 @@ use tokio::time::Instant;
 
 use super::bootstrap::BootstrapState;
 use super::error::{Failures, ServeError};
-use super::events::{Event, EventSink};
+use super::events::{Event, EventSink, TlsEvent, TlsEventSink};
 use super::failover::Failover;
 use super::inbox::Inbox;
 use super::options::Settings;
 use super::peer::Peers;
 use super::replica::RunningReplica;
+use super::tls::{Rejections, ServerTls};
 use super::warnings::Warnings;
 use crate::leader::maintenance::Maintenance;
 use crate::service::Machine;
@@ -69,7 +70,11 @@ pub(super) struct Server {
     /// Where the commands that peers send are kept.
     pub(super) command_buffer: CommandBuffer,
     pub(super) failures: Failures,
+    /// `None` without `[tls]`.
+    pub(super) tls: Option<Rc<ServerTls>>,
+    pub(super) rejections: Rejections,
     events: EventSink,
+    tls_events: TlsEventSink,
 }
 
 impl Server {
@@ -85,6 +90,9 @@ impl Server {
             settings.cluster.clone_from(&cluster.name);
         }
         let heartbeat = Duration::from_millis(settings.timing.heartbeat_ms.into());
+        let warnings = Arc::clone(&events);
+        let tls_events: TlsEventSink =
+            Arc::new(move |event| warnings(&Event::Warning { text: event.to_string() }));
         Self {
             me: identity.member,
             boot_id: identity.boot_id(),
@@ -102,12 +110,24 @@ impl Server {
             command_buffer: CommandBuffer::default(),
             settings,
             failures,
+            tls: None,
+            rejections: Rejections::new(Arc::clone(&tls_events)),
             events,
+            tls_events,
         }
     }
 
     pub(super) fn emit(&self, event: &Event) {
         (self.events)(event);
+    }
+
+    pub(super) fn send_tls_events_to(&mut self, events: TlsEventSink) {
+        self.rejections = Rejections::new(Arc::clone(&events));
+        self.tls_events = events;
+    }
+
+    pub(super) fn emit_tls(&self, event: &TlsEvent) {
+        (self.tls_events)(event);
     }
 
     pub(super) fn emit_listening(&self, listens_on: Vec<SocketAddr>) {

@@ -10,6 +10,8 @@ mod credentials;
 mod explain;
 mod file;
 mod pem;
+#[cfg(test)]
+pub(crate) mod tests;
 
 pub use certificate::{CertificateInfo, unix_now, utc_time};
 pub use credentials::{Identity, Trust, client_config, host_of, provider, server_name};

@@ -1,6 +1,7 @@
 //! A socket, and the bytes that wait to be written to it. The event loop and the tasks append
 //! frames; at the end of a turn everything leaves in one system call, without waking a task. Only
-//! what the socket does not take at once is left to the connection's own task.
+//! what the socket does not take at once is left to the connection's own task. With TLS the queue
+//! holds plaintext, which is encrypted as the socket takes it.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -8,10 +9,10 @@ use std::io;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, BytesMut};
-use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
+use super::tls_session::{TlsSession, note_emptied};
 use crate::wire::frame::{self, Frame, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
 
 /// A buffer that grew beyond this is given back once it is empty.
@@ -21,6 +22,7 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct BufferedSocket {
     socket: TcpStream,
+    tls: Option<RefCell<Box<TlsSession>>>,
     queued: RefCell<BytesMut>,
     /// Rings for the connection's task: something was left over, or the connection is to end.
     changed: WakeSignal,
@@ -33,9 +35,15 @@ pub(crate) struct BufferedSocket {
 
 impl BufferedSocket {
     pub(crate) fn new(socket: TcpStream) -> Self {
+        Self::with_tls(socket, None)
+    }
+
+    /// A socket whose TLS handshake, if it had one, is complete.
+    pub(crate) fn with_tls(socket: TcpStream, tls: Option<Box<TlsSession>>) -> Self {
         let queued = RefCell::new(BytesMut::new());
         Self {
             socket,
+            tls: tls.map(RefCell::new),
             queued,
             changed: WakeSignal::default(),
             partial_write: Cell::new(false),
@@ -60,7 +68,11 @@ impl BufferedSocket {
             return;
         }
         while !queued.is_empty() && !self.closed.get() {
-            match self.socket.try_write(&queued) {
+            let written = match &self.tls {
+                None => self.socket.try_write(&queued),
+                Some(tls) => tls.borrow_mut().write_queue(&self.socket, &queued),
+            };
+            match written {
                 Ok(written) => {
                     queued.advance(written);
                     self.shrunk.notify_waiters();
@@ -85,14 +97,30 @@ impl BufferedSocket {
 
     /// Ends the connection: its task notices and stops.
     pub(crate) fn close(&self) {
-        self.closed.set(true);
+        if !self.closed.replace(true) {
+            self.end_tls();
+        }
         self.changed.notify();
         self.shrunk.notify_waiters();
     }
 
     /// Tells the other side that nothing more comes. It can still answer.
     pub(crate) fn end_writing(&self) -> io::Result<()> {
+        self.end_tls();
         Ok(rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Write)?)
+    }
+
+    fn end_tls(&self) {
+        if let Some(tls) = &self.tls {
+            tls.borrow_mut().end_writing(&self.socket);
+        }
+    }
+
+    /// Returns the socket, after a last attempt to write what is queued.
+    pub(crate) fn into_socket(self) -> TcpStream {
+        self.flush();
+        self.end_tls();
+        self.socket
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -106,6 +134,12 @@ impl BufferedSocket {
     }
 
     fn poll_ready(&self, wanted: Reading, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        let mut has_ended = false;
+        if let Some(tls) = &self.tls {
+            let mut tls = tls.borrow_mut();
+            tls.poll_accepted(context)?;
+            has_ended = tls.has_ended();
+        }
         if self.changed.poll(context).is_ready() {
             return Poll::Ready(Ok(false));
         }
@@ -116,6 +150,7 @@ impl BufferedSocket {
             return Poll::Ready(ready.map(|()| false));
         }
         match wanted {
+            Reading::Wanted if has_ended => Poll::Ready(Ok(true)),
             Reading::Wanted => self.socket.poll_read_ready(context).map_ok(|()| true),
             Reading::Paused => Poll::Pending,
         }
@@ -123,25 +158,20 @@ impl BufferedSocket {
 
     /// Reads what is there. `None` when there is nothing now; `Some(0)` at the end.
     pub(crate) fn try_read(&self, input: &mut BytesMut) -> io::Result<Option<usize>> {
+        if let Some(tls) = &self.tls {
+            return tls.borrow_mut().read(&self.socket, input);
+        }
         let room = input.capacity() - input.len();
         match self.socket.try_read_buf(input) {
             Ok(read) => {
                 if read < room {
-                    self.note_emptied();
+                    note_emptied(&self.socket);
                 }
                 Ok(Some(read))
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
             Err(error) => Err(error),
         }
-    }
-
-    /// What was read did not fill its place, so there is no more. Noting that spares the system
-    /// call that would find out; what comes from now on is reported anew.
-    fn note_emptied(&self) {
-        let nothing = || io::Result::<()>::Err(io::ErrorKind::WouldBlock.into());
-        // It returns what it was given.
-        let _ = self.socket.try_io(Interest::READABLE, nothing);
     }
 
     /// Reads up to the end of the first frame; what came behind it stays in `input`. Bytes that are
@@ -177,20 +207,22 @@ impl BufferedSocket {
 #[derive(Debug)]
 pub(crate) struct DetachedSocket {
     socket: std::net::TcpStream,
+    tls: Option<Box<TlsSession>>,
     queued: BytesMut,
 }
 
 impl BufferedSocket {
     /// Removes the socket from the runtime of this thread.
     pub(crate) fn detach(self) -> io::Result<DetachedSocket> {
-        Ok(DetachedSocket { socket: self.socket.into_std()?, queued: self.queued.into_inner() })
+        let (tls, queued) = (self.tls.map(RefCell::into_inner), self.queued.into_inner());
+        Ok(DetachedSocket { socket: self.socket.into_std()?, tls, queued })
     }
 }
 
 impl DetachedSocket {
     /// Registers the socket with the runtime of this thread.
     pub(crate) fn attach(self) -> io::Result<BufferedSocket> {
-        let socket = BufferedSocket::new(TcpStream::from_std(self.socket)?);
+        let socket = BufferedSocket::with_tls(TcpStream::from_std(self.socket)?, self.tls);
         socket.queued.replace(self.queued);
         Ok(socket)
     }

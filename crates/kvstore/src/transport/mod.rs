@@ -2,3 +2,4 @@
 
 pub(crate) mod buffered_socket;
 pub(crate) mod command_buffer;
+pub(crate) mod tls_session;

@@ -34,6 +34,8 @@ pub mod snapshot;
 #[cfg(test)]
 #[cfg(feature = "server")]
 mod tests;
+#[doc(hidden)]
+pub mod tls;
 
 pub use crate::store::codec::DecodeError;
 pub use frame::{Frame, FrameError, Kind, Message};

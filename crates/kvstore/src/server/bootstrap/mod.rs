@@ -20,6 +20,8 @@ pub(super) struct BootstrapState {
     last_reported_step: Option<NextStep>,
     /// An event has said that another server reports this directory as rolled back.
     has_reported_rollback: bool,
+    /// A server that could not be authorized has claimed that its cluster lists this one.
+    is_discovery_postponed: bool,
     /// This very process has created its cluster, and is its only member.
     has_created_cluster_alone: bool,
     /// When this server created its cluster, in seconds since 1970, if it did and that is known.
@@ -30,6 +32,17 @@ impl BootstrapState {
     /// The members of the cluster that this server asks to be added to.
     pub(super) fn join_targets(&self) -> &[ServerAddr] {
         &self.join_targets
+    }
+
+    /// Keeps this server from bootstrapping a cluster for a while. It may have lost its directory,
+    /// and with it the addresses by which it would recognize the members of its cluster.
+    pub(super) fn postpone_discovery(&mut self) {
+        self.is_discovery_postponed = true;
+    }
+
+    /// Whether discovery was postponed since the last call.
+    pub(super) fn take_postponement(&mut self) -> bool {
+        std::mem::take(&mut self.is_discovery_postponed)
     }
 
     /// Is notified when this server has become a member.

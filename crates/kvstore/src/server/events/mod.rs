@@ -10,6 +10,7 @@ mod node;
 mod process;
 mod replication;
 mod snapshot;
+mod tls;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -22,6 +23,7 @@ use ::raft::replica::SnapshotEvent;
 
 use self::description::Description;
 pub use self::description::{EVENT_NAMES, Field};
+pub use self::tls::{TlsEvent, TlsEventSink};
 use crate::store::FeatureLevel;
 
 /// Where events go.

@@ -46,7 +46,9 @@ pub(super) fn listening(address: &str, listens_on: &[SocketAddr], data: &str) ->
 pub(super) fn http_listening(url: &str, listens_on: &[SocketAddr]) -> Description {
     let listens_on: Vec<String> = listens_on.iter().map(ToString::to_string).collect();
     let place = match listens_on.as_slice() {
-        [only] if url.strip_prefix("http://") == Some(only) => url.to_owned(),
+        [only] if url.split_once("://").is_some_and(|(_, address)| address == only) => {
+            url.to_owned()
+        }
         _ => format!("{}, advertised as {url}", listens_on.join(" and ")),
     };
     Description::named("http")

@@ -6,19 +6,21 @@ use std::rc::Rc;
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, yield_now};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::bind::Bound;
 use super::connection_limits::{ConnectionKind, ConnectionLimits};
-use super::listener::{ACCEPT_PAUSE, notice_vanished};
-use crate::frontend::{HttpConnection, WorkerPool};
+use super::listener::{ACCEPT_PAUSE, ACCEPTS_PER_TURN, notice_vanished};
+use super::plaintext_http;
+use crate::frontend::{ConnectionSlot, DetachedHttpStream, HttpConnection, Layer, WorkerPool};
 use crate::server::error::ServeError;
 use crate::server::events::HttpListening;
 use crate::server::options::{Exposure, HttpLaunch, Settings};
-
-/// The connections that are accepted before the event loop gets a turn. A flood of connections
-/// would otherwise keep the thread busy for longer than an election timeout.
-const ACCEPTS_PER_TURN: u64 = 16;
+use crate::server::state::Server;
+use crate::server::tls::{
+    HANDSHAKE_TIMEOUT, Port, Rejections, ServerTls, close_gently, starts_with_tls,
+};
+use crate::service::Caller;
 
 /// The HTTP address of a server that does not listen yet.
 pub(crate) struct BoundHttp {
@@ -41,6 +43,7 @@ impl BoundHttp {
     pub(in crate::server) async fn take(
         launch: HttpLaunch,
         exposure: Exposure,
+        tls: Option<&ServerTls>,
         settings: &mut Settings,
     ) -> Result<Option<BoundHttp>, ServeError> {
         let (listen, advertised) = (launch.listen_address(), &launch.address.advertised);
@@ -65,13 +68,14 @@ impl BoundHttp {
             Err(error) => return Err(error),
         };
         settings.warnings.extend(warnings);
-        settings.client_url = Some(launch.url());
+        settings.client_url = Some(launch.url(tls));
         Ok(Some(BoundHttp { listeners, listens_on, launch }))
     }
 
     /// Starts to accept connections, and returns the function that announces it.
     pub(in crate::server) fn accept(
         self,
+        server: &Server,
         tasks: &mut JoinSet<()>,
         workers: &Rc<WorkerPool>,
         limits: &Rc<ConnectionLimits>,
@@ -82,9 +86,15 @@ impl BoundHttp {
             Listeners::Listening(listeners) => listeners,
         };
         for (listener, address) in listeners.into_iter().zip(&listens_on) {
-            tasks.spawn_local(accept(listener, *address, Rc::clone(workers), Rc::clone(limits)));
+            let acceptor = Rc::new(Acceptor {
+                is_loopback: address.ip().is_loopback(),
+                tls: server.tls.clone(),
+                rejections: server.rejections.clone(),
+                workers: Rc::clone(workers),
+            });
+            tasks.spawn_local(acceptor.run(listener, Rc::clone(limits)));
         }
-        let event = HttpListening { url: launch.url(), listens_on };
+        let event = HttpListening { url: launch.url(server.tls.as_deref()), listens_on };
         Ok(move || (launch.on_listening)(&event))
     }
 }
@@ -94,47 +104,107 @@ fn start_listening(bound: Bound, launch: &HttpLaunch) -> Result<Vec<TcpListener>
     bound.listen().map_err(|source| ServeError::Listen { address, source })
 }
 
-async fn accept(
-    listener: TcpListener,
-    address: SocketAddr,
+/// Passes the connections of one listener to the workers.
+struct Acceptor {
+    is_loopback: bool,
+    tls: Option<Rc<ServerTls>>,
+    rejections: Rejections,
     workers: Rc<WorkerPool>,
-    limits: Rc<ConnectionLimits>,
-) {
-    let is_loopback = address.ip().is_loopback();
-    for count in 1_u64.. {
-        if count.is_multiple_of(ACCEPTS_PER_TURN) {
-            yield_now().await;
-        }
-        let Ok((socket, _)) = listener.accept().await else {
-            sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        // A socket that cannot be set up has been closed by its client.
-        let Ok(mut stream) = prepare(socket) else { continue };
-        limits.make_room_for_client().await;
-        match limits.admit_http() {
-            Some(slot) => workers.serve_http(HttpConnection { stream, is_loopback, slot }),
-            None => {
-                let _ = stream.write(refusal(&limits).as_bytes());
-                // The search for an idle connection has looked at all of them.
+}
+
+impl Acceptor {
+    async fn run(self: Rc<Self>, listener: TcpListener, limits: Rc<ConnectionLimits>) {
+        // Dropping them with this task ends the handshakes when the server stops.
+        let mut handshakes = JoinSet::new();
+        for count in 1_u64.. {
+            if count.is_multiple_of(ACCEPTS_PER_TURN) {
                 yield_now().await;
+            }
+            let Ok((socket, remote)) = listener.accept().await else {
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            // A socket that cannot be set up has been closed by its client.
+            if socket.set_nodelay(true).and_then(|()| notice_vanished(&socket)).is_err() {
+                continue;
+            }
+            limits.make_room_for_client().await;
+            match (limits.admit_http(), self.tls.clone()) {
+                (Some(slot), None) => {
+                    let rejections = self.rejections.clone();
+                    let on_tls = move || rejections.report_unexpected_tls(Port::Http, remote);
+                    let layer = Layer::Plaintext(Some(Box::new(on_tls)));
+                    self.serve((socket, layer, Caller::Anonymous), slot);
+                }
+                (Some(slot), Some(tls)) => {
+                    while handshakes.try_join_next().is_some() {}
+                    handshakes.spawn_local(Rc::clone(&self).secure(tls, socket, remote, slot));
+                }
+                (None, _) => {
+                    let _ = self.refuse(socket, &limits);
+                    // The search for an idle connection has looked at all of them.
+                    yield_now().await;
+                }
             }
         }
     }
-}
 
-fn prepare(socket: TcpStream) -> io::Result<std::net::TcpStream> {
-    socket.set_nodelay(true)?;
-    notice_vanished(&socket)?;
-    socket.into_std()
-}
+    /// A connection counts as idle during its handshake, so it is closed if its slot is needed.
+    async fn secure(
+        self: Rc<Self>,
+        tls: Rc<ServerTls>,
+        socket: TcpStream,
+        remote: SocketAddr,
+        slot: ConnectionSlot,
+    ) {
+        let opened = tokio::select! {
+            biased;
+            () = slot.evicted() => None,
+            opened = self.shake_hands(&tls, socket, remote) => opened,
+        };
+        if let Some(opened) = opened {
+            self.serve(opened, slot);
+        }
+    }
 
-/// The response to a connection above the limit. An HTTP/2 client sees only that it was closed.
-fn refusal(limits: &ConnectionLimits) -> String {
-    let text = limits.refusal(ConnectionKind::Client);
-    format!(
-        "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\n\
-         content-length: {}\r\n\r\n{text}\n",
-        text.len() + 1
-    )
+    async fn shake_hands(
+        &self,
+        tls: &ServerTls,
+        socket: TcpStream,
+        remote: SocketAddr,
+    ) -> Option<(TcpStream, Layer, Caller)> {
+        if !timeout(HANDSHAKE_TIMEOUT, starts_with_tls(&socket)).await.ok()?.ok()? {
+            if tls.accepts_plaintext() {
+                return Some((socket, Layer::Plaintext(None), Caller::Anonymous));
+            }
+            self.rejections.report_plaintext(Port::Http, remote);
+            plaintext_http::refuse(socket).await;
+            return None;
+        }
+        match tls.accept(&socket, Port::Http, remote).await {
+            Ok(tls) => Some((socket, Layer::Tls(tls.session, tls.input), tls.caller)),
+            Err(reason) => {
+                self.rejections.report(Port::Http, remote, reason);
+                close_gently(socket).await;
+                None
+            }
+        }
+    }
+
+    fn serve(&self, (socket, layer, caller): (TcpStream, Layer, Caller), slot: ConnectionSlot) {
+        if let Ok(socket) = socket.into_std() {
+            let (stream, is_loopback) = (DetachedHttpStream { socket, layer }, self.is_loopback);
+            self.workers.serve_http(HttpConnection { stream, caller, is_loopback, slot });
+        }
+    }
+
+    /// Closes a connection above the limit. Only a plaintext HTTP/1 client can be told why.
+    fn refuse(&self, socket: TcpStream, limits: &ConnectionLimits) -> io::Result<()> {
+        if self.tls.is_some() {
+            return Ok(());
+        }
+        let text = limits.refusal(ConnectionKind::Client);
+        let response = plaintext_http::http1_response("503 Service Unavailable", &text);
+        socket.into_std()?.write_all(response.as_bytes())
+    }
 }

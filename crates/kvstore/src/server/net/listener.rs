@@ -2,23 +2,27 @@
 //! which they are. The listener reads little, and not for long, before that.
 
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::{JoinSet, spawn_local};
+use tokio::task::{JoinSet, spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
 use super::connection_limits::{ConnectionKind, ConnectionLimits, PendingHandshake};
 use crate::frontend::{NewClient, Permit, WorkerPool};
 use crate::peer_identity::{PeerSession, read_hello};
-use crate::server::peer;
+use crate::server::peer::{self, InboundCertificate};
 use crate::server::platform;
-use crate::server::state::SharedServer;
+use crate::server::state::{Server, SharedServer};
+use crate::server::tls::{Port, close_gently, starts_with_tls};
+use crate::service::Caller;
 use crate::store::FeatureLevel;
+use crate::tls::is_tls_record;
 use crate::transport::buffered_socket::BufferedSocket;
-use crate::wire::frame::{self, Frame, HANDSHAKE_FRAME_BYTES_MAX};
+use crate::wire::frame::{self, Frame, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role, level_of_version};
 
 /// How long a connection may take to say what it is.
@@ -26,6 +30,10 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Wait after a failed accept, when there are too many open files for instance.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The connections that are accepted before the event loop gets a turn. A flood of connections
+/// would otherwise keep the thread busy for longer than an election timeout.
+pub(super) const ACCEPTS_PER_TURN: u64 = 16;
 
 /// Accepts connections on every listener, for as long as the tasks are kept.
 pub(crate) fn accept_all(
@@ -48,7 +56,11 @@ async fn accept(
     listener: TcpListener,
     limits: Rc<ConnectionLimits>,
 ) {
-    loop {
+    let has_tls = server.borrow().tls.is_some();
+    for count in 1_u64.. {
+        if has_tls && count.is_multiple_of(ACCEPTS_PER_TURN) {
+            yield_now().await;
+        }
         let Ok((socket, address)) = listener.accept().await else {
             // Nothing is wrong with the listener itself: wait for files to be closed.
             sleep(ACCEPT_PAUSE).await;
@@ -59,7 +71,7 @@ async fn accept(
         let limits = Rc::clone(&limits);
         spawn_local(async move {
             // A connection that ends badly concerns its other end alone.
-            let _ = shake_hands(&server, &workers, socket, &limits, &pending).await;
+            let _ = shake_hands(&server, &workers, (socket, address), &limits, &pending).await;
             limits.handshake_done(&pending);
         });
     }
@@ -91,41 +103,87 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
 /// connection.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(30);
 
+/// What TLS has established about the other side of a connection.
+enum Credential {
+    /// It has sent plaintext, and this server requires TLS.
+    Missing,
+    /// It has sent plaintext, which this server accepts from clients and peers.
+    Plaintext,
+    Client(Caller),
+    Peer(InboundCertificate),
+}
+
+/// A connection that has sent its first frame, or bytes that are no frame.
+struct Opened {
+    socket: BufferedSocket,
+    credential: Credential,
+    first: Result<Frame, FrameError>,
+    /// What was read after the first frame.
+    input: BytesMut,
+}
+
+/// Completes the TLS handshake, if the connection begins with one, and reads the first frame.
+async fn open(server: &SharedServer, socket: TcpStream, remote: SocketAddr) -> io::Result<Opened> {
+    socket.set_nodelay(true)?;
+    notice_vanished(&socket)?;
+    let tls = server.borrow().tls.clone();
+    let (mut session, mut input) = (None, BytesMut::new());
+    let credential = match tls {
+        Some(tls) if timeout(HANDSHAKE_TIMEOUT, starts_with_tls(&socket)).await?? => {
+            let established = match tls.accept(&socket, Port::Native, remote).await {
+                Ok(established) => established,
+                Err(reason) => {
+                    server.borrow().rejections.report(Port::Native, remote, reason);
+                    close_gently(socket).await;
+                    return Err(io::ErrorKind::PermissionDenied.into());
+                }
+            };
+            (session, input) = (Some(established.session), established.input);
+            match established.peer {
+                Some(peer) => Credential::Peer(InboundCertificate::new(peer, remote)),
+                None => Credential::Client(established.caller),
+            }
+        }
+        Some(tls) if !tls.accepts_plaintext() => Credential::Missing,
+        _ => Credential::Plaintext,
+    };
+    let socket = BufferedSocket::with_tls(socket, session);
+    let first = timeout(HANDSHAKE_TIMEOUT, socket.first_frame(&mut input)).await??;
+    Ok(Opened { socket, credential, first, input })
+}
+
 /// Reads the first frame, answers it, and serves the client or peer that sent it.
 async fn shake_hands(
     server: &SharedServer,
     workers: &WorkerPool,
-    socket: TcpStream,
+    (socket, remote): (TcpStream, SocketAddr),
     limits: &ConnectionLimits,
     pending: &Rc<PendingHandshake>,
 ) -> io::Result<()> {
-    socket.set_nodelay(true)?;
-    notice_vanished(&socket)?;
-    let socket = BufferedSocket::new(socket);
-    let mut input = BytesMut::with_capacity(HANDSHAKE_FRAME_BYTES_MAX as usize);
-    let first = tokio::select! {
-        first = timeout(HANDSHAKE_TIMEOUT, socket.first_frame(&mut input)) => first,
+    let opened = tokio::select! {
+        opened = open(server, socket, remote) => opened?,
         () = pending.evicted.notified() => return Ok(()),
     };
-    limits.handshake_done(pending);
-    let first = first.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-    let accepted = match first {
-        Ok(frame) => match identify(server, &frame) {
-            Ok((version, accepted)) => {
-                admit(server, limits, &accepted).await.map(|permit| (version, accepted, permit))
-            }
-            Err(refused) => Err(refused),
-        },
-        Err(error) => Err(Refused::new(
-            RefusedReason::WrongMagic,
-            format!("this is a kvctl server, and the connection sent no kvctl handshake: {error}"),
-        )),
+    let accepted = match identify(server, &opened, remote) {
+        Ok((version, accepted)) => {
+            limits.handshake_done(pending);
+            admit(server, limits, &accepted).await.map(|permit| (version, accepted, permit))
+        }
+        Err(refused) => Err(refused),
     };
+    let Opened { socket, credential, input, .. } = opened;
     let (version, accepted, permit) = match accepted {
         Ok(accepted) => accepted,
         Err(refused) => {
             let _ = socket.append(|out| frame::encode(out, 0, &refused, HANDSHAKE_FRAME_BYTES_MAX));
-            socket.flush();
+            let socket = socket.into_socket();
+            // A ClientHello is longer than what has been read.
+            if is_tls_record(&input) {
+                tokio::select! {
+                    () = close_gently(socket) => {}
+                    () = pending.evicted.notified() => {}
+                }
+            }
             return Ok(());
         }
     };
@@ -134,17 +192,20 @@ async fn shake_hands(
         .append(|out| frame::encode(out, 0, &welcome, HANDSHAKE_FRAME_BYTES_MAX))
         .map_err(io::Error::other)?;
     socket.flush();
+    let (caller, certificate) = match credential {
+        Credential::Missing | Credential::Plaintext => (Caller::Anonymous, None),
+        Credential::Client(caller) => (caller, None),
+        Credential::Peer(certificate) => (Caller::Server, Some(certificate)),
+    };
     match accepted {
-        Accepted::Client(level) => workers.serve(NewClient {
-            socket,
-            input,
-            level,
-            caller: crate::service::Caller::Anonymous,
-            permit,
-        }),
-        Accepted::Peer(session) => peer::inbound::serve(server, socket, session, input).await,
+        Accepted::Client(level) => {
+            workers.serve(NewClient { socket, input, level, permit, caller })
+        }
+        Accepted::Peer(session) => {
+            peer::inbound::serve(server, socket, session, certificate, input).await
+        }
         Accepted::Snapshots(session) => {
-            peer::snapshots::serve(server, socket, session, input).await
+            peer::snapshots::serve(server, socket, session, certificate, input).await
         }
     }
 }
@@ -181,9 +242,47 @@ enum Accepted {
     Snapshots(PeerSession),
 }
 
-fn identify(server: &SharedServer, frame: &Frame) -> Result<(u16, Accepted), Refused> {
+/// Reads the hello, and checks that the credential of the connection allows its role.
+fn authorize(
+    server: &mut Server,
+    opened: &Opened,
+    remote: SocketAddr,
+) -> Result<(u16, Role), Refused> {
+    if let Credential::Missing = opened.credential {
+        server.rejections.report_plaintext(Port::Native, remote);
+        let text = "this server requires TLS, and the connection is plaintext; use a kvctl with TLS \
+                    support, and give it --cacert or a [tls] table";
+        return Err(Refused::new(RefusedReason::Identity, text));
+    }
+    let frame = opened.first.as_ref().map_err(|error| {
+        if server.tls.is_none() && is_tls_record(&opened.input) {
+            server.rejections.report_unexpected_tls(Port::Native, remote);
+        }
+        let text =
+            format!("this is a kvctl server, and the connection sent no kvctl handshake: {error}");
+        Refused::new(RefusedReason::WrongMagic, text)
+    })?;
     let (version, role) = read_hello(frame)?;
+    let authorized = match (&opened.credential, &role) {
+        (Credential::Plaintext, _) | (Credential::Client(_), Role::Client(_)) => Ok(()),
+        (Credential::Peer(certificate), role) => server.authorize_hello(certificate, role),
+        (Credential::Client(_) | Credential::Missing, _) => {
+            Err("a client connection claims to be a peer; peers need a peer certificate".to_owned())
+        }
+    };
+    authorized.map(|()| (version, role)).map_err(|reason| {
+        server.rejections.report(Port::Native, remote, reason.as_str());
+        Refused::new(RefusedReason::Identity, reason)
+    })
+}
+
+fn identify(
+    server: &SharedServer,
+    opened: &Opened,
+    remote: SocketAddr,
+) -> Result<(u16, Accepted), Refused> {
     let mut server = server.borrow_mut();
+    let (version, role) = authorize(&mut server, opened, remote)?;
     if server.is_stopping {
         let text = "this server is shutting down";
         return Err(Refused::new(RefusedReason::ShuttingDown, text));

@@ -6,4 +6,5 @@ pub(super) mod connection_limits;
 mod http_connections;
 pub(super) mod http_listener;
 pub(super) mod listener;
+mod plaintext_http;
 pub(super) mod process_limits;

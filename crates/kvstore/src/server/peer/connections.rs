@@ -68,6 +68,8 @@ pub(super) struct PeerConnection {
     pub(super) last_refusal: RefCell<String>,
     /// What answers at the address, if that is no kvctl server.
     pub(super) other_program: Cell<Option<OtherProgram>>,
+    /// Why the last attempt failed, if the cause was TLS.
+    pub(super) tls_failure: RefCell<Option<String>>,
     /// It is not needed any more.
     is_ended: Cell<bool>,
     /// The connection for snapshots beside this one.
@@ -87,6 +89,11 @@ impl PeerConnection {
             "{program} responds at {address}, where {id} should listen; stop that program and \
              start {id}, or correct the address of {id}"
         ))
+    }
+
+    pub(super) fn tls_warning(&self) -> Option<String> {
+        let reason = self.tls_failure.borrow();
+        Some(format!("cannot connect to {}: {}", self.to.id, reason.as_ref()?))
     }
 
     pub(super) fn is_ended(&self) -> bool {
@@ -142,6 +149,7 @@ impl PeerConnections {
             crash_check: Cell::new(None),
             last_refusal: RefCell::default(),
             other_program: Cell::new(None),
+            tls_failure: RefCell::default(),
             is_ended: Cell::new(false),
             snapshots: SnapshotChannel::default(),
         });

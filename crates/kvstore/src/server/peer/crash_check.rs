@@ -35,7 +35,7 @@ impl LeaderCrashCheck {
                     && session.epoch.boot_id.boot == self.boot;
                 if is_same { CrashCheckResult::NotProven } else { CrashCheckResult::Crashed }
             }
-            Err(ConnectError::Refused(_) | ConnectError::RolledBack(_)) => {
+            Err(ConnectError::Refused(_) | ConnectError::RolledBack(_) | ConnectError::Tls(_)) => {
                 CrashCheckResult::NotProven
             }
             Err(

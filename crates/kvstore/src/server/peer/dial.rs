@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raft::bootstrap::ServerAddr;
+use raft::node::NodeId;
 use raft::storage::DirEpoch;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -14,12 +15,17 @@ use super::other_program::OtherProgram;
 use crate::peer_identity::PeerSession;
 use crate::server::platform;
 use crate::server::state::SharedServer;
+use crate::server::tls::PeerCertificate;
+use crate::tls::{Remote, explain, host_of};
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{Answer, Hello, Refused, RefusedReason, Role, Timing, VersionRange};
 
 /// How long a server may take to accept a connection and to answer its handshake.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the TLS handshake may take. The other server queues the handshakes of peers.
+const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,13 +49,16 @@ pub(super) enum ConnectError {
     Refused(String),
     /// A server that has seen a later start of this one: its directory is an older copy.
     RolledBack(String),
+    /// One side has rejected the certificate of the other, or the other does not use TLS.
+    Tls(String),
 }
 
 impl From<io::Error> for ConnectError {
     fn from(error: io::Error) -> Self {
-        match error.kind() {
-            io::ErrorKind::ConnectionRefused => ConnectError::NobodyListens,
-            _ => ConnectError::Unreachable,
+        match (explain(&error, Remote::Peer), error.kind()) {
+            (Some(reason), _) => ConnectError::Tls(reason),
+            (None, io::ErrorKind::ConnectionRefused) => ConnectError::NobodyListens,
+            (None, _) => ConnectError::Unreachable,
         }
     }
 }
@@ -73,7 +82,19 @@ pub(super) async fn connect(
     address: &str,
     purpose: Purpose,
 ) -> Result<Handshaken, ConnectError> {
-    let id = to.map(|to| to.id);
+    shake_hands(server, to, address, purpose).await.map_err(|error| match (error, to) {
+        (ConnectError::Tls(reason), Some(_)) => {
+            ConnectError::Tls(format!("at {address}, {reason}"))
+        }
+        (error, _) => error,
+    })
+}
+
+/// Opens a connection, with TLS if this server dials with it. Returns what it has already read.
+async fn open(
+    server: &SharedServer,
+    address: &str,
+) -> io::Result<(BufferedSocket, BytesMut, Option<PeerCertificate>)> {
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
     let socket =
         timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)??;
@@ -82,7 +103,40 @@ pub(super) async fn connect(
     // partition a new one works at once, where the old one would wait for its own timers.
     let unacknowledged_max = server.borrow().settings.election_timeout_max();
     platform::set_unacknowledged_max(&socket, unacknowledged_max)?;
-    let socket = Rc::new(BufferedSocket::new(socket));
+    let Some(tls) = server.borrow().tls.clone().filter(|tls| tls.is_preferred()) else {
+        return Ok((BufferedSocket::new(socket), BytesMut::new(), None));
+    };
+    let tls = timeout(TLS_TIMEOUT, tls.connect(&socket, address)).await.map_err(timed_out)??;
+    let certificate = tls.peer.ok_or(io::ErrorKind::InvalidData)?;
+    Ok((BufferedSocket::with_tls(socket, Some(tls.session)), tls.input, Some(certificate)))
+}
+
+/// The handshake accepts a name that is configured for any server. It must be one for `id`.
+fn check_name(
+    certificate: Option<&PeerCertificate>,
+    id: NodeId,
+    address: &str,
+) -> Result<(), ConnectError> {
+    match certificate.filter(|it| !it.names_host_of(address) && !it.has_configured_name(id)) {
+        None => Ok(()),
+        Some(certificate) => Err(ConnectError::Tls(format!(
+            "the peer's certificate does not name {id} or its host {}: it names {}",
+            host_of(address),
+            certificate.describe()
+        ))),
+    }
+}
+
+async fn shake_hands(
+    server: &SharedServer,
+    to: Option<&ServerAddr>,
+    address: &str,
+    purpose: Purpose,
+) -> Result<Handshaken, ConnectError> {
+    let id = to.map(|to| to.id);
+    let (socket, mut input, certificate) = open(server, address).await?;
+    id.map_or(Ok(()), |id| check_name(certificate.as_ref(), id, address))?;
+    let socket = Rc::new(socket);
     let (me, hello) = (server.borrow().me, server.borrow().local().hello_to(to));
     let epoch = DirEpoch::from(hello.epoch);
     let role = match purpose {
@@ -94,7 +148,6 @@ pub(super) async fn connect(
         .append(|out| frame::encode(out, 0, &hello, HANDSHAKE_FRAME_BYTES_MAX))
         .map_err(io::Error::other)?;
     socket.flush();
-    let mut input = BytesMut::new();
     let answer = read_answer(&socket, &mut input);
     let Ok(answer) = timeout(CONNECT_TIMEOUT, answer).await else {
         return Err(match input.is_empty() {
@@ -113,6 +166,7 @@ pub(super) async fn connect(
         Answer::Welcome(welcome) => {
             let session = server.borrow().local().check_welcome(id, address, &welcome);
             let session = session.map_err(ConnectError::Refused)?;
+            check_name(certificate.as_ref(), session.member.id, address)?;
             // This server may have taken another incarnation meanwhile.
             if me != server.borrow().me {
                 return Err(ConnectError::Unreachable);

@@ -10,10 +10,11 @@ use raft::node::{self, Envelope, Message, NodeId, Term};
 use raft::replica::SnapshotEnvelope;
 use tokio::time::Instant;
 
-use super::UNKNOWN_CONTACTS_MAX;
+use super::authorize::Permission;
 use super::connections::LeaderCrashCheck;
 use super::open_connection::OpenConnection;
 use super::verify::verify_by_dial_back;
+use super::{InboundCertificate, UNKNOWN_CONTACTS_MAX};
 use crate::peer_identity::{Decision, HandshakeError, PeerSession};
 use crate::server::error::ServeError;
 use crate::server::events::Event;
@@ -33,10 +34,11 @@ pub(crate) async fn serve(
     server: &SharedServer,
     socket: BufferedSocket,
     session: PeerSession,
+    certificate: Option<InboundCertificate>,
     mut input: BytesMut,
 ) -> io::Result<()> {
     server.borrow().peers.connections.on_peer_dialed(session.member.id);
-    let open = OpenConnection::new(Rc::new(socket), session);
+    let open = OpenConnection::accepted(socket, session, certificate);
     let mut led = None;
     let result = read_messages(server, &open, &mut input, &mut led).await;
     server.borrow_mut().peers.join_requests.remove(&open);
@@ -109,7 +111,7 @@ async fn read_each(
             let unreadable = |error| unreadable(server, &connection.session, error);
             let stays_open = if frame.kind == forward::FORWARD {
                 let (to, message) = forward::decode(&frame, keep).map_err(unreadable)?;
-                accept_forwarded(server, &connection.session, to, message).await
+                accept_forwarded(server, connection, to, message).await
             } else {
                 let message = peer::decode_keeping(&frame, &mut { keep }).map_err(unreadable)?;
                 check(&message)?;
@@ -173,10 +175,16 @@ async fn decide_verified(
 /// to be closed.
 async fn accept_forwarded(
     server: &SharedServer,
-    session: &PeerSession,
+    connection: &OpenConnection,
     to: Recipient,
     message: ForwardMessage,
 ) -> bool {
+    match server.borrow().permission(connection) {
+        Permission::Member => {}
+        Permission::Applicant => return server.borrow().admits_from_applicant(connection, None),
+        Permission::None => return false,
+    }
+    let session = &connection.session;
     let decide = |server: &mut Server| match server.local_and_peers() {
         Some((local, epochs, known)) => local.decide_forwarded(known, epochs, session, to),
         None => Decision::Ignore,
@@ -196,6 +204,12 @@ async fn accept(
     connection: &Rc<OpenConnection>,
     message: PeerMessage,
 ) -> bool {
+    let permission = server.borrow().permission(connection);
+    match permission {
+        Permission::Member => {}
+        Permission::Applicant => return server.borrow_mut().on_applicant(connection, &message),
+        Permission::None => return false,
+    }
     let session = &connection.session;
     let decide = |server: &mut Server| {
         let decision = server.decide(session, &message);
@@ -282,6 +296,20 @@ impl Server {
         self.peers.add_contact(id, is_unknown(&&id) && unknown >= UNKNOWN_CONTACTS_MAX);
     }
 
+    /// A server that may only request to join has sent a message. False if the connection is to be
+    /// closed.
+    fn on_applicant(&mut self, connection: &Rc<OpenConnection>, message: &PeerMessage) -> bool {
+        let PeerMessage::BootstrapStatus(status) = message else {
+            return self.admits_from_applicant(connection, None);
+        };
+        let is_admitted = self.admits_from_applicant(connection, Some(status));
+        if is_admitted {
+            self.record_contact(connection.session.member.id);
+            self.on_non_member(connection, status);
+        }
+        is_admitted
+    }
+
     /// A message of another server counts.
     fn on_peer_message(
         &mut self,
@@ -339,6 +367,7 @@ impl Server {
     }
 
     fn learn_address(&mut self, from: node::Member, cluster: &ClusterInfo) {
+        self.record_reported_members(from.id, cluster);
         self.peers.known.learn_address(from, &cluster.members);
         if self.peers.known.take_new_addresses() {
             self.peers.on_members_changed();

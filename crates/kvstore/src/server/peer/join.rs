@@ -53,6 +53,10 @@ impl Server {
     pub(crate) fn answer_join_requests(&mut self) {
         let Some(status) = self.bootstrap_status() else { return };
         self.peers.join_requests.answer_all(&status);
+        if self.tls.is_some() {
+            // A member that lags must learn which certificates to accept.
+            self.peers.send_bootstrap_status(&status);
+        }
         if let Phase::Running(running) = &self.phase {
             self.peers.join_requests.remove_members(running.node().configuration());
         }
@@ -121,7 +125,9 @@ async fn announce_once(server: &SharedServer, address: &str) -> Option<String> {
     let Handshaken { socket, session, mut input, .. } =
         match dial::connect(server, None, address, Purpose::Raft).await {
             Ok(handshaken) => handshaken,
-            Err(ConnectError::Refused(why) | ConnectError::RolledBack(why)) => return Some(why),
+            Err(
+                ConnectError::Refused(why) | ConnectError::RolledBack(why) | ConnectError::Tls(why),
+            ) => return Some(why),
             Err(ConnectError::NobodyListens) => {
                 return Some("nothing is listening at that address; retrying".into());
             }

@@ -25,7 +25,7 @@ pub(crate) struct JoinRequest {
     pub(crate) member: Member,
     /// Where others reach it.
     pub(crate) address: String,
-    connection: Rc<OpenConnection>,
+    pub(super) connection: Rc<OpenConnection>,
 }
 
 impl JoinRequest {

@@ -5,6 +5,7 @@
 //!   one.
 //! - `inbound.rs` reads what other servers send, and hands on what counts. Whether a message counts
 //!   is decided in [`peer_identity`](crate::peer_identity).
+//! - `authorize.rs` decides which server the certificate of a peer may speak for.
 //! - `verify.rs` dials a server that has connected, before its messages count.
 //! - `join.rs` is how a server is added to a cluster, on both sides.
 //! - `crash_check.rs` finds out whether a leader that hung up has crashed.
@@ -14,6 +15,7 @@
 //! - `relocate.rs` lets a server come back whose address has changed.
 //! - `snapshots.rs` has the connections for snapshots (`snapshot_channel.rs`).
 
+mod authorize;
 mod connections;
 mod crash_check;
 pub(super) mod dial;
@@ -43,6 +45,8 @@ use raft::replica::{Carried, SnapshotEnvelope, Transport};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+pub(super) use self::authorize::InboundCertificate;
+use self::authorize::TrustedAddresses;
 use self::connections::PeerConnections;
 use self::join_requests::{JoinRequest, JoinRequests};
 use self::relocation::Relocation;
@@ -58,6 +62,7 @@ const UNKNOWN_CONTACTS_MAX: usize = 64;
 pub(super) struct Peers {
     connections: PeerConnections,
     known: KnownPeers,
+    trusted: TrustedAddresses,
     /// Servers that ask to be added to the cluster.
     join_requests: JoinRequests,
     /// When each server was last heard from.
@@ -130,9 +135,11 @@ impl Peers {
         }
     }
 
-    /// Warnings of the programs that listen where servers should.
+    /// Warnings of the programs that listen where servers should, and of failed TLS handshakes.
     pub(super) fn other_programs(&self) -> impl Iterator<Item = String> {
-        self.connections.iter().filter_map(|connection| connection.other_program_warning())
+        let warnings =
+            self.connections.iter().map(|it| [it.other_program_warning(), it.tls_warning()]);
+        warnings.flatten().flatten()
     }
 
     /// Whether this server has a connection to exactly this member.

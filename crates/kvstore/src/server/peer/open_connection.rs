@@ -6,6 +6,7 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use raft::bootstrap::BootstrapStatus;
 
+use super::InboundCertificate;
 use crate::peer_identity::PeerSession;
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame;
@@ -17,12 +18,25 @@ pub(super) struct OpenConnection {
     pub(super) socket: Rc<BufferedSocket>,
     /// Who is on the other side.
     pub(super) session: PeerSession,
+    /// The certificate of a peer that has connected with TLS.
+    pub(super) certificate: Option<InboundCertificate>,
     is_to_flush: Cell<bool>,
 }
 
 impl OpenConnection {
+    /// A connection that this server has made.
     pub(super) fn new(socket: Rc<BufferedSocket>, session: PeerSession) -> Rc<Self> {
-        Rc::new(Self { socket, session, is_to_flush: Cell::new(false) })
+        Rc::new(Self { socket, session, certificate: None, is_to_flush: Cell::new(false) })
+    }
+
+    /// A connection that the other server has made.
+    pub(super) fn accepted(
+        socket: BufferedSocket,
+        session: PeerSession,
+        certificate: Option<InboundCertificate>,
+    ) -> Rc<Self> {
+        let socket = Rc::new(socket);
+        Rc::new(Self { socket, session, certificate, is_to_flush: Cell::new(false) })
     }
 
     /// Tells the other side what this server says of itself.

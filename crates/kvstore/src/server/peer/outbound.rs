@@ -76,8 +76,13 @@ async fn run(server: SharedServer, connection: Rc<PeerConnection>) {
             _ => {}
         }
         observe_program(&server, &connection, &result);
-        let is_answered =
-            matches!(result, Ok(_) | Err(ConnectError::Refused(_) | ConnectError::RolledBack(_)));
+        let is_answered = matches!(
+            result,
+            Ok(_)
+                | Err(ConnectError::Refused(_)
+                    | ConnectError::RolledBack(_)
+                    | ConnectError::Tls(_))
+        );
         let end = match result {
             Ok(handshaken) => serve(&server, &connection, handshaken).await,
             Err(error) => {
@@ -116,6 +121,10 @@ fn observe_program(
     connection: &Rc<PeerConnection>,
     result: &Result<Handshaken, ConnectError>,
 ) {
+    connection.tls_failure.replace(match result {
+        Err(ConnectError::Tls(reason)) => Some(reason.clone()),
+        _ => None,
+    });
     match result {
         Err(ConnectError::OtherProgram(program)) => {
             warn_of_program(server, connection, Some(*program));
@@ -152,7 +161,9 @@ fn warn_of_program(
 /// A server that is down is no news; one that answers and refuses is.
 fn report_refusal(server: &SharedServer, connection: &PeerConnection, error: &ConnectError) {
     let reason = match error {
-        ConnectError::Refused(reason) | ConnectError::RolledBack(reason) => reason,
+        ConnectError::Refused(reason)
+        | ConnectError::RolledBack(reason)
+        | ConnectError::Tls(reason) => reason,
         _ => return,
     };
     if *connection.last_refusal.borrow() != *reason {

@@ -10,12 +10,12 @@ use raft::node::Member;
 use raft::storage::EpochCheck;
 use tokio::time::sleep;
 
-use super::Peers;
 use super::connections::PeerConnection;
 use super::dial::{Handshaken, Purpose, connect};
 use super::inbound;
 use super::open_connection::OpenConnection;
 use super::verify::verify_session;
+use super::{InboundCertificate, Peers};
 use crate::peer_identity::{PeerSession, RETRY_AFTER};
 use crate::server::state::{Server, SharedServer};
 use crate::transport::buffered_socket::BufferedSocket;
@@ -71,10 +71,11 @@ pub(crate) async fn serve(
     server: &SharedServer,
     socket: BufferedSocket,
     session: PeerSession,
+    certificate: Option<InboundCertificate>,
     mut input: BytesMut,
 ) -> io::Result<()> {
     server.borrow_mut().peers.snapshot_connection_count += 1;
-    let open = OpenConnection::new(Rc::new(socket), session);
+    let open = OpenConnection::accepted(socket, session, certificate);
     server.borrow_mut().peers.add_socket(&open.socket);
     let result = match verify_session(server, &open.session).await {
         true => inbound::read_snapshots(server, &open, &mut input).await,

@@ -11,6 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 use wal::sim_disk::{Fault, OperationKind, SimDisk};
 
+use super::InboundCertificate;
 use super::dial::{self, ConnectError, Purpose};
 use super::verify::verify_by_dial_back;
 use crate::config::Config;
@@ -19,11 +20,13 @@ use crate::server::error::{Failures, ServeError};
 use crate::server::events::Event;
 use crate::server::options::{Exposure, ServeOptions, Settings};
 use crate::server::state::{Server, SharedServer};
+use crate::server::tls::{PeerCertificate, PeerNames};
 use crate::store::FeatureLevel;
+use crate::tls::tests::{Authority, Profile};
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{
-    Epoch, PeerHello, Refused, RefusedReason, Timing, VersionRange, Welcome,
+    ClusterClaim, Epoch, PeerHello, Refused, RefusedReason, Role, Timing, VersionRange, Welcome,
 };
 use crate::wire::peer::PeerMessage;
 
@@ -219,4 +222,47 @@ async fn a_start_that_is_over_is_dialled_once_and_gives_no_warning() {
     let status = BootstrapStatus::New { name: "demo".to_owned(), initial_servers: Vec::new() };
     let decision = server.borrow_mut().decide(&earlier, &PeerMessage::BootstrapStatus(status));
     assert_eq!(decision, Decision::Reconnect);
+}
+
+/// A peer that has connected with a certificate.
+fn holder(common_name: &str, profile: Profile<'_>) -> InboundCertificate {
+    let identity = Authority::new("ca").issue(common_name, profile).identity();
+    let names = PeerNames::new(&["{id}.example".to_owned()]);
+    let certificate = PeerCertificate::new(&identity.chain()[0], &names).unwrap();
+    InboundCertificate::new(certificate, "10.0.0.9:1".parse().unwrap())
+}
+
+#[test]
+fn a_certificate_speaks_only_for_the_server_that_it_names() {
+    let (server, _failed) = server(&SimDisk::new());
+    let configure = |text: &str| {
+        let config = Config::parse(Path::new("kv.toml"), text).unwrap();
+        server.borrow_mut().set_configured_servers(&config);
+    };
+    let as_s2 = |peer| server.borrow_mut().authorize_hello(&peer, &Role::Peer(hello(1)));
+    let as_client =
+        |peer| server.borrow_mut().authorize_hello(&peer, &Role::Client(ClusterClaim::Any));
+    configure(FILE);
+    assert_eq!(as_s2(holder("any", Profile::Server("127.0.0.1"))), Ok(()));
+    assert_eq!(as_s2(holder("s2.example", Profile::Server("other"))), Ok(()));
+    assert!(as_s2(holder("s2.example", Profile::Client)).unwrap_err().contains("client certif"));
+    for (name, host) in [("s2", "other"), ("127.0.0.1", "other"), ("any", "s3.example")] {
+        let refusal = as_s2(holder(name, Profile::Server(host))).unwrap_err();
+        assert!(refusal.contains("does not name s2"), "{refusal}");
+        assert!(as_client(holder(name, Profile::Server(host))).is_err());
+    }
+    configure(&FILE.replace("127.0.0.1:10001", "other:10001"));
+    assert_eq!(as_s2(holder("any", Profile::Server("other"))), Ok(()));
+    assert_eq!(as_client(holder("any", Profile::Server("other"))), Ok(()));
+}
+
+#[test]
+fn a_cluster_that_cannot_be_authorized_still_postpones_the_bootstrap() {
+    let (server, _failed) = server(&SimDisk::new());
+    let (mut server, peer) = (server.borrow_mut(), holder("any", Profile::Server("other")));
+    let member = PeerHello { cluster_id: Some([1; 16]), to_incarnation: Some(7), ..hello(1) };
+    for (hello, is_postponed) in [(hello(1), false), (member, true)] {
+        assert!(server.authorize_hello(&peer, &Role::Peer(hello)).is_err());
+        assert_eq!(server.bootstrap.take_postponement(), is_postponed);
+    }
 }

@@ -7,6 +7,7 @@ mod current;
 mod disk_space;
 pub(super) mod new_cluster;
 mod quota;
+pub(super) mod security;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,0 +1,219 @@
+//! The TLS handshakes of a server. The event loop moves the bytes. The cryptography of accepted
+//! connections runs in [lanes](super::lanes); that of dials, which this server paces, runs inline.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use rustls::server::{Accepted, AcceptedAlert, Acceptor};
+use rustls::{ClientConnection, Connection};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::{Credentials, PeerCertificate, Port, Purpose, ServerTls};
+use crate::service::Caller;
+use crate::tls::{CertificateInfo, PEER_PROTOCOL, Remote, explain, server_name};
+use crate::transport::tls_session::{NonBlocking, TlsSession, tls_error};
+
+/// How long an accepted connection may take for its handshake, including the time in the queue.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a rejected connection is kept, so that the other side can read the reason.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The first byte of a TLS handshake.
+const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// A connection whose handshake has succeeded.
+pub(crate) struct Established {
+    pub(crate) session: Box<TlsSession>,
+    /// The plaintext that arrived with the end of the handshake.
+    pub(crate) input: BytesMut,
+    /// The common name of a client's certificate.
+    pub(crate) caller: Caller,
+    /// The certificate of the other side, if the peer CA has verified it.
+    pub(crate) peer: Option<PeerCertificate>,
+}
+
+/// Waits for the first bytes of a connection, and tells whether they begin a TLS handshake.
+pub(crate) async fn starts_with_tls(socket: &TcpStream) -> io::Result<bool> {
+    let mut first = [0; 2];
+    match (socket.peek(&mut first).await?, first) {
+        (0, _) => Err(io::ErrorKind::UnexpectedEof.into()),
+        // The second byte of a plaintext hello is 0, because the frame is short.
+        (1, [HANDSHAKE_RECORD, _]) | (_, [HANDSHAKE_RECORD, 3]) => Ok(true),
+        _ => Ok(false),
+    }
+}
+
+/// Closes a connection after its last message. Closing it with unread input would reset it, and the
+/// other side might not see that message.
+pub(crate) async fn close_gently(mut socket: TcpStream) {
+    const UNREAD_BYTES_MAX: u64 = 1 << 20;
+    if rustix::net::shutdown(&socket, rustix::net::Shutdown::Write).is_ok() {
+        let (mut unread, mut sink) = ((&mut socket).take(UNREAD_BYTES_MAX), tokio::io::sink());
+        let _ = timeout(LINGER, tokio::io::copy(&mut unread, &mut sink)).await;
+    }
+}
+
+impl ServerTls {
+    /// Completes the handshake of an accepted connection, or returns why it failed.
+    pub(in crate::server) async fn accept(
+        &self,
+        socket: &TcpStream,
+        port: Port,
+        remote: SocketAddr,
+    ) -> Result<Established, String> {
+        let mut other = Remote::Client;
+        let handshake = async {
+            let hello = read_hello(socket).await?;
+            let purpose = purpose_of(&hello, port);
+            if purpose == Purpose::Peer {
+                other = Remote::Peer;
+            }
+            let (credentials, lane) = (self.credentials(), self.lanes.of(purpose));
+            let config = Arc::clone(&credentials.profile(purpose).config);
+            let started =
+                lane.run(remote.ip(), move || hello.into_connection(config).map_err(Box::new));
+            let connection = started.await?.map_err(|failed| send_alert(socket, *failed))?;
+            let step = async |connection| lane.run(remote.ip(), || process(connection)).await;
+            let connection = complete(socket, connection.into(), step).await?;
+            io::Result::Ok(self.establish(connection, credentials, purpose, remote))
+        };
+        match timeout(HANDSHAKE_TIMEOUT, handshake).await {
+            Ok(Ok(established)) => Ok(established),
+            Ok(Err(error)) => Err(explain(&error, other).unwrap_or_else(|| {
+                format!(
+                    "the connection ended during the TLS handshake ({error}); the other side may \
+                     not trust this server's certificate"
+                )
+            })),
+            Err(_) => Err(format!("the TLS handshake took more than {HANDSHAKE_TIMEOUT:?}")),
+        }
+    }
+
+    /// Completes the handshake with the peer that was dialed at `address`.
+    pub(in crate::server) async fn connect(
+        &self,
+        socket: &TcpStream,
+        address: &str,
+    ) -> io::Result<Established> {
+        let host = server_name(address).ok_or_else(|| {
+            tls_error(rustls::Error::General("a certificate cannot name this host".to_owned()))
+        })?;
+        let (credentials, remote) = (self.credentials(), socket.peer_addr()?);
+        let connection = ClientConnection::new(Arc::clone(&credentials.dial), host);
+        let connection = connection.map_err(tls_error)?.into();
+        let step = async |connection| Ok(process(connection));
+        let connection = complete(socket, connection, step).await?;
+        Ok(self.establish(connection, credentials, Purpose::Peer, remote))
+    }
+
+    fn establish(
+        &self,
+        connection: Connection,
+        credentials: Arc<Credentials>,
+        purpose: Purpose,
+        remote: SocketAddr,
+    ) -> Established {
+        let chain = connection.peer_certificates().unwrap_or_default();
+        let (caller, peer) = match (chain.first(), purpose) {
+            (None, _) => (Caller::Anonymous, None),
+            (Some(leaf), Purpose::Peer) => {
+                (Caller::Anonymous, PeerCertificate::new(leaf, &self.names))
+            }
+            (Some(leaf), Purpose::Client | Purpose::Http) => {
+                let name = CertificateInfo::parse(leaf).and_then(|info| info.common_name);
+                (name.map_or(Caller::Anonymous, |name| Caller::certificate(&name)), None)
+            }
+        };
+        let revocation = self.sessions.add(chain, &credentials, purpose, remote);
+        let mut input = BytesMut::new();
+        let session = TlsSession::new(connection, revocation, &mut input);
+        Established { session, input, caller, peer }
+    }
+}
+
+/// Peers and clients share a port, and may have different certificates and CAs.
+fn purpose_of(hello: &Accepted, port: Port) -> Purpose {
+    let hello = hello.client_hello();
+    let is_peer = hello.alpn().is_some_and(|mut offered| offered.any(|it| it == PEER_PROTOCOL));
+    match port {
+        Port::Http => Purpose::Http,
+        Port::Native if is_peer => Purpose::Peer,
+        Port::Native => Purpose::Client,
+    }
+}
+
+async fn read_hello(socket: &TcpStream) -> io::Result<Accepted> {
+    let mut acceptor = Acceptor::default();
+    loop {
+        read(socket, |reader| acceptor.read_tls(reader)).await?;
+        if let Some(hello) = acceptor.accept().map_err(|failed| send_alert(socket, failed))? {
+            return Ok(hello);
+        }
+    }
+}
+
+fn send_alert(socket: &TcpStream, (error, mut alert): (rustls::Error, AcceptedAlert)) -> io::Error {
+    let _ = alert.write_all(&mut NonBlocking(socket));
+    tls_error(error)
+}
+
+/// A connection, and whether it accepted the records that it had read.
+type Processed = (Connection, Result<(), rustls::Error>);
+
+fn process(mut connection: Connection) -> Processed {
+    let result = connection.process_new_packets().map(|_| ());
+    (connection, result)
+}
+
+/// Exchanges records until the handshake is over. `step` runs [`process`].
+async fn complete(
+    socket: &TcpStream,
+    mut connection: Connection,
+    step: impl AsyncFn(Connection) -> io::Result<Processed>,
+) -> io::Result<Connection> {
+    loop {
+        write(socket, &mut connection).await?;
+        if !connection.is_handshaking() {
+            return Ok(connection);
+        }
+        read(socket, |reader| connection.read_tls(reader)).await?;
+        let result;
+        (connection, result) = step(connection).await?;
+        if let Err(error) = result {
+            // The alert tells the other side the cause, if it still listens.
+            let _ = write(socket, &mut connection).await;
+            return Err(tls_error(error));
+        }
+    }
+}
+
+async fn read(
+    socket: &TcpStream,
+    mut read_tls: impl FnMut(&mut NonBlocking<'_>) -> io::Result<usize>,
+) -> io::Result<()> {
+    loop {
+        socket.readable().await?;
+        match read_tls(&mut NonBlocking(socket)) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            result => return result.map(|_| ()),
+        }
+    }
+}
+
+async fn write(socket: &TcpStream, connection: &mut Connection) -> io::Result<()> {
+    while connection.wants_write() {
+        socket.writable().await?;
+        match connection.write_tls(&mut NonBlocking(socket)) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! Runs the cryptography of handshakes on helper threads, a few steps at a time, so that it cannot
+//! delay heartbeats. Peers and clients wait in separate queues. Any connection can claim to be a
+//! peer, so in each queue the remote addresses take turns.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+
+use super::Purpose;
+
+/// The most threads that work for clients.
+const CLIENT_THREADS_MAX: usize = 4;
+
+#[derive(Debug)]
+pub(super) struct Lanes {
+    clients: Lane,
+    peers: Lane,
+}
+
+#[derive(Debug)]
+pub(super) struct Lane {
+    threads: usize,
+    running: Arc<Semaphore>,
+    /// Limits the places that one address has in the queue for `running`.
+    queued: RefCell<BTreeMap<IpAddr, Weak<Semaphore>>>,
+}
+
+impl Lanes {
+    pub(super) fn new() -> Lanes {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Lanes { clients: Lane::new((cores / 2).clamp(1, CLIENT_THREADS_MAX)), peers: Lane::new(1) }
+    }
+
+    pub(super) fn of(&self, purpose: Purpose) -> &Lane {
+        match purpose {
+            Purpose::Peer => &self.peers,
+            Purpose::Client | Purpose::Http => &self.clients,
+        }
+    }
+}
+
+impl Lane {
+    fn new(threads: usize) -> Lane {
+        Lane { threads, running: Arc::new(Semaphore::new(threads)), queued: RefCell::default() }
+    }
+
+    /// Runs one step of a handshake with `remote`.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        remote: IpAddr,
+        step: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let place = self.places_of(remote).acquire_owned().await.map_err(io::Error::other)?;
+        let turn = Arc::clone(&self.running).acquire_owned().await.map_err(io::Error::other)?;
+        let step = move || {
+            // The step holds the permits, because it runs on if its handshake is abandoned.
+            let _permits = (turn, place);
+            step()
+        };
+        spawn_blocking(step).await.map_err(io::Error::other)
+    }
+
+    fn places_of(&self, remote: IpAddr) -> Arc<Semaphore> {
+        let mut queued = self.queued.borrow_mut();
+        if let Some(places) = queued.get(&remote).and_then(Weak::upgrade) {
+            return places;
+        }
+        if queued.len().is_multiple_of(64) {
+            queued.retain(|_, places| places.strong_count() > 0);
+        }
+        let places = Arc::new(Semaphore::new(self.threads));
+        queued.insert(remote, Arc::downgrade(&places));
+        places
+    }
+}

@@ -1,0 +1,139 @@
+//! Whether a certificate names a server: by its host, or by one of `[tls.peer] names`.
+
+use std::sync::Arc;
+
+use raft::node::NodeId;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
+
+use crate::tls::{CertificateInfo, server_name};
+
+/// `[tls.peer] names`.
+#[derive(Clone, Debug)]
+pub(crate) struct PeerNames(Arc<[String]>);
+
+impl PeerNames {
+    pub(crate) fn new(names: &[String]) -> PeerNames {
+        PeerNames(names.into())
+    }
+}
+
+/// The certificate of another server.
+#[derive(Debug)]
+pub(crate) struct PeerCertificate {
+    der: CertificateDer<'static>,
+    info: CertificateInfo,
+    configured: PeerNames,
+}
+
+impl PeerCertificate {
+    pub(crate) fn new(der: &CertificateDer<'_>, names: &PeerNames) -> Option<PeerCertificate> {
+        let info = CertificateInfo::parse(der)?;
+        Some(PeerCertificate { der: der.clone().into_owned(), info, configured: names.clone() })
+    }
+
+    /// Whether it was issued to a server. A client may run on the host of a member.
+    pub(crate) fn is_for_servers(&self) -> bool {
+        self.info.allows_server_auth
+    }
+
+    /// Whether a subject alternative name matches the host of `host:port`.
+    pub(crate) fn names_host_of(&self, address: &str) -> bool {
+        server_name(address).is_some_and(|host| self.has_alternative_name(&host))
+    }
+
+    /// Whether it has a name that is configured for the server with this ID.
+    pub(crate) fn has_configured_name(&self, id: NodeId) -> bool {
+        self.configured.0.iter().any(|name| self.has_name(&name.replace("{id}", id.as_str())))
+    }
+
+    /// Whether it has a name that is configured for a server with any ID.
+    fn has_any_configured_name(&self) -> bool {
+        self.configured.0.iter().any(|pattern| {
+            let Some((prefix, _)) = pattern.split_once("{id}") else {
+                return self.has_name(pattern);
+            };
+            // The ID follows the prefix, and has an unknown length.
+            let rests = self.names().filter_map(|name| name.get(prefix.len()..));
+            let ids = rests.flat_map(|rest| (1..=rest.len()).filter_map(|end| rest.get(..end)));
+            ids.take(4096).any(|id| self.has_name(&pattern.replace("{id}", id)))
+        })
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        self.info.common_name.as_deref() == Some(name)
+            || self.info.hosts.iter().any(|host| host.eq_ignore_ascii_case(name))
+    }
+
+    fn has_alternative_name(&self, name: &ServerName<'_>) -> bool {
+        let parsed = ParsedCertificate::try_from(&self.der);
+        parsed.is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
+    }
+
+    fn names(&self) -> impl Iterator<Item = &String> {
+        self.info.hosts.iter().chain(&self.info.common_name)
+    }
+
+    /// Its first names, for a message.
+    pub(crate) fn describe(&self) -> String {
+        let hosts = self.info.hosts.iter().take(4).map(|host| host.escape_debug().to_string());
+        let common_name = self.info.common_name.iter().map(|name| format!("CN {name:?}"));
+        let names: Vec<String> = hosts.chain(common_name).collect();
+        if names.is_empty() { "nothing".to_owned() } else { names.join(", ") }
+    }
+}
+
+/// Verifies a dialed peer as any client would, but accepts a configured name instead of the host.
+/// The handshake does not know the peer's ID, so the dial then checks that the name is for that ID.
+#[derive(Debug)]
+pub(super) struct PeerVerifier {
+    pub(super) chains: Arc<WebPkiServerVerifier>,
+    pub(super) names: PeerNames,
+}
+
+impl ServerCertVerifier for PeerVerifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let has_configured_name = || {
+            PeerCertificate::new(leaf, &self.names).is_some_and(|it| it.has_any_configured_name())
+        };
+        match self.chains.verify_server_cert(leaf, issuers, host, ocsp, now) {
+            // rustls checks the name last, so the chain is valid and not revoked.
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if has_configured_name() => Ok(ServerCertVerified::assertion()),
+            result => result,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.chains.supported_verify_schemes()
+    }
+}

@@ -1,0 +1,121 @@
+//! Watches the files of `[tls]`, and replaces the credentials when they change. It compares their
+//! contents, which works for every way of replacing a file, including a swap of symbolic links.
+//! All reading and parsing happens on helper threads.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::task::{JoinError, spawn_blocking};
+use tokio::time::{sleep, timeout};
+
+use super::credentials::Files;
+use super::{Credentials, Rejections, ServerTls};
+use crate::config::Config;
+use crate::server::events::{Event, TlsEvent};
+use crate::server::state::SharedServer;
+use crate::tls::{unix_now, utc_time};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Files are loaded only if they stay the same for this long, because they may be half written.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
+
+/// Checks the files periodically, and whenever `requested` is notified.
+pub(crate) async fn run(server: SharedServer, requested: Arc<Notify>) {
+    let Some(tls) = server.borrow().tls.clone() else { return };
+    let rejections = server.borrow().rejections.clone();
+    let mut is_requested = false;
+    // Helper threads fail only when the runtime shuts down.
+    while let Ok(outcome) = tls.reload(is_requested).await {
+        match outcome {
+            Outcome::Unchanged => {}
+            Outcome::Loaded => {
+                let expiries = &tls.credentials().expiries;
+                server.borrow().emit_tls(&TlsEvent::reloaded(expiries));
+            }
+            Outcome::Failed(text) => server.borrow().emit(&Event::Warning { text }),
+        }
+        tls.verify_sessions(&rejections).await;
+        read_addresses(&server).await;
+        is_requested = timeout(CHECK_INTERVAL, requested.notified()).await.is_ok();
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Unchanged,
+    Loaded,
+    /// The previous credentials stay in use.
+    Failed(String),
+}
+
+impl ServerTls {
+    /// Loads the files if they have changed, or if that `is_requested`.
+    pub(super) async fn reload(&self, is_requested: bool) -> Result<Outcome, JoinError> {
+        let files = self.read_files().await?;
+        if !is_requested && files == *self.files.borrow() {
+            return Ok(Outcome::Unchanged);
+        }
+        sleep(SETTLE_TIME).await;
+        if files != self.read_files().await? {
+            return Ok(Outcome::Unchanged);
+        }
+        let (paths, names, previous) =
+            (Arc::clone(&self.paths), self.names.clone(), self.credentials());
+        let load = move || {
+            let loaded = Credentials::new(&paths, &files, &names).map_err(|it| it.to_string());
+            (loaded.and_then(|loaded| reject_newly_expired(loaded, &previous)), files)
+        };
+        let (loaded, files) = spawn_blocking(load).await?;
+        self.files.replace(files);
+        let failure = loaded.map(|loaded| self.credentials.replace(Arc::new(loaded))).err();
+        let failure = failure.map(|error| {
+            format!("cannot reload the TLS files, so the previous ones stay in use: {error}")
+        });
+        self.reload_error.replace(failure.clone());
+        Ok(failure.map_or(Outcome::Loaded, Outcome::Failed))
+    }
+
+    async fn read_files(&self) -> Result<Files, JoinError> {
+        let paths = Arc::clone(&self.paths);
+        spawn_blocking(move || paths.read()).await
+    }
+
+    /// Closes the connections whose certificates the current credentials do not accept.
+    pub(super) async fn verify_sessions(&self, rejections: &Rejections) {
+        let (credentials, rejections) = (self.credentials(), rejections.clone());
+        let sessions = self.sessions.take_unverified(&credentials);
+        if !sessions.is_empty() {
+            let verify =
+                move || sessions.iter().for_each(|it| it.verify(&credentials, &rejections));
+            let _ = spawn_blocking(verify).await;
+        }
+    }
+}
+
+/// An expired certificate does not replace another. One that is already in use does not keep a new
+/// CRL or CA from being loaded.
+fn reject_newly_expired(
+    loaded: Credentials,
+    previous: &Credentials,
+) -> Result<Credentials, String> {
+    let mut changed = loaded.expiries.iter().filter(|it| !previous.expiries.contains(it));
+    match changed.find(|it| it.not_after < unix_now()) {
+        Some(it) => {
+            Err(format!("{}: the certificate expired at {}", it.file, utc_time(it.not_after)))
+        }
+        None => Ok(loaded),
+    }
+}
+
+/// Reads the servers' addresses from the configuration file again. They decide which certificates
+/// may speak for a server, so an operator can admit a moved server without restarting the others.
+async fn read_addresses(server: &SharedServer) {
+    let Some(path) = server.borrow().settings.config_file.clone() else { return };
+    let read = |path: &Path| path.is_file().then(|| Config::load(path).ok()).flatten();
+    // A file that is being written may be invalid for a moment.
+    if let Ok(Some(config)) = spawn_blocking(move || read(&path)).await {
+        server.borrow_mut().set_configured_servers(&config);
+    }
+}

@@ -1,0 +1,186 @@
+//! Handshakes, records and reloads over real sockets.
+
+use std::fs;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use bytes::BytesMut;
+use raft::node::NodeId;
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::handshake::Established;
+use super::reload::Outcome;
+use super::{Port, Rejections, ServerTls};
+use crate::config::Config;
+use crate::service::Caller;
+use crate::tls::tests::{Authority, Issued, Profile};
+use crate::tls::{Remote, Trust, client_config, explain, server_name};
+use crate::transport::buffered_socket::{BufferedSocket, Reading};
+
+const HOST: &str = "127.0.0.1";
+
+/// The TLS state of a server, and the directory of its files.
+struct Fixture {
+    directory: TempDir,
+    tls: ServerTls,
+}
+
+fn install(directory: &Path, own: &Issued) {
+    fs::write(directory.join("s1.crt"), &own.cert).unwrap();
+    fs::write(directory.join("s1.key"), &own.key).unwrap();
+}
+
+fn fixture(ca: &Authority, own: &Issued) -> Fixture {
+    let directory = TempDir::new().unwrap();
+    install(directory.path(), own);
+    fs::write(directory.path().join("ca.crt"), ca.pem()).unwrap();
+    fs::write(directory.path().join("crl.pem"), ca.revoke(&[])).unwrap();
+    let text = "cluster = 'demo'\nserver = [{ id = 's1', addr = '127.0.0.1:1' }]\n[tls]\n\
+                cert = '{id}.crt'\nkey = '{id}.key'\nca = 'ca.crt'\nclient_ca = 'ca.crt'\n\
+                crl = 'crl.pem'\npeer.names = ['{id}.example']";
+    let config = Config::parse(&directory.path().join("kv.toml"), text).unwrap();
+    Fixture { tls: ServerTls::load(config.tls().unwrap(), "s1").unwrap(), directory }
+}
+
+fn server_of(ca: &Authority) -> Fixture {
+    fixture(ca, &ca.issue("s1", Profile::Server(HOST)))
+}
+
+async fn sockets() -> (TcpStream, TcpStream) {
+    let listener = TcpListener::bind((HOST, 0)).await.unwrap();
+    let dial = TcpStream::connect(listener.local_addr().unwrap());
+    let (dialed, accepted) = tokio::join!(dial, listener.accept());
+    (dialed.unwrap(), accepted.unwrap().0)
+}
+
+/// Both ends of a connection: the client's, and the result of the server's handshake.
+async fn connect(
+    server: &Fixture,
+    ca: &Authority,
+    client: Option<&Issued>,
+) -> (TlsStream<TcpStream>, TcpStream, Result<Established, String>) {
+    let trust = Trust::new(&ca.file(), None).unwrap();
+    let config = client_config(&trust, client.map(Issued::identity).as_ref()).unwrap();
+    let (dialed, accepted) = sockets().await;
+    let name = server_name("127.0.0.1:1").unwrap();
+    let (stream, established) = tokio::join!(
+        TlsConnector::from(Arc::new(config)).connect(name, dialed),
+        server.tls.accept(&accepted, Port::Native, accepted.peer_addr().unwrap()),
+    );
+    (stream.unwrap(), accepted, established)
+}
+
+#[tokio::test]
+async fn both_sides_name_the_cause_of_a_rejection() {
+    let ca = Authority::new("ours");
+    let (server, revoked) = (server_of(&ca), ca.issue("eve", Profile::Client));
+    fs::write(server.directory.path().join("crl.pem"), ca.revoke(&[&revoked])).unwrap();
+    assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Loaded);
+    for (client, cause) in [
+        (Some(ca.issue("old", Profile::Expired)), "expired"),
+        (Some(Authority::new("theirs").issue("root", Profile::Client)), "unknown CA"),
+        (Some(revoked), "revoked"),
+        (None, "require"),
+    ] {
+        let (mut stream, _socket, established) = connect(&server, &ca, client.as_ref()).await;
+        let at_server = established.err().unwrap();
+        let at_client = explain(&stream.read_u8().await.unwrap_err(), Remote::Server).unwrap();
+        assert!(at_server.contains(cause) && at_client.contains(cause), "{at_server}; {at_client}");
+    }
+}
+
+#[tokio::test]
+async fn large_messages_pass_both_ways_after_a_move_to_another_thread() {
+    let ca = Authority::new("ours");
+    let client = ca.issue("ana", Profile::Client);
+    let (stream, socket, established) = connect(&server_of(&ca), &ca, Some(&client)).await;
+    let Established { session, mut input, caller, peer } = established.unwrap();
+    assert!(caller == Caller::certificate("ana") && peer.is_none());
+    let message: Vec<u8> = (0..8_000_003_u32).map(|it| (it % 251) as u8).collect();
+    let socket = BufferedSocket::with_tls(socket, Some(session));
+    socket.append(|out| out.extend_from_slice(&message));
+    socket.flush();
+    let socket = socket.detach().unwrap().attach().unwrap();
+    let (mut reader, mut writer) = tokio::io::split(stream);
+    let echo = async {
+        let mut received = vec![0; message.len()];
+        reader.read_exact(&mut received).await.unwrap();
+        writer.write_all(&received).await.unwrap();
+        writer.shutdown().await.unwrap();
+    };
+    let read = async {
+        while !socket.ready(Reading::Wanted).await.unwrap()
+            || socket.try_read(&mut input).unwrap() != Some(0)
+        {}
+    };
+    tokio::join!(echo, read);
+    assert!(input == BytesMut::from(message.as_slice()) && socket.queued_bytes() == 0);
+}
+
+#[tokio::test]
+async fn a_revocation_ends_only_the_connections_of_that_certificate() {
+    let ca = Authority::new("ours");
+    let server = server_of(&ca);
+    let clients = ["ana", "eve"].map(|name| ca.issue(name, Profile::Client));
+    let mut open = Vec::new();
+    for client in &clients {
+        let (mut stream, socket, established) = connect(&server, &ca, Some(client)).await;
+        stream.write_all(b"request").await.unwrap();
+        open.push((stream, BufferedSocket::with_tls(socket, Some(established.unwrap().session))));
+    }
+    fs::write(server.directory.path().join("crl.pem"), ca.revoke(&[&clients[1]])).unwrap();
+    assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Loaded);
+    let log = Arc::new(Mutex::new(Vec::new()));
+    let sink = Arc::clone(&log);
+    let sink = Arc::new(move |event: &_| sink.lock().unwrap().push(format!("{event}")));
+    let rejections = Rejections::new(sink);
+    let (ended, ()) =
+        tokio::join!(open[1].1.ready(Reading::Paused), server.tls.verify_sessions(&rejections));
+    assert!(ended.is_err() && open[0].1.ready(Reading::Wanted).await.unwrap());
+    assert!(matches!(&log.lock().unwrap()[..], [line] if line.contains("revoked")));
+}
+
+#[tokio::test]
+async fn an_invalid_set_of_files_leaves_the_previous_one_in_use() {
+    let ca = Authority::new("ours");
+    let (server, next) = (server_of(&ca), ca.issue("s1", Profile::Server(HOST)));
+    let (before, directory) = (server.tls.credentials(), server.directory.path());
+    let fails_with = async |cause| {
+        let outcome = server.tls.reload(false).await.unwrap();
+        assert!(matches!(&outcome, Outcome::Failed(text) if text.contains(cause)), "{outcome:?}");
+        assert!(Arc::ptr_eq(&before, &server.tls.credentials()));
+        assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Unchanged);
+    };
+    fs::write(directory.join("s1.crt"), &next.cert).unwrap();
+    fails_with("does not match").await;
+    install(directory, &ca.issue("s1", Profile::Expired));
+    fails_with("expired").await;
+    install(directory, &next);
+    assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Loaded);
+    assert_eq!(server.tls.reload_error(), None);
+}
+
+#[tokio::test]
+async fn a_dialed_peer_needs_its_host_or_a_configured_name() {
+    let (ca, foreign) = (Authority::new("ours"), Authority::new("theirs"));
+    let dialer = server_of(&ca);
+    let dial = async |own: Issued| {
+        let (server, (dialed, accepted)) = (fixture(&ca, &own), sockets().await);
+        let accept = server.tls.accept(&accepted, Port::Native, accepted.peer_addr().unwrap());
+        let (dialed, _) = tokio::join!(dialer.tls.connect(&dialed, "127.0.0.1:1"), accept);
+        dialed.map(|it| it.peer.unwrap()).map_err(|error| explain(&error, Remote::Peer).unwrap())
+    };
+    let by_host = dial(ca.issue("any", Profile::Server(HOST))).await.unwrap();
+    assert!(by_host.names_host_of("127.0.0.1:2") && !by_host.names_host_of("127.0.0.2:1"));
+    let by_name = dial(ca.issue("any", Profile::Server("s2.example"))).await.unwrap();
+    let is_named = |id| by_name.has_configured_name(NodeId::new(id).unwrap());
+    assert!(is_named("s2") && !is_named("s3"));
+    let wrong = dial(ca.issue(HOST, Profile::Server("other.test"))).await.unwrap_err();
+    assert!(wrong.ends_with("not valid for the host 127.0.0.1: it names other.test"), "{wrong}");
+    let unsigned = dial(foreign.issue("any", Profile::Server("s2.example"))).await.unwrap_err();
+    assert!(unsigned.contains("unknown CA"), "{unsigned}");
+}

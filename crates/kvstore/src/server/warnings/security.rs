@@ -1,0 +1,121 @@
+//! Warnings about TLS and authentication: what is not protected, and certificates that will stop
+//! working.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::config::Transition;
+use crate::server::events::Event;
+use crate::server::state::{Server, SharedServer};
+use crate::server::tls::{Credentials, Purpose, ServerTls};
+use crate::tls::{Remote, explain_tls, unix_now, utc_time};
+use crate::wire::tls::CertificateExpiry;
+
+const DAY_SECONDS: i64 = 24 * 60 * 60;
+/// A warning begins this long before a certificate expires.
+const EXPIRY_NOTICE_SECONDS: i64 = 30 * DAY_SECONDS;
+const LOG_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Logs each of these warnings when it begins to hold.
+pub(crate) async fn log_changes(server: SharedServer) {
+    let mut logged = BTreeSet::new();
+    loop {
+        {
+            let server = server.borrow();
+            let mut current = server.tls_warnings();
+            // Until the log is applied, authentication may only seem to be disabled.
+            current.extend(server.auth_warning().filter(|_| server.has_applied_log()));
+            for text in current.iter().filter(|text| !logged.contains(*text)) {
+                server.emit(&Event::Warning { text: text.clone() });
+            }
+            logged.retain(|text| current.contains(text) || !server.has_applied_log());
+            logged.extend(current);
+        }
+        sleep(LOG_INTERVAL).await;
+    }
+}
+
+impl Server {
+    /// The warnings for a status.
+    pub(super) fn security_warnings(&self) -> impl Iterator<Item = String> {
+        let reload_error = self.tls.as_deref().and_then(ServerTls::reload_error);
+        self.tls_warnings().into_iter().chain(self.auth_warning()).chain(reload_error)
+    }
+
+    fn has_applied_log(&self) -> bool {
+        self.replica().is_some_and(|replica| {
+            let node = replica.node();
+            node.term_at(node.commit()) == Some(node.term())
+                && node.leader().is_some()
+                && replica.status().applied >= node.commit()
+        })
+    }
+
+    fn auth_warning(&self) -> Option<String> {
+        let is_enabled = self.store()?.auth().is_enabled();
+        let Some(tls) = self.tls.as_deref().filter(|tls| !tls.accepts_plaintext()) else {
+            let text = "authentication is enabled, but this server accepts plaintext: passwords \
+                        can be read on the network, and any host can act as a peer; require TLS";
+            return is_enabled.then(|| text.to_owned());
+        };
+        let credentials = tls.credentials();
+        let is_open = |purpose| !credentials.profile(purpose).requires_certificate();
+        // `client_ca` also covers the HTTP address, which can only replace it.
+        (!is_enabled && is_open(Purpose::Client)).then(|| {
+            "clients are not authenticated: any client that can reach the port can read and write \
+             all data; set client_ca in [tls], or run `kvctl auth enable`"
+                .to_owned()
+        })
+    }
+
+    fn tls_warnings(&self) -> Vec<String> {
+        let Some(tls) = &self.tls else { return Vec::new() };
+        let (credentials, now) = (tls.credentials(), unix_now());
+        let mut texts = Vec::from_iter(tls.transition.map(transition_warning));
+        texts.extend(credentials.expiries.iter().filter_map(|it| expiry_warning(it, now)));
+        texts.extend(peer_warning(&credentials));
+        texts.extend(credentials.world_readable_keys.iter().map(|key| {
+            let key = key.display();
+            format!("the private key {key} is world-readable; restrict it with `chmod 600`")
+        }));
+        texts
+    }
+}
+
+fn transition_warning(transition: Transition) -> String {
+    let next = match transition {
+        Transition::DialPlaintext => "set it to \"accept-plaintext\"",
+        Transition::AcceptPlaintext => "remove it",
+    };
+    format!(
+        "[tls] transition is \"{}\": plaintext connections are accepted, which is insecure; when \
+         all servers run with this setting, {next} and restart each server",
+        transition.name()
+    )
+}
+
+fn expiry_warning(expiry: &CertificateExpiry, now: i64) -> Option<String> {
+    let CertificateExpiry { file, not_after, .. } = expiry;
+    let verb = match not_after - now {
+        ..0 => "expired",
+        0..EXPIRY_NOTICE_SECONDS => "expires soon,",
+        _ => return None,
+    };
+    Some(format!("the certificate {file} {verb} at {}; replace the file", utc_time(*not_after)))
+}
+
+/// A mistake in this server's own certificate would otherwise show only in the logs of its peers.
+fn peer_warning(credentials: &Credentials) -> Option<String> {
+    use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+    let error = credentials.peer_problem.as_ref().filter(|error| {
+        // These depend on the time at which the files were loaded.
+        !matches!(
+            error,
+            rustls::Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. })
+        )
+    })?;
+    let reason = explain_tls(error, Remote::Server);
+    Some(format!("other servers will reject this server as a peer: {reason}"))
+}
