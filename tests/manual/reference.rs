@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use kvstore::config::{self, Config};
+use kvstore::server::{EVENT_NAMES, HttpListening, TlsEvent};
 use kvstore::store::{self, StoreLimits};
 use kvstore::wire::handshake;
 
@@ -23,9 +24,8 @@ fn configurations(page: &Page) -> Vec<Config> {
 fn every_event_has_a_table_row() {
     let page = Page::read("docs/OPERATIONS.md");
     let rows = rows(&page);
-    for name in
-        kvstore::server::EVENT_NAMES.into_iter().chain([kvstore::server::HttpListening::NAME])
-    {
+    let newer = [HttpListening::NAME, TlsEvent::REJECTED, TlsEvent::RELOADED];
+    for name in EVENT_NAMES.into_iter().chain(newer) {
         let has_row = rows.iter().any(|row| row[0].split(", ").any(|it| it == format!("`{name}`")));
         assert!(has_row, "{name} is missing");
     }
