@@ -45,8 +45,7 @@
 //!
 //! # Limitations
 //!
-//! - There is no TLS or authentication. A server listens only on loopback unless it is started with
-//!   `--insecure`.
+//! - Data on disk is not encrypted. `docs/SECURITY.md` has the threat model.
 //! - Production servers and all tests run on Linux. On macOS the crate compiles, for clients and
 //!   for trying it out; `server/platform.rs` has the differences.
 

@@ -1,5 +1,6 @@
 //! The state machine, told as stories and checked against a naive model.
 
+mod auth;
 mod checkpoints;
 mod client_urls;
 mod commands;

@@ -21,7 +21,7 @@ const TO: Recipient = Recipient { incarnation: Incarnation(9), boot: Boot(3) };
 const ATTEMPT: Attempt = Attempt { request: 300, number: 2 };
 
 fn request(operation: ForwardedOperation) -> ForwardMessage {
-    let caller = every!(Caller { "anonymous" Caller::Anonymous => Caller::Anonymous, })[0].1;
+    let caller = Caller::Anonymous;
     ForwardMessage::Request { attempt: ATTEMPT, caller, timeout_ms: 5000, operation }
 }
 
@@ -46,6 +46,9 @@ fn messages() -> Vec<(&'static str, ForwardMessage)> {
     use {ForwardMessage as M, ForwardedOperation as O};
     every!(ForwardMessage {
         "write" M::Request { operation: O::Write(_), .. } => request(O::Write("command".into())),
+        "write-and-read" M::Request { operation: O::WriteAndRead(..), .. } => {
+            request(O::WriteAndRead("command".into(), vec!["a".into()]))
+        },
         "lease" M::Request { operation: O::Lease(_), .. } => {
             request(O::Lease(LeaseSubject::List(None)))
         },
@@ -75,11 +78,16 @@ pub(super) fn add(golden: &mut Golden) {
         golden.add_frame(format!("forward/{name}"), &encoded(&message), &(TO, message), read);
     }
     golden.add("level-3/snapshot-with-client-urls".to_string(), &snapshot_with_client_urls());
-    let kinds = units!(ErrorKind {
-        "not-leader" NotLeader, "no-leader" NoLeader, "overloaded" Overloaded,
-        "too-large" TooLarge, "invalid" Invalid, "timeout" Timeout, "shutting-down" ShuttingDown,
-        "no-space" NoSpace, "not-ready" NotReady, "unsupported" Unsupported, "internal" Internal,
-        "busy" Busy, "not-announced" NotAnnounced,
+    use ErrorKind::*;
+    let kinds = every!(ErrorKind {
+        "not-leader" NotLeader => NotLeader, "no-leader" NoLeader => NoLeader,
+        "overloaded" Overloaded => Overloaded, "too-large" TooLarge => TooLarge,
+        "invalid" Invalid => Invalid, "timeout" Timeout => Timeout,
+        "shutting-down" ShuttingDown => ShuttingDown, "no-space" NoSpace => NoSpace,
+        "not-ready" NotReady => NotReady, "unsupported" Unsupported => Unsupported,
+        "internal" Internal => Internal, "busy" Busy => Busy,
+        "not-announced" NotAnnounced => NotAnnounced,
+        "auth" Auth(_) => Auth(crate::store::auth::AuthError::InvalidLogin),
     });
     for (name, kind) in kinds {
         golden.add(format!("forward/error/{name}"), &postcard(&kind));

@@ -1,6 +1,7 @@
 //! What protocol version 4 and feature levels 1 to 3 add.
 
 use super::{Golden, Message, encoded, every, units};
+use crate::store::auth::AuthChange;
 use crate::store::codec;
 use crate::store::txn::*;
 use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
@@ -256,6 +257,7 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
             "nested-txn" Extension::Txn(_) => Extension::Txn(super::nested::txn()),
             "compact" Extension::Compact(_) => Extension::Compact(Revision(3)),
             "set-client-urls" Extension::SetClientUrls(..) => super::forwarding::set_client_urls(),
+            "auth" Extension::Auth(_) => Extension::Auth(AuthChange::Enable),
         });
         for (name, command) in commands {
             golden.add(format!("level-{level}/command/{name}"), &command.to_bytes(None));

@@ -5,6 +5,7 @@
 //! `released.txt` has a line for each message. What is new gets its lines by
 //! `ADD_BYTES=1 cargo test -p kvstore --lib golden`; no line that is there is ever changed.
 
+mod auth;
 mod forwarding;
 mod handshakes;
 mod history;
@@ -117,5 +118,6 @@ fn every_message_has_the_bytes_that_were_released() {
     state::add(&mut golden);
     history::add(&mut golden);
     forwarding::add(&mut golden);
+    auth::add(&mut golden);
     golden.check();
 }
