@@ -7,6 +7,7 @@
 //! | cargo feature | provides |
 //! |---|---|
 //! | `client` | [`Client`] and [`blocking`] |
+//! | `tls` | TLS for [`Client`] |
 //! | `server` | the [`server`] |
 //! | `testing` | servers that run inside a test's process |
 //! | `tracing` | events for connections and retries |
@@ -88,15 +89,15 @@ pub mod wire;
 
 #[cfg(feature = "client")]
 pub use api::{
-    AtRevision, Change, ChangeKind, Client, ClientBuilder, Compact, Compare, Count, Cursor, Delete,
-    DeletePrefix, Deleted, Error, ErrorKind, Events, Get, GetOp, History, HistoryStream, IntoBytes,
-    IntoRange, KeyValue, LeaseCall, LeaseGuard, LeaseInfo, List, ListStream, Lock, LockGuard, Lost,
-    Observer, Op, OpResult, Page, Set, SetOp, Txn, TxnResponse, WaitStatus, Watch, Watcher,
-    Written, blocking,
+    AtRevision, Auth, AuthStatus, Change, ChangeKind, Client, ClientBuilder, Compact, Compare,
+    Count, Cursor, Delete, DeletePrefix, Deleted, Error, ErrorKind, Events, Get, GetOp, History,
+    HistoryStream, IntoBytes, IntoRange, KeyValue, LeaseCall, LeaseGuard, LeaseInfo, List,
+    ListStream, Lock, LockGuard, Lost, Observer, Op, OpResult, Page, Set, SetOp, Txn, TxnResponse,
+    UserInfo, WaitStatus, Watch, Watcher, Written, blocking,
 };
 #[cfg(feature = "client")]
 #[doc(hidden)]
-pub use api::{Cluster, holder, holder_clock};
+pub use api::{Cluster, credentials, holder, holder_clock};
 #[cfg(feature = "client")]
 pub use client::{Endpoint, RequestId};
 #[cfg(feature = "server")]
@@ -107,5 +108,6 @@ pub use machine::read_summary;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub use machine::snapshot_keys::read_keys;
+pub use store::auth::{AuthError, Permission, PermissionKind};
 pub use store::txn::Relation;
 pub use store::{Fence, Keys, LeaseId, ParseFenceError, ParseLeaseIdError, Revision};

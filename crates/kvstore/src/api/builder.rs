@@ -1,11 +1,16 @@
 //! How a client is set up.
 
 use super::client::Client;
+use super::credentials::{
+    CA_VARIABLE, CERT_VARIABLE, Dial, KEY_VARIABLE, config_with_tls, login_from_env, sources_of,
+};
 use super::error::Error;
 use super::holder::{FENCE_VARIABLE, parse_fences};
-use crate::client::{Endpoint, Redirect, RetryLimit, Settings, Transport};
-use crate::config::{Config, ConfigError, Source, parse_address, parse_duration};
+use crate::client::{Endpoint, PemSource, Redirect, RetryLimit, Settings, TlsSources, Transport};
+use crate::config::{Config, ConfigError, FullConfig, Source, parse_address, parse_duration};
+use crate::wire::auth::Secret;
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The variable that lists servers.
@@ -29,6 +34,10 @@ impl Client {
     /// Creates a client that finds its cluster as `kvctl` does. It uses the first of:
     /// `KVCTL_ENDPOINTS`, the configuration file named by `KVCTL_CONFIG`, `./kv.toml`, and
     /// `127.0.0.1:10000`. `KVCTL_TIMEOUT` sets the default timeout.
+    ///
+    /// TLS is configured by `KVCTL_CACERT`, `KVCTL_CERT` and `KVCTL_CERT_KEY`, and otherwise by the
+    /// `[tls]` table of the configuration file, which also applies with `KVCTL_ENDPOINTS`.
+    /// `KVCTL_USER` (`NAME` or `NAME:PASSWORD`) and `KVCTL_PASSWORD` set the login.
     ///
     /// The client is [fenced](Self::fenced) by every fence in `KVCTL_FENCE`, which `kvctl lock` and
     /// `kvctl elect` set for their command. To opt out, use [`ClientBuilder::no_fence`].
@@ -61,6 +70,11 @@ impl Client {
 #[must_use]
 pub struct ClientBuilder {
     options: Settings,
+    tls: TlsSources,
+    /// The certificates of the configuration file, for those that `tls` does not set.
+    configured_tls: Option<(TlsSources, Dial)>,
+    /// Why the `[tls]` table of the configuration file is unknown.
+    config_error: Option<Error>,
     /// The value of `KVCTL_FENCE`. It is parsed in `build`, so that `no_fence` also ignores an
     /// invalid value, as `--no-fence` does.
     inherited_fences: OsString,
@@ -84,12 +98,13 @@ impl ClientBuilder {
                         Ok(Endpoint { id: None, address: address(ENDPOINTS_VARIABLE, text)? })
                     })
                     .collect();
-                ClientBuilder::default().endpoints(checked?)
+                let builder = ClientBuilder::default().endpoints(checked?);
+                config_with_tls(None)?.iter().fold(builder, ClientBuilder::tls_of_config)
             }
-            None => match Config::discover(None)? {
+            None => match FullConfig::discover(None)? {
                 // The address is a guess then, and so is the cluster behind it.
-                Config { source: Source::Default, .. } => ClientBuilder::default(),
-                config => ClientBuilder::from_config(&config),
+                config if config.base.source == Source::Default => ClientBuilder::default(),
+                config => ClientBuilder::with_servers_of(&config.base).tls_of_config(&config),
             },
         };
         if let Some(timeout) = variable(TIMEOUT_VARIABLE) {
@@ -99,12 +114,33 @@ impl ClientBuilder {
             })?;
             builder = builder.timeout(timeout);
         }
+        if let Some(path) = variable(CA_VARIABLE) {
+            builder = builder.ca_file(path);
+        }
+        match (variable(CERT_VARIABLE), variable(KEY_VARIABLE)) {
+            (Some(cert), Some(key)) => builder = builder.identity_files(cert, key),
+            (None, None) => {}
+            _ => return Err(Error::usage(format!("set both {CERT_VARIABLE} and {KEY_VARIABLE}"))),
+        }
+        if let Some((user, password)) = login_from_env()? {
+            builder = builder.login(user, password);
+        }
         builder.inherited_fences = variable(FENCE_VARIABLE).unwrap_or_default();
         Ok(builder)
     }
 
-    /// Uses the servers and the cluster name of a configuration.
+    /// Uses the servers and the cluster name of a configuration. A [`Config`] does not contain the
+    /// `[tls]` table, so that is read from the file that [`Config::source`] names, if it exists.
     pub fn from_config(config: &Config) -> ClientBuilder {
+        let builder = ClientBuilder::with_servers_of(config);
+        let Source::File(path) = &config.source else { return builder };
+        match config_with_tls(Some(path)) {
+            Ok(found) => found.iter().fold(builder, ClientBuilder::tls_of_config),
+            Err(error) => ClientBuilder { config_error: Some(error), ..builder },
+        }
+    }
+
+    fn with_servers_of(config: &Config) -> ClientBuilder {
         ClientBuilder { options: Settings::from(config), ..ClientBuilder::default() }
     }
 
@@ -156,13 +192,79 @@ impl ClientBuilder {
         self
     }
 
+    /// Enables TLS, and trusts the CA certificates in this PEM file. The client then never connects
+    /// in plaintext. TLS needs the cargo feature `tls`; without it, [`build`](Self::build) fails.
+    ///
+    /// Certificate files are read again for each new connection, so they can be replaced while the
+    /// program runs. While they are invalid, the previous ones stay in use.
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.tls.ca = Some(PemSource::file(path.into()));
+        self
+    }
+
+    /// Like [`ca_file`](Self::ca_file), with the PEM data in memory.
+    pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
+        self.tls.ca = Some(PemSource::Bytes(pem.into()));
+        self
+    }
+
+    /// Rejects servers whose certificates are revoked by the CRLs in this file.
+    pub fn crl_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.tls.crl = Some(PemSource::file(path.into()));
+        self
+    }
+
+    /// Presents a client certificate, which intermediate certificates may follow. Without a login,
+    /// its common name is the user. The key is in PKCS#1, SEC1 or PKCS#8 format. A CA is required.
+    pub fn identity_files(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        self.tls.identity = Some((PemSource::file(cert.into()), PemSource::file(key.into())));
+        self
+    }
+
+    /// Like [`identity_files`](Self::identity_files), with the PEM data in memory.
+    pub fn identity_pem(mut self, cert: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
+        self.tls.identity = Some((PemSource::Bytes(cert.into()), PemSource::Bytes(key.into())));
+        self
+    }
+
+    /// Logs in as this user on every connection. The login takes precedence over a client
+    /// certificate, and is ignored while auth is disabled. Without TLS, the password is sent in
+    /// plaintext.
+    pub fn login(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
+        self.options.security.set_login(user.into(), Secret(password.into()));
+        self
+    }
+
+    /// Uses the `[tls]` table of a configuration for the certificates that are not set otherwise.
+    #[doc(hidden)]
+    pub fn tls_of_config(mut self, config: &FullConfig) -> Self {
+        self.configured_tls = sources_of(config);
+        self
+    }
+
+    /// Uses the certificates and the login of another client, without loading them again.
+    #[doc(hidden)]
+    pub fn credentials_of(mut self, other: &Client) -> Self {
+        self.options.security = other.transport.security().clone();
+        self
+    }
+
     /// Creates the client. The first call opens the connection.
     ///
     /// # Errors
-    /// An address is not of the form `host:port`, there are no addresses, the timeout is zero, or
-    /// [`from_env`](Self::from_env) read an invalid `KVCTL_FENCE`.
+    /// An address is not of the form `host:port`, there are no addresses, the timeout is zero, a
+    /// certificate or key is invalid, or [`from_env`](Self::from_env) read an invalid
+    /// `KVCTL_FENCE`.
     pub fn build(self) -> Result<Client, Error> {
-        let ClientBuilder { mut options, inherited_fences } = self;
+        let ClientBuilder { mut options, mut tls, configured_tls, config_error, inherited_fences } =
+            self;
+        config_error.map_or(Ok(()), Err)?;
+        if let Some((configured, dial)) = configured_tls
+            && (dial == Dial::Tls || !tls.is_empty())
+        {
+            tls = tls.or(configured);
+        }
+        options.security.load_tls(tls)?;
         let fences = parse_fences(&inherited_fences).map_err(Error::usage)?;
         for endpoint in &mut options.endpoints {
             endpoint.address = address("the address", &endpoint.address)?;

@@ -1,6 +1,9 @@
 //! How a call fails, for programs and for people.
 
-use crate::client::{ClientError, RequestId, ScanError};
+use crate::client::{
+    ClientError, RequestId, ScanError, ServerCondition, ServerReport, access_error,
+};
+use crate::store::auth::AuthError;
 use crate::store::command::Invalid;
 use crate::store::{Refusal, Rejection, Revision};
 use crate::wire::ErrorCode;
@@ -41,6 +44,7 @@ struct ErrorData {
     request: Option<RequestId>,
     found_revision: Option<Revision>,
     oldest_revision: Option<Revision>,
+    auth_error: Option<AuthError>,
     /// The error is about the results of a transaction that was carried out.
     is_after_txn: bool,
 }
@@ -59,6 +63,8 @@ enum Retryable {
 /// | `ConditionFailed` | the condition of a write is false | no | 412 |
 /// | `Compacted` | the revision has been compacted | no | 410 |
 /// | `LeaseLost` | a lease has ended, or a fence does not hold | no | 409 |
+/// | `Unauthenticated` | a login is required, or has failed | no | 500 |
+/// | `PermissionDenied` | the user's roles do not allow the request | no | 403 |
 /// | `Refused` | a server refused the request | no | 503, or see below |
 /// | `Unreachable` | no server could be reached | no | 503 |
 /// | `NoLeader` | servers responded, but there is no leader | no | 503 |
@@ -98,6 +104,10 @@ pub enum ErrorKind {
     Compacted,
     /// A lease has ended or could not be renewed, or a fence does not hold. Nothing was written.
     LeaseLost,
+    /// The cluster requires a login, or the user name or the password is wrong.
+    Unauthenticated,
+    /// The roles of the user do not allow the request. It had no effect.
+    PermissionDenied,
 }
 
 impl ErrorKind {
@@ -115,12 +125,16 @@ impl ErrorKind {
             ErrorKind::TimedOut => "timed_out",
             ErrorKind::Compacted => "compacted",
             ErrorKind::LeaseLost => "lease_lost",
+            ErrorKind::Unauthenticated => "unauthenticated",
+            ErrorKind::PermissionDenied => "permission_denied",
         }
     }
 
     fn http_status(self) -> u16 {
         match self {
-            ErrorKind::Unexpected | ErrorKind::Usage => 500,
+            // The credentials are those of the program, not those of its own caller.
+            ErrorKind::Unexpected | ErrorKind::Usage | ErrorKind::Unauthenticated => 500,
+            ErrorKind::PermissionDenied => 403,
             ErrorKind::ConditionFailed => 412,
             ErrorKind::Compacted => 410,
             ErrorKind::LeaseLost => 409,
@@ -151,6 +165,7 @@ impl Error {
             request: None,
             found_revision: None,
             oldest_revision: None,
+            auth_error: None,
             is_after_txn: false,
         };
         Error { data: Box::new(data) }
@@ -193,7 +208,21 @@ impl Error {
 
     /// Reports this error as the cause of a lost lease.
     pub(super) fn into_lease_lost(self) -> Error {
-        Error::new(ErrorKind::LeaseLost, self.data.text)
+        let mut lost = Error::new(ErrorKind::LeaseLost, self.data.text);
+        lost.data.auth_error = self.data.auth_error;
+        lost
+    }
+
+    /// Whether the client lacks a login or a permission.
+    pub(super) fn is_access_failure(&self) -> bool {
+        matches!(self.kind(), ErrorKind::Unauthenticated | ErrorKind::PermissionDenied)
+    }
+
+    /// The error of a request about users and roles.
+    pub(super) fn of_auth_call(error: ClientError) -> Error {
+        let ClientError::InDoubt { why, .. } = error else { return error.into() };
+        let text = format!("outcome unknown: {why}; check the users and roles before retrying");
+        Error::new(ErrorKind::Unknown, text)
     }
 
     /// The same, where the cause will not pass.
@@ -277,6 +306,13 @@ impl Error {
         self.data.oldest_revision
     }
 
+    /// Returns the cause if authentication failed, permission was denied, or a change of users and
+    /// roles was refused.
+    #[must_use]
+    pub fn auth_error(&self) -> Option<AuthError> {
+        self.data.auth_error
+    }
+
     /// Returns additional lines, such as the state of each server.
     #[must_use]
     pub fn details(&self) -> &[String] {
@@ -302,6 +338,23 @@ impl From<Rejection> for Error {
     }
 }
 
+impl From<AuthError> for Error {
+    fn from(cause: AuthError) -> Error {
+        let kind = match cause {
+            AuthError::RetryDenied => ErrorKind::Unknown,
+            _ if cause.is_unauthenticated() => ErrorKind::Unauthenticated,
+            _ if cause.is_denied() => ErrorKind::PermissionDenied,
+            _ => ErrorKind::Refused,
+        };
+        let mut error = Error::new(kind, cause.to_string());
+        error.data.auth_error = Some(cause);
+        if kind == ErrorKind::Refused {
+            error.data.http_status = 400;
+        }
+        error
+    }
+}
+
 impl From<ScanError> for Error {
     fn from(error: ScanError) -> Error {
         match error {
@@ -313,6 +366,9 @@ impl From<ScanError> for Error {
 
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Error {
+        if let Some(cause) = access_error_of(&error) {
+            return cause.into();
+        }
         let kind = match &error {
             ClientError::Refused { .. }
             | ClientError::StoreRefused(_)
@@ -346,6 +402,9 @@ impl From<ClientError> for Error {
             (data.kind, data.retryable) = (ErrorKind::Unreachable, Retryable::No);
             CLUSTER_REPLACED.clone_into(&mut data.text);
         }
+        if let Some(cause) = error.servers().iter().find_map(|it| it.condition.tls_failure()) {
+            data.explain_tls_failure(&error, cause);
+        }
         if is_passing_refusal(&error) {
             data.retryable = Retryable::Yes;
         }
@@ -364,6 +423,47 @@ impl From<ClientError> for Error {
         }
         converted
     }
+}
+
+impl ErrorData {
+    /// Adds a hint, and names the cause in the first line if no server could be used.
+    fn explain_tls_failure(&mut self, error: &ClientError, cause: &str) {
+        self.details.extend(tls_hint(cause).map(|hint| format!("hint: {hint}")));
+        let ClientError::Unwelcome { servers } = error else { return };
+        let is_refused = |it: &&ServerReport| matches!(it.condition, ServerCondition::Refused(_));
+        if servers.iter().filter(is_refused).count() > servers.len() / 2 {
+            self.text = format!("cannot connect: {cause}");
+        } else {
+            // The other servers are only unreachable, and may accept this client when they return.
+            (self.kind, self.retryable) = (ErrorKind::Unreachable, Retryable::Yes);
+            "cannot reach any server".clone_into(&mut self.text);
+        }
+    }
+}
+
+/// The cause, if the call has failed for lack of a login or a permission.
+fn access_error_of(error: &ClientError) -> Option<AuthError> {
+    match error {
+        ClientError::Refused { code: ErrorCode::Invalid, text, .. } => access_error(text),
+        ClientError::Unwelcome { servers } => {
+            servers.iter().find_map(|server| server.condition.access_error())
+        }
+        _ => None,
+    }
+}
+
+/// What to do about a TLS failure.
+fn tls_hint(cause: &str) -> Option<&'static str> {
+    let hints = [
+        ("requires TLS", "give the CA with --cacert, KVCTL_CACERT or [tls] in the configuration"),
+        ("does not use TLS", "check the address; for plaintext, omit --cacert and the [tls] table"),
+        ("requires a client certificate", "give one with --cert and --key, or in [tls.client]"),
+        ("rejected the client", "check --cert and --key; see: kvctl help cert issue"),
+        ("unknown CA", "give the CA that signed the server's certificate with --cacert"),
+        ("for the host", "use a host that the certificate names, or see: kvctl help cert issue"),
+        ("server's certificate", "replace the server's certificate; see: kvctl help cert issue"),
+    ];
+    hints.into_iter().find(|(words, _)| cause.contains(words)).map(|(_, hint)| hint)
 }
 
 /// Whether a server refused for a reason that passes by itself.

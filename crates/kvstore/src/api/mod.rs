@@ -10,6 +10,8 @@
 pub mod blocking;
 mod bytes;
 mod cluster;
+#[doc(hidden)]
+pub mod credentials;
 mod cursor;
 mod error;
 mod results;
@@ -30,8 +32,11 @@ mod watch;
 mod lease;
 mod lock;
 
+mod auth;
+
 mod client;
 
+pub use self::auth::{Auth, AuthStatus, UserInfo};
 pub use self::builder::ClientBuilder;
 pub use self::bytes::{IntoBytes, IntoRange};
 pub use self::client::Client;

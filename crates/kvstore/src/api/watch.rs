@@ -201,6 +201,8 @@ impl Watcher {
     /// [`Compacted`](ErrorKind::Compacted) if undelivered changes have been compacted; start a new
     /// watch with [`initial`](Watch::initial). [`Unreachable`](ErrorKind::Unreachable) if another
     /// cluster has replaced this one at its addresses, for example after a restore.
+    /// [`PermissionDenied`](ErrorKind::PermissionDenied) or
+    /// [`Unauthenticated`](ErrorKind::Unauthenticated) if the user may no longer read the keys.
     pub async fn next(&mut self) -> Result<Events, Error> {
         if let Some(initial) = self.initial.take() {
             return Ok(initial);
@@ -244,7 +246,9 @@ impl Watcher {
     /// Waits for the next attempt, unless the error is for the caller.
     async fn handle_error(&mut self, error: Error, asked: Consistency) -> Result<(), Error> {
         // A server that is behind may refuse what it will serve. The next request is linearizable.
-        if asked == Consistency::Stale && error.kind() == ErrorKind::Refused {
+        if asked == Consistency::Stale
+            && (error.kind() == ErrorKind::Refused || error.is_access_failure())
+        {
             return Ok(());
         }
         self.call.client.wait_out(error.clone()).await?;

@@ -4,22 +4,26 @@ use super::call::{Call, CallKind};
 use super::diagnose;
 use super::endpoint::Endpoint;
 use super::error::{ClientError, ServerCondition};
+use super::login::LOGIN_TIMEOUT;
 use super::options::RetryLimit;
 use super::server_pool::ServerChoice;
 use super::status::{ClusterStatus, ServerStatus};
 use super::transport::Transport;
+use crate::store::auth::AuthError;
 use crate::store::{FeatureLevel, Revision};
 use crate::wire::Response;
 use crate::wire::admin::{Change, Changed, MemberChange, Transfer, Transferred};
+use crate::wire::auth::{AuthRequest, AuthResponse};
 use crate::wire::query::{FeatureReport, Features, StoreAnswer};
 use crate::wire::request::{Log, Request};
 use crate::wire::response::{LogEntries, StatusReport, oversized_revision_prefix};
+use std::time::Duration;
 
 impl Transport {
     /// Asks all known servers about themselves at the same time, and those that these know of.
     /// Needs no leader.
     pub(crate) async fn cluster_status(&self) -> ClusterStatus {
-        let patience = diagnose::STATUS_TIMEOUT.min(self.inner.options.timeout);
+        let patience = self.status_timeout();
         let found = diagnose::status_of_all(&self.inner.pool, patience).await;
         let mut servers: Vec<ServerStatus> = found.into_values().collect();
         servers.sort_by(|left, right| left.endpoint.id.cmp(&right.endpoint.id));
@@ -38,14 +42,14 @@ impl Transport {
         endpoint: &Endpoint,
     ) -> Result<StatusReport, ServerCondition> {
         let index = self.inner.find(endpoint)?;
-        let patience = diagnose::STATUS_TIMEOUT.min(self.inner.options.timeout);
+        let patience = self.status_timeout();
         diagnose::status(&self.inner.pool, index, patience).await
     }
 
     /// The leader's warning that a revision is too large for the history, if it gives one in time.
     pub(crate) async fn oversized_revision_warning(&self, revision: Revision) -> Option<String> {
         let (pool, prefix) = (&self.inner.pool, oversized_revision_prefix(revision));
-        let patience = diagnose::STATUS_TIMEOUT.min(self.inner.options.timeout);
+        let patience = self.status_timeout();
         let report = diagnose::status(pool, pool.likely_leader(), patience).await.ok()?;
         report.warnings.into_iter().find(|warning| warning.starts_with(&prefix))
     }
@@ -71,7 +75,7 @@ impl Transport {
         server: &Endpoint,
     ) -> Result<FeatureReport, ServerCondition> {
         let index = self.inner.find(server)?;
-        let patience = diagnose::STATUS_TIMEOUT.min(self.inner.options.timeout);
+        let patience = self.status_timeout();
         let reach = self.inner.pool.reach(ServerChoice::Only(index), None, RetryLimit::OneAttempt);
         if let Ok(Ok(pooled)) = tokio::time::timeout(patience, reach).await
             && pooled.connection.welcome.level == FeatureLevel::BASE
@@ -117,6 +121,21 @@ impl Transport {
             Response::Transferred(transferred) => Ok(transferred),
             other => Err(ClientError::Invalid(diagnose::unexpected(other).to_string())),
         }
+    }
+
+    /// Reads or changes users and roles. The inner error is the server's verdict.
+    pub(crate) async fn manage_auth(
+        &self,
+        request: &AuthRequest,
+    ) -> Result<Result<AuthResponse, AuthError>, ClientError> {
+        Call::new(&self.inner, CallKind::Auth(request), self.inner.options.timeout).run_auth().await
+    }
+
+    /// How long one server may take to report its status, including the login.
+    fn status_timeout(&self) -> Duration {
+        let options = &self.inner.options;
+        let login = options.security.account.as_ref().map_or(Duration::ZERO, |_| LOGIN_TIMEOUT);
+        (diagnose::STATUS_TIMEOUT + login).min(options.timeout)
     }
 
     async fn administer(&self, request: Request) -> Result<Response, ClientError> {

@@ -4,6 +4,8 @@ use super::error::ClientError;
 use super::server_pool::{HintResult, PooledConnection, ServerIndex, ServerPool};
 use super::session::{OpenRequest, RequestId};
 use super::stream_link::StreamLink;
+use crate::store::auth::AuthError;
+use crate::wire::auth::AuthResponse;
 use crate::wire::{FrameError, LeaderHint, Response};
 
 /// What the attempts of a call have come to so far.
@@ -33,6 +35,8 @@ pub(super) struct Attempts {
     pub(super) sessions_lost: u32,
     /// How many connections ended under the request.
     pub(super) connections_lost: u32,
+    /// The servers on which this call has logged in again.
+    pub(super) logged_in_again: Vec<ServerIndex>,
     /// The caller knows the name of the write, which was never sent before this call.
     pub(super) is_first_use: bool,
 }
@@ -98,6 +102,8 @@ impl Attempts {
 pub(super) enum CallResult {
     /// With an answer.
     Answered(Response),
+    /// With the response to a request about users and roles.
+    Auth(Result<AuthResponse, AuthError>),
     /// With an error of one attempt, to be joined with what the others have come to.
     Failed(ClientError),
     /// With an error that holds for all attempts.

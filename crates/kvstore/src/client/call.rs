@@ -10,6 +10,7 @@ use super::stream_link::StreamLink;
 use super::transport::Inner;
 use crate::store::txn::Transaction;
 use crate::store::{Action, Operation};
+use crate::wire::auth::AuthRequest;
 use crate::wire::request::Request;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -46,6 +47,8 @@ pub(super) enum CallKind<'a> {
     Write(WriteBody<'a>, Option<RequestId>),
     /// Something for the leader that no session makes safe to repeat.
     Admin(Request),
+    /// A request about users and roles, which any server accepts. A change has no session.
+    Auth(&'a AuthRequest),
 }
 
 /// What a write does.
@@ -58,7 +61,23 @@ pub(super) enum WriteBody<'a> {
 impl CallKind<'_> {
     /// Whether the call changes nothing, so that it can always be retried.
     pub(super) fn is_read(&self) -> bool {
-        matches!(self, CallKind::Read(_) | CallKind::ReadTxn(_))
+        match self {
+            CallKind::Read(_) | CallKind::ReadTxn(_) => true,
+            CallKind::Write(..) | CallKind::Admin(_) => false,
+            CallKind::Auth(request) => matches!(
+                request,
+                AuthRequest::Status
+                    | AuthRequest::ListUsers
+                    | AuthRequest::GetUser(_)
+                    | AuthRequest::ListRoles
+                    | AuthRequest::GetRole(_)
+            ),
+        }
+    }
+
+    /// Whether the call can be sent again after an attempt with an unknown outcome.
+    pub(super) fn is_repeatable(&self) -> bool {
+        self.is_read() || matches!(self, CallKind::Write(..))
     }
 }
 
@@ -71,8 +90,8 @@ pub(super) fn check_runtime() -> Result<(), ClientError> {
 impl<'a> Call<'a> {
     pub(super) fn new(inner: &'a Inner, kind: CallKind<'a>, timeout: Duration) -> Call<'a> {
         let request = match &kind {
-            CallKind::Read(_) | CallKind::ReadTxn(_) | CallKind::Admin(_) => None,
             CallKind::Write(_, request) => *request,
+            _ => None,
         };
         let reserved = request.and_then(|request| inner.sessions.take_reserved(&request));
         let attempts = Mutex::new(Attempts::at(request, reserved));

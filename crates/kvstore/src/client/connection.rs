@@ -2,18 +2,13 @@
 //! callers leave in one write and their answers come back in one read: a caller pays for a place
 //! in a buffer and for being woken, not for a task or a system call of its own.
 
-use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, HANDSHAKE_FRAME_BYTES_MAX};
-use crate::wire::handshake::VersionRange;
-use crate::wire::{Answer, ClusterClaim, FrameError, Hello, Refused, RefusedReason, Role, Welcome};
+use crate::wire::frame::{FRAME_BYTES_MAX, Frame};
+use crate::wire::{FrameError, Welcome};
 use bytes::BytesMut;
 use slab::Slab;
-use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::{Notify, oneshot};
 
 /// Requests that the server does not take off our hands wait here, up to so many bytes.
@@ -76,143 +71,6 @@ pub(super) enum Sent {
     No,
     /// It may have arrived.
     Maybe,
-}
-
-/// Why there is no connection to a server.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum ConnectError {
-    /// The operating system could not reach it.
-    #[error("{0}")]
-    Io(String),
-    /// It did not answer.
-    #[error("timed out after {} ms", .0.as_millis())]
-    TimedOut(Duration),
-    /// It answered that it does not want us.
-    #[error("refused: {0}")]
-    Refused(Refused),
-    /// It is not what we are looking for.
-    #[error("{0}")]
-    Wrong(String),
-    /// Its cluster ID differs from the one that this client saw first.
-    #[error(
-        "belongs to another cluster, which may lack acknowledged writes; restart this program to \
-         use the new one"
-    )]
-    OtherCluster,
-}
-
-impl ConnectError {
-    /// Whether trying again cannot help until an operator changes something.
-    pub(super) fn is_permanent(&self) -> bool {
-        match self {
-            ConnectError::Io(_) | ConnectError::TimedOut(_) => false,
-            ConnectError::Wrong(_) | ConnectError::OtherCluster => true,
-            ConnectError::Refused(refused) => matches!(
-                refused.reason,
-                RefusedReason::WrongMagic
-                    | RefusedReason::Malformed
-                    | RefusedReason::Version
-                    | RefusedReason::Cluster
-                    | RefusedReason::Identity
-            ),
-        }
-    }
-}
-
-/// What the server on the other end must be.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Expected {
-    /// The id that belongs to the address.
-    pub(super) node: Option<String>,
-    /// The name of the cluster, from the configuration.
-    pub(super) cluster: Option<String>,
-    /// The id of the cluster, from an earlier connection.
-    pub(super) cluster_id: Option<[u8; 16]>,
-}
-
-/// A connection after the handshake, with what was read beyond it.
-#[derive(Debug)]
-pub(super) struct Handshaken {
-    pub(super) stream: TcpStream,
-    pub(super) welcome: Welcome,
-    pub(super) input: BytesMut,
-}
-
-/// Connects and shakes hands, within `patience`.
-pub(super) async fn connect(
-    address: &str,
-    expected: &Expected,
-    patience: Duration,
-) -> Result<Handshaken, ConnectError> {
-    match tokio::time::timeout(patience, shake_hands(address, expected)).await {
-        Ok(result) => result,
-        Err(_) => Err(ConnectError::TimedOut(patience)),
-    }
-}
-
-async fn shake_hands(address: &str, expected: &Expected) -> Result<Handshaken, ConnectError> {
-    let mut stream = TcpStream::connect(address).await.map_err(|error| io_error(&error))?;
-    stream.set_nodelay(true).map_err(|error| io_error(&error))?;
-
-    let claim = expected.cluster.clone().map_or(ClusterClaim::Any, ClusterClaim::Name);
-    let hello = Hello { versions: VersionRange::OURS, role: Role::Client(claim) };
-    let mut out = BytesMut::new();
-    frame::encode(&mut out, 0, &hello, HANDSHAKE_FRAME_BYTES_MAX)
-        .map_err(|error| ConnectError::Wrong(format!("cannot encode the handshake: {error}")))?;
-    stream.write_all(&out).await.map_err(|error| io_error(&error))?;
-
-    let mut input = BytesMut::new();
-    let first = loop {
-        if input.starts_with(b"HTTP") {
-            let text = "is an HTTP address; use the server's `addr` (port 10000 by default)";
-            return Err(ConnectError::Wrong(text.to_owned()));
-        }
-        let decoded = frame::decode(&mut input, HANDSHAKE_FRAME_BYTES_MAX);
-        if let Some(frame) = decoded.map_err(|error| not_ours(&error))? {
-            break frame;
-        }
-        match stream.read_buf(&mut input).await {
-            Ok(0) => return Err(ConnectError::Io("connection closed during the handshake".into())),
-            Ok(_) => {}
-            Err(error) => return Err(io_error(&error)),
-        }
-    };
-    match Answer::decode(first.kind, &first.body).map_err(|error| not_ours(&error))? {
-        Answer::Refused(refused) => Err(ConnectError::Refused(refused)),
-        Answer::Welcome(welcome) => {
-            expected.check(&welcome)?;
-            Ok(Handshaken { stream, welcome, input })
-        }
-    }
-}
-
-impl Expected {
-    fn check(&self, welcome: &Welcome) -> Result<(), ConnectError> {
-        if self.cluster_id.zip(welcome.cluster_id).is_some_and(|(known, found)| known != found) {
-            return Err(ConnectError::OtherCluster);
-        }
-        if let Some(node) = self.node.as_ref().filter(|node| **node != welcome.node) {
-            let text = format!("is server {}, not {node}; check the addresses", welcome.node);
-            return Err(ConnectError::Wrong(text));
-        }
-        if self.cluster.as_ref().is_some_and(|name| *name != welcome.cluster) {
-            let text = format!("belongs to another cluster, \"{}\"", welcome.cluster);
-            return Err(ConnectError::Wrong(text));
-        }
-        Ok(())
-    }
-}
-
-fn io_error(error: &io::Error) -> ConnectError {
-    ConnectError::Io(match error.kind() {
-        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-        io::ErrorKind::ConnectionReset => "connection reset".to_owned(),
-        _ => error.to_string(),
-    })
-}
-
-fn not_ours(error: &dyn std::error::Error) -> ConnectError {
-    ConnectError::Wrong(format!("is not a kvctl server: {error}"))
 }
 
 impl RequestQueue {

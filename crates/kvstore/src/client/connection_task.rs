@@ -2,7 +2,9 @@
 //! read what has come, wake those who waited, and by the time it runs again all their new requests
 //! stand in one buffer.
 
-use super::connection::{ANSWER_BYTES_MAX, Connection, Handshaken};
+use super::connect::Handshaken;
+use super::connection::{ANSWER_BYTES_MAX, Connection};
+use super::socket::Socket;
 use crate::wire::frame::{self, Frame};
 use crate::wire::request;
 use bytes::{Buf, BytesMut};
@@ -11,7 +13,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, Sleep};
 
@@ -37,11 +38,11 @@ pub(super) fn start(Handshaken { stream, welcome, input }: Handshaken) -> Arc<Co
 #[derive(Debug)]
 struct ConnectionTask {
     connection: Arc<Connection>,
-    stream: TcpStream,
+    stream: Socket,
     input: BytesMut,
     /// Being written; what the callers add meanwhile goes to the outbox.
     writing: BytesMut,
-    /// How many bytes the operating system has taken.
+    /// How many bytes may have left this process.
     written: u64,
     /// Answers that were read together and are handed out together.
     answers: Vec<Frame>,
@@ -67,7 +68,7 @@ enum Running {
 }
 
 impl ConnectionTask {
-    fn new(connection: Arc<Connection>, stream: TcpStream, input: BytesMut) -> ConnectionTask {
+    fn new(connection: Arc<Connection>, stream: Socket, input: BytesMut) -> ConnectionTask {
         let silence = Silence {
             timer: Box::pin(tokio::time::sleep(KEEPALIVE_INTERVAL)),
             running: Running::No,
@@ -121,6 +122,7 @@ impl ConnectionTask {
     fn send(&mut self, context: &mut Context<'_>) -> Result<Unsent, String> {
         self.take_requests(context)?;
         if self.writing.is_empty() {
+            self.flush(context)?;
             return Ok(Unsent::Nothing);
         }
         while !self.writing.is_empty() {
@@ -131,13 +133,28 @@ impl ConnectionTask {
                     self.writing.advance(bytes);
                     self.written += bytes as u64;
                 }
-                Poll::Ready(Err(error)) => return Err(format!("cannot send: {error}")),
+                Poll::Ready(Err(error)) => {
+                    // TLS can send some records of a write and then fail.
+                    if self.stream.is_tls() {
+                        self.written += self.writing.len() as u64;
+                    }
+                    return Err(format!("cannot send: {error}"));
+                }
             }
         }
+        self.flush(context)?;
         // Requests that were queued while this write was stuck have used up their wake-up, so they
         // are taken now.
         self.take_requests(context)?;
         Ok(if self.writing.is_empty() { Unsent::Nothing } else { Unsent::Something })
+    }
+
+    /// Sends what TLS has buffered. If the socket is full, this task is woken to try again.
+    fn flush(&mut self, context: &mut Context<'_>) -> Result<(), String> {
+        match Pin::new(&mut self.stream).poll_flush(context) {
+            Poll::Ready(Err(error)) => Err(format!("cannot send: {error}")),
+            Poll::Ready(Ok(())) | Poll::Pending => Ok(()),
+        }
     }
 
     /// Reads once and decodes every frame that is complete.

@@ -1,11 +1,13 @@
 //! Asking servers about themselves: for a status, and for errors that tell how each server was
 //! found.
 
-use super::connection::{ConnectError, NoAnswer, Sent};
+use super::connect::ConnectError;
+use super::connection::{NoAnswer, Sent};
 use super::endpoint::Endpoint;
 use super::error::{ServerCondition, ServerReport};
+use super::login::decode_response;
 use super::options::RetryLimit;
-use super::server_pool::{PooledConnection, ServerChoice, ServerIndex, ServerPool};
+use super::server_pool::{ServerChoice, ServerIndex, ServerPool};
 use super::status::{ClusterStatus, ServerStatus};
 use crate::wire::Response;
 use crate::wire::request::{self, Request};
@@ -203,17 +205,20 @@ async fn ask_until_answered(
     // A connection may have ended unnoticed since it was used the last time, so one is not enough.
     for _ in 0..2 {
         let reach = pool.reach(ServerChoice::Only(index), None, RetryLimit::OneAttempt).await;
-        let Ok(PooledConnection { connection, .. }) = reach else {
+        let Ok(pooled) = reach else {
             return Err(match pool.last_failure(index) {
                 Some(ConnectError::TimedOut(after)) => ServerCondition::TimedOut(after),
-                Some(error @ ConnectError::Refused(_)) => {
-                    ServerCondition::Refused(error.to_string())
-                }
+                Some(
+                    error @ (ConnectError::Refused(_)
+                    | ConnectError::Tls(_)
+                    | ConnectError::Login(_)
+                    | ConnectError::LoginUnsupported),
+                ) => ServerCondition::Refused(error.to_string()),
                 Some(error) => ServerCondition::Failed(error.to_string()),
                 None => lost,
             });
         };
-        let pending = match connection.send(|out, id| request.encode(out, id)) {
+        let pending = match pooled.connection.send(|out, id| request.encode(out, id)) {
             Ok(pending) => pending,
             Err(error) => {
                 lost = ServerCondition::Failed(error.to_string());
@@ -232,7 +237,11 @@ async fn ask_until_answered(
                 continue;
             }
         };
-        return match Response::decode(&frame) {
+        return match decode_response(&frame) {
+            Ok(Response::Error(error)) if pool.renew_login(&pooled, &error.text) => {
+                lost = ServerCondition::Refused(error.text);
+                continue;
+            }
             Ok(Response::Error(error)) => Err(ServerCondition::Refused(error.text)),
             Ok(response) => Ok(response),
             Err(error) => {

@@ -2,12 +2,18 @@
 //! happened, is answered by every variant.
 
 use super::endpoint::Endpoint;
+use super::login::access_error;
 use super::session::RequestId;
 use crate::store::Refusal;
+use crate::store::auth::AuthError;
 use crate::wire::response::ServerRole;
 use crate::wire::{ErrorCode, LeaderHint};
 use std::fmt;
 use std::time::Duration;
+
+/// Precedes the cause of a TLS failure in a [`ServerCondition::Refused`]. That type is exhaustive
+/// and released, so it can carry the cause only as text.
+pub(super) const TLS_FAILURE: &str = "TLS: ";
 
 /// The error of a call. Each variant states whether the call can have had an effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -101,6 +107,21 @@ impl ClientError {
         !matches!(self, ClientError::Unknown { .. } | ClientError::InDoubt { .. })
     }
 
+    /// A refusal that retrying does not change.
+    pub(super) fn refused(server: String, text: String) -> ClientError {
+        ClientError::Refused { code: ErrorCode::Invalid, text, server, leader: None }
+    }
+
+    /// The state of each server, if the error lists it.
+    pub(crate) fn servers(&self) -> &[ServerReport] {
+        match self {
+            ClientError::NoLeader { servers, .. }
+            | ClientError::Unreachable { servers }
+            | ClientError::Unwelcome { servers } => servers,
+            _ => &[],
+        }
+    }
+
     /// Returns `Unwelcome` if any of the servers rejected the client, and `Unreachable` otherwise.
     pub fn without_server(servers: Vec<ServerReport>) -> ClientError {
         let refused =
@@ -142,6 +163,29 @@ pub enum ServerCondition {
 }
 
 impl ServerCondition {
+    /// Whether the server runs, but TLS, the login or the authorization failed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_access_failure(&self) -> bool {
+        self.tls_failure().is_some() || self.access_error().is_some()
+    }
+
+    /// The error, if the server has not accepted the user or has denied the request.
+    pub(crate) fn access_error(&self) -> Option<AuthError> {
+        match self {
+            ServerCondition::Refused(why) => access_error(why),
+            _ => None,
+        }
+    }
+
+    /// The cause, if TLS failed with this server.
+    pub(crate) fn tls_failure(&self) -> Option<&str> {
+        match self {
+            ServerCondition::Refused(why) => why.strip_prefix(TLS_FAILURE),
+            _ => None,
+        }
+    }
+
     /// It was asked and did not answer within this time.
     pub(super) fn silent_for(time: Duration) -> ServerCondition {
         ServerCondition::Unanswered(ServerCondition::TimedOut(time).to_string())

@@ -25,7 +25,8 @@
 // This folder holds the transport on which both public clients are built. The API of the first
 // release is a facade in `compat/client.rs`, and is re-exported here. Reading order:
 //
-// 1. `connection`, `connection_task`, `stream_link`: one connection to one server.
+// 1. `socket`, `connect`, `connection`, `connection_task`, `stream_link`: one connection to one
+//    server. `security`, `tls` and `login` secure it.
 // 2. `server_pool`, `session`, `diagnose`: the servers, the numbering of writes, status requests.
 // 3. `transport`: the state that calls share.
 // 4. `attempts`, `call`, `outcome`, `level`, `other_leader`, `open_stream`, `retry`: one call.
@@ -42,12 +43,14 @@ macro_rules! report {
 mod admin;
 mod attempts;
 mod call;
+mod connect;
 mod connection;
 mod connection_task;
 mod diagnose;
 mod endpoint;
 mod error;
 mod level;
+mod login;
 mod open_stream;
 mod options;
 mod other_leader;
@@ -57,15 +60,20 @@ mod requests;
 mod reserve;
 mod retry;
 mod scan;
+mod security;
 mod server_pool;
 mod session;
 #[cfg(feature = "server")]
 mod snapshot;
+mod socket;
 mod status;
 mod stream_link;
 #[cfg(test)]
 #[cfg(feature = "server")]
 mod tests;
+#[cfg(feature = "tls")]
+mod tls;
+mod tls_sources;
 mod transport;
 
 pub use crate::compat::client::{Client, ClientOptions, Rest, ScanResult, ScanStream};
@@ -79,7 +87,10 @@ pub use snapshot::SnapshotStream;
 pub use status::{ClusterStatus, ServerStatus};
 
 pub(crate) use diagnose::unexpected;
+pub(crate) use login::access_error;
 pub(crate) use options::{RetryLimit, Settings};
 pub(crate) use requests::found_by_get;
 pub(crate) use scan::{KeyStream, ScanError, ScannedKeys};
+pub(crate) use security::Security;
+pub(crate) use tls_sources::{PemSource, TlsSources};
 pub(crate) use transport::Transport;

@@ -2,12 +2,11 @@
 
 use super::attempts::Retry;
 use super::call::Call;
-use super::connection::{self, ConnectError};
+use super::connect::{self, ConnectError};
 use super::server_pool::{CONNECT_TIMEOUT, PooledConnection};
 use super::stream_link::{Interrupted, StreamLink};
 use crate::wire::{Request, Response};
 use bytes::BytesMut;
-use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
 impl Call<'_> {
@@ -22,7 +21,7 @@ impl Call<'_> {
             return Err(Retry::OtherServer);
         };
         let patience = CONNECT_TIMEOUT;
-        let link = connection::connect(&endpoint.address, &expected, patience).await;
+        let link = connect::connect(&endpoint.address, &expected, patience).await;
         let mut link = StreamLink {
             link: link.map_err(|error: ConnectError| {
                 self.attempts().why = error.to_string();
@@ -34,7 +33,7 @@ impl Call<'_> {
         request.encode(&mut out, 1).map_err(|error| Retry::too_long(&error))?;
 
         self.attempts().in_flight = Some(pooled.server());
-        let sent = link.link.stream.write_all(&out).await;
+        let sent = link.link.send(&out).await;
         let answer = match sent {
             Ok(()) => {
                 let answer = link.response(self.remaining());

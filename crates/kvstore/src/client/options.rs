@@ -2,6 +2,7 @@
 
 use super::endpoint::Endpoint;
 use super::error::ClientError;
+use super::security::Security;
 use super::session::RequestId;
 use crate::config::Config;
 use std::time::Duration;
@@ -19,6 +20,7 @@ pub(crate) struct Settings {
     pub(crate) redirect: Redirect,
     /// When calls give up on unreachable servers.
     pub(crate) retry_limit: RetryLimit,
+    pub(crate) security: Security,
 }
 
 /// What the client does when it reaches a server that is not the leader.
@@ -64,6 +66,7 @@ impl Default for Settings {
             timeout: Duration::from_secs(5),
             redirect: Redirect::Follow,
             retry_limit: RetryLimit::Unlimited,
+            security: Security::default(),
         }
     }
 }

@@ -27,7 +27,7 @@ impl Call<'_> {
         answer: impl Future<Output = T>,
     ) -> Result<T, Retry> {
         let mut answer = pin!(answer);
-        let is_repeatable = !matches!(self.kind, CallKind::Admin(_));
+        let is_repeatable = self.kind.is_repeatable();
         let follows = self.inner.options.redirect == Redirect::Follow && pooled.others > 0;
         // A server is meant to keep a watch.
         let is_watch = matches!(self.kind, CallKind::Read(Request::Watch(_)));

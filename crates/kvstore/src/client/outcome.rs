@@ -10,7 +10,10 @@ use super::diagnose::Diagnosis;
 use super::error::{ClientError, ServerCondition, ServerReport};
 use super::options::Redirect;
 use super::server_pool::PooledConnection;
+use crate::store::auth::AuthError;
 use crate::store::{Outcome, Refusal, Reply};
+use crate::wire::auth::{AuthFailure, AuthResponse};
+use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::request::Request;
 use crate::wire::response::ErrorReply;
 use crate::wire::{Consistency, ErrorCode, RequestOutcome, Response};
@@ -28,7 +31,7 @@ impl Call<'_> {
         attempts.note_unanswered(server);
         drop(attempts);
         // No session makes it safe to ask again.
-        if let CallKind::Admin(_) = self.kind {
+        if !self.kind.is_repeatable() {
             return Retry::Stop(CallResult::Unreachable);
         }
         self.lost()
@@ -49,6 +52,7 @@ impl Call<'_> {
     pub(super) fn classify(&self, pooled: &PooledConnection, response: Response) -> Retry {
         let pool = &self.inner.pool;
         match (&self.kind, response) {
+            (_, Response::Error(error)) if self.logs_in_again(pooled, &error) => Retry::AtOnce,
             (_, Response::Error(error)) => self.classify_error(pooled, error),
             (
                 CallKind::Write(..),
@@ -100,6 +104,37 @@ impl Call<'_> {
         }
     }
 
+    /// Whether the request is retried after a new login. That happens once for each server.
+    fn logs_in_again(&self, pooled: &PooledConnection, error: &ErrorReply) -> bool {
+        if error.code != ErrorCode::Invalid
+            || error.outcome == RequestOutcome::Unknown
+            || self.attempts().logged_in_again.contains(&pooled.index)
+            || !self.inner.pool.renew_login(pooled, &error.text)
+        {
+            return false;
+        }
+        let mut attempts = self.attempts();
+        attempts.logged_in_again.push(pooled.index);
+        attempts.why.clone_from(&error.text);
+        true
+    }
+
+    /// The result in a response to a request about users and roles. A failed authentication and an
+    /// unknown outcome are left to [`classify`](Self::classify), as for any other request.
+    pub(super) fn auth_result(&self, frame: &Frame) -> Option<Result<AuthResponse, AuthError>> {
+        match (&self.kind, frame.kind) {
+            (CallKind::Auth(_), Kind::AUTH_RESPONSE) => {
+                AuthResponse::decode_body(&frame.body).ok().map(Ok)
+            }
+            (CallKind::Auth(_), Kind::AUTH_FAILURE) => {
+                let AuthFailure { error, outcome } = AuthFailure::decode_body(&frame.body).ok()?;
+                let is_final = outcome != RequestOutcome::Unknown && !error.is_unauthenticated();
+                is_final.then_some(Err(error))
+            }
+            _ => None,
+        }
+    }
+
     /// A server could not serve the request.
     fn classify_error(&self, pooled: &PooledConnection, error: ErrorReply) -> Retry {
         let (pool, index) = (&self.inner.pool, pooled.index);
@@ -114,7 +149,7 @@ impl Call<'_> {
             server: pooled.server(),
             leader: error.leader.clone(),
         };
-        if let (CallKind::Admin(_), RequestOutcome::Unknown) = (&self.kind, error.outcome) {
+        if !self.kind.is_repeatable() && error.outcome == RequestOutcome::Unknown {
             return Retry::Stop(CallResult::Failed(refused));
         }
         match error.code {
@@ -150,15 +185,13 @@ impl Call<'_> {
                 pool.note_late(index);
                 Retry::OtherServer
             }
-            ErrorCode::Timeout => Retry::Stop(match self.kind {
-                CallKind::Write(..) | CallKind::Admin(_) => CallResult::Failed(refused),
-                CallKind::Read(_) | CallKind::ReadTxn(_) => {
-                    CallResult::Settled(ClientError::ReadTimeout {
-                        server: pooled.server(),
-                        timeout: self.timeout,
-                        why: attempts.why.clone(),
-                    })
-                }
+            ErrorCode::Timeout => Retry::Stop(match self.kind.is_read() {
+                false => CallResult::Failed(refused),
+                true => CallResult::Settled(ClientError::ReadTimeout {
+                    server: pooled.server(),
+                    timeout: self.timeout,
+                    why: attempts.why.clone(),
+                }),
             }),
             ErrorCode::TooLarge
             | ErrorCode::Invalid
@@ -171,12 +204,10 @@ impl Call<'_> {
 
     /// Whom to ask next, and how soon, after a refusal that will not last.
     fn after_passing_refusal(&self, code: ErrorCode) -> Retry {
-        match (code, &self.kind) {
+        match (code, self.kind.is_read()) {
             // Any server can read; only the leader can write.
-            (ErrorCode::Overloaded, CallKind::Read(_) | CallKind::ReadTxn(_)) => Retry::AfterPause,
-            (ErrorCode::Overloaded, CallKind::Write(..) | CallKind::Admin(_)) => {
-                Retry::SameServerAfterLongPause
-            }
+            (ErrorCode::Overloaded, true) => Retry::AfterPause,
+            (ErrorCode::Overloaded, false) => Retry::SameServerAfterLongPause,
             _ => Retry::SameServerAfterPause,
         }
     }
@@ -189,9 +220,7 @@ impl Call<'_> {
             CallKind::Read(Request::Query(query)) => query.consistency == Consistency::Stale,
             CallKind::Read(Request::Watch(watch)) => watch.consistency == Consistency::Stale,
             CallKind::Read(Request::Snapshot(save)) => save.consistency == Consistency::Stale,
-            CallKind::Read(_) | CallKind::ReadTxn(_) | CallKind::Write(..) | CallKind::Admin(_) => {
-                false
-            }
+            _ => false,
         }
     }
 
@@ -260,7 +289,7 @@ impl Call<'_> {
             attempts.why = format!("no response within {} ms", timeout.as_millis());
             attempts.note_unanswered(server.clone());
         }
-        if let CallKind::Write(..) | CallKind::Admin(_) = self.kind {
+        if !self.kind.is_read() {
             let why = attempts.why.clone();
             drop(attempts);
             return self.unknown(why).or_else(|| self.attempts().refusal.take().map(|it| *it));
@@ -308,12 +337,12 @@ impl Call<'_> {
     fn unknown(&self, why: String) -> Option<ClientError> {
         let mut attempts = self.attempts();
         let given = match &self.kind {
-            CallKind::Read(_) | CallKind::ReadTxn(_) => return None,
-            CallKind::Admin(_) => {
+            CallKind::Write(_, given) => given,
+            kind if kind.is_read() => return None,
+            _ => {
                 let sent_to = attempts.unanswered.clone();
                 return (!sent_to.is_empty()).then_some(ClientError::InDoubt { sent_to, why });
             }
-            CallKind::Write(_, given) => given,
         };
         let request = attempts.request?;
         let was_sent_before = given.is_some() && !attempts.is_first_use;

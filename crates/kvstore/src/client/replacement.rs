@@ -4,11 +4,10 @@
 
 use super::attempts::Retry;
 use super::call::Call;
-use super::connection::ConnectError;
+use super::connect::ConnectError;
 use super::diagnose::STATUS_TIMEOUT;
 use super::error::{ClientError, ServerCondition, ServerReport};
 use super::server_pool::PooledConnection;
-use crate::wire::Response;
 use crate::wire::response::ServerRole;
 use std::time::Duration;
 
@@ -40,10 +39,10 @@ impl ClientError {
 impl Call<'_> {
     /// Runs the attempts of a call, but fails a read as soon as the cluster is known to be
     /// replaced. A write runs until its deadline, because its outcome may be unknown.
-    pub(super) async fn unless_replaced(
+    pub(super) async fn unless_replaced<T>(
         &self,
-        attempts: impl Future<Output = Result<Response, ClientError>>,
-    ) -> Result<Response, ClientError> {
+        attempts: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
         tokio::select! {
             biased;
             result = attempts => result,

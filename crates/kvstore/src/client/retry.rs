@@ -5,11 +5,14 @@ use super::attempts::{CallResult, Retry};
 use super::call::{Call, CallKind, WriteBody, check_runtime};
 use super::connection::{NoAnswer, PendingAnswer, SendError, Sent};
 use super::error::ClientError;
+use super::login::decode_response;
 use super::options::Redirect;
-use super::server_pool::{PooledConnection, ServerChoice, ServerIndex};
+use super::server_pool::{PooledConnection, ServerChoice, ServerIndex, Unreachable};
 use super::session::{OpenRequest, RequestId};
+use crate::store::auth::AuthError;
 use crate::store::command::{Command, SessionTag};
 use crate::store::txn::Transaction;
+use crate::wire::auth::{AuthCall, AuthRequest, AuthResponse};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, FrameError};
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{self, Request};
@@ -37,10 +40,17 @@ enum FirstAttempt {
     Answered(Response),
 }
 
+/// The response with which a call has ended.
+enum Answer {
+    Response(Response),
+    Auth(Result<AuthResponse, AuthError>),
+}
+
 /// What an attempt sends. A write stays a command until it is encoded into the connection's buffer.
 enum Draft<'a> {
     Request(Request),
     ReadTxn(ReadTxn),
+    Auth(&'a AuthRequest),
     Write(Route, SessionTag, WriteBody<'a>),
 }
 
@@ -54,6 +64,10 @@ impl Draft<'_> {
             Draft::ReadTxn(request) => {
                 request.timeout_ms = timeout_ms;
                 frame::encode(out, id, request, FRAME_BYTES_MAX)
+            }
+            Draft::Auth(request) => {
+                let call = AuthCall { timeout_ms, request: request.clone() };
+                frame::encode(out, id, &call, FRAME_BYTES_MAX)
             }
             Draft::Write(route, tag, body) => {
                 let session = Some(*tag);
@@ -71,6 +85,10 @@ fn is_streamed(request: &Request) -> bool {
     matches!(request, Request::Scan(_) | Request::ScanAt(_) | Request::Snapshot(_))
 }
 
+fn mismatch() -> ClientError {
+    ClientError::Invalid("the response does not match the request".to_owned())
+}
+
 impl<'a> Call<'a> {
     /// Carries the call out. Nearly every call is answered by the first server that it asks, so
     /// only that much stands in its future; the search for another one gets its own.
@@ -78,10 +96,23 @@ impl<'a> Call<'a> {
         check_runtime()?;
         let result = match self.try_first().await {
             FirstAttempt::Answered(response) => Ok(response),
-            begun => Box::pin(self.unless_replaced(self.run_with_retries(begun))).await,
+            begun => match Box::pin(self.unless_replaced(self.run_with_retries(begun))).await {
+                Ok(Answer::Response(response)) => Ok(response),
+                Ok(Answer::Auth(_)) => Err(mismatch()),
+                Err(error) => Err(error),
+            },
         };
         self.settle(&result);
         result
+    }
+
+    /// Carries out a request about users and roles.
+    pub(super) async fn run_auth(&self) -> Result<Result<AuthResponse, AuthError>, ClientError> {
+        check_runtime()?;
+        match self.unless_replaced(self.run_with_retries(FirstAttempt::Nothing)).await? {
+            Answer::Auth(result) => Ok(result),
+            Answer::Response(_) => Err(mismatch()),
+        }
     }
 
     /// Asks the server of first choice, if nothing has to be waited for but its answer.
@@ -106,7 +137,7 @@ impl<'a> Call<'a> {
 
     /// While the last part of the time runs, the servers are asked how they are, so that an error
     /// can tell; otherwise they are not asked.
-    async fn run_with_retries(&self, begun: FirstAttempt) -> Result<Response, ClientError> {
+    async fn run_with_retries(&self, begun: FirstAttempt) -> Result<Answer, ClientError> {
         let diagnosis_time = self.diagnosis_time();
         let mut retrying = pin!(self.retry_loop(begun));
         let mut diagnosis = pin!(self.inner.diagnose(diagnosis_time));
@@ -123,7 +154,8 @@ impl<'a> Call<'a> {
             },
         };
         match end {
-            CallResult::Answered(response) => Ok(response),
+            CallResult::Answered(response) => Ok(Answer::Response(response)),
+            CallResult::Auth(result) => Ok(Answer::Auth(result)),
             CallResult::Settled(error) => Err(error),
             CallResult::Failed(error) => Err(self.join(error)),
             CallResult::Unreachable | CallResult::Deadline => match self.without_answer() {
@@ -146,7 +178,9 @@ impl<'a> Call<'a> {
                 Redirect::Follow,
                 CallKind::Write(..) | CallKind::Admin(_) | CallKind::Read(Request::Lease(_)),
             ) => ServerChoice::Leader,
-            (Redirect::Follow, CallKind::Read(_) | CallKind::ReadTxn(_)) => ServerChoice::Any,
+            (Redirect::Follow, CallKind::Read(_) | CallKind::ReadTxn(_) | CallKind::Auth(_)) => {
+                ServerChoice::Any
+            }
         }
     }
 
@@ -188,7 +222,14 @@ impl<'a> Call<'a> {
             }
             let retry_limit = self.inner.options.retry_limit;
             let reach = self.inner.pool.reach(self.server_choice(), avoid, retry_limit).await;
-            let Ok(pooled) = reach else { return CallResult::Unreachable };
+            let pooled = match reach {
+                Ok(pooled) => pooled,
+                Err(Unreachable::Login(error)) => {
+                    let refused = ClientError::refused("the cluster".into(), error.to_string());
+                    return CallResult::Failed(refused);
+                }
+                Err(_) => return CallResult::Unreachable,
+            };
             asked = Some(pooled.index);
             if self.is_unverified(&pooled) {
                 retry = self.skip_unverified(&pooled);
@@ -222,6 +263,7 @@ impl<'a> Call<'a> {
             CallKind::Read(request) | CallKind::Admin(request) => {
                 Some(Draft::Request(request.clone()))
             }
+            CallKind::Auth(request) => Some(Draft::Auth(request)),
             CallKind::ReadTxn(txn) => Some(self.read_txn(txn)),
             CallKind::Write(operation, Some(request)) => {
                 Some(self.write(operation, self.named_tag(request)))
@@ -239,6 +281,7 @@ impl<'a> Call<'a> {
             CallKind::Read(request) | CallKind::Admin(request) => {
                 Ok(Draft::Request(request.clone()))
             }
+            CallKind::Auth(request) => Ok(Draft::Auth(request)),
             CallKind::ReadTxn(txn) => Ok(self.read_txn(txn)),
             CallKind::Write(operation, Some(request)) => {
                 Ok(self.write(operation, self.named_tag(request)))
@@ -335,7 +378,10 @@ impl<'a> Call<'a> {
 
     fn classify_answer(&self, pooled: &PooledConnection, answer: Result<Frame, NoAnswer>) -> Retry {
         match answer {
-            Ok(frame) => match Response::decode(&frame) {
+            Ok(frame) if let Some(result) = self.auth_result(&frame) => {
+                Retry::Stop(CallResult::Auth(result))
+            }
+            Ok(frame) => match decode_response(&frame) {
                 Ok(response) => self.classify(pooled, response),
                 Err(error) => {
                     let why = format!("the server sent a malformed response: {error}");

@@ -4,6 +4,7 @@
 use super::call::{Call, CallKind, TIMEOUT_MAX};
 use super::diagnose;
 use super::error::ClientError;
+use super::login::access_error;
 use super::stream_link::{Interrupted, StreamLink};
 use super::transport::Transport;
 use crate::store::{KeyVersion, Rejection, Revision};
@@ -241,6 +242,9 @@ impl KeyStream {
                 if revision == self.revision =>
             {
                 Ok((end, entries))
+            }
+            Ok(Response::Error(error)) if access_error(&error.text).is_some() => {
+                Err(ClientError::refused(self.link.server(), error.text))
             }
             Ok(Response::Error(error)) => Err(failed(error.text)),
             Ok(_) => Err(failed("unexpected response during the scan".into())),

@@ -5,6 +5,7 @@ use super::diagnose::{Diagnoses, Diagnosis};
 use super::endpoint::Endpoint;
 use super::error::{ClientError, ServerCondition};
 use super::options::{Redirect, Settings, check_timeout};
+use super::security::Security;
 use super::server_pool::{ServerIndex, ServerPool};
 use super::session::{RequestId, Sessions};
 use crate::wire::Route;
@@ -38,7 +39,7 @@ impl Transport {
             return Err(ClientError::Invalid("a client needs at least one endpoint".to_owned()));
         }
         check_timeout(options.timeout)?;
-        let pool = Arc::new(ServerPool::new(endpoints, options.cluster.clone(), options.redirect));
+        let pool = Arc::new(ServerPool::new(endpoints, &options));
         let (sessions, diagnoses) = (Arc::new(Sessions::new()), Diagnoses::default());
         Ok(Transport { inner: Arc::new(Inner { options, pool, sessions, diagnoses }) })
     }
@@ -48,6 +49,11 @@ impl Transport {
     /// a few thousand; the oldest are forgotten when that is needed for new ones.
     pub(crate) fn unknown_writes(&self) -> Vec<RequestId> {
         self.inner.sessions.unknown()
+    }
+
+    /// How the connections are secured.
+    pub(crate) fn security(&self) -> &Security {
+        &self.inner.options.security
     }
 
     /// The servers that are known: those that were given, then those that others spoke of.

@@ -41,7 +41,8 @@ impl Default for ClientOptions {
 }
 
 impl From<&Config> for ClientOptions {
-    /// Uses the servers and the cluster name of a configuration.
+    /// Uses the servers and the cluster name of a configuration. This API has no TLS and no login;
+    /// for those, use [`kvstore::Client`](crate::Client).
     fn from(config: &Config) -> ClientOptions {
         ClientOptions::from_settings(config.into())
     }

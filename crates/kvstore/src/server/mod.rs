@@ -38,6 +38,8 @@ mod platform;
 mod quorum_loss;
 mod rarely;
 mod replica;
+#[doc(hidden)]
+pub mod root_reset;
 mod scrub;
 mod snapshot_jobs;
 mod state;
@@ -277,6 +279,7 @@ async fn run(
     spawn_local(end_discovery_after(discovery_time, Rc::clone(&server), failures.clone()));
     spawn_local(tls::reload::run(Rc::clone(&server), reload));
     spawn_local(warnings::security::log_changes(Rc::clone(&server)));
+    spawn_local(root_reset::run(Rc::clone(&server), workers.handle()));
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server), failures));
     tokio::select! {
         error = event_loop.run() => return Err(error),

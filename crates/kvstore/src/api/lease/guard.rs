@@ -37,7 +37,7 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The guard considers the lease lost when the cluster reports that it has ended, or when almost
 /// one TTL has passed since the last acknowledged keep-alive was sent. The holder therefore learns
 /// of the loss before the lease can expire. A lost lease is never renewed. A revoke by another
-/// client is detected at the next keep-alive.
+/// client, or the loss of the permission to renew, is detected at the next keep-alive.
 ///
 /// The keep-alives are sent by a task on the runtime that created the guard, so do not block that
 /// runtime. Call [`revoke`](Self::revoke) before the program exits, because dropping the guard only
@@ -213,7 +213,7 @@ async fn renew(client: Transport, id: LeaseId, state: watch::Sender<LeaseState>)
             Err(error) if error.kind() == ErrorKind::LeaseLost => {
                 return LossReporter(state).report(error);
             }
-            Err(error) if error.is_cluster_replaced() => {
+            Err(error) if error.is_cluster_replaced() || error.is_access_failure() => {
                 return LossReporter(state).report(error.into_lease_lost());
             }
             Err(error) => {

@@ -151,7 +151,7 @@ async fn watch_key(client: Client, own: Fence, mut seen: Revision, loss: LossRep
                 seen = read.revision;
             }
             Ok(_) => return loss.report(key_is_gone(&own)),
-            Err(error) if error.is_cluster_replaced() => {
+            Err(error) if error.is_cluster_replaced() || error.is_access_failure() => {
                 return loss.report(error.into_lease_lost());
             }
             Err(_) => tokio::time::sleep(RETRY_AFTER).await,

@@ -1,7 +1,7 @@
 //! The addresses of one server. A server that moves keeps its ID, so it has one entry in the pool,
 //! and the client tries each address of that entry.
 
-use crate::client::connection::{self, ConnectError, Expected, Handshaken};
+use crate::client::connect::{self, ConnectError, Expected, Handshaken};
 use crate::client::endpoint::Endpoint;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -110,7 +110,7 @@ pub(super) async fn connect_to_any(
     expected: &Expected,
 ) -> Result<(String, Handshaken), ConnectError> {
     if alternatives.is_empty() {
-        let link = connection::connect(&current, expected, CONNECT_TIMEOUT).await?;
+        let link = connect::connect(&current, expected, CONNECT_TIMEOUT).await?;
         return Ok((current, link));
     }
     let mut untried = std::iter::once(current.clone()).chain(alternatives);
@@ -119,7 +119,7 @@ pub(super) async fn connect_to_any(
         if let Some(address) = untried.next() {
             let expected = expected.clone();
             attempts.spawn(async move {
-                let result = connection::connect(&address, &expected, CONNECT_TIMEOUT).await;
+                let result = connect::connect(&address, &expected, CONNECT_TIMEOUT).await;
                 (address, result)
             });
         }

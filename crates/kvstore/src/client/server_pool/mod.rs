@@ -6,14 +6,18 @@
 //! client that is shared by several runtimes has a connection to a server in each of them.
 
 mod addresses;
+mod logins;
 mod members;
 
 pub(super) use members::refresh_members;
 
-use super::connection::{ConnectError, Connection, Expected};
+use super::connect::{ConnectError, Expected};
+use super::connection::Connection;
 use super::connection_task;
 use super::endpoint::Endpoint;
-use super::options::{Redirect, RetryLimit};
+use super::options::{Redirect, RetryLimit, Settings};
+use super::security::Security;
+use crate::store::auth::AuthError;
 use crate::wire::LeaderHint;
 use addresses::{Addresses, connect_to_any};
 use members::ListVersion;
@@ -53,6 +57,7 @@ pub(super) struct ServerPool {
     changed: Notify,
     cluster: Option<String>,
     redirect: Redirect,
+    security: Security,
 }
 
 #[derive(Debug, Default)]
@@ -120,6 +125,8 @@ pub(super) struct PooledConnection {
 pub(super) enum Unreachable {
     /// Each was tried, and none will accept until an operator changes something.
     ForGood,
+    /// Most servers have rejected the login, so the others would too.
+    Login(AuthError),
     /// The only server that would do could not be reached at the first try.
     TheOnlyOne,
 }
@@ -141,16 +148,13 @@ pub(super) enum HintResult {
 }
 
 impl ServerPool {
-    pub(super) fn new(
-        endpoints: Vec<Endpoint>,
-        cluster: Option<String>,
-        redirect: Redirect,
-    ) -> ServerPool {
+    pub(super) fn new(endpoints: Vec<Endpoint>, settings: &Settings) -> ServerPool {
+        let Settings { cluster, redirect, security, .. } = settings.clone();
         let next_index = endpoints.len();
         let servers = endpoints.into_iter().map(Addresses::configured).map(Server::new);
         let state =
             State { servers: servers.enumerate().collect(), next_index, ..State::default() };
-        ServerPool { state: Mutex::new(state), changed: Notify::new(), cluster, redirect }
+        ServerPool { state: Mutex::new(state), changed: Notify::new(), cluster, redirect, security }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -183,6 +187,7 @@ impl ServerPool {
             node: endpoint.id.clone(),
             cluster: self.cluster.clone(),
             cluster_id: state.cluster_id,
+            security: self.security.clone(),
         };
         Some((endpoint, expected))
     }
@@ -243,6 +248,9 @@ impl ServerPool {
     ) -> ReachPlan {
         let (now, runtime) = (Instant::now(), current_runtime());
         let mut state = self.state();
+        if let Some(error) = state.rejected_login(choice, runtime, begun) {
+            return ReachPlan::GiveUp(Unreachable::Login(error));
+        }
         let mut wake_at: Option<Instant> = None;
         let mut hopeless = true;
         let others = state.servers.len().saturating_sub(1);

@@ -4,6 +4,7 @@
 mod fake;
 mod finding;
 mod leaderless;
+mod logins;
 mod moves;
 mod named;
 mod outcomes;

@@ -1,0 +1,93 @@
+//! Finds a client's credentials in the environment and in the configuration file. `kvctl` follows
+//! the same rules.
+
+use super::error::Error;
+use crate::client::{PemSource, TlsSources};
+use crate::config::{CONFIG_FILE, CONFIG_VARIABLE, FullConfig, PathTemplate, Transition};
+use std::env::VarError;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// The variable that names the CA bundle.
+pub const CA_VARIABLE: &str = "KVCTL_CACERT";
+/// The variable that names the client certificate.
+pub const CERT_VARIABLE: &str = "KVCTL_CERT";
+/// The variable that names its key. `KVCTL_KEY` is the key of a watch event.
+pub const KEY_VARIABLE: &str = "KVCTL_CERT_KEY";
+/// The variable with the user, as `NAME` or `NAME:PASSWORD`.
+pub const USER_VARIABLE: &str = "KVCTL_USER";
+/// The variable with the password.
+pub const PASSWORD_VARIABLE: &str = "KVCTL_PASSWORD";
+
+/// How much of an invalid configuration file is searched for a `[tls]` table.
+const SEARCHED_BYTES_MAX: u64 = 1 << 20;
+
+/// How a configuration file tells clients to connect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dial {
+    Tls,
+    /// The cluster is moving to TLS, and some servers do not accept it yet.
+    Plaintext,
+}
+
+/// Returns the configuration if it has a `[tls]` table, for a client that has its endpoints from
+/// elsewhere. Such a client ignores a missing or invalid file.
+///
+/// # Errors
+/// The file is invalid and mentions `[tls]`. Ignoring it would mean connecting in plaintext.
+pub fn config_with_tls(named: Option<&Path>) -> Result<Option<FullConfig>, Error> {
+    let variable = std::env::var_os(CONFIG_VARIABLE).filter(|path| !path.is_empty());
+    let path = named.map(PathBuf::from).or(variable.map(PathBuf::from));
+    let path = path.unwrap_or_else(|| CONFIG_FILE.into());
+    // Reading a pipe could block, or consume the program's input.
+    if !path.is_file() {
+        return Ok(None);
+    }
+    match FullConfig::load(&path) {
+        Ok(config) => Ok(config.tls.is_some().then_some(config)),
+        Err(error) if mentions_tls(&path) => Err(error.into()),
+        Err(_) => Ok(None),
+    }
+}
+
+/// The user and the password in the environment. A password after the name takes precedence.
+pub(super) fn login_from_env() -> Result<Option<(String, String)>, Error> {
+    let variable = |name| match std::env::var(name) {
+        Err(VarError::NotUnicode(_)) => Err(Error::usage(format!("{name} is not valid UTF-8"))),
+        value => Ok(value.ok().filter(|value| !value.is_empty())),
+    };
+    let Some(user) = variable(USER_VARIABLE)? else { return Ok(None) };
+    match (user.split_once(':'), variable(PASSWORD_VARIABLE)?) {
+        (Some((user, password)), _) => Ok(Some((user.to_owned(), password.to_owned()))),
+        (None, Some(password)) => Ok(Some((user, password))),
+        (None, None) => {
+            Err(Error::usage(format!("{USER_VARIABLE} is set, but {PASSWORD_VARIABLE} is not")))
+        }
+    }
+}
+
+fn mentions_tls(path: &Path) -> bool {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|it| it.take(SEARCHED_BYTES_MAX).read_to_end(&mut bytes));
+    let is_tls = |line: &str| line.trim_start_matches([' ', '\t', '[']).starts_with("tls");
+    read.is_ok() && String::from_utf8_lossy(&bytes).lines().any(is_tls)
+}
+
+/// The files of the `[tls]` table that concern clients.
+pub(super) fn sources_of(config: &FullConfig) -> Option<(TlsSources, Dial)> {
+    let tls = config.tls.as_ref()?;
+    // A client has no ID, so for `{id}` it takes the first server whose file is on this machine.
+    let file = |template: &PathTemplate| {
+        let mut paths = config.base.servers.iter().map(|server| template.path(&server.id));
+        let path = paths.clone().find(|path| path.exists()).or_else(|| paths.next());
+        PemSource::file(path.unwrap_or_default())
+    };
+    let sources = TlsSources {
+        ca: Some(file(&tls.ca)),
+        crl: tls.crl.as_ref().map(file),
+        identity: tls.client.as_ref().map(|pair| (file(&pair.cert), file(&pair.key))),
+    };
+    let is_early = tls.transition == Some(Transition::DialPlaintext);
+    Some((sources, if is_early { Dial::Plaintext } else { Dial::Tls }))
+}

@@ -1,0 +1,52 @@
+//! The login of a connection, and the errors with which a server denies a request.
+
+use super::connection::ANSWER_BYTES_MAX;
+use crate::store::auth::{AuthError, Privilege};
+use crate::store::codec::DecodeError;
+use crate::wire::auth::{AuthFailure, Login, Secret};
+use crate::wire::frame::{self, Frame, FrameError, Kind, Message};
+use crate::wire::response::ErrorReply;
+use crate::wire::{ErrorCode, Response};
+use bytes::BytesMut;
+use std::time::Duration;
+
+/// How long a login may take. The password may have to wait for others to be checked.
+pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A user name and a password.
+#[derive(Debug)]
+pub(super) struct Account {
+    pub(super) user: String,
+    pub(super) password: Secret,
+}
+
+impl Account {
+    /// The frame that logs in.
+    pub(super) fn encode(&self) -> Result<BytesMut, FrameError> {
+        let (user, password) = (self.user.clone(), self.password.clone());
+        let login = Login { timeout_ms: LOGIN_TIMEOUT.as_millis() as u32, user, password };
+        let mut out = BytesMut::new();
+        frame::encode(&mut out, 1, &login, ANSWER_BYTES_MAX).map(|()| out)
+    }
+}
+
+/// Decodes a response. The released response and error types are exhaustive, so an [`AuthFailure`]
+/// becomes an error with its text, from which [`access_error`] restores it.
+pub(super) fn decode_response(frame: &Frame) -> Result<Response, DecodeError> {
+    if frame.kind != Kind::AUTH_FAILURE {
+        return Response::decode(frame);
+    }
+    let AuthFailure { error, outcome } = AuthFailure::decode_body(&frame.body)?;
+    let reply = ErrorReply::nothing_happened(ErrorCode::Invalid, error.to_string());
+    Ok(Response::Error(ErrorReply { outcome, ..reply }))
+}
+
+/// The failed authentication or the denial that has this text.
+pub(crate) fn access_error(text: &str) -> Option<AuthError> {
+    use AuthError::{InvalidLogin, LoginRequired, UnknownCertificateUser, WrongPassword};
+    use Privilege::{Read, ReadLeaseKeys, Root, Server, Write, WriteLeaseKeys};
+    let denials = [Read, Write, ReadLeaseKeys, WriteLeaseKeys, Root, Server];
+    let others = [LoginRequired, InvalidLogin, WrongPassword, UnknownCertificateUser];
+    let mut errors = others.into_iter().chain(denials.map(AuthError::PermissionDenied));
+    errors.find(|error| error.to_string() == text)
+}

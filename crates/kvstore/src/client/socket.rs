@@ -1,0 +1,88 @@
+//! The byte stream to a server: TCP, or TLS over TCP.
+
+use super::security::Security;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+/// A connected stream. Written bytes may stay in a buffer until the stream is flushed.
+#[derive(Debug)]
+pub(super) enum Socket {
+    Plain(TcpStream),
+    #[cfg(feature = "tls")]
+    Tls(Box<tokio_rustls::client::TlsStream<TcpStream>>),
+}
+
+impl Socket {
+    /// Connects, and completes the TLS handshake if `security` has certificates.
+    #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
+    pub(super) async fn open(address: &str, security: &Security) -> io::Result<Socket> {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        #[cfg(feature = "tls")]
+        if let Some(connector) = &security.tls {
+            let name = crate::tls::server_name(address)
+                .ok_or_else(|| io::Error::other("the host is not a valid name for TLS"))?;
+            let connector = tokio_rustls::TlsConnector::from(connector.current());
+            // The state of a handshake is large, and would enlarge the future of every call.
+            return Ok(Socket::Tls(Box::new(Box::pin(connector.connect(name, stream)).await?)));
+        }
+        Ok(Socket::Plain(stream))
+    }
+
+    pub(super) fn is_tls(&self) -> bool {
+        !matches!(self, Socket::Plain(_))
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Socket::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
+            #[cfg(feature = "tls")]
+            Socket::Tls(stream) => match Pin::new(stream).poll_read(context, buffer) {
+                // Frames have a length, so a truncation is noticed without TLS's closing alert.
+                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    Poll::Ready(Ok(()))
+                }
+                other => other,
+            },
+        }
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Socket::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
+            #[cfg(feature = "tls")]
+            Socket::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Socket::Plain(stream) => Pin::new(stream).poll_flush(context),
+            #[cfg(feature = "tls")]
+            Socket::Tls(stream) => Pin::new(stream).poll_flush(context),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Socket::Plain(stream) => Pin::new(stream).poll_shutdown(context),
+            #[cfg(feature = "tls")]
+            Socket::Tls(stream) => Pin::new(stream).poll_shutdown(context),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! When a client logs in, and what it concludes from a denial.
+
+use super::*;
+use crate::store::auth::{AuthError, Privilege};
+use crate::wire::auth::{AuthFailure, AuthResponse, Login};
+use crate::wire::frame::{FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, Kind, Message};
+use crate::{Error, ErrorKind};
+
+const DENIED: AuthError = AuthError::PermissionDenied(Privilege::Write);
+
+async fn set_as_ana(server: &Fake) -> Result<(), Error> {
+    let builder = crate::Client::builder().endpoints([server.endpoint()]).timeout(PATIENCE);
+    builder.login("ana", "secret").build()?.set("a", "1").await.map(drop)
+}
+
+/// Accepts a connection, and returns it with the ID of its login.
+async fn accept_login(server: &Fake) -> (Peer, u64) {
+    let mut peer = server.accept().await;
+    let frame = peer.frame(FRAME_BYTES_MAX).await.unwrap();
+    assert_eq!(frame.kind, Kind::LOGIN, "the login is the first request");
+    assert_eq!(Login::decode_body(&frame.body).unwrap().user, "ana");
+    (peer, frame.request_id)
+}
+
+/// Accepts a connection and its login, and returns its first write.
+async fn accept_write(server: &Fake) -> (Peer, u64, Write) {
+    let (mut peer, id) = accept_login(server).await;
+    peer.send(&AuthResponse::Done, id).await;
+    let (id, write) = peer.write().await;
+    (peer, id, write)
+}
+
+fn failure(error: AuthError) -> AuthFailure {
+    AuthFailure { error, outcome: RequestOutcome::NothingHappened }
+}
+
+#[tokio::test]
+async fn a_wrong_password_is_tried_once() {
+    let s1 = Fake::start("s1").await;
+    let script = async {
+        let (mut peer, id) = accept_login(&s1).await;
+        peer.send(&failure(AuthError::WrongPassword), id).await;
+    };
+    let (result, ()) = tokio::join!(set_as_ana(&s1), script);
+    assert_eq!(result.unwrap_err().kind(), ErrorKind::Unauthenticated);
+    assert!(s1.is_left_alone().await);
+}
+
+#[tokio::test]
+async fn an_unauthenticated_write_is_retried_after_one_new_login() {
+    let s1 = Fake::start("s1").await;
+    let script = async {
+        let (mut first, id, write) = accept_write(&s1).await;
+        first.send(&failure(AuthError::InvalidLogin), id).await;
+        let (mut second, id, retry) = accept_write(&s1).await;
+        assert_eq!(write.command, retry.command);
+        second.send(&failure(AuthError::InvalidLogin), id).await;
+        (first, second)
+    };
+    let (result, _peers) = tokio::join!(set_as_ana(&s1), script);
+    assert_eq!(result.unwrap_err().auth_error(), Some(AuthError::InvalidLogin));
+    assert!(s1.is_left_alone().await);
+}
+
+#[tokio::test]
+async fn a_denied_write_is_not_applied_unless_an_earlier_attempt_may_have_been() {
+    for (lost_attempts, kind) in [(0, ErrorKind::PermissionDenied), (1, ErrorKind::Unknown)] {
+        let s1 = Fake::start("s1").await;
+        let script = async {
+            for _ in 0..lost_attempts {
+                drop(accept_write(&s1).await);
+            }
+            let (mut peer, id, _) = accept_write(&s1).await;
+            peer.send(&failure(DENIED), id).await;
+            peer
+        };
+        let (result, _peer) = tokio::join!(set_as_ana(&s1), script);
+        let error = result.unwrap_err();
+        assert_eq!((error.kind(), error.is_retryable()), (kind, false), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_lost_write_stays_unknown_if_the_next_login_fails() {
+    let s1 = Fake::start("s1").await;
+    let script = async {
+        drop(accept_write(&s1).await);
+        let (mut peer, id) = accept_login(&s1).await;
+        peer.send(&failure(AuthError::WrongPassword), id).await;
+    };
+    let (result, ()) = tokio::join!(set_as_ana(&s1), script);
+    assert_eq!(result.unwrap_err().kind(), ErrorKind::Unknown);
+}
+
+#[tokio::test]
+async fn a_server_of_an_earlier_protocol_gets_no_password() {
+    let s1 = Fake::start("s1").await;
+    let script = async {
+        loop {
+            let mut peer = s1.accept_silently().await;
+            peer.frame(HANDSHAKE_FRAME_BYTES_MAX).await;
+            let level = crate::store::FeatureLevel::LEASES;
+            peer.send(&crate::wire::Welcome { version: 4, level, ..s1.welcome() }, 0).await;
+            assert!(peer.frame(FRAME_BYTES_MAX).await.is_none());
+        }
+    };
+    let error = tokio::select! {
+        result = set_as_ana(&s1) => result.unwrap_err(),
+        never = script => never,
+    };
+    assert!(format!("{error:?}").contains("does not support logins"), "{error:?}");
+}
