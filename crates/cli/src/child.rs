@@ -12,7 +12,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::quote::quoted;
 
-/// Has a `kvctl` in the command ask the same cluster.
+/// Has a `kvctl` in the command use the same cluster and the same credentials.
 pub(crate) fn pass_cluster(context: &CommandContext, command: &mut Command) -> io::Result<()> {
     let addresses: Vec<&str> = context.servers().iter().map(|it| it.address.as_str()).collect();
     match context.file() {
@@ -21,7 +21,7 @@ pub(crate) fn pass_cluster(context: &CommandContext, command: &mut Command) -> i
         }
         None => command.env("KVCTL_ENDPOINTS", addresses.join(",")),
     };
-    Ok(())
+    context.credentials().pass_to(command)
 }
 
 /// The failure of a program that did not start, with the code that a shell gives.

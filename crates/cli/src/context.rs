@@ -12,7 +12,8 @@ use kvstore::{Client, Endpoint, Fence, Revision};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::{Value, json};
 
-use crate::args::{Global, variables};
+use crate::args::{CredentialArgs, Global, variables};
+use crate::credentials::Credentials;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::{Invocation, TypedAt};
@@ -57,6 +58,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(crate) struct CommandContext {
     client: Client,
+    credentials: Credentials,
     fences: Vec<Fence>,
     servers: Vec<ServerAddress>,
     /// The configuration file that lists them; `None` where it was not asked.
@@ -74,7 +76,11 @@ pub(crate) struct CommandContext {
 impl CommandContext {
     /// The session that the global options describe.
     pub(crate) fn new(global: &Global) -> Result<CommandContext, Failure> {
-        let Known { servers, cluster, file } = known(global)?;
+        CommandContext::of(global, known(global)?)
+    }
+
+    fn of(global: &Global, known: Known) -> Result<CommandContext, Failure> {
+        let Known { servers, cluster, file, credentials } = known;
         let redirect = if global.no_redirect { Redirect::Never } else { Redirect::Follow };
         if global.no_redirect && servers.len() != 1 {
             return Err(Failure::usage("--no-redirect requires exactly one server")
@@ -85,9 +91,10 @@ impl CommandContext {
             (_, true) => Verbosity::Verbose,
             _ => Verbosity::Normal,
         };
-        let client = connect(&servers, cluster.clone(), global.timeout, redirect)?;
+        let client = connect(&credentials, &servers, cluster.clone(), global.timeout, redirect)?;
         let context = CommandContext {
             client,
+            credentials,
             fences: Vec::new(),
             servers,
             file,
@@ -110,7 +117,8 @@ impl CommandContext {
         Ok(context)
     }
 
-    /// A session with these servers of one cluster, otherwise as the global options describe it.
+    /// A session with these servers of one cluster, in plaintext and without a login, otherwise as
+    /// the global options describe it.
     pub(crate) fn with_servers(
         global: &Global,
         servers: Vec<ServerAddress>,
@@ -118,9 +126,10 @@ impl CommandContext {
         let addresses = servers.iter().map(|server| server.address.clone()).collect();
         let invocation = Invocation { endpoints: addresses, ..Invocation::default() };
         let endpoints = invocation.endpoints.clone();
-        let context = CommandContext::new(&Global { endpoints, invocation, ..global.clone() })?;
-        let client = connect(&servers, None, context.timeout, Redirect::Follow)?;
-        Ok(CommandContext { client, servers, redirect: Redirect::Follow, ..context })
+        let credentials = Credentials::new(&CredentialArgs::default(), None)?;
+        let known = Known { servers, cluster: None, file: None, credentials };
+        let global = Global { endpoints, invocation, no_redirect: false, ..global.clone() };
+        CommandContext::of(&global, known)
     }
 
     /// A session for completing a command line: what the environment and the configuration say.
@@ -128,7 +137,13 @@ impl CommandContext {
         let endpoints = variables::set("KVCTL_ENDPOINTS").unwrap_or_default();
         let endpoints = endpoints.to_string_lossy();
         let endpoints = endpoints.split(',').filter_map(|text| parse_address(text).ok());
+        let mut credentials = CredentialArgs::from_variables();
+        // Completion must not prompt for a password.
+        if credentials.implied_password().is_none() {
+            credentials.login = None;
+        }
         CommandContext::new(&Global {
+            credentials,
             endpoints: endpoints.collect(),
             config: variables::set("KVCTL_CONFIG").map(Into::into),
             output: Format::Text,
@@ -176,13 +191,18 @@ impl CommandContext {
         &self.client
     }
 
+    /// The certificates and the login of the client.
+    pub(crate) fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+
     /// Another client of these servers, with connections of its own.
     pub(crate) fn another_client(
         &self,
         servers: &[ServerAddress],
         redirect: Redirect,
     ) -> Result<Client, Failure> {
-        connect(servers, self.cluster.clone(), self.timeout, redirect)
+        connect(&self.credentials, servers, self.cluster.clone(), self.timeout, redirect)
     }
 
     /// The servers that were given or configured.
@@ -390,15 +410,19 @@ struct Known {
     servers: Vec<ServerAddress>,
     cluster: Option<String>,
     file: Option<PathBuf>,
+    credentials: Credentials,
 }
 
 fn known(global: &Global) -> Result<Known, Failure> {
     if !global.endpoints.is_empty() {
         let endpoints = global.endpoints.iter();
         let servers = endpoints.map(|address| Endpoint { id: None, address: address.clone() });
-        return Ok(Known { servers: servers.collect(), cluster: None, file: None });
+        let credentials = Credentials::discover(global)?;
+        return Ok(Known { servers: servers.collect(), cluster: None, file: None, credentials });
     }
-    let config = global.configuration()?;
+    let config = global.full_configuration()?;
+    let credentials = Credentials::new(&global.credentials, Some(&config))?;
+    let config = config.base;
     // Without a configuration the address is a guess, and so is the cluster behind it.
     let (cluster, file) = match config.source {
         Source::File(path) => (Some(config.cluster), Some(path)),
@@ -408,16 +432,17 @@ fn known(global: &Global) -> Result<Known, Failure> {
         id: file.is_some().then_some(server.id),
         address: server.address,
     });
-    Ok(Known { servers: servers.collect(), cluster, file })
+    Ok(Known { servers: servers.collect(), cluster, file, credentials })
 }
 
 fn connect(
+    credentials: &Credentials,
     servers: &[ServerAddress],
     cluster: Option<String>,
     timeout: Duration,
     redirect: Redirect,
 ) -> Result<Client, Failure> {
-    let mut builder = Client::builder().endpoints(servers.iter().cloned()).timeout(timeout);
+    let mut builder = credentials.builder().endpoints(servers.iter().cloned()).timeout(timeout);
     if let Some(cluster) = cluster {
         builder = builder.cluster(cluster);
     }

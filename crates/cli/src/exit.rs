@@ -35,6 +35,10 @@ pub(crate) enum Exit {
     LeaseLost,
     /// The history does not reach back to the revision.
     Compacted,
+    /// A login is required, or has failed.
+    Unauthenticated,
+    /// The roles of the user do not allow the request.
+    PermissionDenied,
     /// The time given was not enough; nothing was changed.
     TimedOut,
     /// Ended by Ctrl-C, or by the end of its terminal.
@@ -47,7 +51,7 @@ pub(crate) enum Exit {
 
 impl Exit {
     /// Every code of its own, in the order of its number.
-    pub(crate) const ALL: [Exit; 16] = [
+    pub(crate) const ALL: [Exit; 18] = [
         Exit::Ok,
         Exit::Unexpected,
         Exit::Usage,
@@ -62,6 +66,8 @@ impl Exit {
         Exit::Torn,
         Exit::LeaseLost,
         Exit::Compacted,
+        Exit::Unauthenticated,
+        Exit::PermissionDenied,
         Exit::TimedOut,
         Exit::Interrupted,
     ];
@@ -84,6 +90,8 @@ impl Exit {
             Exit::Torn => 11,
             Exit::LeaseLost => 12,
             Exit::Compacted => 13,
+            Exit::Unauthenticated => 14,
+            Exit::PermissionDenied => 15,
             Exit::TimedOut => 124,
             Exit::Interrupted => 130,
             Exit::OfCommand(code) | Exit::OfConflict(code) => code,
@@ -108,6 +116,8 @@ impl Exit {
             Exit::Torn => "torn",
             Exit::LeaseLost => "lease_lost",
             Exit::Compacted => "compacted",
+            Exit::Unauthenticated => "unauthenticated",
+            Exit::PermissionDenied => "permission_denied",
             Exit::TimedOut => "timed_out",
             Exit::Interrupted => "interrupted",
             Exit::OfCommand(_) => "command_failed",
@@ -123,7 +133,7 @@ impl Exit {
             Exit::Unexpected => "an unexpected error that has no other code",
             Exit::Usage => "invalid arguments or configuration",
             Exit::Unreachable => "no server could be reached; nothing was sent",
-            Exit::NotFound => "the key or the lease does not exist",
+            Exit::NotFound => "the key, lease, user or role does not exist",
             Exit::ConditionFailed => "the condition failed; nothing was written",
             Exit::Refused => "a server rejected the request; nothing was changed",
             Exit::NoLeader => "servers responded, but no leader was found",
@@ -133,6 +143,8 @@ impl Exit {
             Exit::Torn => "a log ends with an incomplete write (wal verify)",
             Exit::LeaseLost => "a lease or lock was lost, or a fence check failed",
             Exit::Compacted => "the requested revision has been compacted",
+            Exit::Unauthenticated => "a login is required, or the password is wrong",
+            Exit::PermissionDenied => "the user's roles do not allow the request",
             Exit::TimedOut => "a read or a wait for a lock timed out",
             Exit::Interrupted => "interrupted by Ctrl-C, or the terminal was closed",
             Exit::OfCommand(_) => "the command after -- failed",
@@ -171,6 +183,8 @@ mod tests {
                 (11, "torn"),
                 (12, "lease_lost"),
                 (13, "compacted"),
+                (14, "unauthenticated"),
+                (15, "permission_denied"),
                 (124, "timed_out"),
                 (130, "interrupted"),
             ]

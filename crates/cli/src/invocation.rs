@@ -16,6 +16,8 @@ pub(crate) struct Invocation {
     pub(crate) endpoints: Vec<String>,
     /// The configuration that was named, quoted.
     pub(crate) config: Option<String>,
+    /// The options for TLS and the login that were typed, quoted and without the password.
+    pub(crate) credentials: Vec<String>,
     /// Where messages are read.
     pub(crate) typed_at: TypedAt,
 }
@@ -46,11 +48,12 @@ impl Invocation {
 
     /// The same on a command line, wherever the message is read.
     pub(crate) fn program_outside(&self) -> String {
-        match (&self.endpoints[..], &self.config) {
+        let program = match (&self.endpoints[..], &self.config) {
             ([], None) => "kvctl".to_owned(),
             ([], Some(config)) => format!("kvctl --config {config}"),
             (endpoints, _) => format!("kvctl -e {}", quoted(endpoints.join(","))),
-        }
+        };
+        self.credentials.iter().fold(program, |line, option| format!("{line} {option}"))
     }
 
     /// A command that asks the same cluster, as it is typed where messages are read.
@@ -126,7 +129,7 @@ mod tests {
         let elsewhere = Invocation {
             endpoints: vec!["h:1".to_owned(), "[::1]:2".to_owned()],
             config: Some("a.toml".to_owned()),
-            typed_at: TypedAt::CommandLine,
+            ..Invocation::default()
         };
         assert_eq!(
             elsewhere.typed(text),

@@ -18,7 +18,8 @@
 //!    format the commands that messages suggest.
 //! 3. `context`, `requests`: the state that commands share, and their requests to the cluster.
 //! 4. `commands`: most commands, including `serve` and `recover`. `wal` has the offline log tools,
-//!    `snapshot` has backup and restore, and `lock` has locks and elections.
+//!    `snapshot` has backup and restore, `lock` has locks and elections, and `cert` creates
+//!    certificates.
 //! 5. `shell`, then `demo`, which is a shell that starts its own servers.
 //! 6. `bench`, `completion`, `help`.
 //!
@@ -35,6 +36,7 @@ mod child;
 mod commands;
 mod completion;
 mod context;
+mod credentials;
 mod demo;
 mod exit;
 mod failure;
@@ -43,6 +45,7 @@ mod help;
 mod invocation;
 mod lock;
 mod output;
+mod password;
 mod pipeline;
 mod platform;
 mod quote;
@@ -62,7 +65,7 @@ use std::process::ExitCode;
 use clap::ValueEnum;
 use clap_complete::CompleteEnv;
 
-use args::{Cli, Command, Global, variables};
+use args::{AuthArgs, AuthCommand, Cli, Command, Global, variables};
 use commands::TypedCommand;
 use context::CommandContext;
 use exit::Exit;
@@ -107,6 +110,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Completions(args) => print(&completion::script(&args.shell)?),
         Command::Wal(args) => wal::run(&global, args),
         Command::Cert(args) => cert::run(&global, args.command),
+        Command::Auth(AuthArgs { command: AuthCommand::ResetRoot(args) }) => {
+            commands::auth::reset_root(&global, &args)
+        }
         Command::Lock(args) => lock::lock(&global, args),
         Command::Elect(args) => lock::elect(&global, args),
         Command::Recover(args) => commands::recover::run(&global, args),

@@ -6,9 +6,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Instant;
 
 use bytes::Bytes;
-use kvstore::client::{ClientError, ServerCondition};
+use kvstore::client::{ClientError, ServerCondition, ServerReport};
 use kvstore::wire::response::{LogEntries, ServerRole, StatusReport};
-use kvstore::{AtRevision, Error, ErrorKind, KeyValue, List, ListStream, Page, Revision};
+use kvstore::{
+    AtRevision, AuthError, Error, ErrorKind, KeyValue, List, ListStream, Page, Revision,
+};
 
 use crate::context::{CommandContext, ServerAddress};
 use crate::exit::Exit;
@@ -161,6 +163,10 @@ impl CommandContext {
     ) -> Result<LogEntries, Failure> {
         let log = self.client().cluster().log_of(server, from, limit).await;
         log.map_err(|condition| match condition {
+            condition if condition.is_access_failure() => {
+                let report = ServerReport { endpoint: server.clone(), condition };
+                ClientError::without_server(vec![report]).into()
+            }
             ServerCondition::Refused(why) => {
                 Failure::new(Exit::Refused, format!("{server} rejected the request: {why}"))
             }
@@ -206,16 +212,35 @@ impl From<Error> for Failure {
             ErrorKind::TimedOut => Exit::TimedOut,
             ErrorKind::Compacted => Exit::Compacted,
             ErrorKind::LeaseLost => Exit::LeaseLost,
+            ErrorKind::Unauthenticated => Exit::Unauthenticated,
+            ErrorKind::PermissionDenied => Exit::PermissionDenied,
             _ => Exit::Unexpected,
         };
         let failure = Failure::new(exit, error.to_string());
         let failure = error.details().iter().fold(failure, Failure::detail);
+        let failure =
+            error.auth_error().and_then(auth_hint).into_iter().fold(failure, Failure::hint);
         match error.request_id() {
             // The line that repeats it safely is added where the line is known that asked for it.
             Some(request) => failure.request(request.to_string()),
             None => failure,
         }
     }
+}
+
+/// What to do about a failed login or a denied request.
+fn auth_hint(error: AuthError) -> Option<&'static str> {
+    Some(match error {
+        AuthError::LoginRequired => "add --user NAME, or --cert and --key; see: kvctl help auth",
+        AuthError::WrongPassword => "for a lost root password, see: kvctl help auth reset-root",
+        AuthError::UnknownCertificateUser => {
+            "log in with --user, or add the common name as a user; see: kvctl help user add"
+        }
+        AuthError::PermissionDenied(_) => {
+            "for the permission of each request, see: kvctl help auth"
+        }
+        _ => return None,
+    })
 }
 
 impl From<ClientError> for Failure {

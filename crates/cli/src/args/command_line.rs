@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use clap::error::{Error, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 
+use super::credentials::{before_colon, without_passwords};
 use super::other_stores;
 use crate::output::visible;
 use crate::quote::quoted;
@@ -219,6 +220,28 @@ impl<'c> CommandLine<'c> {
     pub(super) fn operands(&self) -> Vec<usize> {
         let roles = self.words.iter().enumerate();
         roles.filter(|(_, (role, _))| *role == Role::Operand).map(|(at, _)| at).collect()
+    }
+
+    /// All words, as they were typed.
+    pub(super) fn words(&self) -> impl Iterator<Item = &OsString> {
+        self.words.iter().map(|(_, word)| word)
+    }
+
+    /// The words without those that may be passwords, including misplaced ones.
+    pub(super) fn without_passwords(&self) -> Vec<OsString> {
+        let operands_max = match self.path[..] {
+            ["user"] | ["user", "add" | "passwd"] => 1,
+            ["auth", "reset-root"] => 0,
+            _ => return without_passwords(self.words().cloned()),
+        };
+        let operands = self.operands();
+        let words = self.words().enumerate().filter_map(|(at, word)| {
+            match operands.iter().position(|operand| *operand == at) {
+                None => Some(word.clone()),
+                Some(nth) => (nth < operands_max).then(|| before_colon(word.clone())),
+            }
+        });
+        without_passwords(words)
     }
 
     /// Whether a bound of `--range` begins with a dash. The parser must be told that it may.

@@ -1,10 +1,12 @@
 //! The arguments: one parser for the command line and for every line of the shell, so that what
 //! works in one works in the other.
 
+mod auth;
 mod cert;
 mod cluster;
 mod command_line;
 mod commands;
+mod credentials;
 mod history;
 mod key_transfer;
 mod lease;
@@ -23,7 +25,11 @@ use std::time::Duration;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use kvstore::RequestId;
+use kvstore::credentials::config_with_tls;
 
+pub(crate) use auth::{
+    AccessArg, AuthArgs, AuthCommand, RoleArgs, RoleCommand, UserArgs, UserCommand,
+};
 pub(crate) use cert::{CertArgs, CertCommand, CertFileArgs, IssueArgs};
 pub(crate) use cluster::{
     AddArgs, LeaderArgs, LeaderCommand, MemberArgs, MemberCommand, RemoveArgs, ReplaceArgs,
@@ -32,6 +38,9 @@ pub(crate) use cluster::{
 pub(crate) use commands::{
     BenchArgs, BenchOperation, BenchTarget, CasArgs, CompletionsArgs, DelArgs, DemoArgs, GetArgs,
     HelpArgs, LogArgs, ServeArgs, SetArgs, ShowArgs, TxnArgs,
+};
+pub(crate) use credentials::{
+    CredentialArgs, Password, UserArg, may_contain_password, without_passwords,
 };
 pub(crate) use history::{CompactArgs, EventType, HistoryArgs, WatchArgs};
 pub(crate) use key_transfer::{ExportArgs, ImportArgs};
@@ -147,6 +156,9 @@ pub(crate) struct Global {
     #[arg(short = 'y', long, global = true)]
     pub(crate) yes: bool,
 
+    #[command(flatten)]
+    pub(crate) credentials: CredentialArgs,
+
     /// How a command is typed that goes to the same servers
     #[arg(skip)]
     pub(crate) invocation: Invocation,
@@ -200,6 +212,12 @@ Examples:
     Leader(LeaderArgs),
     /// Create a CA and TLS certificates for servers and clients
     Cert(CertArgs),
+    /// Manage users, their passwords and their roles
+    User(UserArgs),
+    /// Manage roles and their permissions
+    Role(RoleArgs),
+    /// Enable or disable authentication, or reset a lost root password
+    Auth(AuthArgs),
     /// Save, inspect and restore snapshots (backups) of the cluster
     Snapshot(SnapshotArgs),
     /// Export all keys, or those with a prefix, as JSON Lines
@@ -266,7 +284,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 7] = [
     ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact"]),
     ("Coordination", &["lease", "lock", "elect"]),
     ("Cluster", &["status", "log", "serve", "member", "leader"]),
-    ("Security", &["cert"]),
+    ("Security", &["cert", "user", "role", "auth"]),
     ("Backup and recovery", &["snapshot", "export", "import", "wal", "recover"]),
     ("Tools", &["demo", "shell", "bench"]),
     ("Help", &["help", "completions", "version"]),
@@ -278,11 +296,20 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, cl
     let mut built = parser.clone();
     built.build();
     let line = CommandLine::read(&built, words);
-    let mut cli = Cli::from_arg_matches(&matches(parser, &line)?)?;
+    let mut cli = Cli::from_arg_matches(&matches_in_private(parser, &built, &line)?)?;
     let Global { endpoints, config, .. } = &cli.global;
-    let config = config.as_ref().filter(|_| line.has_option("config")).map(quoted);
-    let endpoints = endpoints.iter().filter(|_| line.has_option("endpoints")).cloned().collect();
-    cli.global.invocation = Invocation { endpoints, config, typed_at: TypedAt::CommandLine };
+    let path = config.as_deref().filter(|_| line.has_option("config"));
+    let endpoints: Vec<_> =
+        endpoints.iter().filter(|_| line.has_option("endpoints")).cloned().collect();
+    let mut credentials = cli.global.credentials.typed(&line);
+    // With endpoints, the file matters only for its `[tls]` table.
+    if let Some(path) = path.filter(|_| !endpoints.is_empty())
+        && matches!(config_with_tls(Some(path)), Ok(Some(_)))
+    {
+        credentials.insert(0, format!("--config {}", quoted(path)));
+    }
+    let (config, typed_at) = (path.map(quoted), TypedAt::CommandLine);
+    cli.global.invocation = Invocation { endpoints, config, credentials, typed_at };
     Ok(cli)
 }
 
@@ -292,7 +319,7 @@ pub(crate) fn parse_line(words: &[String]) -> Result<ShellLine, clap::Error> {
     let mut built = parser.clone();
     built.build();
     let line = CommandLine::read(&built, words.iter().map(OsString::from));
-    ShellLine::from_arg_matches(&matches(parser, &line)?)
+    ShellLine::from_arg_matches(&matches_in_private(parser, &built, &line)?)
 }
 
 /// Which words are what their command works on, such as key and value. The program's name is not
@@ -301,6 +328,29 @@ pub(crate) fn operands(words: &[OsString]) -> Vec<usize> {
     let mut built = command().no_binary_name(true);
     built.build();
     CommandLine::read(&built, words.iter().cloned()).operands()
+}
+
+/// Like [`matches`], but an error shows no password. Errors quote the words of the line, so the
+/// error is that of the same line without its passwords.
+fn matches_in_private(
+    parser: clap::Command,
+    built: &clap::Command,
+    line: &CommandLine<'_>,
+) -> Result<ArgMatches, clap::Error> {
+    let public = line.without_passwords();
+    if public.iter().eq(line.words()) {
+        return matches(parser, line);
+    }
+    matches(parser.clone(), line).map_err(|error| {
+        matches(parser, &CommandLine::read(built, public)).err().unwrap_or_else(|| {
+            if !error.use_stderr() {
+                return error;
+            }
+            let text = "cannot read the password; write it as NAME:PASSWORD or \
+                        --password=PASSWORD, in quotes if it contains spaces\n";
+            clap::Error::raw(ErrorKind::InvalidValue, text)
+        })
+    })
 }
 
 fn matches(parser: clap::Command, line: &CommandLine<'_>) -> Result<ArgMatches, clap::Error> {

@@ -26,7 +26,7 @@ const COMMANDS: [(&[&str], &str); 28] = [
     (&["backup", "save", "bgsave", "dump"], "kvctl snapshot save FILE"),
     (&["restore", "load"], "kvctl snapshot restore FILE --id ID, or kvctl import FILE"),
     (&["defrag", "alarm"], "not needed: servers compact their logs automatically"),
-    (&["user", "role", "auth", "acl"], "there is no authentication: every client has full access"),
+    (&["acl", "users", "roles", "login"], "kvctl help auth explains users and roles"),
     (&["server", "start", "agent", "run"], "kvctl serve --id ID"),
     (&["cli", "connect", "repl", "console"], "kvctl shell"),
     (&["check", "benchmark", "perf"], "kvctl bench put"),
@@ -34,7 +34,7 @@ const COMMANDS: [(&[&str], &str); 28] = [
 ];
 
 /// Options of other stores' tools, and what to type here.
-const OPTIONS: [(&[&str], &str); 16] = [
+const OPTIONS: [(&[&str], &str); 18] = [
     (&["--expire", "--ex", "-t"], "to make a key expire: kvctl set KEY VALUE --ttl 30s"),
     (&["--value"], "give the value after the key: kvctl set KEY VALUE"),
     (&["--consistency", "--serializable"], "reads are linearizable unless --stale is given"),
@@ -47,6 +47,8 @@ const OPTIONS: [(&[&str], &str); 16] = [
     (&["--recurse", "-recurse", "--recursive", "-r", "-R"], "use --prefix PREFIX"),
     (&["--from-key"], "use --range FROM TO"),
     (&["--host", "--http-addr", "-http-addr", "--server", "-p"], "use -e HOST:PORT"),
+    (&["--new-user-password"], "give the user as NAME:PASSWORD, or pipe the password in"),
+    (&["--insecure-skip-tls-verify"], "servers are always verified; give their CA with --cacert"),
     (&["--data-dir"], "use --data DIR"),
     (&["--name"], "use --id ID"),
     (&["--initial-cluster"], "list the servers in the configuration file; see kvctl help config"),

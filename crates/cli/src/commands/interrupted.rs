@@ -26,6 +26,8 @@ enum Changes {
     Keys,
     /// Who is a member, or who leads.
     Cluster,
+    /// Users and roles.
+    Auth,
 }
 
 impl Undertaking {
@@ -38,6 +40,7 @@ impl Undertaking {
             Command::Leader(args) if !matches!(args.command, LeaderCommand::Show) => {
                 Changes::Cluster
             }
+            Command::User(_) | Command::Role(_) | Command::Auth(_) => Changes::Auth,
             _ => Changes::Keys,
         };
         let earlier = context.client().unknown_writes().into_iter().collect();
@@ -50,6 +53,9 @@ impl Undertaking {
             return Failure::interrupted()
                 .detail("the change may or may not have been applied")
                 .hint("check the members: kvctl member list");
+        }
+        if self.changes == Changes::Auth {
+            return Failure::interrupted().detail("a change that was sent may have been applied");
         }
         let unknown = context.client().unknown_writes().into_iter();
         let mut new = unknown.filter(|request| !self.earlier.contains(request));

@@ -1,5 +1,6 @@
 //! The commands that talk to a cluster, one file for each kind.
 
+pub(crate) mod auth;
 mod event_writer;
 mod export;
 mod features;
@@ -116,6 +117,9 @@ async fn run(
         Command::Log(args) => log::run(context, args).await,
         Command::Member(args) => member::run(context, args).await,
         Command::Leader(args) => leader::run(context, args).await,
+        Command::User(args) => auth::user(context, args.command).await,
+        Command::Role(args) => auth::role(context, args.command).await,
+        Command::Auth(args) => auth::run(context, args.command).await,
         Command::Snapshot(args) => snapshot::run(context, args.command).await,
         Command::Bench(args) => bench::run(context, args, std::future::pending()).await,
         Command::Export(args) => export::run(context, args).await,

@@ -4,15 +4,16 @@
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 
+use kvstore::Endpoint;
 use kvstore::client::ServerStatus;
 use kvstore::server::{self, FirstRevisionError, NewClusterError, Recovery, ServeError};
-use kvstore::{Client, Endpoint};
 use raft::node::{NodeId, Position};
 use raft::storage::{DataDirError, QuorumLossError, RecoveryOptions, RecoveryReport};
 use serde_json::{Value, json};
 
 use crate::args::{Global, RecoverArgs};
 use crate::context::can_ask;
+use crate::credentials::{Credentials, check_access};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{self, Answer};
@@ -50,7 +51,7 @@ pub(crate) fn run(global: &Global, args: RecoverArgs) -> Result<(), Failure> {
     };
     let asked = match args.force {
         true => Ok(None),
-        false => ask_others(recovery.report(), &data),
+        false => ask_others(global, recovery.report(), &data),
     };
     let confirmed =
         asked.and_then(|empty| confirm(global, &args.cluster, &recovery, &again, empty));
@@ -88,7 +89,11 @@ fn print(global: &Global, answer: &dyn Answer) -> Result<(), Failure> {
 ///
 /// # Errors
 /// One of the old cluster answers.
-fn ask_others(report: &RecoveryReport, data: &Path) -> Result<Option<String>, Failure> {
+fn ask_others(
+    global: &Global,
+    report: &RecoveryReport,
+    data: &Path,
+) -> Result<Option<String>, Failure> {
     let others = report.members.addresses().filter(|(member, _)| member.id != report.server.id);
     let endpoints: Vec<Endpoint> = others
         .map(|(member, address)| Endpoint {
@@ -99,7 +104,7 @@ fn ask_others(report: &RecoveryReport, data: &Path) -> Result<Option<String>, Fa
     if endpoints.is_empty() {
         return Ok(None);
     }
-    let client = Client::builder().endpoints(endpoints).build()?;
+    let client = Credentials::discover(global)?.builder().endpoints(endpoints).build()?;
     let status = block_on(async { Ok(client.cluster().status().await) })?;
     let is_old = |server: &&ServerStatus| {
         let Ok(found) = &server.report else { return false };
@@ -117,6 +122,9 @@ fn ask_others(report: &RecoveryReport, data: &Path) -> Result<Option<String>, Fa
     };
     let alive: Vec<String> = status.servers.iter().filter(is_old).map(name).collect();
     if alive.is_empty() {
+        for server in &status.servers {
+            check_access(&server.endpoint.address, server.report.as_ref().err())?;
+        }
         let is_empty = |server: &&ServerStatus| {
             server.report.as_ref().is_ok_and(|report| report.cluster_id.is_none())
         };

@@ -27,7 +27,7 @@ impl TypedCommand {
     /// The line that this process was started with.
     pub(crate) fn of_process() -> TypedCommand {
         let program = "kvctl".to_owned();
-        let words = std::env::args_os().skip(1).collect();
+        let words = args::without_passwords(std::env::args_os().skip(1));
         TypedCommand { words, program_outside: program.clone(), program }
     }
 

@@ -45,13 +45,15 @@ impl Page {
 }
 
 /// The topics, in the order in which they are listed.
-pub(super) static TOPICS: [Topic; 20] = [
+pub(super) static TOPICS: [Topic; 22] = [
     GUIDE.part("Keys and values", "keys", "keys, revisions, conditional writes and pagination"),
     GUIDE.part("Transactions", "txn", "transactions, as text and as JSON"),
     GUIDE.part("History and compaction", "history", "earlier revisions and compaction"),
     GUIDE.part("Watches", "watch", "streaming changes, and running a command for each"),
     GUIDE.part("Leases", "lease", "keys that expire, and how to renew them"),
     GUIDE.part("Locks and elections", "locks", "lock guarantees, fencing and leader election"),
+    GUIDE.part("TLS connections", "tls", "the certificates of client commands"),
+    GUIDE.part("Users and roles", "auth", "logins, permissions and enabling auth"),
     GUIDE.part("Consistency", "consistency", "durability, linearizable reads and stale reads"),
     GUIDE.part("Retries and timeouts", "retries", "timeouts, and how to retry a write safely"),
     GUIDE.part("Output formats", "output", "output formats and JSON fields"),

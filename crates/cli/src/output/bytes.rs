@@ -52,17 +52,22 @@ pub(crate) fn json_value(object: &mut Map<String, Value>, bytes: &[u8]) {
 
 /// Puts a key into a JSON object: `key`, or `key_hex` if it is not UTF-8.
 pub(crate) fn json_key(object: &mut Map<String, Value>, bytes: &[u8]) {
+    json_bytes(object, "key", bytes);
+}
+
+/// Puts bytes into a JSON object: as `NAME`, or as `NAME_hex` if they are not UTF-8.
+pub(crate) fn json_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     let (name, text) = match std::str::from_utf8(bytes) {
-        Ok(text) => ("key", text.to_owned()),
+        Ok(text) => (name.to_owned(), text.to_owned()),
         Err(_) => {
             let hex = bytes.iter().fold(String::new(), |mut hex, byte| {
                 let _ = write!(hex, "{byte:02x}");
                 hex
             });
-            ("key_hex", hex)
+            (format!("{name}_hex"), hex)
         }
     };
-    object.insert(name.to_owned(), Value::String(text));
+    object.insert(name, Value::String(text));
 }
 
 #[cfg(test)]

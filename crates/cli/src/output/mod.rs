@@ -12,7 +12,7 @@ use std::io::{self, Write};
 use clap::ValueEnum;
 use serde_json::Value;
 
-pub(crate) use self::bytes::{json_key, json_value, visible, visible_short};
+pub(crate) use self::bytes::{json_bytes, json_key, json_value, visible, visible_short};
 pub(crate) use self::size::size;
 pub(crate) use self::table::{Table, described, fitted};
 pub(crate) use self::time::{utc_minute, whole_seconds};

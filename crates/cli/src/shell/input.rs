@@ -16,6 +16,7 @@ use rustyline::{Config, Editor, ExternalPrinter};
 use tokio::sync::mpsc;
 
 use super::completer::Completer;
+use crate::args::may_contain_password;
 use crate::invocation::TypedAt;
 use crate::text_lines::{TextError, TextLines};
 
@@ -116,7 +117,6 @@ type ShellEditor = Editor<Completer, FileHistory>;
 fn editor(completer: Completer) -> rustyline::Result<ShellEditor> {
     let config = Config::builder()
         .max_history_size(HISTORY_LINES_MAX)?
-        .auto_add_history(true)
         .completion_type(rustyline::CompletionType::List)
         .build();
     let history = FileHistory::with_config(&config);
@@ -155,6 +155,9 @@ fn read_edited(
         }
         let input = match editor.readline(prompt) {
             Ok(text) => {
+                if !text.lines().any(may_contain_password) {
+                    let _ = editor.add_history_entry(&text);
+                }
                 // Only a line that was typed ends a shell by being empty.
                 pasted
                     .extend(text.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned));

@@ -139,6 +139,9 @@ pub(crate) async fn run(
             (Err(failure), Interaction::Terminal) => {
                 crate::report(&failure.typed_as(context.invocation()), context.format());
             }
+            (Err(failure), Interaction::Script) if args::may_contain_password(&line) => {
+                return Err(failure.verbatim(format!("in line {number}")));
+            }
             (Err(failure), Interaction::Script) => return Err(failure.in_line(number, &line)),
         }
     }

@@ -4,10 +4,10 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use kvstore::Endpoint;
 use kvstore::config::{Config, Source};
 use kvstore::server::{self, NewClusterError, Restored, ServeError};
 use kvstore::store::SnapshotSummary;
-use kvstore::{Client, Endpoint};
 use raft::node::NodeId;
 use raft::storage::{DataDirError, QuorumLossError, RestoreOptions};
 use serde_json::{Value, json};
@@ -16,6 +16,7 @@ use super::next_steps::NextSteps;
 use super::{file, print};
 use crate::args::{Global, RestoreArgs};
 use crate::commands::recover::no_first_revision;
+use crate::credentials::{Credentials, check_access};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{Answer, Format};
@@ -132,15 +133,17 @@ async fn check_no_cluster_runs(
     addresses.sort();
     addresses.dedup();
     // A client keeps to the first cluster that it meets, so each address gets its own.
+    let credentials = Credentials::discover(global)?;
     let mut asking = tokio::task::JoinSet::new();
     for address in addresses {
         let endpoint = Endpoint { id: None, address: address.clone() };
-        let client = Client::builder().endpoints([endpoint.clone()]).build()?;
+        let client = credentials.builder().endpoints([endpoint.clone()]).build()?;
         asking
             .spawn(async move { (client.cluster().status_of(&endpoint).await, endpoint.address) });
     }
     let mut running = Vec::new();
     for (status, address) in asking.join_all().await {
+        check_access(&address, status.as_ref().err())?;
         if status.is_ok_and(|it| it.cluster_id.is_some() && it.cluster == wanted.cluster) {
             running.push(address);
         }

@@ -116,7 +116,7 @@ pub(super) fn floor(server: Option<&DataDirReport>, path: &Path) -> Result<Optio
 }
 
 /// The directory that the arguments name.
-fn path(global: &Global, args: &LogLocationArgs) -> Result<PathBuf, Failure> {
+pub(crate) fn path(global: &Global, args: &LogLocationArgs) -> Result<PathBuf, Failure> {
     if let Some(data) = &args.data {
         return Ok(data.clone());
     }

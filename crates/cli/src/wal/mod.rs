@@ -9,6 +9,8 @@ mod repair;
 mod stat;
 mod verify;
 
+pub(crate) use location::path as data_directory;
+
 use std::io;
 
 use crate::args::{Global, WalArgs, WalCommand};

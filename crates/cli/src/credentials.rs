@@ -1,0 +1,125 @@
+//! The certificates and the login of a command: for its own clients, and for the programs that it
+//! starts.
+
+use std::io;
+use std::path::{PathBuf, absolute};
+
+use kvstore::client::ServerCondition;
+use kvstore::config::{CONFIG_VARIABLE, FullConfig, Source};
+use kvstore::credentials::{
+    CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE, config_with_tls,
+};
+use kvstore::{Client, ClientBuilder};
+use tokio::process::Command;
+
+use crate::args::{CredentialArgs, Global, Password};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::password;
+
+/// The credentials of a command. The files and the password are read once.
+#[derive(Clone)]
+pub(crate) struct Credentials {
+    /// It never connects. Other clients copy its settings.
+    template: Client,
+    args: CredentialArgs,
+    login: Option<(String, Password)>,
+    /// The configuration file, if it has a `[tls]` table.
+    config_file: Option<PathBuf>,
+}
+
+impl Credentials {
+    /// Reads the credentials for a command that does not otherwise read the configuration.
+    pub(crate) fn discover(global: &Global) -> Result<Credentials, Failure> {
+        Credentials::new(&global.credentials, config_with_tls(global.config.as_deref())?.as_ref())
+    }
+
+    /// Reads the credentials. Options and variables override the configuration.
+    pub(crate) fn new(
+        args: &CredentialArgs,
+        config: Option<&FullConfig>,
+    ) -> Result<Credentials, Failure> {
+        let config = config.filter(|config| config.tls.is_some());
+        let mut builder = config.into_iter().fold(Client::builder(), ClientBuilder::tls_of_config);
+        builder = args.cacert.iter().fold(builder, ClientBuilder::ca_file);
+        match (&args.cert, &args.cert_key) {
+            (Some(cert), Some(key)) => builder = builder.identity_files(cert, key),
+            (None, None) => {}
+            _ => {
+                return Err(Failure::usage("a client certificate needs both --cert and --key")
+                    .detail(format!("their variables are {CERT_VARIABLE} and {KEY_VARIABLE}")));
+            }
+        }
+        // An invalid file is reported before the prompt for the password.
+        let mut template = builder.build()?;
+        let login = login(args)?;
+        if let Some((user, Password(password))) = &login {
+            template = Client::builder().credentials_of(&template).login(user, password).build()?;
+        }
+        let config_file = config.and_then(|config| match &config.base.source {
+            Source::File(path) => Some(path.clone()),
+            Source::Default => None,
+        });
+        Ok(Credentials { template, args: args.clone(), login, config_file })
+    }
+
+    /// A builder for a client with these credentials.
+    pub(crate) fn builder(&self) -> ClientBuilder {
+        Client::builder().credentials_of(&self.template)
+    }
+
+    /// Makes a `kvctl` or a client library in `command` use the same credentials.
+    pub(crate) fn pass_to(&self, command: &mut Command) -> io::Result<()> {
+        for (variable, path) in [
+            (CA_VARIABLE, &self.args.cacert),
+            (CERT_VARIABLE, &self.args.cert),
+            (KEY_VARIABLE, &self.args.cert_key),
+            (CONFIG_VARIABLE, &self.config_file),
+        ] {
+            if let Some(path) = path {
+                command.env(variable, absolute(path)?);
+            }
+        }
+        if let Some((user, Password(password))) = &self.login {
+            command.env(USER_VARIABLE, user).env(PASSWORD_VARIABLE, password);
+        }
+        Ok(())
+    }
+}
+
+/// For a command that must not proceed while the old cluster runs. A server that rejects this
+/// client is running, and may belong to that cluster.
+pub(crate) fn check_access(
+    address: &str,
+    condition: Option<&ServerCondition>,
+) -> Result<(), Failure> {
+    let Some(condition) = condition.filter(|it| it.is_access_failure()) else { return Ok(()) };
+    let what = format!("cannot check whether {address} belongs to the old cluster: {condition}");
+    Err(Failure::new(Exit::Refused, what)
+        .detail("nothing was changed")
+        .hint("stop that server, give credentials that it accepts, or add --force"))
+}
+
+fn login(args: &CredentialArgs) -> Result<Option<(String, Password)>, Failure> {
+    let Some(user) = &args.login else {
+        return match args.password {
+            Some(_) => Err(Failure::usage("--password requires --user")),
+            None => Ok(None),
+        };
+    };
+    if user.name.is_empty() {
+        return Err(Failure::usage("the user name is empty").hint("use --user NAME[:PASSWORD]"));
+    }
+    let password = match (&args.password, args.implied_password()) {
+        (Some(Password(text)), _) if text == "-" => password::read_stdin()?,
+        (Some(password), _) => password.clone(),
+        (None, Some(password)) => password,
+        (None, None) => password::prompt_for_login(&user.name)?.ok_or_else(|| {
+            Failure::usage(format!("no password for {}, and no terminal to ask on", user.name))
+                .hint(format!(
+                    "set {PASSWORD_VARIABLE}, or use --password - to read standard input"
+                ))
+        })?,
+    };
+    Ok(Some((user.name.clone(), password)))
+}
