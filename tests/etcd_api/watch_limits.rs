@@ -5,6 +5,7 @@ use std::future::poll_fn;
 
 use kvstore::frontend::Handle;
 use kvstore::frontend::stream::{Command, EventFormat, Notice, Refused, WatchOptions, WatchStream};
+use kvstore::service::Caller;
 use kvstore::service::ServiceError;
 use kvstore::store::Keys;
 use kvstore::store::watch::WatchFilter;
@@ -40,7 +41,7 @@ async fn create(stream: &WatchStream, keys: Keys) -> Notice {
 async fn streams_with_too_many_watches_leave_room_for_small_ones() {
     let (_cluster, handle) = server().await;
     let large = Keys::Key(vec![b'k'; (8 << 20) - 512].into());
-    let streams = [(); 4].map(|()| WatchStream::open(&handle, &LARGE_EVENTS));
+    let streams = [(); 4].map(|()| WatchStream::open(&handle, Caller::Anonymous, &LARGE_EVENTS));
     for (stream, expected) in streams.iter().zip([8, 8, 8, 0]) {
         for _ in 0..expected {
             assert!(matches!(create(stream, large.clone()).await, Notice::Created(..)));
@@ -61,7 +62,7 @@ async fn streams_with_too_many_watches_leave_room_for_small_ones() {
 #[tokio::test]
 async fn unread_streams_end_at_the_memory_limit_unless_they_share_their_events() {
     let (cluster, handle) = server().await;
-    let open = || WatchStream::open(&handle, &LARGE_EVENTS);
+    let open = || WatchStream::open(&handle, Caller::Anonymous, &LARGE_EVENTS);
     let (client, reading) = (cluster.client(), open());
     create(&reading, "later".into()).await;
     let (sharing, separate) = ([(); 40].map(|()| open()), [(); 40].map(|()| open()));

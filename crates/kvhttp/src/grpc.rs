@@ -8,12 +8,13 @@ use futures_util::StreamExt;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
+use kvstore::service::Caller;
 use tonic::Status;
 
 use crate::etcd::errors;
 use crate::rpc::{
     Chunks, Encoded, Encoding, MESSAGE_BYTES_MAX, Metadata, Output, RequestSource, Reservation,
-    ResponseAborted, Routes, Worker, dispatch, message_too_large,
+    ResponseAborted, Routes, Worker, dispatch, message_too_large, presented_caller,
 };
 use crate::transport::{RequestBody, Responder, Sender};
 
@@ -39,7 +40,7 @@ pub(crate) async fn serve(
 ) -> Result<(), ResponseAborted> {
     let call = async {
         let route = routes.grpc(head.uri.path()).ok_or_else(|| unknown(routes, head.uri.path()))?;
-        let metadata = metadata(&head.headers)?;
+        let metadata = metadata(&head)?;
         drop(head);
         dispatch(worker, route, metadata, Messages::new(worker, body)).await
     };
@@ -77,13 +78,18 @@ pub(crate) async fn serve(
     sender.end_with(trailers)
 }
 
-fn metadata(headers: &HeaderMap) -> Result<Metadata, Status> {
-    let (mut timeout, mut has_leader) = (None, None);
+fn metadata(head: &Parts) -> Result<(Metadata, Caller), Status> {
+    let (mut timeout, mut has_leader, mut token, mut authorization) = (None, None, None, None);
+    let mut certificate = head.extensions.get::<Caller>();
     // One pass is faster than hashing each name.
-    for (name, value) in headers {
+    for (name, value) in &head.headers {
         match name.as_str() {
             "grpc-timeout" => timeout = Some(value),
             "hasleader" => has_leader = has_leader.or(Some(value)),
+            "token" => token = token.or(Some(value)),
+            "authorization" => authorization = authorization.or(Some(value)),
+            // A gateway that forwards a call must not lend it the name in its own certificate.
+            "grpcgateway-accept" => certificate = None,
             "client-api-version" if str::from_utf8(value.as_bytes()).is_err() => {
                 return Err(errors::invalid_client_api_version());
             }
@@ -95,7 +101,10 @@ fn metadata(headers: &HeaderMap) -> Result<Metadata, Status> {
             _ => {}
         }
     }
-    Metadata::parse(timeout, has_leader).ok_or_else(|| Status::internal("malformed grpc-timeout"))
+    let caller = presented_caller(token.or(authorization)).or_else(|| certificate.cloned());
+    let metadata = Metadata::parse(timeout, has_leader);
+    let metadata = metadata.ok_or_else(|| Status::internal("malformed grpc-timeout"))?;
+    Ok((metadata, caller.unwrap_or_default()))
 }
 
 #[cold]

@@ -7,7 +7,7 @@ use http::header::{ALLOW, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 
 use crate::browser::{BrowserRules, Channel};
-use crate::etcd::health;
+use crate::etcd::{health, login_metrics};
 use crate::gateway;
 use crate::rpc::{Call, Encoding, Routes, Worker};
 use crate::transport::{RequestBody, ResponseBody};
@@ -42,7 +42,11 @@ impl Router {
                 let (status, report) = health::report(&call, head.uri.query().unwrap_or("")).await;
                 text(status, report)
             }
-            ("/version" | "/health", _) => {
+            ("/metrics", &Method::GET) => {
+                let call = Call::new(Rc::clone(&self.worker), Encoding::Json, None);
+                text(StatusCode::OK, login_metrics(&call))
+            }
+            ("/version" | "/health" | "/metrics", _) => {
                 let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
                 response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
                 response

@@ -1,84 +1,229 @@
-//! etcd's Auth service, as on an etcd that has authentication disabled and no users or roles.
-//! The calls that would change that state are not implemented.
+//! etcd's Auth service: logins, users and roles.
 
-use kvstore::wire::request::Consistency;
-use prost::{Message, Name};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use kvstore::service::Scope;
+use kvstore::store::auth::{AuthChange, PasswordHash, Permission, PermissionKind, ROOT};
+use kvstore::wire::auth::{AuthRequest, AuthResponse, PASSWORD_BYTES_MAX, Secret};
 use tonic::Status;
 
 use super::errors;
-use crate::pb::etcdserverpb::{
-    AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthRoleAddRequest,
-    AuthRoleDeleteRequest, AuthRoleGetRequest, AuthRoleGrantPermissionRequest, AuthRoleListRequest,
-    AuthRoleListResponse, AuthRoleRevokePermissionRequest, AuthStatusRequest, AuthStatusResponse,
-    AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
-    AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserListResponse, AuthUserRevokeRoleRequest,
-    AuthenticateRequest,
-};
-use crate::rpc::{Call, Encoded, Routes};
+use crate::pb::authpb::{self, permission::Type};
+use crate::pb::etcdserverpb as pb;
+use crate::rpc::{Call, Routes};
+
+type Header = Option<pb::ResponseHeader>;
+
+/// The number of successful Authenticate calls on this server.
+#[derive(Default)]
+struct Logins(AtomicU64);
 
 pub(crate) fn routes(routes: &mut Routes) {
-    use errors::{auth_not_enabled, role_not_found, user_not_found};
-    macro_rules! failing {
-        ($($method:literal, $path:literal, $request:ty => $error:expr;)*) => {$(
+    macro_rules! calls {
+        ($($method:literal, $path:literal => $handler:expr;)*) => {$(
             let method = concat!("/etcdserverpb.Auth/", $method);
-            fails::<$request>(routes, method, concat!("/v3/auth/", $path), $error);
+            routes.unary(method, &[concat!("/v3/auth/", $path)], $handler);
         )*};
     }
-    failing! {
-        "AuthEnable", "enable", AuthEnableRequest => unsupported;
-        "UserAdd", "user/add", AuthUserAddRequest => unsupported;
-        "RoleAdd", "role/add", AuthRoleAddRequest => unsupported;
-        "Authenticate", "authenticate", AuthenticateRequest => auth_not_enabled;
-        "UserGet", "user/get", AuthUserGetRequest => user_not_found;
-        "UserDelete", "user/delete", AuthUserDeleteRequest => user_not_found;
-        "UserChangePassword", "user/changepw", AuthUserChangePasswordRequest => user_not_found;
-        "UserGrantRole", "user/grant", AuthUserGrantRoleRequest => user_not_found;
-        "UserRevokeRole", "user/revoke", AuthUserRevokeRoleRequest => user_not_found;
-        "RoleGet", "role/get", AuthRoleGetRequest => role_not_found;
-        "RoleDelete", "role/delete", AuthRoleDeleteRequest => role_not_found;
-        "RoleRevokePermission", "role/revoke", AuthRoleRevokePermissionRequest => role_not_found;
+    // A call that translates directly, and whose response has only a header.
+    macro_rules! change {
+        ($request:ident $fields:tt => $change:expr, $response:ident) => {
+            |call: Call, pb::$request $fields: pb::$request| async move {
+                Ok(pb::$response { header: manage(&call, $change).await?.1 })
+            }
+        };
     }
-    routes.unary("/etcdserverpb.Auth/RoleGrantPermission", &["/v3/auth/role/grant"], grant);
-    routes.unary("/etcdserverpb.Auth/AuthStatus", &["/v3/auth/status"], status);
-    routes.unary("/etcdserverpb.Auth/AuthDisable", &["/v3/auth/disable"], disable);
-    routes.unary("/etcdserverpb.Auth/UserList", &["/v3/auth/user/list"], users);
-    routes.unary("/etcdserverpb.Auth/RoleList", &["/v3/auth/role/list"], roles);
+    calls! {
+        "Authenticate", "authenticate" => authenticate;
+        "AuthStatus", "status" => status;
+        "AuthEnable", "enable" =>
+            change!(AuthEnableRequest {} => AuthRequest::Enable, AuthEnableResponse);
+        "AuthDisable", "disable" =>
+            change!(AuthDisableRequest {} => AuthRequest::Disable, AuthDisableResponse);
+        "UserAdd", "user/add" => add_user;
+        "UserGet", "user/get" => get_user;
+        "UserList", "user/list" => list_users;
+        "UserChangePassword", "user/changepw" => change_password;
+        "UserDelete", "user/delete" => change!(
+            AuthUserDeleteRequest { name } => AuthRequest::DeleteUser(name),
+            AuthUserDeleteResponse);
+        "UserGrantRole", "user/grant" => change!(
+            AuthUserGrantRoleRequest { user, role } => AuthRequest::GrantRole(user, role),
+            AuthUserGrantRoleResponse);
+        "UserRevokeRole", "user/revoke" => change!(
+            AuthUserRevokeRoleRequest { name, role } => AuthRequest::RevokeRole(name, role),
+            AuthUserRevokeRoleResponse);
+        "RoleAdd", "role/add" => change!(
+            AuthRoleAddRequest { name } => AuthRequest::AddRole(name),
+            AuthRoleAddResponse);
+        "RoleGet", "role/get" => get_role;
+        "RoleList", "role/list" => list_roles;
+        "RoleDelete", "role/delete" => change!(
+            AuthRoleDeleteRequest { role } => AuthRequest::DeleteRole(role),
+            AuthRoleDeleteResponse);
+        "RoleGrantPermission", "role/grant" => grant_permission;
+        "RoleRevokePermission", "role/revoke" => change!(
+            AuthRoleRevokePermissionRequest { role, key, range_end } =>
+                AuthRequest::RevokePermission(role, key, range_end),
+            AuthRoleRevokePermissionResponse);
+    }
 }
 
-/// Registers a call that fails whatever its request says.
-fn fails<M: Message + Name + Default + 'static>(
-    routes: &mut Routes,
-    method: &'static str,
-    path: &'static str,
-    error: fn() -> Status,
-) {
-    routes.unary(method, &[path], move |_, _: M| std::future::ready(Err::<Encoded, _>(error())));
+/// The number of successful logins, under etcd's name and in the text format of Prometheus.
+pub(crate) fn login_metrics(call: &Call) -> String {
+    let logins = call.shared::<Logins>().0.load(Ordering::Relaxed);
+    format!(
+        "# HELP grpc_server_handled_total Completed calls. Only successful logins are counted.\n\
+         # TYPE grpc_server_handled_total counter\n\
+         grpc_server_handled_total{{grpc_code=\"OK\",grpc_method=\"Authenticate\",\
+         grpc_service=\"etcdserverpb.Auth\",grpc_type=\"unary\"}} {logins}\n"
+    )
 }
 
-fn unsupported() -> Status {
-    Status::unimplemented("kvctl does not support authentication, users or roles")
+async fn manage(call: &Call, request: AuthRequest) -> Result<(AuthResponse, Header), Status> {
+    let managed = call.handle().manage_auth(call.caller(), request, call.timeout()).await;
+    let (response, term, revision) = managed.map_err(errors::service)?;
+    Ok((response, call.header(term, revision)))
 }
 
-async fn grant(_: Call, request: AuthRoleGrantPermissionRequest) -> Result<Encoded, Status> {
-    Err(request.perm.map_or_else(errors::permission_not_given, |_| errors::role_not_found()))
+fn unexpected() -> Status {
+    Status::internal("the response does not match the request")
 }
 
-async fn status(call: Call, _: AuthStatusRequest) -> Result<AuthStatusResponse, Status> {
-    let (_, header) = call.read(Consistency::Linearizable).await?;
-    Ok(AuthStatusResponse { header, enabled: false, auth_revision: 1 })
+async fn authenticate(
+    call: Call,
+    pb::AuthenticateRequest { name, password }: pb::AuthenticateRequest,
+) -> Result<pb::AuthenticateResponse, Status> {
+    let (credentials, lifetime) = ((name.as_str(), Secret(password)), call.settings().token_ttl);
+    let issued = call.handle().issue_token(credentials, lifetime, call.timeout()).await;
+    let (Secret(token), term, revision) = issued.map_err(errors::service)?;
+    call.shared::<Logins>().0.fetch_add(1, Ordering::Relaxed);
+    Ok(pb::AuthenticateResponse { header: call.header(term, revision), token })
 }
 
-async fn disable(call: Call, _: AuthDisableRequest) -> Result<AuthDisableResponse, Status> {
-    let (_, header) = call.read(Consistency::Linearizable).await?;
-    Ok(AuthDisableResponse { header })
+async fn status(call: Call, _: pb::AuthStatusRequest) -> Result<pb::AuthStatusResponse, Status> {
+    match manage(&call, AuthRequest::Status).await? {
+        (AuthResponse::Status { is_enabled, revision }, header) => {
+            Ok(pb::AuthStatusResponse { header, enabled: is_enabled, auth_revision: revision })
+        }
+        _ => Err(unexpected()),
+    }
 }
 
-async fn users(call: Call, _: AuthUserListRequest) -> Result<AuthUserListResponse, Status> {
-    let (_, header) = call.read(Consistency::Linearizable).await?;
-    Ok(AuthUserListResponse { header, users: Vec::new() })
+fn new_password(password: String) -> Result<Secret, Status> {
+    match password.len() {
+        ..=PASSWORD_BYTES_MAX => Ok(Secret(password)),
+        _ => Err(Status::unknown("bcrypt: password length exceeds 72 bytes")),
+    }
 }
 
-async fn roles(call: Call, _: AuthRoleListRequest) -> Result<AuthRoleListResponse, Status> {
-    let (_, header) = call.read(Consistency::Linearizable).await?;
-    Ok(AuthRoleListResponse { header, roles: Vec::new() })
+/// Like etcd, this ignores `hashedPassword`, and takes an empty password for a password.
+async fn add_user(
+    call: Call,
+    request: pb::AuthUserAddRequest,
+) -> Result<pb::AuthUserAddResponse, Status> {
+    let password = match request.options.is_some_and(|options| options.no_password) {
+        true => None,
+        false => Some(new_password(request.password)?),
+    };
+    let (_, header) = manage(&call, AuthRequest::AddUser(request.name, password)).await?;
+    Ok(pb::AuthUserAddResponse { header })
+}
+
+/// Like etcd, this prefers the password to the hash, and removes the password if both are empty.
+async fn change_password(
+    call: Call,
+    request: pb::AuthUserChangePasswordRequest,
+) -> Result<pb::AuthUserChangePasswordResponse, Status> {
+    let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = request;
+    if !password.is_empty() {
+        let request = AuthRequest::SetPassword(name, new_password(password)?);
+        return Ok(pb::AuthUserChangePasswordResponse { header: manage(&call, request).await?.1 });
+    }
+    call.authorize(Scope::Root).await?;
+    let hash = BASE64_STANDARD.decode(hashed_password).ok().map(String::from_utf8);
+    let Some(Ok(hash)) = hash else {
+        return Err(Status::invalid_argument("hashedPassword is not a bcrypt hash in base64"));
+    };
+    let change = AuthChange::SetPassword(name, (!hash.is_empty()).then_some(PasswordHash(hash)));
+    let changed = call.handle().change_auth(call.caller(), change, call.timeout()).await;
+    let ((), term, revision) = changed.map_err(errors::service)?;
+    Ok(pb::AuthUserChangePasswordResponse { header: call.header(term, revision) })
+}
+
+async fn get_user(
+    call: Call,
+    request: pb::AuthUserGetRequest,
+) -> Result<pb::AuthUserGetResponse, Status> {
+    match manage(&call, AuthRequest::GetUser(request.name)).await? {
+        (AuthResponse::User { roles, .. }, header) => Ok(pb::AuthUserGetResponse { header, roles }),
+        _ => Err(unexpected()),
+    }
+}
+
+async fn list_users(
+    call: Call,
+    _: pb::AuthUserListRequest,
+) -> Result<pb::AuthUserListResponse, Status> {
+    match manage(&call, AuthRequest::ListUsers).await? {
+        (AuthResponse::Names(users), header) => Ok(pb::AuthUserListResponse { header, users }),
+        _ => Err(unexpected()),
+    }
+}
+
+async fn list_roles(
+    call: Call,
+    _: pb::AuthRoleListRequest,
+) -> Result<pb::AuthRoleListResponse, Status> {
+    match manage(&call, AuthRequest::ListRoles).await? {
+        (AuthResponse::Names(roles), header) => Ok(pb::AuthRoleListResponse { header, roles }),
+        _ => Err(unexpected()),
+    }
+}
+
+async fn get_role(
+    call: Call,
+    request: pb::AuthRoleGetRequest,
+) -> Result<pb::AuthRoleGetResponse, Status> {
+    let is_root = request.role == ROOT;
+    let (response, header) = manage(&call, AuthRequest::GetRole(request.role)).await?;
+    let AuthResponse::Permissions(permissions) = response else { return Err(unexpected()) };
+    let perm = permissions.iter().map(|permission| {
+        let (key, range_end) = permission.etcd_range();
+        let kind = match permission.kind() {
+            PermissionKind::Read => Type::Read,
+            PermissionKind::Write => Type::Write,
+            _ => Type::Readwrite,
+        };
+        // In etcd, the permission of the role `root` starts at the empty key.
+        let key = if is_root { Bytes::new() } else { key.clone() };
+        authpb::Permission { perm_type: kind.into(), key, range_end: range_end.clone() }
+    });
+    Ok(pb::AuthRoleGetResponse { header, perm: perm.collect() })
+}
+
+async fn grant_permission(
+    call: Call,
+    request: pb::AuthRoleGrantPermissionRequest,
+) -> Result<pb::AuthRoleGrantPermissionResponse, Status> {
+    let permission = match request.perm.ok_or_else(errors::permission_not_given).and_then(parse) {
+        Ok(permission) => permission,
+        Err(error) => return Err(call.reject(Scope::Root, error).await),
+    };
+    let (_, header) = manage(&call, AuthRequest::GrantPermission(request.name, permission)).await?;
+    Ok(pb::AuthRoleGrantPermissionResponse { header })
+}
+
+/// etcd stores a permission of an unknown type, which then allows nothing. Here it is an error.
+fn parse(permission: authpb::Permission) -> Result<Permission, Status> {
+    let authpb::Permission { perm_type, key, range_end } = permission;
+    let kind = match Type::try_from(perm_type) {
+        Ok(Type::Read) => PermissionKind::Read,
+        Ok(Type::Write) => PermissionKind::Write,
+        Ok(Type::Readwrite) => PermissionKind::ReadWrite,
+        Err(_) => return Err(errors::invalid_auth_management()),
+    };
+    Ok(Permission::from_etcd(kind, key, range_end))
 }

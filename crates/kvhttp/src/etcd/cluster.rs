@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kvstore::Revision;
 use kvstore::frontend::member_id;
-use kvstore::service::{ClusterReport, MemberReport};
+use kvstore::service::{ClusterReport, MemberReport, Scope};
 use kvstore::wire::request::Consistency;
 use tonic::Status;
 
@@ -23,24 +23,27 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.unary(
         "/etcdserverpb.Cluster/MemberAdd",
         &["/v3/cluster/member/add"],
-        |_, _: MemberAddRequest| unimplemented("start the new server, then run `kvctl member add`"),
+        |call, _: MemberAddRequest| {
+            unimplemented(call, "start the new server, then run `kvctl member add`")
+        },
     );
     routes.unary(
         "/etcdserverpb.Cluster/MemberRemove",
         &["/v3/cluster/member/remove"],
-        |_, _: MemberRemoveRequest| unimplemented("run `kvctl member remove NAME`"),
+        |call, _: MemberRemoveRequest| unimplemented(call, "run `kvctl member remove NAME`"),
     );
     routes.unary(
         "/etcdserverpb.Cluster/MemberUpdate",
         &["/v3/cluster/member/update"],
-        |_, _: MemberUpdateRequest| {
-            unimplemented("restart the server with its new address: `kvctl serve --addr HOST:PORT`")
+        |call, _: MemberUpdateRequest| {
+            let instead = "restart the server with its new address: `kvctl serve --addr HOST:PORT`";
+            unimplemented(call, instead)
         },
     );
     routes.unary(
         "/etcdserverpb.Cluster/MemberPromote",
         &["/v3/cluster/member/promote"],
-        |_, _: MemberPromoteRequest| unimplemented("run `kvctl member promote NAME`"),
+        |call, _: MemberPromoteRequest| unimplemented(call, "run `kvctl member promote NAME`"),
     );
 }
 
@@ -82,7 +85,8 @@ fn to_member(report: MemberReport) -> Member {
     }
 }
 
-async fn unimplemented(instead: &str) -> Result<MemberListResponse, Status> {
+async fn unimplemented(call: Call, instead: &str) -> Result<MemberListResponse, Status> {
+    call.authorize(Scope::Root).await?;
     Err(Status::unimplemented(format!(
         "kvctl does not change members through etcd's API; {instead}"
     )))

@@ -41,15 +41,17 @@ fn missing_leader_key() -> Status {
 }
 
 async fn campaign(call: Call, request: CampaignRequest) -> Result<CampaignResponse, Status> {
-    let CampaignRequest { name, lease, value } = request;
-    let lease = queue::lease_or_new(&call, lease).await?;
+    let CampaignRequest { name, lease: requested_lease, value } = request;
+    let lease = queue::lease_or_new(&call, requested_lease).await?;
     let mut place = Place::join(&call, &name, lease, value.clone()).await?;
     let leader = LeaderKey { name, key: place.key.clone(), rev: place.revision, lease };
     if place.earlier_value.take().is_some_and(|earlier| earlier != value) {
         set_value(&call, &leader, value).await?;
     }
     // etcd omits this check, and so elects a candidate whose lease has expired while it waited.
-    place.wait_until_first(&call).await?.ok_or_else(not_leader)?;
+    let first = place.wait_until_first(&call).await;
+    let first = first.map_err(|status| queue::error_after_joining(requested_lease, status))?;
+    first.ok_or_else(not_leader)?;
     Ok(CampaignResponse { header: place.header, leader: Some(leader) })
 }
 
@@ -76,8 +78,10 @@ async fn resign(call: Call, request: ResignRequest) -> Result<ResignResponse, St
 }
 
 async fn leader(call: Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
-    let (view, header) = call.read(Consistency::Linearizable).await?;
-    let first = queue::first(&call, view, &queue::prefix(&request.name)).await?;
+    let prefix = queue::prefix(&request.name);
+    let scope = Keys::Prefix(prefix.clone()).into();
+    let (view, header) = call.read(Consistency::Linearizable, scope).await?;
+    let first = queue::first(&call, view, &prefix).await?;
     let first = first.ok_or_else(|| Status::unknown("election: no leader"))?;
     Ok(LeaderResponse { header, kv: Some(key_value(first.get().into())) })
 }
@@ -116,7 +120,7 @@ impl Observer {
     /// Waits until there is a leader, and returns a revision at which it led.
     async fn find_leader(&self) -> Result<(Revision, KeyVersion), Status> {
         loop {
-            let view = queue::read_patiently(&self.call).await?;
+            let view = queue::read_patiently(&self.call, &self.prefix).await?;
             let revision = view.revision();
             if let Some(first) = queue::first(&self.call, view, &self.prefix).await? {
                 return Ok((revision, first.get().into()));

@@ -1,6 +1,7 @@
 //! etcd's errors. Clients compare both the code and the text, so neither gets a hint.
 
 use kvstore::service::{Effect, ErrorKind, ServiceError};
+use kvstore::store::auth::AuthError;
 use kvstore::store::{Refusal, Rejection};
 use tonic::{Code, Status};
 
@@ -33,10 +34,23 @@ errors! {
     lease_ttl_too_large: OutOfRange, "too large lease TTL";
 
     bad_leader_transferee: FailedPrecondition, "bad leader transferee";
+
     auth_not_enabled: FailedPrecondition, "authentication is not enabled";
     user_not_found: FailedPrecondition, "user name not found";
     permission_not_given: InvalidArgument, "permission not given";
     role_not_found: FailedPrecondition, "role name not found";
+    user_name_empty: InvalidArgument, "user name is empty";
+    user_exists: FailedPrecondition, "user name already exists";
+    role_name_empty: InvalidArgument, "role name is empty";
+    role_exists: FailedPrecondition, "role name already exists";
+    role_not_granted: FailedPrecondition, "role is not granted to the user";
+    permission_not_granted: FailedPrecondition, "permission is not granted to the role";
+    root_user_missing: FailedPrecondition, "root user does not exist";
+    root_role_missing: FailedPrecondition, "root user does not have root role";
+    invalid_auth_management: InvalidArgument, "invalid auth management";
+    auth_failed: InvalidArgument, "authentication failed, invalid user ID or password";
+    invalid_token: Unauthenticated, "invalid auth token";
+    permission_denied: PermissionDenied, "permission denied";
 
     no_leader: Unavailable, "no leader";
     not_leader: FailedPrecondition, "not leader";
@@ -64,8 +78,44 @@ pub(crate) fn service(error: ServiceError) -> Status {
         ErrorKind::NotReady | ErrorKind::Unsupported | ErrorKind::Busy => {
             Status::unavailable(error.to_string())
         }
+        ErrorKind::Auth(error) => auth(error),
         _ => Status::internal(error.to_string()),
     }
+}
+
+/// Maps an error of a request that was not applied.
+#[cold]
+pub(crate) fn auth(error: AuthError) -> Status {
+    match error {
+        AuthError::LoginRequired | AuthError::UserNameEmpty => user_name_empty(),
+        AuthError::InvalidLogin => invalid_token(),
+        AuthError::WrongPassword => auth_failed(),
+        AuthError::UnknownCertificateUser | AuthError::PermissionDenied(_) => permission_denied(),
+        AuthError::RetryDenied => timed_out(),
+        AuthError::NotEnabled => auth_not_enabled(),
+        AuthError::RootUserMissing => root_user_missing(),
+        AuthError::RootRoleMissing => root_role_missing(),
+        AuthError::RootProtected | AuthError::InvalidRange => invalid_auth_management(),
+        AuthError::UserExists => user_exists(),
+        AuthError::UserNotFound => user_not_found(),
+        AuthError::RoleNameEmpty => role_name_empty(),
+        AuthError::RoleExists => role_exists(),
+        AuthError::RoleNotFound => role_not_found(),
+        AuthError::RoleNotGranted => role_not_granted(),
+        AuthError::PermissionNotGranted => permission_not_granted(),
+        AuthError::LimitReached(_) => Status::resource_exhausted(error.to_string()),
+        _ => Status::internal(error.to_string()),
+    }
+}
+
+/// Whether the Go client logs in again after this error, and then retries even a write.
+pub(crate) fn requests_login(status: &Status) -> bool {
+    [user_name_empty(), invalid_token()].iter().any(|it| it.message() == status.message())
+}
+
+/// Whether the caller is not a user, or lacks a permission.
+pub(crate) fn is_denial(status: &Status) -> bool {
+    status.code() == Code::PermissionDenied || requests_login(status)
 }
 
 /// Maps the store's reason for not applying a command or not serving a read.
@@ -111,7 +161,9 @@ mod tests {
     #[test]
     fn an_unknown_outcome_is_a_timeout_whatever_its_cause() {
         use ErrorKind::{NoLeader, NoSpace, NotLeader, Overloaded, ShuttingDown};
-        for kind in [NotLeader, NoLeader, Overloaded, ShuttingDown, NoSpace] {
+        let [anonymous, invalid] =
+            [AuthError::LoginRequired, AuthError::InvalidLogin].map(ErrorKind::Auth);
+        for kind in [NotLeader, NoLeader, Overloaded, ShuttingDown, NoSpace, anonymous, invalid] {
             let status = service(ServiceError::unknown(kind, "cause"));
             assert_eq!(status.code(), Code::Unavailable);
             assert_eq!(status.message(), "etcdserver: request timed out");

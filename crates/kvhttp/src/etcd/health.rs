@@ -3,6 +3,7 @@
 use futures_util::{Stream, stream};
 use http::StatusCode;
 use kvstore::frontend::ServerState;
+use kvstore::service::{Caller, ErrorKind, Scope, ServiceError};
 use kvstore::store::FeatureLevel;
 use kvstore::wire::request::Consistency;
 use serde_json::json;
@@ -58,8 +59,21 @@ async fn diagnose(call: &Call, query: &str) -> Result<(), String> {
     if state.level < FeatureLevel::ETCD {
         return Err(read_error(errors::level_too_low()));
     }
-    let report = call.handle().cluster(call.caller(), consistency, call.timeout()).await;
-    let report = report.map_err(|error| read_error(errors::service(error)))?;
+    // Anyone can request this, so a reason never contains names, addresses or log positions.
+    let public_error = |error: ServiceError| match error.kind {
+        ErrorKind::NoLeader
+        | ErrorKind::Timeout
+        | ErrorKind::Overloaded
+        | ErrorKind::ShuttingDown => read_error(errors::service(error)),
+        _ => read_error(Status::unavailable("this server is not ready; see `kvctl status`")),
+    };
+    let (handle, timeout) = (call.handle(), call.timeout());
+    if consistency == Consistency::Linearizable {
+        let needs = (consistency, FeatureLevel::ETCD);
+        handle.read(call.caller(), needs, Scope::Public, timeout).await.map_err(public_error)?;
+    }
+    let report = handle.cluster(Caller::Server, Consistency::Stale, timeout).await;
+    let report = report.map_err(public_error)?;
     if report.no_space.is_some() && !has("exclude=NOSPACE") {
         return Err("ALARM NOSPACE".to_owned());
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, future};
-use kvstore::service::{Operation, ResponseBody};
+use kvstore::service::{Operation, ResponseBody, Scope};
 use kvstore::store::{Action, Applied, LeaseId, Rejection, Ttl};
 use kvstore::wire::lease::{LeasePage, LeaseSubject};
 use kvstore::wire::request::Consistency;
@@ -63,7 +63,7 @@ pub(super) async fn grant(
     request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, Status> {
     if request.ttl > TTL_SECONDS_MAX {
-        return Err(errors::lease_ttl_too_large());
+        return Err(call.reject(Scope::AnyUser, errors::lease_ttl_too_large()).await);
     }
     let seconds = u32::try_from(request.ttl.max(TTL_SECONDS_MIN)).ok().and_then(NonZeroU32::new);
     let ttl = Ttl(seconds.unwrap_or(NonZeroU32::MAX));
@@ -80,7 +80,9 @@ pub(super) async fn grant(
 }
 
 async fn revoke(call: Call, request: LeaseRevokeRequest) -> Result<LeaseRevokeResponse, Status> {
-    let id = lease_id(request.id).ok_or_else(errors::lease_not_found)?;
+    let Some(id) = lease_id(request.id) else {
+        return Err(call.reject(Scope::AnyUser, errors::lease_not_found()).await);
+    };
     let response = call.write(Action::Revoke(id).to_bytes(None)).await?;
     let ResponseBody::Applied(_, Applied::Revoked { revision, .. }) = response.body else {
         return Err(not_applied(&response));
@@ -92,6 +94,10 @@ async fn keep_alive(
     call: Call,
     requests: Requests<LeaseKeepAliveRequest>,
 ) -> Result<impl Stream<Item = Result<LeaseKeepAliveResponse, Status>>, Status> {
+    // A client without a login must not hold a stream. Each renewal is authorized as well.
+    if let Some(denial) = call.authorize(Scope::AnyUser).await.err().filter(errors::is_denial) {
+        return Err(denial);
+    }
     let renewals = requests.map(move |request| {
         let call = call.clone();
         async move { renew(&call, request?.id).await }
@@ -101,7 +107,7 @@ async fn keep_alive(
 
 async fn renew(call: &Call, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
     // The header is from before the renewal, so that the lease existed at its revision.
-    let earlier = async { call.read(Consistency::Stale).await.ok().and_then(|(_, header)| header) };
+    let earlier = async { call.read(Consistency::Stale, Scope::AnyUser).await.ok()?.1 };
     let (earlier, renewed) = future::join(earlier, find(call, id, LeaseSubject::KeepAlive)).await;
     let (header, page) = renewed?;
     let ttl = page.leases.first().map_or(0, |lease| lease.ttl.0.get().into());
@@ -112,7 +118,11 @@ async fn time_to_live(call: Call, request: LeaseTimeToLiveRequest) -> Result<Enc
     let (id, mut keys, mut permit, mut grant) = (request.id, Vec::<Bytes>::new(), None, None);
     loop {
         let after = keys.last().cloned().unwrap_or_default();
-        let (header, page) = find(&call, id, |id| LeaseSubject::Show(id, after)).await?;
+        let subject = |id| match request.keys {
+            true => LeaseSubject::Show(id, after),
+            false => LeaseSubject::without_keys(id),
+        };
+        let (header, page) = find(&call, id, subject).await?;
         let gone = LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
         // Between two pages, the lease may have ended and its id may have been granted again.
         let lease = page.leases.first().filter(|it| *grant.get_or_insert(it.grant) == it.grant);
@@ -183,7 +193,10 @@ async fn find(
 ) -> Result<(Option<ResponseHeader>, LeasePage), Status> {
     match lease_id(id) {
         Some(id) => query(call, subject(id)).await,
-        None => Ok((call.read(Consistency::Linearizable).await?.1, LeasePage::default())),
+        None => {
+            let (_, header) = call.read(Consistency::Linearizable, Scope::AnyUser).await?;
+            Ok((header, LeasePage::default()))
+        }
     }
 }
 

@@ -21,7 +21,8 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn lock(call: Call, request: LockRequest) -> Result<LockResponse, Status> {
     let lease = queue::lease_or_new(&call, request.lease).await?;
     let mut place = Place::join(&call, &request.name, lease, Bytes::new()).await?;
-    let first = place.wait_until_first(&call).await?;
+    let first = place.wait_until_first(&call).await;
+    let first = first.map_err(|status| queue::error_after_joining(request.lease, status))?;
     let revision = first.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
     let header = call.header(call.handle().state().term, revision);
     Ok(LockResponse { header, key: place.key.clone() })

@@ -19,8 +19,13 @@ use self::messages::Messages;
 pub(crate) use self::transcode::to_protobuf;
 use crate::rpc::{
     Chunks, Encoded, Metadata, Output, Replies, ResponseAborted, Routes, Worker, dispatch,
+    presented_caller,
 };
 use crate::transport::{RequestBody, ResponseBody};
+
+/// The headers that can contain a token, in the order of their precedence.
+const TOKEN_HEADERS: [&str; 3] =
+    ["grpc-metadata-token", "authorization", "grpc-metadata-authorization"];
 
 pub(crate) fn serves(path: &str) -> bool {
     path.starts_with("/v3/") || path.starts_with("/v3beta/")
@@ -71,8 +76,12 @@ async fn call(
         let timeout = String::from_utf8_lossy(timeout.map_or(&[], HeaderValue::as_bytes));
         Status::invalid_argument(format!("invalid grpc-timeout: {timeout}"))
     })?;
+    // As in etcd, the certificate is never used here: a browser would present it for any web page.
+    let token = TOKEN_HEADERS.iter().find_map(|name| head.headers.get(*name));
+    let caller = presented_caller(token).unwrap_or_default();
     drop(head);
-    dispatch(worker, route, metadata, Messages::new(worker, route.request.clone(), body)).await
+    let messages = Messages::new(worker, route.request.clone(), body);
+    dispatch(worker, route, (metadata, caller), messages).await
 }
 
 /// The body of a call with one response. A small one gets a `Content-Length`.

@@ -8,8 +8,10 @@ use bytes::Bytes;
 use kvstore::Revision;
 use kvstore::config::HttpConfig;
 use kvstore::frontend::{Handle, Term};
-use kvstore::service::{Caller, Operation, Response, ResponseBody, Scope};
-use kvstore::store::{FeatureLevel, View};
+use kvstore::service::{
+    Caller, ErrorKind, Operation, Proposal, Response, ResponseBody, Scope, ServiceError,
+};
+use kvstore::store::{FeatureLevel, Keys, View};
 use kvstore::wire::request::Consistency;
 use tonic::Status;
 
@@ -26,12 +28,13 @@ const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     worker: Rc<Worker>,
+    caller: Caller,
     encoding: Encoding,
     timeout: Duration,
 }
 
 impl Call {
-    /// `client_timeout` is the call's `grpc-timeout`.
+    /// Creates an anonymous call. `client_timeout` is the call's `grpc-timeout`.
     pub(crate) fn new(
         worker: Rc<Worker>,
         encoding: Encoding,
@@ -39,7 +42,11 @@ impl Call {
     ) -> Call {
         let timeout_max = REQUEST_TIMEOUT_BASE + 2 * worker.handle.election_timeout();
         let timeout = client_timeout.map_or(timeout_max, |timeout| timeout.min(timeout_max));
-        Call { worker, encoding, timeout }
+        Call { worker, caller: Caller::Anonymous, encoding, timeout }
+    }
+
+    pub(super) fn with_caller(self, caller: Caller) -> Call {
+        Call { caller, ..self }
     }
 
     /// The handle of the worker that serves this call.
@@ -48,7 +55,7 @@ impl Call {
     }
 
     pub(crate) fn caller(&self) -> Caller {
-        Caller::Anonymous
+        self.caller.clone()
     }
 
     /// The timeout for one request to the service. A call may make several, and may wait without
@@ -98,17 +105,64 @@ impl Call {
         self.handle().write(self.caller(), command, self.timeout).await.map_err(errors::service)
     }
 
-    /// Returns a view of the store, and the header of a response that is read from it.
+    /// Like [`write`](Self::write), for a response that also reveals the keys in `reads`.
+    pub(crate) async fn write_and_read(
+        &self,
+        command: Bytes,
+        reads: Vec<Keys>,
+    ) -> Result<Response, Status> {
+        // An anonymous write is applied only while auth is disabled.
+        if reads.is_empty() || self.caller == Caller::Anonymous {
+            return self.write(command).await;
+        }
+        let proposal = Proposal::new(command, self.handle().limits());
+        let proposal = proposal.and_then(|it| it.reading(reads)).map_err(errors::service)?;
+        self.request(Operation::Propose(proposal)).await
+    }
+
+    /// Returns a view of the store, and the header of a response that is read from it. The response
+    /// must reveal no more than `scope`.
     pub(crate) async fn read(
         &self,
         consistency: Consistency,
+        scope: Scope,
     ) -> Result<(Arc<View>, Option<ResponseHeader>), Status> {
         let level = FeatureLevel::ETCD;
-        let response =
-            self.request(Operation::Read { consistency, level, scope: Scope::Root }).await?;
+        let response = self.request(Operation::Read { consistency, level, scope }).await?;
         match response.body {
             ResponseBody::View(view) => Ok((view, self.header(response.term, response.revision))),
             _ => Err(Status::internal("a read returned no view")),
         }
+    }
+
+    /// Checks the caller of a call that must also work without a leader. While auth is enabled and
+    /// a leader responds, the check includes every acknowledged change of permissions.
+    pub(crate) async fn authorize(&self, scope: Scope) -> Result<(), Status> {
+        let is_enforced = async |consistency, timeout| {
+            let needs = (consistency, FeatureLevel::BASE);
+            let view = self.handle().read(self.caller(), needs, scope.clone(), timeout).await;
+            view.map(|view| view.auth().is_enabled())
+        };
+        let is_decided = |result: &Result<bool, ServiceError>| {
+            result.as_ref().err().is_none_or(|error| matches!(error.kind, ErrorKind::Auth(_)))
+        };
+        let local = is_enforced(Consistency::Stale, self.timeout).await;
+        let result = match local {
+            Ok(false) => local,
+            // A server that has just restarted cannot decide alone.
+            _ if !is_decided(&local) => is_enforced(Consistency::Linearizable, self.timeout).await,
+            _ if self.handle().state().has_leader => {
+                let timeout = self.handle().election_timeout().min(self.timeout / 2);
+                let current = is_enforced(Consistency::Linearizable, timeout).await;
+                if is_decided(&current) { current } else { local }
+            }
+            _ => local,
+        };
+        result.map(drop).map_err(errors::service)
+    }
+
+    /// Returns `error`, unless the caller may not make the call at all.
+    pub(crate) async fn reject(&self, scope: Scope, error: Status) -> Status {
+        Box::pin(self.authorize(scope)).await.err().unwrap_or(error)
     }
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryFutureExt, stream};
 use http::HeaderValue;
 use kvstore::frontend::{Handle, ServerState};
+use kvstore::service::Caller;
 use kvstore::store::FeatureLevel;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Status;
@@ -86,12 +87,12 @@ fn parse_timeout(text: &str) -> Option<Duration> {
 pub(crate) async fn dispatch<S: RequestSource>(
     worker: &Rc<Worker>,
     route: &Rc<Route>,
-    metadata: Metadata,
+    (metadata, caller): (Metadata, Caller),
     source: S,
 ) -> Result<Output, Status> {
     let mut reservation = worker.shared.requests.reserve(CALL_BYTES)?;
     let deadline = metadata.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    let call = Call::new(Rc::clone(worker), S::ENCODING, metadata.timeout);
+    let call = Call::new(Rc::clone(worker), S::ENCODING, metadata.timeout).with_caller(caller);
     let mut check = |message: Bytes| {
         let decoded_bytes = shape::check(&route.request, &message)?;
         reservation.resize(CALL_BYTES + message.len() + decoded_bytes)?;

@@ -7,6 +7,7 @@
 mod budget;
 mod call;
 mod chunks;
+mod credentials;
 mod dispatch;
 mod pacer;
 mod reply;
@@ -17,6 +18,7 @@ mod worker;
 pub(crate) use budget::Reservation;
 pub(crate) use call::Call;
 pub(crate) use chunks::{Chunks, ResponseAborted};
+pub(crate) use credentials::presented_caller;
 pub(crate) use dispatch::{Metadata, Output, RequestSource, dispatch};
 pub(crate) use pacer::Pacer;
 pub(crate) use reply::{Encoded, Encoding, Reply, to_json};

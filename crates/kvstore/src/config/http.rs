@@ -1,4 +1,5 @@
-//! The settings of the HTTP address: `http` and `http_listen` of each server, and `[http]`.
+//! The settings of the HTTP address: `http` and `http_listen` of each server, `[http]` and
+//! `[auth]`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +14,8 @@ pub struct HttpConfig {
     pub watch_progress: Duration,
     /// Host names that the `Host` and `Origin` headers may name, in lower case.
     pub allowed_hosts: Vec<String>,
+    /// How long a token that this server issues is valid. By default, tokens do not expire.
+    pub token_ttl: Option<Duration>,
 }
 
 /// The HTTP address of one server.
@@ -30,6 +33,7 @@ impl Default for HttpConfig {
             addresses: BTreeMap::new(),
             watch_progress: Duration::from_mins(10),
             allowed_hosts: Vec::new(),
+            token_ttl: None,
         }
     }
 }

@@ -29,14 +29,15 @@ const HEARTBEATS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duratio
 /// The longest time that a server may wait for a leader before it campaigns.
 const ELECTION_MAX: Duration = Duration::from_secs(3600);
 // What stands in the file outside of tables, and in each of its tables.
-const ROOT_KEYS: [&str; 9] =
-    ["cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls"];
+const ROOT_KEYS: [&str; 10] =
+    ["cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls", "auth"];
 const SERVER_KEYS: [&str; 5] = ["id", "addr", "listen", "http", "http_listen"];
 const NODE_KEYS: [&str; 3] = ["data", "cluster_exists", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 2] = ["segment", "disk"];
 const HISTORY_KEYS: [&str; 5] = ["compaction", "age", "size", "revisions", "grace"];
 const HTTP_KEYS: [&str; 2] = ["watch_progress", "allowed_hosts"];
+const AUTH_KEYS: [&str; 1] = ["token_ttl"];
 const LIMITS_KEYS: [&str; 5] = ["key", "value", "request", "connections", "quota"];
 
 /// Every key that a configuration may hold, tables among them.
@@ -44,7 +45,7 @@ pub fn keys() -> impl Iterator<Item = &'static str> {
     let tables =
         [SERVER_KEYS.as_slice(), &NODE_KEYS, &RAFT_KEYS, &WAL_KEYS, &LIMITS_KEYS, &HISTORY_KEYS];
     let tables = tables.into_iter().flatten().copied();
-    ROOT_KEYS.into_iter().chain(tables).chain(HTTP_KEYS).chain(tls::keys())
+    ROOT_KEYS.into_iter().chain(tables).chain(HTTP_KEYS).chain(AUTH_KEYS).chain(tls::keys())
 }
 
 /// Checks that a configuration could give a cluster this name.

@@ -39,6 +39,7 @@ fn http_settings_are_read_and_checked() {
         ("http = 'h:2'", "[[server]]\nid = 's2'\naddr = 'h:2'", "already an address of s1"),
         ("http_listen = 'h:2'", "", "requires \"http\""),
         ("", "[http]\nwatch_progress = '0s'", "cannot be \"0s\""),
+        ("", "[auth]\ntoken_ttl = '0s'", "cannot be \"0s\""),
         ("", "[http]\nallowed_hosts = ['h:2']", "omit schemes and ports"),
     ] {
         let error = read(server, rest).unwrap_err().to_string();
@@ -117,7 +118,7 @@ fn a_misspelt_key_is_answered_with_the_closest() {
         (
             "[backup]\nkeep = \"1h\"",
             "kv.toml:9: unknown key \"backup\" in the file; valid keys: cluster, server, node, \
-             raft, wal, limits, history, http",
+             raft, wal, limits, history, http, tls, auth",
         ),
         (
             "raft = 1",

@@ -7,7 +7,7 @@ mod request;
 
 use futures_util::{Stream, stream};
 use kvstore::Revision;
-use kvstore::service::{Response, ResponseBody};
+use kvstore::service::{Response, ResponseBody, Scope};
 use kvstore::store::command::Command;
 use kvstore::store::nested::NestedTxn;
 use kvstore::store::txn::TXN_LIST_MAX;
@@ -42,7 +42,8 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 async fn range(call: Call, range: RangeRequest) -> Result<KvReply, Status> {
     request::check_range(&range)?;
-    let (view, header) = call.read(consistency(range.serializable)).await?;
+    let scope = request::keys(&range.key, &range.range_end).into();
+    let (view, header) = call.read(consistency(range.serializable), scope).await?;
     let revision = u64::try_from(range.revision).ok().filter(|it| *it > 0).map(Revision);
     let read = evaluate(&call, Output::entry_count, move |work| {
         Output::range(header, &range, view.reading(revision)?, work)
@@ -109,7 +110,8 @@ async fn txn(call: Call, request: TxnRequest) -> Result<KvReply, Status> {
     if !txn.is_read_only() {
         return write_txn(&call, request, txn).await;
     }
-    let (view, header) = call.read(consistency(request::is_serializable(&request))).await?;
+    let scope = request::read_scope(&txn);
+    let (view, header) = call.read(consistency(request::is_serializable(&request)), scope).await?;
     let read = evaluate(&call, Output::entry_count, move |work| {
         let outcome = view.read_only_outcome(&txn, work)?;
         Output::txn(header, &request, view.nested_results(&txn, outcome, work)?, work)
@@ -119,7 +121,7 @@ async fn txn(call: Call, request: TxnRequest) -> Result<KvReply, Status> {
 
 async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<KvReply, Status> {
     check_size(&request)?;
-    let response = call.write(txn.to_command()).await?;
+    let response = call.write_and_read(txn.to_command(), request::previous_keys(&request)).await?;
     let ResponseBody::Txn(_, results) = response.body else { return Err(not_applied(&response)) };
     let (outcome, view) = (results.outcome, results.view);
     let header = call.header(response.term, outcome.revision);
@@ -131,7 +133,9 @@ async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<K
 }
 
 async fn compact(call: Call, request: CompactionRequest) -> Result<CompactionResponse, Status> {
-    let revision = u64::try_from(request.revision).map_err(|_| errors::compacted())?;
+    let Ok(revision) = u64::try_from(request.revision) else {
+        return Err(call.reject(Scope::Root, errors::compacted()).await);
+    };
     let command = Extension::Compact(Revision(revision)).to_bytes(None);
     let response = call.write(command).await?;
     match response.body {

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use kvstore::service::Scope;
 use kvstore::store::command::Invalid;
 use kvstore::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
 use kvstore::store::txn::{Relation, TXN_LIST_MAX};
@@ -110,6 +111,32 @@ pub(super) fn operation_count(txn: &TxnRequest) -> usize {
         _ => 1,
     };
     txn.success.iter().chain(&txn.failure).map(count).sum()
+}
+
+/// What a read-only transaction can reveal, in both branches at every depth.
+pub(super) fn read_scope(txn: &NestedTxn) -> Scope {
+    let compared = txn.conditions().map(|condition| &condition.keys);
+    let read = txn.steps().filter_map(|step| match step {
+        Step::Get { keys, .. } => Some(keys),
+        Step::Put { .. } | Step::Delete(_) | Step::Txn(_) => None,
+    });
+    Scope::Keys(compared.chain(read).cloned().collect())
+}
+
+/// The keys whose previous values a transaction requests, in both branches at every depth.
+pub(super) fn previous_keys(txn: &TxnRequest) -> Vec<Keys> {
+    let mut found = Vec::new();
+    for operation in txn.success.iter().chain(&txn.failure).filter_map(|it| it.request.as_ref()) {
+        match operation {
+            Op::RequestRange(_) => {}
+            Op::RequestPut(put) => found.extend(put.prev_kv.then(|| Keys::Key(put.key.clone()))),
+            Op::RequestDeleteRange(delete) => {
+                found.extend(delete.prev_kv.then(|| keys(&delete.key, &delete.range_end)));
+            }
+            Op::RequestTxn(nested) => found.append(&mut previous_keys(nested)),
+        }
+    }
+    found
 }
 
 pub(super) fn translate_txn(request: &TxnRequest) -> Result<NestedTxn, Status> {

@@ -2,6 +2,7 @@
 //! writes for lack of space. Clients can neither raise nor clear it.
 
 use kvstore::frontend::member_id;
+use kvstore::service::Scope;
 use kvstore::wire::request::Consistency;
 use tonic::Status;
 
@@ -11,6 +12,9 @@ use crate::pb::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmTyp
 use crate::rpc::Call;
 
 pub(super) async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+    if request.action != i32::from(AlarmAction::Get) {
+        call.authorize(Scope::Root).await?;
+    }
     let action = AlarmAction::try_from(request.action).map_err(|_| {
         Status::invalid_argument(format!("unknown alarm action {}", request.action))
     })?;

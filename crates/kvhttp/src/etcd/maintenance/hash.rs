@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use kvstore::Revision;
+use kvstore::service::Scope;
 use kvstore::store::View;
 use kvstore::wire::request::Consistency;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -36,7 +37,7 @@ pub(super) async fn hash(call: Call, _: HashRequest) -> Result<HashResponse, Sta
 /// Hashes the keys that exist at a revision, so the result does not depend on compactions.
 pub(super) async fn hash_kv(call: Call, request: HashKvRequest) -> Result<HashKvResponse, Status> {
     let turn = wait_for_turn(&call).await?;
-    let (view, header) = call.read(Consistency::Stale).await?;
+    let (view, header) = call.read(Consistency::Stale, Scope::Root).await?;
     let compact_revision = view.last_compaction().map_or(-1, |revision| signed(revision.0));
     let hash_revision = match request.revision {
         0 => signed(view.revision().0),
@@ -54,6 +55,7 @@ pub(super) async fn hash_kv(call: Call, request: HashKvRequest) -> Result<HashKv
 }
 
 async fn wait_for_turn(call: &Call) -> Result<OwnedSemaphorePermit, Status> {
+    call.authorize(Scope::Root).await?;
     Arc::clone(&call.shared::<Turns>().0).acquire_owned().await.map_err(|_| errors::stopped())
 }
 

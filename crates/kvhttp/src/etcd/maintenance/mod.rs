@@ -5,7 +5,7 @@ mod hash;
 mod snapshot;
 
 use kvstore::frontend::member_id;
-use kvstore::service::{Admin, ErrorKind, ServiceError};
+use kvstore::service::{Admin, ErrorKind, Scope, ServiceError};
 use kvstore::wire::request::Consistency;
 use tonic::Status;
 
@@ -65,11 +65,13 @@ async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Status> 
 }
 
 /// A compaction frees memory and the next snapshot frees the disk, so there is nothing to do.
-async fn defragment(_: Call, _: DefragmentRequest) -> Result<DefragmentResponse, Status> {
+async fn defragment(call: Call, _: DefragmentRequest) -> Result<DefragmentResponse, Status> {
+    call.authorize(Scope::Root).await?;
     Ok(DefragmentResponse::default())
 }
 
-async fn downgrade(_: Call, _: DowngradeRequest) -> Result<DowngradeResponse, Status> {
+async fn downgrade(call: Call, _: DowngradeRequest) -> Result<DowngradeResponse, Status> {
+    call.authorize(Scope::Root).await?;
     Err(Status::unimplemented(
         "kvctl cannot lower the feature level; restore a backup with the older release",
     ))
@@ -77,6 +79,7 @@ async fn downgrade(_: Call, _: DowngradeRequest) -> Result<DowngradeResponse, St
 
 /// Responds when this server knows that the target leads.
 async fn move_leader(call: Call, request: MoveLeaderRequest) -> Result<MoveLeaderResponse, Status> {
+    call.authorize(Scope::Root).await?;
     let before = report(&call, Consistency::Stale).await?;
     if before.leader != Some(before.me) {
         return Err(errors::not_leader());

@@ -5,10 +5,12 @@
 mod place;
 mod wait;
 
+use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kvstore::service::{Response, ResponseBody};
+use kvstore::store::auth::Need;
 use kvstore::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
 use kvstore::store::txn::{Relation, TxnOutcome};
 use kvstore::store::{Entry, Keys, Order, Selector, SortKey, View, Work};
@@ -45,6 +47,18 @@ pub(super) fn recipe_error(status: Status) -> Status {
     }
 }
 
+/// The error of a call that has joined the queue. A retry finds its key again only if the request
+/// names a lease. Otherwise the retry would wait behind that key, so the error must not cause one.
+pub(super) fn error_after_joining(requested_lease: i64, status: Status) -> Status {
+    if requested_lease == 0 && errors::requests_login(&status) {
+        return Status::unknown(format!(
+            "the login ended while the call waited; its key remains until its lease of \
+             {DEFAULT_TTL_SECONDS} seconds expires"
+        ));
+    }
+    status
+}
+
 /// Returns `lease`, or a new lease if it is 0.
 pub(super) async fn lease_or_new(call: &Call, lease: i64) -> Result<i64, Status> {
     match lease {
@@ -76,10 +90,20 @@ pub(super) fn if_created_at(key: &Bytes, revision: i64, step: Step) -> Block {
 
 /// Applies a transaction on `key`.
 pub(super) async fn write(call: &Call, key: &[u8], block: Block) -> Result<Written, Status> {
+    write_and_read(call, key, block, Vec::new()).await
+}
+
+/// Applies a transaction on `key`, provided that the caller may also read `reads`.
+async fn write_and_read(
+    call: &Call,
+    key: &[u8],
+    block: Block,
+    reads: Vec<Keys>,
+) -> Result<Written, Status> {
     if key.is_empty() {
         return Err(errors::empty_key());
     }
-    match call.write(NestedTxn::new(block).to_command()).await? {
+    match call.write_and_read(NestedTxn::new(block).to_command(), reads).await? {
         Response { term, body: ResponseBody::Txn(_, txn), .. } => {
             let header = call.header(term, txn.outcome.revision);
             Ok(Written { header, outcome: txn.outcome, view: txn.view })
@@ -110,6 +134,9 @@ async fn last_before(
 }
 
 async fn select(call: &Call, view: Arc<View>, selector: Selector) -> Result<Option<Entry>, Status> {
+    // The view of a write can be later than the state in which the write was authorized.
+    let need = Need::Read(slice::from_ref(&selector.keys));
+    view.authorize(&call.caller(), need).map_err(errors::auth)?;
     let selector = Selector { sort_by: SortKey::CreateRevision, limit: Some(1), ..selector };
     let read =
         move |work: &mut Work| Ok(view.reading(None)?.select(&selector, work)?.entries.pop());

@@ -13,7 +13,7 @@ use tokio::runtime;
 use tonic::Status;
 
 use super::wait::{KeyWatch, read_patiently};
-use super::{Written, delete, if_created_at, last_before, prefix, put, write};
+use super::{Written, delete, if_created_at, last_before, prefix, put, write_and_read};
 use crate::etcd::errors;
 use crate::pb::etcdserverpb::ResponseHeader;
 use crate::rpc::Call;
@@ -53,7 +53,9 @@ impl Place {
         // If the call is cancelled during the write, the task finishes it and drops the place.
         let joined = tokio::task::spawn_local(async move {
             let block = if_created_at(&key, 0, put(&key, value, lease));
-            let Written { header, outcome, view } = write(&call, &key, block).await?;
+            let reads = vec![Keys::Prefix(prefix.clone())];
+            let Written { header, outcome, view } =
+                write_and_read(&call, &key, block, reads).await?;
             let earlier = view.get(&key).filter(|_| !outcome.wrote);
             let created = outcome.wrote.then_some(outcome.revision);
             let revision = created.or(earlier.map(|entry| entry.state.create_revision));
@@ -79,7 +81,7 @@ impl Place {
         loop {
             let view = match self.view.take() {
                 Some(view) => view,
-                None => read_patiently(call).await?,
+                None => read_patiently(call, &self.prefix).await?,
             };
             let (own, seen) = (self.revision.cast_unsigned(), view.revision());
             let exists = view.get(&self.key).is_some_and(|it| it.state.create_revision.0 == own);

@@ -5,8 +5,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kvstore::frontend::Watcher;
-use kvstore::service::{ErrorKind, Scope, ServiceError};
+use kvstore::service::{ErrorKind, ServiceError};
 use kvstore::store::watch::{WatchFilter, WatchItem, WatchPage};
 use kvstore::store::{FeatureLevel, KeyVersion, Keys, Rejection, Revision, View};
 use kvstore::wire::request::Consistency;
@@ -75,11 +76,15 @@ fn change(item: WatchItem) -> Option<KeyVersion> {
     if let WatchItem::Change(version, _) = item { Some(version) } else { None }
 }
 
-/// A linearizable read that is retried until there is a leader.
-pub(in crate::etcd) async fn read_patiently(call: &Call) -> Result<Arc<View>, Status> {
+/// A linearizable read of the keys under `prefix` that is retried until there is a leader.
+pub(in crate::etcd) async fn read_patiently(
+    call: &Call,
+    prefix: &Bytes,
+) -> Result<Arc<View>, Status> {
     let needs = (Consistency::Linearizable, FeatureLevel::ETCD);
     loop {
-        match call.handle().read(call.caller(), needs, Scope::Root, call.timeout()).await {
+        let scope = Keys::Prefix(prefix.clone()).into();
+        match call.handle().read(call.caller(), needs, scope, call.timeout()).await {
             Ok(view) => return Ok(view),
             Err(error) => wait_out(error).await?,
         }

@@ -1,6 +1,7 @@
 //! etcd's Watch service. It translates requests into commands of a [`WatchStream`], which orders
 //! all responses. A call reads requests and notices only while its client takes responses.
 
+mod denied;
 mod event;
 mod request;
 mod response;
@@ -11,14 +12,14 @@ use std::time::Duration;
 
 use futures_util::stream::{Fuse, Stream, StreamExt};
 use kvstore::frontend::stream::{Command, WatchStream};
-use kvstore::wire::request::Consistency;
+use kvstore::service::{ErrorKind, Scope, ServiceError};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
 use self::response::Writer;
 use super::errors;
 use crate::pb::etcdserverpb::WatchRequest;
-use crate::rpc::{Call, Encoded, Requests, Routes};
+use crate::rpc::{Call, Encoded, Reply, Requests, Routes};
 
 /// The shortest interval of periodic progress notifications, as in etcd.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -30,14 +31,39 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.bidirectional("/etcdserverpb.Watch/Watch", &["/v3/watch"], watch);
 }
 
-async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<WatchCall, Status> {
-    // A server that has just restarted may be far behind what it has already told its clients.
-    if call.read(Consistency::Stale).await.is_err() {
-        call.read(Consistency::Linearizable).await?;
+async fn watch(
+    call: Call,
+    requests: Requests<WatchRequest>,
+) -> Result<impl Stream<Item = Result<Encoded, Status>>, Status> {
+    // This also waits for a server that has just restarted, which may be far behind what it has
+    // already told its clients.
+    match call.authorize(Scope::AnyUser).await {
+        Ok(()) => {}
+        Err(denial) if errors::is_denial(&denial) => {
+            let refusals = denied::refuse_all(requests, denial);
+            return Ok(refusals
+                .map(move |it| it?.encode(call.encoding()))
+                .boxed_local()
+                .left_stream());
+        }
+        Err(error) => return Err(error),
     }
-    let stream = WatchStream::open(call.handle(), event::format(call.encoding()));
+    let stream = WatchStream::open(call.handle(), call.caller(), event::format(call.encoding()));
     let writer = Writer::new(call.clone());
-    Ok(WatchCall { call, requests: requests.fuse(), stream, writer, progress: None })
+    Ok(WatchCall { call, requests: requests.fuse(), stream, writer, progress: None }.right_stream())
+}
+
+/// A stream that has lost its authorization ends with Unavailable, after which clients log in again
+/// and resume their watches. Only those that are still denied then fail, with the reason. The Go
+/// client would close a cancelled watch without an error, and gives up after other codes.
+fn stream_error(error: ServiceError) -> Status {
+    match error.kind {
+        ErrorKind::Auth(cause) => Status::unavailable(format!(
+            "a watch is no longer authorized ({}); log in again and resume the watches",
+            errors::auth(cause).message()
+        )),
+        _ => errors::service(error),
+    }
 }
 
 /// The responses of one call. It continues after the client has closed its side.
@@ -99,7 +125,7 @@ impl Stream for WatchCall {
                     }
                 }
                 Poll::Ready(Err(error)) if self.writer.is_empty() => {
-                    return Poll::Ready(Some(Err(errors::service(error))));
+                    return Poll::Ready(Some(Err(stream_error(error))));
                 }
                 Poll::Pending if self.writer.is_empty() => return Poll::Pending,
                 Poll::Ready(Err(_)) | Poll::Pending => break,

@@ -13,29 +13,31 @@ use crate::pb::etcdserverpb::{WatchCreateRequest, WatchRequest};
 /// The lowest key. As the end of a range, it means that the range has no end.
 const ZERO: &[u8] = &[0];
 
+/// The reason for refusing a watch with a negative start revision.
+pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+
 /// Returns `None` for a request of no known kind, which etcd ignores.
 pub(super) fn command(request: WatchRequest, limits: &CommandLimits) -> Option<Command> {
     Some(match request.request_union? {
-        RequestUnion::CreateRequest(create) => match options(&create, limits) {
-            Ok(options) => Command::Create(options),
-            Err(reason) => Command::Refuse(Refused::Invalid(reason)),
-        },
+        RequestUnion::CreateRequest(create) => create_command(&create, limits),
         RequestUnion::CancelRequest(cancel) => Command::Cancel(cancel.watch_id),
         RequestUnion::ProgressRequest(_) => Command::RequestProgress,
     })
 }
 
-fn options(
-    request: &WatchCreateRequest,
-    limits: &CommandLimits,
-) -> Result<WatchOptions, &'static str> {
-    let start = u64::try_from(request.start_revision)
-        .map_err(|_| "etcdserver: mvcc: required revision has been compacted")?;
-    let keys = keys(&request.key, &request.range_end, limits.key_bytes_max as usize)
-        .ok_or("mvcc: watcher range is empty")?;
+fn create_command(request: &WatchCreateRequest, limits: &CommandLimits) -> Command {
+    let Ok(start) = u64::try_from(request.start_revision) else {
+        return Command::Refuse(Refused::Invalid(COMPACTED), None);
+    };
+    let key_bytes_max = limits.key_bytes_max as usize;
+    let Some(keys) = keys(&request.key, &request.range_end, key_bytes_max) else {
+        let [from, to] = [&request.key, &request.range_end].map(|it| shorten(it, key_bytes_max));
+        let reason = Refused::Invalid("mvcc: watcher range is empty");
+        return Command::Refuse(reason, Some(Keys::Range(from, Some(to))));
+    };
     let passes = |filter: FilterType| !request.filters.contains(&filter.into());
     let (puts, deletes) = (passes(FilterType::Noput), passes(FilterType::Nodelete));
-    Ok(WatchOptions {
+    Command::Create(WatchOptions {
         id: Some(request.watch_id).filter(|id| *id != 0),
         filter: WatchFilter { keys, puts, deletes, previous: request.prev_kv },
         start: (start != 0).then_some(Revision(start)),
@@ -47,9 +49,7 @@ fn options(
 /// Returns `None` if the range is empty. A range that is a prefix becomes one, because the index of
 /// watches finds prefixes faster.
 fn keys(key: &[u8], end: &[u8], key_bytes_max: usize) -> Option<Keys> {
-    // No stored key can tell a bound from its first `key_bytes_max + 1` bytes. The copy also lets
-    // the buffer of the request go.
-    let copy = |bound: &[u8]| Bytes::copy_from_slice(bound.get(..=key_bytes_max).unwrap_or(bound));
+    let copy = |bound: &[u8]| shorten(bound, key_bytes_max);
     let key = if key.is_empty() { ZERO } else { key };
     Some(match end {
         [] => Keys::Key(copy(key)),
@@ -58,6 +58,12 @@ fn keys(key: &[u8], end: &[u8], key_bytes_max: usize) -> Option<Keys> {
         _ if is_end_of_prefix(end, key) => Keys::Prefix(copy(key)),
         _ => Keys::Range(copy(key), Some(copy(end))),
     })
+}
+
+/// No stored key can tell a bound from its first `key_bytes_max + 1` bytes. The copy also lets the
+/// buffer of the request go.
+fn shorten(bound: &[u8], key_bytes_max: usize) -> Bytes {
+    Bytes::copy_from_slice(bound.get(..=key_bytes_max).unwrap_or(bound))
 }
 
 fn is_end_of_prefix(end: &[u8], prefix: &[u8]) -> bool {

@@ -9,6 +9,7 @@ use kvstore::store::Revision;
 use prost::Message;
 use tonic::Status;
 
+use crate::etcd::errors;
 use crate::pb::etcdserverpb::WatchResponse;
 use crate::rpc::{Call, Encoded, Encoding, to_json};
 
@@ -16,7 +17,7 @@ use crate::rpc::{Call, Encoded, Encoding, to_json};
 const OUTPUT_BYTES_MAX: usize = 32 << 10;
 
 /// The id in a response that concerns no watch, or all.
-const NO_WATCH: WatchId = -1;
+pub(super) const NO_WATCH: WatchId = -1;
 
 /// A revision of this size is sent in fragments if the client accepts them, as in etcd.
 const FRAGMENTED_BYTES_MIN: u64 = 2 << 20;
@@ -72,7 +73,7 @@ impl Writer {
             Notice::Refused(reason, at) => WatchResponse {
                 created: true,
                 canceled: true,
-                cancel_reason: cancel_reason(reason).to_owned(),
+                cancel_reason: cancel_reason(reason),
                 ..self.response(NO_WATCH, at)
             },
             Notice::Canceled(id, at) => WatchResponse { canceled: true, ..self.response(id, at) },
@@ -169,10 +170,17 @@ fn piece_at(events: &Events, offset: usize) -> Option<Piece> {
     })
 }
 
-fn cancel_reason(reason: Refused) -> &'static str {
-    match reason {
+fn cancel_reason(reason: Refused) -> String {
+    let reason = match reason {
+        Refused::Denied => return denial_reason(&errors::permission_denied()),
         Refused::Invalid(reason) => reason,
         Refused::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream",
         Refused::TooManyWatches => "too many watches on this stream or server; cancel unused ones",
-    }
+    };
+    reason.to_owned()
+}
+
+/// etcd gives a denial as the text of a Go error, which clients compare.
+pub(super) fn denial_reason(denial: &Status) -> String {
+    format!("rpc error: code = {:?} desc = {}", denial.code(), denial.message())
 }

@@ -1,9 +1,9 @@
-//! Reads `[http]`, and the HTTP address of each server.
+//! Reads `[http]`, `[auth]`, and the HTTP address of each server.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::{HTTP_KEYS, Table, address};
+use super::{AUTH_KEYS, HTTP_KEYS, Table, address};
 use crate::config::{ConfigError, HttpAddress, HttpConfig, ServerEntry, units};
 
 /// The HTTP addresses by server ID.
@@ -11,8 +11,11 @@ pub(super) type Addresses = BTreeMap<String, HttpAddress>;
 
 pub(super) fn read(root: &Table<'_>, addresses: Addresses) -> Result<HttpConfig, ConfigError> {
     let mut config = HttpConfig { addresses, ..HttpConfig::default() };
-    let Some(http) = root.table("http", &HTTP_KEYS)? else { return Ok(config) };
     let interval = |text: &str| units::parse_duration(text).ok();
+    if let Some(auth) = root.table("auth", &AUTH_KEYS)? {
+        config.token_ttl = auth.quantity("token_ttl", interval, units::DURATION_REMEDY)?;
+    }
+    let Some(http) = root.table("http", &HTTP_KEYS)? else { return Ok(config) };
     if let Some(interval) = http.quantity("watch_progress", interval, units::DURATION_REMEDY)? {
         config.watch_progress = interval;
     }

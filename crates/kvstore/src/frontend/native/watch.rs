@@ -39,7 +39,9 @@ impl Native {
             let page = StoreAnswer::Events(WatchPage { next, items: Vec::new() });
             return self.clients.respond(client, request_id, &page);
         };
-        let request = PageRequest { filter, from, revision_min, until: self.handle.now() + wait };
+        let (caller, authorized_at) = (client.caller().clone(), view.applied());
+        let until = self.handle.now() + wait;
+        let request = PageRequest { caller, authorized_at, filter, from, revision_min, until };
         let (clients, client) = (Rc::clone(&self.clients), Rc::downgrade(client));
         self.hub.add(request, Box::new(NativeSubscriber { clients, client, request_id }), memory);
     }

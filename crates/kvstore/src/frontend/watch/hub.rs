@@ -134,7 +134,7 @@ impl WatchHub {
                 now = self.handle.now();
                 slice_end = now + SLICE_MAX;
             }
-            let served = self.watchers.borrow_mut().serve_next(&reader, &mut pages, now);
+            let served = self.watchers.borrow_mut().serve_next(view, &reader, &mut pages, now);
             let begun = std::mem::replace(&mut now, self.handle.now());
             pause += match served {
                 Served::Delivered => PAUSE_PER_PAGE,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::service::{REQUEST_OVERHEAD_BYTES, ServiceError};
+use crate::service::{Caller, REQUEST_OVERHEAD_BYTES, ServiceError};
 use crate::store::watch::{WatchFilter, WatchPage};
 use crate::store::{HistoryPosition, Rejection, Revision};
 
@@ -16,6 +16,10 @@ pub(in crate::frontend) const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Which page a watcher waits for.
 #[derive(Debug)]
 pub(in crate::frontend) struct PageRequest {
+    pub(in crate::frontend) caller: Caller,
+    /// The log index at which the caller was last authorized. An earlier view may lack its login
+    /// or its permission.
+    pub(in crate::frontend) authorized_at: u64,
     pub(in crate::frontend) filter: WatchFilter,
     pub(in crate::frontend) from: HistoryPosition,
     /// The page must be read from this revision of the store or a later one.

@@ -23,6 +23,7 @@ type PageResult = Result<Result<WatchPage, Rejection>, ServiceError>;
 pub struct Watcher {
     handle: Handle,
     caller: Caller,
+    authorized_at: u64,
     filter: WatchFilter,
     position: HistoryPosition,
     /// The last page was empty, which may mean that this server no longer hears from a leader.
@@ -41,9 +42,16 @@ impl Watcher {
         from: Option<Revision>,
     ) -> Result<Watcher, ServiceError> {
         filter.keys.validate(&CommandLimits::default())?;
-        let current = confirm(handle, &caller, &filter).await?;
+        let (current, authorized_at) = confirm(handle, &caller, &filter).await?;
         let position = HistoryPosition::start_of(from.unwrap_or(Revision(current.0 + 1)));
-        Ok(Watcher { handle: handle.clone(), caller, filter, position, must_confirm: false })
+        Ok(Watcher {
+            handle: handle.clone(),
+            caller,
+            authorized_at,
+            filter,
+            position,
+            must_confirm: false,
+        })
     }
 
     /// Where the next page begins.
@@ -57,15 +65,17 @@ impl Watcher {
     ///
     /// # Errors
     /// The outer error says that this server cannot serve the watch, for example because it is
-    /// partitioned or removed. The inner one says that the position is compacted.
+    /// partitioned or removed, or that the caller may no longer read the keys. The inner one says
+    /// that the position is compacted.
     pub async fn next_page(&mut self) -> PageResult {
         let revision_min = match self.must_confirm {
-            true => confirm(&self.handle, &self.caller, &self.filter).await?,
+            true => confirm(&self.handle, &self.caller, &self.filter).await?.0,
             false => Revision(0),
         };
         let (filter, from) = (self.filter.clone(), self.position);
-        let request =
-            PageRequest { filter, from, revision_min, until: self.handle.now() + WAIT_MAX };
+        let (caller, authorized_at) = (self.caller.clone(), self.authorized_at);
+        let until = self.handle.now() + WAIT_MAX;
+        let request = PageRequest { caller, authorized_at, filter, from, revision_min, until };
         let (sender, receiver) = oneshot::channel();
         self.handle.subscribe(Subscription { request, subscriber: Box::new(sender) }).await?;
         let page = receiver.await.map_err(|_| ServiceError::shutting_down())??;
@@ -76,17 +86,16 @@ impl Watcher {
     }
 }
 
-/// Returns the current revision of the cluster.
+/// Returns the current revision of the cluster, and the log index at which the caller was allowed.
 async fn confirm(
     handle: &Handle,
     caller: &Caller,
     filter: &WatchFilter,
-) -> Result<Revision, ServiceError> {
+) -> Result<(Revision, u64), ServiceError> {
     let needs = (Consistency::Linearizable, FeatureLevel::HISTORY);
-    Ok(handle
-        .read(caller.clone(), needs, filter.keys.clone().into(), CONFIRM_TIMEOUT)
-        .await?
-        .revision())
+    let scope = filter.keys.clone().into();
+    let view = handle.read(caller.clone(), needs, scope, CONFIRM_TIMEOUT).await?;
+    Ok((view.revision(), view.applied()))
 }
 
 impl Subscriber for oneshot::Sender<PageResult> {

@@ -1,6 +1,7 @@
 //! The watchers of one hub, and what a round does with each of them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::slice;
 use std::time::Duration;
 
 use slab::Slab;
@@ -9,8 +10,9 @@ use super::index::KeyIndex;
 use super::subscription::{PageRequest, Readiness, SharedPage, Subscriber};
 use crate::frontend::limits::Reservation;
 use crate::service::ServiceError;
+use crate::store::auth::Need;
 use crate::store::watch::{WatchFilter, WatchPage};
-use crate::store::{HistoryPosition, PageBudget, Revision, WatchReader};
+use crate::store::{HistoryPosition, PageBudget, Revision, View, WatchReader};
 
 /// How often a watcher whose client does not read is looked at.
 const BLOCKED_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -99,9 +101,10 @@ impl Watchers {
         self.runnable.push_back(id);
     }
 
-    /// Reads a page for the next watcher of the round.
+    /// Reads a page for the next watcher of the round. `reader` must belong to `view`.
     pub(super) fn serve_next(
         &mut self,
+        view: &View,
         reader: &WatchReader<'_>,
         pages: &mut PageCache,
         now: Duration,
@@ -120,6 +123,15 @@ impl Watchers {
             Readiness::Gone => {
                 self.all.remove(id);
                 return Served::StillWaits;
+            }
+        }
+        // Watchers share pages, so each is authorized before the cache is searched.
+        match view.authorize(&request.caller, Need::Read(slice::from_ref(&request.filter.keys))) {
+            Ok(()) => {}
+            Err(_) if view.applied() < request.authorized_at => return self.requeue(id),
+            Err(error) => {
+                self.all.remove(id).subscriber.deliver(Err(&error.into()));
+                return Served::Delivered;
             }
         }
         let wanted = (request.from, request.filter.clone());

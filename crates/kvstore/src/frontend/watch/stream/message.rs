@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::page::Page;
-use crate::store::Revision;
 use crate::store::watch::WatchFilter;
+use crate::store::{Keys, Revision};
 
 /// Identifies a watch within its stream.
 pub type WatchId = i64;
@@ -29,8 +29,9 @@ pub struct WatchOptions {
 pub enum Command {
     /// Creates a watch.
     Create(WatchOptions),
-    /// Refuses a creation that the front end has found invalid, in its place among the others.
-    Refuse(Refused),
+    /// Refuses a creation that the front end has found invalid, in its place among the others. If
+    /// the caller may not read the keys, the reason is [`Refused::Denied`] instead.
+    Refuse(Refused, Option<Keys>),
     /// Removes a watch. An unknown id is ignored.
     Cancel(WatchId),
     /// Requests one progress notice for the whole stream, as soon as all watches have caught up. It
@@ -46,6 +47,8 @@ pub enum Command {
 pub enum Refused {
     /// The reason that the front end gave.
     Invalid(&'static str),
+    /// The caller may not read all of its keys.
+    Denied,
     /// The stream has a watch with this id.
     DuplicateId,
     /// The watches of the stream or the worker have reached their memory limit.

@@ -10,8 +10,10 @@
 //! | `hub.rs`, `rounds.rs` | the hub, and the task that runs its rounds |
 //! | `registry.rs`, `watch_index.rs` | all streams of a worker, and all their watches |
 //! | `state.rs`, `watch.rs` | what a round does with one stream, and with one watch |
+//! | `access.rs` | whether the caller of a stream may still read its watches |
 //! | `page.rs` | encoded events that watches share |
 
+mod access;
 pub(in crate::frontend) mod hub;
 mod message;
 mod page;
@@ -28,7 +30,7 @@ use self::hub::StreamHub;
 pub use self::message::{Command, Events, Notice, Part, Refused, WatchId, WatchOptions};
 pub use self::page::{EventFormat, Page};
 use crate::frontend::handle::Handle;
-use crate::service::ServiceError;
+use crate::service::{Caller, ServiceError};
 
 /// A set of watches. Dropping it cancels them.
 #[derive(Debug)]
@@ -38,11 +40,12 @@ pub struct WatchStream {
 }
 
 impl WatchStream {
-    /// Opens a stream whose events are encoded in `format`.
+    /// Opens a stream whose events are encoded in `format`. It ends with an auth error when
+    /// `caller` stops being a user, or may no longer read the keys of one of its watches.
     #[must_use]
-    pub fn open(handle: &Handle, format: &'static EventFormat) -> WatchStream {
+    pub fn open(handle: &Handle, caller: Caller, format: &'static EventFormat) -> WatchStream {
         let hub = Arc::clone(handle.stream_hub());
-        let key = hub.update(|registry| registry.open(format));
+        let key = hub.update(|registry| registry.open(caller, format));
         WatchStream { hub, key }
     }
 

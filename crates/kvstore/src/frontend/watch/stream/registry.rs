@@ -10,7 +10,8 @@ use super::message::Command;
 use super::page::{EventFormat, PageMemory, PageReader};
 use super::state::{Stream, Turn};
 use super::watch_index::WatchIndex;
-use crate::service::{ErrorKind, ServiceError};
+use crate::service::{Caller, ErrorKind, ServiceError};
+use crate::store::auth::Auth;
 use crate::store::{Revision, View};
 
 /// When the memory for pages is exhausted, streams end that were not read for this time.
@@ -36,6 +37,8 @@ pub(super) struct Registry {
     /// The store before recent compactions, oldest first, and since when each view is kept.
     earlier_views: VecDeque<(Instant, Arc<View>)>,
     page_memory: PageMemory,
+    /// The users and roles of the latest round in which auth was enabled.
+    auth: Option<Arc<Auth>>,
 }
 
 /// What the hub waits for.
@@ -48,8 +51,8 @@ pub(super) enum Need {
 }
 
 impl Registry {
-    pub(super) fn open(&mut self, format: &'static EventFormat) -> usize {
-        self.streams.insert(Stream::new(format))
+    pub(super) fn open(&mut self, caller: Caller, format: &'static EventFormat) -> usize {
+        self.streams.insert(Stream::new(caller, format))
     }
 
     pub(super) fn stream(&mut self, key: usize) -> Option<&mut Stream> {
@@ -119,6 +122,9 @@ impl Registry {
                 self.schedule(key);
             }
         }
+        if view.auth().is_enabled() {
+            self.observe_auth(view.auth());
+        }
         if self.page_memory.is_exhausted() {
             self.end_unread_streams();
         }
@@ -161,6 +167,18 @@ impl Registry {
         let keys: Vec<usize> = self.streams.iter().map(|(key, _)| key).collect();
         keys.into_iter().for_each(|key| self.end(key, error.clone()));
         self.due.clear();
+    }
+
+    /// Gives every stream a turn after a change, so that a revocation ends idle watches too.
+    fn observe_auth(&mut self, auth: &Arc<Auth>) {
+        if self.auth.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, auth)) {
+            return;
+        }
+        self.auth = Some(Arc::clone(auth));
+        for key in self.streams.iter().map(|(key, _)| key).collect::<Vec<usize>>() {
+            self.stream(key).into_iter().for_each(Stream::on_auth_changed);
+            self.schedule(key);
+        }
     }
 
     fn end_unread_streams(&mut self) {

@@ -1,14 +1,16 @@
 //! The state of one stream, and its turn in a round.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::slice;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use super::access::Access;
 use super::message::{Command, Notice, Refused, WatchId, WatchOptions};
 use super::page::{EventFormat, PageReader};
 use super::watch::{Phase, Watch, watch_bytes};
 use super::watch_index::WatchIndex;
-use crate::service::{ErrorKind, ServiceError};
+use crate::service::{Caller, ErrorKind, ServiceError};
 use crate::store::{Revision, View};
 
 /// No page is read for a stream whose outbox has reached this size.
@@ -23,6 +25,7 @@ const NOTICES_MAX: usize = 1024;
 /// - while a watch sends a large revision, it is first in `runnable` and `is_sending` is set.
 #[derive(Debug)]
 pub(super) struct Stream {
+    access: Access,
     format: &'static EventFormat,
     watches: BTreeMap<WatchId, Watch>,
     watches_bytes: u64,
@@ -56,8 +59,9 @@ pub(super) struct Turn<'a, 'v> {
 }
 
 impl Stream {
-    pub(super) fn new(format: &'static EventFormat) -> Stream {
+    pub(super) fn new(caller: Caller, format: &'static EventFormat) -> Stream {
         Stream {
+            access: Access::new(caller),
             format,
             watches: BTreeMap::new(),
             watches_bytes: 0,
@@ -85,7 +89,12 @@ impl Stream {
     /// Whether a turn would do anything.
     pub(super) fn has_work(&self) -> bool {
         let can_read = !self.runnable.is_empty() && self.outbox_bytes < OUTBOX_BYTES_MAX;
-        can_read || !self.commands.is_empty() && !self.is_sending
+        can_read || !self.commands.is_empty() && !self.is_sending || self.access.is_due
+    }
+
+    /// Users, roles or tokens have changed.
+    pub(super) fn on_auth_changed(&mut self) {
+        self.access.is_due = self.error.is_none() && !self.watches.is_empty();
     }
 
     pub(super) fn is_behind(&self) -> bool {
@@ -133,6 +142,7 @@ impl Stream {
     pub(super) fn end(&mut self, error: ServiceError) {
         (self.outbox, self.outbox_bytes) = (VecDeque::new(), 0);
         (self.runnable, self.commands) = (VecDeque::new(), VecDeque::new());
+        self.access.is_due = false;
         self.error = Some(error);
         self.waker.take().into_iter().for_each(Waker::wake);
     }
@@ -147,6 +157,11 @@ impl Stream {
     /// # Errors
     /// The stream cannot continue.
     pub(super) fn take_turn(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), ServiceError> {
+        if self.error.is_some()
+            || !self.access.authorize_all(turn.reader.view, &self.watches, turn.until)?
+        {
+            return Ok(());
+        }
         for _ in 0..self.runnable.len() {
             if self.outbox_bytes >= OUTBOX_BYTES_MAX || !turn.reader.can_read() {
                 break;
@@ -161,6 +176,7 @@ impl Stream {
         while !self.is_sending
             && let Some((_, command)) = self.commands.pop_front_if(|it| it.0 <= turn.round)
         {
+            self.access.authorize(turn.reader.view, &[])?;
             self.execute(command, turn);
             self.report_progress(revision);
             if Instant::now() >= turn.until {
@@ -176,6 +192,8 @@ impl Stream {
         let is_runnable =
             |watch: &&mut Watch| !matches!(watch.phase, Phase::Idle | Phase::Compacted);
         let Some(watch) = self.watches.get_mut(&id).filter(is_runnable) else { return Ok(()) };
+        // The page may come from a view before a compaction, but the newest permissions apply.
+        self.access.authorize_watch(reader.view, watch)?;
         let notice = watch.advance(id, reader, self.format).map_err(|rejection| {
             let message = format!("cannot finish a watch response: {rejection}");
             ServiceError::not_applied(ErrorKind::NotReady, message)
@@ -199,7 +217,10 @@ impl Stream {
                     self.push(Notice::Refused(reason, revision));
                 }
             }
-            Command::Refuse(reason) => self.push(Notice::Refused(reason, revision)),
+            Command::Refuse(reason, keys) => {
+                let allowed = self.access.authorize(view, keys.as_slice());
+                self.push(Notice::Refused(allowed.map_or(Refused::Denied, |()| reason), revision));
+            }
             Command::Cancel(id) => {
                 if let Some(watch) = self.watches.remove(&id) {
                     self.watches_bytes -= watch_bytes(&watch.options.filter);
@@ -227,6 +248,8 @@ impl Stream {
         view: &View,
         index: &mut WatchIndex,
     ) -> Result<(), Refused> {
+        let keys = slice::from_ref(&options.filter.keys);
+        self.access.authorize(view, keys).map_err(|_| Refused::Denied)?;
         if options.id.is_some_and(|id| self.watches.contains_key(&id)) {
             return Err(Refused::DuplicateId);
         }
