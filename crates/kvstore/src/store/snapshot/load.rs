@@ -322,10 +322,9 @@ impl SnapshotLoader {
             }
             (Parsed::Minute(from, minute), _) => keyspace.mark_minute(from, minute),
             (Parsed::EmptyCompaction(revision), _) => {
-                keyspace
-                    .history_mut()
-                    .into_iter()
-                    .for_each(|it| it.note_empty_compaction(revision));
+                if let Some(history) = keyspace.history_mut() {
+                    history.note_empty_compaction(revision);
+                }
             }
             (Parsed::ClientUrls(member, urls), _) => store.client_urls.set(&member, &urls),
             (Parsed::Auth(record), _) => restore_auth(store, record),

@@ -259,7 +259,8 @@ proptest! {
         let bytes = [0, 1, 2, 0xff];
         let mut all: Vec<Vec<u8>> = vec![Vec::new()];
         for _ in 0..3 {
-            all.extend(all.clone().iter().flat_map(|key| bytes.map(|it| [&key[..], &[it]].concat())));
+            let longer = |key: Vec<u8>| bytes.map(|byte| [&key[..], &[byte]].concat());
+            all.extend(all.clone().into_iter().flat_map(longer));
         }
         let mut inside = all.iter().filter(|key| !key.is_empty() && requested.contains(key));
         let expected = inside.all(|key| granted.iter().any(|(keys, _)| keys.contains(key)));

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use raft::StateMachine;
 
 use super::{Golden, every};
+use crate::store::auth::PermissionKind::{Read, ReadWrite, Write};
 use crate::store::auth::{
     AuthChange, AuthError, AuthLimit, Caller, Envelope, PasswordHash, Permission, PermissionKind,
     Privilege, TokenDigest,
@@ -28,7 +29,7 @@ fn changes() -> Vec<(&'static str, AuthChange)> {
         "add-user" C::AddUser(..) => C::AddUser(root(), Some(hash())),
         "add-role" C::AddRole(_) => C::AddRole(root()),
         "grant-role" C::GrantRole(..) => C::GrantRole(root(), root()),
-        "grant" C::GrantPermission(..) => C::GrantPermission(root(), permission(PermissionKind::Read)),
+        "grant" C::GrantPermission(..) => C::GrantPermission(root(), permission(Read)),
         "enable" C::Enable => C::Enable,
         "add-token" C::AddToken(..) => C::AddToken(2, TokenDigest([7; 16])),
         "delete-user" C::DeleteUser(_) => C::DeleteUser(root()),
@@ -59,7 +60,7 @@ fn requests() -> Vec<(&'static str, AuthRequest)> {
         "revoke-role" R::RevokeRole(..) => R::RevokeRole(user(), role()),
         "add-role" R::AddRole(_) => R::AddRole(role()),
         "delete-role" R::DeleteRole(_) => R::DeleteRole(role()),
-        "grant" R::GrantPermission(..) => R::GrantPermission(role(), permission(PermissionKind::Write)),
+        "grant" R::GrantPermission(..) => R::GrantPermission(role(), permission(Write)),
         "revoke" R::RevokePermission(..) => R::RevokePermission(role(), "a".into(), "b".into()),
     })
 }
@@ -72,7 +73,7 @@ fn responses() -> Vec<(&'static str, AuthResponse)> {
         "status" R::Status { .. } => R::Status { is_enabled: true, revision: 3 },
         "names" R::Names(_) => R::Names(vec!["u".into()]),
         "user" R::User { .. } => R::User { roles: vec!["r".into()], has_password: true },
-        "permissions" R::Permissions(_) => R::Permissions(vec![permission(PermissionKind::ReadWrite)]),
+        "permissions" R::Permissions(_) => R::Permissions(vec![permission(ReadWrite)]),
         "password-ignored" R::PasswordIgnored => R::PasswordIgnored,
     })
 }
