@@ -288,7 +288,7 @@ pub(crate) struct ServeArgs {
     /// Address to listen on for etcd's API if it differs from --http, such as 0.0.0.0:2379
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address, requires = "http")]
     pub(crate) http_listen: Option<String>,
-    /// Allow listening on a non-loopback address, although there is no TLS or authentication
+    /// Allow plaintext connections on a non-loopback address
     #[arg(long)]
     pub(crate) insecure: bool,
     /// Threads that serve client connections; 0 serves them on the event loop [default:

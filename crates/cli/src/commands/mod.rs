@@ -1,6 +1,7 @@
 //! The commands that talk to a cluster, one file for each kind.
 
 pub(crate) mod auth;
+mod certificates;
 mod event_writer;
 mod export;
 mod features;

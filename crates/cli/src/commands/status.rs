@@ -10,6 +10,7 @@ use kvstore::wire::query::FeatureReport;
 use kvstore::wire::response::{Member, MemberKind, Receiving};
 use serde_json::{Value, json};
 
+use super::certificates::Certificates;
 use super::features::Features;
 use super::member::progress_json;
 use crate::context::CommandContext;
@@ -20,6 +21,7 @@ use crate::output::{self, Answer, Table};
 struct StatusAnswer<'a> {
     status: &'a ClusterStatus,
     features: Features,
+    certificates: Certificates,
     invocation: &'a Invocation,
 }
 
@@ -36,6 +38,9 @@ impl Answer for StatusAnswer<'_> {
         self.table(out)?;
         for line in self.features.lines() {
             writeln!(out, "{}", output::fitted(&self.invocation.typed(&line)))?;
+        }
+        for line in self.certificates.lines(self.status) {
+            writeln!(out, "{}", output::fitted(&line))?;
         }
         Ok(())
     }
@@ -102,7 +107,16 @@ impl Answer for StatusAnswer<'_> {
     }
 
     fn json_lines(&self) -> Vec<Value> {
-        self.status.servers.iter().zip(&self.features.servers).map(server_json).collect()
+        let servers = self.status.servers.iter().zip(&self.features.servers).map(server_json);
+        let add_certificates = |(position, mut server): (usize, Value)| {
+            if let Some((fields, files)) =
+                server.as_object_mut().zip(self.certificates.json(position))
+            {
+                fields.insert("certificates".to_owned(), files);
+            }
+            server
+        };
+        servers.enumerate().map(add_certificates).collect()
     }
 }
 
@@ -138,9 +152,11 @@ fn receiving_json(receiving: &Receiving) -> Value {
 pub(crate) async fn run(context: &CommandContext) -> Result<(), Failure> {
     let status = context.client().cluster().status().await;
     let features = Features::ask(context.client(), &status).await;
+    let certificates = Certificates::ask(context.client(), &status).await;
     context.answer(&StatusAnswer {
         status: &status,
         features,
+        certificates,
         invocation: context.invocation(),
     })?;
     for warning in warnings(&status) {

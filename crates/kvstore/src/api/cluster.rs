@@ -68,6 +68,15 @@ impl Cluster {
         self.transport.oversized_revision_warning(revision).await
     }
 
+    /// When the certificates of one server expire; `None` without TLS or without a response.
+    #[cfg(feature = "tls")]
+    pub async fn certificates_of(
+        &self,
+        server: &Endpoint,
+    ) -> Option<Vec<crate::wire::tls::CertificateExpiry>> {
+        self.transport.certificates(server).await
+    }
+
     /// Asks one server about feature levels and its history.
     ///
     /// # Errors

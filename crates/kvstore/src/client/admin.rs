@@ -132,7 +132,7 @@ impl Transport {
     }
 
     /// How long one server may take to report its status, including the login.
-    fn status_timeout(&self) -> Duration {
+    pub(super) fn status_timeout(&self) -> Duration {
         let options = &self.inner.options;
         let login = options.security.account.as_ref().map_or(Duration::ZERO, |_| LOGIN_TIMEOUT);
         (diagnose::STATUS_TIMEOUT + login).min(options.timeout)

@@ -43,6 +43,8 @@ macro_rules! report {
 mod admin;
 mod attempts;
 mod call;
+#[cfg(feature = "tls")]
+mod certificates;
 mod connect;
 mod connection;
 mod connection_task;

@@ -13,6 +13,7 @@ use crate::store::{FeatureLevel, Leases, Store};
 use crate::wire::admin::MemberChange;
 use crate::wire::query::FeatureReport;
 use crate::wire::response::LeaderHint;
+use crate::wire::tls::CertificateReport;
 
 impl Host for Server {
     type Machine = Machine;
@@ -70,6 +71,10 @@ impl Host for Server {
         Ok(match inspection {
             Inspection::Status => Report::Status(Box::new(self.status_report())),
             Inspection::Features => Report::Features(self.feature_report()),
+            Inspection::Certificates => {
+                let expiries = self.tls.as_ref().map(|tls| tls.credentials().expiries.clone());
+                Report::Certificates(CertificateReport(expiries.unwrap_or_default()))
+            }
             Inspection::Log { from, limit } => Report::Log(self.log_entries(from, limit)?),
         })
     }

@@ -44,9 +44,10 @@ impl Operation {
                 LeaseSubject::List(after) => Need::ListLeases(after),
             },
             Operation::Admin(admin) => match **admin {
-                Admin::Inspect(Inspection::Status | Inspection::Features) | Admin::Cluster(_) => {
-                    Need::AnyUser
-                }
+                Admin::Inspect(
+                    Inspection::Status | Inspection::Features | Inspection::Certificates,
+                )
+                | Admin::Cluster(_) => Need::AnyUser,
                 Admin::Inspect(Inspection::Log { .. })
                 | Admin::Snapshot(_)
                 | Admin::ChangeMembers(_)

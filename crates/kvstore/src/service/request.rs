@@ -128,6 +128,8 @@ pub enum Inspection {
     Status,
     /// Feature levels and the size of the history.
     Features,
+    /// When its certificates expire.
+    Certificates,
     /// Entries of its own log, committed or not.
     Log {
         /// The first index.

@@ -12,6 +12,7 @@ use crate::store::{Action, Applied, FeatureLevel, PageBudget, Rejection, Revisio
 use crate::wire::lease::LeasePage;
 use crate::wire::query::FeatureReport;
 use crate::wire::response::{LogEntries, StatusReport};
+use crate::wire::tls::CertificateReport;
 
 /// The result of a request.
 #[derive(Debug)]
@@ -55,6 +56,8 @@ pub enum Report {
     Status(Box<StatusReport>),
     /// Feature levels and the size of the history.
     Features(FeatureReport),
+    /// When its certificates expire.
+    Certificates(CertificateReport),
     /// Log entries.
     Log(LogEntries),
 }

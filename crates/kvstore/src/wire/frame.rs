@@ -74,6 +74,8 @@ impl Kind {
     pub const LOGIN: Kind = Kind(0x1e);
     /// Read or change users and roles. From version 5 on.
     pub const AUTH: Kind = Kind(0x1f);
+    /// Ask a server when its certificates expire. From version 5 on.
+    pub const CERTIFICATES: Kind = Kind(0x30);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);
@@ -99,6 +101,8 @@ impl Kind {
     pub const AUTH_RESPONSE: Kind = Kind(0x2a);
     /// From version 5 on, the response to any request that authentication or authorization ends.
     pub const AUTH_FAILURE: Kind = Kind(0x2b);
+    /// The response to `CERTIFICATES`.
+    pub const CERTIFICATE_REPORT: Kind = Kind(0x2c);
     /// Answer to any request that could not be served.
     pub const ERROR: Kind = Kind(0x2f);
 

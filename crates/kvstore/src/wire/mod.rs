@@ -53,6 +53,9 @@ pub const PROTOCOL_VERSION_MAX: u16 = 5;
 pub const PROTOCOL_VERSION_LEVELS: u16 = 4;
 /// The first version in which servers forward requests to the leader.
 pub const PROTOCOL_VERSION_FORWARDING: u16 = 5;
+/// The first version in which a server reports its certificates.
+#[doc(hidden)]
+pub const PROTOCOL_VERSION_TLS: u16 = 5;
 /// The first version in which a transaction that only reads needs no log entry.
 pub const PROTOCOL_VERSION_READ_TXN: u16 = 5;
 /// The first version that has logins, users and roles.

@@ -1,6 +1,45 @@
-//! What a server reports of its certificates.
+//! What a server reports of its certificates. These messages need protocol version 5.
 
+use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
+
+use super::frame::{Kind, Message};
+use crate::store::codec::{self, DecodeError};
+
+/// Requests a [`CertificateReport`]. A server responds with or without a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Certificates {
+    /// How much longer the client waits, in milliseconds.
+    pub timeout_ms: u32,
+}
+
+/// The files of certificates that a server uses. A server without TLS has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateReport(pub Vec<CertificateExpiry>);
+
+impl Message for Certificates {
+    const KIND: Kind = Kind::CERTIFICATES;
+
+    fn encode_body(&self, out: &mut BytesMut) {
+        codec::append(out, self);
+    }
+
+    fn decode_body(body: &Bytes) -> Result<Certificates, DecodeError> {
+        codec::exact("Certificates", body)
+    }
+}
+
+impl Message for CertificateReport {
+    const KIND: Kind = Kind::CERTIFICATE_REPORT;
+
+    fn encode_body(&self, out: &mut BytesMut) {
+        codec::append(out, self);
+    }
+
+    fn decode_body(body: &Bytes) -> Result<CertificateReport, DecodeError> {
+        codec::exact("CertificateReport", body)
+    }
+}
 
 /// When the certificates in one file expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,7 +24,8 @@ use crate::wire::handshake::level_of_version;
 use crate::wire::query::{PinnedRevision, QuerySubject, ScanAt};
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{Consistency, Request, Route, Scan, Selection, Write};
-use crate::wire::{DecodeError, PROTOCOL_VERSION_READ_TXN};
+use crate::wire::tls::Certificates;
+use crate::wire::{DecodeError, PROTOCOL_VERSION_READ_TXN, PROTOCOL_VERSION_TLS};
 
 /// A key up to this length is stored without an allocation.
 const INLINE_KEY_BYTES_MAX: usize = 52;
@@ -85,6 +86,9 @@ pub(super) fn decode(
     if frame.kind == Kind::READ_TXN && client_level >= level_of_version(PROTOCOL_VERSION_READ_TXN) {
         return read_txn(frame);
     }
+    if frame.kind == Kind::CERTIFICATES && client_level >= level_of_version(PROTOCOL_VERSION_TLS) {
+        return certificates(frame);
+    }
     let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
     let timeout_ms = request.timeout_ms();
     let admin = |admin, route| (Operation::Admin(Box::new(admin)), Query::None, route);
@@ -127,6 +131,13 @@ pub(super) fn decode(
         Request::Transfer(it) => admin(Admin::TransferLeadership(it.to), Route::Any),
     };
     Ok(Decoded { operation, query, route, timeout_ms })
+}
+
+fn certificates(frame: &Frame) -> Result<Decoded, ServiceError> {
+    let Certificates { timeout_ms } =
+        Certificates::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
+    let operation = Operation::Admin(Box::new(Admin::Inspect(Inspection::Certificates)));
+    Ok(Decoded { operation, query: Query::None, route: Route::Any, timeout_ms })
 }
 
 fn read_txn(frame: &Frame) -> Result<Decoded, ServiceError> {

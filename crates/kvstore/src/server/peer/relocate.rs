@@ -12,6 +12,7 @@
 //! configuration file.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
@@ -21,7 +22,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::member_reports::{incarnations_of, is_same_member, listed, reports_of, voters_of};
-use crate::client::{Client, ClientOptions, ClusterStatus, Endpoint, Redirect};
+use crate::client::{
+    ClusterStatus, Endpoint, Security, ServerCondition, ServerStatus, Settings, Transport,
+    access_error,
+};
 use crate::config::Config;
 use crate::server::error::ServeError;
 use crate::server::events::Event;
@@ -101,6 +105,7 @@ async fn search(server: &SharedServer) -> Result<(), ServeError> {
         return Ok(());
     };
     let status = client.cluster_status().await;
+    server.borrow_mut().peers.relocation.is_denied = status.servers.iter().any(requires_login);
     let ours = server.borrow().cluster_id();
     // This server's own term may be later than that of the leader, which does not hear it.
     let leaders = status.reports().filter(|it| it.role == ServerRole::Leader);
@@ -123,6 +128,10 @@ async fn search(server: &SharedServer) -> Result<(), ServeError> {
     }
     server.borrow_mut().report_relocation_warning();
     Ok(())
+}
+
+fn requires_login(server: &ServerStatus) -> bool {
+    matches!(&server.report, Err(ServerCondition::Refused(text)) if access_error(text).is_some())
 }
 
 /// Reads the configuration file again if this server has had no leader for long: the others may
@@ -207,6 +216,13 @@ impl Server {
                  toward a quorum; stop one of the two servers"
             ));
         }
+        if relocation.is_searching && self.listing() != Listing::Current && self.is_anonymous() {
+            return Some(format!(
+                "{id} has moved, but cannot update the membership, because authentication is \
+                 enabled and servers cannot identify themselves without TLS; start {id} at its \
+                 previous address, or with an empty directory and run `kvctl member replace {id}`"
+            ));
+        }
         if relocation.missed_since.is_some() && !relocation.is_copy {
             let address = &self.settings.address;
             return Some(format!(
@@ -222,6 +238,11 @@ impl Server {
                  the configuration file of {unready}, then restart {unready}"
             )
         })
+    }
+
+    /// Whether the other servers refuse the requests of a search.
+    fn is_anonymous(&self) -> bool {
+        !self.tls.as_ref().is_some_and(|tls| tls.is_preferred()) && self.peers.relocation.is_denied
     }
 
     fn report_relocation_warning(&mut self) {
@@ -284,7 +305,7 @@ impl Server {
     }
 
     /// A client for the search, if there is a reason to search.
-    fn client_for_search(&mut self) -> Option<Client> {
+    fn client_for_search(&mut self) -> Option<Transport> {
         let may_search = self.is_long_without_leader()
             && !self.is_reported_rolled_back()
             && self.warnings.removed_since().is_none()
@@ -298,14 +319,17 @@ impl Server {
         let own = self.settings.address.clone();
         let addresses: BTreeSet<String> = listed.chain(in_file).chain([own]).collect();
         let endpoints = addresses.into_iter().map(|address| Endpoint { id: None, address });
-        let options = ClientOptions {
+        let tls = self.tls.as_ref().filter(|tls| tls.is_preferred());
+        let security = tls.map(|tls| Security::with_connector(Arc::clone(&tls.credentials().dial)));
+        let options = Settings {
             endpoints: endpoints.collect(),
             cluster: Some(self.settings.cluster.clone()),
             timeout: CHANGE_TIMEOUT,
-            redirect: Redirect::Follow,
+            security: security.unwrap_or_default(),
+            ..Settings::default()
         };
         // Not kept for the next search: it would expect at each address the server that it found.
-        Client::new(options).ok()
+        Transport::new(options).ok()
     }
 
     /// The servers of the configuration file, as it was read last.

@@ -13,6 +13,8 @@ pub(super) struct Relocation {
     pub(super) servers_in_file: Option<Vec<ServerAddr>>,
     /// When it was read last.
     pub(super) file_read: Option<Instant>,
+    /// A server has refused the last request for its status, because it requires a login.
+    pub(super) is_denied: bool,
     /// The leader does not list its present incarnation.
     pub(super) is_unlisted: bool,
     /// Since when it would take another incarnation together with the others.
