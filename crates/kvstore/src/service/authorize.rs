@@ -5,7 +5,7 @@
 //! state that includes every acknowledged change of permissions.
 
 use bytes::Bytes;
-use raft::node::Node;
+use raft::node::{Index, Node};
 
 use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
@@ -92,10 +92,11 @@ pub(super) fn is_current(node: &Node) -> bool {
     has_applied_own_term(node) && node.applied() >= node.commit()
 }
 
-/// Whether a server that has restarted has applied its log, as far as that is committed. Until then
-/// its store may allow what it had already denied before the restart.
-pub(super) fn has_replayed_log(host: &impl Host) -> bool {
-    host.node().is_some_and(|node| is_current(node) || node.applied() >= node.last().index)
+/// Whether a server has applied the log with which it started, up to `replay_end`. Until then its
+/// store may allow what it had already denied before the restart. The commit index is no evidence,
+/// because it is not durable and may still be lower than before the restart.
+pub(super) fn has_replayed_log(host: &impl Host, replay_end: Index) -> bool {
+    host.node().is_some_and(|node| node.applied() >= replay_end.min(node.last().index))
 }
 
 /// Whether a write must be confirmed like a linearizable read, and then checked, before it starts.

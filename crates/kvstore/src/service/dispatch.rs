@@ -178,7 +178,7 @@ impl<R: Requester> Service<R> {
                 "this server has log entries up to {last} but has not learned since its restart \
                  which of them are committed; a stale read could miss them all"
             ),
-            None if self.has_replayed_log || authorize::has_replayed_log(host) => return Ok(()),
+            None if authorize::has_replayed_log(host, self.replay_end) => return Ok(()),
             None => "this server is still applying its log after a restart; retry".into(),
         };
         Err(refusal::not_ready(host, message))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::vec::Drain;
 
-use raft::node::{Node, NodeId, RoleName, Term};
+use raft::node::{Index, Node, NodeId, RoleName, Term};
 
 use super::alarm::SpaceAlarm;
 use super::error::{Outage, ServiceError};
@@ -84,8 +84,8 @@ pub struct Service<R> {
     pub(super) leaderless_since: Duration,
     pub(super) next_deadline_scan: Duration,
     pub(super) is_stopping: bool,
-    /// Whether the store has caught up, since this server's start, with the log that it had then.
-    pub(super) has_replayed_log: bool,
+    /// The last index of the log with which this server started, less what was truncated since.
+    pub(super) replay_end: Index,
     pub(super) pinned_views: Vec<Arc<View>>,
     /// The view that the responses of the current batch share.
     view: Option<Arc<View>>,
@@ -114,7 +114,7 @@ impl<R: Requester> Service<R> {
             leaderless_since: Duration::ZERO,
             next_deadline_scan: Duration::ZERO,
             is_stopping: false,
-            has_replayed_log: false,
+            replay_end: Index(u64::MAX),
             pinned_views: Vec::new(),
             view: None,
             responses: Vec::new(),

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use raft::node::{Event, Index, ProposeError, StepDown, TransferError};
 use raft::replica::{Completion, Token};
 
-use super::authorize::has_replayed_log;
 use super::error::{Effect, ErrorKind, ServiceError};
 use super::host::Host;
 use super::request::{Operation, Requester};
@@ -38,7 +37,9 @@ impl<R: Requester> Service<R> {
         completions: impl IntoIterator<Item = Completion<Verdict>>,
     ) -> bool {
         let has_changed = self.observe_leadership(host, now, events);
-        self.has_replayed_log = self.has_replayed_log || has_replayed_log(host);
+        if let Some(node) = host.node() {
+            self.replay_end = self.replay_end.min(node.last().index);
+        }
         let observations = host.machine().map(Machine::take_observations).unwrap_or_default();
         let pinned = &observations.pinned_views;
         for completion in completions {
