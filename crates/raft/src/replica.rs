@@ -172,6 +172,7 @@ pub struct Replica<M: StateMachine> {
     disk_timer: DiskTimer,
     /// Ticks that went by while the disk was waited for, which the node was not told of yet.
     blocked_ticks: u64,
+    announced_commit: Index,
 }
 
 /// A proposal that entered the log: under which term, where, and what its maker calls it.
@@ -221,6 +222,7 @@ impl<M: StateMachine> Replica<M> {
             events: Vec::new(),
             disk_timer: Box::new(|| 0),
             blocked_ticks: 0,
+            announced_commit: Index(0),
         })
     }
 
@@ -237,8 +239,18 @@ impl<M: StateMachine> Replica<M> {
         self.tick_snapshots();
     }
 
+    /// The highest commit index that a leader has sent since this replica started. It is ahead of
+    /// the node's own while the log catches up.
+    #[must_use]
+    pub fn announced_commit(&self) -> Index {
+        self.announced_commit
+    }
+
     /// A message came.
     pub fn step(&mut self, mut envelope: Envelope) {
+        if let crate::node::Message::Append { commit, .. } = envelope.message {
+            self.announced_commit = self.announced_commit.max(commit);
+        }
         let (is_nearly_full, room) =
             (self.node.is_nearly_full(), self.node.free_bytes_as_follower());
         match is_nearly_full && gives_space_back::<M>(&mut envelope.message, room) {

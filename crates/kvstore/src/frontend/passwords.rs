@@ -35,10 +35,19 @@ const DECOY_HASH: &str = "$2b$10$......................AAAAAAAAAAAAAAAAAAAAAAAAA
 pub(super) struct Passwords {
     threads: Arc<Semaphore>,
     waiting: Permits,
-    /// For each password that was verified: the index that set it, and a keyed hash of it. A client
-    /// that logs in again then needs no bcrypt, and wrong logins of others do not delay it.
-    verified: Mutex<HashMap<u64, blake3::Hash>>,
+    /// The passwords that were verified, by the index that set them. A client that logs in again
+    /// then needs no bcrypt, and wrong logins as other users do not delay it.
+    verified: Mutex<HashMap<u64, Verified>>,
     cache_key: OnceLock<CacheKey>,
+}
+
+#[derive(Debug)]
+struct Verified {
+    /// A keyed hash of the password. Such hashes are compared in constant time.
+    keyed: blake3::Hash,
+    /// A wrong password was tried since the last right one. Logins then wait for a thread before
+    /// they use the cache. Otherwise a client could test guesses without waiting for bcrypt.
+    is_guessed_at: bool,
 }
 
 struct CacheKey([u8; 32]);
@@ -86,13 +95,11 @@ impl Passwords {
         let password = password.0.bytes().take(PASSWORD_BYTES_MAX).collect::<Vec<u8>>();
         let (index, hash) = expected.unzip();
         let keyed = blake3::keyed_hash(&self.cache_key()?.0, &password);
-        // Hashes are compared in constant time.
-        let cached = || index.filter(|index| self.verified().get(index) == Some(&keyed));
-        if let Some(index) = cached() {
+        if let Some(index) = index.filter(|index| self.is_cached(*index, keyed, None)) {
             return Ok(index);
         }
         let thread = self.wait_for_thread(wait_max).await?;
-        if let Some(index) = cached() {
+        if let Some(index) = index.filter(|index| self.is_cached(*index, keyed, Some(&thread))) {
             return Ok(index);
         }
         let hash = hash.map_or_else(|| DECOY_HASH.into(), |hash| hash.0);
@@ -105,11 +112,25 @@ impl Passwords {
         if verified.len() >= CACHED_MAX {
             verified.clear();
         }
-        verified.insert(index, keyed);
+        verified.insert(index, Verified { keyed, is_guessed_at: false });
         Ok(index)
     }
 
-    fn verified(&self) -> MutexGuard<'_, HashMap<u64, blake3::Hash>> {
+    fn is_cached(
+        &self,
+        index: u64,
+        keyed: blake3::Hash,
+        thread: Option<&OwnedSemaphorePermit>,
+    ) -> bool {
+        let mut verified = self.verified();
+        let usable = verified.get_mut(&index).filter(|it| thread.is_some() || !it.is_guessed_at);
+        usable.is_some_and(|it| {
+            it.is_guessed_at = it.keyed != keyed;
+            !it.is_guessed_at
+        })
+    }
+
+    fn verified(&self) -> MutexGuard<'_, HashMap<u64, Verified>> {
         self.verified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -200,6 +221,21 @@ mod tests {
         let changed = PasswordHash(bcrypt::hash("new", 4).unwrap());
         assert_eq!(verify("right", Some((8, changed))).await, wrong);
         assert_eq!(verify("right", None).await, wrong);
+    }
+
+    #[tokio::test]
+    async fn guesses_cannot_be_tested_while_all_threads_are_busy() {
+        let (passwords, hash) = (Passwords::default(), bcrypt::hash("right", 4).unwrap());
+        let verify = async |password: &str, wait| {
+            let expected = Some((7, PasswordHash(hash.clone())));
+            passwords.verify(Secret(password.into()), expected, wait).await.map_err(|it| it.kind)
+        };
+        assert_eq!(verify("right", Duration::MAX).await, Ok(7));
+        passwords.threads.forget_permits(usize::MAX);
+        assert_eq!(verify("right", Duration::ZERO).await, Ok(7));
+        for guess in ["wrong", "right"] {
+            assert_eq!(verify(guess, Duration::ZERO).await, Err(ErrorKind::Overloaded));
+        }
     }
 
     #[test]

@@ -50,7 +50,7 @@ impl RunningReplica {
         let seed = getrandom::u64()?;
         let replica = Replica::new(config, recovered, seed)?;
         let commit_at_start = replica.node().commit();
-        let unapplied_auth = UnappliedAuth::new(replica.node().last().index);
+        let unapplied_auth = UnappliedAuth::default();
         let cluster_id = initial_cluster.cluster_id().0;
         let driver = Driver::new(replica, settings.tick, clock);
         Ok(Self { driver, initial_cluster, cluster_id, commit_at_start, unapplied_auth, data_dir })
@@ -103,7 +103,7 @@ impl RunningReplica {
         (!has_heard && last > self.commit_at_start).then_some(last)
     }
 
-    /// Succeeds if the store's users and roles are as new as those before the restart.
+    /// Succeeds if no entry of the log changes the store's users and roles.
     pub(super) fn check_auth_is_current(&mut self) -> Result<(), ServiceError> {
         self.unapplied_auth.check(self.driver.replica_mut())
     }

@@ -2,7 +2,7 @@
 //! may then allow what later entries of the log forbid. Only `kvctl log` shows data in that state,
 //! so it first looks for such entries.
 
-use raft::node::{EntryKind, Index};
+use raft::node::{EntryKind, Index, Term};
 use raft::replica::Replica;
 
 use crate::service::{ErrorKind, Machine, ServiceError};
@@ -13,22 +13,22 @@ use crate::store::{Extension, LogCommand};
 const SCANNED_ENTRIES_MAX: u32 = 32_768;
 const SCANNED_BYTES_MAX: u64 = 8 << 20;
 
-/// The search through the entries that a server had when it started.
-#[derive(Debug)]
+/// The search through the entries that a server has not applied.
+#[derive(Debug, Default)]
 pub(super) struct UnappliedAuth {
-    last_at_start: Index,
     /// No unapplied entry up to this one changes users or roles.
     clear_through: Index,
+    /// The term of that entry. If it changes, a leader has replaced entries.
+    term: Option<Term>,
 }
 
 impl UnappliedAuth {
-    pub(super) fn new(last_at_start: Index) -> UnappliedAuth {
-        UnappliedAuth { last_at_start, clear_through: Index(0) }
-    }
-
-    /// Succeeds if the store's users and roles are as new as those before the restart.
+    /// Succeeds if no entry of the log changes the store's users and roles.
     pub(super) fn check(&mut self, replica: &mut Replica<Machine>) -> Result<(), ServiceError> {
-        let end = self.last_at_start.min(replica.node().last().index);
+        let end = replica.status().durable;
+        if replica.node().term_at(self.clear_through) != self.term {
+            *self = UnappliedAuth::default();
+        }
         self.clear_through = self.clear_through.max(replica.node().applied());
         if self.clear_through >= end {
             return Ok(());
@@ -38,12 +38,12 @@ impl UnappliedAuth {
             .map_err(|error| ServiceError::not_applied(ErrorKind::Internal, error.to_string()))?;
         for entry in entries.iter().take_while(|entry| entry.index <= end) {
             if entry.kind == EntryKind::Command && changes_auth(&entry.payload.bytes) {
-                let message = "this server has restarted and has not applied its latest users and \
-                               roles, so it cannot show its log yet; wait for a leader, or stop \
-                               the server and run `kvctl wal dump`";
+                let message = "this server has not applied its latest users and roles, so it \
+                               cannot show its log yet; wait for a leader, or stop the server and \
+                               run `kvctl wal dump`";
                 return Err(ServiceError::not_applied(ErrorKind::NotReady, message));
             }
-            self.clear_through = entry.index;
+            (self.clear_through, self.term) = (entry.index, Some(entry.term));
         }
         if self.clear_through < end {
             let message = "this server is still examining its log after a restart; retry";

@@ -5,7 +5,7 @@
 //! state that includes every acknowledged change of permissions.
 
 use bytes::Bytes;
-use raft::node::{Index, Node};
+use raft::node::Node;
 
 use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
@@ -56,6 +56,11 @@ impl Operation {
         }
     }
 
+    /// Whether it shows entries of this server's log.
+    pub(super) fn shows_log(&self) -> bool {
+        matches!(self, Operation::Admin(it) if matches!(**it, Admin::Inspect(Inspection::Log { .. })))
+    }
+
     /// Makes a stale read linearizable. Returns false if it is no stale read.
     pub(super) fn require_freshness(&mut self) -> bool {
         let consistency = match self {
@@ -92,25 +97,16 @@ pub(super) fn is_current(node: &Node) -> bool {
     has_applied_own_term(node) && node.applied() >= node.commit()
 }
 
-/// Whether a server has applied the log with which it started, up to `replay_end`. Until then its
-/// store may allow what it had already denied before the restart. The commit index is no evidence,
-/// because it is not durable and may still be lower than before the restart.
-pub(super) fn has_replayed_log(host: &impl Host, replay_end: Index) -> bool {
-    host.node().is_some_and(|node| node.applied() >= replay_end.min(node.last().index))
-}
-
 /// Whether a write must be confirmed like a linearizable read, and then checked, before it starts.
 #[inline]
 pub(super) fn needs_confirmation(host: &impl Host, request: &Request) -> bool {
-    match &request.operation {
-        Operation::Propose(proposal) => check(host, request).is_err() && !is_retry(host, proposal),
-        _ => check(host, request).is_err() || !host.node().is_some_and(is_current),
-    }
+    let is_command = matches!(request.operation, Operation::Propose(_));
+    check(host, request).is_err() || !is_command && !host.node().is_some_and(is_current)
 }
 
-/// Whether an earlier attempt has a result. Only the store may decide on a later one.
-#[cold]
-fn is_retry(host: &impl Host, proposal: &Proposal) -> bool {
+/// Whether a session has the result of an earlier attempt of this request.
+pub(super) fn is_retry(host: &impl Host, request: &Request) -> bool {
+    let Operation::Propose(proposal) = &request.operation else { return false };
     let tag = LogCommand::from_bytes(&proposal.command).ok().and_then(|command| command.session);
     tag.zip(host.store()).is_some_and(|(tag, store)| store.has_reply(&tag))
 }

@@ -18,6 +18,9 @@ use crate::leader::maintenance::has_applied_own_term;
 use crate::store::FeatureLevel;
 use crate::store::auth::{AuthError, Caller};
 
+const CATCHING_UP: &str =
+    "this server is still catching up after its start; retry, or use another server";
+
 /// What happens next to a request.
 enum Step {
     /// The replica must confirm or replicate it.
@@ -125,6 +128,9 @@ impl<R: Requester> Service<R> {
     fn next_step(&self, host: &impl Host, request: &Request) -> Result<Step, ServiceError> {
         let access = request.operation.access();
         if access == Access::Local {
+            if request.operation.shows_log() && self.catch_up.is_behind_leader(host) {
+                return Err(refusal::not_ready(host, CATCHING_UP));
+            }
             return Ok(Step::ServeLocally);
         }
         self.check_serving(host)?;
@@ -178,8 +184,10 @@ impl<R: Requester> Service<R> {
                 "this server has log entries up to {last} but has not learned since its restart \
                  which of them are committed; a stale read could miss them all"
             ),
-            None if authorize::has_replayed_log(host, self.replay_end) => return Ok(()),
-            None => "this server is still applying its log after a restart; retry".into(),
+            None if self.catch_up.is_replaying(host) || self.catch_up.is_behind_leader(host) => {
+                CATCHING_UP.into()
+            }
+            None => return Ok(()),
         };
         Err(refusal::not_ready(host, message))
     }
@@ -196,6 +204,8 @@ impl<R: Requester> Service<R> {
         {
             return self.dispatch(host, now, key);
         }
+        let is_retry = self.table.get(key).is_some_and(|it| authorize::is_retry(host, &it.request));
+        let error = if is_retry { AuthError::RetryDenied.into() } else { error };
         self.respond(host, now, key, Err(error));
     }
 

@@ -14,6 +14,7 @@
 //! | `table.rs`, `state.rs` | the requests in flight |
 //! | `dispatch.rs` | from a request to the replica |
 //! | `authorize.rs` | what each operation needs, and when that is checked |
+//! | `catch_up.rs` | when a server that has started may serve stale reads |
 //! | `quota.rs` | which writes fit the storage quota |
 //! | `turn.rs` | from the replica to a response |
 //! | `waiting.rs` | waits for a leader or a revision, and deadlines |
@@ -24,6 +25,7 @@
 mod admin;
 mod alarm;
 mod authorize;
+mod catch_up;
 mod client_urls;
 mod cluster;
 mod dispatch;

@@ -13,10 +13,11 @@ use super::dispatch::Queueing;
 use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
 use super::refusal;
-use super::request::{Operation, Requester};
+use super::request::{Operation, Request, Requester};
 use super::state::Service;
 use crate::leader::quota::Quota;
 use crate::store::LogCommand;
+use crate::store::auth::Need;
 
 /// The most that the writes in flight may copy if there is no quota.
 const COPIED_BYTES_MAX: u64 = 256 << 20;
@@ -30,8 +31,10 @@ impl<R: Requester> Service<R> {
         key: usize,
         queueing: Queueing,
     ) -> Result<bool, ServiceError> {
-        let operation = self.table.get(key).map(|pending| &pending.request.operation);
-        let (Some(Operation::Propose(proposal)), Some(store)) = (operation, host.store()) else {
+        let request = self.table.get(key).map(|pending| &pending.request);
+        let (Some(Request { caller, operation: Operation::Propose(proposal), .. }), Some(store)) =
+            (request, host.store())
+        else {
             return Ok(true);
         };
         let (quota, copied) = (host.quota(), proposal.copied_bytes_max());
@@ -51,7 +54,10 @@ impl<R: Requester> Service<R> {
             return Ok(false);
         }
         if let Some(quota) = quota.filter(|quota| quota.refuses(store, bytes))
-            && LogCommand::from_bytes(&proposal.command).is_ok_and(|it| store.would_grow(&it))
+            && let Ok(command) = LogCommand::from_bytes(&proposal.command)
+            && store.would_grow(&command)
+            // The error would tell the size of a key that the caller may not write.
+            && store.authorize(caller, Need::Command(&command.body, &[])).is_ok()
         {
             let error = exceeded(quota, store.key_bytes(), bytes);
             return Err(error.with_server(refusal::server_state(host)));

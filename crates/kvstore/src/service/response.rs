@@ -6,8 +6,9 @@ use bytes::Bytes;
 use raft::node::{Index, Member, NodeId, SnapshotPoint, Term};
 
 use crate::leader::quota::StorageUsage;
+use crate::store::auth::{Caller, Need};
 use crate::store::command::{Body, Decoded};
-use crate::store::txn::{ResultsPage, ResultsPosition, TxnOutcome};
+use crate::store::txn::{ResultsPage, ResultsPosition, Transaction, TxnOutcome};
 use crate::store::{Action, Applied, FeatureLevel, PageBudget, Rejection, Revision, Store, View};
 use crate::wire::lease::LeasePage;
 use crate::wire::query::FeatureReport;
@@ -125,10 +126,20 @@ impl TxnResults {
         from: ResultsPosition,
         budget: PageBudget,
     ) -> Option<Result<ResultsPage, Rejection>> {
+        Some(self.view.txn_results(&self.transaction()?, self.outcome, from, budget))
+    }
+
+    /// Whether a caller may read all keys that the transaction names. A page that is not the last
+    /// one ends with such a key, and later pages are reads.
+    pub(crate) fn may_be_paged_by(&self, caller: &Caller) -> bool {
+        let may_read = |txn| self.view.authorize(caller, Need::Results(&txn)).is_ok();
+        !self.view.auth().is_enabled() || self.transaction().is_some_and(may_read)
+    }
+
+    fn transaction(&self) -> Option<Transaction> {
         let Body::Action(action) = Decoded::from_bytes(&self.command).ok()?.body else {
             return None;
         };
-        let Action::Txn(txn) = &*action else { return None };
-        Some(self.view.txn_results(txn, self.outcome, from, budget))
+        if let Action::Txn(txn) = *action { Some(txn) } else { None }
     }
 }

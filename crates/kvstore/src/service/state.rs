@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::vec::Drain;
 
-use raft::node::{Index, Node, NodeId, RoleName, Term};
+use raft::node::{Node, NodeId, RoleName, Term};
 
 use super::alarm::SpaceAlarm;
+use super::catch_up::CatchUp;
 use super::error::{Outage, ServiceError};
 use super::forward::forwarder::Forwarder;
 use super::forward::watching::Watching;
@@ -84,8 +85,7 @@ pub struct Service<R> {
     pub(super) leaderless_since: Duration,
     pub(super) next_deadline_scan: Duration,
     pub(super) is_stopping: bool,
-    /// The last index of the log with which this server started, less what was truncated since.
-    pub(super) replay_end: Index,
+    pub(super) catch_up: CatchUp,
     pub(super) pinned_views: Vec<Arc<View>>,
     /// The view that the responses of the current batch share.
     view: Option<Arc<View>>,
@@ -114,7 +114,7 @@ impl<R: Requester> Service<R> {
             leaderless_since: Duration::ZERO,
             next_deadline_scan: Duration::ZERO,
             is_stopping: false,
-            replay_end: Index(u64::MAX),
+            catch_up: CatchUp::default(),
             pinned_views: Vec::new(),
             view: None,
             responses: Vec::new(),

@@ -37,9 +37,7 @@ impl<R: Requester> Service<R> {
         completions: impl IntoIterator<Item = Completion<Verdict>>,
     ) -> bool {
         let has_changed = self.observe_leadership(host, now, events);
-        if let Some(node) = host.node() {
-            self.replay_end = self.replay_end.min(node.last().index);
-        }
+        self.catch_up.after_turn(host);
         let observations = host.machine().map(Machine::take_observations).unwrap_or_default();
         let pinned = &observations.pinned_views;
         for completion in completions {

@@ -190,10 +190,16 @@ impl Native {
     fn send_txn(&self, client: &Rc<ClientConnection>, id: u64, txn: &TxnResults) {
         // Without time left it gets a small page. Deferring it would keep its view.
         let mut budget = PageBudget::default();
-        if !self.has_history_time() {
+        let may_be_paged = || txn.may_be_paged_by(&client.caller());
+        if !self.has_history_time() && may_be_paged() {
             budget.steps = 2 * TXN_LIST_MAX as u64;
         }
         self.timed(|| match txn.page(ResultsPosition::default(), budget) {
+            Some(Ok(page)) if page.next.is_some() && !may_be_paged() => {
+                let message = "the transaction was applied, but results this large need read \
+                               permission on all its keys";
+                self.clients.fail(client, id, &ServiceError::unknown(ErrorKind::TooLarge, message));
+            }
             Some(page) => self.clients.respond(client, id, &StoreAnswer::Txn(txn.outcome, page)),
             None => self.clients.fail(client, id, &mismatch()),
         });

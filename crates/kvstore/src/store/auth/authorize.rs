@@ -34,7 +34,8 @@ pub enum Need<'a> {
     ReadKey(&'a [u8]),
     /// It reads, watches or compares all of these keys.
     Read(&'a [Keys]),
-    /// It evaluates a transaction, or reads the results of one, without changing anything.
+    /// It evaluates a transaction, or reads the results of one, without changing anything. The
+    /// client names the transaction, so this reads every key in it, even those that it writes.
     Results(&'a Transaction),
     /// It applies a command, and reads the previous values of some keys.
     Command(&'a LogBody<'a>, &'a [Keys]),
@@ -126,7 +127,7 @@ impl Rights<'_> {
             Need::Root => self.root(),
             Need::ReadKey(key) => self.read_key(key),
             Need::Read(keys) => keys.iter().try_for_each(|keys| self.read(keys)),
-            Need::Results(txn) => self.txn_keys(txn),
+            Need::Results(txn) => self.txn_keys(txn, READ, Privilege::Read),
             Need::Command(command, reads) => {
                 self.command(command)?;
                 self.check(Need::Read(reads))
@@ -180,7 +181,7 @@ impl Rights<'_> {
     }
 
     fn txn(&self, txn: &Transaction) -> Result<(), Privilege> {
-        self.txn_keys(txn)?;
+        self.txn_keys(txn, WRITE, Privilege::Write)?;
         txn.then.iter().chain(&txn.otherwise).try_for_each(|operation| match operation {
             TxnOperation::Set { lease: SetLease::Existing(id), .. } => self.write_lease(*id),
             TxnOperation::Set {
@@ -191,14 +192,20 @@ impl Rights<'_> {
         })
     }
 
-    fn txn_keys(&self, txn: &Transaction) -> Result<(), Privilege> {
+    /// The keys of sets and deletes must be permitted in the direction `written`.
+    fn txn_keys(
+        &self,
+        txn: &Transaction,
+        written: Direction,
+        privilege: Privilege,
+    ) -> Result<(), Privilege> {
         let Transaction { comparisons, then, otherwise, fences } = txn;
         comparisons.iter().try_for_each(|comparison| self.read(&comparison.keys))?;
         fences.iter().try_for_each(|fence| self.read_key(&fence.key))?;
         then.iter().chain(otherwise).try_for_each(|operation| match operation {
             TxnOperation::Get { keys, .. } => self.read(keys),
-            TxnOperation::Set { key, .. } => self.write_key(key),
-            TxnOperation::Delete(keys) => self.write(keys),
+            TxnOperation::Set { key, .. } => require(self.reach(written, key).is_some(), privilege),
+            TxnOperation::Delete(keys) => require(self.covers(written, keys), privilege),
         })
     }
 
