@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvstore::store::Applied;
+use kvstore::store::auth::Verdict;
+use kvstore::store::command::LogCommand;
 use raft::node::Index;
 
 use super::Broken;
@@ -13,10 +15,27 @@ use super::model::refusal_of;
 
 const INVARIANT: &str = "state machine safety";
 
+#[derive(Clone, Debug)]
+struct Entry {
+    /// The bytes in the log.
+    bytes: Bytes,
+    /// The same without an envelope, as the client or its server has encoded them.
+    command: Bytes,
+    verdict: Verdict,
+}
+
+impl Entry {
+    fn new(bytes: &Bytes, verdict: Verdict) -> Entry {
+        let envelope = LogCommand::from_bytes(bytes).ok().and_then(|it| it.envelope);
+        let command = bytes.slice(envelope.map_or(0, |it| it.wrap(&[]).len())..);
+        Entry { bytes: bytes.clone(), command, verdict }
+    }
+}
+
 /// What was first applied at each index, and what states came of it.
 #[derive(Clone, Debug, Default)]
 pub struct Agreement {
-    applied: BTreeMap<Index, (Bytes, Applied)>,
+    applied: BTreeMap<Index, Entry>,
     hashes: BTreeMap<Index, u64>,
     /// How often it was checked.
     pub checked: u64,
@@ -31,10 +50,11 @@ impl Agreement {
         &mut self,
         index: Index,
         command: &Bytes,
-        reply: Applied,
+        reply: Verdict,
     ) -> Result<(), Broken> {
         self.checked += 1;
-        let (first, answer) = self.applied.entry(index).or_insert_with(|| (command.clone(), reply));
+        let Entry { bytes: first, verdict: answer, .. } =
+            self.applied.entry(index).or_insert_with(|| Entry::new(command, reply));
         if first != command {
             let what = format!("two servers applied different commands at {index}");
             return Err(Broken::new(INVARIANT, what));
@@ -68,7 +88,7 @@ impl Agreement {
     pub fn on_acknowledged(&mut self, index: Index, reply: Applied) -> Result<u32, Broken> {
         self.checked += 1;
         match self.applied.get(&index) {
-            Some((command, answer)) if *answer == reply => Ok(crc32fast::hash(command)),
+            Some(entry) if entry.verdict == Ok(reply) => Ok(crc32fast::hash(&entry.bytes)),
             other => {
                 let what = format!("the answer {reply:?} of {index}, where {other:?} was applied");
                 Err(Broken::new(INVARIANT, what))
@@ -76,15 +96,20 @@ impl Agreement {
         }
     }
 
-    /// Every command that was carried out, in order, with its answer. One that its session's
-    /// account turned away was applied, and did nothing.
+    /// Every command that was carried out, in order, without its envelope and with its result. A
+    /// command that was denied, or that its session refused, has changed nothing.
     pub fn commands(&self) -> impl Iterator<Item = (Index, &Bytes, Applied)> {
         self.all_commands().filter(|(.., reply)| refusal_of(*reply).is_none())
     }
 
     /// The same, including the commands that a session refused.
     pub fn all_commands(&self) -> impl Iterator<Item = (Index, &Bytes, Applied)> {
-        self.applied.iter().map(|(index, (command, reply))| (*index, command, *reply))
+        self.applied.iter().filter_map(|(index, it)| Some((*index, &it.command, it.verdict.ok()?)))
+    }
+
+    /// The applied entries after `index`, as they are in the log.
+    pub fn entries_after(&self, index: Index) -> impl Iterator<Item = (Index, &Bytes)> {
+        self.applied.range(index.next()..).map(|(index, entry)| (*index, &entry.bytes))
     }
 }
 
@@ -101,7 +126,7 @@ mod tests {
         for (index, outcome) in (1..).zip(outcomes) {
             let reply = Applied::Reply(Reply { revision: Revision(1), outcome });
             let command = Bytes::from(vec![1]);
-            assert!(agreement.on_applied(Index(index), &command, reply).is_ok());
+            assert!(agreement.on_applied(Index(index), &command, Ok(reply)).is_ok());
         }
         let carried_out: Vec<Index> = agreement.commands().map(|(index, ..)| index).collect();
         assert_eq!(carried_out, [Index(1)]);

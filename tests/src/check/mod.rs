@@ -4,6 +4,7 @@
 
 pub mod acknowledgements;
 pub mod agreement;
+pub(crate) mod auth;
 pub(crate) mod client_urls;
 pub mod committed;
 pub mod configurations;
@@ -34,10 +35,13 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 75] = [
+pub const INVARIANTS: [&str; 82] = [
     "a checkpoint keeps the TTL",
+    "a command has the model's verdict",
     "a contender gets its lock",
     "a damaged frame is refused",
+    "a denied keep-alive renews nothing",
+    "a denied write is never applied",
     "a former holder does not write",
     "a forwarded write is applied once",
     "a forwarded write is reported truthfully",
@@ -56,7 +60,9 @@ pub const INVARIANTS: [&str; 75] = [
     "a read sees what was committed",
     "a request ends once",
     "a request is carried out once",
+    "a restart restores no permission",
     "a selection follows the model",
+    "a session has one owner",
     "a session knows what is open",
     "a snapshot has the version of its level",
     "a sound disk serves",
@@ -90,6 +96,8 @@ pub const INVARIANTS: [&str; 75] = [
     "no compaction before a limit",
     "no lease expires early",
     NO_PANIC,
+    "no permitted request is denied",
+    "no request is allowed without permission",
     "no start is counted twice",
     "one cluster",
     "one vote per term",

@@ -7,6 +7,7 @@ use raft::node::{Configuration, Envelope, Index, Member, Message, Node, Position
 
 use crate::check::acknowledgements::Acknowledgements;
 use crate::check::agreement::Agreement;
+use crate::check::auth::AuthChecks;
 use crate::check::client_urls::ClientUrls;
 use crate::check::committed::Committed;
 use crate::check::configurations::Configurations;
@@ -73,6 +74,7 @@ pub(super) struct Checks {
     pub(super) levels: Levels,
     pub(super) retention: Retention,
     pub(super) quota: QuotaChecks,
+    pub(super) auth: AuthChecks,
     /// How many servers were restarted with the newer program.
     pub(super) upgrades: u64,
     /// How many requests servers refused because the level was too low.
@@ -159,12 +161,14 @@ impl Checks {
             switches.judge(self.levels.on_snapshot(image, level))?;
         }
         let store = machine.store();
+        let has_loaded_users = is_restored && store.auth().is_enabled();
+        self.auth.counts.add_if("auth_loaded_from_a_snapshot", has_loaded_users);
         let is_due = self.looks_closely || store.applied().is_multiple_of(HASH_EVERY);
         if is_due && !commands.is_empty() {
             return self.on_state(store);
         }
         let raises = |it: &AppliedCommand| {
-            it.reply == Applied::Recorded
+            it.reply == Ok(Applied::Recorded)
                 && matches!(leader_action(&it.command), Some(Action::RaiseLevel(_)))
         };
         if is_restored || commands.iter().any(raises) {

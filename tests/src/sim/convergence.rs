@@ -3,7 +3,7 @@
 //! same state and serve; and a cold start of all must lead to that state again.
 
 use raft::StateMachine;
-use raft::node::{Configuration, Learner, LearnerPlan, Member, Node, Term};
+use raft::node::{Configuration, Index, Learner, LearnerPlan, Member, Node, Term};
 
 use crate::check::Broken;
 use crate::check::client_urls::published_by;
@@ -396,13 +396,13 @@ impl World {
         let Some(after) = machine.map(|machine| machine.store()) else { return Ok(()) };
         let mut before = before;
         let was_at = before.applied();
-        for (index, command, _) in self.checks.agreement.commands() {
+        for (index, command) in self.checks.agreement.entries_after(Index(was_at)) {
             let is_own = || {
                 leader_action(command).is_some()
                     || checkpoint_of(command).is_some()
                     || published_by(command).is_some()
             };
-            if (was_at + 1..=after.applied()).contains(&index.0) && is_own() {
+            if index.0 <= after.applied() && is_own() {
                 before.apply(index.0, command).expect("a server has applied it");
             }
         }

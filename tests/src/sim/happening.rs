@@ -7,6 +7,7 @@ use super::holders::{HolderEvent, HolderRequest};
 use super::network::{ConnectionKey, Path, Travelling};
 use super::schedule::PlannedFault;
 use super::server::Asked;
+use super::users::UserRequest;
 
 /// Something that happens at a moment.
 pub(super) enum Happening {
@@ -67,4 +68,8 @@ pub(super) enum Happening {
     Forwarder,
     /// The client that fills the quota sends the burst with this number.
     Filler(u64),
+    /// A user or the administrator submits a request.
+    User,
+    /// A user sends a write again.
+    UserRetry(Box<UserRequest>),
 }

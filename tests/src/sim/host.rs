@@ -10,8 +10,8 @@ use kvstore::leader::maintenance::Maintenance;
 use kvstore::leader::quota::Quota;
 use kvstore::peer_identity::KnownPeers;
 use kvstore::service::{
-    Caller, ErrorKind, ForwardMessage, Host, Inspection, Operation, Report, Request, Requester,
-    Response, Routing, SendError, Service, ServiceError,
+    ErrorKind, ForwardMessage, Host, Inspection, Operation, Report, Request, Requester, Response,
+    Routing, SendError, Service, ServiceError,
 };
 use kvstore::store::Leases;
 use kvstore::store::auth::Verdict;
@@ -29,6 +29,7 @@ use super::network::{Network, Purpose, Said};
 use super::quota::is_quota_refusal;
 use super::recording_store::RecordingStore;
 use super::server::{Asked, Process, address, number_of};
+use super::users::UserRequest;
 use super::world::World;
 
 /// How native clients are routed.
@@ -49,6 +50,7 @@ pub(super) enum Waiter {
     Filler {
         is_delete: bool,
     },
+    User(Box<UserRequest>),
 }
 
 impl Requester for Waiter {
@@ -119,7 +121,8 @@ impl Host for SimHost<'_> {
     }
 
     fn unconfirmed_through(&self) -> Option<Index> {
-        unreachable!("no simulated client makes a stale read")
+        // The service alone must hold back stale reads until the log is replayed.
+        None
     }
 
     fn no_space_message(&self) -> String {
@@ -186,9 +189,10 @@ impl World {
         timeout_micros: u64,
     ) -> Result<(), Broken> {
         self.trace.count_event();
+        let caller = self.default_caller();
         self.with_service(server, |service, host, now| {
             let deadline = now + Duration::from_micros(timeout_micros);
-            let request = Request { caller: Caller::Anonymous, deadline, routing, operation };
+            let request = Request { caller, deadline, routing, operation };
             service.submit(host, now, waiter, request);
             service.before_turn(host, now);
         })
@@ -246,6 +250,7 @@ impl World {
                 self.respond_to_filler(is_delete, result.as_ref().err())
             }
             Waiter::Forwarder(write, _) => self.respond_to_forwarder(server, write, result),
+            Waiter::User(request) => self.respond_to_user(server, request, result),
         }
     }
 }

@@ -210,10 +210,11 @@ impl Shrinking<'_> {
     /// Does without what goes wrong at all times, and with one client where that will do.
     fn calm(&mut self) {
         type Change = fn(&mut Script);
-        let changes: [Change; 10] = [
+        let changes: [Change; 11] = [
             |it| it.plan.store.holders = 0,
             |it| it.plan.store.forwards_every = super::plan::NEVER,
             |it| it.plan.store.quota_bytes = super::plan::NEVER,
+            |it| it.plan.store.users_every = super::plan::NEVER,
             |it| it.plan.store.watchers = 0,
             |it| it.plan.faults.drift_ppm_max = 0,
             |it| it.plan.faults.broken_starts_permille = 0,

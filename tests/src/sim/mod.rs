@@ -13,8 +13,8 @@
 //!
 //! `maintenance` has upgrades and what leaders propose by themselves, `workload` the transactions
 //! and the reads of the past, `watchers` the clients that follow changes, `holders` those with
-//! leases and locks, `forwarders` those whose server forwards their writes, and `nested` the
-//! commands and reads behind etcd's API.
+//! leases and locks, `forwarders` those whose server forwards their writes, `nested` the commands
+//! and reads behind etcd's API, and `users` the users, their roles and their requests.
 //!
 //! What happens in a run is data: `schedule` has its faults, requests and mishaps, `script` writes
 //! them down and reads them again, and `minimise` leaves out of a script what a failure does not
@@ -59,6 +59,7 @@ mod schedule;
 pub mod script;
 mod server;
 mod trace;
+mod users;
 mod watchers;
 mod wire;
 mod workload;

@@ -13,6 +13,7 @@ use wal::sim_disk::Random;
 use super::agenda::{MILLISECOND, SECOND};
 use super::quota::plan_quota;
 use super::rng::RandomExt;
+use super::users::plan_users;
 
 /// One run.
 #[derive(Clone, Debug)]
@@ -67,6 +68,8 @@ pub(super) struct StorePlan {
     pub(super) quota_bytes: u64,
     /// The limits of the history are configured, but leaders must ignore them.
     pub(super) clients_compact: bool,
+    /// The mean time between two requests of users.
+    pub(super) users_every: u64,
 }
 
 impl StorePlan {
@@ -100,6 +103,7 @@ impl StorePlan {
             forwards_every: rng.pick(&[NEVER, 20 * MILLISECOND, 80 * MILLISECOND]),
             quota_bytes: NEVER,
             clients_compact: false,
+            users_every: NEVER,
         }
     }
 
@@ -337,6 +341,7 @@ impl Plan {
         plan.network.clients_repeated_permille = rng.pick(&[0, 0, 50, 200]);
         plan.store = StorePlan::draw(rng, &plan);
         plan_quota(&mut plan, rng);
+        plan_users(&mut plan, rng);
         plan.turn_off(allowed);
         plan
     }

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use bytes::Bytes;
 use kvstore::service::{BackgroundCommand, Machine};
 use kvstore::store::auth::Verdict;
-use kvstore::store::{Applied, Store, StoreLimits};
+use kvstore::store::{Store, StoreLimits};
 use raft::node::Index;
 use raft::{SlowCommand, StateMachine, Undecodable};
 
@@ -18,7 +18,7 @@ const SLOW_EVERY: u64 = 8;
 pub(super) struct AppliedCommand {
     pub(super) index: Index,
     pub(super) command: Bytes,
-    pub(super) reply: Applied,
+    pub(super) reply: Verdict,
 }
 
 /// What a store did since the checks last asked.
@@ -68,11 +68,7 @@ impl SlowCommand<RecordingStore> for BackgroundCommand {
         let reply = self.finish(&mut store.machine);
         let (index, command) = self.entry();
         let recording = store.recording.get_mut().expect("nobody panics with it");
-        recording.commands.push(AppliedCommand {
-            index,
-            command: command.clone(),
-            reply: reply.expect("auth is disabled"),
-        });
+        recording.commands.push(AppliedCommand { index, command: command.clone(), reply });
         recording.slow_commands += 1;
         reply
     }
@@ -86,11 +82,7 @@ impl StateMachine for RecordingStore {
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<Verdict, Undecodable> {
         let reply = StateMachine::apply(&mut self.machine, index, command)?;
-        let applied = AppliedCommand {
-            index,
-            command: command.clone(),
-            reply: reply.expect("auth is disabled"),
-        };
+        let applied = AppliedCommand { index, command: command.clone(), reply };
         self.recording.get_mut().expect("nobody panics with it").commands.push(applied);
         Ok(reply)
     }
@@ -111,7 +103,7 @@ impl StateMachine for RecordingStore {
             applied_log.push(AppliedCommand {
                 index: *index,
                 command: Bytes::clone(command),
-                reply: reply.expect("auth is disabled"),
+                reply,
             });
             answer(reply);
         })?;

@@ -65,6 +65,8 @@ pub(super) enum Single {
     Filler,
     /// The client URLs of a server, by the server and its life.
     ClientUrls,
+    /// A request of a user, by its time; or a retry, by its number and attempt.
+    User,
 }
 
 impl RngStreams {

@@ -172,6 +172,8 @@ impl World {
         self.checks.switches.judge(refused)?;
         let forwarded = self.checks.forwarding.check(self.checks.agreement.all_commands());
         self.checks.switches.judge(forwarded)?;
+        let denied = self.checks.auth.check_denied(self.checks.agreement.commands());
+        self.checks.switches.judge(denied)?;
         self.note_nested_commands();
         let carried_out =
             self.history.note_carried_out(self.checks.agreement.commands(), &self.checks.model);
@@ -197,6 +199,7 @@ impl World {
                 .chain(self.checks.selections.named())
                 .chain(self.checks.quota.named())
                 .chain(self.checks.client_urls.named())
+                .chain(self.checks.auth.counts.named_with(self.checks.model.auth.counts))
                 .chain(CaseCounts::named(&cases))
                 .collect(),
             answered: tally.answered,

@@ -124,6 +124,7 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
         ("forwards_every", Number(&mut store.forwards_every)),
         ("quota_bytes", Number(&mut store.quota_bytes)),
         ("clients_compact", Flag(&mut store.clients_compact)),
+        ("users_every", Number(&mut store.users_every)),
     ]);
     fields
 }
@@ -237,6 +238,7 @@ impl Script {
         let are_few = (1..=SERVERS_MAX).contains(servers)
             && *clients <= CLIENTS_MAX
             && store.forwards_every > 0
+            && store.users_every > 0
             && store.watchers.max(store.holders) <= CLIENTS_MAX
             && (1..=KEYS_MAX).contains(&place(*keys));
         if !are_few || *founders == 0 || founders > servers || *clients_per_session == 0 {

@@ -22,13 +22,14 @@ use super::nested::NestedTxns;
 use super::network::{ConnectionKey, Network, Outbox};
 use super::observer::Observer;
 use super::operator::LOOK_EVERY;
-use super::plan::{DiskPlan, FaultKind, NEVER, Plan};
+use super::plan::{DiskPlan, FaultKind, NEVER, Plan, StorePlan};
 use super::rng::{RandomExt, RngStreams, Single};
 use super::run::Watch;
 use super::schedule::Schedule;
 use super::script::Script;
 use super::server::{Server, StartProgress, address, name_of};
 use super::trace::Trace;
+use super::users::Users;
 use super::watchers::Watchers;
 
 /// Everything.
@@ -46,6 +47,7 @@ pub(super) struct World {
     pub(super) holders: Holders,
     pub(super) forwarders: Forwarders,
     pub(super) nested_txns: NestedTxns,
+    pub(super) users: Users,
     pub(super) history: History,
     pub(super) checks: Checks,
     pub(super) trace: Trace,
@@ -109,8 +111,12 @@ impl World {
         if plan.store.quota_bytes != NEVER {
             agenda.plan(Moment(1), Happening::Filler(0));
         }
-        if plan.store.forwards_every != NEVER {
-            agenda.plan(Moment(plan.store.forwards_every), Happening::Forwarder);
+        let StorePlan { forwards_every, users_every, .. } = plan.store;
+        for (at, first) in [(forwards_every, Happening::Forwarder), (users_every, Happening::User)]
+        {
+            if at != NEVER {
+                agenda.plan(Moment(at), first);
+            }
         }
         World {
             schedule,
@@ -123,6 +129,7 @@ impl World {
             holders: Holders::default(),
             forwarders: Forwarders::default(),
             nested_txns: NestedTxns::default(),
+            users: Users::default(),
             history: History::default(),
             checks: Checks::new(&plan),
             trace: Trace::new(watch == Watch::Story),
@@ -238,6 +245,8 @@ impl World {
             }
             Happening::Filler(burst) => self.on_filler(burst),
             Happening::Forwarder => self.on_forwarder(),
+            Happening::User => self.on_user(),
+            Happening::UserRetry(request) => self.retry_as_user(request),
         }
     }
 
@@ -310,6 +319,7 @@ impl World {
                 budget.note(node, node.configuration_index(), node.configuration());
             }
             checks.on_started(member, node)?;
+            checks.auth.on_started(server, node, !budget.is_harmed(member));
             let lacks = match (has_state, node.first_damaged()) {
                 (false, _) => Some("the state that it starts from".to_string()),
                 // What was repaired is as durable as what was written once.
@@ -419,6 +429,7 @@ impl World {
         self.dial_for_snapshots(server, outbox.wanted);
         self.look_at(server)?;
         self.serve_watchers(server)?;
+        self.read_during_replay(server)?;
         match result {
             Ok(deadline) => {
                 self.wake_at(server, deadline.max(now + stood_still.max(1)));

@@ -3,14 +3,17 @@
 //! while it runs. The model does not know which sessions the store has forgotten, and so believes
 //! a refusal by a session.
 
+mod access;
 mod leases;
 mod nested;
 mod read_txn;
+mod users;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvstore::store::auth::Verdict;
 use kvstore::store::command::{LogBody, LogCommand, describe};
 use kvstore::store::txn::{
     Branch, Comparison, Operand, OperationResult, Relation, Transaction, TxnOperation, TxnOutcome,
@@ -22,12 +25,14 @@ use kvstore::store::{
 use kvstore::wire::request::{Content, Order};
 use raft::node::Index;
 
+use self::access::{ModelAuth, without_privilege};
 use self::leases::{ModelLeases, NewLeases};
 use self::nested::ModelNested;
 use super::Broken;
 use super::leases::Case;
 use super::locks::FENCED;
 
+pub(crate) use self::access::{Right, rights_of};
 pub(crate) use self::leases::LeaseEvent;
 pub(crate) use self::nested::Expected;
 
@@ -96,6 +101,7 @@ pub struct StoreModel {
     live: BTreeMap<Bytes, usize>,
     pub(crate) leases: ModelLeases,
     pub(crate) nested: ModelNested,
+    pub(crate) auth: ModelAuth,
     /// The index of the present command, and the nonce of its session.
     index: u64,
     nonce: u64,
@@ -118,7 +124,7 @@ impl StoreModel {
     ///
     /// # Errors
     /// The model gives another answer.
-    pub fn on_applied(&mut self, index: Index, command: &[u8], got: Applied) -> Result<(), Broken> {
+    pub fn on_applied(&mut self, index: Index, command: &[u8], got: Verdict) -> Result<(), Broken> {
         if self.timeline.last().is_some_and(|(last, _)| *last >= index) {
             return Ok(());
         }
@@ -126,9 +132,9 @@ impl StoreModel {
         self.index = index.0;
         let decoded = LogCommand::from_bytes(command).expect("the store has decoded it");
         self.nonce = decoded.session.map_or(0, |tag| tag.session.nonce);
-        let (invariant, expected) = self.answer(&decoded, got);
+        let (invariant, expected) = self.decide(&decoded, got);
         self.timeline.push((index, self.bounds));
-        if got == expected {
+        if without_privilege(got) == expected {
             return Ok(());
         }
         let what = format!("`{}` at {index} gave {got:?}, not {expected:?}", describe(command));
@@ -198,13 +204,12 @@ impl StoreModel {
         self.live().map(|it| (it.key.len() + it.value.len()) as u64).sum()
     }
 
-    /// The answer that is due, after the invariant that another answer would break.
-    fn answer(&mut self, decoded: &LogCommand<'_>, got: Applied) -> (&'static str, Applied) {
-        use Refusal::{Full, SequenceReused};
-        // No simulated client uses a sequence for two requests.
-        if refusal_of(got).is_some_and(|it| !matches!(it, Full { .. } | SequenceReused { .. })) {
-            return ("a session knows what is open", got);
-        }
+    /// The result of an admitted command, after the invariant that another result would break.
+    fn answer(
+        &mut self,
+        decoded: &LogCommand<'_>,
+        got: Option<Applied>,
+    ) -> (&'static str, Applied) {
         let (level, is_action) = (self.bounds.level(), matches!(decoded.body, LogBody::Action(_)));
         let name = decoded.session.map(|tag| (tag.session, tag.sequence));
         if let Some(first) = name.and_then(|name| self.requests.get(&name)) {
@@ -227,7 +232,7 @@ impl StoreModel {
                 _ if level < FeatureLevel::ETCD => Applied::Rejected(Rejection::LevelTooLow),
                 Extension::Txn(txn) => self.transact_nested(txn),
                 Extension::Compact(revision) => self.compact_strictly(*revision),
-                Extension::SetClientUrls(..) => Applied::Recorded,
+                Extension::SetClientUrls(..) | Extension::Auth(_) => Applied::Recorded,
                 other => unreachable!("the model does not have `{other}`"),
             },
         };
@@ -237,10 +242,10 @@ impl StoreModel {
             self.requests.insert(name, FirstAttempt { index: self.index, applied, level, results });
         }
         match (got, applied) {
-            (Applied::Txn(got), Applied::Txn(due)) if got.branch == due.branch => {
+            (Some(Applied::Txn(got)), Applied::Txn(due)) if got.branch == due.branch => {
                 ("a transaction has one revision", applied)
             }
-            (Applied::Revoked { .. }, Applied::Revoked { .. }) => {
+            (Some(Applied::Revoked { .. }), Applied::Revoked { .. }) => {
                 ("a lease ends in one revision", applied)
             }
             (_, Applied::Rejected(Rejection::FenceFailed(_))) => (FENCED, applied),

@@ -120,9 +120,10 @@ impl World {
         for (_, command, _) in self.checks.agreement.commands() {
             if command.contains(&MARK)
                 && let Some((_, txn)) = nested_txn_of(command)
+                && let Some(place) =
+                    self.nested_txns.by_command.get(&Extension::Txn(txn).to_bytes(None))
             {
-                let place = self.nested_txns.by_command[&Extension::Txn(txn).to_bytes(None)];
-                self.history.note_command(place, command);
+                self.history.note_command(*place, command);
             }
         }
     }

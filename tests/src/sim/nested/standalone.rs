@@ -126,7 +126,7 @@ impl Standalone {
     fn apply(&mut self, command: &Bytes) -> Result<Applied, Broken> {
         let index = self.store.applied() + 1;
         let applied = self.store.apply(index, command).expect("the command is valid");
-        self.model.on_applied(Index(index), command, applied).map(|()| applied)
+        self.model.on_applied(Index(index), command, Ok(applied)).map(|()| applied)
     }
 
     fn reload(&mut self) -> Result<(), Broken> {
