@@ -74,6 +74,19 @@ pub(super) struct World {
     pub(super) recent: BTreeMap<u64, u64>,
 }
 
+/// Schedules the first request of the workloads that a script does not list.
+fn plan_workloads(plan: &StorePlan, agenda: &mut Agenda<Happening>) {
+    if plan.quota_bytes != NEVER {
+        agenda.plan(Moment(1), Happening::Filler(0));
+    }
+    if plan.forwards_every != NEVER {
+        agenda.plan(Moment(plan.forwards_every), Happening::Forwarder);
+    }
+    if plan.users_every != NEVER {
+        agenda.plan(Moment(plan.users_every), Happening::User);
+    }
+}
+
 impl World {
     pub(super) fn new(script: &Script, watch: Watch) -> World {
         let mut rng = RngStreams::new(script.seed);
@@ -108,16 +121,7 @@ impl World {
             agenda.plan(Moment(planned_fault.at), Happening::PlannedFault(*planned_fault));
         }
         agenda.plan(Moment(LOOK_EVERY), Happening::Look);
-        if plan.store.quota_bytes != NEVER {
-            agenda.plan(Moment(1), Happening::Filler(0));
-        }
-        let StorePlan { forwards_every, users_every, .. } = plan.store;
-        for (at, first) in [(forwards_every, Happening::Forwarder), (users_every, Happening::User)]
-        {
-            if at != NEVER {
-                agenda.plan(Moment(at), first);
-            }
-        }
+        plan_workloads(&plan.store, &mut agenda);
         World {
             schedule,
             agenda,
