@@ -83,10 +83,11 @@ func (r *runner) span(single int) (key, end []byte) {
 		return r.key(), []byte{0}
 	case choice < 17:
 		first := r.random.IntN(len(keys))
-		return []byte(keys[first]), []byte(keys[min(first+r.random.IntN(8), len(keys)-1)])
+		last := min(first+r.random.IntN(8), len(keys)-1)
+		return r.avoidEmptyRange([]byte(keys[first]), []byte(keys[last]))
 	default:
 		// Half of these are reversed.
-		return r.key(), r.key()
+		return r.avoidEmptyRange(r.key(), r.key())
 	}
 }
 

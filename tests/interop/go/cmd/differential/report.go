@@ -101,8 +101,7 @@ func (r *runner) required() map[string][]string {
 func requiredWithAuth() map[string][]string {
 	cases := map[string][]string{
 		"error": {
-			permissionDenied, userEmpty, invalidToken,
-			"etcdserver: authentication failed, invalid user ID or password",
+			permissionDenied, userEmpty, invalidToken, loginFailed,
 			"etcdserver: root user does not exist",
 			"etcdserver: root user does not have root role",
 			"etcdserver: user name already exists",

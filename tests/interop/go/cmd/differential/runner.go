@@ -297,6 +297,7 @@ func (r *runner) compare(op *operation, replies [2][]any) doc {
 		replies[side] = system.normalize(op, replies[side])
 	}
 	acceptDifferences(op, &replies)
+	r.acceptStricter(op, &replies)
 	response := docAt(replies[reference], 0, "response")
 	isWrite := slices.Contains(writes, op.name)
 	if isWrite {

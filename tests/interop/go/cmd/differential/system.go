@@ -114,12 +114,14 @@ func subscribe(ctx context.Context, open func() replyStream) <-chan doc {
 	return replies
 }
 
+const streamEnded = "the stream ended"
+
 // receive returns an error reply if the stream ends or stays silent.
 func receive(replies <-chan doc, timeout time.Duration) doc {
 	select {
 	case reply, open := <-replies:
 		if !open {
-			return doc{"error": doc{"transport": "the stream ended"}}
+			return doc{"error": doc{"transport": streamEnded}}
 		}
 		return reply
 	case <-time.After(timeout):

@@ -205,7 +205,7 @@ func (r *runner) changePermission() {
 		existing := pick(r, granted...)
 		key, end = bytesAt(existing, "key"), bytesAt(existing, "range_end")
 	}
-	if r.percent(35) || len(granted) >= permissionsMax {
+	if r.percent(35) || len(granted) >= permissionsMax || grantsTwice(granted, key, end) {
 		request := &pb.AuthRoleRevokePermissionRequest{Role: role, Key: key, RangeEnd: end}
 		r.change("RoleRevokePermission", request, nil)
 		return

@@ -57,13 +57,15 @@ func (r *runner) interactiveStream() *watchStream {
 func (r *runner) createWatch() {
 	stream := r.interactiveStream()
 	if stream != nil && len(stream.watches) < watchesPerStreamMax && r.percent(85) {
-		r.sendOn(stream, r.watchRequest())
+		r.as(stream.caller, func(r *runner) { r.sendOn(stream, r.watchRequest()) })
 		return
 	}
 	if len(r.streams) >= streamCountMax {
 		r.closeStream(pick(r, r.streams[1:]...))
 	}
-	r.openStream(r.anyMember(), r.watchRequest())
+	if stream = r.openStream(r.anyMember(), r.watchRequest()); r.isRefused(stream) {
+		r.closeStream(stream)
+	}
 }
 
 func (r *runner) cancelWatch() {
@@ -124,6 +126,7 @@ func (r *runner) watchEdgeCases() {
 			Key: []byte("a"), WatchId: id, StartRevision: start,
 		})
 	}
+	reversed := &pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("a")}
 	r.put("a", r.value())
 	r.compact(r.anyMember(), &pb.CompactionRequest{Revision: r.revision - 1})
 	for _, script := range []struct {
@@ -137,6 +140,7 @@ func (r *runner) watchEdgeCases() {
 		{[]proto.Message{create(0, 0), cancelRequest(0), cancelRequest(0), create(0, 0)}, 0},
 		{[]proto.Message{create(7, 0), cancelRequest(7), create(7, 0)}, 0},
 		{[]proto.Message{create(0, -1), create(0, 1), create(0, r.revision)}, 0},
+		{[]proto.Message{createRequest(reversed)}, 0},
 	} {
 		stream := r.openStream(r.anyMember(), script.requests...)
 		r.compareProgress(stream, script.progress)

@@ -57,10 +57,10 @@ func progressRequest() *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: request}}
 }
 
-// fence is a create request that always fails. Its response shows that the server has handled
-// the earlier requests, including those that have no response.
+// fence is a create request that always fails, before any permission check. Its response shows that
+// the server has handled the earlier requests, including those that have no response.
 func fence() *pb.WatchRequest {
-	return createRequest(&pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("a")})
+	return createRequest(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: -1})
 }
 
 // openStream starts a stream. The last request must be a create request.
@@ -118,6 +118,7 @@ func (r *runner) compareConfirmations(stream *watchStream, op *operation) {
 		t.await(r.timeout, func() bool { return t.created == len(t.requests) })
 		control[side], t.control = t.control, nil
 	}
+	r.acceptEmptyHeaders(stream, control)
 	if !r.checkStream(stream, "Watch", op, control) {
 		return
 	}

@@ -5,12 +5,14 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -59,10 +61,22 @@ func clientAsPeer(system cluster.System) (result string, err error) {
 	if r.handshakes.Load() == 0 {
 		return "not tested", errors.New("no member received the API server's certificate")
 	}
+	if system == cluster.Kvctl && !logsCause(store) {
+		return "refused without a cause", errors.New("no log names the API server's certificate")
+	}
 	if err := writeWithin(store, timeout); err != nil {
 		return "no write after the peers' certificates were restored", err
 	}
 	return fmt.Sprintf("refused on %d connections", r.handshakes.Load()), nil
+}
+
+func logsCause(store *cluster.Cluster) bool {
+	for i := range store.Size() {
+		if log, _ := os.ReadFile(store.LogFile(i)); bytes.Contains(log, []byte(apiServerUser)) {
+			return true
+		}
+	}
+	return false
 }
 
 // writeWithin sends puts to the members in turn until one succeeds.
