@@ -8,8 +8,8 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 
 use super::Purpose;
 
@@ -24,6 +24,9 @@ pub(super) struct Lanes {
 
 #[derive(Debug)]
 pub(super) struct Lane {
+    /// Only its pool of threads is used. The server's other helper threads have a low priority, at
+    /// which handshakes would time out on a busy machine. It is `None` while the lane is dropped.
+    pool: Option<Runtime>,
     threads: usize,
     running: Arc<Semaphore>,
     /// Limits the places that one address has in the queue for `running`.
@@ -31,9 +34,10 @@ pub(super) struct Lane {
 }
 
 impl Lanes {
-    pub(super) fn new() -> Lanes {
+    pub(super) fn new() -> io::Result<Lanes> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Lanes { clients: Lane::new((cores / 2).clamp(1, CLIENT_THREADS_MAX)), peers: Lane::new(1) }
+        let clients = Lane::new((cores / 2).clamp(1, CLIENT_THREADS_MAX))?;
+        Ok(Lanes { clients, peers: Lane::new(1)? })
     }
 
     pub(super) fn of(&self, purpose: Purpose) -> &Lane {
@@ -45,8 +49,11 @@ impl Lanes {
 }
 
 impl Lane {
-    fn new(threads: usize) -> Lane {
-        Lane { threads, running: Arc::new(Semaphore::new(threads)), queued: RefCell::default() }
+    fn new(threads: usize) -> io::Result<Lane> {
+        let mut pool = Builder::new_current_thread();
+        let pool = Some(pool.thread_name("kvctl-tls").max_blocking_threads(threads).build()?);
+        let running = Arc::new(Semaphore::new(threads));
+        Ok(Lane { pool, threads, running, queued: RefCell::default() })
     }
 
     /// Runs one step of a handshake with `remote`.
@@ -62,7 +69,8 @@ impl Lane {
             let _permits = (turn, place);
             step()
         };
-        spawn_blocking(step).await.map_err(io::Error::other)
+        let pool = self.pool.as_ref().ok_or(io::ErrorKind::Interrupted)?;
+        pool.spawn_blocking(step).await.map_err(io::Error::other)
     }
 
     fn places_of(&self, remote: IpAddr) -> Arc<Semaphore> {
@@ -76,5 +84,12 @@ impl Lane {
         let places = Arc::new(Semaphore::new(self.threads));
         queued.insert(remote, Arc::downgrade(&places));
         places
+    }
+}
+
+impl Drop for Lane {
+    /// The event loop drops the lane, and must not wait for its threads.
+    fn drop(&mut self) {
+        self.pool.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }

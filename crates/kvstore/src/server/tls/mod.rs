@@ -32,6 +32,7 @@ pub(super) use self::rejections::Rejections;
 use self::credentials::{Files, Paths};
 use self::lanes::Lanes;
 use self::sessions::Sessions;
+use super::error::ServeError;
 use crate::config::{ConfigError, TlsConfig, Transition};
 
 /// One of the two addresses of a server.
@@ -69,7 +70,7 @@ pub(super) struct ServerTls {
 
 impl ServerTls {
     /// Loads the certificates of the server with this ID.
-    pub(super) fn load(config: &TlsConfig, id: &str) -> Result<ServerTls, ConfigError> {
+    pub(super) fn load(config: &TlsConfig, id: &str) -> Result<ServerTls, ServeError> {
         let invalid = |problem: String, remedy: &str| ConfigError::Invalid {
             place: config.place.clone(),
             problem,
@@ -90,7 +91,7 @@ impl ServerTls {
             files: RefCell::new(files),
             reload_error: RefCell::default(),
             sessions: Sessions::default(),
-            lanes: Lanes::new(),
+            lanes: Lanes::new().map_err(ServeError::Runtime)?,
         })
     }
 
