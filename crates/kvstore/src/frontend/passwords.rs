@@ -5,8 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::spawn_blocking;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::limits::Permits;
@@ -80,7 +79,7 @@ impl Passwords {
         check_length(&password)?;
         let thread = self.wait_for_thread(wait_max).await?;
         // The permit stays with the thread, which continues if the request is cancelled.
-        spawn_blocking(move || (hash_password(&password), thread).0).await.map_err(|_| stopped())?
+        on_thread(move || (hash_password(&password), thread).0).await?
     }
 
     /// Checks a password against the one that an index has set, and returns that index. `expected`
@@ -105,8 +104,7 @@ impl Passwords {
         let hash = hash.map_or_else(|| DECOY_HASH.into(), |hash| hash.0);
         let check = move || bcrypt::verify(password, &hash).unwrap_or(false);
         // The permit is returned only after the cache is filled, for those who wait for it.
-        let (is_right, _thread) =
-            spawn_blocking(move || (check(), thread)).await.map_err(|_| stopped())?;
+        let (is_right, _thread) = on_thread(move || (check(), thread)).await?;
         let index = index.filter(|_| is_right).ok_or(AuthError::WrongPassword)?;
         let mut verified = self.verified();
         if verified.len() >= CACHED_MAX {
@@ -155,6 +153,17 @@ impl Passwords {
         let thread = timeout(wait_max, Arc::clone(&self.threads).acquire_owned()).await;
         thread.map_err(|_| busy())?.map_err(|_| stopped())
     }
+}
+
+/// Runs `work` on a new thread. The runtime's helper threads have a low priority, at which a login
+/// on a busy machine would take seconds.
+async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ServiceError> {
+    let (sender, receiver) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("password".into());
+    thread.spawn(move || drop(sender.send(work()))).map_err(internal)?;
+    receiver.await.map_err(internal)
 }
 
 fn stopped() -> ServiceError {

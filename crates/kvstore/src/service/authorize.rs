@@ -58,7 +58,8 @@ impl Operation {
 
     /// Whether it shows entries of this server's log.
     pub(super) fn shows_log(&self) -> bool {
-        matches!(self, Operation::Admin(it) if matches!(**it, Admin::Inspect(Inspection::Log { .. })))
+        let Operation::Admin(admin) = self else { return false };
+        matches!(**admin, Admin::Inspect(Inspection::Log { .. }))
     }
 
     /// Makes a stale read linearizable. Returns false if it is no stale read.

@@ -139,7 +139,7 @@ impl Native {
         let key =
             pending.insert(Pending { client, request_id, query, deadline, is_report, memory });
         let reply_to = ReplyTo { worker: self.handle.worker(), target: Target::Native(key) };
-        batch.push((reply_to, Request { caller: caller, deadline, routing, operation }));
+        batch.push((reply_to, Request { caller, deadline, routing, operation }));
         Ok(())
     }
 
