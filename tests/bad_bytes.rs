@@ -32,7 +32,7 @@ fn assert_hung_up(raw: &mut Raw) {
 
 fn send_unknown_kind(raw: &mut Raw) {
     let mut out = BytesMut::new();
-    frame::encode_with(&mut out, Kind(0x1f), 7, FRAME_BYTES_MAX, |_| {}).unwrap();
+    frame::encode_with(&mut out, Kind(0x3f), 7, FRAME_BYTES_MAX, |_| {}).unwrap();
     raw.send(&out);
 }
 

@@ -89,7 +89,7 @@ fn the_log_holds_the_commands_and_nothing_that_came_beside_them() {
     let mut out = BytesMut::new();
     write.encode(&mut out, 1).unwrap();
     let beside = |out: &mut BytesMut| out.put_bytes(0, 60 << 10);
-    frame::encode_with(&mut out, Kind(0x1f), 2, FRAME_BYTES_MAX, beside).unwrap();
+    frame::encode_with(&mut out, Kind(0x3f), 2, FRAME_BYTES_MAX, beside).unwrap();
     let mut raw = Raw::welcomed(server.address());
     for _ in 0..WRITES {
         raw.send(&out);
