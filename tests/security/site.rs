@@ -1,0 +1,214 @@
+//! The machines of the manual: a workstation and several hosts, each with its own directory. A
+//! script named `ssh` runs a command in the directory and the network namespace of a host.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use rustix::process::Signal;
+use serde_json::Value;
+use tempfile::TempDir;
+use verify::cluster::{Background, EventStream, Run, clean_command, eventually, run};
+
+use crate::network::{Anchor, HOSTS, MANUAL_PREFIX, Network};
+
+const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+/// The number of the workstation.
+pub(crate) const ADMIN: u8 = 0;
+
+/// In all commands and files, the addresses of the manual stand for those of the site.
+pub(crate) struct Site {
+    /// The servers that [`Site::serve`] has started, by host.
+    servers: BTreeMap<u8, Background>,
+    /// Its group contains every process of the site, including those in the background.
+    processes: Anchor,
+    network: Network,
+    root: TempDir,
+}
+
+impl Site {
+    pub(crate) fn new(network: Network) -> Site {
+        let root = TempDir::with_prefix("kvctl-security-").unwrap();
+        let site = Site { servers: BTreeMap::new(), processes: Anchor::start(&[]), network, root };
+        let mut ssh = "#!/bin/sh\nhost=$1\nshift\ncase $host in\n".to_owned();
+        for machine in ADMIN..=HOSTS {
+            let (directory, enter) = (site.path(machine, ""), site.network.enter(machine));
+            fs::create_dir(&directory).unwrap();
+            let (host, directory) = (site.host(machine), directory.display());
+            ssh += &format!("{host}) cd '{directory}' && exec {enter} sh -c \"$*\" ;;\n");
+        }
+        ssh += "esac\nexit 255\n";
+        let bin = site.root().join("bin");
+        fs::create_dir(&bin).unwrap();
+        symlink(KVCTL, bin.join("kvctl")).unwrap();
+        // If this process wrote the script, a child of another test could inherit the open file,
+        // and the script could not be executed.
+        run(site.command("cat > ../bin/ssh && chmod +x ../bin/ssh"), &[""; 0], ssh.as_bytes())
+            .expect_code(0);
+        site
+    }
+
+    pub(crate) fn root(&self) -> &Path {
+        self.root.path()
+    }
+
+    pub(crate) fn path(&self, machine: u8, file: &str) -> PathBuf {
+        self.root().join(format!("machine{machine}")).join(file)
+    }
+
+    pub(crate) fn host(&self, machine: u8) -> String {
+        format!("{}{machine}", self.network.prefix)
+    }
+
+    pub(crate) fn localize(&self, text: &str) -> String {
+        text.replace(MANUAL_PREFIX, &self.network.prefix)
+    }
+
+    pub(crate) fn read(&self, machine: u8, file: &str) -> String {
+        fs::read_to_string(self.path(machine, file)).unwrap()
+    }
+
+    /// Replaces a file atomically.
+    pub(crate) fn write(&self, machine: u8, file: &str, text: &str) {
+        let (path, next) = (self.path(machine, file), self.path(machine, "next"));
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&next, self.localize(text)).unwrap();
+        fs::rename(next, path).unwrap();
+    }
+
+    /// Gives every machine this configuration file.
+    pub(crate) fn configure(&self, text: &str) {
+        (ADMIN..=HOSTS).for_each(|machine| self.write(machine, "kv.toml", text));
+    }
+
+    /// Replaces a text in the configuration file of every machine.
+    pub(crate) fn reconfigure(&self, old: &str, new: &str) {
+        let (text, old) = (self.read(ADMIN, "kv.toml"), self.localize(old));
+        assert!(text.contains(&old), "`{old}` is not in:\n{text}");
+        self.configure(&text.replace(&old, new));
+    }
+
+    fn command(&self, script: &str) -> Command {
+        let mut command = clean_command("env");
+        command.args(self.network.enter(ADMIN).split_whitespace());
+        command.args(["bash", "-o", "pipefail", "-c", &self.localize(script)]);
+        let path = format!("{}/bin:{}", self.root().display(), std::env::var("PATH").unwrap());
+        command.env("PATH", path).env("KVCTL_TIMEOUT", "30s").env("no_proxy", "*");
+        command.process_group(self.processes.pid().try_into().unwrap());
+        command.current_dir(self.path(ADMIN, ""));
+        command
+    }
+
+    /// Runs a script on the workstation.
+    pub(crate) fn sh(&self, script: &str) -> Run {
+        run(self.command(script), &[""; 0], b"")
+    }
+
+    /// Runs a script that must succeed, and returns its standard output.
+    #[track_caller]
+    pub(crate) fn ok(&self, script: &str) -> String {
+        self.sh(&format!("set -e\n{script}")).expect_code(0).stdout
+    }
+
+    /// Starts one command on the workstation.
+    pub(crate) fn background(&self, line: &str) -> Background {
+        let mut command = self.command(&format!("exec {line}"));
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        Background { stderr: EventStream::follow(child.stderr.take().unwrap()), child }
+    }
+
+    /// Starts `kvctl serve` on a host, and waits until it listens.
+    pub(crate) fn serve(&mut self, host: u8, arguments: &str) {
+        let server = self.background(&format!("ssh 10.0.0.{host} exec kvctl serve {arguments}"));
+        server.stderr.wait_for_event("listening", LIMIT);
+        assert!(self.servers.insert(host, server).is_none(), "host {host} already has a server");
+    }
+
+    /// Starts the server that has the number of its host.
+    pub(crate) fn start(&mut self, host: u8) {
+        self.serve(host, &format!("--id s{host}"));
+    }
+
+    /// Starts s1, s2 and s3, and waits until all of them serve reads.
+    pub(crate) fn start_all(&mut self) {
+        (1..=3).for_each(|host| self.start(host));
+        (1..=3).for_each(|host| self.wait_until_serving(host));
+    }
+
+    /// Shuts a server down, and returns its log.
+    pub(crate) fn stop(&mut self, host: u8) -> String {
+        let mut server = self.servers.remove(&host).unwrap();
+        server.signal(Signal::TERM);
+        assert_eq!(server.wait(), Some(0));
+        server.stderr.lines().join("\n")
+    }
+
+    pub(crate) fn restart(&mut self, host: u8) {
+        self.stop(host);
+        self.start(host);
+        self.wait_until_serving(host);
+    }
+
+    /// Waits until the server on a host has applied a new write.
+    pub(crate) fn wait_until_serving(&self, host: u8) {
+        let value = self.ok("value=$(date +%s%N); kvctl -q set ready $value; echo $value");
+        let read = format!("kvctl -e 10.0.0.{host}:10000 get --stale ready");
+        eventually(&read, LIMIT, || (self.sh(&read).stdout == value).then_some(()));
+    }
+
+    /// Both outputs of `kvctl status`, which gives up on a slow server after a second.
+    pub(crate) fn status(&self, options: &str) -> String {
+        eventually("a status of all servers", LIMIT, || {
+            let run = self.sh(&format!("kvctl status {options}"));
+            (run.code == Some(0) && !run.stdout.contains("timed out"))
+                .then(|| run.stdout + &run.stderr)
+        })
+    }
+
+    pub(crate) fn server(&self, host: u8) -> &Background {
+        &self.servers[&host]
+    }
+
+    /// The events that a server logs from now on.
+    pub(crate) fn events(&self, host: u8) -> Events {
+        let stream = self.server(host).stderr.clone();
+        Events { skipped: stream.lines().len(), stream }
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.sh("tail -n 40 ../machine*/*.log").stdout);
+        }
+    }
+}
+
+/// A part of the log of a server.
+pub(crate) struct Events {
+    stream: EventStream,
+    skipped: usize,
+}
+
+impl Events {
+    /// Includes the events since the start of the server.
+    pub(crate) fn and_earlier(self) -> Events {
+        Events { skipped: 0, ..self }
+    }
+
+    /// Waits for an event with this name whose line contains all of these texts.
+    pub(crate) fn expect(&self, name: &str, texts: &[&str]) {
+        eventually(&format!("the event `{name}` with {texts:?}"), LIMIT, || {
+            self.stream.lines().iter().skip(self.skipped).find_map(|line| {
+                let event: Value = serde_json::from_str(line).ok()?;
+                (event["event"] == name && texts.iter().all(|it| line.contains(it))).then_some(())
+            })
+        });
+    }
+}
