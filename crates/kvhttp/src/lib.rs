@@ -24,7 +24,6 @@
 //! compression or WebSocket support.
 
 mod browser;
-mod certificate_metrics;
 mod etcd;
 #[doc(hidden)]
 pub mod fuzzing;
