@@ -103,7 +103,9 @@ pub(crate) fn check_access(
 fn login(args: &CredentialArgs) -> Result<Option<(String, Password)>, Failure> {
     let Some(user) = &args.login else {
         return match args.password {
-            Some(_) => Err(Failure::usage("--password requires --user")),
+            Some(_) => Err(Failure::usage("--password requires --user").hint(
+                "it is the password of a login; for a new password, see: kvctl help user add",
+            )),
             None => Ok(None),
         };
     };

@@ -48,7 +48,6 @@ pub(crate) struct CredentialArgs {
     )]
     pub(crate) login: Option<UserArg>,
 
-    /// Password for --user, or - to read it from the first line of standard input
     #[arg(long, global = true, value_name = "PASSWORD", value_hint = ValueHint::Other, help = "\
 Password for --user, or `-` to read it from the first line of standard input \
 [default: KVCTL_PASSWORD]")]

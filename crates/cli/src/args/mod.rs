@@ -302,6 +302,12 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, cl
     let endpoints: Vec<_> =
         endpoints.iter().filter(|_| line.has_option("endpoints")).cloned().collect();
     let mut credentials = cli.global.credentials.typed(&line);
+    // Ignoring them would start a server in plaintext that its operator believes to use TLS.
+    if matches!(line.path(), ["serve" | "demo"]) && !credentials.is_empty() {
+        let text = "--cacert, --cert, --key and --user are options of clients; a server reads its \
+                    certificates from [tls] in the configuration (see: kvctl help config)\n";
+        return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
+    }
     // With endpoints, the file matters only for its `[tls]` table.
     if let Some(path) = path.filter(|_| !endpoints.is_empty())
         && matches!(config_with_tls(Some(path)), Ok(Some(_)))

@@ -149,6 +149,7 @@ fn what_excludes_each_other_is_not_taken_together() {
         "del a --prefix b",
         "del --prefix a --if-rev 3",
         "get a -q -v",
+        "serve --id s1 --cert s1.crt --key s1.key",
     ] {
         assert_eq!(error(line), ErrorKind::ArgumentConflict, "{line}");
     }
