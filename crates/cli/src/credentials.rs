@@ -34,6 +34,13 @@ impl Credentials {
         Credentials::new(&global.credentials, config_with_tls(global.config.as_deref())?.as_ref())
     }
 
+    /// The same without the login, for a check whether the old cluster runs. A slow login would
+    /// look like a stopped server, whereas a server denies an anonymous request at once.
+    pub(crate) fn for_probe(global: &Global) -> Result<Credentials, Failure> {
+        let args = CredentialArgs { login: None, password: None, ..global.credentials.clone() };
+        Credentials::new(&args, config_with_tls(global.config.as_deref())?.as_ref())
+    }
+
     /// Reads the credentials. Options and variables override the configuration.
     pub(crate) fn new(
         args: &CredentialArgs,
@@ -97,7 +104,7 @@ pub(crate) fn check_access(
     let what = format!("cannot check whether {address} belongs to the old cluster: {condition}");
     Err(Failure::new(Exit::Refused, what)
         .detail("nothing was changed")
-        .hint("stop that server, give credentials that it accepts, or add --force"))
+        .hint("stop that server, or add --force if it belongs to another cluster"))
 }
 
 fn login(args: &CredentialArgs) -> Result<Option<(String, Password)>, Failure> {

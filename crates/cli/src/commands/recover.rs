@@ -104,7 +104,7 @@ fn ask_others(
     if endpoints.is_empty() {
         return Ok(None);
     }
-    let client = Credentials::discover(global)?.builder().endpoints(endpoints).build()?;
+    let client = Credentials::for_probe(global)?.builder().endpoints(endpoints).build()?;
     let status = block_on(async { Ok(client.cluster().status().await) })?;
     let is_old = |server: &&ServerStatus| {
         let Ok(found) = &server.report else { return false };

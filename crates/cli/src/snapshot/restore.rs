@@ -133,7 +133,7 @@ async fn check_no_cluster_runs(
     addresses.sort();
     addresses.dedup();
     // A client keeps to the first cluster that it meets, so each address gets its own.
-    let credentials = Credentials::discover(global)?;
+    let credentials = Credentials::for_probe(global)?;
     let mut asking = tokio::task::JoinSet::new();
     for address in addresses {
         let endpoint = Endpoint { id: None, address: address.clone() };

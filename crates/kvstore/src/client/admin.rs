@@ -4,7 +4,7 @@ use super::call::{Call, CallKind};
 use super::diagnose;
 use super::endpoint::Endpoint;
 use super::error::{ClientError, ServerCondition};
-use super::login::LOGIN_TIMEOUT;
+use super::login::login_timeout;
 use super::options::RetryLimit;
 use super::server_pool::ServerChoice;
 use super::status::{ClusterStatus, ServerStatus};
@@ -134,7 +134,11 @@ impl Transport {
     /// How long one server may take to report its status, including the login.
     pub(super) fn status_timeout(&self) -> Duration {
         let options = &self.inner.options;
-        let login = options.security.account.as_ref().map_or(Duration::ZERO, |_| LOGIN_TIMEOUT);
+        let login = options
+            .security
+            .account
+            .as_ref()
+            .map_or(Duration::ZERO, |_| login_timeout(options.timeout));
         (diagnose::STATUS_TIMEOUT + login).min(options.timeout)
     }
 

@@ -2,7 +2,7 @@
 
 use super::connection::ANSWER_BYTES_MAX;
 use super::error::TLS_FAILURE;
-use super::login::{Account, LOGIN_TIMEOUT};
+use super::login::Account;
 use super::security::Security;
 use super::socket::Socket;
 use crate::store::auth::AuthError;
@@ -81,6 +81,7 @@ pub(super) struct Expected {
     /// The id of the cluster, from an earlier connection.
     pub(super) cluster_id: Option<[u8; 16]>,
     pub(super) security: Security,
+    pub(super) login_timeout: Duration,
 }
 
 /// A connection after the handshake, with what was read beyond it.
@@ -99,12 +100,12 @@ impl Handshaken {
     }
 
     /// Logs in. While auth is disabled, a server accepts any login and ignores it.
-    async fn log_in(&mut self, account: &Account) -> Result<(), ConnectError> {
+    async fn log_in(&mut self, account: &Account, limit: Duration) -> Result<(), ConnectError> {
         if self.welcome.version < LOGIN_VERSION {
             return Err(ConnectError::LoginUnsupported);
         }
         let request =
-            account.encode().map_err(|_| ConnectError::Login(AuthError::WrongPassword))?;
+            account.encode(limit).map_err(|_| ConnectError::Login(AuthError::WrongPassword))?;
         self.send(&request).await.map_err(|error| io_error(&error))?;
         let frame = loop {
             let decoded = frame::decode(&mut self.input, ANSWER_BYTES_MAX);
@@ -138,8 +139,9 @@ pub(super) async fn connect(
     let link = timeout(patience, shake_hands(address, expected)).await;
     let mut link = link.map_err(|_| ConnectError::TimedOut(patience))??;
     if let Some(account) = &expected.security.account {
-        let logged_in = timeout(LOGIN_TIMEOUT, link.log_in(account)).await;
-        logged_in.map_err(|_| ConnectError::TimedOut(LOGIN_TIMEOUT))??;
+        let limit = expected.login_timeout;
+        let logged_in = timeout(limit, link.log_in(account, limit)).await;
+        logged_in.map_err(|_| ConnectError::TimedOut(limit))??;
     }
     Ok(link)
 }

@@ -10,8 +10,11 @@ use crate::wire::{ErrorCode, Response};
 use bytes::BytesMut;
 use std::time::Duration;
 
-/// How long a login may take. The password may have to wait for others to be checked.
-pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a login may take, given the timeout of calls. A busy server checks passwords at low
+/// priority, so a login gets the whole timeout. It is shared by all calls, so it has bounds.
+pub(super) fn login_timeout(call_timeout: Duration) -> Duration {
+    call_timeout.clamp(Duration::from_secs(3), Duration::from_secs(30))
+}
 
 /// A user name and a password.
 #[derive(Debug)]
@@ -22,9 +25,9 @@ pub(super) struct Account {
 
 impl Account {
     /// The frame that logs in.
-    pub(super) fn encode(&self) -> Result<BytesMut, FrameError> {
+    pub(super) fn encode(&self, timeout: Duration) -> Result<BytesMut, FrameError> {
         let (user, password) = (self.user.clone(), self.password.clone());
-        let login = Login { timeout_ms: LOGIN_TIMEOUT.as_millis() as u32, user, password };
+        let login = Login { timeout_ms: timeout.as_millis() as u32, user, password };
         let mut out = BytesMut::new();
         frame::encode(&mut out, 1, &login, ANSWER_BYTES_MAX).map(|()| out)
     }

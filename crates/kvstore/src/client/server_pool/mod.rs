@@ -15,6 +15,7 @@ use super::connect::{ConnectError, Expected};
 use super::connection::Connection;
 use super::connection_task;
 use super::endpoint::Endpoint;
+use super::login::login_timeout;
 use super::options::{Redirect, RetryLimit, Settings};
 use super::security::Security;
 use crate::store::auth::AuthError;
@@ -58,6 +59,7 @@ pub(super) struct ServerPool {
     cluster: Option<String>,
     redirect: Redirect,
     security: Security,
+    login_timeout: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -150,11 +152,19 @@ pub(super) enum HintResult {
 impl ServerPool {
     pub(super) fn new(endpoints: Vec<Endpoint>, settings: &Settings) -> ServerPool {
         let Settings { cluster, redirect, security, .. } = settings.clone();
+        let login_timeout = login_timeout(settings.timeout);
         let next_index = endpoints.len();
         let servers = endpoints.into_iter().map(Addresses::configured).map(Server::new);
         let state =
             State { servers: servers.enumerate().collect(), next_index, ..State::default() };
-        ServerPool { state: Mutex::new(state), changed: Notify::new(), cluster, redirect, security }
+        ServerPool {
+            state: Mutex::new(state),
+            changed: Notify::new(),
+            cluster,
+            redirect,
+            security,
+            login_timeout,
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -188,6 +198,7 @@ impl ServerPool {
             cluster: self.cluster.clone(),
             cluster_id: state.cluster_id,
             security: self.security.clone(),
+            login_timeout: self.login_timeout,
         };
         Some((endpoint, expected))
     }
