@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use kvstore::{AuthError, Client, ErrorKind, Keys, PermissionKind};
+use kvstore::blocking::Wait;
+use kvstore::config::Config;
+use kvstore::{AuthError, Client, ClientBuilder, ErrorKind, Keys, PermissionKind};
 use serde_json::json;
 use verify::cluster::{Cluster, eventually};
 
@@ -68,6 +70,23 @@ fn the_printed_table_secures_a_server_and_the_programs_under_a_lock() {
     let files = "--cacert ca.crt --cert root.crt --key root.key";
     elsewhere(&format!("{files} lock job -- sh -c 'cd .. && mv kv.toml away && kvctl set a 1'"))
         .expect_code(0);
+}
+
+#[test]
+fn a_configuration_that_may_require_tls_never_leads_to_plaintext() {
+    let cluster = Cluster::started(KVCTL, 1);
+    let table = cluster.sh("kvctl cert init").expect_code(0).stdout;
+    let text = fs::read_to_string(cluster.config()).unwrap() + &table;
+    let config = Config::parse(&cluster.directory().join("absent.toml"), &text).unwrap();
+    let client = ClientBuilder::from_config(&config).timeout(LIMIT).build().unwrap();
+    let error = client.get("a").wait().unwrap_err();
+    assert!(error.to_string().contains("does not use TLS"), "{error}");
+    assert!(kvstore::client::Client::new((&config).into()).is_err());
+
+    let get = format!("kvctl -e {} get a --config", cluster.server("s1").address());
+    cluster.sh(&format!("{get} absent.toml --user a:b")).expect_text(2, "password was not sent");
+    fs::write(cluster.directory().join("bad.toml"), text + "typo = 1\n").unwrap();
+    cluster.sh(&format!("{get} bad.toml")).expect_text(2, "typo");
 }
 
 #[test]

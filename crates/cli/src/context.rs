@@ -420,9 +420,8 @@ fn known(global: &Global) -> Result<Known, Failure> {
         let credentials = Credentials::discover(global)?;
         return Ok(Known { servers: servers.collect(), cluster: None, file: None, credentials });
     }
-    let config = global.full_configuration()?;
+    let config = global.configuration()?;
     let credentials = Credentials::new(&global.credentials, Some(&config))?;
-    let config = config.base;
     // Without a configuration the address is a guess, and so is the cluster behind it.
     let (cluster, file) = match config.source {
         Source::File(path) => (Some(config.cluster), Some(path)),

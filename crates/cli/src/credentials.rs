@@ -5,9 +5,10 @@ use std::io;
 use std::path::{PathBuf, absolute};
 
 use kvstore::client::ServerCondition;
-use kvstore::config::{CONFIG_VARIABLE, FullConfig, Source};
+use kvstore::config::{CONFIG_VARIABLE, Config, Source};
 use kvstore::credentials::{
-    CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE, config_with_tls,
+    CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE,
+    check_config_before_login, config_with_tls,
 };
 use kvstore::{Client, ClientBuilder};
 use tokio::process::Command;
@@ -31,7 +32,12 @@ pub(crate) struct Credentials {
 impl Credentials {
     /// Reads the credentials for a command that does not otherwise read the configuration.
     pub(crate) fn discover(global: &Global) -> Result<Credentials, Failure> {
-        Credentials::new(&global.credentials, config_with_tls(global.config.as_deref())?.as_ref())
+        let (args, named) = (&global.credentials, global.config.as_deref());
+        let config = config_with_tls(named)?;
+        if args.login.is_some() && args.cacert.is_none() {
+            check_config_before_login(named)?;
+        }
+        Credentials::new(args, config.as_ref())
     }
 
     /// The same without the login, for a check whether the old cluster runs. A slow login would
@@ -44,9 +50,9 @@ impl Credentials {
     /// Reads the credentials. Options and variables override the configuration.
     pub(crate) fn new(
         args: &CredentialArgs,
-        config: Option<&FullConfig>,
+        config: Option<&Config>,
     ) -> Result<Credentials, Failure> {
-        let config = config.filter(|config| config.tls.is_some());
+        let config = config.filter(|config| config.tls().is_some());
         let mut builder = config.into_iter().fold(Client::builder(), ClientBuilder::tls_of_config);
         builder = args.cacert.iter().fold(builder, ClientBuilder::ca_file);
         match (&args.cert, &args.cert_key) {
@@ -63,7 +69,7 @@ impl Credentials {
         if let Some((user, Password(password))) = &login {
             template = Client::builder().credentials_of(&template).login(user, password).build()?;
         }
-        let config_file = config.and_then(|config| match &config.base.source {
+        let config_file = config.and_then(|config| match &config.source {
             Source::File(path) => Some(path.clone()),
             Source::Default => None,
         });

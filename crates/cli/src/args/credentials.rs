@@ -147,11 +147,9 @@ pub(crate) fn may_contain_password(line: &str) -> bool {
     let line = line.to_lowercase();
     let words: Vec<&str> = line.split_whitespace().collect();
     let is_option = |word: &&str| word.starts_with("--user") || word.contains("-password");
-    let command = words.iter().position(|word| !matches!(*word, "kvctl" | "etcdctl"));
-    let has_operands = match words.get(command.unwrap_or(0)..).unwrap_or_default() {
-        ["user" | "users" | "auth", "add" | "passwd" | "reset-root", rest @ ..] => rest.len() > 1,
-        _ => false,
-    };
+    let has_operands = words.windows(4).any(|words| {
+        matches!(words, ["user" | "users" | "auth", "add" | "passwd" | "reset-root", ..])
+    });
     let is_about_users = words.iter().any(|word| matches!(*word, "user" | "users" | "auth"));
     has_operands
         || (is_about_users && line.contains(':'))
@@ -186,6 +184,7 @@ mod tests {
             "-o json user add 'ana:two words",
             "kvctl user ad ana:secret",
             "user passwd ana secret",
+            "-o json user passwd ana secret",
             "get a --user ana:secret",
             "user add ana --new-user-password secret",
         ] {

@@ -2,12 +2,13 @@
 
 use super::client::Client;
 use super::credentials::{
-    CA_VARIABLE, CERT_VARIABLE, Dial, KEY_VARIABLE, config_with_tls, login_from_env, sources_of,
+    CA_VARIABLE, CERT_VARIABLE, Dial, KEY_VARIABLE, check_config_before_login, config_with_tls,
+    login_from_env, sources_of,
 };
 use super::error::Error;
 use super::holder::{FENCE_VARIABLE, parse_fences};
 use crate::client::{Endpoint, PemSource, Redirect, RetryLimit, Settings, TlsSources, Transport};
-use crate::config::{Config, ConfigError, FullConfig, Source, parse_address, parse_duration};
+use crate::config::{Config, ConfigError, Source, parse_address, parse_duration};
 use crate::wire::auth::Secret;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -73,8 +74,6 @@ pub struct ClientBuilder {
     tls: TlsSources,
     /// The certificates of the configuration file, for those that `tls` does not set.
     configured_tls: Option<(TlsSources, Dial)>,
-    /// Why the `[tls]` table of the configuration file is unknown.
-    config_error: Option<Error>,
     /// The value of `KVCTL_FENCE`. It is parsed in `build`, so that `no_fence` also ignores an
     /// invalid value, as `--no-fence` does.
     inherited_fences: OsString,
@@ -101,10 +100,10 @@ impl ClientBuilder {
                 let builder = ClientBuilder::default().endpoints(checked?);
                 config_with_tls(None)?.iter().fold(builder, ClientBuilder::tls_of_config)
             }
-            None => match FullConfig::discover(None)? {
+            None => match Config::discover(None)? {
                 // The address is a guess then, and so is the cluster behind it.
-                config if config.base.source == Source::Default => ClientBuilder::default(),
-                config => ClientBuilder::with_servers_of(&config.base).tls_of_config(&config),
+                Config { source: Source::Default, .. } => ClientBuilder::default(),
+                config => ClientBuilder::from_config(&config),
             },
         };
         if let Some(timeout) = variable(TIMEOUT_VARIABLE) {
@@ -123,25 +122,19 @@ impl ClientBuilder {
             _ => return Err(Error::usage(format!("set both {CERT_VARIABLE} and {KEY_VARIABLE}"))),
         }
         if let Some((user, password)) = login_from_env()? {
+            if builder.tls.ca.is_none() && variable(ENDPOINTS_VARIABLE).is_some() {
+                check_config_before_login(None)?;
+            }
             builder = builder.login(user, password);
         }
         builder.inherited_fences = variable(FENCE_VARIABLE).unwrap_or_default();
         Ok(builder)
     }
 
-    /// Uses the servers and the cluster name of a configuration. A [`Config`] does not contain the
-    /// `[tls]` table, so that is read from the file that [`Config::source`] names, if it exists.
+    /// Uses the servers, the cluster name and the `[tls]` table of a configuration.
     pub fn from_config(config: &Config) -> ClientBuilder {
-        let builder = ClientBuilder::with_servers_of(config);
-        let Source::File(path) = &config.source else { return builder };
-        match config_with_tls(Some(path)) {
-            Ok(found) => found.iter().fold(builder, ClientBuilder::tls_of_config),
-            Err(error) => ClientBuilder { config_error: Some(error), ..builder },
-        }
-    }
-
-    fn with_servers_of(config: &Config) -> ClientBuilder {
         ClientBuilder { options: Settings::from(config), ..ClientBuilder::default() }
+            .tls_of_config(config)
     }
 
     /// Sets the initial servers. Each item is a `host:port` address or a comma-separated list of
@@ -237,7 +230,7 @@ impl ClientBuilder {
 
     /// Uses the `[tls]` table of a configuration for the certificates that are not set otherwise.
     #[doc(hidden)]
-    pub fn tls_of_config(mut self, config: &FullConfig) -> Self {
+    pub fn tls_of_config(mut self, config: &Config) -> Self {
         self.configured_tls = sources_of(config);
         self
     }
@@ -256,9 +249,7 @@ impl ClientBuilder {
     /// certificate or key is invalid, or [`from_env`](Self::from_env) read an invalid
     /// `KVCTL_FENCE`.
     pub fn build(self) -> Result<Client, Error> {
-        let ClientBuilder { mut options, mut tls, configured_tls, config_error, inherited_fences } =
-            self;
-        config_error.map_or(Ok(()), Err)?;
+        let ClientBuilder { mut options, mut tls, configured_tls, inherited_fences } = self;
         if let Some((configured, dial)) = configured_tls
             && (dial == Dial::Tls || !tls.is_empty())
         {

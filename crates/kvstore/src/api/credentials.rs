@@ -3,10 +3,10 @@
 
 use super::error::Error;
 use crate::client::{PemSource, TlsSources};
-use crate::config::{CONFIG_FILE, CONFIG_VARIABLE, FullConfig, PathTemplate, Transition};
+use crate::config::{CONFIG_FILE, CONFIG_VARIABLE, Config, ConfigError, PathTemplate, Transition};
 use std::env::VarError;
-use std::fs::File;
-use std::io::Read;
+use std::fs::{self, File};
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 /// The variable that names the CA bundle.
@@ -32,23 +32,50 @@ pub(super) enum Dial {
 }
 
 /// Returns the configuration if it has a `[tls]` table, for a client that has its endpoints from
-/// elsewhere. Such a client ignores a missing or invalid file.
+/// elsewhere. Like the first releases, such a client ignores a missing or invalid file.
 ///
 /// # Errors
-/// The file is invalid and mentions `[tls]`. Ignoring it would mean connecting in plaintext.
-pub fn config_with_tls(named: Option<&Path>) -> Result<Option<FullConfig>, Error> {
-    let variable = std::env::var_os(CONFIG_VARIABLE).filter(|path| !path.is_empty());
-    let path = named.map(PathBuf::from).or(variable.map(PathBuf::from));
-    let path = path.unwrap_or_else(|| CONFIG_FILE.into());
-    // Reading a pipe could block, or consume the program's input.
-    if !path.is_file() {
-        return Ok(None);
+/// Ignoring the file could mean connecting in plaintext: it is invalid and mentions `[tls]`, or it
+/// was named and exists but cannot be read.
+pub fn config_with_tls(named: Option<&Path>) -> Result<Option<Config>, Error> {
+    let named = named_config(named);
+    let path = named.as_deref().unwrap_or(Path::new(CONFIG_FILE));
+    match fs::metadata(path) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
+        Ok(metadata) if metadata.is_file() => {}
+        // Reading a pipe could block, or consume the program's input.
+        _ => return Ok(None),
     }
-    match FullConfig::load(&path) {
-        Ok(config) => Ok(config.tls.is_some().then_some(config)),
-        Err(error) if mentions_tls(&path) => Err(error.into()),
+    match Config::load(path) {
+        Ok(config) => Ok(config.tls().is_some().then_some(config)),
+        Err(error @ ConfigError::Unreadable { .. }) if named.is_some() => Err(error.into()),
+        Err(error) if mentions_tls(path) => Err(error.into()),
         Err(_) => Ok(None),
     }
+}
+
+/// Keeps a client that has its endpoints from elsewhere, and no CA, from sending a password in
+/// plaintext only because [`config_with_tls`] has ignored a file.
+///
+/// # Errors
+/// There is meant to be a configuration file, and it cannot be used.
+pub fn check_config_before_login(named: Option<&Path>) -> Result<(), Error> {
+    let default = || fs::symlink_metadata(CONFIG_FILE).ok().map(|_| CONFIG_FILE.into());
+    match named_config(named).or_else(default) {
+        Some(path) if !path.is_file() || Config::load(&path).is_err() => {
+            Err(Error::usage(format!(
+                "the password was not sent: {} is missing or unusable, and may configure TLS; \
+                 repair the file, or give the CA with --cacert or {CA_VARIABLE}",
+                path.display()
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn named_config(named: Option<&Path>) -> Option<PathBuf> {
+    let variable = || std::env::var_os(CONFIG_VARIABLE).filter(|path| !path.is_empty());
+    named.map(PathBuf::from).or_else(|| variable().map(PathBuf::from))
 }
 
 /// The user and the password in the environment. A password after the name takes precedence.
@@ -75,11 +102,11 @@ fn mentions_tls(path: &Path) -> bool {
 }
 
 /// The files of the `[tls]` table that concern clients.
-pub(super) fn sources_of(config: &FullConfig) -> Option<(TlsSources, Dial)> {
-    let tls = config.tls.as_ref()?;
+pub(super) fn sources_of(config: &Config) -> Option<(TlsSources, Dial)> {
+    let tls = config.tls()?;
     // A client has no ID, so for `{id}` it takes the first server whose file is on this machine.
     let file = |template: &PathTemplate| {
-        let mut paths = config.base.servers.iter().map(|server| template.path(&server.id));
+        let mut paths = config.servers.iter().map(|server| template.path(&server.id));
         let path = paths.clone().find(|path| path.exists()).or_else(|| paths.next());
         PemSource::file(path.unwrap_or_default())
     };

@@ -5,7 +5,7 @@ use crate::client::{
     ClientError, ClusterStatus, Endpoint, KeyStream, Redirect, RequestId, Scan, ScanError,
     ScannedKeys, ServerCondition, Settings, Transport, WriteOptions, found_by_get, unexpected,
 };
-use crate::config::Config;
+use crate::config::{Config, Transition};
 use crate::store::{Condition, Operation, Reply, Revision};
 use crate::wire::Consistency;
 use crate::wire::admin::{Changed, MemberChange, Transferred};
@@ -41,10 +41,14 @@ impl Default for ClientOptions {
 }
 
 impl From<&Config> for ClientOptions {
-    /// Uses the servers and the cluster name of a configuration. This API has no TLS and no login;
-    /// for those, use [`kvstore::Client`](crate::Client).
+    /// Uses the servers and the cluster name of a configuration. This API has no TLS, so if the
+    /// configuration requires it, the options have no endpoints and [`Client::new`] fails.
     fn from(config: &Config) -> ClientOptions {
-        ClientOptions::from_settings(config.into())
+        let mut options = ClientOptions::from_settings(config.into());
+        if config.tls().is_some_and(|tls| tls.transition != Some(Transition::DialPlaintext)) {
+            options.endpoints.clear();
+        }
+        options
     }
 }
 
@@ -58,6 +62,11 @@ impl Client {
     /// Creates a client. It connects on the first call, which must run inside a tokio runtime.
     pub fn new(options: ClientOptions) -> Result<Client, ClientError> {
         let ClientOptions { endpoints, cluster, timeout, redirect } = options;
+        if endpoints.is_empty() {
+            let text = "a client needs at least one endpoint; a configuration with [tls] provides \
+                        none to this API, so use kvstore::Client for it";
+            return Err(ClientError::Invalid(text.to_owned()));
+        }
         let settings = Settings { endpoints, cluster, timeout, redirect, ..Settings::default() };
         Ok(Client { transport: Transport::new(settings)? })
     }
