@@ -24,6 +24,7 @@
 //! compression or WebSocket support.
 
 mod browser;
+mod certificate_metrics;
 mod etcd;
 #[doc(hidden)]
 pub mod fuzzing;

@@ -8,9 +8,9 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 
 use crate::browser::{BrowserRules, Channel};
 use crate::etcd::{health, login_metrics};
-use crate::gateway;
 use crate::rpc::{Call, Encoding, Routes, Worker};
 use crate::transport::{RequestBody, ResponseBody};
+use crate::{certificate_metrics, gateway};
 
 /// Everything that one worker needs to serve requests.
 pub(crate) struct Router {
@@ -44,7 +44,8 @@ impl Router {
             }
             ("/metrics", &Method::GET) => {
                 let call = Call::new(Rc::clone(&self.worker), Encoding::Json, None);
-                text(StatusCode::OK, login_metrics(&call))
+                let certificates = certificate_metrics::render(&self.worker.handle).await;
+                text(StatusCode::OK, login_metrics(&call) + &certificates)
             }
             ("/version" | "/health" | "/metrics", _) => {
                 let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");

@@ -48,7 +48,7 @@ pub enum ServeError {
         /// The directory.
         path: PathBuf,
     },
-    /// Other machines can reach the address in plaintext, and the operator did not say `--insecure`.
+    /// Other machines can reach the address in plaintext, and `--insecure` was not given.
     #[error(
         "{address} is reachable from other machines, and this server accepts plaintext; set up \
          [tls] with `kvctl cert init`, listen on 127.0.0.1, or use --insecure if the network is \

@@ -12,7 +12,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CipherSuite, ClientConfig, Error, RootCertStore};
-use x509_parser::parse_x509_crl;
+use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 use super::explain::certificate_problem;
 use super::{CLIENT_PROTOCOL, CertificateInfo, FileError, PemFile};
@@ -109,11 +109,15 @@ impl Trust {
     /// A file is invalid.
     pub fn new(ca: &PemFile, crl: Option<&PemFile>) -> Result<Trust, FileError> {
         let mut roots = RootCertStore::empty();
-        for (certificate, number) in ca.certificates()?.into_iter().zip(1..) {
+        let authorities = ca.certificates()?;
+        for (certificate, number) in authorities.iter().cloned().zip(1..) {
             let unusable = |_| ca.error(format!("certificate {number} cannot be used as a CA"));
             roots.add(certificate).map_err(unusable)?;
         }
         let mut crls = crl.map(PemFile::revocation_lists).transpose()?.unwrap_or_default();
+        if let Some(problem) = crls.iter().find_map(|der| crl_problem(der, &authorities)) {
+            return Err(crl.unwrap_or(ca).error(format!("{problem} (CAs: {})", ca.name)));
+        }
         // Only the first CRL of an issuer is consulted, so it must be the latest.
         crls.sort_by_cached_key(|der| {
             let crl = parse_x509_crl(der).ok();
@@ -135,6 +139,28 @@ impl Trust {
         let clients = clients.with_crls(crls).allow_unknown_revocation_status().build();
         Ok(Trust { servers: servers.map_err(unsupported)?, clients: clients.map_err(unsupported)? })
     }
+}
+
+/// Why a CRL would make every certificate of a CA fail. A CRL is matched to a CA by name alone, so
+/// each CA of that name must have signed it.
+fn crl_problem(crl: &[u8], authorities: &[CertificateDer<'_>]) -> Option<String> {
+    let (_, crl) = parse_x509_crl(crl).ok()?;
+    let authorities = authorities.iter().filter_map(|der| parse_x509_certificate(der).ok());
+    let mut named = authorities.filter(|(_, ca)| ca.subject().as_raw() == crl.issuer().as_raw());
+    named.find_map(|(_, ca)| {
+        let (key, signature) =
+            (&ca.public_key().subject_public_key.data, &crl.signature_value.data);
+        let mut algorithms = provider().signature_verification_algorithms.all.iter();
+        let is_signed = algorithms
+            .any(|it| it.verify_signature(key, crl.tbs_cert_list.as_ref(), signature).is_ok());
+        (!is_signed).then(|| {
+            format!(
+                "the CRL of {:?} cannot be used: a CA of that name has not signed it, or has used \
+                 an unsupported algorithm; give each CA a name of its own",
+                crl.issuer().to_string()
+            )
+        })
+    })
 }
 
 /// The configuration of a client of the binary protocol.

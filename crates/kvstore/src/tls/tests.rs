@@ -8,6 +8,7 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
     date_time_ymd,
 };
+use rustls::pki_types::UnixTime;
 
 use super::{Identity, PemFile, Trust, host_of, utc_time};
 
@@ -142,10 +143,38 @@ fn the_latest_crl_counts_and_may_be_in_der() {
     let der = file(ca.revoke(&[&revoked])).revocation_lists().unwrap()[0].to_vec();
     for crl in [file(der), file(ca.revoke(&[]) + &ca.revoke(&[&revoked]))] {
         let trust = Trust::new(&ca.file(), Some(&crl)).unwrap();
-        let (identity, now) = (revoked.identity(), rustls::pki_types::UnixTime::now());
+        let (identity, now) = (revoked.identity(), UnixTime::now());
         let error = trust.clients.verify_client_cert(&identity.chain()[0], &[], now).unwrap_err();
         assert_eq!(error, rustls::CertificateError::Revoked.into());
     }
+}
+
+#[test]
+fn a_crl_that_another_ca_of_the_same_name_has_signed_is_refused() {
+    let (old, new) = (Authority::new("ca"), Authority::new("ca"));
+    let crl = file(old.revoke(&[]));
+    for bundle in [new.pem(), old.pem() + &new.pem()] {
+        let error = Trust::new(&file(bundle), Some(&crl)).unwrap_err();
+        assert!(error.problem.contains("has not signed it"), "{error}");
+    }
+    assert!(Trust::new(&file(old.pem() + &Authority::new("next").pem()), Some(&crl)).is_ok());
+}
+
+/// kubeadm's CAs lack that key usage.
+#[test]
+fn a_root_ca_can_revoke_without_the_key_usage_for_crls() {
+    let ca = Authority::new("ca");
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "ca");
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    let restricted = file(params.self_signed(ca.0.key()).unwrap().pem());
+    let [valid, revoked] = ["ana", "eve"].map(|name| ca.issue(name, Profile::Client));
+    let trust = Trust::new(&restricted, Some(&file(ca.revoke(&[&revoked])))).unwrap();
+    let verify = |it: &Issued| {
+        trust.clients.verify_client_cert(&it.identity().chain()[0], &[], UnixTime::now()).err()
+    };
+    assert_eq!(verify(&valid), None);
+    assert_eq!(verify(&revoked), Some(rustls::CertificateError::Revoked.into()));
 }
 
 #[cfg(target_os = "linux")]

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::connection_limits::{ConnectionKind, ConnectionLimits, PendingHandshake};
 use crate::frontend::{NewClient, Permit, WorkerPool};
 use crate::peer_identity::{PeerSession, read_hello};
-use crate::server::peer::{self, InboundCertificate};
+use crate::server::peer::{self, PeerCredential};
 use crate::server::platform;
 use crate::server::state::{Server, SharedServer};
 use crate::server::tls::{Port, close_gently, starts_with_tls};
@@ -110,7 +110,7 @@ enum Credential {
     /// It has sent plaintext, which this server accepts from clients and peers.
     Plaintext,
     Client(Caller),
-    Peer(InboundCertificate),
+    Peer(PeerCredential),
 }
 
 /// A connection that has sent its first frame, or bytes that are no frame.
@@ -140,7 +140,7 @@ async fn open(server: &SharedServer, socket: TcpStream, remote: SocketAddr) -> i
             };
             (session, input) = (Some(established.session), established.input);
             match established.peer {
-                Some(peer) => Credential::Peer(InboundCertificate::new(peer, remote)),
+                Some(peer) => Credential::Peer(PeerCredential::new(peer, remote)),
                 None => Credential::Client(established.caller),
             }
         }
@@ -250,8 +250,8 @@ fn authorize(
 ) -> Result<(u16, Role), Refused> {
     if let Credential::Missing = opened.credential {
         server.rejections.report_plaintext(Port::Native, remote);
-        let text = "this server requires TLS, and the connection is plaintext; use a kvctl with TLS \
-                    support, and give it --cacert or a [tls] table";
+        let text = "this server requires TLS, and the connection is plaintext; use a kvctl with \
+                    TLS support, and give it --cacert or a [tls] table";
         return Err(Refused::new(RefusedReason::Identity, text));
     }
     let frame = opened.first.as_ref().map_err(|error| {

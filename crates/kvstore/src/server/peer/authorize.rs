@@ -1,16 +1,18 @@
 //! Which server the certificate of a peer may speak for. One CA often signs clients and servers, so
-//! its signature is not enough: the certificate must also name the server, by a configured name or
-//! by the host of an address that an administrator has given that server.
+//! its signature is not enough: the certificate must also name the server, which an
+//! administrator must have given an address: by the host of that address, or by a configured name.
 //!
 //! An address that a peer claims for itself counts for nothing. A server that is not named may only
 //! request to join under an unused ID. See `docs/decisions/peer-certificates.md`.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use raft::bootstrap::{BootstrapStatus, ClusterInfo, ServerAddr};
-use raft::node::{Configuration, Node, NodeId};
+use raft::node::{Configuration, Index, Node, NodeId};
+use tokio::time::Instant;
 
 use super::open_connection::OpenConnection;
 use crate::config::Config;
@@ -19,8 +21,12 @@ use crate::server::tls::{PeerCertificate, Port};
 use crate::tls::host_of;
 use crate::wire::handshake::Role;
 
-/// The most peers whose member lists are kept.
-const REPORTS_MAX: usize = 64;
+/// How often the certificate of an open connection is compared with the trusted addresses.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long an open connection outlives the address that named it. A leader that removes itself
+/// must still commit that change and hand over.
+const REMOVAL_GRACE: Duration = Duration::from_secs(10);
 
 /// The addresses that this server trusts in addition to those in its log.
 #[derive(Debug, Default)]
@@ -29,21 +35,32 @@ pub(super) struct TrustedAddresses {
     configured: Vec<ServerAddr>,
     /// The member lists of authorized peers. They introduce the members that were added while this
     /// server was away, one of which may be the leader.
-    reported: BTreeMap<NodeId, ClusterInfo>,
+    reported: Vec<Report>,
+    /// The committed member list that this server has last sent to its peers.
+    announced: Option<Index>,
 }
 
-/// What TLS has established about a peer that has connected.
+/// The member list of a peer. It ends with the connection that brought it.
 #[derive(Debug)]
-pub(crate) struct InboundCertificate {
-    certificate: PeerCertificate,
-    remote: SocketAddr,
-    /// The certificate was found to name the server that the peer claims to be.
-    is_authorized: Cell<bool>,
+struct Report {
+    connection: Weak<OpenConnection>,
+    members: Configuration,
+    /// The index of the list, if it is committed.
+    index: Option<Index>,
 }
 
-impl InboundCertificate {
-    pub(crate) fn new(certificate: PeerCertificate, remote: SocketAddr) -> InboundCertificate {
-        InboundCertificate { certificate, remote, is_authorized: Cell::new(false) }
+/// What TLS has established about the other side of a connection.
+#[derive(Debug)]
+pub(crate) struct PeerCredential {
+    pub(super) certificate: PeerCertificate,
+    remote: SocketAddr,
+    /// When the certificate was last found to name the server that the peer claims to be.
+    named_at: Cell<Option<Instant>>,
+}
+
+impl PeerCredential {
+    pub(crate) fn new(certificate: PeerCertificate, remote: SocketAddr) -> PeerCredential {
+        PeerCredential { certificate, remote, named_at: Cell::new(None) }
     }
 }
 
@@ -71,41 +88,73 @@ impl Server {
     }
 
     /// Records the member list of a peer that is authorized.
-    pub(super) fn record_reported_members(&mut self, from: NodeId, cluster: &ClusterInfo) {
-        let reported = &mut self.peers.trusted.reported;
-        if self.tls.is_some() && (reported.len() < REPORTS_MAX || reported.contains_key(&from)) {
-            reported.insert(from, cluster.clone());
+    pub(super) fn record_reported_members(
+        &mut self,
+        from: &Rc<OpenConnection>,
+        cluster: &ClusterInfo,
+    ) {
+        let (reported, connection) = (&mut self.peers.trusted.reported, Rc::downgrade(from));
+        reported
+            .retain(|it| it.connection.strong_count() > 0 && !it.connection.ptr_eq(&connection));
+        let (members, index) = (cluster.members.clone(), cluster.config_index);
+        reported.push(Report { connection, members, index });
+    }
+
+    /// Sends a member list that has been committed to the peers, once. One that lags learns from it
+    /// which certificates to accept.
+    pub(crate) fn announce_committed_members(&mut self) {
+        let index = self.node().filter(|node| node.configuration_index() <= node.commit());
+        let index = index.map(Node::configuration_index);
+        if index.is_some()
+            && std::mem::replace(&mut self.peers.trusted.announced, index) != index
+            && let Some(status) = self.bootstrap_status()
+        {
+            self.peers.send_bootstrap_status(&status);
         }
+    }
+
+    /// Whether a report is newer than the log, and its sender is trusted without any report. A
+    /// removed member could otherwise keep itself listed.
+    fn is_credible(&self, report: &Report) -> bool {
+        let Some(connection) = report.connection.upgrade() else { return false };
+        let Some(node) = self.node().filter(|_| self.knows_members()) else { return true };
+        let sender = connection.session.member.id;
+        // A server that was just added replays old lists, which may have no current member.
+        let is_sender_trusted = !self.is_member(self.me)
+            || node.configuration().members().any(|member| member.id == sender)
+            || self.peers.trusted.configured.iter().any(|server| server.id == sender);
+        is_sender_trusted && report.index > Some(node.configuration_index())
     }
 
     /// Every server with an address that an administrator has given it.
     fn trusted_addresses(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        let TrustedAddresses { configured, reported } = &self.peers.trusted;
-        let own_index = self.node().filter(|_| self.knows_members()).map(Node::configuration_index);
-        let newer = reported.values().filter(move |cluster| {
-            cluster.config_index.is_none_or(|index| Some(index) > own_index)
-        });
-        let lists = self.members().into_iter().chain(newer.map(|cluster| &cluster.members));
+        let TrustedAddresses { configured, reported, .. } = &self.peers.trusted;
+        let reported = reported.iter().filter(|it| self.is_credible(it)).map(|it| &it.members);
+        let lists = self.members().into_iter().chain(reported);
         let listed = lists.flat_map(Configuration::addresses).map(|(member, at)| (member.id, at));
         let configured = configured.iter().map(|server| (server.id, server.address.as_str()));
         listed.chain(configured).chain([(self.me.id, self.settings.address.as_str())])
     }
 
+    /// A configured name counts only for a known ID, or its holder could choose an ID to match it.
     fn names_server(&self, certificate: &PeerCertificate, id: NodeId) -> bool {
-        certificate.has_configured_name(id)
-            || self.trusted_addresses().any(|(it, at)| it == id && certificate.names_host_of(at))
+        self.trusted_addresses()
+            .any(|(known, address)| known == id && certificate.names(id, address))
     }
 
     /// Decides what the holder of a certificate may do as the server `id`, or says why it may do
     /// nothing.
-    fn permission_of(&self, peer: &InboundCertificate, id: NodeId) -> Result<Permission, String> {
+    fn permission_of(&self, peer: &PeerCredential, id: NodeId) -> Result<Permission, String> {
         let certificate = &peer.certificate;
-        if peer.is_authorized.get() {
+        let is_named_within = |time| peer.named_at.get().is_some_and(|at| at.elapsed() < time);
+        if is_named_within(RECHECK_INTERVAL) {
             return Ok(Permission::Member);
         }
         check_usage(certificate)?;
         if self.names_server(certificate, id) {
-            peer.is_authorized.set(true);
+            peer.named_at.set(Some(Instant::now()));
+        }
+        if is_named_within(REMOVAL_GRACE) {
             return Ok(Permission::Member);
         }
         match self.trusted_addresses().find(|(known, _)| *known == id) {
@@ -123,7 +172,7 @@ impl Server {
     /// Checks the certificate of a peer against the server that its hello claims to be.
     pub(crate) fn authorize_hello(
         &mut self,
-        peer: &InboundCertificate,
+        peer: &PeerCredential,
         role: &Role,
     ) -> Result<(), String> {
         let hello = match role {
@@ -145,13 +194,10 @@ impl Server {
     }
 
     /// A server that searches for its cluster sends the requests of a client, without its ID.
-    fn authorize_server(&self, peer: &InboundCertificate) -> Result<(), String> {
+    fn authorize_server(&self, peer: &PeerCredential) -> Result<(), String> {
         let certificate = &peer.certificate;
         check_usage(certificate)?;
-        let is_named = |(id, address)| {
-            certificate.has_configured_name(id) || certificate.names_host_of(address)
-        };
-        match self.trusted_addresses().any(is_named) {
+        match self.trusted_addresses().any(|(id, address)| certificate.names(id, address)) {
             true => Ok(()),
             false => Err(format!(
                 "the peer's certificate names no member; if a server has moved, update the \
@@ -161,8 +207,8 @@ impl Server {
         }
     }
 
-    /// What the peer on a connection may do now. A dial has verified the certificate for the
-    /// address that this server chose, and plaintext is accepted only where it is trusted.
+    /// What the peer on a connection may do now. One without a credential leads to a `--join`
+    /// address, or is plaintext, which is accepted only where it is trusted.
     pub(super) fn permission(&self, connection: &OpenConnection) -> Permission {
         let Some(peer) = &connection.certificate else { return Permission::Member };
         self.permission_of(peer, connection.session.member.id).unwrap_or_else(|refusal| {
@@ -182,7 +228,7 @@ impl Server {
         let (certificate, id) = (&peer.certificate, connection.session.member.id);
         let refusal = match status {
             Some(BootstrapStatus::New { .. } | BootstrapStatus::Agreed(_)) => return true,
-            Some(BootstrapStatus::Joining { address }) if certificate.names_host_of(address) => {
+            Some(BootstrapStatus::Joining { address }) if certificate.names(id, address) => {
                 return true;
             }
             Some(BootstrapStatus::Joining { address }) => format!(
@@ -216,9 +262,6 @@ fn check_usage(certificate: &PeerCertificate) -> Result<(), String> {
 }
 
 fn not_a_member(certificate: &PeerCertificate, id: NodeId) -> String {
-    format!(
-        "{id} is not a known member, and the peer's certificate has no name from [tls.peer] names. \
-         It names {}",
-        certificate.describe()
-    )
+    let names = certificate.describe();
+    format!("{id} is not a member that this server knows. The peer's certificate names {names}")
 }

@@ -11,11 +11,11 @@ use raft::storage::DirEpoch;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::PeerCredential;
 use super::other_program::OtherProgram;
 use crate::peer_identity::PeerSession;
 use crate::server::platform;
 use crate::server::state::SharedServer;
-use crate::server::tls::PeerCertificate;
 use crate::tls::{Remote, explain, host_of};
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
@@ -68,6 +68,8 @@ pub(super) struct Handshaken {
     pub(super) socket: Rc<BufferedSocket>,
     /// Who answered.
     pub(super) session: PeerSession,
+    /// Its certificate, if the connection uses TLS.
+    pub(super) certificate: Option<PeerCredential>,
     /// Its heartbeat interval and election timeout.
     pub(super) timing: Timing,
     /// What was read beyond the handshake.
@@ -94,7 +96,7 @@ pub(super) async fn connect(
 async fn open(
     server: &SharedServer,
     address: &str,
-) -> io::Result<(BufferedSocket, BytesMut, Option<PeerCertificate>)> {
+) -> io::Result<(BufferedSocket, BytesMut, Option<PeerCredential>)> {
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
     let socket =
         timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)??;
@@ -108,16 +110,17 @@ async fn open(
     };
     let tls = timeout(TLS_TIMEOUT, tls.connect(&socket, address)).await.map_err(timed_out)??;
     let certificate = tls.peer.ok_or(io::ErrorKind::InvalidData)?;
+    let certificate = PeerCredential::new(certificate, socket.peer_addr()?);
     Ok((BufferedSocket::with_tls(socket, Some(tls.session)), tls.input, Some(certificate)))
 }
 
 /// The handshake accepts a name that is configured for any server. It must be one for `id`.
 fn check_name(
-    certificate: Option<&PeerCertificate>,
+    credential: Option<&PeerCredential>,
     id: NodeId,
     address: &str,
 ) -> Result<(), ConnectError> {
-    match certificate.filter(|it| !it.names_host_of(address) && !it.has_configured_name(id)) {
+    match credential.map(|it| &it.certificate).filter(|it| !it.names(id, address)) {
         None => Ok(()),
         Some(certificate) => Err(ConnectError::Tls(format!(
             "the peer's certificate does not name {id} or its host {}: it names {}",
@@ -171,7 +174,7 @@ async fn shake_hands(
             if me != server.borrow().me {
                 return Err(ConnectError::Unreachable);
             }
-            Ok(Handshaken { socket, session, timing: welcome.timing, input })
+            Ok(Handshaken { socket, session, certificate, timing: welcome.timing, input })
         }
     }
 }

@@ -14,7 +14,7 @@ use super::authorize::Permission;
 use super::connections::LeaderCrashCheck;
 use super::open_connection::OpenConnection;
 use super::verify::verify_by_dial_back;
-use super::{InboundCertificate, UNKNOWN_CONTACTS_MAX};
+use super::{PeerCredential, UNKNOWN_CONTACTS_MAX};
 use crate::peer_identity::{Decision, HandshakeError, PeerSession};
 use crate::server::error::ServeError;
 use crate::server::events::Event;
@@ -34,11 +34,11 @@ pub(crate) async fn serve(
     server: &SharedServer,
     socket: BufferedSocket,
     session: PeerSession,
-    certificate: Option<InboundCertificate>,
+    certificate: Option<PeerCredential>,
     mut input: BytesMut,
 ) -> io::Result<()> {
     server.borrow().peers.connections.on_peer_dialed(session.member.id);
-    let open = OpenConnection::accepted(socket, session, certificate);
+    let open = OpenConnection::new(Rc::new(socket), session, certificate);
     let mut led = None;
     let result = read_messages(server, &open, &mut input, &mut led).await;
     server.borrow_mut().peers.join_requests.remove(&open);
@@ -348,14 +348,14 @@ impl Server {
                 runner.record_status(from, status.clone());
                 self.peers.join_requests.record(connection, &status);
                 if let BootstrapStatus::Member(cluster) = status {
-                    self.learn_address(from, &cluster);
+                    self.learn_address(connection, &cluster);
                 }
                 self.advance_bootstrap()?;
             }
             (BootstrapStatus::Member(cluster), Phase::Running(running))
                 if cluster.initial_cluster == *running.initial_cluster() =>
             {
-                self.learn_address(from, &cluster);
+                self.learn_address(connection, &cluster);
                 if self.is_verified(&connection.session) {
                     self.notice_removal(&cluster);
                 }
@@ -366,9 +366,9 @@ impl Server {
         Ok(())
     }
 
-    fn learn_address(&mut self, from: node::Member, cluster: &ClusterInfo) {
-        self.record_reported_members(from.id, cluster);
-        self.peers.known.learn_address(from, &cluster.members);
+    fn learn_address(&mut self, from: &Rc<OpenConnection>, cluster: &ClusterInfo) {
+        self.record_reported_members(from, cluster);
+        self.peers.known.learn_address(from.session.member, &cluster.members);
         if self.peers.known.take_new_addresses() {
             self.peers.on_members_changed();
         }

@@ -53,10 +53,6 @@ impl Server {
     pub(crate) fn answer_join_requests(&mut self) {
         let Some(status) = self.bootstrap_status() else { return };
         self.peers.join_requests.answer_all(&status);
-        if self.tls.is_some() {
-            // A member that lags must learn which certificates to accept.
-            self.peers.send_bootstrap_status(&status);
-        }
         if let Phase::Running(running) = &self.phase {
             self.peers.join_requests.remove_members(running.node().configuration());
         }
@@ -138,7 +134,8 @@ async fn announce_once(server: &SharedServer, address: &str) -> Option<String> {
             }
             Err(ConnectError::Unreachable) => return Some(nobody_answers()),
         };
-    let connection = OpenConnection::new(socket, session);
+    // The operator has named this address, so the server there may report the members.
+    let connection = OpenConnection::new(socket, session, None);
     let status = server.borrow().bootstrap_status()?;
     connection.send_bootstrap_status(&status);
     // However it ends, another attempt follows.

@@ -45,7 +45,7 @@ use raft::replica::{Carried, SnapshotEnvelope, Transport};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub(super) use self::authorize::InboundCertificate;
+pub(super) use self::authorize::PeerCredential;
 use self::authorize::TrustedAddresses;
 use self::connections::PeerConnections;
 use self::join_requests::{JoinRequest, JoinRequests};

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use raft::bootstrap::BootstrapStatus;
 
-use super::InboundCertificate;
+use super::PeerCredential;
 use crate::peer_identity::PeerSession;
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame;
@@ -18,24 +18,17 @@ pub(super) struct OpenConnection {
     pub(super) socket: Rc<BufferedSocket>,
     /// Who is on the other side.
     pub(super) session: PeerSession,
-    /// The certificate of a peer that has connected with TLS.
-    pub(super) certificate: Option<InboundCertificate>,
+    /// The certificate that must keep naming the other side.
+    pub(super) certificate: Option<PeerCredential>,
     is_to_flush: Cell<bool>,
 }
 
 impl OpenConnection {
-    /// A connection that this server has made.
-    pub(super) fn new(socket: Rc<BufferedSocket>, session: PeerSession) -> Rc<Self> {
-        Rc::new(Self { socket, session, certificate: None, is_to_flush: Cell::new(false) })
-    }
-
-    /// A connection that the other server has made.
-    pub(super) fn accepted(
-        socket: BufferedSocket,
+    pub(super) fn new(
+        socket: Rc<BufferedSocket>,
         session: PeerSession,
-        certificate: Option<InboundCertificate>,
+        certificate: Option<PeerCredential>,
     ) -> Rc<Self> {
-        let socket = Rc::new(socket);
         Rc::new(Self { socket, session, certificate, is_to_flush: Cell::new(false) })
     }
 

@@ -182,7 +182,7 @@ async fn serve(
     connection: &PeerConnection,
     handshaken: Handshaken,
 ) -> ConnectionEnd {
-    let Handshaken { socket, session, timing, mut input } = handshaken;
+    let Handshaken { socket, session, certificate, timing, mut input } = handshaken;
     let ServerAddr { id, address } = &connection.to;
     let recorded = server.borrow_mut().record_dial(&session, address);
     let objection = match recorded {
@@ -212,7 +212,7 @@ async fn serve(
     }
     update_peer_warnings(server, session.member, timing);
     connection.last_refusal.borrow_mut().clear();
-    let open = OpenConnection::new(socket, session);
+    let open = OpenConnection::new(socket, session, certificate);
     connection.open.replace(Some(Rc::clone(&open)));
     // A server that is in no cluster yet needs to know, and so does one that was away while this
     // one became a member.

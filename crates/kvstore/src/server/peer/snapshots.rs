@@ -15,7 +15,7 @@ use super::dial::{Handshaken, Purpose, connect};
 use super::inbound;
 use super::open_connection::OpenConnection;
 use super::verify::verify_session;
-use super::{InboundCertificate, Peers};
+use super::{PeerCredential, Peers};
 use crate::peer_identity::{PeerSession, RETRY_AFTER};
 use crate::server::state::{Server, SharedServer};
 use crate::transport::buffered_socket::BufferedSocket;
@@ -46,13 +46,13 @@ async fn use_outgoing(
     connection: &PeerConnection,
     handshaken: Handshaken,
 ) -> io::Result<()> {
-    let Handshaken { socket, session, mut input, .. } = handshaken;
+    let Handshaken { socket, session, certificate, mut input, .. } = handshaken;
     let member = session.member;
     let check = server.borrow_mut().record_dial(&session, &connection.to.address);
     if !matches!(check, Some(EpochCheck::Current | EpochCheck::Restarted)) {
         return Ok(());
     }
-    let open = OpenConnection::new(socket, session);
+    let open = OpenConnection::new(socket, session, certificate);
     let channel = &connection.snapshots;
     channel.set_open(Some(Rc::clone(&open)));
     server.borrow().inbox.wake();
@@ -71,11 +71,11 @@ pub(crate) async fn serve(
     server: &SharedServer,
     socket: BufferedSocket,
     session: PeerSession,
-    certificate: Option<InboundCertificate>,
+    certificate: Option<PeerCredential>,
     mut input: BytesMut,
 ) -> io::Result<()> {
     server.borrow_mut().peers.snapshot_connection_count += 1;
-    let open = OpenConnection::accepted(socket, session, certificate);
+    let open = OpenConnection::new(Rc::new(socket), session, certificate);
     server.borrow_mut().peers.add_socket(&open.socket);
     let result = match verify_session(server, &open.session).await {
         true => inbound::read_snapshots(server, &open, &mut input).await,

@@ -4,15 +4,17 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use raft::bootstrap::{BootstrapStatus, ServerAddr};
-use raft::node::{Incarnation, Member, NodeId};
+use raft::bootstrap::{BootstrapStatus, ClusterInfo, InitialCluster, ServerAddr};
+use raft::node::{Configuration, Incarnation, Index, Member, NodeId, Voter};
 use raft::storage::{DataDir, EpochCheck};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use wal::sim_disk::{Fault, OperationKind, SimDisk};
 
-use super::InboundCertificate;
+use super::PeerCredential;
+use super::authorize::Permission;
 use super::dial::{self, ConnectError, Purpose};
+use super::open_connection::OpenConnection;
 use super::verify::verify_by_dial_back;
 use crate::config::Config;
 use crate::peer_identity::{Decision, PeerSession};
@@ -46,9 +48,13 @@ const TIMING: Timing = Timing { heartbeat_ms: 50, election_min_ms: 500, election
 
 /// Server s1, which waits for s2 to found their cluster.
 fn server(medium: &SimDisk) -> (SharedServer, mpsc::UnboundedReceiver<ServeError>) {
+    server_of(medium, FILE)
+}
+
+fn server_of(medium: &SimDisk, file: &str) -> (SharedServer, mpsc::UnboundedReceiver<ServeError>) {
     let options = ServeOptions {
         id: "s1".to_owned(),
-        config: Config::parse(Path::new("kv.toml"), FILE).unwrap(),
+        config: Config::parse(Path::new("kv.toml"), file).unwrap(),
         data: None,
         address: None,
         listen: None,
@@ -225,11 +231,11 @@ async fn a_start_that_is_over_is_dialled_once_and_gives_no_warning() {
 }
 
 /// A peer that has connected with a certificate.
-fn holder(common_name: &str, profile: Profile<'_>) -> InboundCertificate {
+fn holder(common_name: &str, profile: Profile<'_>) -> PeerCredential {
     let identity = Authority::new("ca").issue(common_name, profile).identity();
     let names = PeerNames::new(&["{id}.example".to_owned()]);
     let certificate = PeerCertificate::new(&identity.chain()[0], &names).unwrap();
-    InboundCertificate::new(certificate, "10.0.0.9:1".parse().unwrap())
+    PeerCredential::new(certificate, "10.0.0.9:1".parse().unwrap())
 }
 
 #[test]
@@ -264,5 +270,63 @@ fn a_cluster_that_cannot_be_authorized_still_postpones_the_bootstrap() {
     for (hello, is_postponed) in [(hello(1), false), (member, true)] {
         assert!(server.authorize_hello(&peer, &Role::Peer(hello)).is_err());
         assert_eq!(server.bootstrap.take_postponement(), is_postponed);
+    }
+}
+
+/// Server s1 as the only member of its cluster. Its file also lists s2.
+fn only_member(medium: &SimDisk) -> SharedServer {
+    let alone = "cluster = 'demo'\nserver = [{ id = 's1', addr = '127.0.0.1:10000' }]";
+    let (server, _failed) = server_of(medium, alone);
+    server.borrow_mut().end_discovery().unwrap();
+    server.borrow_mut().set_configured_servers(&Config::parse(Path::new("kv.toml"), FILE).unwrap());
+    assert!(server.borrow().is_member(server.borrow().me));
+    server
+}
+
+fn member(id: &str) -> Member {
+    Member { id: NodeId::new(id).unwrap(), incarnation: Incarnation(2) }
+}
+
+async fn connection_of(id: &str, credential: Option<PeerCredential>) -> Rc<OpenConnection> {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let session = PeerSession::new(member(id), hello(1).epoch.into(), None);
+    OpenConnection::new(Rc::new(BufferedSocket::new(socket)), session, credential)
+}
+
+#[tokio::test]
+async fn a_configured_name_does_not_let_its_holder_choose_an_id() {
+    let server = only_member(&SimDisk::new());
+    let credential = || holder("any", Profile::Server("www.example"));
+    let connection = connection_of("www", Some(credential())).await;
+    let mut server = server.borrow_mut();
+    assert_eq!(server.permission(&connection), Permission::Applicant);
+    let joining = BootstrapStatus::Joining { address: "10.0.0.9:1".to_owned() };
+    assert!(server.admits_from_applicant(&connection, Some(&joining)));
+    assert!(!server.admits_from_applicant(&connection, None));
+    let claim = PeerHello { node: "www".to_owned(), cluster_id: server.cluster_id(), ..hello(1) };
+    assert!(server.authorize_hello(&credential(), &Role::Peer(claim)).is_err());
+}
+
+#[tokio::test]
+async fn only_a_connected_and_trusted_peer_introduces_a_member() {
+    let server = only_member(&SimDisk::new());
+    let voter = Voter { member: member("s3"), address: "kv3:1".to_owned() };
+    let members = Configuration::new(vec![voter]).unwrap();
+    let is_s3_named = || {
+        let credential = holder("any", Profile::Server("kv3"));
+        server.borrow_mut().authorize_hello(&credential, &Role::Client(ClusterClaim::Any)).is_ok()
+    };
+    for (sender, config_index, is_credible) in
+        [("s3", Some(Index(99)), false), ("s2", None, false), ("s2", Some(Index(99)), true)]
+    {
+        let connection = connection_of(sender, None).await;
+        let initial_cluster =
+            InitialCluster { name: "demo".into(), configuration: members.clone() };
+        let report = ClusterInfo { initial_cluster, members: members.clone(), config_index };
+        server.borrow_mut().record_reported_members(&connection, &report);
+        assert_eq!(is_s3_named(), is_credible, "{sender} {config_index:?}");
+        drop(connection);
+        assert!(!is_s3_named());
     }
 }

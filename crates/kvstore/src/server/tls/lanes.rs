@@ -20,6 +20,8 @@ const CLIENT_THREADS_MAX: usize = 4;
 pub(super) struct Lanes {
     clients: Lane,
     peers: Lane,
+    /// Reads and checks the files, so that a revocation does not wait for handshakes.
+    pub(super) reloads: Lane,
 }
 
 #[derive(Debug)]
@@ -37,7 +39,7 @@ impl Lanes {
     pub(super) fn new() -> io::Result<Lanes> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let clients = Lane::new((cores / 2).clamp(1, CLIENT_THREADS_MAX))?;
-        Ok(Lanes { clients, peers: Lane::new(1)? })
+        Ok(Lanes { clients, peers: Lane::new(1)?, reloads: Lane::new(1)? })
     }
 
     pub(super) fn of(&self, purpose: Purpose) -> &Lane {
@@ -69,6 +71,14 @@ impl Lane {
             let _permits = (turn, place);
             step()
         };
+        self.spawn(step).await
+    }
+
+    /// Runs `step` on a thread of this lane, without waiting for a turn.
+    pub(super) async fn spawn<T: Send + 'static>(
+        &self,
+        step: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
         let pool = self.pool.as_ref().ok_or(io::ErrorKind::Interrupted)?;
         pool.spawn_blocking(step).await.map_err(io::Error::other)
     }

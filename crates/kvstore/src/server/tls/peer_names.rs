@@ -40,13 +40,18 @@ impl PeerCertificate {
         self.info.allows_server_auth
     }
 
+    /// Whether it names the server `id` at `address`, by its host or by a configured name.
+    pub(crate) fn names(&self, id: NodeId, address: &str) -> bool {
+        self.has_configured_name(id) || self.names_host_of(address)
+    }
+
     /// Whether a subject alternative name matches the host of `host:port`.
-    pub(crate) fn names_host_of(&self, address: &str) -> bool {
+    pub(super) fn names_host_of(&self, address: &str) -> bool {
         server_name(address).is_some_and(|host| self.has_alternative_name(&host))
     }
 
     /// Whether it has a name that is configured for the server with this ID.
-    pub(crate) fn has_configured_name(&self, id: NodeId) -> bool {
+    pub(super) fn has_configured_name(&self, id: NodeId) -> bool {
         self.configured.0.iter().any(|name| self.has_name(&name.replace("{id}", id.as_str())))
     }
 
@@ -57,7 +62,7 @@ impl PeerCertificate {
                 return self.has_name(pattern);
             };
             // The ID follows the prefix, and has an unknown length.
-            let rests = self.names().filter_map(|name| name.get(prefix.len()..));
+            let rests = self.all_names().filter_map(|name| name.get(prefix.len()..));
             let ids = rests.flat_map(|rest| (1..=rest.len()).filter_map(|end| rest.get(..end)));
             ids.take(4096).any(|id| self.has_name(&pattern.replace("{id}", id)))
         })
@@ -73,7 +78,7 @@ impl PeerCertificate {
         parsed.is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
     }
 
-    fn names(&self) -> impl Iterator<Item = &String> {
+    fn all_names(&self) -> impl Iterator<Item = &String> {
         self.info.hosts.iter().chain(&self.info.common_name)
     }
 

@@ -2,12 +2,13 @@
 //! contents, which works for every way of replacing a file, including a swap of symbolic links.
 //! All reading and parsing happens on helper threads.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::CertificateError::{ExpiredContext, NotValidYetContext, Revoked};
 use tokio::sync::Notify;
-use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::credentials::Files;
@@ -15,7 +16,7 @@ use super::{Credentials, Rejections, ServerTls};
 use crate::config::Config;
 use crate::server::events::{Event, TlsEvent};
 use crate::server::state::SharedServer;
-use crate::tls::{unix_now, utc_time};
+use crate::tls::{Remote, explain_tls, unix_now, utc_time};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Files are loaded only if they stay the same for this long, because they may be half written.
@@ -37,7 +38,8 @@ pub(crate) async fn run(server: SharedServer, requested: Arc<Notify>) {
             Outcome::Failed(text) => server.borrow().emit(&Event::Warning { text }),
         }
         tls.verify_sessions(&rejections).await;
-        read_addresses(&server).await;
+        read_addresses(&server, &tls).await;
+        server.borrow_mut().announce_committed_members();
         is_requested = timeout(CHECK_INTERVAL, requested.notified()).await.is_ok();
     }
 }
@@ -52,7 +54,7 @@ pub(super) enum Outcome {
 
 impl ServerTls {
     /// Loads the files if they have changed, or if that `is_requested`.
-    pub(super) async fn reload(&self, is_requested: bool) -> Result<Outcome, JoinError> {
+    pub(super) async fn reload(&self, is_requested: bool) -> io::Result<Outcome> {
         let files = self.read_files().await?;
         if !is_requested && files == *self.files.borrow() {
             return Ok(Outcome::Unchanged);
@@ -65,9 +67,9 @@ impl ServerTls {
             (Arc::clone(&self.paths), self.names.clone(), self.credentials());
         let load = move || {
             let loaded = Credentials::new(&paths, &files, &names).map_err(|it| it.to_string());
-            (loaded.and_then(|loaded| reject_newly_expired(loaded, &previous)), files)
+            (loaded.and_then(|loaded| reject_if_worse(loaded, &previous)), files)
         };
-        let (loaded, files) = spawn_blocking(load).await?;
+        let (loaded, files) = self.lanes.reloads.spawn(load).await?;
         self.files.replace(files);
         let failure = loaded.map(|loaded| self.credentials.replace(Arc::new(loaded))).err();
         let failure = failure.map(|error| {
@@ -77,9 +79,9 @@ impl ServerTls {
         Ok(failure.map_or(Outcome::Loaded, Outcome::Failed))
     }
 
-    async fn read_files(&self) -> Result<Files, JoinError> {
+    async fn read_files(&self) -> io::Result<Files> {
         let paths = Arc::clone(&self.paths);
-        spawn_blocking(move || paths.read()).await
+        self.lanes.reloads.spawn(move || paths.read()).await
     }
 
     /// Closes the connections whose certificates the current credentials do not accept.
@@ -89,33 +91,37 @@ impl ServerTls {
         if !sessions.is_empty() {
             let verify =
                 move || sessions.iter().for_each(|it| it.verify(&credentials, &rejections));
-            let _ = spawn_blocking(verify).await;
+            let _ = self.lanes.reloads.spawn(verify).await;
         }
     }
 }
 
-/// An expired certificate does not replace another. One that is already in use does not keep a new
-/// CRL or CA from being loaded.
-fn reject_newly_expired(
-    loaded: Credentials,
-    previous: &Credentials,
-) -> Result<Credentials, String> {
+/// Rejects files that would cut this server off from its peers. A fault that the previous files
+/// share does not keep a new CRL or CA from being loaded, and neither does a revocation.
+fn reject_if_worse(loaded: Credentials, previous: &Credentials) -> Result<Credentials, String> {
     let mut changed = loaded.expiries.iter().filter(|it| !previous.expiries.contains(it));
-    match changed.find(|it| it.not_after < unix_now()) {
-        Some(it) => {
-            Err(format!("{}: the certificate expired at {}", it.file, utc_time(it.not_after)))
-        }
-        None => Ok(loaded),
+    if let Some(it) = changed.find(|it| it.not_after < unix_now()) {
+        return Err(format!("{}: the certificate expired at {}", it.file, utc_time(it.not_after)));
+    }
+    match loaded.peer_problem.as_ref().filter(|_| previous.peer_problem.is_none()) {
+        None
+        | Some(rustls::Error::InvalidCertificate(
+            Revoked | ExpiredContext { .. } | NotValidYetContext { .. },
+        )) => Ok(loaded),
+        Some(error) => Err(format!(
+            "other servers would reject this server as a peer: {}",
+            explain_tls(error, Remote::Server)
+        )),
     }
 }
 
 /// Reads the servers' addresses from the configuration file again. They decide which certificates
 /// may speak for a server, so an operator can admit a moved server without restarting the others.
-async fn read_addresses(server: &SharedServer) {
+async fn read_addresses(server: &SharedServer, tls: &ServerTls) {
     let Some(path) = server.borrow().settings.config_file.clone() else { return };
     let read = |path: &Path| path.is_file().then(|| Config::load(path).ok()).flatten();
     // A file that is being written may be invalid for a moment.
-    if let Ok(Some(config)) = spawn_blocking(move || read(&path)).await {
+    if let Ok(Some(config)) = tls.lanes.reloads.spawn(move || read(&path)).await {
         server.borrow_mut().set_configured_servers(&config);
     }
 }

@@ -159,6 +159,8 @@ async fn an_invalid_set_of_files_leaves_the_previous_one_in_use() {
     fails_with("does not match").await;
     install(directory, &ca.issue("s1", Profile::Expired));
     fails_with("expired").await;
+    install(directory, &Authority::new("theirs").issue("s1", Profile::Server(HOST)));
+    fails_with("unknown CA").await;
     install(directory, &next);
     assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Loaded);
     assert_eq!(server.tls.reload_error(), None);
