@@ -93,6 +93,7 @@ pub(crate) use login::access_error;
 pub(crate) use options::{RetryLimit, Settings};
 pub(crate) use requests::found_by_get;
 pub(crate) use scan::{KeyStream, ScanError, ScannedKeys};
+#[cfg(feature = "server")]
 pub(crate) use security::Security;
 pub(crate) use tls_sources::{PemSource, TlsSources};
 pub(crate) use transport::Transport;
