@@ -43,7 +43,16 @@ use kvstore::frontend::{Handle, HttpConnection, HttpFrontEnd};
 
 use self::browser::BrowserRules;
 use self::router::Router;
+#[doc(hidden)]
+pub use self::rpc::CallDescription;
 use self::rpc::{Shared, Worker};
+
+/// Lists every call of etcd's API that a server serves, in no particular order.
+#[doc(hidden)]
+#[must_use]
+pub fn calls() -> Vec<CallDescription> {
+    etcd::routes().describe()
+}
 
 /// The front end of one server's HTTP address.
 #[derive(Debug)]

@@ -12,7 +12,7 @@ const MAY_USE: [(&str, &[&str]); 7] = [
     ("crates/cli/", &["kvhttp", "kvstore", "raft", "wal"]),
     // Some benches put whole clusters to work, with the harness that the suites have.
     ("benches/", &["kvctl", "kvstore", "raft", "verify", "wal"]),
-    ("tests/", &["kvctl", "kvstore", "raft", "wal"]),
+    ("tests/", &["kvctl", "kvhttp", "kvstore", "raft", "wal"]),
 ];
 
 const PACKAGES: [&str; 7] = ["wal", "raft", "kvstore", "kvhttp", "kvctl", "benches", "verify"];

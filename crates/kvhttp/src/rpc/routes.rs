@@ -40,6 +40,18 @@ pub(crate) struct Route {
     pub(crate) needs_level: bool,
 }
 
+/// A call of etcd's API.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CallDescription {
+    /// The path of its gRPC method.
+    pub method: &'static str,
+    /// Its paths on the gateway.
+    pub paths: Vec<&'static str>,
+    /// The type of its requests.
+    pub request: MessageDescriptor,
+}
+
 /// The routes of one worker.
 ///
 /// Each method registers a handler under the path of its gRPC method, such as
@@ -123,6 +135,15 @@ impl Routes {
         let route = Rc::new(Route { request, handler, needs_level });
         self.gateway.extend(gateway.iter().map(|path| (*path, Rc::clone(&route))));
         self.grpc.insert(method, route);
+    }
+
+    pub(crate) fn describe(&self) -> Vec<CallDescription> {
+        let describe = |(&method, route): (&&'static str, &Rc<Route>)| {
+            let paths = self.gateway.iter().filter(|(_, other)| Rc::ptr_eq(route, other));
+            let paths = paths.map(|(path, _)| *path).collect();
+            CallDescription { method, paths, request: route.request.clone() }
+        };
+        self.grpc.iter().map(describe).collect()
     }
 
     pub(crate) fn grpc(&self, path: &str) -> Option<&Rc<Route>> {

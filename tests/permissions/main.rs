@@ -1,0 +1,74 @@
+//! Authorization on real servers: every kind of request of every front end as every kind of caller,
+//! and the ways around a check that have been found in etcd or are possible in kvctl.
+//!
+//! The tests share one cluster, and run one at a time because they compare its state. It has mutual
+//! TLS, because a certificate is the only identity that protocol versions 3 and 4 have.
+
+mod binary;
+mod binary_matrix;
+mod bypasses;
+mod certificates;
+mod etcd_matrix;
+mod fixture;
+mod http_client;
+mod restarts;
+mod rules;
+mod sessions;
+mod watches;
+
+use std::process::ExitCode;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use libtest_mimic::{Arguments, Trial};
+
+use crate::fixture::Fixture;
+
+type Test = (&'static str, fn(&mut Fixture));
+
+macro_rules! tests {
+    ($($module:ident::$name:ident,)*) => {
+        [$((concat!(stringify!($module), "::", stringify!($name)), $module::$name as _)),*]
+    };
+}
+
+fn main() -> ExitCode {
+    let tests: &[Test] = &tests![
+        etcd_matrix::every_call_and_request_type_has_a_case,
+        etcd_matrix::grpc_allows_exactly_the_permitted_callers,
+        etcd_matrix::the_gateway_allows_exactly_the_permitted_callers,
+        etcd_matrix::the_plain_paths_are_public_and_name_no_member,
+        binary_matrix::every_frame_kind_and_variant_has_a_case,
+        binary_matrix::each_protocol_version_allows_exactly_the_permitted_callers,
+        bypasses::calls_that_change_the_cluster_are_checked_before_they_start,
+        bypasses::nested_transactions_are_checked_in_branches_that_do_not_run,
+        bypasses::an_open_ended_watch_is_not_checked_as_one_key,
+        bypasses::leases_do_not_reveal_key_names,
+        bypasses::no_member_or_gateway_lends_its_identity,
+        bypasses::released_protocol_versions_get_an_error_that_they_can_decode,
+        bypasses::indirect_reads_reveal_nothing,
+        bypasses::a_client_cannot_send_an_envelope,
+        bypasses::a_denied_keep_alive_changes_no_timer,
+        sessions::a_user_cannot_replay_the_session_of_another,
+        sessions::a_user_cannot_use_the_forwarding_session_of_a_member,
+        sessions::a_retry_after_a_revocation_is_not_reported_as_not_applied,
+        watches::every_kind_of_revocation_ends_idle_and_busy_watches,
+        watches::a_stream_without_a_login_reveals_nothing_and_ends,
+        watches::a_revocation_ends_the_waits_of_locks_and_elections,
+        restarts::a_revocation_holds_after_a_restart_without_a_quorum,
+        restarts::a_revocation_holds_after_a_snapshot_install,
+    ];
+    let shared = Arc::new(Mutex::new(None));
+    let trials = tests.iter().map(|&(name, test)| {
+        let shared = Arc::clone(&shared);
+        Trial::test(name, move || {
+            let mut slot = shared.lock().unwrap_or_else(PoisonError::into_inner);
+            // A test that fails drops its cluster, so the next one starts from a known state.
+            let mut fixture = slot.take().unwrap_or_else(Fixture::start);
+            test(&mut fixture);
+            *slot = Some(fixture);
+            Ok(())
+        })
+    });
+    let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };
+    libtest_mimic::run(&arguments, trials.collect()).exit_code()
+}
