@@ -88,7 +88,8 @@ pub(crate) fn a_restore_keeps_users_and_ends_tokens() {
 
     site.ok("for n in 1 2 3; do ssh 10.0.0.$n rm -r data; done
              tar -c backup.snapshot | ssh 10.0.0.1 tar -x
-             ssh 10.0.0.1 kvctl snapshot restore backup.snapshot --data data/s1 --id s1");
+             ssh 10.0.0.1 kvctl snapshot restore backup.snapshot --data data/s1 --id s1 \
+                 --cert certs/s1.crt --key certs/s1.key");
     site.start(1);
     site.serve(2, "--id s2 --join 10.0.0.1:10000");
     site.ok("kvctl member add s2");

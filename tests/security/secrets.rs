@@ -9,11 +9,12 @@ use std::thread;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use verify::cluster::eventually;
 
 use crate::manual;
 use crate::network::Network;
 use crate::probe::{Listener, Probe, Tls, log_in};
-use crate::site::{ADMIN, Site};
+use crate::site::{ADMIN, Events, LIMIT, Site};
 
 const KEY: &str = "key-of-the-recording-test";
 const VALUE: &str = "value-of-the-recording-test";
@@ -57,12 +58,8 @@ impl Recording {
         Recording(streams)
     }
 
-    fn streams(&self) -> Vec<Vec<u8>> {
-        self.0.lock().unwrap().iter().map(|stream| stream.lock().unwrap().clone()).collect()
-    }
-
-    fn shows(&self, text: &str) -> bool {
-        self.streams().iter().any(|stream| contains(stream, text))
+    fn streams(&self) -> Vec<String> {
+        self.0.lock().unwrap().iter().map(|stream| searchable(&stream.lock().unwrap())).collect()
     }
 }
 
@@ -77,9 +74,20 @@ fn relay(mut from: &TcpStream, mut to: &TcpStream, recorded: &Stream) -> io::Res
 }
 
 /// Whether the bytes contain the text, as it is or in base64.
-fn contains(bytes: &[u8], text: &str) -> bool {
-    let bytes = String::from_utf8_lossy(bytes);
+fn contains(bytes: &str, text: &str) -> bool {
     bytes.contains(text) || bytes.contains(&BASE64_STANDARD.encode(text))
+}
+
+/// Replaces all bytes that are not ASCII, so that the fast search of strings can be used.
+fn searchable(bytes: &[u8]) -> String {
+    let pages = bytes.chunks(4096).filter(|page| **page != [0; 4096]);
+    let mut bytes = pages.collect::<Vec<_>>().concat();
+    for byte in &mut bytes {
+        if *byte > 0x7f {
+            *byte = b'?';
+        }
+    }
+    String::from_utf8(bytes).unwrap()
 }
 
 /// What remains after every kind of connection has carried secrets.
@@ -129,32 +137,51 @@ fn observe(site: &mut Site, tls: Option<&Tls>) -> Observed {
          for n in 1 2 3; do kvctl log s$n > log$n.txt; kvctl log s$n -o json > log$n.json; done"
     ));
 
-    // s3 misses more than the log keeps, so it receives a snapshot.
+    // The copy keeps the entries that snapshots will replace.
     let logs = site.stop(3);
-    site.ok(&format!(
-        "export KVCTL_USER=root:{second}
-         for n in $(seq 12); do head -c 1000000 /dev/zero | kvctl -q set filler -; done
-         kvctl del filler; kvctl snapshot save backup.snapshot"
-    ));
+    site.ok("ssh 10.0.0.3 cp -r data data-before");
+    site.ok("ssh 10.0.0.3 kvctl wal dump --data data/s3 > dump.txt");
+    let root = format!("kvctl --user root:{second}");
+    outdate_s3(site, &root);
     site.start(3);
     site.events(3).and_earlier().expect("installed", &[]);
+    site.ok(&format!("{root} snapshot save backup.snapshot"));
     site.ok(&format!("echo {reset} | ssh 10.0.0.1 kvctl auth reset-root --data data/s1"));
     Observed { addr, http, token, logs }
+}
+
+/// Writes until s1 and s2 have discarded entries that the stopped s3 lacks, so that it needs a
+/// snapshot.
+fn outdate_s3(site: &Site, kvctl: &str) {
+    const CONDITION_FAILED: i32 = 5;
+    let events = [site.events(1), site.events(2)];
+    // The first snapshot follows the first of these writes.
+    let has_discarded = |events: &Events| match &events.named("snapshot")[..] {
+        [first, .., last] => last["log_from"].as_u64() > first["index"].as_u64(),
+        _ => false,
+    };
+    eventually("the logs to be truncated", LIMIT, || {
+        // The condition fails, so the log grows while the snapshots stay small.
+        let write = format!("head -c 1000000 /dev/zero | {kvctl} set {KEY} - --if-absent");
+        site.sh(&write).expect_code(CONDITION_FAILED);
+        events.iter().all(has_discarded).then_some(())
+    });
 }
 
 pub(crate) fn without_tls_the_recording_shows_all_secrets() {
     let mut site = Site::new(Network::loopback());
     site.configure(&manual::blocks("Create the certificates")[0].text);
     let Observed { addr, http, token, .. } = observe(&mut site, None);
+    let (addr, http) = (addr.streams().concat(), http.streams().concat());
     let [first, second, wrong, etcd, _] = PASSWORDS;
     for text in [KEY, VALUE, first, second, wrong, HASH] {
-        assert!(addr.shows(text), "`addr` did not carry {text}");
+        assert!(contains(&addr, text), "`addr` did not carry {text}");
     }
     for text in [KEY, VALUE, second, wrong, etcd, &token] {
-        assert!(http.shows(text), "`http` did not carry {text}");
+        assert!(contains(&http, text), "`http` did not carry {text}");
     }
     // Servers forward only hashes to each other.
-    assert!(!addr.shows(etcd) && !addr.shows(&token));
+    assert!(!contains(&addr, etcd) && !contains(&addr, &token));
 }
 
 pub(crate) fn tls_hides_all_secrets_and_none_is_stored() {
@@ -164,7 +191,10 @@ pub(crate) fn tls_hides_all_secrets_and_none_is_stored() {
     let random = token.split('.').next().unwrap();
     let secrets: Vec<&str> = PASSWORDS.into_iter().chain([token.as_str(), random]).collect();
     for stream in addr.streams().into_iter().chain(http.streams()).filter(|it| !it.is_empty()) {
-        assert!(kvstore::tls::is_tls_record(&stream), "a connection did not begin with TLS");
+        assert!(
+            kvstore::tls::is_tls_record(stream.as_bytes()),
+            "a connection did not begin with TLS"
+        );
         for text in secrets.iter().chain(&[KEY, VALUE, HASH]) {
             assert!(!contains(&stream, text), "the recording shows {text}");
         }
@@ -172,12 +202,9 @@ pub(crate) fn tls_hides_all_secrets_and_none_is_stored() {
 
     (1..=3).for_each(|host| logs += &site.stop(host));
     site.write(ADMIN, "servers.txt", &logs);
-    site.ok("ssh 10.0.0.1 kvctl wal dump --data data/s1 > dump.txt");
     let mut with_hash = Vec::new();
     for path in (ADMIN..=3).flat_map(|machine| files(&site.path(machine, ""))) {
-        let mut bytes = fs::read(&path).unwrap();
-        // The log consists mostly of zeros, which would make the search slow.
-        bytes = bytes.chunks(4096).filter(|it| **it != [0; 4096]).flatten().copied().collect();
+        let bytes = searchable(&fs::read(&path).unwrap());
         for secret in &secrets {
             assert!(!contains(&bytes, secret), "{} contains {secret}", path.display());
         }

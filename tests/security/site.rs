@@ -202,13 +202,18 @@ impl Events {
         Events { skipped: 0, ..self }
     }
 
-    /// Waits for an event with this name whose line contains all of these texts.
+    /// The events with this name so far.
+    pub(crate) fn named(&self, name: &str) -> Vec<Value> {
+        let lines = self.stream.lines().into_iter().skip(self.skipped);
+        let events = lines.filter_map(|line| serde_json::from_str::<Value>(&line).ok());
+        events.filter(|event| event["event"] == name).collect()
+    }
+
+    /// Waits for an event with this name whose JSON contains all of these texts.
     pub(crate) fn expect(&self, name: &str, texts: &[&str]) {
         eventually(&format!("the event `{name}` with {texts:?}"), LIMIT, || {
-            self.stream.lines().iter().skip(self.skipped).find_map(|line| {
-                let event: Value = serde_json::from_str(line).ok()?;
-                (event["event"] == name && texts.iter().all(|it| line.contains(it))).then_some(())
-            })
+            let mut lines = self.named(name).into_iter().map(|event| event.to_string());
+            lines.find(|line| texts.iter().all(|text| line.contains(text)))
         });
     }
 }
