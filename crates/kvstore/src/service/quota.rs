@@ -16,8 +16,8 @@ use super::refusal;
 use super::request::{Operation, Request, Requester};
 use super::state::Service;
 use crate::leader::quota::Quota;
-use crate::store::LogCommand;
-use crate::store::auth::Need;
+use crate::store::auth::{Caller, Need};
+use crate::store::{LogCommand, Store};
 
 /// The most that the writes in flight may copy if there is no quota.
 const COPIED_BYTES_MAX: u64 = 256 << 20;
@@ -55,9 +55,7 @@ impl<R: Requester> Service<R> {
         }
         if let Some(quota) = quota.filter(|quota| quota.refuses(store, bytes))
             && let Ok(command) = LogCommand::from_bytes(&proposal.command)
-            && store.would_grow(&command)
-            // The error would tell the size of a key that the caller may not write.
-            && store.authorize(caller, Need::Command(&command.body, &[])).is_ok()
+            && needs_space(store, caller, &command)
         {
             let error = exceeded(quota, store.key_bytes(), bytes);
             return Err(error.with_server(refusal::server_state(host)));
@@ -73,6 +71,18 @@ impl<R: Requester> Service<R> {
             if self.waiting_for_quota.front() == Some(&key) {
                 return;
             }
+        }
+    }
+}
+
+/// For a caller that may not make the write, the result must not depend on the current values, or
+/// it would reveal their size.
+fn needs_space(store: &Store, caller: &Caller, command: &LogCommand<'_>) -> bool {
+    match store.authorize(caller, Need::Command(&command.body, &[])) {
+        Ok(_) => store.would_grow(command),
+        Err(_) => {
+            let is_retry = command.session.is_some_and(|tag| store.has_reply(&tag));
+            command.body.set_count() > 0 && !is_retry
         }
     }
 }
