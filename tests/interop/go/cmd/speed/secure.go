@@ -101,7 +101,8 @@ func loginFlags(c *cluster.Cluster) []string {
 // bench measures the throughput of the binary protocol, with one connection for each caller.
 func bench(c *cluster.Cluster, w workload) (sample, error) {
 	output, err := runProgram(os.Getenv("KVCTL_BIN"), append(loginFlags(c),
-		"--config="+c.ConfigFile(), "--output=json", "--quiet", "bench", w.operation,
+		"--config="+c.ConfigFile(), "--timeout=30s", "--output=json", "--quiet",
+		"bench", w.operation,
 		fmt.Sprint("--clients=", callers), fmt.Sprint("--keys=", callers*keysPerCaller),
 		fmt.Sprint("--value-size=", w.valueBytes), fmt.Sprintf("--duration=%.0fms", *seconds*1e3))...)
 	if err != nil {
