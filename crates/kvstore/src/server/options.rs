@@ -206,7 +206,6 @@ impl Settings {
             u32::try_from(time.as_nanos().div_ceil(tick.as_nanos().max(1))).unwrap_or(u32::MAX)
         };
         let (election_min, election_max) = (*raft.election.start(), *raft.election.end());
-        let wal = log_options(config)?;
         Ok(Settings {
             id,
             address,
@@ -225,7 +224,7 @@ impl Settings {
             limits: config.limits.command,
             history: config.history(),
             log: LogOptions {
-                wal,
+                wal: log_options(config)?,
                 recent_bytes_max: 16 << 20,
                 preallocation: Preallocation::Thread,
                 snapshots: snapshot_options(raft),

@@ -15,6 +15,9 @@ use super::Purpose;
 
 /// The most threads that work for clients.
 const CLIENT_THREADS_MAX: usize = 4;
+/// The steps that one address may have running or ready, per thread. With only one, a thread would
+/// be idle until the event loop's next turn after every step.
+const STEPS_PER_THREAD: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct Lanes {
@@ -54,7 +57,7 @@ impl Lane {
     fn new(threads: usize) -> io::Result<Lane> {
         let mut pool = Builder::new_current_thread();
         let pool = Some(pool.thread_name("kvctl-tls").max_blocking_threads(threads).build()?);
-        let running = Arc::new(Semaphore::new(threads));
+        let running = Arc::new(Semaphore::new(2 * threads * STEPS_PER_THREAD));
         Ok(Lane { pool, threads, running, queued: RefCell::default() })
     }
 
@@ -91,7 +94,7 @@ impl Lane {
         if queued.len().is_multiple_of(64) {
             queued.retain(|_, places| places.strong_count() > 0);
         }
-        let places = Arc::new(Semaphore::new(self.threads));
+        let places = Arc::new(Semaphore::new(self.threads * STEPS_PER_THREAD));
         queued.insert(remote, Arc::downgrade(&places));
         places
     }
