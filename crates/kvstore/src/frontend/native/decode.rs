@@ -21,7 +21,7 @@ use crate::store::{FeatureLevel, HistoryPosition, Keys, View};
 use crate::transport::command_buffer::CommandBuffer;
 use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::handshake::level_of_version;
-use crate::wire::query::{PinnedRevision, QuerySubject, ScanAt};
+use crate::wire::query::{PinnedRevision, QuerySubject, ScanAt, Watch};
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{Consistency, Request, Route, Scan, Selection, Write};
 use crate::wire::tls::Certificates;
@@ -83,11 +83,11 @@ pub(super) fn decode(
             Write::split_body(&frame.body).map_err(|error| undecodable(&error))?;
         return write(timeout_ms, route, command);
     }
-    if frame.kind == Kind::READ_TXN && client_level >= level_of_version(PROTOCOL_VERSION_READ_TXN) {
-        return read_txn(frame);
-    }
-    if frame.kind == Kind::CERTIFICATES && client_level >= level_of_version(PROTOCOL_VERSION_TLS) {
-        return certificates(frame);
+    let speaks = |version| client_level >= level_of_version(version);
+    match frame.kind {
+        Kind::READ_TXN if speaks(PROTOCOL_VERSION_READ_TXN) => return read_txn(frame),
+        Kind::CERTIFICATES if speaks(PROTOCOL_VERSION_TLS) => return certificates(frame),
+        _ => {}
     }
     let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
     let timeout_ms = request.timeout_ms();
@@ -114,12 +114,7 @@ pub(super) fn decode(
             let operation = read(query.consistency, FeatureLevel::HISTORY);
             (operation, Query::History(query.subject), query.route)
         }
-        Request::Watch(watch) => {
-            watch.filter.keys.validate(&CommandLimits::default())?;
-            let wait = WAIT_MAX.min(Duration::from_millis(watch.timeout_ms.into()) / 2);
-            let operation = read(watch.consistency, FeatureLevel::HISTORY);
-            (operation, Query::Watch(watch.filter, watch.from, wait), watch.route)
-        }
+        Request::Watch(watch) => watch_query(watch)?,
         Request::Lease(lease) => {
             (Operation::Lease(Box::new(lease.subject)), Query::None, lease.route)
         }
@@ -173,6 +168,13 @@ fn scan_query(
     scan.each_bytes(|bytes| *bytes = Bytes::copy_from_slice(bytes));
     let (operation, route) = (read(scan.consistency, level), scan.route);
     (operation, Query::Scan(at, scan), route)
+}
+
+fn watch_query(watch: Watch) -> Result<(Operation, Query, Route), Invalid> {
+    watch.filter.keys.validate(&CommandLimits::default())?;
+    let wait = WAIT_MAX.min(Duration::from_millis(watch.timeout_ms.into()) / 2);
+    let operation = read(watch.consistency, FeatureLevel::HISTORY);
+    Ok((operation, Query::Watch(watch.filter, watch.from, wait), watch.route))
 }
 
 fn check_history_query(subject: &QuerySubject) -> Result<(), Invalid> {

@@ -5,16 +5,16 @@
 //! An address that a peer claims for itself counts for nothing. A server that is not named may only
 //! request to join under an unused ID. See `docs/decisions/peer-certificates.md`.
 
-use std::cell::Cell;
-use std::net::SocketAddr;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::time::Duration;
 
 use raft::bootstrap::{BootstrapStatus, ClusterInfo, ServerAddr};
-use raft::node::{Configuration, Index, Node, NodeId};
+use raft::node::{Configuration, Node, NodeId};
 use tokio::time::Instant;
 
+use super::credential::PeerCredential;
 use super::open_connection::OpenConnection;
+use super::trusted_addresses::{Report, TrustedAddresses};
 use crate::config::Config;
 use crate::server::state::{Phase, Server};
 use crate::server::tls::{PeerCertificate, Port};
@@ -27,42 +27,6 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an open connection outlives the address that named it. A leader that removes itself
 /// must still commit that change and hand over.
 const REMOVAL_GRACE: Duration = Duration::from_secs(10);
-
-/// The addresses that this server trusts in addition to those in its log.
-#[derive(Debug, Default)]
-pub(super) struct TrustedAddresses {
-    /// The servers of the configuration file, as it was read last.
-    configured: Vec<ServerAddr>,
-    /// The member lists of authorized peers. They introduce the members that were added while this
-    /// server was away, one of which may be the leader.
-    reported: Vec<Report>,
-    /// The committed member list that this server has last sent to its peers.
-    announced: Option<Index>,
-}
-
-/// The member list of a peer. It ends with the connection that brought it.
-#[derive(Debug)]
-struct Report {
-    connection: Weak<OpenConnection>,
-    members: Configuration,
-    /// The index of the list, if it is committed.
-    index: Option<Index>,
-}
-
-/// What TLS has established about the other side of a connection.
-#[derive(Debug)]
-pub(crate) struct PeerCredential {
-    pub(super) certificate: PeerCertificate,
-    remote: SocketAddr,
-    /// When the certificate was last found to name the server that the peer claims to be.
-    named_at: Cell<Option<Instant>>,
-}
-
-impl PeerCredential {
-    pub(crate) fn new(certificate: PeerCertificate, remote: SocketAddr) -> PeerCredential {
-        PeerCredential { certificate, remote, named_at: Cell::new(None) }
-    }
-}
 
 /// What a peer may do on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,6 +18,7 @@
 mod authorize;
 mod connections;
 mod crash_check;
+mod credential;
 pub(super) mod dial;
 pub(super) mod inbound;
 pub(super) mod join;
@@ -34,6 +35,7 @@ mod snapshot_channel;
 pub(super) mod snapshots;
 #[cfg(test)]
 mod tests;
+mod trusted_addresses;
 mod verify;
 
 use std::collections::BTreeMap;
@@ -45,11 +47,11 @@ use raft::replica::{Carried, SnapshotEnvelope, Transport};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub(super) use self::authorize::PeerCredential;
-use self::authorize::TrustedAddresses;
 use self::connections::PeerConnections;
+pub(super) use self::credential::PeerCredential;
 use self::join_requests::{JoinRequest, JoinRequests};
 use self::relocation::Relocation;
+use self::trusted_addresses::TrustedAddresses;
 use crate::peer_identity::{KnownPeers, SILENCE_MAX};
 use crate::service::{ForwardMessage, SendError};
 use crate::transport::buffered_socket::BufferedSocket;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use raft::bootstrap::BootstrapStatus;
 
-use super::PeerCredential;
+use super::credential::PeerCredential;
 use crate::peer_identity::PeerSession;
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame;

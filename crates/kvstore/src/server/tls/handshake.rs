@@ -13,7 +13,10 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Credentials, PeerCertificate, Port, Purpose, ServerTls};
+use super::credentials::{Credentials, Purpose};
+use super::peer_names::PeerCertificate;
+use super::port::Port;
+use super::state::ServerTls;
 use crate::service::Caller;
 use crate::tls::{CertificateInfo, PEER_PROTOCOL, Remote, explain, server_name};
 use crate::transport::tls_session::{NonBlocking, TlsSession, tls_error};

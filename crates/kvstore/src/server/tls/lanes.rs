@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
 
-use super::Purpose;
+use super::credentials::Purpose;
 
 /// The most threads that work for clients.
 const CLIENT_THREADS_MAX: usize = 4;

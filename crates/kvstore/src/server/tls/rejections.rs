@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::Port;
+use super::port::Port;
 use crate::server::events::{TlsEvent, TlsEventSink};
 
 const WINDOW: Duration = Duration::from_secs(10);

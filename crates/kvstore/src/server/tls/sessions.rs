@@ -7,7 +7,9 @@ use std::sync::{Arc, Weak};
 
 use rustls::pki_types::CertificateDer;
 
-use super::{Credentials, Port, Purpose, Rejections};
+use super::credentials::{Credentials, Purpose};
+use super::port::Port;
+use super::rejections::Rejections;
 use crate::tls::{Remote, explain_tls};
 use crate::transport::tls_session::Revocation;
 

@@ -1,0 +1,19 @@
+//! Names the address on which a connection has arrived.
+
+/// One of the two addresses of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::server) enum Port {
+    /// The address for the binary protocol and for peers.
+    Native,
+    Http,
+}
+
+impl Port {
+    /// The key that sets the address in the configuration file.
+    pub(in crate::server) fn key(self) -> &'static str {
+        match self {
+            Port::Native => "addr",
+            Port::Http => "http",
+        }
+    }
+}
