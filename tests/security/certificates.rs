@@ -42,6 +42,20 @@ fn identity(site: &Site, host: u8, tls: Option<&Tls>) -> Welcome {
     Probe::open(site, host, Listener::Client, tls).hello(Role::Client(ClusterClaim::Any)).unwrap()
 }
 
+/// Why a client of the library, with the workstation's credentials as PEM data, cannot read.
+fn library_error(site: &Site, host: u8) -> String {
+    let pem = |file| site.read(ADMIN, file);
+    let read = async {
+        let builder = kvstore::Client::builder()
+            .endpoints([format!("{}:10000", site.host(host))])
+            .ca_pem(pem("ca.crt"))
+            .identity_pem(pem("own.crt"), pem("own.key"))
+            .crl_file(site.path(ADMIN, "crl.pem"));
+        builder.build().unwrap().get("a").await.unwrap_err().to_string()
+    };
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(read)
+}
+
 /// The probes of one server. As peers, they claim to be `member`.
 struct Target<'a> {
     site: &'a Site,
@@ -117,7 +131,9 @@ pub(crate) fn every_listener_checks_the_certificate_that_it_is_shown() {
     for (identity, [told, _]) in invalid {
         let Some(identity) = identity else { continue };
         install(&site, ADMIN, "bad", &identity);
-        site.sh("kvctl -e 10.0.0.1:10000 --cert bad.crt --key bad.key get a").expect_text(6, told);
+        let run = site.sh("kvctl -e 10.0.0.1:10000 --cert bad.crt --key bad.key get a");
+        let run = run.expect_text(6, told);
+        run.expect_text(6, "check --cert and --key");
     }
 }
 
@@ -145,7 +161,10 @@ pub(crate) fn clients_and_peers_check_the_certificate_of_a_server() {
         site.start(2);
         let target = Target { site: &site, host: 2, member };
         target.fails(&Listener::ALL, Some(&tls), [verified, alerted]);
-        site.sh("kvctl -e 10.0.0.2:10000 get a").expect_text(6, verified);
+        let run = site.sh("kvctl -e 10.0.0.2:10000 get a");
+        let run = run.expect_text(6, verified);
+        run.expect_text(6, "hint: ");
+        assert!(library_error(&site, 2).contains(verified));
 
         let s2 = site.events(2);
         site.start(1);

@@ -18,6 +18,9 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::password;
 
+const CONFIGURED_CERTIFICATE_HINT: &str = "to present another certificate than that in \
+    [tls.client], such as a server's own, use --cert and --key";
+
 /// The credentials of a command. The files and the password are read once.
 #[derive(Clone)]
 pub(crate) struct Credentials {
@@ -64,7 +67,13 @@ impl Credentials {
             }
         }
         // An invalid file is reported before the prompt for the password.
-        let mut template = builder.build()?;
+        let mut template = builder.build().map_err(|error| {
+            let tls = config.and_then(|config| config.tls());
+            match args.cert.is_none() && tls.is_some_and(|tls| tls.client.is_some()) {
+                true => Failure::from(error).hint(CONFIGURED_CERTIFICATE_HINT),
+                false => Failure::from(error),
+            }
+        })?;
         let login = login(args)?;
         if let Some((user, Password(password))) = &login {
             template = Client::builder().credentials_of(&template).login(user, password).build()?;

@@ -61,7 +61,7 @@ pub(crate) fn read_stdin() -> Result<Password, Failure> {
 fn parse(line: &[u8]) -> Result<Password, Failure> {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     match str::from_utf8(line.strip_suffix(b"\r").unwrap_or(line)) {
-        Ok(text) => Ok(Password(text.to_owned())),
+        Ok(text) => Ok(Password(text.strip_prefix('\u{feff}').unwrap_or(text).to_owned())),
         Err(_) => Err(Failure::usage("the password is not valid UTF-8")),
     }
 }

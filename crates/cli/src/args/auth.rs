@@ -252,5 +252,6 @@ Examples:
 Use this command if the root password is lost. Run it on the machine of any one member, as the
 server's user or as the system's root user. It needs no login: it leaves the hash of the password
 in the data directory, and waits until the server has applied it. The cluster must have a leader.")]
+    #[command(mut_arg("data", |data| data.help("The data directory of a running server")))]
     ResetRoot(LogLocationArgs),
 }

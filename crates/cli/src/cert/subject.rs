@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use kvstore::config::FullConfig;
 use rustls::pki_types::DnsName;
 
+use kvstore::tls::host_of;
+
 use crate::failure::Failure;
 use crate::output::visible;
 
@@ -106,12 +108,6 @@ fn check_name(what: &str, name: &str, bytes_max: usize) -> Result<(), Failure> {
     };
     Err(Failure::usage(format!("the {what} `{}` {problem}", visible(name.as_bytes())))
         .hint("the name becomes a file name; to choose the directory, use --dir"))
-}
-
-/// The host of a `host:port` address, without the zone of an IPv6 address.
-fn host_of(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _port)| host);
-    host.split('%').next().unwrap_or(host)
 }
 
 /// Returns the canonical form of an IP address or a DNS name, which may start with a wildcard.

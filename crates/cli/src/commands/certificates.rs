@@ -10,15 +10,15 @@ use serde_json::{Value, json};
 pub(super) struct Certificates(Vec<Option<Vec<CertificateExpiry>>>);
 
 impl Certificates {
-    /// Asks only the servers that have just responded, so that none is waited for a second time.
-    pub(super) async fn ask(client: &Client, status: &ClusterStatus) -> Certificates {
-        let asked = status.servers.iter().map(|server| {
+    /// Queries only the servers that have just responded, so that none is waited for a second time.
+    pub(super) async fn request(client: &Client, status: &ClusterStatus) -> Certificates {
+        let requests = status.servers.iter().map(|server| {
             let cluster = client.cluster();
             let endpoint = server.report.is_ok().then(|| server.endpoint.clone());
             tokio::spawn(async move { cluster.certificates_of(&endpoint?).await })
         });
         let mut servers = Vec::new();
-        for task in asked.collect::<Vec<_>>() {
+        for task in requests.collect::<Vec<_>>() {
             servers.push(task.await.ok().flatten());
         }
         Certificates(servers)

@@ -152,7 +152,7 @@ fn receiving_json(receiving: &Receiving) -> Value {
 pub(crate) async fn run(context: &CommandContext) -> Result<(), Failure> {
     let status = context.client().cluster().status().await;
     let features = Features::ask(context.client(), &status).await;
-    let certificates = Certificates::ask(context.client(), &status).await;
+    let certificates = Certificates::request(context.client(), &status).await;
     context.answer(&StatusAnswer {
         status: &status,
         features,

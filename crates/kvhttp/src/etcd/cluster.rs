@@ -76,10 +76,13 @@ async fn local_report(call: &Call) -> Result<ClusterReport, Status> {
 }
 
 fn to_member(report: MemberReport) -> Member {
+    // A server uses TLS on both of its addresses or on neither.
+    let has_tls = report.client_urls.iter().any(|url| url.starts_with("https://"));
+    let scheme = if has_tls { "https" } else { "http" };
     Member {
         id: member_id(report.member),
         name: report.member.id.to_string(),
-        peer_ur_ls: vec![format!("http://{}", report.address)],
+        peer_ur_ls: vec![format!("{scheme}://{}", report.address)],
         client_ur_ls: report.client_urls,
         is_learner: report.is_learner,
     }

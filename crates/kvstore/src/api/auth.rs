@@ -115,7 +115,7 @@ impl Auth {
         match self.call(AuthRequest::SetPassword(name.into(), new_password(password)?)).await? {
             AuthResponse::PasswordIgnored => Err(Error::usage(
                 "the user was created without a password and cannot get one; delete the user and \
-                 add it again",
+                 add it again, or for root run `kvctl auth reset-root`",
             )),
             _ => Ok(()),
         }

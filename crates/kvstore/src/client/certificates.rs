@@ -1,4 +1,4 @@
-//! Asks a server when its certificates expire.
+//! Requests the expiry times of a server's certificates.
 
 use super::endpoint::Endpoint;
 use super::options::RetryLimit;

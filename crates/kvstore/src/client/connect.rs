@@ -23,25 +23,25 @@ const LOGIN_VERSION: u16 = 5;
 /// Why there is no connection to a server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ConnectError {
-    /// The operating system could not reach it.
+    /// The operating system could not reach the server.
     #[error("{0}")]
     Io(String),
-    /// It did not answer.
+    /// The server did not respond.
     #[error("timed out after {} ms", .0.as_millis())]
     TimedOut(Duration),
-    /// It answered that it does not want us.
+    /// The server refused the connection.
     #[error("refused: {0}")]
     Refused(Refused),
     /// One side rejected the other's certificate, or only one side uses TLS.
     #[error("{TLS_FAILURE}{0}")]
     Tls(String),
-    /// It did not accept the user name or the password.
+    /// The server did not accept the user name or the password.
     #[error("{0}")]
     Login(AuthError),
-    /// Its program has no login.
+    /// The server's version has no logins.
     #[error("does not support logins; upgrade the server, or connect without a user")]
     LoginUnsupported,
-    /// It is not what we are looking for.
+    /// The server is not the expected one.
     #[error("{0}")]
     Wrong(String),
     /// Its cluster ID differs from the one that this client saw first.
@@ -130,14 +130,14 @@ impl Handshaken {
     }
 }
 
-/// Connects and shakes hands within `patience`, and then logs in.
+/// Connects and completes the handshake within `connect_timeout`, and then logs in.
 pub(super) async fn connect(
     address: &str,
     expected: &Expected,
-    patience: Duration,
+    connect_timeout: Duration,
 ) -> Result<Handshaken, ConnectError> {
-    let link = timeout(patience, shake_hands(address, expected)).await;
-    let mut link = link.map_err(|_| ConnectError::TimedOut(patience))??;
+    let link = timeout(connect_timeout, shake_hands(address, expected)).await;
+    let mut link = link.map_err(|_| ConnectError::TimedOut(connect_timeout))??;
     if let Some(account) = &expected.security.account {
         let limit = expected.login_timeout;
         let logged_in = timeout(limit, link.log_in(account, limit)).await;

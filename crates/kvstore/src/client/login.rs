@@ -10,8 +10,8 @@ use crate::wire::{ErrorCode, Response};
 use bytes::BytesMut;
 use std::time::Duration;
 
-/// How long a login may take, given the timeout of calls. A busy server checks passwords at low
-/// priority, so a login gets the whole timeout. It is shared by all calls, so it has bounds.
+/// How long a login may take, given the timeout of calls. A login may wait for other password
+/// checks, so it gets the whole timeout. It is shared by all calls, so it has bounds.
 pub(super) fn login_timeout(call_timeout: Duration) -> Duration {
     call_timeout.clamp(Duration::from_secs(3), Duration::from_secs(30))
 }

@@ -74,7 +74,7 @@ impl Kind {
     pub const LOGIN: Kind = Kind(0x1e);
     /// Read or change users and roles. From version 5 on.
     pub const AUTH: Kind = Kind(0x1f);
-    /// Ask a server when its certificates expire. From version 5 on.
+    /// Read when the server's certificates expire. From version 5 on.
     pub const CERTIFICATES: Kind = Kind(0x30);
 
     /// Answer to `GET`.

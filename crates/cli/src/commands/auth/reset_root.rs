@@ -24,7 +24,8 @@ pub(crate) fn reset_root(global: &Global, args: &LogLocationArgs) -> Result<(), 
     let data = wal::data_directory(global, args)?;
     // The server has created this file, so the server can read a file that has the same owner.
     let identity = fs::metadata(data.join("identity")).map_err(|error| {
-        Failure::usage(format!("{} is not a usable data directory: {error}", data.display()))
+        Failure::usage(format!("cannot read {}/identity: {error}", data.display()))
+            .detail("--data must be the directory of one server, such as data/s1")
             .hint("run this command on the machine of a member, as the user of its server")
     })?;
     let Password(password) = runtime::block_on(password::read_new("root", Stdin::Free))?;

@@ -26,7 +26,7 @@ use crate::wire::frame::{self, Frame, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{ClusterClaim, Refused, RefusedReason, Role, level_of_version};
 
 /// How long a connection may take to say what it is.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Wait after a failed accept, when there are too many open files for instance.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -129,7 +129,7 @@ async fn open(server: &SharedServer, socket: TcpStream, remote: SocketAddr) -> i
     let tls = server.borrow().tls.clone();
     let (mut session, mut input) = (None, BytesMut::new());
     let credential = match tls {
-        Some(tls) if timeout(HANDSHAKE_TIMEOUT, starts_with_tls(&socket)).await?? => {
+        Some(tls) if timeout(HELLO_TIMEOUT, starts_with_tls(&socket)).await?? => {
             let established = match tls.accept(&socket, Port::Native, remote).await {
                 Ok(established) => established,
                 Err(reason) => {
@@ -148,7 +148,7 @@ async fn open(server: &SharedServer, socket: TcpStream, remote: SocketAddr) -> i
         _ => Credential::Plaintext,
     };
     let socket = BufferedSocket::with_tls(socket, session);
-    let first = timeout(HANDSHAKE_TIMEOUT, socket.first_frame(&mut input)).await??;
+    let first = timeout(HELLO_TIMEOUT, socket.first_frame(&mut input)).await??;
     Ok(Opened { socket, credential, first, input })
 }
 

@@ -26,7 +26,9 @@ mod tests;
 
 pub(super) use self::credentials::{Credentials, Purpose};
 pub(super) use self::handshake::{HANDSHAKE_TIMEOUT, close_gently, starts_with_tls};
-pub(super) use self::peer_names::{PeerCertificate, PeerNames};
+pub(super) use self::peer_names::PeerCertificate;
+#[cfg(test)]
+pub(super) use self::peer_names::PeerNames;
 pub(super) use self::port::Port;
 pub(super) use self::rejections::Rejections;
 pub(super) use self::state::ServerTls;

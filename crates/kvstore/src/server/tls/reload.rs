@@ -8,15 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::CertificateError::{ExpiredContext, NotValidYetContext, Revoked};
+use rustls::client::verify_server_name;
+use rustls::pki_types::ServerName;
+use rustls::server::ParsedCertificate;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::credentials::Files;
+use super::credentials::{Files, Purpose};
 use super::{Credentials, Rejections, ServerTls};
 use crate::config::Config;
 use crate::server::events::{Event, TlsEvent};
 use crate::server::state::SharedServer;
-use crate::tls::{Remote, explain_tls, unix_now, utc_time};
+use crate::tls::{Remote, explain_tls, host_of, unix_now, utc_time};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Files are loaded only if they stay the same for this long, because they may be half written.
@@ -27,6 +30,7 @@ pub(crate) async fn run(server: SharedServer, requested: Arc<Notify>) {
     let Some(tls) = server.borrow().tls.clone() else { return };
     let rejections = server.borrow().rejections.clone();
     let mut is_requested = false;
+    tls.own_host.replace(host_of(&server.borrow().settings.address).to_owned());
     // Helper threads fail only when the runtime shuts down.
     while let Ok(outcome) = tls.reload(is_requested).await {
         match outcome {
@@ -65,9 +69,11 @@ impl ServerTls {
         }
         let (paths, names, previous) =
             (Arc::clone(&self.paths), self.names.clone(), self.credentials());
+        let host = self.own_host.borrow().clone();
         let load = move || {
             let loaded = Credentials::new(&paths, &files, &names).map_err(|it| it.to_string());
-            (loaded.and_then(|loaded| reject_if_worse(loaded, &previous)), files)
+            let loaded = loaded.and_then(|loaded| reject_if_worse(loaded, &previous));
+            (loaded.and_then(|loaded| reject_if_host_is_lost(loaded, &previous, &host)), files)
         };
         let (loaded, files) = self.lanes.reloads.spawn(load).await?;
         self.files.replace(files);
@@ -113,6 +119,24 @@ fn reject_if_worse(loaded: Credentials, previous: &Credentials) -> Result<Creden
             explain_tls(error, Remote::Server)
         )),
     }
+}
+
+/// Rejects the certificate of another server or of a client, copied into place by mistake.
+fn reject_if_host_is_lost(
+    loaded: Credentials,
+    previous: &Credentials,
+    host: &str,
+) -> Result<Credentials, String> {
+    let Ok(name) = ServerName::try_from(host) else { return Ok(loaded) };
+    let names_host = |credentials: &Credentials| {
+        let leaf = credentials.profile(Purpose::Client).identity.chain().first();
+        let leaf = leaf.and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
+        leaf.is_some_and(|leaf| verify_server_name(&leaf, &name).is_ok())
+    };
+    if names_host(previous) && !names_host(&loaded) {
+        return Err(format!("the new certificate is not valid for this server's host, {host}"));
+    }
+    Ok(loaded)
 }
 
 /// Reads the servers' addresses from the configuration file again. They decide which certificates

@@ -21,6 +21,8 @@ pub(in crate::server) struct ServerTls {
     pub(super) files: RefCell<Files>,
     /// Why that attempt failed.
     pub(super) reload_error: RefCell<Option<String>>,
+    /// The host of this server's address, once it listens.
+    pub(super) own_host: RefCell<String>,
     pub(super) sessions: Sessions,
     pub(super) lanes: Lanes,
 }
@@ -47,6 +49,7 @@ impl ServerTls {
             credentials: RefCell::new(Arc::new(credentials)),
             files: RefCell::new(files),
             reload_error: RefCell::default(),
+            own_host: RefCell::default(),
             sessions: Sessions::default(),
             lanes: Lanes::new().map_err(ServeError::Runtime)?,
         })

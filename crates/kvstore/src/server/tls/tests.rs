@@ -118,7 +118,7 @@ async fn large_messages_pass_both_ways_after_a_move_to_another_thread() {
         {}
     };
     tokio::join!(echo, read);
-    assert!(input == BytesMut::from(message.as_slice()) && socket.queued_bytes() == 0);
+    assert!(input[..] == message[..] && socket.queued_bytes() == 0);
 }
 
 #[tokio::test]
@@ -161,6 +161,9 @@ async fn an_invalid_set_of_files_leaves_the_previous_one_in_use() {
     fails_with("expired").await;
     install(directory, &Authority::new("theirs").issue("s1", Profile::Server(HOST)));
     fails_with("unknown CA").await;
+    server.tls.own_host.replace(HOST.into());
+    install(directory, &ca.issue("s2", Profile::Server("other.test")));
+    fails_with("this server's host").await;
     install(directory, &next);
     assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Loaded);
     assert_eq!(server.tls.reload_error(), None);
