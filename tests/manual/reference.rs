@@ -37,7 +37,8 @@ fn every_configuration_key_is_described() {
     let rows = rows(&page);
     for key in config::keys() {
         let has_row = rows.iter().any(|row| row[0] == format!("`{key}`"));
-        assert!(has_row || page.text.contains(&format!("[{key}]")), "{key} is missing");
+        let is_table = ["[", "[tls."].iter().any(|it| page.text.contains(&format!("{it}{key}]")));
+        assert!(has_row || is_table, "{key} is missing");
     }
 }
 
