@@ -204,6 +204,8 @@ fn hints_that_cannot_help_are_omitted() {
         assert!(!run.stderr.contains("put --"), "{}", run.stderr);
     }
     cluster.start("s1");
+    // A client that starts before the server listens may still report it as unreachable.
+    cluster.server("s1").events().wait_for_event("waiting", Duration::from_secs(60));
     for line in ["get a", "set a 1"] {
         let run = eventually("a response", Duration::from_secs(60), || {
             Some(cluster.sh(&format!("kvctl {line} --timeout 500ms")))
