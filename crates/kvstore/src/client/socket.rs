@@ -15,6 +15,11 @@ pub(super) enum Socket {
     Tls(Box<tokio_rustls::client::TlsStream<TcpStream>>),
 }
 
+// The released streams that own a socket have these traits, as `TcpStream` does. The TLS session
+// lacks them only because of its trait objects.
+impl std::panic::UnwindSafe for Socket {}
+impl std::panic::RefUnwindSafe for Socket {}
+
 impl Socket {
     /// Connects, and completes the TLS handshake if `security` has certificates.
     #[cfg_attr(not(feature = "tls"), expect(unused_variables))]

@@ -72,3 +72,11 @@ fn not_leader(leader: Option<&Fake>) -> Response {
 fn tag(write: &Write) -> SessionTag {
     Command::decode(&write.command).unwrap().session.unwrap()
 }
+
+#[test]
+fn released_streams_keep_their_auto_traits() {
+    fn require<T: Send + Sync + std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    require::<crate::ListStream>();
+    require::<ScanStream>();
+    require::<SnapshotStream>();
+}
