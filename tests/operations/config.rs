@@ -1,0 +1,1 @@
+//! `kvctl config check` and `kvctl config show`.

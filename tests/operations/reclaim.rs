@@ -1,0 +1,1 @@
+//! Memory and disk space are released after keys are deleted.

@@ -1,0 +1,1 @@
+//! The procedures of `docs/OPERATIONS.md`.

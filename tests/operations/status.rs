@@ -1,0 +1,1 @@
+//! `kvctl status` and `kvctl health`.
