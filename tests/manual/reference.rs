@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use kvstore::config::{self, Config};
-use kvstore::server::{EVENT_NAMES, HttpListening, TlsEvent};
+use kvstore::server::EVENT_NAMES;
 use kvstore::store::{self, StoreLimits};
 use kvstore::wire::handshake;
 
@@ -20,12 +20,28 @@ fn configurations(page: &Page) -> Vec<Config> {
     blocks.map(|block| Config::parse(Path::new(&page.path), &block.text).unwrap()).collect()
 }
 
+/// The event names and warning kinds that the code under `path` passes as literals.
+fn logged_names(path: &Path) -> Vec<String> {
+    if let Ok(entries) = std::fs::read_dir(path) {
+        return entries.flat_map(|entry| logged_names(&entry.unwrap().path())).collect();
+    }
+    let text = std::fs::read_to_string(path).unwrap();
+    let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let code: String = product.split_whitespace().collect();
+    let calls = [".warn(", ".warn_of_start(", "Record::warning(", "::Info,", "::Warn,", "::Error,"];
+    let arguments = calls.iter().flat_map(|call| code.split(call).skip(1));
+    arguments.filter_map(|it| Some(it.strip_prefix('"')?.split_once('"')?.0.to_owned())).collect()
+}
+
 #[test]
 fn every_event_has_a_table_row() {
-    let page = Page::read("docs/OPERATIONS.md");
+    let page = Page::read("docs/LOGGING.md");
     let rows = rows(&page);
-    let newer = [HttpListening::NAME, TlsEvent::REJECTED, TlsEvent::RELOADED];
-    for name in EVENT_NAMES.into_iter().chain(newer) {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
+    let newer = ["kvstore/src/server", "cli/src/commands"].map(|it| logged_names(&crates.join(it)));
+    let newer = newer.concat();
+    assert!(["http", "quota-reached"].iter().all(|name| newer.iter().any(|it| it == name)));
+    for name in EVENT_NAMES.into_iter().chain(newer.iter().map(String::as_str)) {
         let has_row = rows.iter().any(|row| row[0].split(", ").any(|it| it == format!("`{name}`")));
         assert!(has_row, "{name} is missing");
     }

@@ -302,9 +302,30 @@ pub(crate) struct ServeArgs {
         value_parser = values::io_threads
     )]
     pub(crate) io_threads: Option<u64>,
+    /// Lowest level to log
+    #[arg(long, value_name = "LEVEL", value_enum, default_value_t = LogLevel::Info)]
+    pub(crate) log_level: LogLevel,
+    /// Format of the log [default: text on a terminal, otherwise json]
+    #[arg(long, value_name = "FORMAT", value_enum)]
+    pub(crate) log_format: Option<LogFormat>,
     /// Exit when the process with this PID exits; it must be the parent process
     #[arg(long, value_name = "PID", hide = true)]
     pub(crate) exit_with: Option<u32>,
+}
+
+/// The lowest level that a server logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LogLevel {
+    Info,
+    Warn,
+    Error,
+}
+
+/// The format of a server's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LogFormat {
+    Text,
+    Json,
 }
 
 /// `demo`.

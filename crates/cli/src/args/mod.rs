@@ -37,7 +37,7 @@ pub(crate) use cluster::{
 };
 pub(crate) use commands::{
     BenchArgs, BenchOperation, BenchTarget, CasArgs, CompletionsArgs, DelArgs, DemoArgs, GetArgs,
-    HelpArgs, LogArgs, ServeArgs, SetArgs, ShowArgs, TxnArgs,
+    HelpArgs, LogArgs, LogFormat, LogLevel, ServeArgs, SetArgs, ShowArgs, TxnArgs,
 };
 pub(crate) use credentials::{
     CredentialArgs, Password, UserArg, may_contain_password, without_passwords,

@@ -1,81 +1,118 @@
-//! The story of a server on its way to stderr. Its reader may stall: a full pipe, a terminal
-//! that was stopped. The server must not wait for that, so a thread of its own writes what a
-//! bounded queue holds. What finds no place there is dropped, and counted.
+//! Writes a server's log to stderr. A write can block, on a full pipe or a stopped terminal, and the
+//! server must not wait for it. A separate thread therefore writes the lines of a bounded queue.
+//! Lines that do not fit in the queue are dropped and counted.
 
-use std::io::Write;
-use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
-use std::sync::{Mutex, PoisonError};
+use std::io::{self, IsTerminal, Write};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// Lines that wait to be written.
+use kvstore::server::{Level, Logger, Record};
+
+use crate::args::{LogFormat, LogLevel, ServeArgs};
+use crate::invocation::Invocation;
+
+/// The most lines that wait to be written. The logger limits their length.
 const LINES_MAX: usize = 1024;
 
-/// How long the end of a story is waited for, in case it is not read.
+/// How long the process waits for the last lines to be written.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Takes lines, without ever waiting.
+/// Accepts lines without waiting for their reader.
+#[derive(Default)]
 pub(super) struct EventWriter {
     queue: Mutex<Queue>,
-    written: Mutex<Receiver<()>>,
+    changed: Condvar,
 }
 
+#[derive(Default)]
 struct Queue {
-    /// `None` once the story has ended.
-    lines: Option<SyncSender<String>>,
-    /// Lines that were dropped since the last one that was not.
+    lines: Vec<String>,
+    /// The number of lines that were dropped after those in `lines`.
     dropped: u64,
+    /// Whether the thread has taken lines that it has not written yet.
+    is_writing: bool,
 }
 
 impl EventWriter {
-    /// Writes to `out`, on a thread of its own.
-    pub(super) fn new(mut out: impl Write + Send + 'static) -> EventWriter {
-        let (lines, queued) = mpsc::sync_channel::<String>(LINES_MAX);
-        let (end, written) = mpsc::channel();
-        thread::spawn(move || {
-            for line in queued {
-                // A server goes on when its story is not read any more.
-                let _ = out.write_all(line.as_bytes());
+    /// Returns a logger that prints to stderr as `args` specify, and its writer.
+    pub(super) fn for_stderr(args: &ServeArgs, invocation: Invocation) -> (Logger, Arc<Self>) {
+        let format = match (args.log_format, io::stderr().is_terminal()) {
+            (Some(LogFormat::Text), _) | (None, true) => Record::to_text,
+            (Some(LogFormat::Json), _) | (None, false) => Record::to_json,
+        };
+        let level_min = match args.log_level {
+            LogLevel::Info => Level::Info,
+            LogLevel::Warn => Level::Warn,
+            LogLevel::Error => Level::Error,
+        };
+        let id = args.id.clone();
+        let dropped_line = move |count| format(&Record::dropped(&id, count));
+        let writer = EventWriter::start(io::stderr(), dropped_line);
+        let sink = Arc::clone(&writer);
+        let logger = Logger::new(&args.id, move |record| {
+            if record.level >= level_min {
+                let mut record = record.clone();
+                record.message = invocation.typed(&record.message);
+                sink.push(format(&record));
             }
-            let _ = out.flush();
-            // The thread that waits for the end may have given up.
-            let _ = end.send(());
         });
-        let queue = Mutex::new(Queue { lines: Some(lines), dropped: 0 });
-        EventWriter { queue, written: Mutex::new(written) }
+        (logger, writer)
     }
 
-    /// Has a line written. If lines were dropped before it, `missing` says so in a line of its own.
-    pub(super) fn tell(&self, line: String, missing: impl FnOnce(u64) -> String) {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        let Queue { lines: Some(lines), dropped } = &mut *queue else { return };
-        if *dropped > 0 {
-            match lines.try_send(missing(*dropped)) {
-                Ok(()) => *dropped = 0,
-                Err(_) => {
-                    *dropped += 1;
-                    return;
+    /// Starts the thread that writes to `out`. `dropped_line` reports a number of dropped lines.
+    fn start(
+        mut out: impl Write + Send + 'static,
+        dropped_line: impl Fn(u64) -> String + Send + 'static,
+    ) -> Arc<EventWriter> {
+        let writer = Arc::new(EventWriter::default());
+        let shared = Arc::clone(&writer);
+        thread::spawn(move || {
+            loop {
+                let Queue { lines, dropped, .. } = shared.take();
+                for line in lines.into_iter().chain((dropped > 0).then(|| dropped_line(dropped))) {
+                    // The server continues when its log has no reader any more.
+                    let _ = out.write_all((line + "\n").as_bytes());
                 }
             }
-        }
-        if let Err(TrySendError::Full(_)) = lines.try_send(line) {
-            *dropped += 1;
-        }
+        });
+        writer
     }
 
-    /// Ends the story, and waits until it is written, but not for long.
-    pub(super) fn end(&self) {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).lines = None;
-        // Whether it was in time makes no difference.
-        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
-        let _ = written.recv_timeout(END_TIMEOUT);
+    fn push(&self, line: String) {
+        let mut queue = self.queue();
+        match queue.lines.len() < LINES_MAX {
+            true => queue.lines.push(line),
+            false => queue.dropped += 1,
+        }
+        self.changed.notify_all();
+    }
+
+    /// Notes that the previous lines are written, and waits for more.
+    fn take(&self) -> Queue {
+        let mut queue = self.queue();
+        queue.is_writing = false;
+        self.changed.notify_all();
+        let waited = self.changed.wait_while(queue, |queue| queue.lines.is_empty());
+        let mut queue = waited.unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut queue, Queue { is_writing: true, ..Queue::default() })
+    }
+
+    /// Waits a limited time for all lines to be written, and returns whether they were.
+    pub(super) fn end(&self) -> bool {
+        let is_busy = |queue: &mut Queue| queue.is_writing || !queue.lines.is_empty();
+        let waited = self.changed.wait_timeout_while(self.queue(), END_TIMEOUT, is_busy);
+        !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io;
-    use std::sync::mpsc::Sender;
+    use std::sync::mpsc::{self, Receiver, Sender};
 
     use super::*;
 
@@ -106,21 +143,19 @@ mod tests {
         let (go_on, may_go_on) = mpsc::channel();
         let (asked, is_asked) = mpsc::channel();
         let (out, told) = mpsc::channel();
-        let event_writer = EventWriter::new(Stalled { asked, may_go_on, out });
-        let missing = |lines| format!("{lines} dropped");
+        let stalled = Stalled { asked, may_go_on, out };
+        let event_writer = EventWriter::start(stalled, |lines| format!("{lines} dropped"));
         // The first line is with the reader, the others fill the queue, and seven are too many.
-        event_writer.tell("0".to_owned(), missing);
+        event_writer.push("0".to_owned());
         is_asked.recv().unwrap();
-        for number in 1..=LINES_MAX + 7 {
-            event_writer.tell(number.to_string(), missing);
-        }
+        (1..=LINES_MAX + 7).for_each(|number| event_writer.push(number.to_string()));
+        assert!(!event_writer.end());
         drop(go_on);
         let first: Vec<String> = told.iter().take(LINES_MAX + 1).collect();
-        assert!(first.iter().zip(0..).all(|(line, number)| *line == number.to_string()));
-        event_writer.tell("after".to_owned(), missing);
-        assert_eq!(told.recv().unwrap(), "7 dropped");
-        assert_eq!(told.recv().unwrap(), "after");
-        event_writer.end();
-        event_writer.tell("too late".to_owned(), missing);
+        assert!(first.iter().zip(0..).all(|(line, number)| *line == format!("{number}\n")));
+        // The count is written although no further line arrives.
+        assert_eq!(told.recv().unwrap(), "7 dropped\n");
+        event_writer.push("after".to_owned());
+        assert_eq!(told.recv().unwrap(), "after\n");
     }
 }

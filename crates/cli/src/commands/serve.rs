@@ -1,21 +1,19 @@
 //! `serve`: runs a server and prints its events.
 
 use std::cell::Cell;
-use std::io::{self, IsTerminal};
 use std::path::Path;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, Source};
 use kvstore::server::{
-    self, Event, Exposure, Field, HttpLaunch, HttpListening, Launch, ServeError, ServeOptions,
-    TlsEvent, TlsEventSink,
+    self, Event, Exposure, HttpLaunch, Launch, Level, Logger, Record, ServeError, ServeOptions,
 };
 use raft::node::RestoreError;
 use raft::storage::DataDirError;
 use rustix::process::{Pid, getppid};
-use serde_json::{Map, Value, json};
 
 use super::event_writer::EventWriter;
 use super::service_manager::ServiceManager;
@@ -28,7 +26,7 @@ use crate::quote::quoted;
 use crate::signals::{EarlySignals, ServerSignal, ServerSignals};
 
 /// The HTTP address of a server without a configuration file. The port is etcd's.
-const DEFAULT_HTTP_ADDRESS: &str = "127.0.0.1:2379";
+pub(crate) const DEFAULT_HTTP_ADDRESS: &str = "127.0.0.1:2379";
 
 /// `kvctl serve`.
 pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
@@ -38,10 +36,10 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
     }
     abort_on_panic();
     let FullConfig { base: config, io_threads, http, .. } = global.full_configuration()?;
-    let event_writer = Arc::new(event_writer());
-    let http = http_launch(&args, &config, http, Arc::clone(&event_writer));
+    let http = http_launch(&args, &config, http);
     // Commands that events name go to the cluster that this server joins.
     let invocation = Invocation { endpoints: args.join.clone(), ..global.invocation.clone() };
+    let (logger, event_writer) = EventWriter::for_stderr(&args, invocation.clone());
     let options = ServeOptions {
         id: args.id.clone(),
         config,
@@ -53,31 +51,35 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
         is_temporary: args.exit_with.is_some(),
     };
     let data = options.data.clone().unwrap_or_else(|| options.config.data.directory(&args.id));
-    let id = args.id.clone();
-    let (events, manager) = event_sink(args.id, invocation.clone(), Arc::clone(&event_writer));
+    let observer = Arc::new(Observer::new(&logger));
     let has_hung_up = Cell::new(false);
     let mut launch = Launch::from(options);
-    let tls_events = tls_event_sink(id.clone(), Arc::clone(&event_writer));
-    let on_reload = reload_handler(&launch, Arc::clone(&events), Arc::clone(&tls_events));
+    let on_reload = reload_handler(&launch, &logger, &observer);
     let shutdown = shutdown(early, on_reload, &has_hung_up);
-    launch.on_tls_event = Some(tls_events);
+    launch.logger = Some(logger.clone());
     launch.io_threads = args.io_threads.or(io_threads);
     launch.http = http;
-    let served = server::serve_launch(launch, events, shutdown);
-    event_writer.end();
-    if let Some(manager) = manager.as_ref() {
-        manager.end();
-    }
-    served.map_err(|error| {
+    let notified = Arc::clone(&observer);
+    let served = server::serve_launch(launch, Arc::new(move |it| notified.on_event(it)), shutdown);
+    let served = served.map_err(|error| {
+        // A server that fails to start prints only the error, as any other command does.
+        if observer.has_listened.load(Ordering::Relaxed) {
+            let text = error.to_string();
+            logger.log(Record::new(Level::Error, "fatal", &text).field("reason", text));
+        }
         let is_lost = matches!(&error, ServeError::DataDir(DataDirError::LostHistory { .. }));
         let failure = Failure::from(error);
         let failure = match failure.exit() {
-            Exit::Damaged if is_lost => what_to_do(failure, &data).way_back(&id),
+            Exit::Damaged if is_lost => what_to_do(failure, &data).way_back(&args.id),
             Exit::Damaged => what_to_do(failure, &data),
             _ => failure,
         };
         failure.typed_as(&invocation)
-    })?;
+    });
+    let is_written = event_writer.end();
+    observer.manager.iter().for_each(ServiceManager::end);
+    // Printing the error to a blocked stderr would keep the process from exiting.
+    served.map_err(|failure| if is_written { failure } else { Failure::silent(failure.exit()) })?;
     match has_hung_up.get() {
         // This was not a request to end, so it is a failure: a service manager starts the server
         // again.
@@ -87,12 +89,7 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
 }
 
 /// Returns how the server serves its HTTP address, if it has one.
-fn http_launch(
-    args: &ServeArgs,
-    config: &Config,
-    http: HttpConfig,
-    event_writer: Arc<EventWriter>,
-) -> Option<HttpLaunch> {
+fn http_launch(args: &ServeArgs, config: &Config, http: HttpConfig) -> Option<HttpLaunch> {
     let chosen = match args.http.clone() {
         Some(advertised) => Some(HttpAddress { advertised, listen: args.http_listen.clone() }),
         None => http.addresses.get(&args.id).cloned(),
@@ -104,12 +101,7 @@ fn http_launch(
     let default = || HttpAddress { advertised: DEFAULT_HTTP_ADDRESS.to_owned(), listen: None };
     let address = chosen.or_else(|| has_default.then(default))?;
     let front_end = Arc::new(kvhttp::FrontEnd::new(http, &address));
-    let id = args.id.clone();
-    let on_listening = Box::new(move |event: &HttpListening| {
-        let line = event_line(&id, HttpListening::NAME, event.fields(), &event.to_string());
-        event_writer.tell(line, |lines| dropped_line(&id, lines));
-    });
-    Some(HttpLaunch { address, is_optional, front_end, on_listening })
+    Some(HttpLaunch { address, is_optional, front_end })
 }
 
 fn is_loopback(address: &str) -> bool {
@@ -135,109 +127,46 @@ fn what_to_do(damage: Failure, data: &Path) -> Failure {
         ))
 }
 
-/// Takes the events of a server.
-type EventSink = Arc<dyn Fn(&Event) + Send + Sync>;
-
-/// Prints events, as text for people and as JSON for programs, and tells the service manager.
-fn event_sink(
-    id: String,
-    invocation: Invocation,
-    event_writer: Arc<EventWriter>,
-) -> (EventSink, Arc<Option<ServiceManager>>) {
-    let print = move |event: &Event| {
-        let story = invocation.typed(&event.to_string());
-        let line = event_line(&id, event.name(), event.fields(), &story);
-        event_writer.tell(line, |lines| dropped_line(&id, lines));
-    };
-    let manager = ServiceManager::from_environment().unwrap_or_else(|text| {
-        print(&Event::Warning { text });
-        None
-    });
-    let manager = Arc::new(manager);
-    let notified = Arc::clone(&manager);
-    let sink = Arc::new(move |event: &Event| {
-        print(event);
-        if let Some(manager) = notified.as_ref() {
-            manager.on_event(event);
-        }
-    });
-    (sink, manager)
+/// Follows the state of the server.
+struct Observer {
+    manager: Option<ServiceManager>,
+    has_listened: AtomicBool,
 }
 
-fn tls_event_sink(id: String, event_writer: Arc<EventWriter>) -> TlsEventSink {
-    Arc::new(move |event| {
-        let line = event_line(&id, event.name(), event.fields(), &event.to_string());
-        event_writer.tell(line, |lines| dropped_line(&id, lines));
-    })
+impl Observer {
+    fn new(logger: &Logger) -> Observer {
+        let manager = ServiceManager::from_environment().unwrap_or_else(|text| {
+            logger.log(Record::warning("service-manager", &text));
+            None
+        });
+        Observer { manager, has_listened: AtomicBool::new(false) }
+    }
+
+    fn on_event(&self, event: &Event) {
+        if let Event::Listening { .. } = event {
+            self.has_listened.store(true, Ordering::Relaxed);
+        }
+        self.manager.iter().for_each(|manager| manager.on_event(event));
+    }
 }
 
 /// Returns what to do on a signal that requests a reload. Only the files of `[tls]` are reloaded.
-fn reload_handler(
+fn reload_handler<'a>(
     launch: &Launch,
-    events: EventSink,
-    tls_events: TlsEventSink,
-) -> impl Fn(&str) + use<> {
+    logger: &'a Logger,
+    observer: &'a Observer,
+) -> impl Fn(&str) + use<'a> {
     let reload = launch.options.config.tls().map(|_| Arc::clone(&launch.reload));
-    move |signal| match &reload {
-        Some(reload) => {
-            tls_events(&TlsEvent::reload_requested(signal));
+    move |signal| {
+        let event = Event::ReloadRequested { signal: signal.to_owned() };
+        let mut record = event.record();
+        if let Some(reload) = &reload {
+            record.message =
+                format!("{signal}: reloading the TLS files; other settings need a restart");
             reload.notify_one();
         }
-        None => events(&Event::ReloadRequested { signal: signal.to_owned() }),
-    }
-}
-
-/// Where the story is written.
-fn event_writer() -> EventWriter {
-    match io::stderr().is_terminal() {
-        true => EventWriter::new(anstream::stderr()),
-        false => EventWriter::new(io::stderr()),
-    }
-}
-
-/// Milliseconds of Unix time.
-fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// The time of day in UTC: servers in several places are compared by it.
-fn time_of_day(unix_ms: u64) -> String {
-    let (seconds, ms) = (unix_ms / 1000, unix_ms % 1000);
-    let (hours, minutes) = (seconds / 3600 % 24, seconds / 60 % 60);
-    format!("{hours:02}:{minutes:02}:{:02}.{ms:03}Z", seconds % 60)
-}
-
-fn dropped_line(id: &str, lines: u64) -> String {
-    let text =
-        format!("{lines} event lines were dropped because the output was not read fast enough");
-    let event = Event::Warning { text };
-    event_line(id, event.name(), event.fields(), &event.to_string())
-}
-
-/// Formats an event as text on a terminal, and as JSON otherwise.
-fn event_line(id: &str, name: &str, fields: Vec<(&str, Field)>, story: &str) -> String {
-    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stderr().is_terminal());
-    if *IS_TERMINAL {
-        return format!("{} {id} {story}\n", time_of_day(now_ms()));
-    }
-    let mut object = Map::new();
-    object.insert("time_ms".to_owned(), json!(now_ms()));
-    object.insert("server".to_owned(), json!(id));
-    object.insert("event".to_owned(), json!(name));
-    object.insert("story".to_owned(), json!(story));
-    for (name, field) in fields {
-        object.insert(name.to_owned(), field_json(field));
-    }
-    format!("{}\n", Value::Object(object))
-}
-
-fn field_json(field: Field) -> Value {
-    match field {
-        Field::Number(number) => json!(number),
-        Field::Flag(flag) => json!(flag),
-        Field::Text(text) => json!(text),
-        Field::Servers(ids) => ids.iter().map(|id| json!(id.to_string())).collect(),
+        logger.log(record);
+        observer.on_event(&event);
     }
 }
 
@@ -334,13 +263,8 @@ mod tests {
     use raft::node::{NodeId, RestoreError};
     use raft::storage::{DataDirError, IdentityError};
 
-    use super::{Failure, time_of_day};
+    use super::Failure;
     use crate::exit::Exit;
-
-    #[test]
-    fn a_time_of_day_has_milliseconds() {
-        assert_eq!(time_of_day(1_000_000_000_007), "01:46:40.007Z");
-    }
 
     #[test]
     fn only_a_directory_of_somebody_else_is_a_refusal() {

@@ -17,6 +17,7 @@ macro_rules! page {
 
 static GUIDE: Page = page!("GUIDE.md");
 static OPERATIONS: Page = page!("OPERATIONS.md");
+static LOGGING: Page = page!("LOGGING.md");
 static CONFIGURATION: Page = page!("CONFIGURATION.md");
 static LIMITS: Page = page!("LIMITS.md");
 
@@ -67,7 +68,7 @@ pub(super) static TOPICS: [Topic; 22] = [
     OPERATIONS.part("Upgrade", "upgrade", "rolling upgrades, feature levels and downgrades"),
     OPERATIONS.part("Recovery", "recovery", "crashes, corruption and quorum loss"),
     OPERATIONS.part("Full disk and quota", "disk", "a full disk and the storage quota"),
-    OPERATIONS.part("Events", "events", "the events that servers log"),
+    LOGGING.whole("events", "the log of a server: formats, levels and events"),
 ];
 
 impl Topic {

@@ -2,20 +2,13 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use kvstore::tls::utc_time;
+
 /// `2026-12-25T03:02`, in UTC.
 pub(crate) fn utc_minute(time: SystemTime) -> String {
     let minutes = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / 60;
-    let leap_days =
-        |year: u64| u64::from(year.is_multiple_of(if year.is_multiple_of(100) { 400 } else { 4 }));
-    let (mut year, mut month, mut days) = (1970, 1, minutes / (24 * 60));
-    while let Some(rest) = days.checked_sub(365 + leap_days(year)) {
-        (year, days) = (year + 1, rest);
-    }
-    for length in [31, 28 + leap_days(year), 31, 30, 31, 30, 31, 31, 30, 31, 30] {
-        let Some(rest) = days.checked_sub(length) else { break };
-        (month, days) = (month + 1, rest);
-    }
-    format!("{year}-{month:02}-{:02}T{:02}:{:02}", days + 1, minutes / 60 % 24, minutes % 60)
+    let text = utc_time((minutes * 60).cast_signed());
+    text.strip_suffix(":00Z").unwrap_or(&text).to_owned()
 }
 
 /// `1h30m`, rounded down to seconds.

@@ -13,6 +13,7 @@ use super::server_state::{PublishedState, ServerState};
 use super::tokens::IssuedTokens;
 use super::watch::stream::hub::StreamHub;
 use super::watch::subscription::Subscription;
+use crate::server::{LogFeed, LogSubscription};
 use crate::service::{
     Caller, ErrorKind, Operation, Proposal, Request, Response, ResponseBody, Routing, Scope,
     ServiceError, TIMEOUT_MAX,
@@ -33,6 +34,7 @@ pub(super) struct Shared {
     pub(super) state: PublishedState,
     pub(super) passwords: Passwords,
     pub(super) issued_tokens: Mutex<IssuedTokens>,
+    pub(super) log: LogFeed,
 }
 
 /// A way to make requests to a running server, from any thread.
@@ -136,6 +138,14 @@ impl Handle {
     /// Waits until the state of the server satisfies `holds`, and returns that state.
     pub async fn wait_until(&self, holds: impl Fn(&ServerState) -> bool) -> ServerState {
         self.shared.state.wait_until(holds).await
+    }
+
+    /// Subscribes to the records that the server logs from now on. They contain paths and addresses,
+    /// so a front end must authorize its client first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn subscribe_to_log(&self) -> LogSubscription {
+        self.shared.log.subscribe()
     }
 
     /// Returns a view when this server has reached `revision`, or else after `timeout`. A worker

@@ -18,6 +18,7 @@ use super::queue::{Outcome, ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::PublishedState;
 use super::watch::stream::hub::StreamHub;
 use super::worker::{Mail, Worker, WorkerParts};
+use crate::server::LogFeed;
 use crate::service::PENDING_BYTES_MAX;
 use crate::store::View;
 use crate::store::command::CommandLimits;
@@ -43,6 +44,7 @@ pub(crate) struct PoolOptions {
     pub(crate) election_timeout: Duration,
     pub(crate) wake_event_loop: Arc<Notify>,
     pub(crate) http: Option<Arc<dyn HttpFrontEnd>>,
+    pub(crate) log: LogFeed,
     /// Builds the runtime of an I/O thread.
     pub(crate) runtime: fn() -> io::Result<LocalRuntime>,
 }
@@ -79,6 +81,7 @@ impl WorkerPool {
             state: PublishedState::default(),
             passwords: Default::default(),
             issued_tokens: Default::default(),
+            log: options.log.clone(),
         });
         let memory_bytes_max = PENDING_BYTES_MAX / u64::from(options.io_threads.max(1));
         let parts_of = |worker: u16| {

@@ -171,7 +171,7 @@ impl EventLoop {
             server.emit(&Event::Snapshot { event });
         }
         if is_short {
-            server.emit(&Event::Warning { text: server.no_space() });
+            server.warn("disk-space", server.no_space());
         }
         server.warn_of_disk_space();
         server.warn_of_quota();

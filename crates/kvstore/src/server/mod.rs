@@ -41,6 +41,7 @@ mod replica;
 #[doc(hidden)]
 pub mod root_reset;
 mod scrub;
+mod silent_followers;
 mod snapshot_jobs;
 mod state;
 mod status;
@@ -66,7 +67,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 pub use error::ServeError;
 pub use events::{EVENT_NAMES, Event, Field};
 #[doc(hidden)]
-pub use events::{HttpListening, TlsEvent, TlsEventSink};
+pub use events::{Level, LogSubscription, Logger, Record};
 pub use options::{Exposure, ServeOptions};
 #[doc(hidden)]
 pub use options::{HttpLaunch, Launch};
@@ -79,6 +80,8 @@ pub use quorum_loss::{Recovery, prepare_recovery};
 
 use self::error::Failures;
 use self::event_loop::EventLoop;
+use self::events::EventSink;
+pub(crate) use self::events::LogFeed;
 use self::loop_timer::LoopTimer;
 use self::net::bind::Bound;
 use self::net::connection_limits::ConnectionLimits;
@@ -179,7 +182,7 @@ fn start_workers(
     wake: Arc<Notify>,
     http: Option<Arc<dyn HttpFrontEnd>>,
 ) -> Result<(Rc<WorkerPool>, EventLoop), ServeError> {
-    let Server { settings, started, .. } = &*server.borrow();
+    let Server { settings, started, logger, .. } = &*server.borrow();
     let workers = WorkerPool::start(&PoolOptions {
         io_threads,
         started: started.into_std(),
@@ -188,6 +191,7 @@ fn start_workers(
         election_timeout: settings.election_timeout_max(),
         wake_event_loop: Arc::clone(&wake),
         http,
+        log: logger.feed(),
         runtime: local_runtime,
     });
     let workers = Rc::new(workers.map_err(ServeError::Runtime)?);
@@ -207,7 +211,7 @@ fn start_workers(
 async fn open(
     options: &ServeOptions,
     http: Option<HttpLaunch>,
-    events: Arc<dyn Fn(&Event) + Send + Sync>,
+    sinks: (EventSink, Logger),
     wake: &Arc<Notify>,
     failures: &Failures,
 ) -> Result<(Server, Bound, Option<BoundHttp>), ServeError> {
@@ -222,28 +226,42 @@ async fn open(
     };
     let data_dir = settings.open_data_dir()?;
     let mut warnings = settings.warnings.clone();
-    warnings.extend(bound.warnings(&settings.listen, &settings.address, exposure));
-    let mut server = Server::new(settings, data_dir, events, Arc::clone(wake), failures.clone());
+    let of_address = bound.warnings(&settings.listen, &settings.address, exposure);
+    warnings.extend(of_address.into_iter().map(|text| ("listen-address", text)));
+    let mut server = Server::new(settings, data_dir, sinks, Arc::clone(wake), failures.clone());
     server.tls = tls.map(Rc::new);
     server.set_configured_servers(&options.config);
-    warnings.into_iter().for_each(|text| server.warn_of_start(text));
+    warnings.into_iter().for_each(|(kind, text)| server.warn_of_start(kind, text));
     Ok((server, bound, http))
 }
 
+/// Runs the server, and logs the remaining summaries however it ends.
 async fn run(
-    launch: Launch,
-    events: Arc<dyn Fn(&Event) + Send + Sync>,
+    mut launch: Launch,
+    events: EventSink,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let (io_threads, Launch { options, on_start, http, on_tls_event, reload, .. }) =
+    let default = || events::warnings_to(Arc::clone(&events), &launch.options.id);
+    let logger = launch.logger.take().unwrap_or_else(default);
+    spawn_local(logger.clone().log_summaries());
+    let result = run_server(launch, (events, logger.clone()), shutdown).await;
+    logger.close();
+    result
+}
+
+async fn run_server(
+    launch: Launch,
+    sinks: (EventSink, Logger),
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
+    let (io_threads, Launch { options, on_start, http, reload, .. }) =
         (launch.io_threads(), launch);
     let limit = ClientLimit::of_process(options.config.limits.connections_max, io_threads);
     let wake = Arc::new(Notify::new());
     let (failures, mut failed) = Failures::new();
-    let (mut server, bound, http) = open(&options, http, events, &wake, &failures).await?;
+    let (mut server, bound, http) = open(&options, http, sinks, &wake, &failures).await?;
     let limited = [limit.warning(), process_limits::file_size_warning()].into_iter().flatten();
-    limited.for_each(|text| server.warn_of_start(text));
-    on_tls_event.into_iter().for_each(|events| server.send_tls_events_to(events));
+    limited.for_each(|text| server.warn_of_start("resource-limit", text));
     let server = Rc::new(RefCell::new(server));
     // While a log is being opened, dials are refused: a server that asks whether the last process
     // of this one is gone is not kept waiting for its answer.
@@ -267,11 +285,11 @@ async fn run(
     })?;
     let limits = Rc::new(ConnectionLimits::new(limit));
     let mut accepting = net::listener::accept_all(&server, &workers, listeners, &limits);
-    let announce_http = http
+    let http_listening = http
         .map(|http| http.accept(&server.borrow(), &mut accepting, &workers, &limits))
         .transpose()?;
     server.borrow().emit_listening(listens_on);
-    announce_http.into_iter().for_each(|announce| announce());
+    http_listening.into_iter().for_each(|record| server.borrow().log(record));
     server.borrow_mut().advance_bootstrap()?;
     spawn_local(peer::outbound::follow_members(Rc::clone(&server)));
     spawn_local(peer::join::request_to_join(Rc::clone(&server)));
@@ -279,6 +297,7 @@ async fn run(
     spawn_local(end_discovery_after(discovery_time, Rc::clone(&server), failures.clone()));
     spawn_local(tls::reload::run(Rc::clone(&server), reload));
     spawn_local(warnings::security::log_changes(Rc::clone(&server)));
+    spawn_local(silent_followers::run(Rc::clone(&server)));
     spawn_local(root_reset::run(Rc::clone(&server), workers.handle()));
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server), failures));
     tokio::select! {

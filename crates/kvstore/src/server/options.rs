@@ -11,7 +11,7 @@ use raft::storage::{DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions, 
 use tokio::sync::Notify;
 
 use super::error::ServeError;
-use super::events::{HttpListening, TlsEventSink};
+use super::events::Logger;
 use super::tls::ServerTls;
 use crate::config::{
     Config, Fsync, HistoryConfig, HttpAddress, RaftConfig, Source, WalIo, check_directory,
@@ -53,8 +53,8 @@ pub struct Launch {
     pub on_start: Option<Box<dyn FnOnce(Handle) + Send>>,
     /// The HTTP address, if the server has one.
     pub http: Option<HttpLaunch>,
-    /// Receives the events of TLS. Without it, they are warnings.
-    pub on_tls_event: Option<TlsEventSink>,
+    /// The log. Without it, problems that have no `Event` are passed on as warnings.
+    pub logger: Option<Logger>,
     /// Notify it to make the server reload the files of `[tls]` at once.
     pub reload: Arc<Notify>,
 }
@@ -68,8 +68,6 @@ pub struct HttpLaunch {
     pub is_optional: bool,
     /// Serves the connections.
     pub front_end: Arc<dyn HttpFrontEnd>,
-    /// Called once the server listens on the address.
-    pub on_listening: Box<dyn FnOnce(&HttpListening) + Send>,
 }
 
 impl HttpLaunch {
@@ -85,8 +83,8 @@ impl HttpLaunch {
 
 impl From<ServeOptions> for Launch {
     fn from(options: ServeOptions) -> Launch {
-        let (on_tls_event, reload) = (None, Arc::default());
-        Launch { options, io_threads: None, on_start: None, http: None, on_tls_event, reload }
+        let (logger, reload) = (None, Arc::default());
+        Launch { options, io_threads: None, on_start: None, http: None, logger, reload }
     }
 }
 
@@ -157,8 +155,8 @@ pub(super) struct Settings {
     pub(super) cluster_exists: bool,
     /// Its data directory is removed when it ends.
     pub(super) is_temporary: bool,
-    /// What is odd about them.
-    pub(super) warnings: Vec<String>,
+    /// The kind and the text of each warning about these settings.
+    pub(super) warnings: Vec<(&'static str, String)>,
 }
 
 impl Settings {
@@ -232,7 +230,7 @@ impl Settings {
             },
             cluster_exists: config.cluster_exists(),
             is_temporary: options.is_temporary,
-            warnings: odd_name.into_iter().chain(warnings(options)).collect(),
+            warnings: warnings(options, odd_name),
         })
     }
 
@@ -287,19 +285,18 @@ fn timing(raft: &RaftConfig) -> Timing {
 }
 
 /// What is dangerous about how a server is started.
-fn warnings(options: &ServeOptions) -> Vec<String> {
-    let mut warnings = Vec::new();
+fn warnings(options: &ServeOptions, odd_name: Option<String>) -> Vec<(&'static str, String)> {
+    let mut warnings = Vec::from_iter(odd_name.map(|text| ("data-directory", text)));
     if options.config.raft.fsync == Fsync::UnsafeNever {
-        warnings
-            .push("fsync is \"unsafe-never\": a power failure can lose acknowledged writes".into());
+        let text = "fsync is \"unsafe-never\": a power failure can lose acknowledged writes";
+        warnings.push(("unsafe-fsync", text.to_owned()));
     }
     if options.exposure == Exposure::Insecure {
-        warnings.push(match options.requires_tls() {
-            true => "--insecure has no effect, because this server requires TLS; remove it".into(),
-            false => {
-                "--insecure: any client that can reach the port can read and write all data".into()
-            }
-        });
+        let text = match options.requires_tls() {
+            true => "--insecure has no effect, because this server requires TLS; remove it",
+            false => "--insecure: any client that can reach the port can read and write all data",
+        };
+        warnings.push(("insecure", text.to_owned()));
     }
     warnings
 }

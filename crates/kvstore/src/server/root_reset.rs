@@ -17,7 +17,6 @@ use rustix::fs::OFlags;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::events::Event;
 use super::state::SharedServer;
 use crate::frontend::{Handle, hash_password};
 use crate::service::Effect;
@@ -98,7 +97,7 @@ impl ResetRequest {
 /// Applies the requests that appear in the data directory.
 pub(super) async fn run(server: SharedServer, handle: Handle) {
     let data = server.borrow().settings.data_path();
-    let warn = |text: String| server.borrow().emit(&Event::Warning { text });
+    let warn = |text: String| server.borrow().warn("root-reset", text);
     let mut last_problem = None;
     loop {
         sleep(POLL_INTERVAL).await;

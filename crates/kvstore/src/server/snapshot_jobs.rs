@@ -10,7 +10,6 @@ use raft::replica::{Job, JobDone};
 use raft::storage::SnapshotFindings;
 use tokio::sync::oneshot::channel;
 
-use super::events::Event;
 use super::state::{Server, SharedServer};
 use crate::service::Machine;
 
@@ -22,12 +21,12 @@ impl Server {
         state: StateMachineStatus,
     ) {
         for damaged in &found.damaged {
-            self.warn_of_start(format!("a snapshot is damaged: {damaged}"));
+            self.warn_of_start("damage-at-start", format!("a snapshot is damaged: {damaged}"));
         }
         if state == StateMachineStatus::Missing {
             let text = "no usable snapshot is left: this server votes and stores the log, but \
                         serves no requests until the leader has sent it a snapshot";
-            self.emit(&Event::Warning { text: text.to_owned() });
+            self.warn("no-snapshot", text.to_owned());
         }
     }
 

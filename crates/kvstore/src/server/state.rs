@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::bootstrap::BootstrapState;
 use super::error::{Failures, ServeError};
-use super::events::{Event, EventSink, TlsEvent, TlsEventSink};
+use super::events::{Event, EventSink, Logger, Record};
 use super::failover::Failover;
 use super::inbox::Inbox;
 use super::options::Settings;
@@ -74,14 +74,14 @@ pub(super) struct Server {
     pub(super) tls: Option<Rc<ServerTls>>,
     pub(super) rejections: Rejections,
     events: EventSink,
-    tls_events: TlsEventSink,
+    pub(super) logger: Logger,
 }
 
 impl Server {
     pub(super) fn new(
         mut settings: Settings,
         data_dir: DataDir,
-        events: EventSink,
+        (events, logger): (EventSink, Logger),
         wake: Arc<Notify>,
         failures: Failures,
     ) -> Self {
@@ -90,9 +90,6 @@ impl Server {
             settings.cluster.clone_from(&cluster.name);
         }
         let heartbeat = Duration::from_millis(settings.timing.heartbeat_ms.into());
-        let warnings = Arc::clone(&events);
-        let tls_events: TlsEventSink =
-            Arc::new(move |event| warnings(&Event::Warning { text: event.to_string() }));
         Self {
             me: identity.member,
             boot_id: identity.boot_id(),
@@ -111,23 +108,27 @@ impl Server {
             settings,
             failures,
             tls: None,
-            rejections: Rejections::new(Arc::clone(&tls_events)),
+            rejections: Rejections::new(logger.clone()),
             events,
-            tls_events,
+            logger,
         }
     }
 
+    /// Logs an event that has a variant of [`Event`].
     pub(super) fn emit(&self, event: &Event) {
+        self.log(event.record());
         (self.events)(event);
     }
 
-    pub(super) fn send_tls_events_to(&mut self, events: TlsEventSink) {
-        self.rejections = Rejections::new(Arc::clone(&events));
-        self.tls_events = events;
+    /// Logs the event `warning`. Programs match on `kind`, so it never changes.
+    pub(super) fn warn(&self, kind: &'static str, text: String) {
+        self.log(Record::warning(kind, &text));
+        (self.events)(&Event::Warning { text });
     }
 
-    pub(super) fn emit_tls(&self, event: &TlsEvent) {
-        (self.tls_events)(event);
+    /// Logs any other event.
+    pub(super) fn log(&self, record: Record) {
+        self.logger.log(record);
     }
 
     pub(super) fn emit_listening(&self, listens_on: Vec<SocketAddr>) {

@@ -60,7 +60,7 @@ impl Server {
         loop {
             if let Some(text) = self.rollback_report() {
                 if !std::mem::replace(&mut self.bootstrap.has_reported_rollback, true) {
-                    self.emit(&Event::Warning { text });
+                    self.warn("rolled-back", text);
                 }
                 return Ok(());
             }
@@ -166,10 +166,13 @@ impl Server {
             self.emit(&Event::TornTail { segment, offset, bytes });
         }
         if let Some(damage) = &recovered.log_findings.discarded {
-            self.warn_of_start(format!(
-                "discarded the oldest part of the log because it is damaged ({damage}); a \
+            self.warn_of_start(
+                "damage-at-start",
+                format!(
+                    "discarded the oldest part of the log because it is damaged ({damage}); a \
                  snapshot covers those entries"
-            ));
+                ),
+            );
         }
         let clock = clock_since(self.started.into_std());
         let running = RunningReplica::start(data_dir, cluster, recovered, &self.settings, clock)?;
@@ -187,10 +190,10 @@ impl Server {
         if data_dir.identity_was_repaired() {
             let text = "one of the two copies of this server's identity was damaged and has been \
                         rewritten";
-            self.warn_of_start(text.to_owned());
+            self.warn_of_start("damage-at-start", text.to_owned());
         }
         if let Some(problem) = data_dir.peer_epochs().file_problem() {
-            self.warn_of_start(problem.to_owned());
+            self.warn_of_start("damage-at-start", problem.to_owned());
         }
     }
 

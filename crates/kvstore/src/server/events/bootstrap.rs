@@ -5,26 +5,27 @@ use std::fmt;
 use raft::bootstrap::{ClusterToJoin, KnownAs, ServerAddr};
 use raft::node::NodeId;
 
-use super::description::{Description, Names, event};
+use super::description::{Names, event};
+use super::record::Record;
 use crate::server::text::shell_word;
 
-pub(super) fn waiting(missing: &[NodeId]) -> Description {
+pub(super) fn waiting(missing: &[NodeId]) -> Record {
     event("waiting")
         .field("missing", missing)
         .line("waiting", format!("for {} to bootstrap the cluster", Names(missing)))
 }
 
-pub(super) fn stuck(reason: &str) -> Description {
+pub(super) fn stuck(reason: &str) -> Record {
     event("stuck").field("reason", reason).line("stuck", reason)
 }
 
-pub(super) fn seeking(join: &[String]) -> Description {
+pub(super) fn seeking(join: &[String]) -> Record {
     event("seeking")
         .field("join", join.join(","))
         .line("seeking", format!("a member of the cluster at {}", join.join(" ")))
 }
 
-pub(super) fn joining(cluster: &ClusterToJoin) -> Description {
+pub(super) fn joining(cluster: &ClusterToJoin) -> Record {
     let instructions = JoinInstructions(cluster);
     event("joining")
         .field("cluster", cluster.name.as_str())
@@ -32,31 +33,33 @@ pub(super) fn joining(cluster: &ClusterToJoin) -> Description {
         .line("joining", instructions)
 }
 
-pub(super) fn admitted(cluster: &str, by: NodeId) -> Description {
+pub(super) fn admitted(cluster: &str, by: NodeId) -> Record {
     event("admitted").field("cluster", cluster).field("by", by).line(
         "admitted",
         format!("to cluster {cluster:?} by {by}; this server now belongs to that cluster"),
     )
 }
 
-pub(super) fn founded(cluster: &str, members: &[NodeId], data: &str) -> Description {
+pub(super) fn founded(cluster: &str, members: &[NodeId], data: &str) -> Record {
     event("founded").field("cluster", cluster).field("members", members).field("data", data).line(
         "founded",
         format!("a NEW cluster in {data} with members {}; cluster id {cluster}", Names(members)),
     )
 }
 
-pub(super) fn join_requested(server: NodeId, address: &str) -> Description {
+pub(super) fn join_requested(server: NodeId, address: &str) -> Record {
     event("knocks")
         .field("waiting", server)
         .field("address", address)
+        .group(format!("{server} {address}"))
         .line("knocks", format!("{server} at {address} is waiting to be added to the cluster"))
 }
 
-pub(super) fn peer_refused(peer: NodeId, reason: &str) -> Description {
+pub(super) fn peer_refused(peer: NodeId, reason: &str) -> Record {
     event("refused")
         .field("peer", peer)
         .field("reason", reason)
+        .group(format!("{peer} {reason}"))
         .line("refused", format!("by {peer}: {reason}"))
 }
 

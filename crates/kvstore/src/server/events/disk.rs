@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use raft::node::{DamageEvent, Index, NodeId};
 
-use super::description::{Description, Entries, Names, event, milliseconds};
+use super::description::{Entries, Names, event};
+use super::field::milliseconds;
+use super::record::Record;
 
-pub(super) fn slow(write: Duration) -> Description {
+pub(super) fn slow(write: Duration) -> Record {
     let ms = milliseconds(write);
     event("disk-slow").field("write_ms", write).line(
         "slow disk",
@@ -16,14 +18,14 @@ pub(super) fn slow(write: Duration) -> Description {
     )
 }
 
-pub(super) fn recovered(write: Duration) -> Description {
+pub(super) fn recovered(write: Duration) -> Record {
     let ms = milliseconds(write);
     event("disk-in-time")
         .field("write_ms", write)
         .line("disk", format!("latency is back to normal: a write took {ms} ms"))
 }
 
-pub(super) fn full(free_bytes: u64) -> Description {
+pub(super) fn full(free_bytes: u64) -> Record {
     event("disk-full").field("room_bytes", free_bytes).line(
         "full disk",
         format!(
@@ -32,13 +34,13 @@ pub(super) fn full(free_bytes: u64) -> Description {
     )
 }
 
-pub(super) fn space_freed(bytes: u64) -> Description {
+pub(super) fn space_freed(bytes: u64) -> Record {
     event("disk-has-room")
         .field("room_bytes", bytes)
         .line("disk", format!("space is available again: {bytes} bytes for log entries"))
 }
 
-pub(super) fn damage(damage: &DamageEvent, tick: Duration) -> Description {
+pub(super) fn damage(damage: &DamageEvent, tick: Duration) -> Record {
     match damage {
         DamageEvent::Found { entries, first, last, asked } => found(*entries, *first, *last, asked),
         DamageEvent::Repaired { entries, from, left, ticks } => {
@@ -48,7 +50,7 @@ pub(super) fn damage(damage: &DamageEvent, tick: Duration) -> Description {
     }
 }
 
-fn found(entries: u64, first: Index, last: Index, asked: &[NodeId]) -> Description {
+fn found(entries: u64, first: Index, last: Index, asked: &[NodeId]) -> Record {
     event("damaged")
         .field("entries", entries)
         .field("first", first)
@@ -64,7 +66,7 @@ fn found(entries: u64, first: Index, last: Index, asked: &[NodeId]) -> Descripti
         )
 }
 
-fn repaired(entries: u64, from: NodeId, left: u64, took: Duration) -> Description {
+fn repaired(entries: u64, from: NodeId, left: u64, took: Duration) -> Record {
     let count = Entries(entries);
     let text = match left {
         0 => format!("{count} from {from} in {} ms", milliseconds(took)),
@@ -78,7 +80,7 @@ fn repaired(entries: u64, from: NodeId, left: u64, took: Duration) -> Descriptio
         .line("repaired", text)
 }
 
-fn unrecoverable(entries: u64, first: Index) -> Description {
+fn unrecoverable(entries: u64, first: Index) -> Record {
     event("irreparable").field("entries", entries).field("first", first).line(
         "irreparable",
         format!(

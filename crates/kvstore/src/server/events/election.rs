@@ -5,14 +5,21 @@ use std::time::Duration;
 
 use raft::node::{CampaignBlocker, CampaignReason, NodeId, StepDown, Term, VoteKind, VoteRefusal};
 
-use super::description::{Description, Names, event, milliseconds};
+use super::description::{Names, event};
+use super::field::milliseconds;
+use super::record::{Level, Record};
 
-pub(super) fn pre_vote_started(term: Term, silent: Duration, asked: &[NodeId]) -> Description {
+pub(super) fn pre_vote_started(term: Term, silent: Duration, asked: &[NodeId]) -> Record {
     let (ms, others) = (milliseconds(silent), Names(asked));
-    event("asks").field("term", term).field("silent_ms", silent).field("asked", asked).line(
-        "pre-vote",
-        format!("no leader for {ms} ms; requesting pre-votes for term {term} from {others}"),
-    )
+    event("asks")
+        .field("term", term)
+        .field("silent_ms", silent)
+        .field("asked", asked)
+        .group(term.to_string())
+        .line(
+            "pre-vote",
+            format!("no leader for {ms} ms; requesting pre-votes for term {term} from {others}"),
+        )
 }
 
 pub(super) fn election_started(
@@ -20,7 +27,7 @@ pub(super) fn election_started(
     silent: Duration,
     reason: CampaignReason,
     asked: &[NodeId],
-) -> Description {
+) -> Record {
     let is_transfer = reason == CampaignReason::Transfer;
     let chosen = if is_transfer { " (leadership transfer)" } else { "" };
     event("candidate")
@@ -39,7 +46,7 @@ pub(super) fn vote_request_answered(
     term: Term,
     kind: VoteKind,
     refusal: Option<VoteRefusal>,
-) -> Description {
+) -> Record {
     let reason = refusal.map(|refusal| Refusal(refusal).to_string());
     let (label, answer) = match (kind, &refusal) {
         (VoteKind::Vote, None) => ("vote", "for"),
@@ -54,20 +61,17 @@ pub(super) fn vote_request_answered(
         .field("binding", kind == VoteKind::Vote)
         .field("granted", refusal.is_none())
         .field("reason", reason.unwrap_or_default())
+        .group(format!("{label} {answer} {candidate} {term}"))
         .line(label, format!("{answer} {candidate} in term {term}{because}"))
 }
 
-pub(super) fn vote_received(
-    voter: NodeId,
-    term: Term,
-    kind: VoteKind,
-    granted: bool,
-) -> Description {
+pub(super) fn vote_received(voter: NodeId, term: Term, kind: VoteKind, granted: bool) -> Record {
     let described = event("answer")
         .field("voter", voter)
         .field("term", term)
         .field("binding", kind == VoteKind::Vote)
-        .field("granted", granted);
+        .field("granted", granted)
+        .group(format!("{kind:?} {granted} {voter} {term}"));
     match (kind, granted) {
         (VoteKind::Vote, true) => {
             described.line("vote", format!("received from {voter} in term {term}"))
@@ -84,7 +88,7 @@ pub(super) fn vote_received(
     }
 }
 
-pub(super) fn became_leader(term: Term, votes: &[NodeId], voters: u32) -> Description {
+pub(super) fn became_leader(term: Term, votes: &[NodeId], voters: u32) -> Record {
     let (count, by) = (votes.len(), Names(votes));
     event("leader")
         .field("term", term)
@@ -93,11 +97,7 @@ pub(super) fn became_leader(term: Term, votes: &[NodeId], voters: u32) -> Descri
         .line("LEADER", format!("of term {term}: has {count} of {voters} votes ({by})"))
 }
 
-pub(super) fn became_follower(
-    term: Term,
-    leader: Option<NodeId>,
-    timeout: Duration,
-) -> Description {
+pub(super) fn became_follower(term: Term, leader: Option<NodeId>, timeout: Duration) -> Record {
     let whose = match leader {
         Some(leader) => format!("of {leader} in term {term}"),
         None => format!("in term {term}, without a leader"),
@@ -109,42 +109,45 @@ pub(super) fn became_follower(
         .line("follower", format!("{whose}; election timeout {} ms", milliseconds(timeout)))
 }
 
-pub(super) fn leader_crashed(leader: NodeId, term: Term) -> Description {
+pub(super) fn leader_crashed(leader: NodeId, term: Term) -> Record {
     event("leader-gone").field("leader", leader).field("term", term).line(
         "leader gone",
         format!("the process of {leader}, the leader of term {term}, has exited"),
     )
 }
 
-pub(super) fn cannot_campaign(blocker: CampaignBlocker) -> Description {
+pub(super) fn cannot_campaign(blocker: CampaignBlocker) -> Record {
     let reason = Blocker(blocker).to_string();
     event("waits")
         .field("reason", reason.as_str())
+        .group(&reason)
         .line("waits", format!("no leader, but this server cannot start an election: {reason}"))
 }
 
-pub(super) fn stepped_down(term: Term, reason: StepDown) -> Description {
+pub(super) fn stepped_down(term: Term, reason: StepDown) -> Record {
+    let is_routine = matches!(reason, StepDown::LaterTerm(_) | StepDown::NotAVoter);
+    let level = if is_routine { Level::Info } else { Level::Warn };
     let reason = StepDownReason(reason).to_string();
-    event("steps-down")
+    Record { level, ..event("steps-down") }
         .field("term", term)
         .field("reason", reason.as_str())
         .line("steps down", format!("as leader of term {term}: {reason}"))
 }
 
-pub(super) fn transfer_begun(to: NodeId) -> Description {
+pub(super) fn transfer_begun(to: NodeId) -> Record {
     event("hands-over")
         .field("to", to)
         .line("hands over", format!("leadership to {to}; writes wait until the transfer completes"))
 }
 
-pub(super) fn transfer_timed_out(to: NodeId) -> Description {
+pub(super) fn transfer_timed_out(to: NodeId) -> Record {
     event("keeps-leading").field("to", to).line(
         "transfer",
         format!("timed out: {to} did not become leader within an election timeout"),
     )
 }
 
-pub(super) fn writes_resumed(term: u64, stopped: Duration) -> Description {
+pub(super) fn writes_resumed(term: u64, stopped: Duration) -> Record {
     event("writes-resumed")
         .field("term", term)
         .field("stopped_ms", stopped)

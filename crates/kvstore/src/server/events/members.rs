@@ -4,9 +4,11 @@ use std::fmt;
 
 use raft::node::{Configuration, Index, LearnerPlan, NodeId, Voter};
 
-use super::description::{Description, Field, Names, event};
+use super::description::{Names, event};
+use super::field::Field;
+use super::record::Record;
 
-pub(super) fn changed(index: Index, configuration: &Configuration) -> Description {
+pub(super) fn changed(index: Index, configuration: &Configuration) -> Record {
     let ids = |voters: &[Voter]| -> Field {
         Field::Servers(voters.iter().map(|voter| voter.member.id).collect())
     };
@@ -43,13 +45,13 @@ fn roles(configuration: &Configuration) -> String {
     parts.join("; ")
 }
 
-pub(super) fn removed(index: Index) -> Description {
+pub(super) fn removed(index: Index) -> Record {
     event("removed")
         .field("index", index)
         .line("removed", format!("this server was removed from the cluster at entry {index}"))
 }
 
-pub(super) fn relocated(from: &str, to: &str) -> Description {
+pub(super) fn relocated(from: &str, to: &str) -> Record {
     let text = match from == to {
         true => "the addresses of other servers have changed".to_owned(),
         false => format!("from {from} to {to}"),

@@ -1,16 +1,25 @@
-//! What happens in a server, as events for people and programs. Each event is described where its
-//! subject is, with its name, its fields and its text side by side.
+//! The log of a server. Each event is described in the file of its subject, with its name, its
+//! fields and its text side by side.
+//!
+//! Every event becomes a [`Record`] (`record.rs`), which the [`Logger`] (`logger.rs`) summarizes
+//! (`repeats.rs`) and passes to its sink. `format.rs` prints it. [`Event`] is the typed form of the
+//! released events. Programs match on it exhaustively, so a new event is only a record.
 
 pub(super) mod bootstrap;
 mod description;
 mod disk;
 mod election;
+mod field;
+mod format;
+mod logger;
 pub(super) mod members;
 mod node;
-mod process;
+pub(super) mod process;
+mod record;
+mod repeats;
 mod replication;
 mod snapshot;
-mod tls;
+pub(super) mod tls;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -21,38 +30,24 @@ use ::raft::bootstrap::ClusterToJoin;
 use ::raft::node::{Event as NodeEvent, NodeId};
 use ::raft::replica::SnapshotEvent;
 
-use self::description::Description;
-pub use self::description::{EVENT_NAMES, Field};
-pub use self::tls::{TlsEvent, TlsEventSink};
+pub use self::description::EVENT_NAMES;
+pub use self::field::Field;
+pub(crate) use self::logger::LogFeed;
+pub use self::logger::{LogSubscription, Logger};
+pub use self::record::{Level, Record};
 use crate::store::FeatureLevel;
 
-/// Where events go.
+/// The callback of a program that runs a server. It receives every [`Event`], also a repeated one.
 pub(super) type EventSink = Arc<dyn Fn(&Event) + Send + Sync>;
 
-/// The event that the HTTP address is open. It is not an [`Event`], because programs match on that
-/// enum exhaustively.
-#[doc(hidden)]
-#[derive(Clone, Debug)]
-pub struct HttpListening {
-    pub(super) url: String,
-    pub(super) listens_on: Vec<SocketAddr>,
-}
-
-impl HttpListening {
-    /// The name of the event.
-    pub const NAME: &str = "http";
-
-    /// The fields of the event.
-    #[must_use]
-    pub fn fields(&self) -> Vec<(&'static str, Field)> {
-        process::http_listening(&self.url, &self.listens_on).fields
-    }
-}
-
-impl fmt::Display for HttpListening {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&process::http_listening(&self.url, &self.listens_on).line)
-    }
+/// Returns the logger for a program that has only such a callback. The program receives the
+/// problems that have no [`Event`] as warnings.
+pub(super) fn warnings_to(events: EventSink, server: &str) -> Logger {
+    Logger::new(server, move |record| {
+        if record.level >= Level::Warn && !EVENT_NAMES.contains(&record.name) {
+            events(&Event::Warning { text: format!("{}: {}", record.name, record.message) });
+        }
+    })
 }
 
 /// One thing that happened.
@@ -186,7 +181,10 @@ pub enum Event {
 }
 
 impl Event {
-    fn describe(&self) -> Description {
+    /// The event as a log record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn record(&self) -> Record {
         match self {
             Event::Recovered { term, entries, snapshot, took } => {
                 process::recovered(*term, *entries, *snapshot, *took)
@@ -220,13 +218,13 @@ impl Event {
     /// The event's name, for programs.
     #[must_use]
     pub fn name(&self) -> &'static str {
-        self.describe().name
+        self.record().name
     }
 
     /// The event's details, for programs.
     #[must_use]
     pub fn fields(&self) -> Vec<(&'static str, Field)> {
-        self.describe().fields
+        self.record().fields
     }
 }
 
@@ -234,7 +232,7 @@ impl fmt::Display for Event {
     /// The event's line without the server's own name: a column of one or two words, then the
     /// details.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.describe().line)
+        f.write_str(&self.record().story())
     }
 }
 

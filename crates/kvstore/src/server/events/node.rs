@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use raft::node::Event;
 
-use super::description::Description;
+use super::record::Record;
 use super::{disk, election, members, replication};
 
-pub(super) fn describe(event: &Event, tick: Duration) -> Description {
+pub(super) fn describe(event: &Event, tick: Duration) -> Record {
     let time = |ticks: &u32| tick * *ticks;
     match event {
         Event::PreVoteStarted { campaign, silent_ticks, asked } => {

@@ -3,10 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::description::{Description, Entries, event, milliseconds};
+use super::description::{Entries, event};
+use super::field::milliseconds;
+use super::record::{Level, Record};
 use crate::store::FeatureLevel;
 
-pub(super) fn recovered(term: u64, entries: u64, snapshot: u64, took: Duration) -> Description {
+pub(super) fn recovered(term: u64, entries: u64, snapshot: u64, took: Duration) -> Record {
     let (ms, count) = (milliseconds(took), Entries(entries));
     let base = match snapshot {
         0 => "no snapshot".to_owned(),
@@ -20,7 +22,7 @@ pub(super) fn recovered(term: u64, entries: u64, snapshot: u64, took: Duration) 
         .line("recovered", format!("the log in {ms} ms: term {term}, {count}, {base}"))
 }
 
-pub(super) fn torn_tail(segment: u64, offset: u64, bytes: u64) -> Description {
+pub(super) fn torn_tail(segment: u64, offset: u64, bytes: u64) -> Record {
     event("torn-tail").field("segment", segment).field("offset", offset).field("bytes", bytes).line(
         "torn tail",
         format!(
@@ -30,7 +32,7 @@ pub(super) fn torn_tail(segment: u64, offset: u64, bytes: u64) -> Description {
     )
 }
 
-pub(super) fn listening(address: &str, listens_on: &[SocketAddr], data: &str) -> Description {
+pub(super) fn listening(address: &str, listens_on: &[SocketAddr], data: &str) -> Record {
     let listens_on: Vec<String> = listens_on.iter().map(ToString::to_string).collect();
     let place = match listens_on.as_slice() {
         [only] if only == address => address.to_owned(),
@@ -43,7 +45,7 @@ pub(super) fn listening(address: &str, listens_on: &[SocketAddr], data: &str) ->
         .line("listening", format!("on {place}, data directory {data}"))
 }
 
-pub(super) fn http_listening(url: &str, listens_on: &[SocketAddr]) -> Description {
+pub(in crate::server) fn http_listening(url: &str, listens_on: &[SocketAddr]) -> Record {
     let listens_on: Vec<String> = listens_on.iter().map(ToString::to_string).collect();
     let place = match listens_on.as_slice() {
         [only] if url.split_once("://").is_some_and(|(_, address)| address == only) => {
@@ -51,13 +53,12 @@ pub(super) fn http_listening(url: &str, listens_on: &[SocketAddr]) -> Descriptio
         }
         _ => format!("{}, advertised as {url}", listens_on.join(" and ")),
     };
-    Description::named("http")
+    Record::new(Level::Info, "http", format!("etcd's API on {place}"))
         .field("url", url)
         .field("listen", listens_on.join(","))
-        .line("http", format!("etcd's API on {place}"))
 }
 
-pub(super) fn level_raised(level: FeatureLevel) -> Description {
+pub(super) fn level_raised(level: FeatureLevel) -> Record {
     let features = match level >= FeatureLevel::ETCD {
         true => "history, transactions, leases and etcd's API",
         false => "history, transactions and leases",
@@ -68,11 +69,11 @@ pub(super) fn level_raised(level: FeatureLevel) -> Description {
     event("feature-level").field("level", u64::from(level.0)).line("features", text)
 }
 
-pub(super) fn warning(text: &str) -> Description {
+pub(super) fn warning(text: &str) -> Record {
     event("warning").field("text", text).line("warning", text)
 }
 
-pub(super) fn reload_requested(signal: &str) -> Description {
+pub(super) fn reload_requested(signal: &str) -> Record {
     event("reload").field("signal", signal).line(
         "reload",
         format!(
@@ -82,10 +83,10 @@ pub(super) fn reload_requested(signal: &str) -> Description {
     )
 }
 
-pub(super) fn stopping() -> Description {
+pub(super) fn stopping() -> Record {
     event("stopping").line("stopping", "shutdown requested; finishing in-flight requests")
 }
 
-pub(super) fn stopped() -> Description {
+pub(super) fn stopped() -> Record {
     event("stopped").line("stopped", "the log is closed")
 }

@@ -2,9 +2,10 @@
 
 use raft::node::{Index, Member, NodeId};
 
-use super::description::{Description, event};
+use super::description::event;
+use super::record::Record;
 
-pub(super) fn follower_lags(follower: NodeId, from: Index, to: Index) -> Description {
+pub(super) fn follower_lags(follower: NodeId, from: Index, to: Index) -> Record {
     event("lags")
         .field("follower", follower)
         .field("from", from)
@@ -12,14 +13,14 @@ pub(super) fn follower_lags(follower: NodeId, from: Index, to: Index) -> Descrip
         .line("lags", format!("{follower} is missing entries {from}..{to}; sending them"))
 }
 
-pub(super) fn follower_caught_up(follower: NodeId, at: Index) -> Description {
+pub(super) fn follower_caught_up(follower: NodeId, at: Index) -> Record {
     event("caught-up")
         .field("follower", follower)
         .field("at", at)
         .line("caught up", format!("{follower} has all entries up to index {at}"))
 }
 
-pub(super) fn catching_up(leader: NodeId, from: Index, to: Index) -> Description {
+pub(super) fn catching_up(leader: NodeId, from: Index, to: Index) -> Record {
     event("catches-up")
         .field("leader", leader)
         .field("from", from)
@@ -27,7 +28,7 @@ pub(super) fn catching_up(leader: NodeId, from: Index, to: Index) -> Description
         .line("catches up", format!("receiving missing entries {from}..{to} from {leader}"))
 }
 
-pub(super) fn snapshot_offered(follower: NodeId, index: Index) -> Description {
+pub(super) fn snapshot_offered(follower: NodeId, index: Index) -> Record {
     event("needs-snapshot").field("follower", follower).field("index", index).line(
         "lags",
         format!(
@@ -37,13 +38,13 @@ pub(super) fn snapshot_offered(follower: NodeId, index: Index) -> Description {
     )
 }
 
-pub(super) fn snapshot_installed(index: Index) -> Description {
+pub(super) fn snapshot_installed(index: Index) -> Record {
     event("installed")
         .field("index", index)
         .line("snapshot", format!("installed at index {index}; replication continues from there"))
 }
 
-pub(super) fn truncated(after: Index, last: Index) -> Description {
+pub(super) fn truncated(after: Index, last: Index) -> Record {
     let first = after.next();
     event("truncated").field("after", after).field("last", last).line(
         "truncated",
@@ -53,9 +54,10 @@ pub(super) fn truncated(after: Index, last: Index) -> Description {
     )
 }
 
-pub(super) fn ignored(from: Member, reason: &str) -> Description {
+pub(super) fn ignored(from: Member, reason: &str) -> Record {
     event("ignored")
         .field("from", from.id)
         .field("reason", reason)
+        .group(format!("{from} {reason}"))
         .line("ignored", format!("a message from {from}: {reason}"))
 }

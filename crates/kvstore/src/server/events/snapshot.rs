@@ -4,9 +4,11 @@ use std::fmt;
 
 use raft::replica::SnapshotEvent;
 
-use super::description::{Description, event, milliseconds};
+use super::description::event;
+use super::field::milliseconds;
+use super::record::Record;
 
-pub(super) fn describe(it: &SnapshotEvent) -> Description {
+pub(super) fn describe(it: &SnapshotEvent) -> Record {
     match it {
         SnapshotEvent::Written { index, bytes, took, log_from } => event("snapshot")
             .field("index", *index)
@@ -22,6 +24,7 @@ pub(super) fn describe(it: &SnapshotEvent) -> Description {
             }),
         SnapshotEvent::NotWritten { reason } => event("snapshot-failed")
             .field("reason", reason.as_str())
+            .group(reason)
             .line("snapshot", format!("could not be written (will retry): {reason}")),
         SnapshotEvent::Sending { to, index, offset, bytes } => event("sending")
             .field("to", *to)
@@ -66,6 +69,7 @@ pub(super) fn describe(it: &SnapshotEvent) -> Description {
             }),
         SnapshotEvent::NotReceived { reason } => event("receiving-failed")
             .field("reason", reason.as_str())
+            .group(reason)
             .line("receiving", format!("the snapshot transfer failed (will retry): {reason}")),
         SnapshotEvent::Damaged { reason } => event("snapshot-damaged")
             .field("reason", reason.as_str())

@@ -14,7 +14,7 @@ use super::listener::{ACCEPT_PAUSE, ACCEPTS_PER_TURN, notice_vanished};
 use super::plaintext_http;
 use crate::frontend::{ConnectionSlot, DetachedHttpStream, HttpConnection, Layer, WorkerPool};
 use crate::server::error::ServeError;
-use crate::server::events::HttpListening;
+use crate::server::events::{Record, process};
 use crate::server::options::{Exposure, HttpLaunch, Settings};
 use crate::server::state::Server;
 use crate::server::tls::{
@@ -59,27 +59,28 @@ impl BoundHttp {
         let (listeners, listens_on, warnings) = match taken {
             Ok(taken) => taken,
             Err(ServeError::Listen { source, .. }) if launch.is_optional => {
-                settings.warnings.push(format!(
+                let text = format!(
                     "etcd's API is not served: cannot listen on {listen}: {source}; choose another \
                      address with --http"
-                ));
+                );
+                settings.warnings.push(("http-unavailable", text));
                 return Ok(None);
             }
             Err(error) => return Err(error),
         };
-        settings.warnings.extend(warnings);
+        settings.warnings.extend(warnings.into_iter().map(|text| ("listen-address", text)));
         settings.client_url = Some(launch.url(tls));
         Ok(Some(BoundHttp { listeners, listens_on, launch }))
     }
 
-    /// Starts to accept connections, and returns the function that announces it.
+    /// Starts to accept connections, and returns the record that announces it.
     pub(in crate::server) fn accept(
         self,
         server: &Server,
         tasks: &mut JoinSet<()>,
         workers: &Rc<WorkerPool>,
         limits: &Rc<ConnectionLimits>,
-    ) -> Result<impl FnOnce() + use<>, ServeError> {
+    ) -> Result<Record, ServeError> {
         let BoundHttp { listeners, listens_on, launch } = self;
         let listeners = match listeners {
             Listeners::Later(bound) => start_listening(bound, &launch)?,
@@ -94,8 +95,7 @@ impl BoundHttp {
             });
             tasks.spawn_local(acceptor.run(listener, Rc::clone(limits)));
         }
-        let event = HttpListening { url: launch.url(server.tls.as_deref()), listens_on };
-        Ok(move || (launch.on_listening)(&event))
+        Ok(process::http_listening(&launch.url(server.tls.as_deref()), &listens_on))
     }
 }
 

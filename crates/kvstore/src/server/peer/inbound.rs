@@ -17,7 +17,6 @@ use super::verify::verify_by_dial_back;
 use super::{PeerCredential, UNKNOWN_CONTACTS_MAX};
 use crate::peer_identity::{Decision, HandshakeError, PeerSession};
 use crate::server::error::ServeError;
-use crate::server::events::Event;
 use crate::server::state::{Phase, Server, SharedServer};
 use crate::server::warnings::PeerWarning;
 use crate::service::ForwardMessage;
@@ -139,7 +138,7 @@ async fn read_each(
 
 fn unreadable(server: &SharedServer, from: &PeerSession, error: DecodeError) -> io::Error {
     let text = format!("cannot decode a message from {}: {error}", from.member);
-    server.borrow().emit(&Event::Warning { text });
+    server.borrow().warn("peer-message", text);
     io::Error::other(error)
 }
 
@@ -383,7 +382,7 @@ impl Server {
             && self.warnings.set_removed_since(since)
             && let Some(text) = self.removal_warning()
         {
-            self.emit(&Event::Warning { text });
+            self.warn("removed", text);
         }
     }
 }

@@ -100,7 +100,7 @@ async fn announce(server: SharedServer, address: String) {
             refusal = announce_once(&server, &address) => {
                 if let Some(refusal) = refusal.filter(|refusal| *refusal != last_refusal) {
                     let text = format!("{address}: {refusal}");
-                    server.borrow().emit(&Event::Warning { text });
+                    server.borrow().warn("join-refused", text);
                     last_refusal = refusal;
                 }
             }

@@ -154,7 +154,7 @@ fn warn_of_program(
         && *connection.last_refusal.borrow() != text
     {
         connection.last_refusal.replace(text.clone());
-        server.borrow().emit(&Event::Warning { text });
+        server.borrow().warn("other-program", text);
     }
 }
 

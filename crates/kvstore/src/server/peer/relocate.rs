@@ -89,7 +89,7 @@ pub(crate) async fn run(server: SharedServer) {
             has_checked_file = true;
             let warning = server.borrow().outdated_config_warning();
             if let Some(text) = warning {
-                server.borrow_mut().emit(&Event::Warning { text });
+                server.borrow().warn("config-outdated", text);
             }
         }
     }
@@ -254,7 +254,7 @@ impl Server {
     /// Emits a warning unless it is the last one again.
     fn emit_relocation_warning(&mut self, text: String) {
         if self.peers.relocation.last_warning.as_ref() != Some(&text) {
-            self.emit(&Event::Warning { text: text.clone() });
+            self.warn("relocation", text.clone());
             self.peers.relocation.last_warning = Some(text);
         }
     }

@@ -19,7 +19,7 @@ use super::verify::verify_by_dial_back;
 use crate::config::Config;
 use crate::peer_identity::{Decision, PeerSession};
 use crate::server::error::{Failures, ServeError};
-use crate::server::events::Event;
+use crate::server::events::{Event, EventSink, Logger};
 use crate::server::options::{Exposure, ServeOptions, Settings};
 use crate::server::state::{Server, SharedServer};
 use crate::server::tls::{PeerCertificate, PeerNames};
@@ -66,7 +66,9 @@ fn server_of(medium: &SimDisk, file: &str) -> (SharedServer, mpsc::UnboundedRece
     let settings = Settings::new(&options, &wake).unwrap();
     let data_dir = DataDir::open(medium.disk(), settings.id, "demo", || Incarnation(1)).unwrap();
     let (failures, failed) = Failures::new();
-    let server = Server::new(settings, data_dir, Arc::new(|_: &Event| {}), wake, failures);
+    let events: EventSink = Arc::new(|_: &Event| {});
+    let server =
+        Server::new(settings, data_dir, (events, Logger::new("s1", |_| {})), wake, failures);
     (Rc::new(server.into()), failed)
 }
 

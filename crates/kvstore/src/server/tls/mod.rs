@@ -8,7 +8,7 @@
 //! | `handshake.rs`, `lanes.rs` | handshakes, whose cryptography runs on other threads |
 //! | `sessions.rs` | the established connections, which are verified again after a reload |
 //! | `reload.rs` | the task that watches the files |
-//! | `rejections.rs` | the rate-limited log of rejected connections |
+//! | `rejections.rs` | the log of rejected connections |
 //!
 //! Which server a peer's certificate may speak for is decided in `peer/authorize.rs`.
 

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::credentials::{Files, Purpose};
 use super::{Credentials, Rejections, ServerTls};
 use crate::config::Config;
-use crate::server::events::{Event, TlsEvent};
+use crate::server::events;
 use crate::server::state::SharedServer;
 use crate::tls::{Remote, explain_tls, host_of, unix_now, utc_time};
 
@@ -37,9 +37,9 @@ pub(crate) async fn run(server: SharedServer, requested: Arc<Notify>) {
             Outcome::Unchanged => {}
             Outcome::Loaded => {
                 let expiries = &tls.credentials().expiries;
-                server.borrow().emit_tls(&TlsEvent::reloaded(expiries));
+                server.borrow().log(events::tls::reloaded(expiries));
             }
-            Outcome::Failed(text) => server.borrow().emit(&Event::Warning { text }),
+            Outcome::Failed(text) => server.borrow().warn("tls-reload-failed", text),
         }
         tls.verify_sessions(&rejections).await;
         read_addresses(&server, &tls).await;

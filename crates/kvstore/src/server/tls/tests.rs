@@ -15,6 +15,7 @@ use super::handshake::Established;
 use super::reload::Outcome;
 use super::{Port, Rejections, ServerTls};
 use crate::config::Config;
+use crate::server::events::Logger;
 use crate::service::Caller;
 use crate::tls::tests::{Authority, Issued, Profile};
 use crate::tls::{Remote, Trust, client_config, explain, server_name};
@@ -135,8 +136,8 @@ async fn a_revocation_ends_only_the_connections_of_that_certificate() {
     assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Loaded);
     let log = Arc::new(Mutex::new(Vec::new()));
     let sink = Arc::clone(&log);
-    let sink = Arc::new(move |event: &_| sink.lock().unwrap().push(format!("{event}")));
-    let rejections = Rejections::new(sink);
+    let logger = Logger::new("s1", move |record| sink.lock().unwrap().push(record.to_text()));
+    let rejections = Rejections::new(logger);
     let (ended, ()) =
         tokio::join!(open[1].1.ready(Reading::Paused), server.tls.verify_sessions(&rejections));
     assert!(ended.is_err() && open[0].1.ready(Reading::Wanted).await.unwrap());

@@ -6,7 +6,6 @@ use raft::node::{CampaignBlocker, Member, NodeId, RoleName, StateMachineStatus, 
 use super::{FINDINGS_MAX, Observation, PeerWarning};
 use crate::config::{Compaction, HistoryConfig, Outdated};
 use crate::leader::maintenance::size_after_compaction;
-use crate::server::events::Event;
 use crate::server::state::{Phase, Server};
 use crate::server::text::shell_word;
 use crate::wire::response::oversized_revision_prefix;
@@ -19,11 +18,11 @@ const WARNINGS_MAX: usize = 128;
 
 impl Server {
     /// Warns of what the start found, in an event and in every status.
-    pub(crate) fn warn_of_start(&mut self, text: String) {
+    pub(crate) fn warn_of_start(&mut self, kind: &'static str, text: String) {
         if self.warnings.findings.len() < FINDINGS_MAX {
             self.warnings.findings.push(text.clone());
         }
-        self.emit(&Event::Warning { text });
+        self.warn(kind, text);
     }
 
     /// Warns of another server, in one event and in every status until that is
@@ -36,7 +35,7 @@ impl Server {
         }
         let observation = Observation::new(text.clone());
         if self.warnings.about_peers.insert((about, warning), observation).is_none() {
-            self.emit(&Event::Warning { text });
+            self.warn(warning.kind(), text);
         }
     }
 
@@ -60,7 +59,7 @@ impl Server {
             self.settings.cluster, self.me.id
         );
         if self.warnings.other_cluster().is_none() {
-            self.emit(&Event::Warning { text: text.clone() });
+            self.warn("other-cluster", text.clone());
         }
         self.warnings.other_cluster = Some(Observation::new(text));
     }

@@ -5,7 +5,6 @@ use std::fmt;
 
 use raft::replica::{DiskSpace, Replica, SpaceShortage};
 
-use crate::server::events::Event;
 use crate::server::state::Server;
 use crate::server::text::ByteSize;
 
@@ -51,7 +50,7 @@ impl Server {
             Some(_) if !has_reported => {
                 self.warnings.has_reported_disk = true;
                 if let Some(text) = self.disk_problem() {
-                    self.emit(&Event::Warning { text });
+                    self.warn("disk-space", text);
                 }
             }
             // Free space goes up and down with every segment: that is no reason for an event each

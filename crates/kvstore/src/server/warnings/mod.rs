@@ -73,6 +73,18 @@ pub(super) enum PeerWarning {
     Implausible,
 }
 
+impl PeerWarning {
+    /// The `kind` of the warning in the log.
+    fn kind(self) -> &'static str {
+        match self {
+            PeerWarning::TimingMismatch => "peer-timing",
+            PeerWarning::RolledBack => "peer-rolled-back",
+            PeerWarning::Unverified => "peer-unverified",
+            PeerWarning::Implausible => "peer-implausible",
+        }
+    }
+}
+
 impl Warnings {
     /// The entry since which this server is no member of the cluster any more.
     pub(super) fn removed_since(&self) -> Option<Index> {

@@ -6,7 +6,6 @@ use raft::node::RoleName;
 use tokio::time::Instant;
 
 use crate::leader::quota::Quota;
-use crate::server::events::Event;
 use crate::server::state::Server;
 use crate::server::text::ByteSize;
 
@@ -44,13 +43,13 @@ impl Server {
                  revision {revision}. To keep more history, raise `[limits] quota`",
                 ByteSize(quota.0)
             );
-            self.emit(&Event::Warning { text });
+            self.warn("quota-compaction", text);
         }
         if self.store().is_some_and(|store| quota.is_reached(store))
             && is_due(&mut self.warnings.quota.reached_at)
             && let Some(text) = self.quota_problem()
         {
-            self.emit(&Event::Warning { text });
+            self.warn("quota-reached", text);
         }
     }
 }

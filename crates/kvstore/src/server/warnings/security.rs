@@ -7,7 +7,6 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::config::Transition;
-use crate::server::events::Event;
 use crate::server::state::{Server, SharedServer};
 use crate::server::tls::{Credentials, Purpose, ServerTls};
 use crate::tls::{Remote, explain_tls, unix_now, utc_time};
@@ -26,11 +25,12 @@ pub(crate) async fn log_changes(server: SharedServer) {
             let server = server.borrow();
             let mut current = server.tls_warnings();
             // Until the log is applied, authentication may only seem to be disabled.
-            current.extend(server.auth_warning().filter(|_| server.has_applied_log()));
-            for text in current.iter().filter(|text| !logged.contains(*text)) {
-                server.emit(&Event::Warning { text: text.clone() });
+            let auth = server.auth_warning().filter(|_| server.has_applied_log());
+            current.extend(auth.map(|text| ("authentication", text)));
+            for (kind, text) in current.iter().filter(|it| !logged.contains(*it)) {
+                server.warn(kind, text.clone());
             }
-            logged.retain(|text| current.contains(text) || !server.has_applied_log());
+            logged.retain(|it| current.contains(it) || !server.has_applied_log());
             logged.extend(current);
         }
         sleep(LOG_INTERVAL).await;
@@ -41,7 +41,8 @@ impl Server {
     /// The warnings for a status.
     pub(super) fn security_warnings(&self) -> impl Iterator<Item = String> {
         let reload_error = self.tls.as_deref().and_then(ServerTls::reload_error);
-        self.tls_warnings().into_iter().chain(self.auth_warning()).chain(reload_error)
+        let texts = self.tls_warnings().into_iter().map(|(_, text)| text);
+        texts.chain(self.auth_warning()).chain(reload_error)
     }
 
     fn has_applied_log(&self) -> bool {
@@ -70,17 +71,22 @@ impl Server {
         })
     }
 
-    fn tls_warnings(&self) -> Vec<String> {
+    /// The kind and the text of each warning.
+    fn tls_warnings(&self) -> Vec<(&'static str, String)> {
         let Some(tls) = &self.tls else { return Vec::new() };
         let (credentials, now) = (tls.credentials(), unix_now());
-        let mut texts = Vec::from_iter(tls.transition.map(transition_warning));
-        texts.extend(credentials.expiries.iter().filter_map(|it| expiry_warning(it, now)));
-        texts.extend(peer_warning(&credentials));
-        texts.extend(credentials.world_readable_keys.iter().map(|key| {
+        let transition = tls.transition.map(|it| ("tls-transition", transition_warning(it)));
+        let mut warnings = Vec::from_iter(transition);
+        let expiries = credentials.expiries.iter().filter_map(|it| expiry_warning(it, now));
+        warnings.extend(expiries.map(|text| ("certificate-expiry", text)));
+        warnings.extend(peer_warning(&credentials).map(|text| ("peer-certificate", text)));
+        warnings.extend(credentials.world_readable_keys.iter().map(|key| {
             let key = key.display();
-            format!("the private key {key} is world-readable; restrict it with `chmod 600`")
+            let text =
+                format!("the private key {key} is world-readable; restrict it with `chmod 600`");
+            ("key-permissions", text)
         }));
-        texts
+        warnings
     }
 }
 

@@ -1,0 +1,110 @@
+//! The two formats of a record, text and JSON. Each is one line, whatever the record contains.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use super::field::{Field, milliseconds};
+use super::record::Record;
+use crate::tls::utc_time;
+
+impl Record {
+    /// Formats the record for people, without a final newline.
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        let Record { server, name, label, message, .. } = self;
+        let (time, level) = (self.timestamp(), self.level.name().to_uppercase());
+        // Many messages continue their label, so it is omitted only if the name replaces it.
+        let is_redundant = label.replace(' ', "-").eq_ignore_ascii_case(name);
+        let subject = self.kind.or((!is_redundant).then_some(label));
+        let subject = subject.map(|subject| format!("{subject}: ")).unwrap_or_default();
+        escape_controls(&format!("{time} {level:<5} {server} {name:<15} {subject}{message}"))
+    }
+
+    /// Formats the record as a JSON object, without a final newline.
+    #[must_use]
+    pub fn to_json(&self) -> String {
+        let common = [
+            ("time_ms", Field::from(self.unix_time())),
+            ("time", self.timestamp().into()),
+            // The event `feature-level` has a field that is named `level`.
+            ("severity", self.level.name().into()),
+            ("server", self.server.as_str().into()),
+            ("event", self.name.into()),
+            // Programs print this field on terminals.
+            ("story", escape_controls(&self.story()).into()),
+        ];
+        let member = |(name, value): &(&str, Field)| format!("\"{name}\":{}", json_value(value));
+        let members: Vec<String> = common.iter().chain(&self.fields).map(member).collect();
+        format!("{{{}}}", members.join(","))
+    }
+
+    fn unix_time(&self) -> Duration {
+        self.time.duration_since(UNIX_EPOCH).unwrap_or_default()
+    }
+
+    /// The time as in RFC 3339, in UTC and with milliseconds.
+    fn timestamp(&self) -> String {
+        let ms = milliseconds(self.unix_time());
+        let seconds = utc_time((ms / 1000).cast_signed());
+        format!("{}.{:03}Z", seconds.trim_end_matches('Z'), ms % 1000)
+    }
+}
+
+/// Whether a character can end a line, control a terminal, or reorder the displayed text.
+fn is_control(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match is_control(character) {
+            true => escaped.extend(character.escape_default()),
+            false => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+fn json_value(field: &Field) -> String {
+    match field {
+        Field::Number(number) => number.to_string(),
+        Field::Flag(flag) => flag.to_string(),
+        Field::Text(text) => json_string(text),
+        Field::Servers(ids) => {
+            let ids: Vec<String> = ids.iter().map(|id| json_string(id.as_str())).collect();
+            format!("[{}]", ids.join(","))
+        }
+    }
+}
+
+fn json_string(text: &str) -> String {
+    let mut json = String::from('"');
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => json.extend(['\\', character]),
+            _ if is_control(character) => json += &format!("\\u{:04x}", u32::from(character)),
+            _ => json.push(character),
+        }
+    }
+    json + "\""
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_formats_are_one_line() {
+        let mut record = Record::warning("join-refused", "\"a\"\n\u{1b}[2J\u{2028}");
+        record.time += Duration::from_millis(1_000_000_000_007);
+        record.server = "s1".to_owned();
+        let text = "2001-09-09T01:46:40.007Z WARN  s1 warning         join-refused: ";
+        assert_eq!(record.to_text(), text.to_owned() + r#""a"\n\u{1b}[2J\u{2028}"#);
+        let json = [
+            r#"{"time_ms":1000000000007,"time":"2001-09-09T01:46:40.007Z","severity":"warn""#,
+            r#""server":"s1","event":"warning","story":"warning     \"a\"\\n\\u{1b}[2J\\u{2028}""#,
+            r#""text":"\"a\"\u000a\u001b[2J\u2028","kind":"join-refused"}"#,
+        ];
+        assert_eq!(record.to_json(), json.join(","));
+    }
+}

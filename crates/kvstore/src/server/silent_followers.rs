@@ -1,0 +1,71 @@
+//! Logs when a follower stops responding to the leader, and when it responds again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::node::{FollowerStatus, Member, ProgressState, Term};
+use tokio::time::{Instant, sleep};
+
+use super::events::{Level, Record};
+use super::state::{Server, SharedServer};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// What the leader of one term knows about a follower.
+#[derive(Clone, Copy)]
+struct Contact {
+    /// The time of its last message, or of the first check that found it among the followers.
+    last: Instant,
+    /// The number of consecutive checks that found it silent for an election timeout.
+    silent_checks: u32,
+}
+
+/// After a stall of the leader itself, responses may wait unread in its sockets. A follower is
+/// therefore reported only if a second check finds it silent too.
+const SILENT_CHECKS_MIN: u32 = 2;
+
+/// Checks the followers periodically, which adds no work to a turn of the event loop.
+pub(super) async fn run(server: SharedServer) {
+    let mut contacts: BTreeMap<(Term, Member), Contact> = BTreeMap::new();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let server = server.borrow();
+        let Some(node) = server.node() else { continue };
+        let check = |follower: &FollowerStatus| {
+            let key = (node.term(), follower.member);
+            let first = Contact { last: Instant::now(), silent_checks: 0 };
+            (key, server.check_follower(follower, contacts.get(&key).copied().unwrap_or(first)))
+        };
+        // Only a leader has followers.
+        contacts = node.status().followers.iter().map(check).collect();
+    }
+}
+
+impl Server {
+    fn check_follower(&self, follower: &FollowerStatus, before: Contact) -> Contact {
+        let id = follower.member.id;
+        // A server that has lost its data sends messages under the same ID, but is no follower.
+        let heard =
+            self.peers.last_contact(id).filter(|_| follower.state != ProgressState::Inactive);
+        let last = heard.map_or(before.last, |heard| heard.max(before.last));
+        let silent = before.last.elapsed();
+        let seconds = silent.as_secs_f64();
+        let log =
+            |record: Record| self.log(record.field("follower", id).field("silent_ms", silent));
+        if last > before.last || silent < self.settings.election_timeout_max() {
+            if before.silent_checks >= SILENT_CHECKS_MIN {
+                let message = format!("{id} responds again after {seconds:.1} s");
+                log(Record::new(Level::Info, "follower-back", message));
+            }
+            return Contact { last, silent_checks: 0 };
+        }
+        let silent_checks = before.silent_checks.saturating_add(1);
+        if silent_checks == SILENT_CHECKS_MIN {
+            let message = format!(
+                "{id} has not responded for {seconds:.1} s; check that it is running and reachable"
+            );
+            log(Record::new(Level::Warn, "follower-silent", message));
+        }
+        Contact { last, silent_checks }
+    }
+}
