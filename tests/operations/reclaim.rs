@@ -1,1 +1,132 @@
-//! Memory and disk space are released after keys are deleted.
+//! Memory and disk space are released after keys are deleted. `benches/reclaim` does the same with
+//! a million keys and the default settings.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use verify::cluster::{Cluster, Settings, eventually};
+
+const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
+const LIMIT: Duration = Duration::from_secs(120);
+const MIB: u64 = 1 << 20;
+
+/// Small files and short heartbeats, so that little data and time are needed.
+const SMALL: &str = r#"
+[raft]
+heartbeat = "10ms"
+election = "500ms..1s"
+snapshot_every = "2MiB"
+[wal]
+segment = "5MiB"
+[history]
+grace = "1s"
+"#;
+
+/// Three segments, and the snapshot of a small store.
+const SMALL_STORE_DISK_BYTES: u64 = 16 * MIB;
+
+fn started(servers: u16) -> Cluster {
+    let mut cluster =
+        Cluster::with(KVCTL, &Settings { servers, extra: SMALL.into(), parent: None });
+    cluster.start_all();
+    cluster.leader();
+    cluster
+}
+
+/// Writes values of 32 KiB, which glibc allocates on its heap.
+fn write(cluster: &Cluster, keys: impl Iterator<Item = String>) {
+    let value = "x".repeat(32 << 10);
+    let lines: String =
+        keys.map(|key| format!("{{\"key\":{key:?},\"value\":{value:?}}}\n")).collect();
+    fs::write(cluster.directory().join("keys.jsonl"), lines).unwrap();
+    cluster.sh("kvctl import keys.jsonl --yes").expect_code(0);
+}
+
+/// Runs a write and compacts the history at its revision, which it returns.
+fn compact_after(cluster: &Cluster, line: &str) -> u64 {
+    let written = cluster.sh(&format!("{line} -o json")).expect_code(0).json();
+    let revision = written["revision"].as_u64().unwrap();
+    cluster.sh(&format!("kvctl compact {revision}")).expect_code(0);
+    revision
+}
+
+fn files(path: &Path) -> Vec<PathBuf> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().flat_map(|entry| files(&entry.path())).collect(),
+        Err(_) => vec![path.to_owned()],
+    }
+}
+
+fn disk_bytes(directory: &Path) -> u64 {
+    files(directory).iter().flat_map(fs::metadata).map(|file| file.blocks() * 512).sum()
+}
+
+#[test]
+fn a_delete_and_a_compaction_at_its_revision_release_memory_and_disk_on_every_server() {
+    let mut cluster = started(3);
+    // The keys that stay keep the allocator from shrinking its heap by itself.
+    let prefix = |number| if number % 200 == 199 { "kept" } else { "deleted" };
+    let keys = |numbers: std::ops::Range<u32>| numbers.map(|it| format!("{}/{it}", prefix(it)));
+    write(&cluster, keys(0..600));
+    // The leader keeps its log for a follower that is down, but not forever.
+    let absent = cluster.follower();
+    cluster.server_mut(&absent).kill();
+    write(&cluster, keys(600..1200));
+    cluster.wait_until_level(LIMIT);
+    let running = cluster.servers().iter().filter(|server| server.is_running());
+    let before: Vec<_> = running.map(|server| (server, server.resident_bytes())).collect();
+    assert!(before.iter().all(|(it, _)| disk_bytes(it.data()) > 2 * SMALL_STORE_DISK_BYTES));
+
+    let revision = compact_after(&cluster, "kvctl del --prefix deleted/ --yes");
+    for (server, resident_bytes) in before {
+        eventually("the release of disk space", LIMIT, || {
+            (disk_bytes(server.data()) < SMALL_STORE_DISK_BYTES).then_some(())
+        });
+        if cfg!(target_env = "gnu") {
+            eventually("the release of memory", LIMIT, || {
+                (server.resident_bytes() + 24 * MIB < resident_bytes).then_some(())
+            });
+        }
+    }
+
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.wait_until_level(LIMIT);
+    eventually("the release of disk space on the follower that was down", LIMIT, || {
+        (disk_bytes(cluster.server(&absent).data()) < SMALL_STORE_DISK_BYTES).then_some(())
+    });
+    let count = cluster.sh(&format!("kvctl get --prefix '' --count --rev {revision}"));
+    assert_eq!(count.expect_code(0).stdout, "6\n");
+}
+
+#[test]
+fn a_deleted_value_stays_on_disk_until_later_writes_or_a_restore_replace_the_files() {
+    let cluster = started(1);
+    let has_secret = |path: &str| match cluster.sh(&format!("grep -rqs hunter2 {path}")).code {
+        Some(1) => Some(false),
+        // With code 2, a file was removed during the search.
+        code => (code == Some(0)).then_some(true),
+    };
+    cluster.sh("kvctl set password hunter2").expect_code(0);
+    write(&cluster, (0..80).map(|_| "filler".to_owned()));
+    cluster.server("s1").events().wait_for_event("snapshot", LIMIT);
+    cluster.sh("kvctl del password").expect_code(0);
+    compact_after(&cluster, "kvctl set other 1");
+    for place in ["s1/log", "s1/snapshots"] {
+        assert!(eventually("a complete search", LIMIT, || has_secret(place)), "{place}");
+    }
+
+    cluster.sh("kvctl snapshot save backup").expect_code(0);
+    cluster.sh("kvctl snapshot restore backup --data copy --id s1 --force").expect_code(0);
+    assert_eq!(has_secret("backup copy"), Some(false));
+
+    // One segment, the tail, and the distance between two snapshots are less than 9 MiB. The
+    // compactions keep that distance from growing with the history.
+    for _ in 0..9 {
+        write(&cluster, (0..32).map(|_| "filler".to_owned()));
+        compact_after(&cluster, "kvctl set other 1");
+    }
+    eventually("the removal of the value", LIMIT, || has_secret("s1").filter(|found| !found));
+}

@@ -4,11 +4,13 @@
 //!
 //! Read this file first; `proposals` batches commands, `apply` passes them to the state machine,
 //! `snapshots` writes and installs snapshots, `space` reserves disk space for them,
-//! `snapshot_transfer` sends them to other servers, and `job` holds the work for other threads.
+//! `snapshot_transfer` sends them to other servers, `reclaim` frees disk space after the state has
+//! shrunk, and `job` holds the work for other threads.
 
 mod apply;
 mod job;
 mod proposals;
+mod reclaim;
 mod snapshot_transfer;
 mod snapshots;
 mod space;
@@ -24,6 +26,8 @@ use crate::state_machine::{StateMachine, Undecodable};
 use crate::storage::{LogError, LogStore, ReadBack, StartupState};
 
 pub use job::{Job, JobDone};
+#[doc(hidden)]
+pub use reclaim::ReclaimOptions;
 pub use snapshot_transfer::{SendingStatus, SnapshotEnvelope, SnapshotMessage};
 pub use snapshots::SnapshotEvent;
 pub use space::{DiskSpace, SpaceShortage};

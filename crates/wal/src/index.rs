@@ -226,6 +226,21 @@ impl Segments {
         needed.or(self.list.back()).map(|segment| segment.sequence)
     }
 
+    /// The last index and the total capacity of the segments that end at least `distance_bytes`
+    /// before the segment of entry `index`.
+    pub(crate) fn before(&self, index: u64, distance_bytes: u64) -> Option<(u64, u64)> {
+        let mut between_bytes = 0_u64;
+        let is_near = |segment: &&Segment| {
+            let is_near = between_bytes < distance_bytes;
+            between_bytes = between_bytes.saturating_add(segment.end);
+            is_near
+        };
+        let older = self.list.range(..self.count_before(index));
+        let mut distant = older.rev().skip_while(is_near).peekable();
+        let last = distant.peek()?.last;
+        Some((last, distant.map(|segment| segment.capacity).sum()))
+    }
+
     /// Takes out all segments below `sequence` and returns their numbers.
     pub(crate) fn drop_below(&mut self, sequence: u64) -> Vec<u64> {
         let mut dropped = Vec::new();

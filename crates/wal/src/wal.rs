@@ -264,6 +264,12 @@ impl Wal {
         self.segments.len()
     }
 
+    /// The last index and the total file size of the segments that end at least `distance_bytes`
+    /// before the segment of entry `index`. `None` if there is no such segment.
+    pub fn segments_before(&self, index: u64, distance_bytes: u64) -> Option<(u64, u64)> {
+        self.segments.before(index, distance_bytes)
+    }
+
     /// Where the directory of this log is, for messages.
     pub fn path(&self) -> String {
         self.disk.path("")

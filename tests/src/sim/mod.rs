@@ -49,6 +49,7 @@ mod observer;
 mod operator;
 mod plan;
 mod quota;
+mod reclaim;
 mod recording_store;
 pub mod repeat;
 pub mod report;

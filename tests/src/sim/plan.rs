@@ -12,6 +12,7 @@ use wal::sim_disk::Random;
 
 use super::agenda::{MILLISECOND, SECOND};
 use super::quota::plan_quota;
+use super::reclaim::ReclaimPlan;
 use super::rng::RandomExt;
 use super::users::plan_users;
 
@@ -37,6 +38,7 @@ pub(super) struct Plan {
     pub(super) faults: FaultPlan,
     pub(super) limits: LimitPlan,
     pub(super) store: StorePlan,
+    pub(super) reclaim: ReclaimPlan,
 }
 
 /// A time that does not come, or a limit that is not set.
@@ -333,6 +335,7 @@ impl Plan {
             faults: FaultPlan::draw(rng),
             limits: LimitPlan::draw(rng),
             store: StorePlan::default(),
+            reclaim: ReclaimPlan::default(),
         };
         // What came later is drawn last, so that a seed's other faults stay as they were.
         plan.clients_per_session = rng.pick(&[1, 1, 3, 6]);
@@ -342,6 +345,7 @@ impl Plan {
         plan.store = StorePlan::draw(rng, &plan);
         plan_quota(&mut plan, rng);
         plan_users(&mut plan, rng);
+        plan.reclaim = ReclaimPlan::draw(rng);
         plan.turn_off(allowed);
         plan
     }

@@ -62,7 +62,7 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
     use Field::{Count, Flag, Number, Short};
     let Plan { servers, founders, clients, clients_per_session, .. } = plan;
     let Plan { reads_anywhere_permille, keys, length, looks_closely, network, disk, .. } = plan;
-    let Plan { faults, limits, store, .. } = plan;
+    let Plan { faults, limits, store, reclaim, .. } = plan;
     let mut fields = vec![
         ("servers", Count(servers)),
         ("founders", Count(founders)),
@@ -125,6 +125,8 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
         ("quota_bytes", Number(&mut store.quota_bytes)),
         ("clients_compact", Flag(&mut store.clients_compact)),
         ("users_every", Number(&mut store.users_every)),
+        ("reclaim_interval_ticks", Short(&mut reclaim.interval_ticks)),
+        ("reclaim_freed_bytes_min", Number(&mut reclaim.freed_bytes_min)),
     ]);
     fields
 }

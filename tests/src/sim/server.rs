@@ -431,7 +431,10 @@ impl Server {
         let mut config = Config::new(data_dir.identity().member, data_dir.identity().boot);
         plan.limits.apply_to(&mut config);
         let replica = Replica::new(config, loaded, seed);
-        let replica = replica.map_err(|error| StartError::Restore(error.to_string()))?;
+        let mut replica = replica.map_err(|error| StartError::Restore(error.to_string()))?;
+        if let Some(options) = plan.reclaim.options(seed).filter(|_| !self.is_old) {
+            replica.enable_reclaim(options);
+        }
         let mut driver = Driver::new(replica, TICK, self.clock.view());
         if !plan.disk.is_beside {
             driver.replica_mut().set_disk_timer(self.disk_timer());

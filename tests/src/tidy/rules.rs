@@ -274,13 +274,14 @@ pub fn no_program_name(source: &Source) -> Vec<Violation> {
     })
 }
 
-/// Unsafe code is allowed in one place of the product.
+/// Unsafe code is allowed in two files of the product: for memory maps and for `malloc_trim`.
 pub fn unsafe_code(source: &Source) -> Vec<Violation> {
-    if source.path() == "crates/wal/src/mapped_file.rs" {
+    let files = ["crates/wal/src/mapped_file.rs", "crates/kvstore/src/server/platform.rs"];
+    if files.contains(&source.path()) {
         return Vec::new();
     }
     source.check_product(|line| {
         let allowed = code(line).contains("allow(unsafe_code") || names(code(line), "unsafe {");
-        allowed.then(|| "unsafe code outside the log's mapped files".to_owned())
+        allowed.then(|| "unsafe code outside the files that may contain it".to_owned())
     })
 }

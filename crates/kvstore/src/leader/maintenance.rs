@@ -14,6 +14,7 @@ use raft::replica::{Completion, Token};
 use crate::config::{Compaction, HistoryConfig};
 use crate::leader::burst_allowance::BurstAllowance;
 use crate::leader::lease_timers::LeaseTimers;
+use crate::leader::oldest_revision::OldestRevision;
 use crate::leader::quota::Quota;
 use crate::peer_identity::KnownPeers;
 use crate::store::auth::{Caller, Envelope, Verdict};
@@ -78,6 +79,7 @@ pub struct Maintenance {
     samples: VecDeque<(Duration, Revision)>,
     /// The store was at this revision longer ago than the age limit.
     aged_out: Revision,
+    oldest_revision: OldestRevision,
 }
 
 /// Whether a server has applied an entry of its present term. Only then does a leader know the
@@ -172,7 +174,7 @@ impl Maintenance {
         expired.into_iter().for_each(|grant| propose(EXPIRY, Action::Expire(grant)));
         if is_ready
             && !self.is_compacting
-            && let Some(action) = self.compaction(state)
+            && let Some(action) = self.compaction(state).or_else(|| self.discard_oldest(state))
         {
             self.is_compacting = true;
             proposals.push(Input::Propose(COMPACTION, as_server(state.store, &action)));
@@ -282,6 +284,12 @@ impl Maintenance {
         });
         let due = self.sample_age(state.now, current).max(by_count.unwrap_or_default());
         (due > compacted || unfreed > 0).then_some(Action::Compact(due.max(compacted)))
+    }
+
+    /// The compaction that discards the changes of a large oldest revision, if that is due.
+    fn discard_oldest(&mut self, state: &LeaderState<'_>) -> Option<Action> {
+        let oldest = state.store.oldest_revision()?;
+        self.oldest_revision.compaction(state.store, oldest, self.config.grace, state.now)
     }
 
     /// Remembers the present revision, and returns the latest one that is older than the age limit.

@@ -4,4 +4,5 @@ mod burst_allowance;
 mod lease_checkpoints;
 pub mod lease_timers;
 pub mod maintenance;
+mod oldest_revision;
 pub mod quota;

@@ -26,6 +26,7 @@ mod error;
 mod event_loop;
 mod events;
 mod failover;
+mod free_memory;
 mod host;
 mod inbox;
 mod log;
@@ -299,6 +300,7 @@ async fn run_server(
     spawn_local(warnings::security::log_changes(Rc::clone(&server)));
     spawn_local(silent_followers::run(Rc::clone(&server)));
     spawn_local(root_reset::run(Rc::clone(&server), workers.handle()));
+    spawn_local(free_memory::run(Rc::clone(&server)));
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server), failures));
     tokio::select! {
         error = event_loop.run() => return Err(error),

@@ -30,6 +30,23 @@ pub(super) fn lower_thread_priority() {
 #[cfg(not(target_os = "linux"))]
 pub(super) fn lower_thread_priority() {}
 
+/// Returns the allocator's free pages to the operating system. Other threads cannot allocate from
+/// an arena while its pages are returned.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[allow(unsafe_code, reason = "the standard library has no binding for malloc_trim")]
+pub(super) fn release_free_memory() {
+    // SAFETY: This is the signature in glibc's <malloc.h>. The function is thread-safe, accepts any
+    // argument, and changes only memory that is free.
+    unsafe extern "C" {
+        safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
+    }
+    malloc_trim(0);
+}
+
+/// Other allocators decide by themselves when to return free pages.
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+pub(super) fn release_free_memory() {}
+
 /// An address that no other server of this machine can take, for as long as this is held.
 #[derive(Debug)]
 pub(super) struct ReservedAddress {

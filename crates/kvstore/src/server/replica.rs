@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft::bootstrap::{ClusterInfo, InitialCluster};
 use raft::driver::{Clock, Driver};
 use raft::node::{Config as NodeConfig, Index, Node};
-use raft::replica::{Fatal, Replica};
+use raft::replica::{Fatal, ReclaimOptions, Replica};
 use raft::storage::{DataDir, StartupState};
 
 use super::error::ServeError;
@@ -48,7 +48,8 @@ impl RunningReplica {
         config.command_bytes_max = wal.record_bytes_max;
         config.in_flight_bytes_max = config.in_flight_bytes_max.min(wal.batch_bytes_max / 2);
         let seed = getrandom::u64()?;
-        let replica = Replica::new(config, recovered, seed)?;
+        let mut replica = Replica::new(config, recovered, seed)?;
+        replica.enable_reclaim(reclaim_options(settings, seed));
         let commit_at_start = replica.node().commit();
         let unapplied_auth = UnappliedAuth::default();
         let cluster_id = initial_cluster.cluster_id().0;
@@ -114,6 +115,13 @@ impl RunningReplica {
         drop(self.data_dir);
         Ok(())
     }
+}
+
+/// Checks for reclaimable disk space every 100 heartbeats, and at least every 5 seconds.
+fn reclaim_options(settings: &Settings, seed: u64) -> ReclaimOptions {
+    let ticks = Duration::from_secs(5).div_duration_f32(settings.tick) as u32;
+    let interval_ticks = ticks.min(100 * NodeConfig::TICKS_PER_HEARTBEAT);
+    ReclaimOptions { interval_ticks, freed_bytes_min: settings.snapshot_every_bytes / 4, seed }
 }
 
 /// The clock of a server that started at `started`.

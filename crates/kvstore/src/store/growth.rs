@@ -2,7 +2,7 @@
 //! uses these numbers; they are not part of the replicated state.
 
 use super::command::{LogBody, LogCommand, Operation};
-use super::history::KEY_OVERHEAD_BYTES;
+use super::history::{History, KEY_OVERHEAD_BYTES};
 use super::nested::Step;
 use super::txn::TxnOperation;
 use super::{Action, Extension, Store};
@@ -11,6 +11,11 @@ impl Store {
     /// The memory of the current keys and values, with the overhead of each key.
     pub(crate) fn key_bytes(&self) -> u64 {
         self.keyspace.live_bytes() + self.keyspace.len() * KEY_OVERHEAD_BYTES
+    }
+
+    /// The memory of the keys and the history, including compacted changes that are not freed yet.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.key_bytes() + self.keyspace.history().map_or(0, History::memory_bytes)
     }
 
     /// Whether a command, in any of its branches, creates a key or makes a value longer. A retry of

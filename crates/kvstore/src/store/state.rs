@@ -240,6 +240,16 @@ impl Store {
         self.keyspace.history().map(History::recorded_bytes)
     }
 
+    /// The oldest revision that can be read; `None` without a history.
+    pub(crate) fn oldest_revision(&self) -> Option<Revision> {
+        self.keyspace.history().map(|history| history.start().compacted)
+    }
+
+    /// The memory of the changes of the oldest revision, if the history still has them.
+    pub(crate) fn oldest_revision_bytes(&self) -> u64 {
+        self.keyspace.history().map_or(0, History::oldest_revision_bytes)
+    }
+
     /// An upper bound of what deleting all keys would add to the history.
     pub(crate) fn delete_all_bytes_max(&self) -> u64 {
         History::delete_bytes_max(self.keyspace.len(), self.keyspace.live_bytes())

@@ -29,6 +29,8 @@ pub(super) enum JobKind<M: StateMachine> {
     ReserveSpace { bytes: u64 },
     /// Removes snapshots that are not needed, and holds space for the next one at once.
     Prune { needed: Vec<SnapshotId>, reserve_bytes: u64 },
+    /// Removes the snapshots that are older than the newest of these, and not among them.
+    RemoveUnneeded(Vec<SnapshotId>),
     /// Removes a received snapshot that came too late.
     Discard(SnapshotId),
     /// Reads a snapshot again that a follower reported as damaged.
@@ -82,6 +84,10 @@ impl<M: StateMachine> Job<M> {
                 // What stays is removed with the next one.
                 let _ = store.prune(&needed);
                 JobResult::Pruned(store.reserve_space(reserve_bytes))
+            }
+            JobKind::RemoveUnneeded(needed) => {
+                let _ = store.prune(&needed);
+                JobResult::Tidied
             }
             JobKind::Discard(snapshot) => {
                 let _ = store.discard_received(snapshot);

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::job::{Job, JobDone, JobKind, JobResult};
+use super::reclaim::Reclaim;
 use super::snapshot_transfer::{
     ChunkToRead, Receiver, ReceiverAction, SendRate, Sender, SendingStatus, SnapshotEnvelope,
     SnapshotMessage,
@@ -112,6 +113,8 @@ pub(super) struct Snapshots<M: StateMachine> {
     messages: Vec<SnapshotEnvelope>,
     events: Vec<SnapshotEvent>,
     pub(super) space: SpaceMonitor,
+    /// `None` unless the owner has enabled it.
+    pub(super) reclaim: Option<Reclaim>,
 }
 
 impl<M: StateMachine> Snapshots<M> {
@@ -133,6 +136,7 @@ impl<M: StateMachine> Snapshots<M> {
             messages: Vec::new(),
             events: Vec::new(),
             space: SpaceMonitor::default(),
+            reclaim: None,
         }
     }
 
@@ -243,6 +247,7 @@ impl<M: StateMachine> Replica<M> {
         // until it timed out this server would report that it is far behind.
         self.snapshots.receiver.abandon_unless(|snapshot| self.node.is_of_use(snapshot.position));
         self.monitor_space();
+        self.tick_reclaim();
     }
 
     /// The state is to be written down: it is taken now, and written by a job.

@@ -56,6 +56,24 @@ impl LogStore {
         }
     }
 
+    /// The last entry and the total size of the segments that end at least `distance_bytes` before
+    /// the segment of entry `index`.
+    pub(crate) fn segments_before(
+        &self,
+        index: Index,
+        distance_bytes: u64,
+    ) -> Option<(Index, u64)> {
+        self.wal.segments_before(index.0, distance_bytes).map(|(last, bytes)| (Index(last), bytes))
+    }
+
+    /// Starts the jobs that otherwise wait for the next write, such as the removal of segments that
+    /// became unneeded during an earlier removal.
+    pub(crate) fn run_jobs(&mut self) {
+        if let Err(error) = self.preallocate_next() {
+            self.fail_with(error);
+        }
+    }
+
     /// Whether the log can be emptied now: that takes a fresh segment.
     pub(crate) fn can_reset(&self) -> bool {
         self.wal.has_fresh_segment()

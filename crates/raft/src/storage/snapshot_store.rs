@@ -77,6 +77,12 @@ fn part_name(id: SnapshotId) -> String {
     format!("{:016x}-{:016x}-{:016x}-{hash}.part", index.0, term.0, id.bytes)
 }
 
+/// The last entry of the snapshot that is received into a file of this name.
+fn part_index(name: &str) -> Option<Index> {
+    let (index, _) = name.strip_suffix(".part")?.split_once('-')?;
+    u64::from_str_radix(index, 16).ok().map(Index)
+}
+
 /// How snapshots are written and sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotOptions {
@@ -286,15 +292,21 @@ impl SnapshotStore {
         SnapshotHeader::read(file.as_ref(), &self.disk.path(&name))
     }
 
-    /// Removes all snapshots that are older than the newest of `needed` and not among them.
+    /// Removes all snapshots that are older than the newest of `needed` and not among them, and
+    /// what abandoned transfers have left of older ones.
     pub(crate) fn prune(&self, needed: &[SnapshotId]) -> io::Result<u64> {
         let newest = needed.iter().map(|id| id.position.index).max().unwrap_or_default();
         let is_needed = |stored: &Stored| needed.iter().any(|id| id.position == stored.position);
         let mut removed = 0;
         for stored in self.list()? {
             if stored.position.index < newest && !is_needed(&stored) {
-                self.disk.remove_gradually(&stored.name())?;
+                self.remove_if_there(&stored.name())?;
                 removed += 1;
+            }
+        }
+        for name in self.disk.list()? {
+            if part_index(&name).is_some_and(|index| index < newest) {
+                self.remove_if_there(&name)?;
             }
         }
         Ok(removed)

@@ -206,6 +206,17 @@ impl History {
         self.log.total_bytes()
     }
 
+    /// The memory of all changes, including compacted ones that are not freed yet.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.log.total_bytes() - self.log.bytes_before(self.log.start())
+    }
+
+    /// The memory of the changes of the oldest readable revision, if they are kept.
+    pub(super) fn oldest_revision_bytes(&self) -> u64 {
+        let HistoryStart { compacted, changes_from } = self.start;
+        if changes_from == compacted { self.bytes_of(compacted) } else { 0 }
+    }
+
     /// An upper bound of what deleting these keys adds. A tombstone repeats its key.
     pub(super) fn delete_bytes_max(keys: u64, live_bytes: u64) -> u64 {
         keys * DELETE_OVERHEAD_BYTES + 2 * live_bytes

@@ -72,10 +72,27 @@ impl Node {
         }
     }
 
+    /// Offers the newest snapshot to silent followers in place of one that is at least twice as
+    /// large. Otherwise a server that is down would keep the larger file on the leader's disk.
+    pub(crate) fn replace_oversized_offers(&mut self) {
+        let Some(newest) = self.snapshots.offerable() else { return };
+        let silent_max = self.silent_ticks_max();
+        let Role::Leader(leader) = &mut self.role else { return };
+        for other in leader.progress.values_mut().filter(|it| it.silent_ticks() >= silent_max) {
+            if other.offer().is_some_and(|offer| offer.bytes / 2 >= newest.bytes) {
+                other.set_offer(Some(newest));
+            }
+        }
+    }
+
+    fn silent_ticks_max(&self) -> u32 {
+        SILENT_HEARTBEATS_MAX.saturating_mul(self.config.heartbeat_ticks)
+    }
+
     /// The lowest index that a follower still needs the log from.
     pub(super) fn pinned(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
-        let silent_max = SILENT_HEARTBEATS_MAX.saturating_mul(self.config.heartbeat_ticks);
+        let silent_max = self.silent_ticks_max();
         let fed = leader.progress.values().filter(|other| other.silent_ticks() < silent_max);
         fed.map(|other| other.needs_log_from()).min()
     }

@@ -125,6 +125,20 @@ impl Node {
         self.compact_to(tail.min(pinned).max(limit.unwrap_or(start)).min(snapshot));
     }
 
+    /// The bytes of log that are kept before a snapshot.
+    pub(crate) fn tail_bytes(&self) -> u64 {
+        self.config.tail_bytes
+    }
+
+    /// Compacts the log up to `index`, as far as an intact snapshot covers it and no follower needs
+    /// it.
+    pub(crate) fn release_log(&mut self, index: Index) {
+        let intact = self.snapshots.offerable().filter(|_| self.snapshots.may_apply());
+        let Some(snapshot) = intact else { return };
+        self.compact_to(index.min(self.pinned().unwrap_or(index)).min(snapshot.position.index));
+        self.assert_invariants();
+    }
+
     fn compact_to(&mut self, to: Index) {
         if to > self.log.start().index {
             self.log.compact(to);
