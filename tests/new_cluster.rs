@@ -103,10 +103,9 @@ fn a_status_says_on_the_first_day_where_the_new_cluster_is() {
         command.current_dir(directory.path());
         run(command, &["status"], b"")
     };
-    let words = format!("bootstrapped a NEW cluster in {}", data.display());
+    let is_notice = |line: &str| line.starts_with("kvctl: s1: NEW cluster") && line.len() <= 80;
     eventually("the status to say so", LIMIT, || {
-        let status = status();
-        format!("{}{}", status.stdout, status.stderr).contains(&words).then_some(())
+        status().stderr.lines().any(is_notice).then_some(())
     });
     // The day after, nobody needs to be told.
     server.end();

@@ -24,14 +24,8 @@ impl Server {
         let created_at = self.bootstrap.cluster_created_at().filter(|_| leads && !is_known)?;
         let age = Duration::from_secs(seconds_since_1970().saturating_sub(created_at));
         (age < NEW_FOR).then(|| {
-            format!(
-                "bootstrapped a NEW cluster in {}, {} ago. If you expected an existing cluster, \
-                 stop the servers: their data is in another directory or on an unmounted disk. \
-                 Otherwise, set cluster_exists = true under [node] in the configuration before \
-                 the next start",
-                self.settings.data_path().display(),
-                RoundedTime(age)
-            )
+            let age = RoundedTime(age);
+            format!("NEW cluster, {age} old; if unexpected, see `kvctl help cluster`")
         })
     }
 
