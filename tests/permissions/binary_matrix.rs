@@ -16,6 +16,7 @@ use kvstore::store::{
 };
 use kvstore::wire::admin::{Change, MemberChange, Transfer};
 use kvstore::wire::auth::{AuthCall, AuthRequest, Secret};
+use kvstore::wire::details::Details;
 use kvstore::wire::lease::{LeaseRequest, LeaseSubject};
 use kvstore::wire::query::{Features, PinnedRevision, Query, QuerySubject, ScanAt, Watch};
 use kvstore::wire::read_txn::ReadTxn;
@@ -172,6 +173,7 @@ fn leases_and_cluster() -> Vec<Case> {
         case(3, Status { timeout_ms }, User),
         case(4, Features { timeout_ms }, User),
         case(5, Certificates { timeout_ms }, User),
+        case(5, Details { timeout_ms }, User),
         case(3, Log { timeout_ms, from: 1, limit: 1 }, Root),
         case(3, SnapshotRequest { timeout_ms, consistency, route }, Root),
         case(3, Transfer { timeout_ms, to: Some(id()) }, unknown),

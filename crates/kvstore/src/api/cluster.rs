@@ -5,6 +5,7 @@ use super::error::Error;
 use crate::client::{ClusterStatus, Endpoint, ServerCondition, Transport};
 use crate::store::Revision;
 use crate::wire::admin::{Changed, MemberChange, Transferred};
+use crate::wire::details::DetailReport;
 use crate::wire::query::FeatureReport;
 use crate::wire::response::{LogEntries, StatusReport};
 
@@ -75,6 +76,25 @@ impl Cluster {
         server: &Endpoint,
     ) -> Option<Vec<crate::wire::tls::CertificateExpiry>> {
         self.transport.certificates(server).await
+    }
+
+    /// The version, disk and settings of one server; `None` if its release does not report them.
+    ///
+    /// # Errors
+    /// The server did not respond.
+    pub async fn details_of(
+        &self,
+        server: &Endpoint,
+    ) -> Result<Option<DetailReport>, ServerCondition> {
+        self.transport.details(server).await
+    }
+
+    /// Has a quorum confirm that this server leads. The user needs no permission.
+    ///
+    /// # Errors
+    /// The server does not lead, has no quorum, or did not respond.
+    pub async fn confirm_leader(&self, server: &Endpoint) -> Result<(), ServerCondition> {
+        self.transport.confirm_leader(server).await
     }
 
     /// Asks one server about feature levels and its history.

@@ -170,6 +170,25 @@ impl ServerCondition {
         self.tls_failure().is_some() || self.access_error().is_some()
     }
 
+    /// A stable name for the cause. This type is exhaustive and released, so some causes can be
+    /// recognized only by their text.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cause(&self) -> &'static str {
+        match self {
+            ServerCondition::Ok { .. } => "ok",
+            ServerCondition::TimedOut(_) => "timeout",
+            ServerCondition::Unanswered(why) if why.starts_with("timed out") => "timeout",
+            ServerCondition::Refused(_) if self.tls_failure().is_some() => "tls",
+            ServerCondition::Refused(_) if self.access_error().is_some() => "access_denied",
+            ServerCondition::Refused(_) => "rejected",
+            ServerCondition::Failed(why) if why == "connection refused" => "connection_refused",
+            // The standard library reports a failed lookup without an error kind of its own.
+            ServerCondition::Failed(why) if why.starts_with("failed to lookup") => "name_lookup",
+            ServerCondition::Failed(_) | ServerCondition::Unanswered(_) => "other",
+        }
+    }
+
     /// The error, if the server has not accepted the user or has denied the request.
     pub(crate) fn access_error(&self) -> Option<AuthError> {
         match self {

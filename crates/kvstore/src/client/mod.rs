@@ -30,7 +30,7 @@
 // 2. `server_pool`, `session`, `diagnose`: the servers, the numbering of writes, status requests.
 // 3. `transport`: the state that calls share.
 // 4. `attempts`, `call`, `outcome`, `level`, `other_leader`, `open_stream`, `retry`: one call.
-// 5. `requests`, `scan`, `snapshot`, `reserve`, `admin`: the methods of `Transport`.
+// 5. `requests`, `scan`, `snapshot`, `reserve`, `admin`, `details`: the methods of `Transport`.
 
 /// Reports something to `tracing`, if the feature of that name is on.
 macro_rules! report {
@@ -48,6 +48,7 @@ mod certificates;
 mod connect;
 mod connection;
 mod connection_task;
+mod details;
 mod diagnose;
 mod endpoint;
 mod error;

@@ -75,6 +75,7 @@ impl Host for Server {
                 let expiries = self.tls.as_ref().map(|tls| tls.credentials().expiries.clone());
                 Report::Certificates(CertificateReport(expiries.unwrap_or_default()))
             }
+            Inspection::Details => Report::Details(Box::new(self.detail_report())),
             Inspection::Log { from, limit } => Report::Log(self.log_entries(from, limit)?),
         })
     }

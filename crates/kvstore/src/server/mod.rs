@@ -22,6 +22,7 @@
 //! accepted is decided in [`peer_identity`](crate::peer_identity).
 
 mod bootstrap;
+mod details;
 mod error;
 mod event_loop;
 mod events;

@@ -150,6 +150,8 @@ pub(super) struct Settings {
     pub(super) snapshot_every_bytes: u64,
     pub(super) limits: CommandLimits,
     pub(super) history: HistoryConfig,
+    /// The keys and values that `kvctl status` compares between servers.
+    pub(super) shared: Vec<(String, String)>,
     pub(super) log: LogOptions,
     /// The cluster was founded before: with an empty directory this server founds none.
     pub(super) cluster_exists: bool,
@@ -221,6 +223,7 @@ impl Settings {
             snapshot_every_bytes: raft.snapshot_every_bytes,
             limits: config.limits.command,
             history: config.history(),
+            shared: super::details::shared_settings(config),
             log: LogOptions {
                 wal: log_options(config)?,
                 recent_bytes_max: 16 << 20,

@@ -45,7 +45,10 @@ impl Operation {
             },
             Operation::Admin(admin) => match **admin {
                 Admin::Inspect(
-                    Inspection::Status | Inspection::Features | Inspection::Certificates,
+                    Inspection::Status
+                    | Inspection::Features
+                    | Inspection::Certificates
+                    | Inspection::Details,
                 )
                 | Admin::Cluster(_) => Need::AnyUser,
                 Admin::Inspect(Inspection::Log { .. })

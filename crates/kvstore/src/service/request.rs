@@ -130,6 +130,8 @@ pub enum Inspection {
     Features,
     /// When its certificates expire.
     Certificates,
+    /// Its version, free disk space and settings, and why it refuses writes.
+    Details,
     /// Entries of its own log, committed or not.
     Log {
         /// The first index.

@@ -10,6 +10,7 @@ use crate::store::auth::{Caller, Need};
 use crate::store::command::{Body, Decoded};
 use crate::store::txn::{ResultsPage, ResultsPosition, Transaction, TxnOutcome};
 use crate::store::{Action, Applied, FeatureLevel, PageBudget, Rejection, Revision, Store, View};
+use crate::wire::details::DetailReport;
 use crate::wire::lease::LeasePage;
 use crate::wire::query::FeatureReport;
 use crate::wire::response::{LogEntries, StatusReport};
@@ -59,6 +60,8 @@ pub enum Report {
     Features(FeatureReport),
     /// When its certificates expire.
     Certificates(CertificateReport),
+    /// The version, disk and settings of the server.
+    Details(Box<DetailReport>),
     /// Log entries.
     Log(LogEntries),
 }

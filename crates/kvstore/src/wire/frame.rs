@@ -76,6 +76,8 @@ impl Kind {
     pub const AUTH: Kind = Kind(0x1f);
     /// Read when the server's certificates expire. From version 5 on.
     pub const CERTIFICATES: Kind = Kind(0x30);
+    /// Read the server's version, free disk space and settings. From version 5 on.
+    pub const DETAILS: Kind = Kind(0x31);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);
@@ -103,6 +105,8 @@ impl Kind {
     pub const AUTH_FAILURE: Kind = Kind(0x2b);
     /// The response to `CERTIFICATES`.
     pub const CERTIFICATE_REPORT: Kind = Kind(0x2c);
+    /// The response to `DETAILS`.
+    pub const DETAIL_REPORT: Kind = Kind(0x2d);
     /// Answer to any request that could not be served.
     pub const ERROR: Kind = Kind(0x2f);
 

@@ -10,13 +10,15 @@
 //! - it allocates no more than a small multiple of the bytes that are already there;
 //! - keys, values and commands are slices of the frame, except in the messages of [`query`];
 //! - bytes left over after a message are an error, so that two implementations cannot disagree
-//!   about what was said.
+//!   about what was said. Only the report in `details` allows them, so that it can grow.
 //!
 //! Everything is written down byte by byte in `docs/WIRE_PROTOCOL.md`, whose examples a test reads.
 
 pub mod admin;
 #[doc(hidden)]
 pub mod auth;
+#[doc(hidden)]
+pub mod details;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod forward;
@@ -56,6 +58,9 @@ pub const PROTOCOL_VERSION_FORWARDING: u16 = 5;
 /// The first version in which a server reports its certificates.
 #[doc(hidden)]
 pub const PROTOCOL_VERSION_TLS: u16 = 5;
+/// The first version in which a server reports its version, disk and settings.
+#[doc(hidden)]
+pub const PROTOCOL_VERSION_DETAILS: u16 = 5;
 /// The first version in which a transaction that only reads needs no log entry.
 pub const PROTOCOL_VERSION_READ_TXN: u16 = 5;
 /// The first version that has logins, users and roles.

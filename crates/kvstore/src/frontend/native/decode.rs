@@ -19,13 +19,16 @@ use crate::store::txn::Transaction;
 use crate::store::watch::WatchFilter;
 use crate::store::{FeatureLevel, HistoryPosition, Keys, View};
 use crate::transport::command_buffer::CommandBuffer;
+use crate::wire::details::Details;
 use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::handshake::level_of_version;
 use crate::wire::query::{PinnedRevision, QuerySubject, ScanAt, Watch};
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{Consistency, Request, Route, Scan, Selection, Write};
 use crate::wire::tls::Certificates;
-use crate::wire::{DecodeError, PROTOCOL_VERSION_READ_TXN, PROTOCOL_VERSION_TLS};
+use crate::wire::{
+    DecodeError, PROTOCOL_VERSION_DETAILS, PROTOCOL_VERSION_READ_TXN, PROTOCOL_VERSION_TLS,
+};
 
 /// A key up to this length is stored without an allocation.
 const INLINE_KEY_BYTES_MAX: usize = 52;
@@ -87,6 +90,7 @@ pub(super) fn decode(
     match frame.kind {
         Kind::READ_TXN if speaks(PROTOCOL_VERSION_READ_TXN) => return read_txn(frame),
         Kind::CERTIFICATES if speaks(PROTOCOL_VERSION_TLS) => return certificates(frame),
+        Kind::DETAILS if speaks(PROTOCOL_VERSION_DETAILS) => return details(frame),
         _ => {}
     }
     let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
@@ -131,8 +135,18 @@ pub(super) fn decode(
 fn certificates(frame: &Frame) -> Result<Decoded, ServiceError> {
     let Certificates { timeout_ms } =
         Certificates::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
-    let operation = Operation::Admin(Box::new(Admin::Inspect(Inspection::Certificates)));
-    Ok(Decoded { operation, query: Query::None, route: Route::Any, timeout_ms })
+    Ok(inspection(Inspection::Certificates, timeout_ms))
+}
+
+fn details(frame: &Frame) -> Result<Decoded, ServiceError> {
+    let Details { timeout_ms } =
+        Details::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
+    Ok(inspection(Inspection::Details, timeout_ms))
+}
+
+fn inspection(inspection: Inspection, timeout_ms: u32) -> Decoded {
+    let operation = Operation::Admin(Box::new(Admin::Inspect(inspection)));
+    Decoded { operation, query: Query::None, route: Route::Any, timeout_ms }
 }
 
 fn read_txn(frame: &Frame) -> Result<Decoded, ServiceError> {

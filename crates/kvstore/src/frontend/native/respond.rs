@@ -221,6 +221,7 @@ impl Native {
                 Report::Features(features) => StoreAnswer::Features(features),
                 Report::Status(status) => return clients.respond(client, id, &*status),
                 Report::Certificates(report) => return clients.respond(client, id, &report),
+                Report::Details(report) => return clients.respond(client, id, &*report),
                 Report::Log(entries) => return clients.respond(client, id, &entries),
             },
             ResponseBody::Snapshot(snapshot) => return self.send_snapshot(client, id, *snapshot),

@@ -7,6 +7,7 @@ use raft::replica::{DiskSpace, Replica, SpaceShortage};
 
 use crate::server::state::Server;
 use crate::server::text::ByteSize;
+use crate::wire::details::WriteRefusal;
 
 impl Server {
     /// The disk as the replica saw it last.
@@ -28,8 +29,7 @@ impl Server {
 
     /// What is wrong with the disk's space at this moment, if anything.
     pub(super) fn disk_problem(&self) -> Option<String> {
-        let node = self.node()?;
-        if node.lacks_space() || node.is_nearly_full() && node.free_bytes() == 0 {
+        if self.write_refusal() == Some(WriteRefusal::DISK_FULL) {
             return Some(self.no_space());
         }
         let space = self.disk_space().filter(|space| space.shortage.is_some())?;

@@ -6,6 +6,7 @@
 //! `ADD_BYTES=1 cargo test -p kvstore --lib golden`; no line that is there is ever changed.
 
 mod auth;
+mod details;
 mod forwarding;
 mod handshakes;
 mod history;
@@ -119,5 +120,6 @@ fn every_message_has_the_bytes_that_were_released() {
     history::add(&mut golden);
     forwarding::add(&mut golden);
     auth::add(&mut golden);
+    details::add(&mut golden);
     golden.check();
 }

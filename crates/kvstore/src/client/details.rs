@@ -1,0 +1,85 @@
+//! Requests to one server that `status` and `health` need in addition to its status.
+
+use bytes::Bytes;
+
+use super::diagnose;
+use super::endpoint::Endpoint;
+use super::error::ServerCondition;
+use super::options::RetryLimit;
+use super::server_pool::ServerChoice;
+use super::transport::Transport;
+use crate::store::auth::AuthError;
+use crate::wire::details::{DetailReport, Details};
+use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, Kind, Message};
+use crate::wire::request::Get;
+use crate::wire::{Consistency, ErrorCode, PROTOCOL_VERSION_DETAILS, Request, Response, Route};
+
+/// The key that is read to confirm a leader. It need not exist.
+const PROBE_KEY: &[u8] = b"\0health";
+
+impl Transport {
+    /// `None` if the server's release has no such report.
+    pub(crate) async fn details(
+        &self,
+        server: &Endpoint,
+    ) -> Result<Option<DetailReport>, ServerCondition> {
+        let request = |timeout_ms| Details { timeout_ms };
+        let Some(frame) = self.inspect(server, PROTOCOL_VERSION_DETAILS, request).await? else {
+            return Ok(None);
+        };
+        let malformed =
+            |error| ServerCondition::Unanswered(format!("sent a malformed response: {error}"));
+        if frame.kind == Kind::DETAIL_REPORT {
+            return DetailReport::decode_body(&frame.body).map(Some).map_err(malformed);
+        }
+        match super::login::decode_response(&frame).map_err(malformed)? {
+            Response::Error(error) if error.code == ErrorCode::UnknownKind => Ok(None),
+            Response::Error(error) => Err(ServerCondition::Refused(error.text)),
+            other => Err(diagnose::unexpected(other)),
+        }
+    }
+
+    /// Sends a request that [`Request`] has no variant for, unless the server's protocol is older
+    /// than `version`. `request` receives the timeout in milliseconds.
+    pub(super) async fn inspect<M: Message>(
+        &self,
+        server: &Endpoint,
+        version: u16,
+        request: impl FnOnce(u32) -> M,
+    ) -> Result<Option<Frame>, ServerCondition> {
+        let (index, patience) = (self.inner.find(server)?, self.status_timeout());
+        let request = request(u32::try_from(patience.as_millis()).unwrap_or(u32::MAX));
+        let lost = || ServerCondition::Failed("connection lost".to_owned());
+        let exchange = async {
+            let (pool, choice) = (&self.inner.pool, ServerChoice::Only(index));
+            let pooled = pool.reach(choice, None, RetryLimit::OneAttempt).await;
+            let connection = pooled.map_err(|_| lost())?.connection;
+            if connection.welcome.version < version {
+                return Ok(None);
+            }
+            let encode = |out: &mut _, id| frame::encode(out, id, &request, FRAME_BYTES_MAX);
+            let pending = connection.send(encode).map_err(|_| lost())?;
+            pending.await.map(Some).map_err(|_| lost())
+        };
+        let response = tokio::time::timeout(patience, exchange).await;
+        response.unwrap_or(Err(ServerCondition::silent_for(patience)))
+    }
+
+    /// Succeeds if a quorum confirms, after this call began, that this server leads. It uses a
+    /// linearizable read, which servers of every release support.
+    pub(crate) async fn confirm_leader(&self, server: &Endpoint) -> Result<(), ServerCondition> {
+        let request = Request::Get(Get {
+            timeout_ms: 0,
+            consistency: Consistency::Linearizable,
+            route: Route::LeaderOnly,
+            key: Bytes::from_static(PROBE_KEY),
+        });
+        let (index, timeout) = (self.inner.find(server)?, self.inner.options.timeout);
+        diagnose::ask(&self.inner.pool, index, request, timeout).await.map(drop).or_else(|error| {
+            // A server checks permissions against the state that it reads, so it denies a read
+            // only after the quorum has confirmed it.
+            let is_denied = matches!(error.access_error(), Some(AuthError::PermissionDenied(_)));
+            if is_denied { Ok(()) } else { Err(error) }
+        })
+    }
+}

@@ -1,0 +1,85 @@
+//! What a server reports in addition to its [`StatusReport`](super::response::StatusReport), whose
+//! encoding is released and cannot grow. These messages need protocol version 5.
+
+use std::borrow::Cow;
+
+use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+
+use super::frame::{Kind, Message};
+use crate::store::codec::{self, DecodeError};
+
+/// The most settings in a report.
+const SETTINGS_MAX: usize = 256;
+
+/// Requests a [`DetailReport`]. A server responds with or without a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Details {
+    /// How much longer the client waits, in milliseconds.
+    pub timeout_ms: u32,
+}
+
+/// The version, disk and settings of one server.
+///
+/// The decoder ignores trailing bytes, so a later release can append fields without a new protocol
+/// version. That release must accept a report that ends before its new fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DetailReport {
+    /// The version of the server's program.
+    pub version: String,
+    /// The URL of its HTTP address, if it serves one.
+    pub http_url: Option<String>,
+    /// The free space on the disk of its data directory; `None` until it has joined a cluster.
+    pub disk_free_bytes: Option<u64>,
+    /// Why it refuses writes that add data, if it does.
+    pub write_refusal: Option<WriteRefusal>,
+    /// The number of corrupt log entries that it has yet to fetch from other servers.
+    pub damaged_entries: u64,
+    /// The settings that should be equal on all servers, as pairs of a configuration key and its
+    /// value. Equal values have equal texts, also across releases.
+    #[serde(deserialize_with = "codec::at_most::<SETTINGS_MAX, _, _>")]
+    pub settings: Vec<(String, String)>,
+}
+
+/// Why a server refuses writes. It is a name, so that clients can show reasons that are newer than
+/// they are.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteRefusal(Cow<'static, str>);
+
+impl WriteRefusal {
+    /// The log has no space on the disk.
+    pub const DISK_FULL: WriteRefusal = WriteRefusal(Cow::Borrowed("disk_full"));
+    /// The keys have reached the leader's quota, or the fixed limit of the store.
+    pub const QUOTA: WriteRefusal = WriteRefusal(Cow::Borrowed("quota"));
+
+    /// The name on the wire and in JSON.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Message for Details {
+    const KIND: Kind = Kind::DETAILS;
+
+    fn encode_body(&self, out: &mut BytesMut) {
+        codec::append(out, self);
+    }
+
+    fn decode_body(body: &Bytes) -> Result<Details, DecodeError> {
+        codec::exact("Details", body)
+    }
+}
+
+impl Message for DetailReport {
+    const KIND: Kind = Kind::DETAIL_REPORT;
+
+    fn encode_body(&self, out: &mut BytesMut) {
+        codec::append(out, self);
+    }
+
+    fn decode_body(body: &Bytes) -> Result<DetailReport, DecodeError> {
+        codec::take("DetailReport", body).map(|(report, _later_fields)| report)
+    }
+}

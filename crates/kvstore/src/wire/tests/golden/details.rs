@@ -1,0 +1,43 @@
+//! The request for a server's details, and its report.
+
+use bytes::BytesMut;
+
+use super::{Golden, encoded};
+use crate::wire::details::{DetailReport, Details, WriteRefusal};
+use crate::wire::frame::Message;
+
+fn report(refusal: WriteRefusal) -> DetailReport {
+    DetailReport {
+        version: "1.2.3".to_owned(),
+        http_url: Some("http://h:2379".to_owned()),
+        disk_free_bytes: Some(300),
+        write_refusal: Some(refusal),
+        damaged_entries: 2,
+        settings: vec![("limits.quota".to_owned(), "2GiB".to_owned())],
+    }
+}
+
+pub(super) fn add(golden: &mut Golden) {
+    let request = Details { timeout_ms: 1000 };
+    let bytes = encoded(1, &request);
+    golden.add_frame("details/request", &bytes, &request, |it| Details::decode_body(&it.body));
+    for (name, report) in [
+        ("details/report/empty", DetailReport::default()),
+        ("details/report/disk-full", report(WriteRefusal::DISK_FULL)),
+        ("details/report/quota", report(WriteRefusal::QUOTA)),
+    ] {
+        let bytes = encoded(1, &report);
+        golden.add_frame(name, &bytes, &report, |it| DetailReport::decode_body(&it.body));
+    }
+}
+
+#[test]
+fn a_report_may_have_later_fields_but_must_not_be_truncated() {
+    let (report, mut body) = (report(WriteRefusal::QUOTA), BytesMut::new());
+    report.encode_body(&mut body);
+    for length in 0..body.len() {
+        assert!(DetailReport::decode_body(&body.clone().freeze().slice(..length)).is_err());
+    }
+    body.extend_from_slice(b"later");
+    assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(report));
+}
