@@ -27,8 +27,9 @@ fn tables_fit_the_terminal_and_break_no_word() {
         printed_on_terminal(command, arguments, width)
     };
     let address = cluster.server(&leader).address().to_string();
-    let tables: [(&[&str], &[&str]); 5] = [
-        (&["status"], &[&address, "LEADER", "follower", "connection", "refused"]),
+    let tables: [(&[&str], &[&str]); 6] = [
+        (&["status"], &["LEADER", "follower", "lag", "writes", "connection", "refused"]),
+        (&["status", "-o", "table"], &[&address, "LEADER", "follower", "connection", "refused"]),
         (&["member", "list"], &[&address, "LEADER", "voter"]),
         (&["show"], &["app/title", "several", "ana"]),
         (&["get", "--prefix", "a", "-o", "table"], &["app/title", "several", "ana"]),

@@ -39,6 +39,10 @@ pub(crate) enum Exit {
     Unauthenticated,
     /// The roles of the user do not allow the request.
     PermissionDenied,
+    /// `health` found a leader with a quorum, and a problem.
+    Degraded,
+    /// `health` found no leader with a quorum.
+    Unavailable,
     /// The time given was not enough; nothing was changed.
     TimedOut,
     /// Ended by Ctrl-C, or by the end of its terminal.
@@ -51,7 +55,7 @@ pub(crate) enum Exit {
 
 impl Exit {
     /// Every code of its own, in the order of its number.
-    pub(crate) const ALL: [Exit; 18] = [
+    pub(crate) const ALL: [Exit; 20] = [
         Exit::Ok,
         Exit::Unexpected,
         Exit::Usage,
@@ -68,6 +72,8 @@ impl Exit {
         Exit::Compacted,
         Exit::Unauthenticated,
         Exit::PermissionDenied,
+        Exit::Degraded,
+        Exit::Unavailable,
         Exit::TimedOut,
         Exit::Interrupted,
     ];
@@ -92,6 +98,8 @@ impl Exit {
             Exit::Compacted => 13,
             Exit::Unauthenticated => 14,
             Exit::PermissionDenied => 15,
+            Exit::Degraded => 16,
+            Exit::Unavailable => 17,
             Exit::TimedOut => 124,
             Exit::Interrupted => 130,
             Exit::OfCommand(code) | Exit::OfConflict(code) => code,
@@ -118,6 +126,8 @@ impl Exit {
             Exit::Compacted => "compacted",
             Exit::Unauthenticated => "unauthenticated",
             Exit::PermissionDenied => "permission_denied",
+            Exit::Degraded => "degraded",
+            Exit::Unavailable => "unavailable",
             Exit::TimedOut => "timed_out",
             Exit::Interrupted => "interrupted",
             Exit::OfCommand(_) => "command_failed",
@@ -145,6 +155,8 @@ impl Exit {
             Exit::Compacted => "the requested revision has been compacted",
             Exit::Unauthenticated => "a login is required, or the password is wrong",
             Exit::PermissionDenied => "the user's roles do not allow the request",
+            Exit::Degraded => "the cluster has a leader, but is not healthy (health)",
+            Exit::Unavailable => "no leader is confirmed by a quorum (health)",
             Exit::TimedOut => "a read or a wait for a lock timed out",
             Exit::Interrupted => "interrupted by Ctrl-C, or the terminal was closed",
             Exit::OfCommand(_) => "the command after -- failed",
@@ -185,6 +197,8 @@ mod tests {
                 (13, "compacted"),
                 (14, "unauthenticated"),
                 (15, "permission_denied"),
+                (16, "degraded"),
+                (17, "unavailable"),
                 (124, "timed_out"),
                 (130, "interrupted"),
             ]

@@ -108,6 +108,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Help(args) => print(&help::explain(&args.topic)?),
         Command::Version => print(&commands::version()),
         Command::Completions(args) => print(&completion::script(&args.shell)?),
+        Command::Man(args) => help::write_pages(&args.directory),
         Command::Wal(args) => wal::run(&global, args),
         Command::Cert(args) => cert::run(&global, args.command),
         Command::Auth(AuthArgs { command: AuthCommand::ResetRoot(args) }) => {

@@ -1,10 +1,36 @@
-//! The arguments of the commands that change a cluster: its members and its leader.
+//! The arguments of the commands about a cluster: its health, its members and its leader.
+
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 
 use super::values;
 use crate::completion;
+
+/// `health`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  kvctl health
+  kvctl health --wait                   # before restarting the next server
+  kvctl health --wait=30s -o json
+
+Prints one line, and exits with code 0 if the cluster is healthy, 16 if it is degraded, or 17 if
+it is unavailable.
+
+Guide: kvctl help health")]
+pub(crate) struct HealthArgs {
+    /// Repeat the check until the cluster is healthy, for at most DURATION (5m if omitted)
+    #[arg(
+        long,
+        value_name = "DURATION",
+        num_args = 0..=1,
+        default_missing_value = "5m",
+        value_parser = values::duration
+    )]
+    pub(crate) wait: Option<Duration>,
+}
 
 /// `member`.
 #[derive(Args, Debug)]

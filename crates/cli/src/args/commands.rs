@@ -445,3 +445,16 @@ pub(crate) struct CompletionsArgs {
     #[arg(value_name = "SHELL", value_parser = ["bash", "zsh", "fish", "elvish", "powershell"])]
     pub(crate) shell: String,
 }
+
+/// `man`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  kvctl man ~/.local/share/man/man1
+
+Writes kvctl.1 and a page for each command, such as kvctl-member-add.1.")]
+pub(crate) struct ManArgs {
+    /// Directory for the pages, which is created if it does not exist
+    #[arg(value_name = "DIR")]
+    pub(crate) directory: PathBuf,
+}

@@ -32,12 +32,12 @@ pub(crate) use auth::{
 };
 pub(crate) use cert::{CertArgs, CertCommand, CertFileArgs, IssueArgs};
 pub(crate) use cluster::{
-    AddArgs, LeaderArgs, LeaderCommand, MemberArgs, MemberCommand, RemoveArgs, ReplaceArgs,
-    TransferArgs,
+    AddArgs, HealthArgs, LeaderArgs, LeaderCommand, MemberArgs, MemberCommand, RemoveArgs,
+    ReplaceArgs, TransferArgs,
 };
 pub(crate) use commands::{
     BenchArgs, BenchOperation, BenchTarget, CasArgs, CompletionsArgs, DelArgs, DemoArgs, GetArgs,
-    HelpArgs, LogArgs, LogFormat, LogLevel, ServeArgs, SetArgs, ShowArgs, TxnArgs,
+    HelpArgs, LogArgs, LogFormat, LogLevel, ManArgs, ServeArgs, SetArgs, ShowArgs, TxnArgs,
 };
 pub(crate) use credentials::{
     CredentialArgs, Password, UserArg, may_contain_password, without_passwords,
@@ -195,13 +195,18 @@ pub(crate) enum Command {
     Lock(LockArgs),
     /// Campaign in a leader election, or observe its leader
     Elect(ElectArgs),
-    /// Show the status and replication progress of each member
+    /// Show the role, version, lag and free disk space of each server
     #[command(after_help = "\
 Examples:
   kvctl status
+  kvctl status -o table                 # the term and log indexes of each server
   kvctl status -o json
-  kvctl -e 127.0.0.1:10001 status")]
+  kvctl -e 127.0.0.1:10001 status
+
+`kvctl help health` explains the columns.")]
     Status,
+    /// Check whether the cluster is healthy, degraded or unavailable
+    Health(HealthArgs),
     /// Show a server's Raft log: the index, term and command of each entry
     Log(LogArgs),
     /// Run a server
@@ -246,6 +251,8 @@ error and reports its line number.")]
     Help(HelpArgs),
     /// Generate a shell completion script
     Completions(CompletionsArgs),
+    /// Generate man pages
+    Man(ManArgs),
     /// Print the version
     #[command(after_help = "Example:\n  kvctl version")]
     Version,
@@ -283,11 +290,11 @@ impl Command {
 pub(crate) const GROUPS: [(&str, &[&str]); 7] = [
     ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact"]),
     ("Coordination", &["lease", "lock", "elect"]),
-    ("Cluster", &["status", "log", "serve", "member", "leader"]),
+    ("Cluster", &["status", "health", "log", "serve", "member", "leader"]),
     ("Security", &["cert", "user", "role", "auth"]),
     ("Backup and recovery", &["snapshot", "export", "import", "wal", "recover"]),
     ("Tools", &["demo", "shell", "bench"]),
-    ("Help", &["help", "completions", "version"]),
+    ("Help", &["help", "completions", "man", "version"]),
 ];
 
 /// Reads a command line, the program's name and all.
@@ -425,8 +432,8 @@ fn explained(error: clap::Error, line: &CommandLine<'_>) -> clap::Error {
 }
 
 /// The commands that are no use at the prompt of a shell.
-pub(crate) const COMMAND_LINE_ONLY: [&str; 9] =
-    ["lock", "elect", "serve", "cert", "wal", "recover", "demo", "shell", "completions"];
+pub(crate) const COMMAND_LINE_ONLY: [&str; 10] =
+    ["lock", "elect", "serve", "cert", "wal", "recover", "demo", "shell", "completions", "man"];
 
 /// The parser of the command line, with the commands grouped in its help.
 pub(crate) fn command() -> clap::Command {

@@ -2,7 +2,7 @@
 //! word means there: one that goes by likeness of letters answers `unset` with `set`.
 
 /// Words of other stores' tools, and what to do here.
-const COMMANDS: [(&[&str], &str); 28] = [
+const COMMANDS: [(&[&str], &str); 29] = [
     (&["create", "mk", "mkdir", "setnx", "add"], "kvctl set KEY VALUE --if-absent"),
     (&["update", "write", "store", "setdir"], "kvctl set KEY VALUE"),
     (&["incr", "decr", "incrby", "append", "testandset"], "kvctl cas KEY OLD NEW"),
@@ -14,7 +14,8 @@ const COMMANDS: [(&[&str], &str); 28] = [
     (&["exists", "count", "dbsize"], "kvctl get --prefix PREFIX --count"),
     (&["rm", "remove", "unset", "unlink"], "kvctl del KEY"),
     (&["rmr", "rmdir", "deleteall"], "kvctl del --prefix PREFIX"),
-    (&["endpoint", "ping", "health", "cluster-health", "info", "stats"], "kvctl status"),
+    (&["endpoint", "info", "stats"], "kvctl status, or kvctl health"),
+    (&["ping", "cluster-health"], "kvctl health"),
     (&["members", "peers", "operator"], "kvctl member list"),
     (&["election", "campaign"], "kvctl elect NAME VALUE -- CMD"),
     (&["mutex", "flock", "unlock"], "kvctl lock NAME -- CMD (unlocks when CMD exits)"),

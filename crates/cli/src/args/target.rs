@@ -19,10 +19,10 @@ pub(crate) fn target_of(command: &str) -> Option<Target> {
     Some(match command {
         "get" | "set" | "del" | "cas" | "show" | "status" | "log" | "member" | "leader"
         | "bench" | "snapshot" | "export" | "import" | "txn" | "history" | "watch" | "compact"
-        | "lease" | "lock" | "elect" | "user" | "role" | "auth" => Target::Cluster,
+        | "lease" | "lock" | "elect" | "user" | "role" | "auth" | "health" => Target::Cluster,
         "serve" | "recover" | "wal" | "cert" => Target::Configuration,
         "shell" | "demo" => Target::Prompt,
-        "help" | "version" | "completions" => Target::Nothing,
+        "help" | "version" | "completions" | "man" => Target::Nothing,
         _ => return None,
     })
 }

@@ -6,22 +6,17 @@ use kvstore::tls::utc_time;
 use kvstore::wire::tls::CertificateExpiry;
 use serde_json::{Value, json};
 
+use super::each_server::ask_each;
+
 /// The certificates of each server of a status, in its order.
 pub(super) struct Certificates(Vec<Option<Vec<CertificateExpiry>>>);
 
 impl Certificates {
-    /// Queries only the servers that have just responded, so that none is waited for a second time.
     pub(super) async fn request(client: &Client, status: &ClusterStatus) -> Certificates {
-        let requests = status.servers.iter().map(|server| {
-            let cluster = client.cluster();
-            let endpoint = server.report.is_ok().then(|| server.endpoint.clone());
-            tokio::spawn(async move { cluster.certificates_of(&endpoint?).await })
-        });
-        let mut servers = Vec::new();
-        for task in requests.collect::<Vec<_>>() {
-            servers.push(task.await.ok().flatten());
-        }
-        Certificates(servers)
+        let request =
+            |client: Client, it| async move { client.cluster().certificates_of(&it).await };
+        let servers = ask_each(client, status, request).await;
+        Certificates(servers.into_iter().map(Option::flatten).collect())
     }
 
     /// The lines below the table: for each server, when its own certificates and its CAs expire.

@@ -7,6 +7,7 @@ use kvstore::wire::query::FeatureReport;
 use kvstore::wire::response::MemberKind;
 use serde_json::{Value, json};
 
+use super::each_server::ask_each;
 use crate::output;
 
 /// What the servers say about feature levels.
@@ -20,18 +21,10 @@ pub(super) struct Features {
 }
 
 impl Features {
-    /// Asks only the servers that have just answered, so that none is waited for a second time.
     pub(super) async fn ask(client: &Client, status: &ClusterStatus) -> Features {
-        let asked = status.servers.iter().map(|server| {
-            let cluster = client.cluster();
-            let endpoint = server.report.is_ok().then(|| server.endpoint.clone());
-            tokio::spawn(async move { cluster.features_of(&endpoint?).await.ok() })
-        });
-        let mut servers = Vec::new();
-        for task in asked.collect::<Vec<_>>() {
-            servers.push(task.await.ok().flatten());
-        }
-        Features::new(status, servers)
+        let request = |client: Client, it| async move { client.cluster().features_of(&it).await };
+        let servers = ask_each(client, status, request).await;
+        Features::new(status, servers.into_iter().map(|it| it?.ok()).collect())
     }
 
     fn new(status: &ClusterStatus, servers: Vec<Option<FeatureReport>>) -> Features {

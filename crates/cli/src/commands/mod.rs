@@ -2,10 +2,13 @@
 
 pub(crate) mod auth;
 mod certificates;
+mod details;
+mod each_server;
 mod event_writer;
 mod export;
 mod features;
 mod get;
+mod health;
 mod history;
 mod import;
 mod interrupted;
@@ -19,6 +22,7 @@ pub(crate) mod recover;
 pub(crate) mod serve;
 mod service_manager;
 pub(crate) mod status;
+mod status_table;
 mod txn;
 mod typed_command;
 mod watch;
@@ -115,6 +119,7 @@ async fn run(
         Command::Compact(args) => history::compact(context, args).await,
         Command::Lease(args) => lease::run(context, args.command).await,
         Command::Status => status::run(context).await,
+        Command::Health(args) => health::run(context, args).await,
         Command::Log(args) => log::run(context, args).await,
         Command::Member(args) => member::run(context, args).await,
         Command::Leader(args) => leader::run(context, args).await,
@@ -145,6 +150,7 @@ async fn run(
         | Command::Recover(_)
         | Command::Demo(_)
         | Command::Shell
+        | Command::Man(_)
         | Command::Completions(_) => {
             let what = "this command is not available in the interactive shell";
             Err(Failure::usage(what).hint("list the available commands: kvctl help"))

@@ -4,22 +4,25 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;
 
-use kvstore::client::{ClusterStatus, Endpoint, ServerStatus};
+use kvstore::client::{ClusterStatus, Endpoint};
 use kvstore::config::Outdated;
 use kvstore::wire::query::FeatureReport;
-use kvstore::wire::response::{Member, MemberKind, Receiving};
-use serde_json::{Value, json};
+use kvstore::wire::response::{Member, MemberKind, Receiving, StatusReport};
+use serde_json::{Map, Value, json};
 
 use super::certificates::Certificates;
+use super::details::{Difference, ServerDetails, differences};
 use super::features::Features;
 use super::member::progress_json;
+use super::status_table;
 use crate::context::CommandContext;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::output::{self, Answer, Table};
+use crate::output::{self, Answer};
 
 struct StatusAnswer<'a> {
     status: &'a ClusterStatus,
+    servers: Vec<ServerDetails>,
     features: Features,
     certificates: Certificates,
     invocation: &'a Invocation,
@@ -35,7 +38,16 @@ impl Answer for StatusAnswer<'_> {
             self.status.revision().0
         );
         writeln!(out, "{}", output::fitted(&head))?;
-        self.table(out)?;
+        writeln!(out, "{}", status_table::overview(&self.servers, self.status.leader()))?;
+        for server in &self.servers {
+            if let Err(why) = &server.status.report {
+                let line = format!("{} is unreachable: {why}", server.name());
+                writeln!(out, "{}", output::fitted(&line))?;
+            }
+        }
+        for difference in differences(&self.servers) {
+            writeln!(out, "{}", output::fitted(&difference_text(&difference)))?;
+        }
         for line in self.features.lines() {
             writeln!(out, "{}", output::fitted(&self.invocation.typed(&line)))?;
         }
@@ -46,54 +58,11 @@ impl Answer for StatusAnswer<'_> {
     }
 
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut table = Table::new(&[
-            "id",
-            "role",
-            "address",
-            "term",
-            "commit",
-            "applied",
-            "durable",
-            "last",
-            "snapshot",
-            "reachable",
-        ])
-        .first_to_go(&["snapshot", "durable", "last", "term", "applied", "commit"]);
-        let leader = self.status.leader_id();
-        for server in &self.status.servers {
-            let id = server.endpoint.id.clone().unwrap_or_else(|| "?".to_owned());
-            let mut row = vec![id.clone()];
-            match &server.report {
-                Ok(report) => {
-                    let leads = leader == Some(&id);
-                    row.push(if leads { "LEADER".to_owned() } else { report.role.to_string() });
-                    row.push(server.endpoint.address.clone());
-                    row.extend(
-                        [
-                            report.term,
-                            report.commit,
-                            report.applied,
-                            report.durable,
-                            report.last,
-                            report.snapshot,
-                        ]
-                        .map(|number| number.to_string()),
-                    );
-                    row.push("yes".to_owned());
-                }
-                Err(reason) => {
-                    row.push("-".to_owned());
-                    row.push(server.endpoint.address.clone());
-                    row.extend(std::iter::repeat_n("-".to_owned(), 6));
-                    row.push(reason.to_string());
-                }
-            }
-            table.row(row);
-        }
-        writeln!(out, "{table}")
+        writeln!(out, "{}", status_table::indexes(&self.servers, self.status.leader()))
     }
 
     fn json(&self) -> Value {
+        let differing = differences(&self.servers).into_iter().map(|it| it.key);
         json!({
             "cluster": self.status.cluster(),
             "leader": self.status.leader_id(),
@@ -103,11 +72,14 @@ impl Answer for StatusAnswer<'_> {
             "held_back_by": self.features.held_back_by(),
             "history": self.features.history_json(),
             "members": self.json_lines(),
+            "differing_settings": differing.collect::<Vec<_>>(),
         })
     }
 
     fn json_lines(&self) -> Vec<Value> {
-        let servers = self.status.servers.iter().zip(&self.features.servers).map(server_json);
+        let servers = self.servers.iter().zip(&self.features.servers);
+        let servers =
+            servers.map(|(it, features)| server_json(it, *features, self.status.leader()));
         let add_certificates = |(position, mut server): (usize, Value)| {
             if let Some((fields, files)) =
                 server.as_object_mut().zip(self.certificates.json(position))
@@ -120,12 +92,23 @@ impl Answer for StatusAnswer<'_> {
     }
 }
 
-fn server_json((server, features): (&ServerStatus, &Option<FeatureReport>)) -> Value {
-    let report = server.report.as_deref().ok();
+fn difference_text(difference: &Difference<'_>) -> String {
+    let values = difference.values.iter().map(|(it, names)| format!("{it} on {}", names.join(" ")));
+    format!("{} differs: {}", difference.key, values.collect::<Vec<_>>().join(", "))
+}
+
+fn server_json(
+    server: &ServerDetails,
+    features: Option<FeatureReport>,
+    leader: Option<&StatusReport>,
+) -> Value {
+    let (endpoint, report, details) = (&server.status.endpoint, server.report(), server.details());
+    let error = server.status.report.as_ref().err();
+    let settings = server.settings().into_iter().map(|(key, value)| (key, Value::from(value)));
     let mut object = json!({
-        "id": server.endpoint.id,
+        "id": endpoint.id,
         "role": report.map(|report| report.role.to_string()),
-        "address": server.endpoint.address,
+        "address": endpoint.address,
         "term": report.map(|report| report.term),
         "commit": report.map(|report| report.commit),
         "applied": report.map(|report| report.applied),
@@ -134,6 +117,14 @@ fn server_json((server, features): (&ServerStatus, &Option<FeatureReport>)) -> V
         "snapshot": report.map(|report| report.snapshot),
         "reachable": report.is_some(),
         "feature_level_max": features.map(|features| features.supported.0),
+        "version": details.map(|details| &details.version),
+        "http": details.and_then(|details| details.http_url.as_ref()),
+        "uptime_ms": report.map(|report| report.uptime_ms),
+        "lag": status_table::lag(server, leader),
+        "disk_free_bytes": details.and_then(|details| details.disk_free_bytes),
+        "writes_refused": server.write_refusal().map(|refusal| refusal.name().to_owned()),
+        "error": error.map(|why| json!({ "kind": why.cause(), "message": why.to_string() })),
+        "settings": report.map(|_| settings.collect::<Map<_, _>>()),
     });
     // Only while there is something to tell.
     if let Some(receiving) = report.and_then(|report| report.receiving.as_ref())
@@ -150,11 +141,16 @@ fn receiving_json(receiving: &Receiving) -> Value {
 
 /// `kvctl status`.
 pub(crate) async fn run(context: &CommandContext) -> Result<(), Failure> {
-    let status = context.client().cluster().status().await;
-    let features = Features::ask(context.client(), &status).await;
-    let certificates = Certificates::request(context.client(), &status).await;
+    let client = context.client();
+    let status = client.cluster().status().await;
+    let (servers, features, certificates) = tokio::join!(
+        ServerDetails::request(client, &status),
+        Features::ask(client, &status),
+        Certificates::request(client, &status),
+    );
     context.answer(&StatusAnswer {
         status: &status,
+        servers,
         features,
         certificates,
         invocation: context.invocation(),

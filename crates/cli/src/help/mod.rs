@@ -1,6 +1,7 @@
 //! `kvctl help`: the overview, the help of each command, and the topics of the manual. None of it
 //! needs a server.
 
+mod man;
 mod markdown;
 mod topics;
 
@@ -8,6 +9,8 @@ use crate::args;
 use crate::failure::Failure;
 use crate::output::described;
 use topics::TOPICS;
+
+pub(crate) use man::write_pages;
 
 /// Topics are wrapped at this width, or at the terminal's if that is narrower.
 const WIDTH_MAX: usize = 80;

@@ -46,7 +46,7 @@ impl Page {
 }
 
 /// The topics, in the order in which they are listed.
-pub(super) static TOPICS: [Topic; 22] = [
+pub(super) static TOPICS: [Topic; 23] = [
     GUIDE.part("Keys and values", "keys", "keys, revisions, conditional writes and pagination"),
     GUIDE.part("Transactions", "txn", "transactions, as text and as JSON"),
     GUIDE.part("History and compaction", "history", "earlier revisions and compaction"),
@@ -57,6 +57,7 @@ pub(super) static TOPICS: [Topic; 22] = [
     GUIDE.part("Users and roles", "auth", "logins, permissions and enabling auth"),
     GUIDE.part("Consistency", "consistency", "durability, linearizable reads and stale reads"),
     GUIDE.part("Retries and timeouts", "retries", "timeouts, and how to retry a write safely"),
+    GUIDE.part("Status and health", "health", "reading status, and health checks in scripts"),
     GUIDE.part("Output formats", "output", "output formats and JSON fields"),
     GUIDE.part("Exit codes", "exit-codes", "exit codes and error names for scripts"),
     CONFIGURATION.whole("config", "the configuration file and environment variables"),

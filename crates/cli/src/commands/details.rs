@@ -1,0 +1,96 @@
+//! Combines each server's status with its details, for `status` and `health`.
+
+use std::time::Duration;
+
+use kvstore::Client;
+use kvstore::client::{ClusterStatus, ServerCondition, ServerStatus};
+use kvstore::wire::details::{DetailReport, WriteRefusal};
+use kvstore::wire::response::StatusReport;
+
+use super::each_server::ask_each;
+
+/// Everything that one server has reported.
+pub(super) struct ServerDetails {
+    pub(super) status: ServerStatus,
+    /// `Ok(None)` if the server is unreachable, or its release has no such report.
+    pub(super) details: Result<Option<DetailReport>, ServerCondition>,
+}
+
+impl ServerDetails {
+    /// Returns one item for each server of the status, in its order.
+    pub(super) async fn request(client: &Client, status: &ClusterStatus) -> Vec<ServerDetails> {
+        let request = |client: Client, it| async move { client.cluster().details_of(&it).await };
+        let servers = status.servers.iter().cloned().zip(ask_each(client, status, request).await);
+        servers.map(|(status, it)| Self { status, details: it.unwrap_or(Ok(None)) }).collect()
+    }
+
+    /// Its ID, or its address if the ID is unknown.
+    pub(super) fn name(&self) -> &str {
+        self.status.endpoint.id.as_ref().unwrap_or(&self.status.endpoint.address)
+    }
+
+    pub(super) fn report(&self) -> Option<&StatusReport> {
+        self.status.report.as_deref().ok()
+    }
+
+    pub(super) fn details(&self) -> Option<&DetailReport> {
+        self.details.as_ref().ok()?.as_ref()
+    }
+
+    /// Why it refuses writes. Earlier releases have no quota, and report a full disk as a warning.
+    pub(super) fn write_refusal(&self) -> Option<WriteRefusal> {
+        if let Some(details) = self.details() {
+            return details.write_refusal.clone();
+        }
+        let is_full = self.report()?.warnings.iter().any(|text| text.starts_with("no space"));
+        is_full.then_some(WriteRefusal::DISK_FULL)
+    }
+
+    /// The settings that should be equal on all servers. Earlier releases report only the timing.
+    pub(super) fn settings(&self) -> Vec<(String, String)> {
+        let Some(timing) = self.report().map(|report| report.timing) else { return Vec::new() };
+        let time = |ms: u32| match ms % 1000 {
+            0 => format!("{}s", ms / 1000),
+            _ => format!("{ms}ms"),
+        };
+        let election = [timing.election_min_ms, timing.election_max_ms].map(time).join("..");
+        let mut settings = self.details().map(|it| it.settings.clone()).unwrap_or_default();
+        settings.push(("raft.heartbeat".to_owned(), time(timing.heartbeat_ms)));
+        settings.push(("raft.election".to_owned(), election));
+        settings
+    }
+
+    pub(super) fn uptime(&self) -> Option<Duration> {
+        self.report().map(|report| Duration::from_millis(report.uptime_ms))
+    }
+}
+
+/// The reason as it appears in text, such as `disk full`.
+pub(super) fn refusal_text(refusal: &WriteRefusal) -> String {
+    refusal.name().replace('_', " ")
+}
+
+/// A setting that is not equal on all servers that report it.
+pub(super) struct Difference<'a> {
+    pub(super) key: String,
+    /// Each value, with the servers that have it.
+    pub(super) values: Vec<(String, Vec<&'a str>)>,
+}
+
+pub(super) fn differences(servers: &[ServerDetails]) -> Vec<Difference<'_>> {
+    let mut all: Vec<Difference<'_>> = Vec::new();
+    for server in servers {
+        for (key, value) in server.settings() {
+            let Some(setting) = all.iter_mut().find(|it| it.key == key) else {
+                all.push(Difference { key, values: vec![(value, vec![server.name()])] });
+                continue;
+            };
+            match setting.values.iter_mut().find(|(other, _)| *other == value) {
+                Some((_, names)) => names.push(server.name()),
+                None => setting.values.push((value, vec![server.name()])),
+            }
+        }
+    }
+    all.retain(|setting| setting.values.len() > 1);
+    all
+}

@@ -1,0 +1,149 @@
+//! Decides from the servers' reports what keeps a cluster from being healthy. It sends no requests.
+
+use std::time::Duration;
+
+use kvstore::client::{ClusterStatus, ServerCondition};
+use kvstore::wire::response::{Member, MemberKind, StatusReport};
+
+use crate::commands::details::{ServerDetails, refusal_text};
+
+/// One reason why a cluster is not healthy.
+#[derive(Debug)]
+pub(super) struct Problem {
+    /// `None` for a problem of the whole cluster.
+    pub(super) server: Option<String>,
+    pub(super) kind: ProblemKind,
+    pub(super) message: String,
+}
+
+/// The kinds of problems. Their names are stable, because scripts read them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ProblemKind {
+    NoLeader,
+    MembershipChange,
+    Unreachable,
+    WrongData,
+    WritesRefused,
+    Damaged,
+    Disconnected,
+    Behind,
+}
+
+/// What every member must have reached.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Goal {
+    /// The leader's commit index after a quorum confirmed it.
+    pub(super) commit: u64,
+    /// The time since the check began. An earlier contact says nothing about a member that has
+    /// been partitioned or restarted since.
+    pub(super) heard_within: Duration,
+}
+
+impl ProblemKind {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            ProblemKind::NoLeader => "no_leader",
+            ProblemKind::MembershipChange => "membership_change",
+            ProblemKind::Unreachable => "unreachable",
+            ProblemKind::WrongData => "wrong_data",
+            ProblemKind::WritesRefused => "writes_refused",
+            ProblemKind::Damaged => "damaged",
+            ProblemKind::Disconnected => "disconnected",
+            ProblemKind::Behind => "behind",
+        }
+    }
+
+    /// Whether a healthy member can have this problem until the next heartbeat.
+    pub(super) fn may_pass(self) -> bool {
+        matches!(self, ProblemKind::Disconnected | ProblemKind::Behind)
+    }
+}
+
+impl Problem {
+    /// `text` continues a sentence that starts with the server's name.
+    pub(super) fn of(server: &str, kind: ProblemKind, text: &str) -> Problem {
+        Problem { server: Some(server.to_owned()), kind, message: format!("{server} {text}") }
+    }
+
+    fn of_cluster(kind: ProblemKind, message: String) -> Problem {
+        Problem { server: None, kind, message }
+    }
+
+    fn unreachable(server: &str, why: &ServerCondition) -> Problem {
+        Problem::of(server, ProblemKind::Unreachable, &format!("is unreachable ({why})"))
+    }
+}
+
+/// The problems of a cluster in which no server that responded claims to lead.
+pub(super) fn without_leader(status: &ClusterStatus) -> Vec<Problem> {
+    let (responding, all) = (status.reports().count(), status.servers.len());
+    let message = format!("no leader, {responding} of {all} servers reachable");
+    let unreachable = status.servers.iter().filter_map(|server| {
+        let name = server.endpoint.id.as_ref().unwrap_or(&server.endpoint.address);
+        Some(Problem::unreachable(name, server.report.as_ref().err()?))
+    });
+    [Problem::of_cluster(ProblemKind::NoLeader, message)].into_iter().chain(unreachable).collect()
+}
+
+/// The problems of a cluster with a confirmed leader. Only the leader's member list counts, so
+/// removed servers and those that wait to join are ignored.
+pub(super) fn with_leader(
+    leader: &StatusReport,
+    servers: &[ServerDetails],
+    goal: Goal,
+) -> Vec<Problem> {
+    let members = leader.members.iter().filter(|member| member.kind != MemberKind::Joining);
+    let is_settled = |it: &Member| matches!(it.kind, MemberKind::Voter | MemberKind::Learner);
+    let is_changing = leader.joint || !leader.members_committed || !members.clone().all(is_settled);
+    let change = is_changing.then(|| {
+        let message = "a membership change is in progress".to_owned();
+        Problem::of_cluster(ProblemKind::MembershipChange, message)
+    });
+    let of_members = members.filter_map(|member| member_problem(leader, member, servers, goal));
+    change.into_iter().chain(of_members).collect()
+}
+
+/// The most serious problem of one member.
+fn member_problem(
+    leader: &StatusReport,
+    member: &Member,
+    servers: &[ServerDetails],
+    goal: Goal,
+) -> Option<Problem> {
+    let problem = |kind, text: &str| Some(Problem::of(&member.id, kind, text));
+    let has_id = |it: &&ServerDetails| it.name() == member.id;
+    let has_address = |it: &&ServerDetails| it.status.endpoint.address == member.address;
+    let Some(server) = servers.iter().find(has_id).or_else(|| servers.iter().find(has_address))
+    else {
+        return problem(ProblemKind::Unreachable, "was not contacted");
+    };
+    let report = match (&server.status.report, &server.details) {
+        (Err(why), _) | (_, Err(why)) => return Some(Problem::unreachable(&member.id, why)),
+        (Ok(report), Ok(_)) => report,
+    };
+    if report.node != member.id || report.incarnation != member.incarnation {
+        return problem(ProblemKind::WrongData, "runs with another data directory");
+    }
+    if let Some(refusal) = server.write_refusal() {
+        let text = format!("refuses writes ({})", refusal_text(&refusal));
+        return problem(ProblemKind::WritesRefused, &text);
+    }
+    if server.details().is_some_and(|details| details.damaged_entries > 0) {
+        return problem(ProblemKind::Damaged, "has corrupt log entries");
+    }
+    let follows = report.leader.as_ref().is_some_and(|it| it.id == leader.node);
+    let is_heard =
+        member.heard_ms_ago.map(Duration::from_millis).is_some_and(|ago| ago < goal.heard_within);
+    if member.id != leader.node && !(follows && is_heard && report.term == leader.term) {
+        let text = format!("has no contact with the leader {}", leader.node);
+        return problem(ProblemKind::Disconnected, &text);
+    }
+    // A member counts toward a quorum only with what it has acknowledged.
+    let reached = report.applied.min(member.matched.unwrap_or(0));
+    match goal.commit.saturating_sub(reached) {
+        0 => None,
+        _ if report.receiving.is_some() => problem(ProblemKind::Behind, "is receiving a snapshot"),
+        1 => problem(ProblemKind::Behind, "is 1 entry behind"),
+        entries => problem(ProblemKind::Behind, &format!("is {entries} entries behind")),
+    }
+}

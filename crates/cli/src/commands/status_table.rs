@@ -1,0 +1,110 @@
+//! The two tables of `status`: an overview that fits 80 columns, and one with the Raft indexes.
+
+use std::time::Duration;
+
+use kvstore::wire::response::{ServerRole, StatusReport};
+
+use super::details::{ServerDetails, refusal_text};
+use crate::output::Table;
+
+/// The default table.
+pub(super) fn overview(servers: &[ServerDetails], leader: Option<&StatusReport>) -> Table {
+    let columns = ["id", "role", "address", "version", "uptime", "lag", "free", "writes"];
+    let mut table = Table::new(&columns).first_to_go(&["address", "version", "uptime", "free"]);
+    for server in servers {
+        let details = server.details();
+        let writes = server.write_refusal().map(|refusal| refusal_text(&refusal));
+        let rest = [
+            details.map(|it| it.version.clone()),
+            server.uptime().map(short_time),
+            lag(server, leader).map(|entries| entries.to_string()),
+            details.and_then(|it| it.disk_free_bytes).map(short_size),
+            writes.or(details.filter(|_| is_member(server)).map(|_| "ok".to_owned())),
+        ];
+        table.row(row(server, leader, rest));
+    }
+    table
+}
+
+/// The table of `-o table`.
+pub(super) fn indexes(servers: &[ServerDetails], leader: Option<&StatusReport>) -> Table {
+    let numbers = ["term", "commit", "applied", "durable", "last", "snapshot"];
+    let columns = [&["id", "role", "address"][..], &numbers, &["reachable"]].concat();
+    let mut table = Table::new(&columns)
+        .first_to_go(&["snapshot", "durable", "last", "term", "applied", "commit"]);
+    for server in servers {
+        let report = server.report();
+        let numbers = report.map_or([None; 6], |it| {
+            [it.term, it.commit, it.applied, it.durable, it.last, it.snapshot].map(Some)
+        });
+        let numbers = numbers.into_iter().map(|number| Some(number?.to_string()));
+        let failure = server.status.report.as_ref().err().map(ToString::to_string);
+        table.row(row(server, leader, numbers.chain([failure.or(Some("yes".to_owned()))])));
+    }
+    table
+}
+
+fn row(
+    server: &ServerDetails,
+    leader: Option<&StatusReport>,
+    rest: impl IntoIterator<Item = Option<String>>,
+) -> Vec<String> {
+    let endpoint = &server.status.endpoint;
+    let role = server.report().map(|report| match leader {
+        Some(leader) if leader.node == report.node => "LEADER".to_owned(),
+        _ => report.role.to_string(),
+    });
+    let first =
+        [endpoint.id.clone().or(Some("?".to_owned())), role, Some(endpoint.address.clone())];
+    first.into_iter().chain(rest).map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect()
+}
+
+fn is_member(server: &ServerDetails) -> bool {
+    server.report().is_some_and(|it| !matches!(it.role, ServerRole::Joining | ServerRole::Removed))
+}
+
+/// The number of entries that the leader has committed and this member has not applied.
+pub(super) fn lag(server: &ServerDetails, leader: Option<&StatusReport>) -> Option<u64> {
+    let (report, leader) = server.report().zip(leader)?;
+    let is_comparable = is_member(server) && report.cluster_id == leader.cluster_id;
+    is_comparable.then(|| leader.commit.saturating_sub(report.applied))
+}
+
+/// At most six characters for up to 99,999 days: `45s`, `12m`, `3h20m`, `2d5h`, `120d`.
+fn short_time(time: Duration) -> String {
+    let seconds = time.as_secs();
+    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+    match (days, hours, minutes) {
+        (0, 0, 0) => format!("{seconds}s"),
+        (0, 0, _) => format!("{minutes}m"),
+        (0, ..) => format!("{hours}h{}m", minutes % 60),
+        (..100, ..) => format!("{days}d{}h", hours % 24),
+        _ => format!("{days}d"),
+    }
+}
+
+/// A size in the style of `df -h`, rounded down: `512K`, `1.5G`, `120G`.
+fn short_size(bytes: u64) -> String {
+    let units = [(50, 'P'), (40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
+    let Some((shift, unit)) = units.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
+        return format!("{bytes}B");
+    };
+    match bytes >> shift {
+        whole @ ..10 => format!("{whole}.{}{unit}", ((bytes * 10) >> shift) % 10),
+        whole => format!("{whole}{unit}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_and_sizes_are_short() {
+        let times = [0, 59, 60, 3600, 86_399, 86_400 * 99 + 7200, 86_400 * 100];
+        let times = times.map(|seconds| short_time(Duration::from_secs(seconds)));
+        assert_eq!(times, ["0s", "59s", "1m", "1h0m", "23h59m", "99d2h", "100d"]);
+        let sizes = [0, 1024, 3 << 29, (120 << 30) + 1, u64::MAX].map(short_size);
+        assert_eq!(sizes, ["0B", "1.0K", "1.5G", "120G", "16383P"]);
+    }
+}
