@@ -1,6 +1,6 @@
-//! Writes a server's log to stderr. A write can block, on a full pipe or a stopped terminal, and the
-//! server must not wait for it. A separate thread therefore writes the lines of a bounded queue.
-//! Lines that do not fit in the queue are dropped and counted.
+//! Writes a server's log to stderr. A write can block, on a full pipe or a stopped terminal, and
+//! the server must not wait for it. A separate thread therefore writes the lines of a bounded
+//! queue. Lines that do not fit in the queue are dropped and counted.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

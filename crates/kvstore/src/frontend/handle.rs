@@ -140,8 +140,8 @@ impl Handle {
         self.shared.state.wait_until(holds).await
     }
 
-    /// Subscribes to the records that the server logs from now on. They contain paths and addresses,
-    /// so a front end must authorize its client first.
+    /// Subscribes to the records that the server logs from now on. They contain paths and
+    /// addresses, so a front end must authorize its client first.
     #[doc(hidden)]
     #[must_use]
     pub fn subscribe_to_log(&self) -> LogSubscription {
