@@ -215,10 +215,12 @@ fn example_unit() {
     let cluster = Cluster::new(KVCTL, 1);
     let unit = unit();
     assert!(unit.lines().any(|line| line == "Type=notify"), "{unit}");
+    let settings = unit.replace("\\\n", "").replace("${KVCTL_ID}", "s1");
     let started =
-        unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/kvctl "));
+        settings.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/kvctl "));
     let data = cluster.directory().join("state");
-    let words = started.expect("it starts kvctl").split(' ').map(|word| match word {
+    let words = started.expect("it starts kvctl").split_whitespace();
+    let words = words.filter(|word| *word != "$KVCTL_OPTIONS").map(|word| match word {
         "/etc/kvctl/cluster.toml" => cluster.config().to_owned(),
         "/var/lib/kvctl/s1" => data.clone(),
         other => PathBuf::from(other),
