@@ -1,0 +1,21 @@
+# An image with the kvctl server and client. Build it in the root of the repository:
+#
+#   docker build -f examples/deploy/Dockerfile -t kvctl:0.1.0 .
+
+FROM docker.io/library/rust:1.95-slim-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked --bin kvctl \
+    && install -D --strip target/release/kvctl /out/kvctl
+
+FROM docker.io/library/debian:bookworm-slim
+COPY --from=build /out/kvctl /usr/local/bin/kvctl
+# A new volume inherits the owner of this directory.
+RUN install -d -o 10001 -g 10001 -m 700 /var/lib/kvctl
+# Kubernetes can enforce runAsNonRoot only for a numeric user.
+USER 10001:10001
+WORKDIR /var/lib/kvctl
+# The binary protocol, the HTTP APIs, and health checks and metrics.
+EXPOSE 10000 2379 2381
+ENTRYPOINT ["kvctl"]
+CMD ["--help"]
