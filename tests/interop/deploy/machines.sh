@@ -1,0 +1,176 @@
+#!/usr/bin/env bash
+# The checks of the suite `package`. It boots the machines kv1, kv2 and kv3, installs the Debian
+# package on the first two and the archive on the third, and follows docs/DEPLOYMENT.md.
+# shellcheck disable=SC2016 # The machines' shells expand the commands.
+set -euo pipefail
+# shellcheck source=tests/interop/deploy/lib.sh
+. "$(dirname "$0")/lib.sh"
+work=$1 debian=$2 hierarchy=$3 cgroup=$4
+declare -A init
+
+# eventually COMMAND...: retries COMMAND for two minutes.
+eventually() {
+    local deadline=$((SECONDS + 120))
+    until "$@" >"$work/attempt.log" 2>&1; do
+        [ $SECONDS -lt $deadline ] || die "timed out: $*: $(cat "$work/attempt.log")"
+        sleep 0.3
+    done
+}
+
+# on NUMBER SCRIPT: runs SCRIPT as root on a machine.
+on() {
+    env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin KVCTL_CONFIG=/etc/kvctl/cluster.toml \
+        KVCTL_TIMEOUT=60s nsenter --all --target "${init[$1]}" bash -euo pipefail -c "
+            trap 'echo \"kv$1: failed: \$BASH_COMMAND\" >&2' ERR; $2"
+}
+
+# boot NUMBER: starts a machine on an overlay of the Debian system.
+boot() {
+    local dir=$work/kv$1 nspawn
+    mkdir -p "$dir"/{files,overlay,root} "/sys/fs/cgroup$cgroup/kv$1"
+    mount -t overlay -o "lowerdir=$debian,upperdir=$dir/files,workdir=$dir/overlay" none "$dir/root"
+    printf '192.0.2.%d kv%d.internal\n' 1 1 2 2 3 3 >"$dir/root/etc/hosts"
+    "$INTEROP_DIR/deploy/add-host.sh" "kv$1" "$1"
+    (
+        echo 0 >"/sys/fs/cgroup$cgroup/kv$1/cgroup.procs"
+        exec systemd-nspawn --boot --directory "$dir/root" --machine "kv$1" --register no \
+            --keep-unit --network-namespace-path "/run/netns/kv$1" --link-journal no \
+            --resolv-conf off --bind-ro "$work/dist:/mnt" --console read-only
+    ) >"$dir/console.log" 2>&1 &
+    nspawn=$!
+    eventually pgrep --parent "$nspawn" --exact systemd
+    init[$1]=$(<"$work/attempt.log")
+    eventually on "$1" 'systemctl is-active multi-user.target'
+}
+
+# documented HEADING: prints the first shell block under that heading of the manual.
+documented() {
+    awk -v heading="## $1" '$0 == heading { found = 1 } found && /^```$/ { if (block) exit }
+        block { print } found && /^```sh$/ { block = 1 }' "$REPOSITORY/docs/DEPLOYMENT.md"
+}
+
+install_kvctl() {
+    local n
+    for n in 1 2; do on $n "cd /mnt; $(documented "Debian package")"; done
+    on 3 "cd /mnt; $(documented "Release archive")"
+    for n in 1 2 3; do
+        on $n 'test "$(systemctl is-active kvctl; systemctl is-enabled kvctl)" = "inactive
+disabled"
+            kvctl config check /etc/kvctl/cluster.toml
+            test -z "$(systemd-analyze verify --man=no kvctl.service kvctl-backup.timer 2>&1)"'
+    done
+    on 1 'zgrep -q "^\.TH" /usr/share/man/man1/kvctl-serve.1.gz
+        . /usr/share/bash-completion/completions/kvctl
+        complete -p kvctl >/dev/null
+        dpkg --verify kvctl'
+}
+
+sample_configuration_runs_one_server() {
+    on 1 'systemctl start kvctl
+        kvctl set ana 4
+        systemctl stop kvctl
+        rm -r /var/lib/kvctl/s1'
+}
+
+start_cluster() {
+    local n
+    mkdir "$work/admin"
+    cd "$work/admin"
+    sed -n '/^```toml$/,/^```$/{/^```$/q; /^```/!p}' "$REPOSITORY/docs/DEPLOYMENT.md" >cluster.toml
+    "$KVCTL_BIN" --config cluster.toml cert init >/dev/null
+    "$KVCTL_BIN" --config cluster.toml cert issue --client backup
+    for n in 1 2 3; do
+        tar -c cluster.toml certs/ca.crt certs/s$n.* | on $n 'tar -x -C /tmp'
+        on $n "cd /tmp; $(documented systemd | sed "s/\bs1\b/s$n/g")"
+    done
+    admin health --wait
+    admin set ana 4
+    admin user add root --no-password
+    admin user grant-role root root
+    admin auth enable
+}
+
+# admin ARGUMENT...: runs kvctl on the administrator's workstation.
+admin() {
+    "$KVCTL_BIN" --config "$work/admin/cluster.toml" --timeout 60s "$@"
+}
+
+pid_of_server() {
+    on "$1" 'systemctl show --value --property MainPID kvctl'
+}
+
+systemd_supervises_the_server() {
+    local pid
+    pid=$(pid_of_server 2)
+    on 2 "test \$(stat -c %U /proc/$pid) = kvctl
+        grep -q '^Seccomp:.2' /proc/$pid/status
+        systemctl reload kvctl"
+    eventually on 2 'journalctl --unit kvctl | grep SIGHUP'
+    on 2 "kill -KILL $pid"
+    eventually on 2 'test "$(systemctl show --value --property NRestarts kvctl)" = 1'
+    admin health --wait
+}
+
+backups_are_verified_and_rotated() {
+    local n
+    admin user add backup --no-password
+    admin user grant-role backup root
+    for n in 1 3; do
+        tar -c certs/backup.* | on $n 'tar -x -C /tmp'
+        on $n "cd /tmp; $(documented "Scheduled backups")"
+        on $n 'kvctl snapshot show /var/backups/kvctl/*.snapshot | grep ana'
+    done
+    # The timer starts the service. Old backups are deleted, and other files are not.
+    on 1 'cd /var/backups/kvctl
+        touch kvctl-2001010{1,2}T000000Z.snapshot manual.snapshot
+        echo KVCTL_BACKUP_KEEP=3 >>/etc/default/kvctl-backup
+        mkdir /run/systemd/system/kvctl-backup.timer.d
+        printf "[Timer]\nOnActiveSec=2\nAccuracySec=1ms\nRandomizedDelaySec=0\n" \
+            >/run/systemd/system/kvctl-backup.timer.d/soon.conf
+        systemctl daemon-reload
+        systemctl restart kvctl-backup.timer'
+    eventually on 1 'test ! -e /var/backups/kvctl/kvctl-20010101T000000Z.snapshot'
+    on 1 'cd /var/backups/kvctl
+        ls kvctl-20010102T000000Z.snapshot manual.snapshot
+        test "$(ls | wc -l)" = 4'
+    # A backup that fails deletes nothing.
+    admin user revoke-role backup root
+    eventually on 1 'test "$(systemctl is-active kvctl-backup)" = inactive'
+    on 1 'echo KVCTL_BACKUP_KEEP=1 >>/etc/default/kvctl-backup
+        if systemctl start kvctl-backup 2>/dev/null; then exit 1; fi
+        test "$(ls /var/backups/kvctl | wc -l)" = 4'
+}
+
+upgrade_keeps_the_server_and_its_configuration() {
+    local pid
+    pid=$(pid_of_server 2)
+    on 2 'dpkg -i /mnt/*.deb | grep "one at a time"; grep KVCTL_ID=s2 /etc/default/kvctl'
+    [ "$(pid_of_server 2)" = "$pid" ] || die "the upgrade restarted the server"
+    on 2 'systemctl restart kvctl'
+    admin health --wait
+}
+
+purge_keeps_the_data() {
+    on 1 'cp /etc/kvctl/cluster.toml /tmp/
+        dpkg --purge kvctl
+        test "$(systemctl is-active kvctl)" = inactive
+        test ! -e /usr/bin/kvctl -a ! -e /etc/default/kvctl
+        test -z "$(find /etc/systemd -name "kvctl*")"
+        test "$(ls /var/backups/kvctl | wc -l)" = 4'
+    admin set after purge
+    # The server rejoins as the same member, which it could not do without its data.
+    on 1 'dpkg -i /mnt/*.deb; cp /tmp/cluster.toml /etc/kvctl/; systemctl start kvctl'
+    admin health --wait
+    [ "$(admin --endpoints kv1.internal:10000 get ana)" = 4 ] || die "a key was lost"
+}
+
+mount --bind "$hierarchy" /sys/fs/cgroup
+printf '192.0.2.%d kv%d.internal\n' 1 1 2 2 3 3 >"$work/hosts"
+mount --bind "$work/hosts" /etc/hosts
+for n in 1 2 3; do boot $n; done
+for check in install_kvctl sample_configuration_runs_one_server start_cluster \
+    systemd_supervises_the_server backups_are_verified_and_rotated \
+    upgrade_keeps_the_server_and_its_configuration purge_keeps_the_data; do
+    echo "-- $check"
+    $check
+done
