@@ -2,6 +2,9 @@
 //! manual.
 
 mod config;
+#[allow(dead_code, reason = "this suite uses a part of it")]
+#[path = "../etcd_api/harness.rs"]
+mod harness;
 mod logs;
 mod metrics;
 mod reclaim;

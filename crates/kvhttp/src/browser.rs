@@ -21,6 +21,8 @@ pub(crate) enum Channel {
     /// Over TLS. The browser has checked the host against the certificate, which rules out DNS
     /// rebinding.
     Tls,
+    /// In plaintext, at the listener that serves only health checks and metrics.
+    MetricsOnly,
 }
 
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use kvstore::service::Caller;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::etcd::errors;
 use crate::rpc::{
@@ -38,8 +38,11 @@ pub(crate) async fn serve(
     body: RequestBody,
     mut responder: Responder,
 ) -> Result<(), ResponseAborted> {
+    let route = routes.grpc(head.uri.path());
+    let mut counted = route.map(|route| route.counts.start());
+    let mut count_as = |code| counted.iter_mut().for_each(|call| call.code = code);
     let call = async {
-        let route = routes.grpc(head.uri.path()).ok_or_else(|| unknown(routes, head.uri.path()))?;
+        let route = route.ok_or_else(|| unknown(routes, head.uri.path()))?;
         let metadata = metadata(&head)?;
         drop(head);
         dispatch(worker, route, metadata, Messages::new(worker, body)).await
@@ -49,6 +52,7 @@ pub(crate) async fn serve(
     let output = match responder.unless_reset(pin!(call)).await? {
         Ok(output) => output,
         Err(status) => {
+            count_as(status.code());
             status.add_header(response.headers_mut()).map_err(|_| ResponseAborted)?;
             return responder.end(response);
         }
@@ -67,6 +71,7 @@ pub(crate) async fn serve(
             }
         },
     };
+    count_as(result.as_ref().map_or_else(Status::code, |()| Code::Ok));
     let mut trailers = HeaderMap::new();
     match result {
         Ok(()) => {

@@ -17,6 +17,7 @@
 //! | `etcd/` | the handlers of etcd's services, and etcd's errors |
 //! | `router.rs`, `browser.rs` | from an HTTP request to one of the modules below |
 //! | `grpc.rs`, `gateway/` | messages as gRPC frames, and as JSON |
+//! | `probes.rs`, `metrics/` | `/livez`, `/readyz` and `/metrics` |
 //! | `transport/` | HTTP/1.1 and HTTP/2 connections |
 //! | `pb.rs` | the messages, generated from `proto/` |
 //!
@@ -24,13 +25,14 @@
 //! compression or WebSocket support.
 
 mod browser;
-mod certificate_metrics;
 mod etcd;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
 mod grpc;
+mod metrics;
 mod pb;
+mod probes;
 mod router;
 mod rpc;
 mod transport;
@@ -74,7 +76,9 @@ impl HttpFrontEnd for FrontEnd {
     fn start_worker(&self, handle: Handle) -> Box<dyn Fn(HttpConnection)> {
         let worker = Rc::new(Worker::new(handle, Arc::clone(&self.shared)));
         let browser = self.browser.clone();
-        let router = Rc::new(Router { worker, routes: etcd::routes(), browser });
+        let routes = etcd::routes();
+        self.shared.counts.register(routes.counts());
+        let router = Rc::new(Router { worker, routes, browser });
         Box::new(move |connection| {
             tokio::task::spawn_local(transport::serve(Rc::clone(&router), connection));
         })

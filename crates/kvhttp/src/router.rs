@@ -4,13 +4,16 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 
 use crate::browser::{BrowserRules, Channel};
-use crate::etcd::{health, login_metrics};
+use crate::etcd::health;
+use crate::gateway;
+use crate::metrics::{self, Api};
+use crate::probes::Probe;
 use crate::rpc::{Call, Encoding, Routes, Worker};
 use crate::transport::{RequestBody, ResponseBody};
-use crate::{certificate_metrics, gateway};
 
 /// Everything that one worker needs to serve requests.
 pub(crate) struct Router {
@@ -29,30 +32,66 @@ impl Router {
         if let Err((status, reason)) = self.browser.check(&head, channel) {
             return text(status, reason);
         }
-        match (head.uri.path(), &head.method) {
-            (_, &Method::OPTIONS) => text(StatusCode::OK, ""),
-            (path, _) if gateway::serves(path) => {
-                gateway::serve(&self.worker, &self.routes, head, body).await
+        if head.method == Method::OPTIONS {
+            return text(StatusCode::OK, "");
+        }
+        if channel != Channel::MetricsOnly && gateway::serves(head.uri.path()) {
+            let response = gateway::serve(&self.worker, &self.routes, head, body).await;
+            self.worker.shared.counts.count_response(Api::Gateway, response.status());
+            return response;
+        }
+        self.serve_public(&head).await
+    }
+
+    /// Serves the paths that need no login.
+    async fn serve_public(&self, head: &Parts) -> Response<ResponseBody> {
+        let Some(path) = PublicPath::parse(head.uri.path()) else {
+            return text(StatusCode::NOT_FOUND, "404 page not found\n");
+        };
+        if head.method != Method::GET {
+            let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
+            return response;
+        }
+        let call = Call::new(Rc::clone(&self.worker), Encoding::Json, None);
+        let query = head.uri.query().unwrap_or("");
+        let (status, body) = match path {
+            PublicPath::Version => {
+                return gateway::json(
+                    StatusCode::OK,
+                    ResponseBody::Whole(health::version().into()),
+                );
             }
-            ("/version", &Method::GET) => {
-                gateway::json(StatusCode::OK, ResponseBody::Whole(health::version().into()))
-            }
-            ("/health", &Method::GET) => {
-                let call = Call::new(Rc::clone(&self.worker), Encoding::Json, None);
-                let (status, report) = health::report(&call, head.uri.query().unwrap_or("")).await;
-                text(status, report)
-            }
-            ("/metrics", &Method::GET) => {
-                let call = Call::new(Rc::clone(&self.worker), Encoding::Json, None);
-                let certificates = certificate_metrics::render(&self.worker.handle).await;
-                text(StatusCode::OK, login_metrics(&call) + &certificates)
-            }
-            ("/version" | "/health" | "/metrics", _) => {
-                let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
-                response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
-                response
-            }
-            _ => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+            PublicPath::Health => health::report(&call, query).await,
+            PublicPath::Probe(probe) => probe.run(call.handle(), query).await,
+            PublicPath::Metrics => match metrics::render(&call, &self.worker.shared.counts).await {
+                Some(metrics) => {
+                    let mut response = text(StatusCode::OK, metrics);
+                    let content_type = HeaderValue::from_static(metrics::CONTENT_TYPE);
+                    response.headers_mut().insert(CONTENT_TYPE, content_type);
+                    return response;
+                }
+                None => (StatusCode::SERVICE_UNAVAILABLE, "the server does not respond\n".into()),
+            },
+        };
+        text(status, body)
+    }
+}
+
+enum PublicPath {
+    Version,
+    Health,
+    Metrics,
+    Probe(Probe),
+}
+
+impl PublicPath {
+    fn parse(path: &str) -> Option<PublicPath> {
+        match path {
+            "/version" => Some(PublicPath::Version),
+            "/health" => Some(PublicPath::Health),
+            "/metrics" => Some(PublicPath::Metrics),
+            _ => Probe::at(path).map(PublicPath::Probe),
         }
     }
 }

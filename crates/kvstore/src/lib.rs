@@ -71,6 +71,9 @@ pub mod leader;
 #[cfg(feature = "server")]
 mod machine;
 #[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod metrics;
+#[cfg(feature = "server")]
 pub mod peer_identity;
 #[cfg(feature = "server")]
 pub mod server;

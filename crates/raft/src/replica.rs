@@ -495,6 +495,12 @@ impl<M: StateMachine> Replica<M> {
         self.write_deferred
     }
 
+    /// Takes the time of the log's writes since the last call, if there were any. It is for
+    /// metrics: a turn rarely has more than one write.
+    pub fn take_write_time(&mut self) -> Option<std::time::Duration> {
+        self.log.write_time.take()
+    }
+
     /// Takes what has completed.
     pub fn take_completions(&mut self) -> Vec<Completion<M::Reply>> {
         std::mem::take(&mut self.completions)

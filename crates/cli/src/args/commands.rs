@@ -288,6 +288,10 @@ pub(crate) struct ServeArgs {
     /// Address to listen on for etcd's API if it differs from --http, such as 0.0.0.0:2379
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address, requires = "http")]
     pub(crate) http_listen: Option<String>,
+    /// Address that serves only health checks and metrics, without TLS [default: this server's
+    /// `metrics_listen` in the configuration]
+    #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
+    pub(crate) metrics_listen: Option<String>,
     /// Allow plaintext connections on a non-loopback address
     #[arg(long)]
     pub(crate) insecure: bool,

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, Source};
 use kvstore::server::{
-    self, Event, Exposure, HttpLaunch, Launch, Level, Logger, Record, ServeError, ServeOptions,
+    self, Event, Exposure, HttpLaunch, Launch, Level, Logger, MetricsLaunch, Record, ServeError,
+    ServeOptions,
 };
 use raft::node::RestoreError;
 use raft::storage::DataDirError;
@@ -36,7 +37,10 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
     }
     abort_on_panic();
     let FullConfig { base: config, io_threads, http, .. } = global.full_configuration()?;
+    let metrics_listen =
+        args.metrics_listen.as_ref().or(http.metrics_listen.get(&args.id)).cloned();
     let http = http_launch(&args, &config, http);
+    let metrics = metrics_listen.map(|listen| metrics_launch(listen, http.as_ref()));
     // Commands that events name go to the cluster that this server joins.
     let invocation = Invocation { endpoints: args.join.clone(), ..global.invocation.clone() };
     let (logger, event_writer) = EventWriter::for_stderr(&args, invocation.clone());
@@ -58,7 +62,7 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
     let shutdown = shutdown(early, on_reload, &has_hung_up);
     launch.logger = Some(logger.clone());
     launch.io_threads = args.io_threads.or(io_threads);
-    launch.http = http;
+    (launch.http, launch.metrics) = (http, metrics);
     let notified = Arc::clone(&observer);
     let served = server::serve_launch(launch, Arc::new(move |it| notified.on_event(it)), shutdown);
     let served = served.map_err(|error| {
@@ -102,6 +106,18 @@ fn http_launch(args: &ServeArgs, config: &Config, http: HttpConfig) -> Option<Ht
     let address = chosen.or_else(|| has_default.then(default))?;
     let front_end = Arc::new(kvhttp::FrontEnd::new(http, &address));
     Some(HttpLaunch { address, is_optional, front_end })
+}
+
+/// The listener for metrics shares the front end of the HTTP address, whose calls it reports.
+fn metrics_launch(listen: String, http: Option<&HttpLaunch>) -> MetricsLaunch {
+    let front_end = http.map_or_else(
+        || {
+            let address = HttpAddress { advertised: listen.clone(), listen: None };
+            Arc::new(kvhttp::FrontEnd::new(HttpConfig::default(), &address)) as _
+        },
+        |http| Arc::clone(&http.front_end),
+    );
+    MetricsLaunch { listen, front_end }
 }
 
 fn is_loopback(address: &str) -> bool {

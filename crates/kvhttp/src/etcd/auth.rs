@@ -1,7 +1,5 @@
 //! etcd's Auth service: logins, users and roles.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use kvstore::service::Scope;
@@ -15,10 +13,6 @@ use crate::pb::etcdserverpb as pb;
 use crate::rpc::{Call, Routes};
 
 type Header = Option<pb::ResponseHeader>;
-
-/// The number of successful Authenticate calls on this server.
-#[derive(Default)]
-struct Logins(AtomicU64);
 
 pub(crate) fn routes(routes: &mut Routes) {
     macro_rules! calls {
@@ -71,17 +65,6 @@ pub(crate) fn routes(routes: &mut Routes) {
     }
 }
 
-/// The number of successful logins, under etcd's name and in the text format of Prometheus.
-pub(crate) fn login_metrics(call: &Call) -> String {
-    let logins = call.shared::<Logins>().0.load(Ordering::Relaxed);
-    format!(
-        "# HELP grpc_server_handled_total Completed calls. Only successful logins are counted.\n\
-         # TYPE grpc_server_handled_total counter\n\
-         grpc_server_handled_total{{grpc_code=\"OK\",grpc_method=\"Authenticate\",\
-         grpc_service=\"etcdserverpb.Auth\",grpc_type=\"unary\"}} {logins}\n"
-    )
-}
-
 async fn manage(call: &Call, request: AuthRequest) -> Result<(AuthResponse, Header), Status> {
     let managed = call.handle().manage_auth(call.caller(), request, call.timeout()).await;
     let (response, term, revision) = managed.map_err(errors::service)?;
@@ -99,7 +82,6 @@ async fn authenticate(
     let (credentials, lifetime) = ((name.as_str(), Secret(password)), call.settings().token_ttl);
     let issued = call.handle().issue_token(credentials, lifetime, call.timeout()).await;
     let (Secret(token), term, revision) = issued.map_err(errors::service)?;
-    call.shared::<Logins>().0.fetch_add(1, Ordering::Relaxed);
     Ok(pb::AuthenticateResponse { header: call.header(term, revision), token })
 }
 

@@ -13,7 +13,6 @@ mod queue;
 mod watch;
 mod work;
 
-pub(crate) use self::auth::login_metrics;
 use crate::rpc::Routes;
 
 /// The version of etcd that kvctl reports, and is tested against. Clients parse it to decide which

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -14,6 +15,7 @@ use tonic::Status;
 use super::call::Call;
 use super::reply::{Encoded, Reply};
 use super::shape::undecodable;
+use crate::metrics::CallCounts;
 use crate::pb;
 
 /// The requests of a bidirectional call. The stream ends when the client closes its side.
@@ -38,6 +40,7 @@ pub(crate) struct Route {
     pub(crate) handler: Handler,
     /// Whether calls fail below the feature level of etcd's API. Status and health checks do not.
     pub(crate) needs_level: bool,
+    pub(crate) counts: Arc<CallCounts>,
 }
 
 /// A call of etcd's API.
@@ -132,7 +135,13 @@ impl Routes {
         // The types and their descriptors are generated together, so none is missing.
         let Ok(request) = pb::descriptor::<M>() else { return };
         let needs_level = !method.starts_with("/grpc.health.") && !method.ends_with("/Status");
-        let route = Rc::new(Route { request, handler, needs_level });
+        let grpc_type = match handler {
+            Handler::Unary(_) => "unary",
+            Handler::ServerStream(_) => "server_stream",
+            Handler::Bidirectional(_) => "bidi_stream",
+        };
+        let counts = Arc::new(CallCounts::new(method, grpc_type));
+        let route = Rc::new(Route { request, handler, needs_level, counts });
         self.gateway.extend(gateway.iter().map(|path| (*path, Rc::clone(&route))));
         self.grpc.insert(method, route);
     }
@@ -144,6 +153,10 @@ impl Routes {
             CallDescription { method, paths, request: route.request.clone() }
         };
         self.grpc.iter().map(describe).collect()
+    }
+
+    pub(crate) fn counts(&self) -> impl Iterator<Item = Arc<CallCounts>> {
+        self.grpc.values().map(|route| Arc::clone(&route.counts))
     }
 
     pub(crate) fn grpc(&self, path: &str) -> Option<&Rc<Route>> {

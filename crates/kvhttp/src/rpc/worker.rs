@@ -9,6 +9,7 @@ use kvstore::frontend::Handle;
 
 use super::budget::Budget;
 use super::pacer::Pacer;
+use crate::metrics::RequestCounts;
 
 /// The memory for calls in flight and their requests, on all workers together.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
@@ -22,6 +23,7 @@ pub(crate) struct Shared {
     pub(crate) settings: HttpConfig,
     pub(crate) requests: Budget,
     pub(crate) responses: Budget,
+    pub(crate) counts: Arc<RequestCounts>,
     /// The state of the services, at most one value of each type.
     states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
 }
@@ -38,7 +40,7 @@ impl Shared {
     pub(crate) fn new(settings: HttpConfig) -> Shared {
         let (requests, responses) =
             (Budget::new(REQUEST_BYTES_MAX), Budget::new(RESPONSE_BYTES_MAX));
-        Shared { settings, requests, responses, states: Mutex::default() }
+        Shared { settings, requests, responses, counts: Arc::default(), states: Mutex::default() }
     }
 
     pub(super) fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {

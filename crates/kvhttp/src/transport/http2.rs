@@ -18,6 +18,7 @@ use super::body::{RequestBody, ResponseBody};
 use super::connection::{Connection, InFlight};
 use super::sender::Responder;
 use super::socket::Socket;
+use crate::browser::Channel;
 use crate::grpc;
 use crate::rpc::ResponseAborted;
 
@@ -95,7 +96,7 @@ async fn serve_stream(
     let (body, backlog) = RequestBody::http2(&router.worker, body);
     let responder = Responder::new(respond);
     let mut served = pin!(async {
-        if grpc::is_grpc(&head) {
+        if grpc::is_grpc(&head) && *channel != Channel::MetricsOnly {
             return grpc::serve(&router.worker, &router.routes, head, body, responder).await;
         }
         let has_body = head.method != Method::HEAD;

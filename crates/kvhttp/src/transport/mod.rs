@@ -29,8 +29,9 @@ const HEADER_BYTES_MAX: u32 = 64 << 10;
 
 /// Serves a connection until it closes.
 pub(crate) async fn serve(router: Rc<Router>, accepted: HttpConnection) {
-    let HttpConnection { stream, caller, is_loopback, slot, .. } = accepted;
+    let HttpConnection { stream, caller, is_loopback, is_metrics_only, slot, .. } = accepted;
     let channel = match (stream.is_tls(), is_loopback) {
+        _ if is_metrics_only => Channel::MetricsOnly,
         (true, _) => Channel::Tls,
         (false, true) => Channel::Loopback,
         (false, false) => Channel::Network,

@@ -1,5 +1,5 @@
-//! The settings of the HTTP address: `http` and `http_listen` of each server, `[http]` and
-//! `[auth]`.
+//! The settings of the HTTP address: `http`, `http_listen` and `metrics_listen` of each server,
+//! `[http]` and `[auth]`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,6 +10,8 @@ use std::time::Duration;
 pub struct HttpConfig {
     /// The addresses of the servers that have one, by server ID.
     pub addresses: BTreeMap<String, HttpAddress>,
+    /// Where servers listen for health checks and metrics only, by server ID.
+    pub metrics_listen: BTreeMap<String, String>,
     /// The interval between the progress notifications of an idle watch.
     pub watch_progress: Duration,
     /// Host names that the `Host` and `Origin` headers may name, in lower case.
@@ -31,6 +33,7 @@ impl Default for HttpConfig {
     fn default() -> HttpConfig {
         HttpConfig {
             addresses: BTreeMap::new(),
+            metrics_listen: BTreeMap::new(),
             watch_progress: Duration::from_mins(10),
             allowed_hosts: Vec::new(),
             token_ttl: None,

@@ -48,6 +48,7 @@
 
 mod address;
 mod data;
+mod effective;
 mod encoding;
 mod history;
 mod http;
@@ -64,6 +65,8 @@ pub use address::{InvalidAddress, parse_address};
 pub use data::DataTemplate;
 #[cfg(feature = "server")]
 pub(crate) use data::check_directory;
+#[doc(hidden)]
+pub use effective::Setting;
 #[cfg(feature = "tls")]
 pub(crate) use encoding::decode_wide;
 pub use history::{Compaction, HistoryConfig};
@@ -80,6 +83,7 @@ pub use tls::{KeyPairPaths, PathTemplate, TlsConfig, TlsOverrides, Transition};
 pub use units::parse_duration;
 
 use crate::store::command::CommandLimits;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
@@ -134,6 +138,8 @@ pub struct FullConfig {
     pub http: HttpConfig,
     /// `[tls]`, if the file has that table.
     pub tls: Option<TlsConfig>,
+    /// The line of each key in the file.
+    lines: BTreeMap<String, u64>,
 }
 
 /// Where a configuration came from.
@@ -295,12 +301,21 @@ impl FullConfig {
         })?;
         read::config(path, &encoding::decode(path, bytes)?)
     }
+
+    /// Where a setting such as `wal.segment` is written.
+    pub(crate) fn place_of(&self, name: &str) -> ConfigLocation {
+        let path = match &self.base.source {
+            Source::File(path) => path.clone(),
+            Source::Default => PathBuf::new(),
+        };
+        ConfigLocation { path, line: self.lines.get(name).copied() }
+    }
 }
 
 impl From<Config> for FullConfig {
     fn from(base: Config) -> FullConfig {
         let tls = base.tls().cloned();
-        FullConfig { base, io_threads: None, http: HttpConfig::default(), tls }
+        FullConfig { base, tls, ..FullConfig::default() }
     }
 }
 

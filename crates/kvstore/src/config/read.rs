@@ -3,6 +3,7 @@
 
 mod history;
 mod http;
+mod lines;
 mod tls;
 
 use super::address::{InvalidAddress, parse_address};
@@ -10,7 +11,8 @@ use super::encoding::find_copied;
 use super::units::{self, GIBIBYTE, KIBIBYTE, Size};
 use super::{
     Config, ConfigError, ConfigLocation, DataTemplate, ELECTION_HEARTBEATS_MIN, Fsync, FullConfig,
-    IO_THREADS_MAX, Limits, RaftConfig, SERVERS_MAX, ServerEntry, Source, WalConfig, WalIo,
+    HttpConfig, IO_THREADS_MAX, Limits, RaftConfig, SERVERS_MAX, ServerEntry, Source, WalConfig,
+    WalIo,
 };
 use crate::wire::handshake::{CLUSTER_NAME_BYTES_MAX, NODE_ID_BYTES_MAX};
 use std::collections::BTreeMap;
@@ -31,7 +33,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(3600);
 // What stands in the file outside of tables, and in each of its tables.
 const ROOT_KEYS: [&str; 10] =
     ["cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls", "auth"];
-const SERVER_KEYS: [&str; 5] = ["id", "addr", "listen", "http", "http_listen"];
+const SERVER_KEYS: [&str; 6] = ["id", "addr", "listen", "http", "http_listen", "metrics_listen"];
 const NODE_KEYS: [&str; 3] = ["data", "cluster_exists", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 2] = ["segment", "disk"];
@@ -93,14 +95,14 @@ struct Table<'a> {
 /// Reads the whole file.
 pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError> {
     let file = File { path, text };
-    let root = DeTable::parse(text).map_err(|error| {
+    let document = DeTable::parse(text).map_err(|error| {
         if let Some((problem, remedy)) = find_copied(file.line(error.span())) {
             return file.error(error.span(), problem, remedy);
         }
         let problem = error.message().lines().collect::<Vec<_>>().join(", ");
         file.error(error.span(), problem, "the file must be valid TOML; see https://toml.io")
     })?;
-    let root = Table::new(file, "the file", root.get_ref(), &ROOT_KEYS)?;
+    let root = Table::new(file, "the file", document.get_ref(), &ROOT_KEYS)?;
     let defaults = Config::default();
 
     let cluster = root.name("cluster", CLUSTER_NAME_BYTES_MAX)?.ok_or_else(|| {
@@ -139,6 +141,7 @@ pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError>
         io_threads,
         http: http::read(&root, http_addresses)?,
         tls,
+        lines: lines::of(file, document.get_ref()),
     })
 }
 
@@ -146,7 +149,7 @@ pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError>
 /// differ, or servers would take each other's place.
 fn servers(
     root: &Table<'_>,
-) -> Result<(Vec<ServerEntry>, ListenAddresses, http::Addresses), ConfigError> {
+) -> Result<(Vec<ServerEntry>, ListenAddresses, HttpConfig), ConfigError> {
     let remedy = "add for each server:\n[[server]]\nid = \"s1\"\naddr = \"127.0.0.1:10000\"";
     let Some((span, value)) = root.entries.get("server") else {
         return Err(root.file.error(None, "no servers are listed", remedy));
@@ -161,7 +164,7 @@ fn servers(
         return Err(root.file.error(Some(span.clone()), problem, remedy));
     }
     let (mut servers, mut listen): (Vec<ServerEntry>, _) = (Vec::new(), BTreeMap::new());
-    let mut http_addresses = http::Addresses::new();
+    let mut http_addresses = HttpConfig::default();
     for value in listed {
         let Some(table) = value.get_ref().as_table() else {
             return Err(root.file.error(Some(value.span()), "each server must be a table", remedy));
@@ -191,7 +194,8 @@ fn servers(
             listen.insert(id.clone(), own);
         }
         servers.push(ServerEntry { id, address });
-        http::read_address(&server, &servers, &mut http_addresses)?;
+        http::read_address(&server, &servers, &mut http_addresses.addresses)?;
+        http::read_metrics_listen(&server, &servers, &mut http_addresses)?;
     }
     if servers.is_empty() {
         return Err(root.file.error(Some(span.clone()), "no servers are listed", remedy));

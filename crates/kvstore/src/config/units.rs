@@ -85,3 +85,15 @@ impl fmt::Display for Size {
         }
     }
 }
+
+/// A duration in the largest unit that leaves no remainder.
+pub(super) struct Time(pub(super) Duration);
+
+impl fmt::Display for Time {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ms = u64::try_from(self.0.as_millis()).unwrap_or(u64::MAX);
+        let fits = |(_, factor): &&(&str, u64)| ms >= *factor && ms.is_multiple_of(*factor);
+        let (unit, factor) = DURATION_UNITS_MS.iter().rfind(fits).unwrap_or(&("ms", 1));
+        write!(formatter, "{}{unit}", ms / factor)
+    }
+}

@@ -73,10 +73,10 @@ impl Handle {
         timeout: Duration,
     ) -> Result<Response, ServiceError> {
         let effect = operation.effect_without_result();
-        let deadline = self.now() + timeout.min(TIMEOUT_MAX);
+        let (now, (sender, receiver)) = (self.now(), oneshot::channel());
+        let reply_to = ReplyTo::new(self.worker, Target::Task(sender), &operation, now);
+        let deadline = now + timeout.min(TIMEOUT_MAX);
         let request = Request { caller, deadline, routing: Routing::Forward, operation };
-        let (sender, receiver) = oneshot::channel();
-        let reply_to = ReplyTo { worker: self.worker, target: Target::Task(sender) };
         self.shared.queue.push((reply_to, request))?;
         receiver.await.unwrap_or_else(|_| Err(ServiceError::shutting_down().with_effect(effect)))
     }

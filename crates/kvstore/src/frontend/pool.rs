@@ -168,7 +168,7 @@ impl WorkerPool {
         if responses.len() == 0 {
             return;
         }
-        for (ReplyTo { worker, target }, outcome) in responses {
+        for (ReplyTo { worker, target, .. }, outcome) in responses {
             match usize::from(worker).checked_sub(1).and_then(|at| self.threads.get(at)) {
                 None => self.local.deliver(target, outcome),
                 Some(thread) => {

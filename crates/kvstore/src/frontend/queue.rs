@@ -1,10 +1,12 @@
 //! The queue of requests from all workers to the event loop.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
 
-use crate::service::{PENDING_BYTES_MAX, Request, Requester, Response, ServiceError};
+use crate::metrics::RequestType;
+use crate::service::{Operation, PENDING_BYTES_MAX, Request, Requester, Response, ServiceError};
 
 pub(super) type Outcome = Result<Response, ServiceError>;
 
@@ -16,6 +18,37 @@ pub(crate) type Submission = (ReplyTo, Request);
 pub(crate) struct ReplyTo {
     pub(super) worker: u16,
     pub(super) target: Target,
+    /// `None` for a wait, whose duration is no latency.
+    request_type: Option<RequestType>,
+    arrived_us: u32,
+}
+
+impl ReplyTo {
+    /// The return address of a request that has arrived at `now`.
+    #[inline]
+    pub(super) fn new(worker: u16, target: Target, operation: &Operation, now: Duration) -> Self {
+        let request_type = match operation {
+            Operation::Read { .. } => Some(RequestType::Read),
+            Operation::Propose(_) => Some(RequestType::Write),
+            Operation::Lease(_) => Some(RequestType::Lease),
+            Operation::Admin(_) => Some(RequestType::Admin),
+            Operation::WaitForRevision(_) => None,
+        };
+        ReplyTo { worker, target, request_type, arrived_us: ReplyTo::timestamp(now) }
+    }
+
+    /// A time in microseconds, which fits into the padding of this type. It wraps around after 71
+    /// minutes, which is far longer than a request can take.
+    #[inline]
+    pub(crate) fn timestamp(now: Duration) -> u32 {
+        now.as_micros() as u32
+    }
+
+    /// The type of the request, and the microseconds from its arrival to a later timestamp.
+    #[inline]
+    pub(crate) fn age_us(&self, now_us: u32) -> Option<(RequestType, u32)> {
+        Some((self.request_type?, now_us.wrapping_sub(self.arrived_us)))
+    }
 }
 
 /// What waits for a response on a worker.

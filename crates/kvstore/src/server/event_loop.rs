@@ -106,6 +106,7 @@ impl EventLoop {
         self.workers.take_submissions(&mut self.submissions);
         // The clock is read after the requests were taken, so none of them has arrived later.
         let mut now = server.started.elapsed();
+        server.meter.on_progress(now);
         for (reply_to, request) in self.submissions.drain(..) {
             self.service.submit(server, now, reply_to, request);
         }
@@ -114,24 +115,37 @@ impl EventLoop {
         }
         self.service.before_turn(server, now);
         server.peers.flush_forwarded();
-        self.workers.deliver(self.service.take_responses());
+        self.deliver(server, now);
         let deadline = loop {
             // A server whose directory is reported as an older copy neither receives nor sends.
             if server.running().is_none() || server.is_reported_rolled_back() {
                 server.inbox.drain();
                 self.service.end_waits(server, now);
-                self.workers.deliver(self.service.take_responses());
+                self.deliver(server, now);
                 break now + IDLE_INTERVAL;
             }
             let (deadline, write_deferred) = self.run_replica(server, &mut now)?;
             server.peers.flush_forwarded();
             // If a write was deferred, clients get their responses while this server writes.
-            self.workers.deliver(self.service.take_responses());
+            self.deliver(server, now);
             if !write_deferred && server.inbox.is_empty() {
                 break deadline;
             }
         };
-        Ok(server.started + self.service.next_deadline().map_or(deadline, |it| it.min(deadline)))
+        let deadline = self.service.next_deadline().map_or(deadline, |it| it.min(deadline));
+        server.meter.on_sleep(deadline);
+        Ok(server.started + deadline)
+    }
+
+    /// Passes the responses that are ready to the workers, and measures their latency.
+    fn deliver(&mut self, server: &mut Server, now: Duration) {
+        let (meter, time) = (&mut server.meter, (now, ReplyTo::timestamp(now)));
+        let responses = self.service.take_responses();
+        responses.as_slice().iter().for_each(|response| meter.on_response(time, response));
+        self.workers.deliver(responses);
+        if let Some(slow) = meter.take_slow_request() {
+            server.log(slow.record());
+        }
     }
 
     /// Runs the replica once, and passes the results on. Returns when to run it again at the
@@ -151,11 +165,17 @@ impl EventLoop {
         let events = driver.take_events();
         let snapshot_events = driver.take_snapshot_events();
         let write_deferred = driver.replica().write_deferred();
+        let write_time = driver.replica_mut().take_write_time();
         let is_short = !lacked_space && running.node().lacks_space();
         let resumed = server.failover.observe(&events, server.settings.tick, running.node());
         *now = server.started.elapsed();
+        server.meter.on_progress(*now);
+        write_time.into_iter().for_each(|took| server.meter.on_log_write(*now, took));
         completions.retain(|completion| !server.maintenance.on_completion(completion, *now));
         if self.service.after_turn(server, *now, &events, completions) {
+            if let Some((term, leader)) = server.node().map(|node| (node.term(), node.leader())) {
+                server.meter.on_leadership(*now, term, leader);
+            }
             server.leaderless_since = server.started + self.service.leaderless_since();
             server.cluster_id().into_iter().for_each(|id| self.workers.set_identity(id, server.me));
             // A new cluster gets its level at once, not with the next heartbeat.
@@ -168,6 +188,7 @@ impl EventLoop {
         server.emit_node_events(events);
         resumed.iter().for_each(|event| server.emit(event));
         for event in snapshot_events {
+            server.meter.on_snapshot(&event);
             server.emit(&Event::Snapshot { event });
         }
         if is_short {

@@ -76,6 +76,7 @@ impl Host for Server {
                 Report::Certificates(CertificateReport(expiries.unwrap_or_default()))
             }
             Inspection::Details => Report::Details(Box::new(self.detail_report())),
+            Inspection::Metrics => Report::Metrics(Box::new(self.metrics())),
             Inspection::Log { from, limit } => Report::Log(self.log_entries(from, limit)?),
         })
     }

@@ -14,6 +14,7 @@
 //! | `bootstrap` | `bootstrap/` | the steps from an empty directory into a cluster |
 //! | `phase` | `replica.rs` | the replica and its data directory, once there is a cluster |
 //! | `maintenance` | `../leader/` | what a leader proposes: level, minutes, compactions, expiries |
+//! | `meter` | `meter/` | latency, stalls and other metrics |
 //! | `tls` | `tls/` | certificates, handshakes and reloads |
 //! | `warnings` | `warnings/` | the warnings that `kvctl status` shows |
 //!
@@ -22,6 +23,7 @@
 //! accepted is decided in [`peer_identity`](crate::peer_identity).
 
 mod bootstrap;
+mod check;
 mod details;
 mod error;
 mod event_loop;
@@ -33,6 +35,7 @@ mod inbox;
 mod log;
 mod loop_timer;
 mod member_changes;
+mod meter;
 mod net;
 mod options;
 mod peer;
@@ -66,13 +69,15 @@ use tokio::sync::Notify;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+#[doc(hidden)]
+pub use check::check_config;
 pub use error::ServeError;
 pub use events::{EVENT_NAMES, Event, Field};
 #[doc(hidden)]
 pub use events::{Level, LogSubscription, Logger, Record};
 pub use options::{Exposure, ServeOptions};
 #[doc(hidden)]
-pub use options::{HttpLaunch, Launch};
+pub use options::{HttpLaunch, Launch, MetricsLaunch};
 #[doc(hidden)]
 pub use quorum_loss::{
     FirstRevisionError, NewClusterError, Restored, check_restore_directory, prepare_recovery_at,
@@ -88,6 +93,7 @@ use self::loop_timer::LoopTimer;
 use self::net::bind::Bound;
 use self::net::connection_limits::ConnectionLimits;
 use self::net::http_listener::BoundHttp;
+use self::net::metrics_listener::BoundMetrics;
 use self::net::process_limits::{self, ClientLimit};
 use self::options::Settings;
 use self::rarely::rarely_ready;
@@ -256,9 +262,15 @@ async fn run_server(
     sinks: (EventSink, Logger),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let (io_threads, Launch { options, on_start, http, reload, .. }) =
+    let (io_threads, Launch { options, on_start, http, metrics, reload, .. }) =
         (launch.io_threads(), launch);
-    let limit = ClientLimit::of_process(options.config.limits.connections_max, io_threads);
+    let metrics_limit = metrics.as_ref().map(|_| ClientLimit::of_metrics());
+    let limit =
+        ClientLimit::of_process(options.config.limits.connections_max, io_threads, metrics_limit);
+    let metrics = match metrics {
+        Some(metrics) => Some(BoundMetrics::take(metrics).await?),
+        None => None,
+    };
     let wake = Arc::new(Notify::new());
     let (failures, mut failed) = Failures::new();
     let (mut server, bound, http) = open(&options, http, sinks, &wake, &failures).await?;
@@ -277,6 +289,7 @@ async fn run_server(
         return server.borrow_mut().close();
     }
     let front_end = http.as_ref().map(|http| Arc::clone(&http.launch.front_end));
+    let front_end = front_end.or(metrics.as_ref().map(|it| Arc::clone(&it.launch.front_end)));
     let (workers, mut event_loop) = start_workers(&server, io_threads, wake, front_end)?;
     if let Some(on_start) = on_start {
         on_start(workers.handle());
@@ -286,12 +299,14 @@ async fn run_server(
         source,
     })?;
     let limits = Rc::new(ConnectionLimits::new(limit));
+    server.borrow_mut().meter.clients = Some(limits.clients());
     let mut accepting = net::listener::accept_all(&server, &workers, listeners, &limits);
     let http_listening = http
         .map(|http| http.accept(&server.borrow(), &mut accepting, &workers, &limits))
         .transpose()?;
     server.borrow().emit_listening(listens_on);
     http_listening.into_iter().for_each(|record| server.borrow().log(record));
+    let _probed = metrics.map(|it| it.accept(&server.borrow(), &workers)).transpose()?;
     server.borrow_mut().advance_bootstrap()?;
     spawn_local(peer::outbound::follow_members(Rc::clone(&server)));
     spawn_local(peer::join::request_to_join(Rc::clone(&server)));

@@ -53,6 +53,8 @@ pub struct Launch {
     pub on_start: Option<Box<dyn FnOnce(Handle) + Send>>,
     /// The HTTP address, if the server has one.
     pub http: Option<HttpLaunch>,
+    /// The listener for health checks and metrics, if the server has one.
+    pub metrics: Option<MetricsLaunch>,
     /// The log. Without it, problems that have no `Event` are passed on as warnings.
     pub logger: Option<Logger>,
     /// Notify it to make the server reload the files of `[tls]` at once.
@@ -70,6 +72,15 @@ pub struct HttpLaunch {
     pub front_end: Arc<dyn HttpFrontEnd>,
 }
 
+/// How a server serves its listener for health checks and metrics.
+#[doc(hidden)]
+pub struct MetricsLaunch {
+    /// The address to bind.
+    pub listen: String,
+    /// Serves the connections. If the server has an HTTP address, it is the front end of that.
+    pub front_end: Arc<dyn HttpFrontEnd>,
+}
+
 impl HttpLaunch {
     pub(super) fn listen_address(&self) -> &str {
         self.address.listen.as_deref().unwrap_or(&self.address.advertised)
@@ -84,7 +95,15 @@ impl HttpLaunch {
 impl From<ServeOptions> for Launch {
     fn from(options: ServeOptions) -> Launch {
         let (logger, reload) = (None, Arc::default());
-        Launch { options, io_threads: None, on_start: None, http: None, logger, reload }
+        Launch {
+            options,
+            io_threads: None,
+            on_start: None,
+            http: None,
+            metrics: None,
+            logger,
+            reload,
+        }
     }
 }
 
@@ -287,12 +306,14 @@ fn timing(raft: &RaftConfig) -> Timing {
     }
 }
 
+pub(super) const FSYNC_WARNING: &str =
+    "fsync is \"unsafe-never\": a power failure can lose acknowledged writes";
+
 /// What is dangerous about how a server is started.
 fn warnings(options: &ServeOptions, odd_name: Option<String>) -> Vec<(&'static str, String)> {
     let mut warnings = Vec::from_iter(odd_name.map(|text| ("data-directory", text)));
     if options.config.raft.fsync == Fsync::UnsafeNever {
-        let text = "fsync is \"unsafe-never\": a power failure can lose acknowledged writes";
-        warnings.push(("unsafe-fsync", text.to_owned()));
+        warnings.push(("unsafe-fsync", FSYNC_WARNING.to_owned()));
     }
     if options.exposure == Exposure::Insecure {
         let text = match options.requires_tls() {

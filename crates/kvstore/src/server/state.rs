@@ -23,6 +23,7 @@ use super::error::{Failures, ServeError};
 use super::events::{Event, EventSink, Logger, Record};
 use super::failover::Failover;
 use super::inbox::Inbox;
+use super::meter::Meter;
 use super::options::Settings;
 use super::peer::Peers;
 use super::replica::RunningReplica;
@@ -67,6 +68,7 @@ pub(super) struct Server {
     pub(super) failover: Failover,
     pub(super) maintenance: Maintenance,
     pub(super) inbox: Inbox,
+    pub(super) meter: Meter,
     /// Where the commands that peers send are kept.
     pub(super) command_buffer: CommandBuffer,
     pub(super) failures: Failures,
@@ -104,6 +106,7 @@ impl Server {
             failover: Failover::default(),
             maintenance: Maintenance::new(settings.history, heartbeat),
             inbox: Inbox::new(wake),
+            meter: Meter::default(),
             command_buffer: CommandBuffer::default(),
             settings,
             failures,

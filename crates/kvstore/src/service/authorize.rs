@@ -51,7 +51,7 @@ impl Operation {
                     | Inspection::Details,
                 )
                 | Admin::Cluster(_) => Need::AnyUser,
-                Admin::Inspect(Inspection::Log { .. })
+                Admin::Inspect(Inspection::Log { .. } | Inspection::Metrics)
                 | Admin::Snapshot(_)
                 | Admin::ChangeMembers(_)
                 | Admin::TransferLeadership(_) => Need::Root,

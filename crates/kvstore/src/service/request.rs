@@ -132,6 +132,8 @@ pub enum Inspection {
     Certificates,
     /// Its version, free disk space and settings, and why it refuses writes.
     Details,
+    /// Its metrics.
+    Metrics,
     /// Entries of its own log, committed or not.
     Log {
         /// The first index.

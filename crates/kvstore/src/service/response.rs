@@ -6,6 +6,7 @@ use bytes::Bytes;
 use raft::node::{Index, Member, NodeId, SnapshotPoint, Term};
 
 use crate::leader::quota::StorageUsage;
+use crate::metrics::ServerMetrics;
 use crate::store::auth::{Caller, Need};
 use crate::store::command::{Body, Decoded};
 use crate::store::txn::{ResultsPage, ResultsPosition, Transaction, TxnOutcome};
@@ -64,6 +65,8 @@ pub enum Report {
     Details(Box<DetailReport>),
     /// Log entries.
     Log(LogEntries),
+    /// The metrics of the server.
+    Metrics(Box<ServerMetrics>),
 }
 
 /// What a server knows of its cluster.

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::{Duration, Instant};
 
 use wal::{Flush, FlushDone};
 
@@ -45,10 +46,19 @@ pub(super) struct Flusher {
     is_busy: bool,
 }
 
+/// A write that is done, and the time that the disk took for it.
+pub(super) type TimedFlush = (FlushDone, Duration);
+
+/// Runs a write on this thread. Only metrics depend on the time.
+pub(super) fn run_timed(flush: Flush) -> TimedFlush {
+    let begun = Instant::now();
+    (flush.run(), begun.elapsed())
+}
+
 #[derive(Debug)]
 enum Backend {
     Thread { sender: mpsc::Sender<Flush>, done: Arc<Slot> },
-    Manual { waiting: Option<Flush>, done: Option<FlushDone> },
+    Manual { waiting: Option<Flush>, done: Option<TimedFlush> },
 }
 
 /// A write that is done, until its log takes it.
@@ -60,7 +70,7 @@ struct Slot {
 
 #[derive(Debug, Default)]
 struct SlotState {
-    done: Option<FlushDone>,
+    done: Option<TimedFlush>,
     /// The thread has ended; nothing more will be done.
     has_thread_exited: bool,
 }
@@ -126,7 +136,7 @@ impl Flusher {
     }
 
     /// Takes back a write that is done. `None` while there is none, or if its thread is gone.
-    pub(super) fn take_done(&mut self) -> Option<FlushDone> {
+    pub(super) fn take_done(&mut self) -> Option<TimedFlush> {
         let taken = match &mut self.backend {
             Backend::Thread { done, .. } => done.lock().done.take(),
             Backend::Manual { done, .. } => done.take(),
@@ -136,7 +146,7 @@ impl Flusher {
     }
 
     /// Waits for the write that is out, if any, and takes it back.
-    pub(super) fn wait(&mut self) -> Option<FlushDone> {
+    pub(super) fn wait(&mut self) -> Option<TimedFlush> {
         self.run_waiting();
         if let Backend::Thread { done, .. } = &self.backend
             && self.is_busy
@@ -154,7 +164,7 @@ impl Flusher {
         if let Backend::Manual { waiting, done } = &mut self.backend
             && let Some(flush) = waiting.take()
         {
-            *done = Some(flush.run());
+            *done = Some(run_timed(flush));
         }
     }
 }
@@ -167,7 +177,7 @@ fn start_thread(waker: Waker) -> Option<Backend> {
         let ThreadExitGuard { slot, waker } = &ThreadExitGuard { slot, waker };
         // It ends when the log is closed.
         for flush in taken {
-            let result = flush.run();
+            let result = run_timed(flush);
             slot.lock().done = Some(result);
             slot.filled.notify_all();
             (waker.wake)();

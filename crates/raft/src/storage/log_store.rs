@@ -4,12 +4,13 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use wal::Disk;
 
 use super::entry::{from_position, from_wal, to_position, to_wal};
 use super::hard_state::{decode_hard_state, encode_hard_state};
-use super::log_io::{Flusher, LogIo};
+use super::log_io::{Flusher, LogIo, TimedFlush, run_timed};
 use super::segment_prealloc::{Backoff, JobThread};
 use super::snapshot_store::SnapshotOptions;
 use super::unreadable_segments::{UnreadableSegments, record_unreadable_segment};
@@ -179,6 +180,8 @@ pub struct LogStore {
     staged: Vec<Ticket>,
     /// Takes writes to the disk elsewhere; `None` where they are waited for in place.
     flusher: Option<Flusher>,
+    /// The time of the writes that have ended since the replica's owner last took it.
+    pub(crate) write_time: Option<Duration>,
     /// What the flusher is writing.
     flushing: Vec<Ticket>,
     /// What was submitted while it was writing, and what its entries count for.
@@ -292,6 +295,7 @@ impl LogStore {
             fatal_error: None,
             staged: Vec::new(),
             flusher: Flusher::start(&options.log_io),
+            write_time: None,
             flushing: Vec::new(),
             queue: VecDeque::new(),
             queued_bytes: 0,
@@ -459,7 +463,9 @@ impl LogStore {
         if self.flusher.is_some() {
             return self.complete_elsewhere();
         }
-        self.wal.commit()?;
+        if let Some(flush) = self.wal.begin_commit()? {
+            self.finish_write(run_timed(flush))?;
+        }
         self.compacted = false;
         self.preallocate_next()?;
         Ok(std::mem::take(&mut self.staged))
@@ -487,10 +493,16 @@ impl LogStore {
         Ok(complete)
     }
 
+    fn finish_write(&mut self, (done, took): TimedFlush) -> Result<(), LogError> {
+        self.write_time = Some(took + self.write_time.unwrap_or_default());
+        self.wal.finish_commit(done)?;
+        Ok(())
+    }
+
     /// A write has come back; what was submitted meanwhile is the next. All of it fits into one
     /// batch, since the room that was given ends where a batch does.
-    fn take_back(&mut self, done: wal::FlushDone) -> Result<Vec<Ticket>, LogError> {
-        self.wal.finish_commit(done)?;
+    fn take_back(&mut self, done: TimedFlush) -> Result<Vec<Ticket>, LogError> {
+        self.finish_write(done)?;
         self.preallocate_next()?;
         let complete = std::mem::take(&mut self.flushing);
         self.queued_bytes = 0;

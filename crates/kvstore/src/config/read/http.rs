@@ -7,10 +7,10 @@ use super::{AUTH_KEYS, HTTP_KEYS, Table, address};
 use crate::config::{ConfigError, HttpAddress, HttpConfig, ServerEntry, units};
 
 /// The HTTP addresses by server ID.
-pub(super) type Addresses = BTreeMap<String, HttpAddress>;
+type Addresses = BTreeMap<String, HttpAddress>;
 
-pub(super) fn read(root: &Table<'_>, addresses: Addresses) -> Result<HttpConfig, ConfigError> {
-    let mut config = HttpConfig { addresses, ..HttpConfig::default() };
+/// Completes `config`, which has the addresses of the servers.
+pub(super) fn read(root: &Table<'_>, mut config: HttpConfig) -> Result<HttpConfig, ConfigError> {
     let interval = |text: &str| units::parse_duration(text).ok();
     if let Some(auth) = root.table("auth", &AUTH_KEYS)? {
         config.token_ttl = auth.quantity("token_ttl", interval, units::DURATION_REMEDY)?;
@@ -67,5 +67,26 @@ pub(super) fn read_address(
         return conflict("http", other, &advertised);
     }
     addresses.insert(server.id.clone(), HttpAddress { advertised, listen });
+    Ok(())
+}
+
+/// Reads `metrics_listen` of the last of `servers`. Servers on different machines may have the same
+/// value, such as `0.0.0.0:2381`.
+pub(super) fn read_metrics_listen(
+    table: &Table<'_>,
+    servers: &[ServerEntry],
+    config: &mut HttpConfig,
+) -> Result<(), ConfigError> {
+    const KEY: &str = "metrics_listen";
+    let (Some(server), Some(listen)) = (servers.last(), address(table, KEY)?) else {
+        return Ok(());
+    };
+    for other in ["addr", "listen", "http", "http_listen"] {
+        if address(table, other)?.as_ref() == Some(&listen) {
+            let problem = format!("{listen} is already the \"{other}\" of {}", server.id);
+            return Err(table.error(KEY, problem, "use a port of its own, such as 2381"));
+        }
+    }
+    config.metrics_listen.insert(server.id.clone(), listen);
     Ok(())
 }

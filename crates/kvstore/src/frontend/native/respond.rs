@@ -223,6 +223,8 @@ impl Native {
                 Report::Certificates(report) => return clients.respond(client, id, &report),
                 Report::Details(report) => return clients.respond(client, id, &*report),
                 Report::Log(entries) => return clients.respond(client, id, &entries),
+                // No frame requests them.
+                Report::Metrics(_) => return,
             },
             ResponseBody::Snapshot(snapshot) => return self.send_snapshot(client, id, *snapshot),
             ResponseBody::MembersChanged(commit) => {

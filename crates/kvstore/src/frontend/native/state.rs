@@ -138,7 +138,7 @@ impl Native {
         let (client, request_id) = (Rc::downgrade(client), frame.request_id);
         let key =
             pending.insert(Pending { client, request_id, query, deadline, is_report, memory });
-        let reply_to = ReplyTo { worker: self.handle.worker(), target: Target::Native(key) };
+        let reply_to = ReplyTo::new(self.handle.worker(), Target::Native(key), &operation, now);
         batch.push((reply_to, Request { caller, deadline, routing, operation }));
         Ok(())
     }

@@ -101,6 +101,11 @@ impl ConnectionLimits {
         }
     }
 
+    /// Counts the open client connections.
+    pub(crate) fn clients(&self) -> Permits {
+        self.clients.clone()
+    }
+
     pub(crate) fn has_http_connections(&self) -> bool {
         self.http.borrow().is_any_open()
     }

@@ -89,6 +89,7 @@ impl BoundHttp {
         for (listener, address) in listeners.into_iter().zip(&listens_on) {
             let acceptor = Rc::new(Acceptor {
                 is_loopback: address.ip().is_loopback(),
+                is_metrics_only: false,
                 tls: server.tls.clone(),
                 rejections: server.rejections.clone(),
                 workers: Rc::clone(workers),
@@ -105,15 +106,27 @@ fn start_listening(bound: Bound, launch: &HttpLaunch) -> Result<Vec<TcpListener>
 }
 
 /// Passes the connections of one listener to the workers.
-struct Acceptor {
+pub(super) struct Acceptor {
     is_loopback: bool,
+    is_metrics_only: bool,
     tls: Option<Rc<ServerTls>>,
     rejections: Rejections,
     workers: Rc<WorkerPool>,
 }
 
 impl Acceptor {
-    async fn run(self: Rc<Self>, listener: TcpListener, limits: Rc<ConnectionLimits>) {
+    /// The acceptor of the listener for health checks and metrics, which never uses TLS.
+    pub(super) fn for_metrics(server: &Server, workers: &Rc<WorkerPool>) -> Acceptor {
+        Acceptor {
+            is_loopback: false,
+            is_metrics_only: true,
+            tls: None,
+            rejections: server.rejections.clone(),
+            workers: Rc::clone(workers),
+        }
+    }
+
+    pub(super) async fn run(self: Rc<Self>, listener: TcpListener, limits: Rc<ConnectionLimits>) {
         // Dropping them with this task ends the handshakes when the server stops.
         let mut handshakes = JoinSet::new();
         for count in 1_u64.. {
@@ -133,7 +146,11 @@ impl Acceptor {
                 (Some(slot), None) => {
                     let rejections = self.rejections.clone();
                     let on_tls = move || rejections.report_unexpected_tls(Port::Http, remote);
-                    let layer = Layer::Plaintext(Some(Box::new(on_tls)));
+                    // The report would advise to configure TLS.
+                    let layer = match self.is_metrics_only {
+                        true => Layer::Plaintext(None),
+                        false => Layer::Plaintext(Some(Box::new(on_tls))),
+                    };
                     self.serve((socket, layer, Caller::Anonymous), slot);
                 }
                 (Some(slot), Some(tls)) => {
@@ -194,7 +211,14 @@ impl Acceptor {
     fn serve(&self, (socket, layer, caller): (TcpStream, Layer, Caller), slot: ConnectionSlot) {
         if let Ok(socket) = socket.into_std() {
             let (stream, is_loopback) = (DetachedHttpStream { socket, layer }, self.is_loopback);
-            self.workers.serve_http(HttpConnection { stream, caller, is_loopback, slot });
+            let is_metrics_only = self.is_metrics_only;
+            self.workers.serve_http(HttpConnection {
+                stream,
+                caller,
+                is_loopback,
+                is_metrics_only,
+                slot,
+            });
         }
     }
 

@@ -6,5 +6,6 @@ pub(super) mod connection_limits;
 mod http_connections;
 pub(super) mod http_listener;
 pub(super) mod listener;
+pub(super) mod metrics_listener;
 mod plaintext_http;
 pub(super) mod process_limits;

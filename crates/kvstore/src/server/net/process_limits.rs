@@ -20,6 +20,10 @@ const OTHER_CONNECTIONS_MAX: u32 =
 /// of other connections.
 const RESERVED_FILES: u64 = 64 + OTHER_CONNECTIONS_MAX as u64;
 
+/// Connections to the metrics listener. They do not count as clients, so that probes work on a
+/// server that is at its limit, and cannot bring it there.
+const METRICS_CONNECTIONS_MAX: u32 = 32;
+
 /// The descriptors of a tokio runtime: two for its poller, one to wake it, and one for signals.
 const FILES_PER_IO_THREAD: u64 = 4;
 
@@ -38,8 +42,10 @@ pub(crate) struct ClientLimit {
 
 impl ClientLimit {
     /// The limit of this process, which first asks for as many files as it may have.
-    pub(crate) fn of_process(configured: u32, io_threads: u16) -> Self {
-        let reserved = RESERVED_FILES + FILES_PER_IO_THREAD * u64::from(io_threads);
+    pub(crate) fn of_process(configured: u32, io_threads: u16, metrics: Option<Self>) -> Self {
+        let reserved = RESERVED_FILES
+            + FILES_PER_IO_THREAD * u64::from(io_threads)
+            + metrics.map_or(0, |metrics| metrics.clients_max.into());
         let needed = u64::from(configured) + reserved;
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         // A refusal leaves the limit as it was. Some systems refuse "unlimited" only.
@@ -49,6 +55,11 @@ impl ClientLimit {
         });
         let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         Self::reserving(reserved, configured, open_files_max)
+    }
+
+    /// The limit of the metrics listener.
+    pub(crate) fn of_metrics() -> Self {
+        Self::reserving(0, METRICS_CONNECTIONS_MAX, u64::MAX)
     }
 
     /// The limit where a process may open so many files.

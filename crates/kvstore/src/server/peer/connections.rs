@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::open_connection::OpenConnection;
 use super::other_program::OtherProgram;
 use super::snapshot_channel::SnapshotChannel;
+use crate::metrics::PeerTraffic;
 use crate::service::{ForwardMessage, SendError};
 use crate::wire::{forward, peer};
 
@@ -74,6 +75,10 @@ pub(super) struct PeerConnection {
     is_ended: Cell<bool>,
     /// The connection for snapshots beside this one.
     pub(super) snapshots: SnapshotChannel,
+    sent_bytes: Cell<u64>,
+    /// What that server has sent, over any connection.
+    received_bytes: Cell<u64>,
+    dropped_messages: Cell<u64>,
 }
 
 impl PeerConnection {
@@ -152,6 +157,9 @@ impl PeerConnections {
             tls_failure: RefCell::default(),
             is_ended: Cell::new(false),
             snapshots: SnapshotChannel::default(),
+            sent_bytes: Cell::new(0),
+            received_bytes: Cell::new(0),
+            dropped_messages: Cell::new(0),
         });
         self.connections.insert(to, Rc::clone(&connection));
         connection
@@ -164,21 +172,51 @@ impl PeerConnections {
 
     /// Queues a message, unless there is no connection to exactly its receiver.
     pub(super) fn send(&self, envelope: &Envelope) {
-        let Some(connection) = self.to_member(envelope.to) else { return };
+        let Some(connection) = self.to_member(envelope.to) else {
+            return self.count_dropped(envelope.to.id);
+        };
         let open = connection.open.borrow();
         let Some(open) = open.as_ref() else { return };
         if open.socket.queued_bytes() > QUEUED_BYTES_MAX {
-            return;
+            return self.count_dropped(envelope.to.id);
         }
         let to = open.session.recipient();
         // A message too long for a frame cannot be sent at all; limits in bytes keep appends far
         // below it.
-        open.queue(|out| peer::encode_raft(out, to, envelope.term, &envelope.message));
+        let bytes = open.queue(|out| peer::encode_raft(out, to, envelope.term, &envelope.message));
+        connection.sent_bytes.update(|sent| sent + bytes);
+    }
+
+    #[cold]
+    fn count_dropped(&self, id: NodeId) {
+        if let Some(connection) = self.iter().find(|connection| connection.to.id == id) {
+            connection.dropped_messages.update(|dropped| dropped + 1);
+        }
+    }
+
+    /// Counts the bytes from a server. Those from a server that is not dialed are not counted, so
+    /// that unknown servers cannot add series to the metrics.
+    pub(super) fn count_received(&self, id: NodeId, bytes: u64) {
+        if let Some(connection) = self.iter().find(|connection| connection.to.id == id) {
+            connection.received_bytes.update(|received| received + bytes);
+        }
+    }
+
+    pub(super) fn traffic(&self) -> BTreeMap<NodeId, PeerTraffic> {
+        let mut peers = BTreeMap::<NodeId, PeerTraffic>::new();
+        for connection in self.iter() {
+            let peer = peers.entry(connection.to.id).or_default();
+            peer.sent_bytes += connection.sent_bytes.get() + connection.snapshots.sent_bytes.get();
+            peer.received_bytes += connection.received_bytes.get();
+            peer.dropped_messages += connection.dropped_messages.get();
+        }
+        peers
     }
 
     /// Queues a forwarded request, or the response to one.
     pub(super) fn forward(&self, to: Member, message: &ForwardMessage) -> Result<(), SendError> {
-        let open = self.to_member(to).ok_or(SendError::NotNow)?.open.borrow();
+        let connection = self.to_member(to).ok_or(SendError::NotNow)?;
+        let open = connection.open.borrow();
         let open = open.as_ref().ok_or(SendError::NotNow)?;
         if !open.session.accepts_forwarding() {
             return Err(SendError::Unsupported);
@@ -194,7 +232,8 @@ impl PeerConnections {
         if open.socket.queued_bytes() > bytes_max {
             return Err(SendError::NotNow);
         }
-        open.queue(|out| forward::encode(out, open.session.recipient(), message));
+        let bytes = open.queue(|out| forward::encode(out, open.session.recipient(), message));
+        connection.sent_bytes.update(|sent| sent + bytes);
         Ok(())
     }
 

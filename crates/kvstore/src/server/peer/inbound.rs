@@ -104,7 +104,7 @@ async fn read_each(
 ) -> io::Result<ClosedBy> {
     server.borrow_mut().peers.add_socket(&connection.socket);
     loop {
-        let mut has_read = false;
+        let unread_bytes = input.len();
         while let Some(frame) = frame::decode(input, FRAME_BYTES_MAX).map_err(io::Error::other)? {
             let keep = |bytes: &[u8]| server.borrow_mut().command_buffer.keep(&frame.body, bytes);
             let unreadable = |error| unreadable(server, &connection.session, error);
@@ -119,10 +119,11 @@ async fn read_each(
             if !stays_open {
                 return Ok(ClosedBy::ThisServer);
             }
-            has_read = true;
         }
-        if has_read {
-            server.borrow().inbox.wake();
+        if input.len() < unread_bytes {
+            let (server, bytes) = (server.borrow(), (unread_bytes - input.len()) as u64);
+            server.peers.connections.count_received(connection.session.member.id, bytes);
+            server.inbox.wake();
         }
         if connection.socket.is_closed() {
             return Ok(ClosedBy::ThisServer);

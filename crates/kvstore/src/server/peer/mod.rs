@@ -52,6 +52,7 @@ pub(super) use self::credential::PeerCredential;
 use self::join_requests::{JoinRequest, JoinRequests};
 use self::relocation::Relocation;
 use self::trusted_addresses::TrustedAddresses;
+use crate::metrics::PeerTraffic;
 use crate::peer_identity::{KnownPeers, SILENCE_MAX};
 use crate::service::{ForwardMessage, SendError};
 use crate::transport::buffered_socket::BufferedSocket;
@@ -142,6 +143,11 @@ impl Peers {
         let warnings =
             self.connections.iter().map(|it| [it.other_program_warning(), it.tls_warning()]);
         warnings.flatten().flatten()
+    }
+
+    /// The traffic with each server that this one dials.
+    pub(super) fn traffic(&self) -> BTreeMap<NodeId, PeerTraffic> {
+        self.connections.traffic()
     }
 
     /// Whether this server has a connection to exactly this member.

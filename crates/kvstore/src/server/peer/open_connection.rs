@@ -40,11 +40,16 @@ impl OpenConnection {
     }
 
     /// Lets `fill` queue something that is to leave with the next flush. What it cannot encode is
-    /// not sent.
-    pub(super) fn queue(&self, fill: impl FnOnce(&mut BytesMut) -> Result<(), frame::FrameError>) {
+    /// not sent. Returns the number of bytes.
+    pub(super) fn queue(
+        &self,
+        fill: impl FnOnce(&mut BytesMut) -> Result<(), frame::FrameError>,
+    ) -> u64 {
+        let before = self.socket.queued_bytes();
         if self.socket.append(fill).is_ok() {
             self.is_to_flush.set(true);
         }
+        self.socket.queued_bytes().saturating_sub(before) as u64
     }
 
     pub(super) fn flush(&self) {

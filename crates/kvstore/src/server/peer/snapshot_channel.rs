@@ -28,6 +28,7 @@ pub(super) struct SnapshotChannel {
     wanted: Notify,
     /// When something was sent last.
     last_used: Cell<Option<Instant>>,
+    pub(super) sent_bytes: Cell<u64>,
 }
 
 impl SnapshotChannel {
@@ -45,7 +46,8 @@ impl SnapshotChannel {
         self.last_used.set(Some(Instant::now()));
         let to = open.session.recipient();
         let SnapshotEnvelope { snapshot, message, .. } = envelope;
-        open.queue(|out| peer::encode_snapshot(out, to, *snapshot, message));
+        let bytes = open.queue(|out| peer::encode_snapshot(out, to, *snapshot, message));
+        self.sent_bytes.update(|sent| sent + bytes);
         Carried::Taken
     }
 

@@ -1,0 +1,50 @@
+//! The standard `process_*` metrics. They are read from `/proc`, and omitted without it.
+
+use std::fmt;
+use std::fs;
+
+use super::family::Families;
+use super::family::Sample::{FloatGauge, Gauge, Seconds};
+
+/// The unit of the times in `/proc`. Linux fixes it, whatever the kernel's own tick rate is.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+pub(super) fn encode(out: &mut Families<'_>) -> fmt::Result {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let (stat, status) = (read("/proc/self/stat"), read("/proc/self/status"));
+    // The fields are numbered as in proc(5). The second is a name that can contain anything.
+    let seconds = |field: usize| {
+        let ticks = stat.rsplit_once(')')?.1.split_whitespace().nth(field - 3)?;
+        Some(ticks.parse::<f64>().ok()? / TICKS_PER_SECOND)
+    };
+    let cpu = seconds(14).zip(seconds(15)).map(|(user, system)| Seconds(user + system));
+    let boot = number_after(&read("/proc/stat"), "btime");
+    let start = boot.zip(seconds(22)).map(|(boot, start)| FloatGauge(boot as f64 + start));
+    let memory = |name| number_after(&status, name).map(|kib| Gauge(kib.saturating_mul(1024)));
+    let files_max = number_after(&read("/proc/self/limits"), "Max open files").map(Gauge);
+    let metrics = [
+        ("process_cpu_seconds", "User and system CPU time.", cpu),
+        ("process_start_time_seconds", "When the process started, in Unix time.", start),
+        ("process_resident_memory_bytes", "Resident memory.", memory("VmRSS:")),
+        ("process_virtual_memory_bytes", "Virtual memory.", memory("VmSize:")),
+        ("process_open_fds", "Open file descriptors.", open_files().map(Gauge)),
+        ("process_max_fds", "The limit of open file descriptors.", files_max),
+    ];
+    let mut known = metrics.into_iter().filter_map(|(name, help, it)| Some((name, help, it?)));
+    known.try_for_each(|(name, help, sample)| out.one(name, help, sample))
+}
+
+/// The first number on the line that starts with `name`.
+fn number_after(text: &str, name: &str) -> Option<u64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    rest.split_whitespace().next()?.parse().ok()
+}
+
+fn open_files() -> Option<u64> {
+    const DIRECTORY: &str = "/proc/self/fd";
+    // Since Linux 6.2 the size is the number of entries, which saves listing thousands of them.
+    match fs::metadata(DIRECTORY).ok()?.len() {
+        0 => Some(fs::read_dir(DIRECTORY).ok()?.count() as u64),
+        count => Some(count),
+    }
+}

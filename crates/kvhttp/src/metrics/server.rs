@@ -1,0 +1,116 @@
+//! The names and descriptions of the metrics that the event loop reports.
+
+use std::fmt;
+
+use kvstore::metrics::{
+    Counters, FollowerMetrics, PeerTraffic, RaftMetrics, RequestType, ServerMetrics, SlowCause,
+};
+
+use super::family::Sample::{self, Counter, FloatGauge, Gauge, Histogram, Seconds};
+use super::family::{Families, Labels};
+
+pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
+    let labels = vec![
+        ("cluster", metrics.cluster.clone()),
+        ("server", metrics.server.clone()),
+        ("version", env!("CARGO_PKG_VERSION").to_owned()),
+    ];
+    out.many("kvctl_build_info", "The identity of this server. Always 1.", [(labels, Gauge(1))])?;
+    raft(out, &metrics.raft, &metrics.counters)?;
+    latency(out, &metrics.counters)?;
+    storage(out, metrics)?;
+    network(out, metrics)
+}
+
+fn raft(out: &mut Families<'_>, raft: &RaftMetrics, counters: &Counters) -> fmt::Result {
+    let metrics = [
+        ("has_leader", "Whether this server knows a leader.", Sample::flag(raft.has_leader)),
+        ("is_leader", "Whether this server is the leader.", Sample::flag(raft.is_leader)),
+        ("is_learner", "Whether this server is a learner.", Sample::flag(raft.is_learner)),
+        ("leader_changes_seen", "Leader changes seen.", Counter(counters.leader_changes)),
+        ("proposals_committed", "The commit index.", Counter(raft.commit)),
+        ("proposals_applied", "The applied index.", Counter(raft.applied)),
+        ("proposals_pending", "Uncommitted entries.", Gauge(raft.last.saturating_sub(raft.commit))),
+        ("proposals_failed", "Writes not committed in time.", Counter(counters.failed_writes)),
+    ];
+    for (name, help, sample) in metrics {
+        out.one(&format!("etcd_server_{name}"), help, sample)?;
+    }
+    out.one("kvctl_voters", "The number of voting members.", Gauge(raft.voters))?;
+    let labels = |follower: &FollowerMetrics| -> Labels {
+        let role = if follower.is_learner { "learner" } else { "voter" };
+        vec![("follower", follower.id.to_string()), ("role", role.to_owned())]
+    };
+    out.many(
+        "kvctl_follower_lag_entries",
+        "Committed entries that a follower has not acknowledged.",
+        raft.followers.iter().map(|it| (labels(it), Gauge(it.lag_entries))),
+    )?;
+    out.many(
+        "kvctl_follower_last_contact_seconds",
+        "The time since the last message from a follower.",
+        raft.followers.iter().map(|it| (labels(it), FloatGauge(it.silence.as_secs_f64()))),
+    )
+}
+
+fn latency(out: &mut Families<'_>, counters: &Counters) -> fmt::Result {
+    let requests = RequestType::ALL.iter().zip(&counters.requests);
+    out.many(
+        "kvctl_request_duration_seconds",
+        "The time from the arrival of a request until its result is known.",
+        requests.map(|(it, times)| (vec![("type", it.name().to_owned())], Histogram(times))),
+    )?;
+    let slow = SlowCause::ALL.iter().zip(counters.slow_requests);
+    out.many(
+        "kvctl_slow_requests",
+        "Requests that took 500 ms or more.",
+        slow.map(|(it, count)| (vec![("cause", it.name().to_owned())], Counter(count))),
+    )?;
+    let help = "Stalls of the event loop of 100 ms or more.";
+    out.one("kvctl_event_loop_stalls", help, Counter(counters.stalls))?;
+    let help = "The total time of those stalls.";
+    out.one("kvctl_event_loop_stall_seconds", help, Seconds(counters.stall_time.as_secs_f64()))?;
+    let help = "The time to write and sync one batch of the log.";
+    out.one("etcd_disk_wal_fsync_duration_seconds", help, Histogram(&counters.log_writes))?;
+    let help = "The time to write one snapshot.";
+    out.one("kvctl_snapshot_duration_seconds", help, Histogram(&counters.snapshots))
+}
+
+fn storage(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
+    let (store, usage) = (metrics.store, metrics.store.usage);
+    let history_bytes = usage.used_bytes.saturating_sub(usage.key_bytes);
+    let gauges = [
+        ("kvctl_revision", "The current revision.", store.revision),
+        ("kvctl_keys", "The number of keys.", store.keys),
+        ("kvctl_leases", "The number of leases.", store.leases),
+        ("kvctl_keys_bytes", "The memory of the current keys.", usage.key_bytes),
+        ("kvctl_history_bytes", "The memory of the history.", history_bytes),
+        ("etcd_mvcc_db_total_size_in_bytes", "The memory of keys and history.", usage.used_bytes),
+        ("etcd_server_quota_backend_bytes", "The storage quota.", usage.quota_bytes),
+    ];
+    gauges.into_iter().try_for_each(|(name, help, value)| out.one(name, help, Gauge(value)))?;
+    let help = "Whether this server refuses writes that add data.";
+    out.one("kvctl_writes_refused", help, Sample::flag(metrics.refuses_writes))?;
+    let Some(disk) = metrics.disk else { return Ok(()) };
+    let help = "The free space in the file system of the data directory.";
+    out.one("kvctl_disk_free_bytes", help, Gauge(disk.free_bytes))?;
+    out.one("kvctl_disk_size_bytes", "The size of that file system.", Gauge(disk.size_bytes))
+}
+
+fn network(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
+    let mut per_peer = |name, help, label, count: fn(&PeerTraffic) -> u64| {
+        let peers = metrics.peers.iter();
+        let series = peers.map(|(id, it)| (vec![(label, id.to_string())], Counter(count(it))));
+        out.many(&format!("etcd_network_peer_{name}"), help, series)
+    };
+    per_peer("sent_bytes", "Bytes sent to a peer.", "To", |it| it.sent_bytes)?;
+    per_peer("received_bytes", "Bytes received from a peer.", "From", |it| it.received_bytes)?;
+    per_peer("sent_failures", "Messages that could not be sent.", "To", |it| it.dropped_messages)?;
+    let connections = Gauge(metrics.client_connections.into());
+    out.one("kvctl_client_connections", "Open client connections.", connections)?;
+    let certificates = metrics.certificates.iter().map(|(used_as, not_after)| {
+        (vec![("use", (*used_as).to_owned())], Gauge(u64::try_from(*not_after).unwrap_or(0)))
+    });
+    let help = "When a certificate expires.";
+    out.many("kvctl_certificate_expiry_timestamp_seconds", help, certificates)
+}

@@ -1,0 +1,130 @@
+//! `/livez` and `/readyz`, in the format of etcd and Kubernetes.
+//!
+//! Anyone can request them, so a reason never contains names, addresses or log positions.
+
+use std::time::Duration;
+
+use http::StatusCode;
+use kvstore::frontend::Handle;
+use kvstore::service::{Admin, Caller, ErrorKind, Inspection, Scope, ServiceError};
+use kvstore::store::FeatureLevel;
+use kvstore::wire::request::Consistency;
+
+/// The time that one check may take.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Liveness must not depend on other servers: a restart does not bring a quorum back.
+const LIVENESS: &[Check] = &[Check::EventLoop];
+
+const READINESS: &[Check] =
+    &[Check::Shutdown, Check::NonLearner, Check::SerializableRead, Check::LinearizableRead];
+
+#[derive(Clone, Copy, Debug)]
+enum Check {
+    EventLoop,
+    Shutdown,
+    NonLearner,
+    SerializableRead,
+    LinearizableRead,
+}
+
+/// The checks that a path requests.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Probe(&'static [Check]);
+
+impl Probe {
+    /// Recognizes `/livez`, `/readyz`, and a single check such as `/readyz/non_learner`.
+    pub(crate) fn at(path: &str) -> Option<Probe> {
+        let (checks, rest) = match path.strip_prefix("/livez") {
+            Some(rest) => (LIVENESS, rest),
+            None => (READINESS, path.strip_prefix("/readyz")?),
+        };
+        if rest.is_empty() {
+            return Some(Probe(checks));
+        }
+        let name = rest.strip_prefix('/')?;
+        let check = checks.iter().find(|check| check.name() == name)?;
+        Some(Probe(std::slice::from_ref(check)))
+    }
+
+    /// Returns the status and the body. The query may contain `verbose` and `exclude=NAME`.
+    pub(crate) async fn run(self, handle: &Handle, query: &str) -> (StatusCode, String) {
+        let parameters = || query.split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
+        let (mut lines, mut has_failed) = (String::new(), false);
+        for check in self.0 {
+            let name = check.name();
+            if parameters().any(|parameter| parameter == ("exclude", name)) {
+                continue;
+            }
+            // A stalled event loop does not enforce the timeouts of its requests.
+            let result = tokio::time::timeout(TIMEOUT, check.run(handle)).await;
+            match result.unwrap_or(Err("no response in time")) {
+                Ok(()) => lines += &format!("[+]{name} ok\n"),
+                Err(reason) => {
+                    lines += &format!("[-]{name} failed: {reason}\n");
+                    has_failed = true;
+                }
+            }
+        }
+        match (has_failed, parameters().any(|(name, _)| name == "verbose")) {
+            (true, _) => (StatusCode::SERVICE_UNAVAILABLE, lines),
+            (false, true) => (StatusCode::OK, lines + "ok\n"),
+            (false, false) => (StatusCode::OK, "ok\n".to_owned()),
+        }
+    }
+}
+
+impl Check {
+    fn name(self) -> &'static str {
+        match self {
+            Check::EventLoop => "event_loop",
+            Check::Shutdown => "shutdown",
+            Check::NonLearner => "non_learner",
+            Check::SerializableRead => "serializable_read",
+            Check::LinearizableRead => "linearizable_read",
+        }
+    }
+
+    async fn run(self, handle: &Handle) -> Result<(), &'static str> {
+        // The base level, so that a server is ready while older members hold the level back.
+        let read = async |consistency| {
+            let needs = (consistency, FeatureLevel::BASE);
+            let view = handle.read(Caller::Anonymous, needs, Scope::Public, TIMEOUT).await;
+            view.map(drop).map_err(reason)
+        };
+        match self {
+            Check::EventLoop => {
+                let inspection = Admin::Inspect(Inspection::Features);
+                handle.admin(Caller::Server, inspection, TIMEOUT).await.map(drop).map_err(reason)
+            }
+            Check::Shutdown if handle.state().is_stopping => Err(SHUTTING_DOWN),
+            Check::Shutdown => Ok(()),
+            Check::NonLearner => {
+                let report = handle.cluster(Caller::Server, Consistency::Stale, TIMEOUT).await;
+                let report = report.map_err(reason)?;
+                let is_voter =
+                    report.members.iter().any(|it| it.member == report.me && !it.is_learner);
+                is_voter.then_some(()).ok_or("this server is not a voting member")
+            }
+            // Without a replica, a stale read would wait for one.
+            Check::SerializableRead if handle.cluster_id().is_none() => Err(NOT_READY),
+            Check::SerializableRead => read(Consistency::Stale).await,
+            Check::LinearizableRead if !handle.state().has_leader => Err(NO_LEADER),
+            Check::LinearizableRead => read(Consistency::Linearizable).await,
+        }
+    }
+}
+
+const NO_LEADER: &str = "no leader";
+const NOT_READY: &str = "this server has not caught up with a cluster; see `kvctl status`";
+const SHUTTING_DOWN: &str = "this server is shutting down";
+
+fn reason(error: ServiceError) -> &'static str {
+    match error.kind {
+        ErrorKind::NoLeader => NO_LEADER,
+        ErrorKind::Timeout => "no response in time",
+        ErrorKind::Overloaded => "this server is overloaded",
+        ErrorKind::ShuttingDown => SHUTTING_DOWN,
+        _ => NOT_READY,
+    }
+}

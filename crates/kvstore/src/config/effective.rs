@@ -1,0 +1,150 @@
+//! The effective value of every setting, with the line that sets it: `kvctl config show`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::units::{Size, Time};
+use super::{Compaction, Fsync, FullConfig, KeyPairPaths, PathTemplate, TlsConfig, WalIo};
+
+/// One setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Setting {
+    /// Its key with the names of its tables, such as `raft.heartbeat` or `server.s1.addr`.
+    pub name: String,
+    /// Its value as it would be written in the file, without quotation marks. `None` if it has no
+    /// value.
+    pub value: Option<String>,
+    /// The line of the file that sets it. `None` for a default.
+    pub line: Option<u64>,
+}
+
+struct Settings<'a> {
+    config: &'a FullConfig,
+    /// What stands for `{id}` in paths.
+    id: &'a str,
+    listed: Vec<Setting>,
+}
+
+impl FullConfig {
+    /// Lists all settings. With `id`, it omits the other servers and expands `{id}` in paths.
+    #[must_use]
+    pub fn settings(&self, id: Option<&str>) -> Vec<Setting> {
+        let mut settings = Settings { config: self, id: id.unwrap_or("{id}"), listed: Vec::new() };
+        settings.add("cluster", &self.base.cluster);
+        settings.add_servers(id);
+        settings.add_storage();
+        settings.add_limits();
+        settings.add("http.watch_progress", Time(self.http.watch_progress));
+        settings.add_list("http.allowed_hosts", &self.http.allowed_hosts);
+        settings.add_optional("auth.token_ttl", self.http.token_ttl.map(Time));
+        self.tls.iter().for_each(|tls| settings.add_tls(tls));
+        settings.listed
+    }
+}
+
+impl Settings<'_> {
+    fn add(&mut self, name: &str, value: impl ToString) {
+        self.add_optional(name, Some(value));
+    }
+
+    fn add_optional(&mut self, name: &str, value: Option<impl ToString>) {
+        let (value, line) = (value.map(|it| it.to_string()), self.config.place_of(name).line);
+        self.listed.push(Setting { name: name.to_owned(), value, line });
+    }
+
+    fn add_list(&mut self, name: &str, values: &[String]) {
+        self.add_optional(name, (!values.is_empty()).then(|| values.join(", ")));
+    }
+
+    fn add_servers(&mut self, only: Option<&str>) {
+        let FullConfig { base, http, .. } = self.config;
+        for server in base.servers.iter().filter(|it| only.is_none_or(|id| id == it.id)) {
+            let (id, name) = (&server.id, |key| format!("server.{}.{key}", server.id));
+            self.add(&name("addr"), &server.address);
+            self.add(&name("listen"), base.listen_address(id).unwrap_or(&server.address));
+            let address = http.addresses.get(id);
+            self.add_optional(&name("http"), address.map(|it| &it.advertised));
+            let listen = address.map(|it| it.listen.as_ref().unwrap_or(&it.advertised));
+            self.add_optional(&name("http_listen"), listen);
+            self.add_optional(&name("metrics_listen"), http.metrics_listen.get(id));
+        }
+    }
+
+    fn add_storage(&mut self) {
+        let FullConfig { base, io_threads, .. } = self.config;
+        let (raft, election) = (&base.raft, &base.raft.election);
+        self.add("node.data", base.data.directory(self.id).display());
+        self.add("node.cluster_exists", base.cluster_exists());
+        self.add("node.io_threads", io_threads.map_or("automatic".into(), |it| it.to_string()));
+        self.add("raft.heartbeat", Time(raft.heartbeat));
+        let (shortest, longest) = (Time(*election.start()), Time(*election.end()));
+        self.add("raft.election", format!("{shortest}..{longest}"));
+        self.add("raft.snapshot_every", Size(raft.snapshot_every_bytes));
+        self.add("raft.snapshot_rate", Size(raft.snapshot_rate_bytes));
+        self.add("raft.fsync", if raft.fsync == Fsync::Always { "always" } else { "unsafe-never" });
+        self.add("wal.segment", Size(base.wal.segment_bytes));
+        self.add("wal.disk", if base.wal.disk == WalIo::Inline { "inline" } else { "thread" });
+    }
+
+    fn add_limits(&mut self) {
+        let (limits, history) = (&self.config.base.limits, self.config.base.history());
+        self.add("limits.key", Size(limits.command.key_bytes_max.into()));
+        self.add("limits.value", Size(limits.command.value_bytes_max.into()));
+        self.add("limits.request", Size(limits.command.command_bytes_max.into()));
+        self.add("limits.connections", limits.connections_max);
+        self.add_optional("limits.quota", history.quota_bytes.map(Size));
+        let is_auto = history.compaction == Compaction::Auto;
+        let time = |time: Duration| is_auto.then_some(Time(time));
+        self.add("history.compaction", if is_auto { "auto" } else { "clients" });
+        self.add_optional("history.age", time(history.age_max));
+        self.add_optional("history.size", is_auto.then_some(Size(history.bytes_max)));
+        self.add_optional("history.revisions", history.revisions_max);
+        self.add_optional("history.grace", time(history.grace));
+    }
+
+    /// The tables inside `[tls]` default to its values.
+    fn add_tls(&mut self, tls: &TlsConfig) {
+        let (identity, crl) = (tls.identity.as_ref(), tls.crl.as_ref());
+        self.add_key_pair("tls", identity);
+        self.add_path("tls.ca", Some(&tls.ca));
+        self.add_path("tls.client_ca", tls.client_ca.as_ref());
+        self.add_path("tls.crl", crl);
+        self.add_optional("tls.transition", tls.transition.map(|step| step.name()));
+        self.add_key_pair("tls.peer", tls.peer.identity.as_ref().or(identity));
+        self.add_path("tls.peer.ca", tls.peer.ca.as_ref().or(Some(&tls.ca)));
+        self.add_path("tls.peer.crl", tls.peer.crl.as_ref().or(crl));
+        self.add_list("tls.peer.names", &tls.peer_names);
+        self.add_key_pair("tls.http", tls.http.identity.as_ref().or(identity));
+        self.add_path("tls.http.client_ca", tls.http.ca.as_ref().or(tls.client_ca.as_ref()));
+        self.add_path("tls.http.crl", tls.http.crl.as_ref().or(crl));
+        self.add_key_pair("tls.client", tls.client.as_ref());
+    }
+
+    fn add_key_pair(&mut self, table: &str, pair: Option<&KeyPairPaths>) {
+        self.add_path(&format!("{table}.cert"), pair.map(|pair| &pair.cert));
+        self.add_path(&format!("{table}.key"), pair.map(|pair| &pair.key));
+    }
+
+    fn add_path(&mut self, name: &str, path: Option<&PathTemplate>) {
+        let path = path.map(|path| path.path(self.id));
+        self.add_optional(name, path.as_deref().map(Path::display));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::config::{keys, read};
+
+    #[test]
+    fn every_key_of_the_file_is_listed() {
+        let text = "cluster = 'c'\nserver = [{ id = 's1', addr = 'h:1' }]\n[tls]\nca = 'ca.crt'";
+        let settings = read::config(Path::new("kv.toml"), text).unwrap().settings(None);
+        let listed: BTreeSet<&str> = settings.iter().flat_map(|it| it.name.split('.')).collect();
+        let missing: Vec<&str> = keys().filter(|key| !listed.contains(key)).collect();
+        assert_eq!(missing, ["id"], "the ID is a part of the names");
+    }
+}

@@ -1,0 +1,194 @@
+//! What a server measures about itself, as plain data. The event loop counts without locks or
+//! atomics, and copies its counters when a front end requests them.
+
+mod histogram;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::node::NodeId;
+
+pub use self::histogram::Histogram;
+use crate::leader::quota::StorageUsage;
+
+/// The metrics of one server at one moment. They contain no keys, paths or addresses, because any
+/// client may read them.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ServerMetrics {
+    /// The ID of the server.
+    pub server: String,
+    /// The name of its cluster.
+    pub cluster: String,
+    /// What it has counted since its start.
+    pub counters: Counters,
+    /// The state of its Raft node. All zero until it belongs to a cluster.
+    pub raft: RaftMetrics,
+    /// The size of its store. All zero until it has one.
+    pub store: StoreMetrics,
+    /// The traffic with each server to which it keeps a connection.
+    pub peers: BTreeMap<NodeId, PeerTraffic>,
+    /// The file system of its data directory, unless it cannot be queried.
+    pub disk: Option<DiskMetrics>,
+    /// Whether it refuses writes that add data.
+    pub refuses_writes: bool,
+    /// The number of open client connections.
+    pub client_connections: u32,
+    /// The expiry of each certificate by its use, in seconds of Unix time.
+    pub certificates: Vec<(&'static str, i64)>,
+}
+
+/// What the event loop has counted since the server started.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Counters {
+    /// The time from the arrival of a request to its response, in the order of
+    /// [`RequestType::ALL`].
+    pub requests: [Histogram; RequestType::ALL.len()],
+    /// The slow requests, in the order of [`SlowCause::ALL`].
+    pub slow_requests: [u64; SlowCause::ALL.len()],
+    /// The writes that failed because they were not committed in time, or at all.
+    pub failed_writes: u64,
+    /// How often this server has learned of a new leader.
+    pub leader_changes: u64,
+    /// The time to write and sync one batch of the log.
+    pub log_writes: Histogram,
+    /// The time to write one snapshot.
+    pub snapshots: Histogram,
+    /// How often the event loop has stalled.
+    pub stalls: u64,
+    /// The total time of those stalls.
+    pub stall_time: Duration,
+}
+
+/// The state of a Raft node.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RaftMetrics {
+    /// Whether it knows the leader of its term.
+    pub has_leader: bool,
+    /// Whether it is that leader.
+    pub is_leader: bool,
+    /// Whether it is a member without a vote.
+    pub is_learner: bool,
+    /// The number of voting members.
+    pub voters: u64,
+    /// The last index that it knows to be committed.
+    pub commit: u64,
+    /// The last index that it has applied.
+    pub applied: u64,
+    /// The last index of its log.
+    pub last: u64,
+    /// The other members, if it is the leader.
+    pub followers: Vec<FollowerMetrics>,
+}
+
+/// A member, as its leader sees it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct FollowerMetrics {
+    /// Its ID.
+    pub id: NodeId,
+    /// Whether it has no vote.
+    pub is_learner: bool,
+    /// The committed entries that it has not acknowledged.
+    pub lag_entries: u64,
+    /// The time since its last message, or since the election if that is later.
+    pub silence: Duration,
+}
+
+/// The size of a store.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct StoreMetrics {
+    /// The current revision.
+    pub revision: u64,
+    /// The number of keys.
+    pub keys: u64,
+    /// The number of leases.
+    pub leases: u64,
+    /// The memory of the keys and the history, and its limit.
+    pub usage: StorageUsage,
+}
+
+/// The traffic with one other server.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct PeerTraffic {
+    /// The bytes of the messages to it.
+    pub sent_bytes: u64,
+    /// The bytes of the messages from it.
+    pub received_bytes: u64,
+    /// The Raft messages that were dropped because its connection was closed or congested.
+    pub dropped_messages: u64,
+}
+
+/// The size of a file system.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct DiskMetrics {
+    /// The space that an unprivileged process can still use.
+    pub free_bytes: u64,
+    /// Its capacity.
+    pub size_bytes: u64,
+}
+
+/// The types of requests whose latency is measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestType {
+    /// A linearizable or stale read.
+    Read,
+    /// A command that is written to the log.
+    Write,
+    /// A keep-alive, or a query about leases.
+    Lease,
+    /// A report, a backup, a membership change or a leadership transfer.
+    Admin,
+}
+
+impl RequestType {
+    /// All types, in the order of their discriminants.
+    pub const ALL: [RequestType; 4] =
+        [RequestType::Read, RequestType::Write, RequestType::Lease, RequestType::Admin];
+
+    /// The name in metrics and in the log.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            RequestType::Read => "read",
+            RequestType::Write => "write",
+            RequestType::Lease => "lease",
+            RequestType::Admin => "admin",
+        }
+    }
+}
+
+/// What a slow request has mostly waited for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlowCause {
+    /// This server's disk.
+    Disk,
+    /// This server's event loop.
+    EventLoop,
+    /// An election.
+    NoLeader,
+    /// Other servers, or the network.
+    Replication,
+}
+
+impl SlowCause {
+    /// All causes, in the order of their discriminants.
+    pub const ALL: [SlowCause; 4] =
+        [SlowCause::Disk, SlowCause::EventLoop, SlowCause::NoLeader, SlowCause::Replication];
+
+    /// The name in metrics and in the log.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            SlowCause::Disk => "disk",
+            SlowCause::EventLoop => "event-loop",
+            SlowCause::NoLeader => "no-leader",
+            SlowCause::Replication => "replication",
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Measures the event loop: the latency of requests, stalls, and writes to the disk.
+
+mod delays;
+mod report;
+
+use std::time::Duration;
+
+use raft::node::{NodeId, Term};
+use raft::replica::SnapshotEvent;
+
+use self::delays::Delays;
+use crate::frontend::{Permits, ReplyTo};
+use crate::metrics::{Counters, RequestType, SlowCause};
+use crate::service::{Effect, ErrorKind, Response, ServiceError};
+
+/// A request that takes longer is counted and logged as slow.
+const SLOW_REQUEST_US: u32 = 500_000;
+
+/// The event loop has stalled if it is this late, or takes this long for one step.
+const STALL_MIN: Duration = Duration::from_millis(100);
+
+/// All times are on the clock of the service.
+#[derive(Debug, Default)]
+pub(super) struct Meter {
+    counters: Counters,
+    delays: Delays,
+    /// When the event loop should have made progress. `None` before its first turn.
+    due: Option<Duration>,
+    /// The last leader that this server has known.
+    leader: Option<(Term, NodeId)>,
+    /// The slowest request that has not been logged.
+    slow: Option<SlowRequest>,
+    /// Counts the open client connections, once the server listens.
+    pub(super) clients: Option<Permits>,
+}
+
+/// The slowest request of a batch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SlowRequest {
+    request_type: RequestType,
+    took: Duration,
+    cause: SlowCause,
+}
+
+impl Meter {
+    /// Call this at the start of a turn, and after each step of it.
+    pub(super) fn on_progress(&mut self, now: Duration) {
+        let late = self.due.replace(now).map_or(Duration::ZERO, |due| now.saturating_sub(due));
+        self.delays.event_loop.add(now, late);
+        if late >= STALL_MIN {
+            self.counters.stalls += 1;
+            self.counters.stall_time += late;
+        }
+    }
+
+    /// The event loop may sleep until `deadline`.
+    pub(super) fn on_sleep(&mut self, deadline: Duration) {
+        self.due = self.due.max(Some(deadline));
+    }
+
+    /// A write of the log has ended, at `now` at the latest.
+    pub(super) fn on_log_write(&mut self, now: Duration, took: Duration) {
+        self.counters.log_writes.record(took);
+        self.delays.disk.add(now, took);
+    }
+
+    pub(super) fn on_snapshot(&mut self, event: &SnapshotEvent) {
+        if let SnapshotEvent::Written { took, .. } = event {
+            self.counters.snapshots.record(*took);
+        }
+    }
+
+    /// Call this whenever the leadership may have changed.
+    pub(super) fn on_leadership(&mut self, now: Duration, term: Term, leader: Option<NodeId>) {
+        let Some(leader) = leader else {
+            self.delays.leader_since = None;
+            return;
+        };
+        let is_new = self.leader.replace((term, leader)) != Some((term, leader));
+        self.counters.leader_changes += u64::from(is_new);
+        if is_new || self.delays.leader_since.is_none() {
+            self.delays.leader_since = Some(now);
+        }
+    }
+
+    /// Counts a response. `now_us` is `now` as [`ReplyTo::timestamp`] returns it.
+    #[inline]
+    pub(super) fn on_response(
+        &mut self,
+        (now, now_us): (Duration, u32),
+        (reply_to, outcome): &(ReplyTo, Result<Response, ServiceError>),
+    ) {
+        let Some((request_type, took_us)) = reply_to.age_us(now_us) else { return };
+        if let Some(histogram) = self.counters.requests.get_mut(request_type as usize) {
+            histogram.record_us(took_us.into());
+        }
+        if let (RequestType::Write, Err(error)) = (request_type, outcome) {
+            self.counters.failed_writes += u64::from(was_not_committed(error));
+        }
+        // A membership change waits for the new member to catch up.
+        if took_us >= SLOW_REQUEST_US && request_type != RequestType::Admin {
+            self.on_slow_request(now, request_type, Duration::from_micros(took_us.into()));
+        }
+    }
+
+    #[cold]
+    fn on_slow_request(&mut self, now: Duration, request_type: RequestType, took: Duration) {
+        let cause = self.delays.cause(now, took);
+        if let Some(count) = self.counters.slow_requests.get_mut(cause as usize) {
+            *count += 1;
+        }
+        if self.slow.is_none_or(|slowest| slowest.took < took) {
+            self.slow = Some(SlowRequest { request_type, took, cause });
+        }
+    }
+
+    pub(super) fn take_slow_request(&mut self) -> Option<SlowRequest> {
+        self.slow.take()
+    }
+}
+
+/// Whether the cluster has failed to commit a write. A redirect, an invalid request and a denied
+/// one are no failures of the cluster.
+fn was_not_committed(error: &ServiceError) -> bool {
+    error.effect == Effect::Unknown
+        || matches!(error.kind, ErrorKind::NoLeader | ErrorKind::Timeout | ErrorKind::Overloaded)
+}

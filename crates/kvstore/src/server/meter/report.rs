@@ -1,0 +1,87 @@
+//! Reports the measurements: as metrics, and as events of the log.
+
+use std::collections::BTreeMap;
+
+use raft::node::{Node, RoleName};
+
+use super::SlowRequest;
+use crate::frontend::Permits;
+use crate::leader::quota::StorageUsage;
+use crate::metrics::{
+    DiskMetrics, FollowerMetrics, RaftMetrics, ServerMetrics, SlowCause, StoreMetrics,
+};
+use crate::server::events::{Level, Record};
+use crate::server::state::Server;
+
+impl Server {
+    pub(in crate::server) fn metrics(&self) -> ServerMetrics {
+        let store = self.store().map(|store| StoreMetrics {
+            revision: store.revision().0,
+            keys: store.size().keys,
+            leases: store.leases().count(),
+            usage: StorageUsage::of(store, self.maintenance.quota()),
+        });
+        let disk = rustix::fs::statvfs(&self.settings.data).ok().map(|disk| DiskMetrics {
+            free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
+            size_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
+        });
+        let expiries = self.tls.iter().flat_map(|tls| tls.credentials().expiries.clone());
+        ServerMetrics {
+            server: self.me.id.to_string(),
+            cluster: self.settings.cluster.clone(),
+            counters: self.meter.counters.clone(),
+            raft: self.node().map(|node| self.raft_metrics(node)).unwrap_or_default(),
+            store: store.unwrap_or_default(),
+            peers: self.peers.traffic(),
+            disk,
+            refuses_writes: self.write_refusal().is_some(),
+            client_connections: self.meter.clients.as_ref().map_or(0, Permits::taken),
+            certificates: expiries.map(|file| (file.used_as.name(), file.not_after)).collect(),
+        }
+    }
+
+    fn raft_metrics(&self, node: &Node) -> RaftMetrics {
+        let (status, configuration) = (node.status(), node.configuration());
+        let elected = self.meter.delays.leader_since.unwrap_or_default();
+        let since_election = self.started.elapsed().saturating_sub(elected);
+        // While a member is replaced, two members have its ID, and a series must occur once.
+        let followers = status.followers.iter().map(|follower| {
+            let id = follower.member.id;
+            let is_learner = !configuration.is_voter(follower.member);
+            let silence = self.peers.last_contact(id).map_or(since_election, |at| at.elapsed());
+            let lag_entries = status.commit.0.saturating_sub(follower.matched.0);
+            let silence = silence.min(since_election);
+            ((id, is_learner), FollowerMetrics { id, is_learner, lag_entries, silence })
+        });
+        RaftMetrics {
+            has_leader: status.leader.is_some(),
+            is_leader: status.role == RoleName::Leader,
+            is_learner: configuration.learner(self.me).is_some(),
+            voters: configuration.members().filter(|it| configuration.is_voter(*it)).count() as u64,
+            commit: status.commit.0,
+            applied: status.applied.0,
+            last: status.last.0,
+            followers: BTreeMap::from_iter(followers).into_values().collect(),
+        }
+    }
+}
+
+impl SlowRequest {
+    #[cold]
+    pub(in crate::server) fn record(self) -> Record {
+        let (request_type, cause) = (self.request_type.name(), self.cause.name());
+        let reason = match self.cause {
+            SlowCause::Disk => "it waited for this server's disk",
+            SlowCause::EventLoop => "this server was busy or paused",
+            SlowCause::NoLeader => "it waited for a leader",
+            SlowCause::Replication => "it waited for other servers",
+        };
+        let message =
+            format!("a {request_type} request took {} ms: {reason}", self.took.as_millis());
+        Record::new(Level::Warn, "slow-request", message)
+            .field("type", request_type)
+            .field("took_ms", self.took)
+            .field("cause", cause)
+            .group(format!("{request_type} {cause}"))
+    }
+}
