@@ -110,6 +110,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Completions(args) => print(&completion::script(&args.shell)?),
         Command::Man(args) => help::write_pages(&args.directory),
         Command::Wal(args) => wal::run(&global, args),
+        Command::Config(args) => commands::config::run(&global, args.command),
         Command::Cert(args) => cert::run(&global, args.command),
         Command::Auth(AuthArgs { command: AuthCommand::ResetRoot(args) }) => {
             commands::auth::reset_root(&global, &args)

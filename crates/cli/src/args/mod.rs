@@ -6,6 +6,7 @@ mod cert;
 mod cluster;
 mod command_line;
 mod commands;
+mod config;
 mod credentials;
 mod history;
 mod key_transfer;
@@ -39,6 +40,7 @@ pub(crate) use commands::{
     BenchArgs, BenchOperation, BenchTarget, CasArgs, CompletionsArgs, DelArgs, DemoArgs, GetArgs,
     HelpArgs, LogArgs, LogFormat, LogLevel, ManArgs, ServeArgs, SetArgs, ShowArgs, TxnArgs,
 };
+pub(crate) use config::{ConfigArgs, ConfigCommand};
 pub(crate) use credentials::{
     CredentialArgs, Password, UserArg, may_contain_password, without_passwords,
 };
@@ -211,6 +213,8 @@ Examples:
     Log(LogArgs),
     /// Run a server
     Serve(ServeArgs),
+    /// Check a configuration file, or show the effective settings
+    Config(ConfigArgs),
     /// List, add, promote, remove and replace cluster members
     Member(MemberArgs),
     /// Show the cluster's leader, or transfer leadership
@@ -290,7 +294,7 @@ impl Command {
 pub(crate) const GROUPS: [(&str, &[&str]); 7] = [
     ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact"]),
     ("Coordination", &["lease", "lock", "elect"]),
-    ("Cluster", &["status", "health", "log", "serve", "member", "leader"]),
+    ("Cluster", &["status", "health", "log", "serve", "config", "member", "leader"]),
     ("Security", &["cert", "user", "role", "auth"]),
     ("Backup and recovery", &["snapshot", "export", "import", "wal", "recover"]),
     ("Tools", &["demo", "shell", "bench"]),

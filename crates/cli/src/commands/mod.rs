@@ -2,6 +2,7 @@
 
 pub(crate) mod auth;
 mod certificates;
+pub(crate) mod config;
 mod details;
 mod each_server;
 mod event_writer;
@@ -146,6 +147,7 @@ async fn run(
         }
         Command::Serve(_)
         | Command::Cert(_)
+        | Command::Config(_)
         | Command::Wal(_)
         | Command::Recover(_)
         | Command::Demo(_)

@@ -1,0 +1,60 @@
+//! The arguments of `config`, which checks and shows a configuration.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use clap_complete::engine::ArgValueCompleter;
+
+use crate::completion;
+
+/// `config`.
+#[derive(Args, Debug)]
+#[command(
+    subcommand_required = true,
+    arg_required_else_help = true,
+    disable_help_subcommand = true,
+    after_help = "\
+Examples:
+  kvctl config check kv.toml
+  kvctl config show --id s1
+
+These commands read files only and need no running server. For the keys of the file, see
+`kvctl help config`."
+)]
+pub(crate) struct ConfigArgs {
+    #[command(subcommand)]
+    pub(crate) command: ConfigCommand,
+}
+
+/// The subcommands of `config`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ConfigCommand {
+    /// Check a configuration file
+    #[command(after_help = "\
+Examples:
+  kvctl config check kv.toml
+  kvctl config check /etc/kvctl/cluster.toml --id s1
+
+Exits with code 0 if the file is valid, even if there are warnings. Otherwise it prints the first
+error with its line, and exits with code 2.")]
+    Check {
+        /// The file to check [default: the file that other commands read]
+        file: Option<PathBuf>,
+        /// Also check that the file lists this server, and that its certificates can be loaded
+        #[arg(long, value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
+        id: Option<String>,
+    },
+    /// Show the effective value of every setting, and its source
+    #[command(after_help = "\
+Examples:
+  kvctl config show
+  kvctl --config /etc/kvctl/cluster.toml config show --id s1 -o json
+
+A source is a line of the file, an environment variable, or the default. These are the values for a
+process that starts now, in this environment. `kvctl status` compares the running servers.")]
+    Show {
+        /// Show the settings of this server only, with {id} expanded in paths
+        #[arg(long, value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
+        id: Option<String>,
+    },
+}
