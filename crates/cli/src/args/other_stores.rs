@@ -14,7 +14,7 @@ const COMMANDS: [(&[&str], &str); 29] = [
     (&["exists", "count", "dbsize"], "kvctl get --prefix PREFIX --count"),
     (&["rm", "remove", "unset", "unlink"], "kvctl del KEY"),
     (&["rmr", "rmdir", "deleteall"], "kvctl del --prefix PREFIX"),
-    (&["endpoint", "info", "stats"], "kvctl status, or kvctl health"),
+    (&["endpoint", "info", "stats"], "kvctl status or kvctl health"),
     (&["ping", "cluster-health"], "kvctl health"),
     (&["members", "peers", "operator"], "kvctl member list"),
     (&["election", "campaign"], "kvctl elect NAME VALUE -- CMD"),
