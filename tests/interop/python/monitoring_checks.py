@@ -71,6 +71,12 @@ def active_alerts() -> list[str]:
     return sorted(alerts)
 
 
+def fired_alerts() -> set[str]:
+    """Returns the names of all alerts that have fired since Prometheus started."""
+    series = query('max_over_time(ALERTS{alertstate="firing"}[1h])')
+    return {labels["alertname"] for labels, _ in series}
+
+
 def expect_alerts(*expected: str) -> None:
     """Waits until these alerts fire, and no other is firing or pending."""
     wait_for("the alerts", active_alerts, sorted(expected))
@@ -117,8 +123,7 @@ def check_healthy_cluster(servers: list[Server]) -> None:
     expect_panel("Failures tolerated", 1)
     expect_panel("Roles", 2, 2, 3)
     expect_alerts()
-    fired = query('max_over_time(ALERTS{alertstate="firing"}[1h])')
-    require(not fired, f"alerts fired on a healthy cluster: {fired}")
+    require(not fired_alerts(), f"alerts fired on a healthy cluster: {fired_alerts()}")
 
 
 def check_rule_inputs() -> None:
@@ -138,13 +143,13 @@ def check_full_disk(server: Server) -> None:
     filler.unlink()
 
 
-def check_full_quota(servers: list[Server]) -> None:
-    leader = leader_first(servers)[0]
+def check_full_quota(leader: Server) -> None:
     for number in range(4):
         leader.put(f"large/{number}", bytes(QUOTA_BYTES // 4))
-    expect_alerts("KvctlQuotaAlmostFull", *(f"KvctlWritesRefused {it.instance}" for it in servers))
+    expect_alerts("KvctlQuotaAlmostFull", f"KvctlWritesRefused {leader.instance}")
     expect_panel("Disk and quota", 1)
     kvctl("del", "--prefix", "large/", "--yes")
+    expect_alerts()
 
 
 def check_failures(servers: list[Server]) -> None:
@@ -182,9 +187,10 @@ def main() -> None:
         check_healthy_cluster(servers)
         check_rule_inputs()
         check_full_disk(servers[0])
-        check_full_quota(servers)
+        check_full_quota(leader_first(servers)[0])
         check_failures(servers)
-        fired = query('count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))')
+        fired = fired_alerts()
+    require(len(fired) == 6, f"only the six provoked alerts may fire, but these did: {fired}")
     queries = sum(len(expressions) for expressions in PANELS.values())
     Path("summary").write_text(
         f"{queries} dashboard queries returned data; {len(fired)} alerts fired and resolved"
