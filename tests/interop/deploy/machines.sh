@@ -54,8 +54,8 @@ install_kvctl() {
     for n in 1 2; do on $n "cd /mnt; $(documented "Debian package")"; done
     on 3 "cd /mnt; $(documented "Release archive")"
     for n in 1 2 3; do
-        on $n 'test "$(systemctl is-active kvctl; systemctl is-enabled kvctl)" = "inactive
-disabled"
+        on $n 'test "$(systemctl is-active kvctl)" = inactive
+            test "$(systemctl is-enabled kvctl)" = disabled
             kvctl config check /etc/kvctl/cluster.toml
             test -z "$(systemd-analyze verify --man=no kvctl.service kvctl-backup.timer 2>&1)"'
     done
@@ -85,6 +85,8 @@ start_cluster() {
     done
     admin health --wait
     admin set ana 4
+    # The restrictions of the unit must not hide the process metrics.
+    curl -fsS http://kv1.internal:2381/metrics | grep '^process_resident_memory_bytes [1-9]'
     admin user add root --no-password
     admin user grant-role root root
     admin auth enable

@@ -91,12 +91,14 @@ class Cluster:
         return {pod["metadata"]["uid"] for pod in self.api.get(PODS)["items"]}
 
     def bootstraps(self):
-        self.wait_until_ready(3)
+        condition = "--for=jsonpath={.status.readyReplicas}=3"
+        run(*KUBECTL, "wait", condition, "--timeout=5m", "statefulset/kvctl")
         assert all(self.kubelet.probe(it, "livenessProbe") for it in self.api.get(PODS)["items"])
         self.kubelet.containers["kvctl-0"].exec("kvctl", "health", "--wait")
         eventually("the Service", lambda: self.kvctl("set", "ana", "4"))
 
     def restarts_one_pod_at_a_time(self):
+        self.wait_until_ready(3)
         before = self.uids()
         self.kubelet.fewest_ready = 3
         run(self.directory / "rolling-restart")
