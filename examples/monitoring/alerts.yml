@@ -117,13 +117,13 @@ groups:
             The keys of {{ $labels.job }} use {{ $value | humanizePercentage }} of the quota.
           runbook: docs/OPERATIONS.md#storage-quota
 
+      # A server keeps about 300 descriptors in reserve, and rejects clients rather than use them.
       - alert: KvctlFileDescriptorsLow
-        expr: process_open_fds{job=~"kvctl.*"} / process_max_fds > 0.8
+        expr: process_open_fds{job=~"kvctl.*"} > 0.8 * (process_max_fds - 300)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: >-
-            {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors.
+          summary: "{{ $labels.instance }} has {{ $value }} open files and may soon reject clients."
           runbook: docs/OPERATIONS.md#resource-limits
 
       - alert: KvctlCertificateExpiring
