@@ -5,7 +5,7 @@ use std::io;
 use std::path::{PathBuf, absolute};
 
 use kvstore::client::ServerCondition;
-use kvstore::config::{CONFIG_VARIABLE, Config, Source};
+use kvstore::config::{CONFIG_VARIABLE, Config, KeyPairPaths, Source, Transition};
 use kvstore::credentials::{
     CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, PASSWORD_VARIABLE, USER_VARIABLE,
     check_config_before_login, config_with_tls,
@@ -45,9 +45,23 @@ impl Credentials {
 
     /// The same without the login, for a check whether the old cluster runs. A slow login would
     /// look like a stopped server, whereas a server denies an anonymous request at once.
-    pub(crate) fn for_probe(global: &Global) -> Result<Credentials, Failure> {
-        let args = CredentialArgs { login: None, password: None, ..global.credentials.clone() };
-        Credentials::new(&args, config_with_tls(global.config.as_deref())?.as_ref())
+    ///
+    /// The check runs on the machine of the server `id`, which should not have the key of
+    /// `[tls.client]`. Without that key, it presents the certificate of the server.
+    pub(crate) fn for_probe(global: &Global, id: &str) -> Result<Credentials, Failure> {
+        let mut args = CredentialArgs { login: None, password: None, ..global.credentials.clone() };
+        let config = config_with_tls(global.config.as_deref())?;
+        let has_key = |pair: &&KeyPairPaths| pair.key.path(id).exists();
+        if let Some(tls) = config.as_ref().and_then(Config::tls)
+            && tls.transition != Some(Transition::DialPlaintext)
+            && let Some(own) = tls.identity.as_ref().filter(has_key)
+            && tls.client.as_ref().filter(has_key).is_none()
+            && args.cert.is_none()
+            && args.cert_key.is_none()
+        {
+            (args.cert, args.cert_key) = (Some(own.cert.path(id)), Some(own.key.path(id)));
+        }
+        Credentials::new(&args, config.as_ref())
     }
 
     /// Reads the credentials. Options and variables override the configuration.

@@ -21,6 +21,10 @@ use crate::quote::quoted;
 use crate::runtime::block_on;
 use crate::signals::Signals;
 
+/// Follows the commands that start the servers of a new cluster.
+pub(crate) const HTTP_NOTE: &str =
+    "To serve etcd's API, a server needs `http` in the configuration file, or --http HOST:PORT.";
+
 /// `kvctl recover`.
 pub(crate) fn run(global: &Global, args: RecoverArgs) -> Result<(), Failure> {
     let usage = |text: String| Failure::from_text(Exit::Usage, &text);
@@ -104,7 +108,8 @@ fn ask_others(
     if endpoints.is_empty() {
         return Ok(None);
     }
-    let client = Credentials::for_probe(global)?.builder().endpoints(endpoints).build()?;
+    let credentials = Credentials::for_probe(global, report.server.id.as_str())?;
+    let client = credentials.builder().endpoints(endpoints).build()?;
     let status = block_on(async { Ok(client.cluster().status().await) })?;
     let is_old = |server: &&ServerStatus| {
         let Ok(found) = &server.report else { return false };
@@ -280,6 +285,7 @@ impl Answer for RecoveryResult {
             "  kvctl serve --id ID --join {address} --addr HOST:PORT   with an empty directory"
         )?;
         writeln!(out, "  kvctl -e {address} member add ID HOST:PORT")?;
+        writeln!(out, "{HTTP_NOTE}")?;
         writeln!(
             out,
             "Also restart client applications: clients of the old cluster reject the new one."

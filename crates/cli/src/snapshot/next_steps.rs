@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use kvstore::config::{Config, Source};
+use kvstore::config::{Config, HttpConfig, Source};
 use raft::storage::RestoreOptions;
 
+use crate::commands::serve::DEFAULT_HTTP_ADDRESS;
 use crate::invocation::Invocation;
 use crate::quote::quoted;
 
@@ -15,12 +16,15 @@ pub(super) struct NextSteps {
     pub(super) start: String,
     /// For each other server: what starts it, and what adds it.
     pub(super) join: Vec<[String; 2]>,
+    /// Whether these commands give the servers an HTTP address.
+    pub(super) serves_http: bool,
 }
 
 impl NextSteps {
     pub(super) fn new(
         invocation: &Invocation,
         config: &Config,
+        http: &HttpConfig,
         restored: &RestoreOptions,
         data: &Path,
     ) -> NextSteps {
@@ -28,7 +32,8 @@ impl NextSteps {
         let own = quoted(own_address);
         let serve = |id: &str, address: &str, options: String| {
             let listen = config.listen_address(id).unwrap_or(address);
-            let insecure = if is_loopback(listen) { "" } else { " --insecure" };
+            let requires_tls = config.tls().is_some_and(|tls| tls.transition.is_none());
+            let insecure = if requires_tls || is_loopback(listen) { "" } else { " --insecure" };
             format!("{} --id {id} {options}{insecure}", invocation.typed("kvctl serve"))
         };
         // Only with `--join` does `serve` take an address that the configuration does not have.
@@ -40,6 +45,11 @@ impl NextSteps {
         let options = match is_listed {
             true => format!("--data {}", quoted(data)),
             false => unlisted(own_address, data),
+        };
+        let own_http = match (http.addresses.get(&own_id), &config.source) {
+            (Some(address), _) => Some(address.advertised.as_str()),
+            (None, Source::Default) if is_listed => Some(DEFAULT_HTTP_ADDRESS),
+            (None, _) => None,
         };
         let start = serve(&own_id, own_address, options);
         let steps = |id: &str, address: &str, options| {
@@ -57,11 +67,14 @@ impl NextSteps {
                     Some(name) if name != own_id => format!("{name}-{id}"),
                     _ => String::from(id),
                 };
-                steps(id, &address, unlisted(&address, &data.with_file_name(name)))
+                let mut options = unlisted(&address, &data.with_file_name(name));
+                options
+                    .extend(own_http.map(|it| format!(" --http {}", example_address(it, offset))));
+                steps(id, &address, options)
             };
             ids.zip(1..=2).map(example).collect()
         };
-        NextSteps { start, join }
+        NextSteps { start, join, serves_http: own_http.is_some() }
     }
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use kvstore::Endpoint;
-use kvstore::config::{Config, Source};
+use kvstore::config::{Config, FullConfig, Source};
 use kvstore::server::{self, NewClusterError, Restored, ServeError};
 use kvstore::store::SnapshotSummary;
 use raft::node::NodeId;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::next_steps::NextSteps;
 use super::{file, print};
 use crate::args::{Global, RestoreArgs};
-use crate::commands::recover::no_first_revision;
+use crate::commands::recover::{HTTP_NOTE, no_first_revision};
 use crate::credentials::{Credentials, check_access};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -49,7 +49,7 @@ pub(super) fn run(global: &Global, args: RestoreArgs) -> Result<(), Failure> {
 }
 
 async fn restore(global: &Global, args: RestoreArgs) -> Result<RestoreReport, Failure> {
-    let config = global.configuration()?;
+    let FullConfig { base: config, http, .. } = global.full_configuration()?;
     let wanted = options(&config, &args)?;
     let data = match &args.data {
         Some(data) => data.clone(),
@@ -65,7 +65,7 @@ async fn restore(global: &Global, args: RestoreArgs) -> Result<RestoreReport, Fa
     if !args.force {
         check_no_cluster_runs(global, &config, &wanted).await?;
     }
-    let next = NextSteps::new(&global.invocation, &config, &wanted, &data);
+    let next = NextSteps::new(&global.invocation, &config, &http, &wanted, &data);
     on_thread(move || {
         let restored =
             server::restore(&data, &config, &snapshot, saved.revision, &wanted, args.min_revision);
@@ -133,7 +133,7 @@ async fn check_no_cluster_runs(
     addresses.sort();
     addresses.dedup();
     // A client keeps to the first cluster that it meets, so each address gets its own.
-    let credentials = Credentials::for_probe(global)?;
+    let credentials = Credentials::for_probe(global, wanted.id.as_str())?;
     let mut asking = tokio::task::JoinSet::new();
     for address in addresses {
         let endpoint = Endpoint { id: None, address: address.clone() };
@@ -200,6 +200,9 @@ impl Answer for RestoreReport {
         writeln!(out, "\nRestore on this one server only. Start each other server with an empty")?;
         writeln!(out, "directory (move its old one away), then add it:")?;
         self.next.join.iter().flatten().try_for_each(|line| writeln!(out, "  {line}"))?;
+        if !self.next.serves_http {
+            writeln!(out, "{HTTP_NOTE}")?;
+        }
         if self.next.start.ends_with("--insecure") {
             writeln!(
                 out,
