@@ -11,6 +11,10 @@ use libtest_mimic::{Arguments, Failed, Trial};
 use verify::cluster::{Cluster, Run, Settings, eventually};
 use verify::mount::{Mount, cannot_mount};
 
+#[expect(dead_code, reason = "the tests of the other procedures use the rest")]
+#[path = "operations/runbook/site.rs"]
+mod site;
+
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -28,6 +32,7 @@ fn main() {
     let trials = vec![
         trial("disks_that_the_keys_have_filled_are_freed_by_deleting_keys", full_of_keys),
         trial("disks_that_others_have_filled_take_deletes_and_let_the_log_go", full_of_other_files),
+        trial("the_procedure_of_the_runbook_frees_full_disks", follow_the_runbook),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit();
 }
@@ -144,4 +149,16 @@ fn full_of_other_files() {
     cluster.wait_until_level(LIMIT);
     assert_eq!(unfinished(&cluster), BTreeMap::new());
     cluster.kill_all();
+}
+
+fn follow_the_runbook() {
+    let site = site::Site::new(KVCTL.as_ref());
+    let data = |host| site.machine(host).join("var/lib/kvctl");
+    let _mounts = [1, 2, 3].map(|host| Mount::of_size(&data(host), "32m"));
+    site.deploy("");
+    fs::write(site.workstation().join("value"), value(0)).expect("a file can be written");
+    let fill = "n=0; while kvctl -q set old/$((n += 1)) - < value; do :; done";
+    site.sh(fill).expect_text(0, "no space");
+    site.follow("Full disk");
+    site.ok("kvctl set new - < value; kvctl get app/port");
 }

@@ -1,10 +1,12 @@
 //! Checks the README and the pages in `docs/`: their commands work, their links resolve, and their
-//! reference tables agree with the code. [`session`] describes how to write an example.
+//! reference tables agree with the code. [`transcript`] describes how to write an example.
+//! The procedures of `docs/OPERATIONS.md` are run by `tests/operations/runbook.rs`.
 
 mod links;
 mod page;
 mod reference;
 mod session;
+mod transcript;
 
 use page::Page;
 
@@ -16,11 +18,6 @@ fn the_commands_in_the_readme_work() {
 #[test]
 fn the_commands_in_the_user_guide_work() {
     session::run(&Page::read("docs/GUIDE.md"));
-}
-
-#[test]
-fn the_commands_in_the_operations_guide_work() {
-    session::run(&Page::read("docs/OPERATIONS.md"));
 }
 
 #[test]

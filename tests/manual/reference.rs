@@ -78,12 +78,6 @@ fn the_documented_defaults_are_the_defaults() {
 }
 
 #[test]
-fn the_configurations_in_the_operations_guide_are_valid() {
-    let configurations = configurations(&Page::read("docs/OPERATIONS.md"));
-    assert!(configurations.len() >= 2);
-}
-
-#[test]
 fn the_documented_limits_are_the_limits() {
     let page = Page::read("docs/LIMITS.md");
     let (config, limits) = (Config::default(), StoreLimits::default());

@@ -46,7 +46,7 @@ impl Page {
 }
 
 /// The topics, in the order in which they are listed.
-pub(super) static TOPICS: [Topic; 23] = [
+pub(super) static TOPICS: [Topic; 28] = [
     GUIDE.part("Keys and values", "keys", "keys, revisions, conditional writes and pagination"),
     GUIDE.part("Transactions", "txn", "transactions, as text and as JSON"),
     GUIDE.part("History and compaction", "history", "earlier revisions and compaction"),
@@ -62,13 +62,18 @@ pub(super) static TOPICS: [Topic; 23] = [
     GUIDE.part("Exit codes", "exit-codes", "exit codes and error names for scripts"),
     CONFIGURATION.whole("config", "the configuration file and environment variables"),
     LIMITS.whole("limits", "size limits, the storage quota and timeouts"),
-    OPERATIONS.part("Running a cluster", "cluster", "starting and deploying a cluster"),
-    OPERATIONS.part("Running as a service", "service", "systemd, signals and resource limits"),
+    OPERATIONS.part("Running a cluster", "cluster", "deploying a cluster"),
+    OPERATIONS.part("Sizing", "sizing", "cluster size, hardware, and outgrowing a cluster"),
+    OPERATIONS.part("Running as a service", "service", "signals, resource limits and permissions"),
+    OPERATIONS.part("Monitoring", "monitoring", "checking the health of a cluster"),
+    OPERATIONS.part("Troubleshooting", "troubleshooting", "no leader, lag and slow requests"),
+    OPERATIONS.part("Rolling restart", "restart", "restarting servers without downtime"),
+    OPERATIONS.part("Upgrade", "upgrade", "rolling upgrades, feature levels and downgrades"),
     OPERATIONS.part("Membership", "membership", "adding, removing and replacing servers"),
     OPERATIONS.part("Backup and restore", "backup", "backup, restore, export and import"),
-    OPERATIONS.part("Upgrade", "upgrade", "rolling upgrades, feature levels and downgrades"),
-    OPERATIONS.part("Recovery", "recovery", "crashes, corruption and quorum loss"),
+    OPERATIONS.part("Recovery", "recovery", "quorum loss and corruption"),
     OPERATIONS.part("Full disk and quota", "disk", "a full disk and the storage quota"),
+    OPERATIONS.part("Deleted data", "deleted-data", "how long a deleted value stays on disk"),
     LOGGING.whole("events", "the log of a server: formats, levels and events"),
 ];
 
