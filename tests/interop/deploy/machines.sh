@@ -27,13 +27,13 @@ on() {
 # boot NUMBER: starts a machine on an overlay of the Debian system.
 boot() {
     local dir=$work/kv$1 nspawn
-    mkdir -p "$dir"/{files,overlay,root} "/sys/fs/cgroup$cgroup/kv$1"
-    mount -t overlay -o "lowerdir=$debian,upperdir=$dir/files,workdir=$dir/overlay" none "$dir/root"
-    printf '192.0.2.%d kv%d.internal\n' 1 1 2 2 3 3 >"$dir/root/etc/hosts"
+    mkdir -p "$dir"/{files,overlay,tree} "/sys/fs/cgroup$cgroup/kv$1"
+    mount -t overlay -o "lowerdir=$debian,upperdir=$dir/files,workdir=$dir/overlay" none "$dir/tree"
+    printf '192.0.2.%d kv%d.internal\n' 1 1 2 2 3 3 >"$dir/tree/etc/hosts"
     "$INTEROP_DIR/deploy/add-host.sh" "kv$1" "$1"
     (
         echo 0 >"/sys/fs/cgroup$cgroup/kv$1/cgroup.procs"
-        exec systemd-nspawn --boot --directory "$dir/root" --machine "kv$1" --register no \
+        exec systemd-nspawn --boot --directory "$dir/tree" --machine "kv$1" --register no \
             --keep-unit --network-namespace-path "/run/netns/kv$1" --link-journal no \
             --resolv-conf off --bind-ro "$work/dist:/mnt" --console read-only
     ) >"$dir/console.log" 2>&1 &
