@@ -94,6 +94,8 @@ fn an_upgrade_fails_no_write() {
     let site = Site::new(&std::env::var_os("UPGRADE_FROM").map_or(KVCTL.into(), PathBuf::from));
     site.deploy("");
     fs::write(site.workstation().join("kvctl.deb"), new.to_str().unwrap()).unwrap();
+    // The procedure must also work if the server that it makes the leader already is the leader.
+    site.ok("kvctl leader transfer s3 || kvctl leader show");
     while_writing(&site, || site.follow("Upgrade"));
     for process in processes(&site) {
         let program = fs::read_link(format!("/proc/{process}/exe")).unwrap();

@@ -81,6 +81,8 @@ impl Site {
             for directory in ["etc/default", "etc/kvctl", "usr/bin", "var/lib/kvctl"] {
                 fs::create_dir_all(site.machine(host).join(directory)).unwrap();
             }
+            let defaults = repository().join("packaging/kvctl.default");
+            fs::copy(defaults, site.machine(host).join("etc/default/kvctl")).unwrap();
             symlink(program, site.machine(host).join("usr/bin/kvctl")).unwrap();
         }
         let unit = Page::read("examples/kvctl.service").text.replace("\\\n", "");

@@ -66,7 +66,7 @@ pub(super) static TOPICS: [Topic; 28] = [
     OPERATIONS.part("Sizing", "sizing", "cluster size, hardware, and outgrowing a cluster"),
     OPERATIONS.part("Running as a service", "service", "signals, resource limits and permissions"),
     OPERATIONS.part("Monitoring", "monitoring", "checking the health of a cluster"),
-    OPERATIONS.part("Troubleshooting", "troubleshooting", "no leader, lag and slow requests"),
+    OPERATIONS.part("Troubleshooting", "troubleshoot", "no leader, lag and slow requests"),
     OPERATIONS.part("Rolling restart", "restart", "restarting servers without downtime"),
     OPERATIONS.part("Upgrade", "upgrade", "rolling upgrades, feature levels and downgrades"),
     OPERATIONS.part("Membership", "membership", "adding, removing and replacing servers"),
