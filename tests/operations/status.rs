@@ -99,9 +99,18 @@ fn health_follows_a_restart_and_a_loss_of_quorum_under_load() {
 fn a_partition_is_never_healthy_although_clients_reach_every_server() {
     let cluster = Cluster::behind_proxies(KVCTL, &Settings::default());
     wait_until_healthy(&cluster);
-    let id = cluster.follower();
-    cluster.cut_off(&[&id]);
-    expect_problem(&cluster, 16, Some(&id), "disconnected");
+    let leader = cluster.leader();
+    let followers: Vec<_> = ["s1", "s2", "s3"].into_iter().filter(|id| *id != leader).collect();
+    let id = followers[0];
+    cluster.cut_link(id, followers[1]);
+    // Both followers replicate, but they could not elect a leader without the present one.
+    eventually("the missing link", LIMIT, || {
+        let line = cluster.kvctl(&["health"]).stdout;
+        line.contains(&format!("degraded: {id} has no connection to {}", followers[1]))
+            .then_some(())
+    });
+    cluster.cut_off(&[id]);
+    expect_problem(&cluster, 16, Some(id), "disconnected");
     // The leader still claims its role for an election timeout.
     cluster.cut_off(&["s1", "s2", "s3"]);
     cluster.kvctl(&["health"]).expect_code(17);

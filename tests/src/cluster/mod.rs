@@ -163,6 +163,13 @@ impl Cluster {
         }
     }
 
+    /// Partitions two servers from each other only. For a cluster behind proxies.
+    pub fn cut_link(&self, one: &str, other: &str) {
+        for (to, from) in [(one, other), (other, one)] {
+            self.server(to).proxy().keep_away([from.to_owned()].into());
+        }
+    }
+
     /// The configuration file that servers and clients share.
     pub fn config(&self) -> &Path {
         &self.config

@@ -23,7 +23,15 @@ impl Server {
             write_refusal: self.write_refusal(),
             damaged_entries: replica.map_or(0, |replica| replica.status().damaged),
             settings: self.settings.shared.clone(),
+            unconnected_voters: self.unconnected_voters(),
         }
+    }
+
+    fn unconnected_voters(&self) -> Vec<String> {
+        let voters = self.node().into_iter().flat_map(|node| node.configuration().voters());
+        let others = voters.map(|voter| voter.member).filter(|member| *member != self.me);
+        let unconnected = others.filter(|member| !self.peers.is_connected_to(*member));
+        unconnected.map(|member| member.id.to_string()).collect()
     }
 
     /// Why this server refuses writes that add data. A follower with a full disk counts, because it

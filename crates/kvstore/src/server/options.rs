@@ -224,7 +224,6 @@ impl Settings {
         let ticks = |time: Duration| {
             u32::try_from(time.as_nanos().div_ceil(tick.as_nanos().max(1))).unwrap_or(u32::MAX)
         };
-        let (election_min, election_max) = (*raft.election.start(), *raft.election.end());
         Ok(Settings {
             id,
             address,
@@ -238,7 +237,7 @@ impl Settings {
             data,
             tick,
             timing: timing(raft),
-            election_ticks: (ticks(election_min), ticks(election_max)),
+            election_ticks: (ticks(*raft.election.start()), ticks(*raft.election.end())),
             snapshot_every_bytes: raft.snapshot_every_bytes,
             limits: config.limits.command,
             history: config.history(),

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::frame::{Kind, Message};
 use crate::store::codec::{self, DecodeError};
 
-/// The most settings in a report.
-const SETTINGS_MAX: usize = 256;
+/// The most items in a list of a report.
+const ITEMS_MAX: usize = 256;
 
 /// Requests a [`DetailReport`]. A server responds with or without a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,8 +38,11 @@ pub struct DetailReport {
     pub damaged_entries: u64,
     /// The settings that should be equal on all servers, as pairs of a configuration key and its
     /// value. Equal values have equal texts, also across releases.
-    #[serde(deserialize_with = "codec::at_most::<SETTINGS_MAX, _, _>")]
+    #[serde(deserialize_with = "codec::at_most::<ITEMS_MAX, _, _>")]
     pub settings: Vec<(String, String)>,
+    /// The IDs of the other voters to which it has no connection.
+    #[serde(deserialize_with = "codec::at_most::<ITEMS_MAX, _, _>")]
+    pub unconnected_voters: Vec<String>,
 }
 
 /// Why a server refuses writes. It is a name, so that clients can show reasons that are newer than

@@ -177,7 +177,10 @@ impl Answer for Health {
     }
 
     fn json(&self) -> Value {
-        let problem = |it: &Problem| json!({ "server": it.server, "kind": it.kind.name(), "message": it.message });
+        let problem = |Problem { server, kind, message }: &Problem| {
+            let kind = kind.name();
+            json!({ "server": server, "kind": kind, "message": message })
+        };
         json!({
             "health": self.name(),
             "leader": self.leader.as_ref().map(|leader| &leader.node),

@@ -100,7 +100,22 @@ pub(super) fn with_leader(
         Problem::of_cluster(ProblemKind::MembershipChange, message)
     });
     let of_members = members.filter_map(|member| member_problem(leader, member, servers, goal));
-    change.into_iter().chain(of_members).collect()
+    let problems: Vec<Problem> = change.into_iter().chain(of_members).collect();
+    // Every server lacks a connection to a member that is down, which would only repeat that.
+    if problems.is_empty() { missing_links(leader, servers) } else { problems }
+}
+
+/// Followers that reach only the leader replicate normally, but cannot elect its successor.
+fn missing_links(leader: &StatusReport, servers: &[ServerDetails]) -> Vec<Problem> {
+    let votes = |id: &str| {
+        leader.members.iter().any(|member| member.id == id && member.kind == MemberKind::Voter)
+    };
+    let problems = servers.iter().filter(|server| votes(server.name())).filter_map(|server| {
+        let others = Some(&server.details()?.unconnected_voters).filter(|it| !it.is_empty())?;
+        let text = format!("has no connection to {}", others.join(", "));
+        Some(Problem::of(server.name(), ProblemKind::Disconnected, &text))
+    });
+    problems.collect()
 }
 
 /// The most serious problem of one member.

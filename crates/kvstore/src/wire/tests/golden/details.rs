@@ -14,6 +14,7 @@ fn report(refusal: WriteRefusal) -> DetailReport {
         write_refusal: Some(refusal),
         damaged_entries: 2,
         settings: vec![("limits.quota".to_owned(), "2GiB".to_owned())],
+        unconnected_voters: vec!["s3".to_owned()],
     }
 }
 
