@@ -22,6 +22,14 @@ pub fn parse_txn(data: &[u8]) -> bool {
     true
 }
 
+/// Parses `data` as the path, the query, the headers and the cursor of a REST request.
+///
+/// # Panics
+/// A parser has a bug.
+pub fn parse_rest(data: &[u8]) {
+    crate::rest::check_parsers(data);
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

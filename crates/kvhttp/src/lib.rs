@@ -1,4 +1,5 @@
-//! What a kvctl server offers on its HTTP address: etcd's v3 API, over gRPC and as JSON.
+//! What a kvctl server offers on its HTTP address: etcd's v3 API, over gRPC and as JSON, and a
+//! REST API.
 //!
 //! The server accepts connections and passes them to [`FrontEnd`] on its workers. Requests reach
 //! the store only through `kvstore`'s `Handle`, so this crate decides nothing about consistency.
@@ -17,6 +18,7 @@
 //! | `etcd/` | the handlers of etcd's services, and etcd's errors |
 //! | `router.rs`, `browser.rs` | from an HTTP request to one of the modules below |
 //! | `grpc.rs`, `gateway/` | messages as gRPC frames, and as JSON |
+//! | `rest/`, `json.rs` | the REST API, and the JSON objects that it shares with `kvctl` |
 //! | `probes.rs`, `metrics/` | `/livez`, `/readyz` and `/metrics` |
 //! | `transport/` | HTTP/1.1 and HTTP/2 connections |
 //! | `pb.rs` | the messages, generated from `proto/` |
@@ -30,9 +32,12 @@ mod etcd;
 pub mod fuzzing;
 mod gateway;
 mod grpc;
+#[doc(hidden)]
+pub mod json;
 mod metrics;
 mod pb;
 mod probes;
+mod rest;
 mod router;
 mod rpc;
 mod transport;
@@ -44,6 +49,8 @@ use kvstore::config::{HttpAddress, HttpConfig};
 use kvstore::frontend::{Handle, HttpConnection, HttpFrontEnd};
 
 use self::browser::BrowserRules;
+#[doc(hidden)]
+pub use self::rest::RestRoute;
 use self::router::Router;
 #[doc(hidden)]
 pub use self::rpc::CallDescription;
@@ -54,6 +61,13 @@ use self::rpc::{Shared, Worker};
 #[must_use]
 pub fn calls() -> Vec<CallDescription> {
     etcd::routes().describe()
+}
+
+/// Lists every route of the REST API.
+#[doc(hidden)]
+#[must_use]
+pub fn rest_routes() -> &'static [RestRoute] {
+    &rest::ROUTES
 }
 
 /// The front end of one server's HTTP address.

@@ -9,11 +9,11 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 
 use crate::browser::{BrowserRules, Channel};
 use crate::etcd::health;
-use crate::gateway;
 use crate::metrics::{self, Api};
 use crate::probes::Probe;
 use crate::rpc::{Call, Encoding, Routes, Worker};
 use crate::transport::{RequestBody, ResponseBody};
+use crate::{gateway, rest};
 
 /// Everything that one worker needs to serve requests.
 pub(crate) struct Router {
@@ -29,7 +29,14 @@ impl Router {
         channel: Channel,
     ) -> Response<ResponseBody> {
         let (head, body) = request.into_parts();
-        if let Err((status, reason)) = self.browser.check(&head, channel) {
+        let admitted = self.browser.check(&head, channel);
+        if channel != Channel::MetricsOnly && rest::serves(head.uri.path()) {
+            // The box keeps the futures of all other requests small.
+            let response = Box::pin(rest::serve(&self.worker, admitted, head, body)).await;
+            self.worker.shared.counts.count_response(Api::Rest, response.status());
+            return response;
+        }
+        if let Err((status, reason)) = admitted {
             return text(status, reason);
         }
         if head.method == Method::OPTIONS {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
+pub(crate) use kvstore::config::parse_ttl as ttl;
 use kvstore::config::{IO_THREADS_MAX, InvalidAddress, parse_address, parse_duration};
 
 /// Keys are bytes: whatever the shell hands over is taken as it is.
@@ -49,23 +50,6 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 pub(super) fn io_threads(text: &str) -> Result<u64, String> {
     let threads = text.parse().ok().filter(|threads| *threads <= IO_THREADS_MAX);
     threads.ok_or_else(|| format!("expected a number from 0 to {IO_THREADS_MAX}"))
-}
-
-/// A TTL such as `30s`, `1h30m` or `7d`. A bare number is seconds, as in etcd and redis.
-pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
-    let part_seconds = |part: &str| {
-        let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)].into_iter();
-        let mut found = units.filter_map(|(unit, factor)| Some((part.strip_suffix(unit)?, factor)));
-        let (number, factor) = found.next()?;
-        number.trim().parse::<u32>().ok()?.checked_mul(factor)
-    };
-    let mut parts = text.split_inclusive(char::is_alphabetic);
-    let sum = parts.try_fold(0u32, |sum, part| sum.checked_add(part_seconds(part)?));
-    match sum.or(text.parse().ok()) {
-        Some(seconds @ 1..) => Ok(Duration::from_secs(seconds.into())),
-        _ => Err("expected whole seconds from 1s to 136 years, such as 30s, 5m, 20h or 7d".into()),
-    }
 }
 
 /// `HOST:PORT`. Names are resolved when they are needed.

@@ -1,10 +1,10 @@
 //! `history` and `compact`: the changes of keys, and the command that discards them.
 
 use std::io::{self, BufWriter, Write};
-use std::time::Instant;
+use std::time::{Instant, UNIX_EPOCH};
 
 use kvstore::{Change, ChangeKind, HistoryStream, Revision};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::keys::{self, Shown};
 use crate::args::{CompactArgs, HistoryArgs};
@@ -104,13 +104,9 @@ fn columns(change: &Change, escape: fn(&[u8]) -> String) -> Vec<String> {
 }
 
 pub(super) fn change_json(change: &Change) -> Value {
-    let shown = if change.kind == ChangeKind::Delete { Shown::Key } else { Shown::Value };
-    let mut object = Map::from_iter([("type".to_owned(), json!(type_name(change)))]);
-    object.extend(keys::json(&change.entry, shown));
-    // RFC 3339 wants the seconds.
-    let time = change.time.map(|time| output::utc_minute(time) + ":00Z");
-    object.insert("time".to_owned(), json!(time));
-    Value::Object(object)
+    let since_1970 = change.time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let minute = since_1970.and_then(|time| u32::try_from(time.as_secs() / 60).ok());
+    kvhttp::json::change(keys::borrowed(&change.entry), minute).into()
 }
 
 /// The oldest revision that can be read after a compaction.

@@ -4,6 +4,7 @@
 use std::io::{self, BufWriter, Write};
 use std::time::Instant;
 
+use kvstore::store::{Content, EntryRef, KeyState};
 use kvstore::{Cursor, KeyValue, List, Page};
 use serde_json::{Map, Value, json};
 
@@ -166,14 +167,13 @@ pub(crate) fn row(entry: &KeyValue, shown: Shown) -> Vec<String> {
 
 /// A key as a JSON object.
 pub(crate) fn json(entry: &KeyValue, shown: Shown) -> Map<String, Value> {
-    let mut object = Map::new();
-    output::json_key(&mut object, &entry.key);
-    if let Some(value) = value_of(entry, shown) {
-        output::json_value(&mut object, value);
-    }
-    object.insert("create_revision".to_owned(), json!(entry.create_revision.0));
-    object.insert("mod_revision".to_owned(), json!(entry.mod_revision.0));
-    object.insert("version".to_owned(), json!(entry.version));
-    object.extend(entry.lease.map(|id| ("lease".to_owned(), json!(id.to_string()))));
-    object
+    let content = if shown == Shown::Key { Content::KeysOnly } else { Content::KeysAndValues };
+    kvhttp::json::entry(borrowed(entry), content)
+}
+
+/// A key in the form that the store and the REST API use.
+pub(super) fn borrowed(entry: &KeyValue) -> EntryRef<'_> {
+    let &KeyValue { create_revision, mod_revision, version, lease, .. } = entry;
+    let state = KeyState { create_revision, mod_revision, version };
+    EntryRef { key: &entry.key, value: &entry.value, state, lease }
 }

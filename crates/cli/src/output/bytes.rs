@@ -1,10 +1,7 @@
-//! Keys and values are bytes. This says how they look where text is expected: on a terminal, where
-//! control characters must do no harm, and in JSON, where everything must be UTF-8.
+//! Keys and values are bytes. This file shows them on a terminal, where control characters must do
+//! no harm.
 
 use std::fmt::Write as _;
-
-use base64::Engine as _;
-use serde_json::{Map, Value};
 
 /// The longest piece of a value that a table or a message shows.
 const SHOWN_CHARS_MAX: usize = 60;
@@ -41,40 +38,9 @@ pub(crate) fn visible_short(bytes: &[u8]) -> String {
     format!("{cut}... ({} bytes)", bytes.len())
 }
 
-/// Puts a value into a JSON object: `value`, or `value_b64` if it is not UTF-8.
-pub(crate) fn json_value(object: &mut Map<String, Value>, bytes: &[u8]) {
-    let (name, text) = match std::str::from_utf8(bytes) {
-        Ok(text) => ("value", text.to_owned()),
-        Err(_) => ("value_b64", base64::engine::general_purpose::STANDARD.encode(bytes)),
-    };
-    object.insert(name.to_owned(), Value::String(text));
-}
-
-/// Puts a key into a JSON object: `key`, or `key_hex` if it is not UTF-8.
-pub(crate) fn json_key(object: &mut Map<String, Value>, bytes: &[u8]) {
-    json_bytes(object, "key", bytes);
-}
-
-/// Puts bytes into a JSON object: as `NAME`, or as `NAME_hex` if they are not UTF-8.
-pub(crate) fn json_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
-    let (name, text) = match std::str::from_utf8(bytes) {
-        Ok(text) => (name.to_owned(), text.to_owned()),
-        Err(_) => {
-            let hex = bytes.iter().fold(String::new(), |mut hex, byte| {
-                let _ = write!(hex, "{byte:02x}");
-                hex
-            });
-            (format!("{name}_hex"), hex)
-        }
-    };
-    object.insert(name, Value::String(text));
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::{Map, Value, json};
-
-    use super::{json_key, json_value, visible, visible_short};
+    use super::{visible, visible_short};
 
     #[test]
     fn no_byte_can_reach_the_terminal_as_a_control_character() {
@@ -94,18 +60,5 @@ mod tests {
             visible_short(long.as_bytes()),
             format!("{}... (2000000 bytes)", "é".repeat(60))
         );
-    }
-
-    #[test]
-    fn what_is_not_utf8_has_a_field_of_its_own_in_json() {
-        let mut object = Map::new();
-        json_key(&mut object, b"ana");
-        json_value(&mut object, b"4");
-        assert_eq!(Value::Object(object), json!({ "key": "ana", "value": "4" }));
-
-        let mut object = Map::new();
-        json_key(&mut object, &[0xff, 0x00]);
-        json_value(&mut object, &[0xff, 0x00]);
-        assert_eq!(Value::Object(object), json!({ "key_hex": "ff00", "value_b64": "/wA=" }));
     }
 }

@@ -10,9 +10,10 @@ mod wrap;
 use std::io::{self, Write};
 
 use clap::ValueEnum;
+pub(crate) use kvhttp::json::{json_bytes, json_key};
 use serde_json::Value;
 
-pub(crate) use self::bytes::{json_bytes, json_key, json_value, visible, visible_short};
+pub(crate) use self::bytes::{visible, visible_short};
 pub(crate) use self::size::size;
 pub(crate) use self::table::{Table, described, fitted};
 pub(crate) use self::time::{utc_minute, whole_seconds};

@@ -13,6 +13,7 @@ mod queue;
 mod watch;
 mod work;
 
+pub(crate) use self::work::DropOffThread;
 use crate::rpc::Routes;
 
 /// The version of etcd that kvctl reports, and is tested against. Clients parse it to decide which

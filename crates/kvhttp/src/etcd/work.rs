@@ -96,11 +96,16 @@ fn status(error: ReadError) -> Status {
 }
 
 /// Drops a value on another thread. The last reference to an old view frees all that only it had.
-struct DropOffThread<T: Send + 'static>(Option<T>);
+pub(crate) struct DropOffThread<T: Send + 'static>(Option<T>);
 
 impl<T: Send + 'static> DropOffThread<T> {
-    fn new(value: T) -> DropOffThread<T> {
+    pub(crate) fn new(value: T) -> DropOffThread<T> {
         DropOffThread(Some(value))
+    }
+
+    /// The value, unless it was moved to another thread.
+    pub(crate) fn get(&self) -> Option<&T> {
+        self.0.as_ref()
     }
 }
 

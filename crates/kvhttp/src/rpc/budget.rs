@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
 use tonic::Status;
 
 use crate::etcd::errors;
@@ -25,6 +26,18 @@ pub(crate) struct Reservation {
     bytes: usize,
 }
 
+/// A chunk that counts towards the budget until its last byte has been written.
+struct Reserved {
+    chunk: Bytes,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for Reserved {
+    fn as_ref(&self) -> &[u8] {
+        &self.chunk
+    }
+}
+
 impl Budget {
     pub(super) fn new(bytes_max: usize) -> Budget {
         Budget { used: Arc::default(), bytes_max }
@@ -43,6 +56,11 @@ impl Budget {
 }
 
 impl Reservation {
+    /// Keeps this reservation until the last part of `chunk` is dropped.
+    pub(crate) fn cover(self, chunk: Bytes) -> Bytes {
+        Bytes::from_owner(Reserved { chunk, _reservation: self })
+    }
+
     /// Changes the size. Shrinking always succeeds.
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Status> {
         let Budget { used, bytes_max } = &self.budget;

@@ -45,7 +45,7 @@ impl Call {
         Call { worker, caller: Caller::Anonymous, encoding, timeout }
     }
 
-    pub(super) fn with_caller(self, caller: Caller) -> Call {
+    pub(crate) fn with_caller(self, caller: Caller) -> Call {
         Call { caller, ..self }
     }
 
@@ -137,7 +137,7 @@ impl Call {
 
     /// Checks the caller of a call that must also work without a leader. While auth is enabled and
     /// a leader responds, the check includes every acknowledged change of permissions.
-    pub(crate) async fn authorize(&self, scope: Scope) -> Result<(), Status> {
+    pub(crate) async fn check_access(&self, scope: Scope) -> Result<(), ServiceError> {
         let is_enforced = async |consistency, timeout| {
             let needs = (consistency, FeatureLevel::BASE);
             let view = self.handle().read(self.caller(), needs, scope.clone(), timeout).await;
@@ -158,7 +158,12 @@ impl Call {
             }
             _ => local,
         };
-        result.map(drop).map_err(errors::service)
+        result.map(drop)
+    }
+
+    /// Like [`check_access`](Self::check_access), with etcd's errors.
+    pub(crate) async fn authorize(&self, scope: Scope) -> Result<(), Status> {
+        self.check_access(scope).await.map_err(errors::service)
     }
 
     /// Returns `error`, unless the caller may not make the call at all.

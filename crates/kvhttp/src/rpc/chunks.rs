@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::budget::Reservation;
 use super::pacer::BYTES_PER_TURN;
 use super::reply::Encoded;
 use super::worker::Worker;
@@ -32,18 +31,6 @@ pub(crate) struct Chunks {
     next: Option<Bytes>,
     rest: Option<Fuse<Box<dyn Iterator<Item = Bytes>>>>,
     suffix: &'static [u8],
-}
-
-/// A chunk that counts towards the budget until its last byte has been written.
-struct Reserved {
-    chunk: Bytes,
-    _reservation: Reservation,
-}
-
-impl AsRef<[u8]> for Reserved {
-    fn as_ref(&self) -> &[u8] {
-        &self.chunk
-    }
 }
 
 impl Encoded {
@@ -103,8 +90,7 @@ impl Chunks {
         let chunk = match length >= RESERVED_BYTES_MIN && chunk.is_unique() {
             true => {
                 let reservation = self.worker.shared.responses.reserve(length);
-                let _reservation = reservation.map_err(|_| ResponseAborted)?;
-                Bytes::from_owner(Reserved { chunk, _reservation })
+                reservation.map_err(|_| ResponseAborted)?.cover(chunk)
             }
             false => chunk,
         };

@@ -100,6 +100,14 @@ impl RequestBody {
         chunk
     }
 
+    /// Whether it is known that nothing more can be read.
+    pub(crate) fn is_over(&self) -> bool {
+        match &self.source {
+            Source::Http1(body) => body.is_end_stream(),
+            Source::Http2(inbound) => inbound.borrow().stream.is_end_stream(),
+        }
+    }
+
     /// Gives the next message a deadline of its own.
     pub(crate) fn end_message(&mut self) {
         self.deadline = None;

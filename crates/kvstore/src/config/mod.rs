@@ -80,7 +80,7 @@ pub use read::keys;
 #[doc(hidden)]
 pub use tls::{KeyPairPaths, PathTemplate, TlsConfig, TlsOverrides, Transition};
 #[doc(hidden)]
-pub use units::parse_duration;
+pub use units::{parse_duration, parse_ttl};
 
 use crate::store::command::CommandLimits;
 use std::collections::BTreeMap;

@@ -58,6 +58,26 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Reads a TTL such as `30s`, `1h30m` or `7d`. A bare number is seconds, as in etcd and redis.
+///
+/// # Errors
+/// The text is something else, or not from one second to 136 years.
+pub fn parse_ttl(text: &str) -> Result<Duration, String> {
+    let text = text.trim();
+    let part_seconds = |part: &str| {
+        let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)].into_iter();
+        let mut found = units.filter_map(|(unit, factor)| Some((part.strip_suffix(unit)?, factor)));
+        let (number, factor) = found.next()?;
+        number.trim().parse::<u32>().ok()?.checked_mul(factor)
+    };
+    let mut parts = text.split_inclusive(char::is_alphabetic);
+    let sum = parts.try_fold(0u32, |sum, part| sum.checked_add(part_seconds(part)?));
+    match sum.or(text.parse().ok()) {
+        Some(seconds @ 1..) => Ok(Duration::from_secs(seconds.into())),
+        _ => Err("expected whole seconds from 1s to 136 years, such as 30s, 5m, 20h or 7d".into()),
+    }
+}
+
 /// The range of durations that `text` stands for.
 pub(super) fn duration_range(text: &str) -> Option<RangeInclusive<Duration>> {
     let (shortest, longest) = text.split_once("..")?;

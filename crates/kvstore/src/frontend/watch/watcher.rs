@@ -60,6 +60,11 @@ impl Watcher {
         self.position
     }
 
+    /// Makes the next page begin at `position`, for a front end that could not keep a page.
+    pub fn seek(&mut self, position: HistoryPosition) {
+        self.position = position;
+    }
+
     /// Waits for the next page, which is empty if there was no event for two seconds. If the future
     /// is dropped, the position does not advance.
     ///

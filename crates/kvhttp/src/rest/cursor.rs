@@ -1,0 +1,102 @@
+//! The positions that a client sends back: the cursor of a page, and the ID of a watch event.
+//!
+//! Neither is signed. Each request is authorized for the keys that it reads, and a position can
+//! only narrow the result.
+
+use std::fmt;
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use bytes::Bytes;
+use kvstore::Revision;
+use kvstore::store::command::CommandLimits;
+use kvstore::store::{HistoryPosition, Keys};
+use serde::{Deserialize, Serialize};
+
+use super::error::{Error, quoted};
+use super::url::decimal;
+
+/// The next page of a list or of a history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Cursor {
+    /// The ID of the cluster, whose revisions mean nothing in another one.
+    pub(super) cluster: u64,
+    /// The revision of the first page.
+    pub(super) revision: Revision,
+    /// The only value of `rev` that agrees with this cursor.
+    pub(super) rev: Revision,
+    pub(super) keys: Keys,
+    pub(super) position: Position,
+}
+
+/// Where a page begins. Add new variants at the end, so that cursors survive an upgrade.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Position {
+    /// In a list, after this key.
+    AfterKey(Bytes),
+    /// In a history, after the first `skip` selected changes that follow `from`.
+    Change { from: HistoryPosition, skip: usize },
+}
+
+impl Cursor {
+    pub(super) fn encode(&self) -> String {
+        BASE64_URL_SAFE_NO_PAD.encode(postcard::to_stdvec(self).unwrap_or_default())
+    }
+
+    pub(super) fn decode(text: &[u8]) -> Result<Cursor, Error> {
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|_| Cursor::invalid())?;
+        match postcard::take_from_bytes::<Cursor>(&bytes) {
+            Ok((cursor, [])) if cursor.keys.validate(&CommandLimits::default()).is_ok() => {
+                Ok(cursor)
+            }
+            _ => Err(Cursor::invalid()),
+        }
+    }
+
+    pub(super) fn invalid() -> Error {
+        Error::usage("invalid cursor; copy it exactly from the previous page of this path")
+    }
+}
+
+/// The events that a watcher has received. As text it is `REVISION` after all events up to that
+/// revision, and `REVISION.COUNT` after the first `COUNT` events of a revision that may have more.
+///
+/// Every member orders the changes of a revision alike, so an ID is valid on all of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct EventId {
+    /// The first revision that was not received completely. It is never 0.
+    pub(super) revision: Revision,
+    /// How many of its events were received.
+    pub(super) received: u64,
+}
+
+impl EventId {
+    /// The ID before the first event of a revision.
+    pub(super) fn before(revision: Revision) -> EventId {
+        EventId { revision, received: 0 }
+    }
+
+    pub(super) fn parse(text: &[u8]) -> Result<EventId, Error> {
+        let mut numbers = text.split(|byte| *byte == b'.').map(decimal);
+        match (numbers.next(), numbers.next(), numbers.next()) {
+            (Some(Some(complete @ ..u64::MAX)), None, _) => {
+                Ok(EventId::before(Revision(complete + 1)))
+            }
+            (Some(Some(revision @ 1..)), Some(Some(received @ 1..)), None) => {
+                Ok(EventId { revision: Revision(revision), received })
+            }
+            _ => Err(Error::usage(format!(
+                "invalid event ID {}: expected the last `id` of this watch, such as 7 or 7.2",
+                quoted(text)
+            ))),
+        }
+    }
+}
+
+impl fmt::Display for EventId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.received {
+            0 => write!(formatter, "{}", self.revision.0.saturating_sub(1)),
+            received => write!(formatter, "{}.{received}", self.revision),
+        }
+    }
+}

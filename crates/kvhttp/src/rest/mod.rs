@@ -1,0 +1,111 @@
+//! The REST API under `/v1/`, for curl and shell scripts. `docs/REST_API.md` describes it.
+//!
+//! A handler translates its request into calls of the `Handle`, which decides on consistency and
+//! permissions. A response is encoded completely before it is sent, within the server's memory
+//! budget, so a slow reader never holds a view of the store.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `routes.rs` | the methods, paths and parameters |
+//! | `url.rs`, `headers.rs`, `preconditions.rs`, `cursor.rs` | the parsers |
+//! | `context.rs` | a parsed request, and its caller |
+//! | `get.rs`, `write.rs`, `pages.rs`, `status.rs` | the handlers with one response |
+//! | `watch.rs`, `events.rs`, `sse.rs` | the handlers with server-sent events |
+//! | `response.rs`, `error.rs` | response bodies, and errors with their status codes |
+
+mod context;
+mod cursor;
+mod error;
+mod events;
+mod get;
+mod headers;
+mod pages;
+mod preconditions;
+mod properties;
+mod response;
+mod routes;
+mod sse;
+mod status;
+mod url;
+mod watch;
+mod write;
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use http::header::{ALLOW, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
+use http::request::Parts;
+use http::{HeaderValue, Method, Response, StatusCode};
+use tokio::task::spawn_local;
+
+use self::context::{Context, REQUEST_BYTES};
+use self::error::Error;
+pub(crate) use self::properties::check_parsers;
+use self::routes::Endpoint;
+pub(crate) use self::routes::ROUTES;
+pub use self::routes::RestRoute;
+use crate::rpc::Worker;
+use crate::transport::{RequestBody, ResponseBody};
+
+pub(crate) fn serves(path: &str) -> bool {
+    path.starts_with("/v1/")
+}
+
+/// Serves a request. `admitted` is the verdict of the rules for browsers.
+pub(crate) async fn serve(
+    worker: &Rc<Worker>,
+    admitted: Result<(), (StatusCode, String)>,
+    head: Parts,
+    mut body: RequestBody,
+) -> Response<ResponseBody> {
+    let result = match admitted {
+        Ok(()) => route(worker, head, &mut body).await,
+        Err((status, reason)) => Err(Error::foreign(status, &reason)),
+    };
+    discard_in_background(worker, body);
+    let mut response = result.unwrap_or_else(Error::into_response);
+    let headers = response.headers_mut();
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // A browser sends no `Origin` for an image or a script, but does present its certificate.
+    headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+    response
+}
+
+async fn route(
+    worker: &Rc<Worker>,
+    head: Parts,
+    body: &mut RequestBody,
+) -> Result<Response<ResponseBody>, Error> {
+    if head.method == Method::OPTIONS {
+        let mut response = response::whole(StatusCode::OK, "text/plain", Bytes::new());
+        response.headers_mut().insert(ALLOW, routes::allowed(head.uri.path())?);
+        return Ok(response);
+    }
+    let (route, key) = routes::find(&head.method, head.uri.path())?;
+    let query = url::Query::parse(head.uri.query().unwrap_or_default(), route.parameters)?;
+    let context = Context::new(worker, head, query).await?;
+    match route.endpoint {
+        Endpoint::Get => get::get(&context, key).await,
+        Endpoint::Put => write::put(&context, key, body).await,
+        Endpoint::Delete => write::delete(&context, key).await,
+        Endpoint::List => pages::list(&context).await,
+        Endpoint::History => pages::history(&context).await,
+        Endpoint::Watch => watch::watch(context).await,
+        Endpoint::Status => status::status(&context).await,
+        Endpoint::Events => events::events(context).await,
+    }
+}
+
+/// Reads and drops the rest of a body, up to a limit, while the response is sent. Some clients stop
+/// sending when they see an error, and others read nothing until they have sent everything.
+fn discard_in_background(worker: &Worker, mut body: RequestBody) {
+    if !body.is_over()
+        && let Ok(reservation) = worker.shared.requests.reserve(REQUEST_BYTES)
+    {
+        spawn_local(async move {
+            body.discard().await;
+            drop(reservation);
+        });
+    }
+}

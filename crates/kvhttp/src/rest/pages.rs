@@ -1,0 +1,195 @@
+//! `GET /v1/kv` and `GET /v1/history`. Each response is one page, which is limited in items, bytes
+//! and time. All pages that follow from one request show the same revision.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::{Response, StatusCode};
+use kvstore::Revision;
+use kvstore::store::{
+    Content, FeatureLevel, HistoryPosition, KeyVersion, Keys, Order, PageBudget, Rejection, View,
+};
+use serde_json::{Map, Value};
+
+use super::context::Context;
+use super::cursor::{Cursor, Position};
+use super::error::Error;
+use super::get::view_at;
+use super::response::{self, JSON, Output, borrowed, reserve_versions};
+use crate::etcd::DropOffThread;
+use crate::json;
+use crate::transport::ResponseBody;
+
+/// The number of items in a page without `limit`.
+const LIMIT_DEFAULT: u64 = 1000;
+
+/// A page ends with the item that reaches this size.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// Looking at one key or version takes about as long as encoding this many bytes.
+const STEP_COST_BYTES: usize = 128;
+
+/// A budget with which a read of the history only checks its position.
+const NONE: PageBudget = PageBudget { steps: 0, bytes: 0 };
+
+pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Error> {
+    let is_keys_only = context.query.flag("keys_only")?;
+    let content = if is_keys_only { Content::KeysOnly } else { Content::KeysAndValues };
+    let (mut page, view, position) =
+        Page::open(context, context.query.revision()?, FeatureLevel::BASE).await?;
+    let range = match position {
+        None => page.keys.to_range(),
+        Some(Position::AfterKey(key)) => page.keys.to_range().above(key),
+        Some(Position::Change { .. }) => return Err(Cursor::invalid()),
+    };
+    let view = view.get().ok_or_else(Error::stopping)?;
+    page.output.text("\"entries\":[");
+    let (mut previous, mut next) = (None, None);
+    for step in view.scan(&range, Order::Ascending) {
+        if let Some(key) = previous
+            && (step.entry.is_some() && page.is_full() || page.is_overdue())
+        {
+            next = Some(Position::AfterKey(Bytes::copy_from_slice(key)));
+            break;
+        }
+        page.output.work(STEP_COST_BYTES * (1 + step.later_versions as usize)).await?;
+        if let Some(entry) = step.entry {
+            page.push(json::entry(entry, content)).await?;
+        }
+        previous = Some(step.key);
+    }
+    page.finish(next)
+}
+
+pub(super) async fn history(context: &Context) -> Result<Response<ResponseBody>, Error> {
+    let since = context.query.revision()?.map(HistoryPosition::start_of);
+    let (mut page, view, position) = Page::open(context, None, FeatureLevel::HISTORY).await?;
+    let has_cursor = position.is_some();
+    let (from, mut skip) = match position {
+        None => (since, 0),
+        Some(Position::Change { from, skip }) => (Some(from), skip),
+        Some(Position::AfterKey(_)) => return Err(Cursor::invalid()),
+    };
+    let view = view.get().ok_or_else(Error::stopping)?;
+    let oldest = view.changes(&page.keys, from, NONE)?.oldest;
+    if !has_cursor {
+        page.rev = since.map_or(oldest, |since| since.revision);
+    }
+    page.output.text(&format!("\"changes_from\":{oldest},\"changes\":["));
+    let mut from = from.unwrap_or(HistoryPosition::start_of(oldest));
+    loop {
+        context.call.take_turn().await;
+        let read = view.changes(&page.keys, Some(from), PageBudget::default())?;
+        let _reservation = reserve_versions(&context.worker, read.changes.iter().map(|it| &it.0))?;
+        for (index, (version, minute)) in read.changes.iter().enumerate().skip(skip) {
+            if page.is_full() {
+                let earlier = read.changes.iter().take(index).map(|it| &it.0);
+                return page.finish(Some(position_of(version, from, earlier)));
+            }
+            page.push(json::change(borrowed(version), *minute)).await?;
+        }
+        let Some(next) = read.next else { return page.finish(None) };
+        (from, skip) = (next, skip.saturating_sub(read.changes.len()));
+        if page.is_overdue() {
+            return page.finish(Some(Position::Change { from, skip }));
+        }
+    }
+}
+
+/// The position of a change that a read from `from` has returned after the changes `earlier`. It
+/// lies in the change's own revision, so that it survives the compaction of earlier ones.
+fn position_of<'a>(
+    change: &KeyVersion,
+    from: HistoryPosition,
+    earlier: impl Iterator<Item = &'a KeyVersion>,
+) -> Position {
+    let revision = change.state.mod_revision;
+    let skip = earlier.filter(|it| it.state.mod_revision == revision).count();
+    Position::Change { from: from.max(HistoryPosition::start_of(revision)), skip }
+}
+
+/// A response with an array of items, which is being encoded.
+struct Page {
+    output: Output,
+    cluster: u64,
+    revision: Revision,
+    /// See [`Cursor::rev`].
+    rev: Revision,
+    keys: Keys,
+    count: u64,
+    limit: u64,
+    deadline: Instant,
+}
+
+impl Page {
+    /// Returns the page, the view that it shows, and the position in the request's cursor. A page
+    /// without a cursor shows the revision `at`, or else the current one.
+    async fn open(
+        context: &Context,
+        at: Option<Revision>,
+        level: FeatureLevel,
+    ) -> Result<(Page, DropOffThread<Arc<View>>, Option<Position>), Error> {
+        let Context { query, call, .. } = context;
+        let limit = query.number("limit", 1)?.unwrap_or(LIMIT_DEFAULT);
+        let consistency = query.consistency()?;
+        // An empty cursor is the first page, which keeps the loop of a script simple.
+        let cursor = query.get("cursor").filter(|text| !text.is_empty());
+        let cursor = cursor.map(|text| Cursor::decode(text)).transpose()?;
+        let keys = query.keys()?.or(cursor.as_ref().map(|cursor| cursor.keys.clone()));
+        let keys = keys.unwrap_or(Keys::Prefix(Bytes::new()));
+        let rev = query.revision()?;
+        let differs = |it: &Cursor| it.keys != keys || rev.is_some_and(|rev| rev != it.rev);
+        if cursor.as_ref().is_some_and(differs) {
+            return Err(Error::usage(
+                "the cursor is for other keys or another revision; repeat the parameters of the \
+                 first page, or send only the cursor",
+            ));
+        }
+        let view = context.read(&keys, (consistency, level)).await?;
+        let cluster = call.handle().state().cluster_id;
+        if cursor.as_ref().is_some_and(|cursor| cursor.cluster != cluster) {
+            return Err(Error::usage(
+                "the cursor is from another cluster or from before a restore; start again without \
+                 it",
+            ));
+        }
+        // This error comes first, because it names the oldest revision whose changes remain.
+        if let Some(Cursor { position: Position::Change { from, .. }, .. }) = &cursor
+            && let Err(error @ Rejection::Compacted { .. }) = view.changes(&keys, Some(*from), NONE)
+        {
+            return Err(error.into());
+        }
+        let view = view_at(view, cursor.as_ref().map(|it| it.revision).or(at), consistency)?;
+        let (revision, mut output) = (view.revision(), Output::new(&context.worker));
+        output.text(&format!("{{\"revision\":{revision},"));
+        let deadline = Instant::now() + call.timeout();
+        let rev = cursor.as_ref().map_or(revision, |cursor| cursor.rev);
+        let page = Page { output, cluster, revision, rev, keys, count: 0, limit, deadline };
+        Ok((page, DropOffThread::new(view), cursor.map(|cursor| cursor.position)))
+    }
+
+    fn is_full(&self) -> bool {
+        self.count >= self.limit || self.output.len() >= PAGE_BYTES
+    }
+
+    /// Whether the page has held its view for too long. The view keeps replaced values in memory.
+    fn is_overdue(&self) -> bool {
+        Instant::now() >= self.deadline
+    }
+
+    async fn push(&mut self, item: Map<String, Value>) -> Result<(), Error> {
+        self.output.text(if self.count == 0 { "" } else { "," });
+        self.count += 1;
+        self.output.object(item).await
+    }
+
+    fn finish(self, next: Option<Position>) -> Result<Response<ResponseBody>, Error> {
+        let Page { mut output, cluster, revision, rev, keys, .. } = self;
+        match next.map(|position| Cursor { cluster, revision, rev, keys, position }.encode()) {
+            Some(cursor) => output.text(&format!("],\"more\":true,\"cursor\":\"{cursor}\"}}\n")),
+            None => output.text("],\"more\":false}\n"),
+        }
+        Ok(response::whole(StatusCode::OK, JSON, output.finish()?))
+    }
+}
