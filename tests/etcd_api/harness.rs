@@ -81,6 +81,7 @@ impl Gateway {
         Exchange {
             stream: BufReader::new(stream),
             status: None,
+            headers: Vec::new(),
             unread: Vec::new(),
             is_over: false,
         }
@@ -116,6 +117,7 @@ impl Gateway {
 pub(crate) struct Exchange {
     stream: BufReader<TcpStream>,
     status: Option<u16>,
+    headers: Vec<String>,
     unread: Vec<u8>,
     is_over: bool,
 }
@@ -134,20 +136,33 @@ impl Exchange {
         }
         let status = self.read_line().split(' ').nth(1).unwrap().parse().unwrap();
         let lines = std::iter::repeat_with(|| self.read_line());
-        let headers: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-        if let Some(length) = headers.iter().find_map(|it| it.strip_prefix("content-length: ")) {
+        self.headers = lines.take_while(|line| !line.is_empty()).collect();
+        self.status = Some(status);
+        if let Some(length) = self.header("content-length") {
             self.read_body(length.parse().unwrap());
             self.is_over = true;
         }
-        *self.status.insert(status)
+        status
+    }
+
+    /// A header of the response, by its name in lower case.
+    pub(crate) fn header(&mut self, name: &str) -> Option<String> {
+        self.status();
+        let mut headers = self.headers.iter().filter_map(|line| line.split_once(": "));
+        headers.find(|(given, _)| *given == name).map(|(_, value)| value.to_owned())
     }
 
     /// The next line of a stream, with `result` or `error`. `None` at its end.
     pub(crate) fn next(&mut self) -> Option<Value> {
+        self.line().map(|line| serde_json::from_str(&line).unwrap())
+    }
+
+    /// The next line of the body, without its line feed. `None` at its end.
+    pub(crate) fn line(&mut self) -> Option<String> {
         loop {
             if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.unread.drain(..=end).collect();
-                return Some(serde_json::from_slice(&line).unwrap());
+                let line = self.unread.drain(..=end).take(end).collect();
+                return Some(String::from_utf8(line).unwrap());
             }
             if self.is_over {
                 return None;

@@ -71,6 +71,13 @@ pub(crate) fn outcome(result: Result<Value, String>) -> Outcome {
     }
 }
 
+/// The next part of a body that is text. `None` at its end.
+pub(crate) fn next_text(fixture: &Fixture, body: &mut RecvStream) -> Option<String> {
+    let chunk = fixture.wait(body.data())?.ok()?;
+    body.flow_control().release_capacity(chunk.len()).unwrap();
+    Some(String::from_utf8_lossy(&chunk).into_owned())
+}
+
 impl Client {
     /// Connects with a certificate of this name, as soon as the server listens.
     pub(crate) fn connect(fixture: &Fixture, id: &str, name: Option<&str>) -> Client {
@@ -116,17 +123,17 @@ impl Client {
     }
 
     pub(crate) fn get(&self, fixture: &Fixture, path: &str) -> (u16, String) {
-        let (response, mut requests) = self.send(fixture, Request::builder(), path);
+        let (status, mut body) = self.request(fixture, "GET", path);
+        (status, std::iter::from_fn(|| next_text(fixture, &mut body)).collect())
+    }
+
+    /// Sends a request without a body, and returns the status with the body of the response.
+    pub(crate) fn request(&self, fixture: &Fixture, method: &str, path: &str) -> (u16, RecvStream) {
+        let (response, mut requests) = self.send(fixture, Request::builder().method(method), path);
         // The server may have responded and reset the stream already.
         let _ = requests.send_data(Bytes::new(), true);
-        fixture.wait(async {
-            let (head, mut body) = response.await.unwrap().into_parts();
-            let mut text = String::new();
-            while let Some(Ok(chunk)) = body.data().await {
-                text.push_str(&String::from_utf8_lossy(&chunk));
-            }
-            (head.status.as_u16(), text)
-        })
+        let (head, body) = fixture.wait(response).unwrap().into_parts();
+        (head.status.as_u16(), body)
     }
 
     /// Starts a call with one request.

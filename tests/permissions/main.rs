@@ -11,6 +11,7 @@ mod certificates;
 mod etcd_matrix;
 mod fixture;
 mod http_client;
+mod rest_matrix;
 mod restarts;
 mod rules;
 mod sessions;
@@ -37,6 +38,11 @@ fn main() -> ExitCode {
         etcd_matrix::grpc_allows_exactly_the_permitted_callers,
         etcd_matrix::the_gateway_allows_exactly_the_permitted_callers,
         etcd_matrix::the_plain_paths_are_public_and_name_no_member,
+        rest_matrix::every_route_and_parameter_has_a_case,
+        rest_matrix::rest_allows_exactly_the_permitted_callers,
+        rest_matrix::passwords_tokens_and_certificates_identify_the_same_users,
+        rest_matrix::basic_auth_writes_nothing_to_the_log,
+        rest_matrix::a_revocation_ends_streams_and_cursors,
         binary_matrix::every_frame_kind_and_variant_has_a_case,
         binary_matrix::each_protocol_version_allows_exactly_the_permitted_callers,
         bypasses::calls_that_change_the_cluster_are_checked_before_they_start,
