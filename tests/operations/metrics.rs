@@ -1,6 +1,7 @@
 //! Health checks and metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
 use std::net::{SocketAddrV4, TcpStream};
 
 use bytes::Bytes;
@@ -45,20 +46,20 @@ fn scrape(server: &Server) -> BTreeMap<String, f64> {
     samples.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect()
 }
 
-/// Makes a gRPC call with the key "a", and returns its HTTP status.
-fn grpc(gateway: Gateway, method: &str) -> u16 {
+/// Makes a gRPC call with the key "a", and returns its HTTP status if there is a response.
+fn grpc(gateway: Gateway, method: &str) -> Option<u16> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let stream = tokio::net::TcpStream::connect(gateway.address).await.unwrap();
-        let (mut client, connection) = h2::client::handshake(stream).await.unwrap();
+        let (mut client, connection) = h2::client::handshake(stream).await.ok()?;
         tokio::spawn(connection);
         let request = http::Request::post(format!("http://localhost/etcdserverpb.{method}"));
         let request = request.header("content-type", "application/grpc").body(()).unwrap();
-        let (response, mut body) = client.send_request(request, false).unwrap();
-        body.send_data(Bytes::from_static(b"\0\0\0\0\x03\x0a\x01a"), true).unwrap();
-        let (head, mut body) = response.await.unwrap().into_parts();
+        let (response, mut body) = client.send_request(request, false).ok()?;
+        body.send_data(Bytes::from_static(b"\0\0\0\0\x03\x0a\x01a"), true).ok()?;
+        let (head, mut body) = response.await.ok()?.into_parts();
         while body.data().await.is_some() {}
-        head.status.as_u16()
+        Some(head.status.as_u16())
     })
 }
 
@@ -96,7 +97,7 @@ fn metrics_follow_the_cluster_and_match_the_manual() {
     let (follower, key) = (cluster.follower(), "private-key-name");
     let gateway = Gateway::of(cluster.server(&follower));
     gateway.call("/v3/kv/put", &json!({ "key": base64(key) }));
-    assert_eq!(grpc(gateway, "KV/Put"), 200);
+    assert_eq!(grpc(gateway, "KV/Put"), Some(200));
     let method = "grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"";
     let metrics = scrape(cluster.server(&follower));
     for (series, value) in [
@@ -150,10 +151,20 @@ fn the_metrics_listener_serves_no_data_and_has_its_own_connections() {
     ] {
         assert_eq!(listener.send(method, path, "", "{\"key\":\"YQ==\"}").finish().0, 404, "{path}");
     }
-    assert_eq!(grpc(listener, "KV/DeleteRange"), 404);
+    assert_eq!(grpc(listener, "KV/DeleteRange"), None);
 
     let idle: Vec<TcpStream> = (0..100).map(|_| listener.connect()).collect();
+    // Each of these requests more than its socket can hold, and reads nothing.
+    let requests = "GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n".repeat(200);
+    let stall = |_| {
+        let mut stream = listener.connect();
+        stream.write_all(requests.as_bytes()).unwrap();
+        stream.peek(&mut [0]).unwrap();
+        stream
+    };
+    let stalled: Vec<TcpStream> = (0..32).map(stall).collect();
     assert_eq!(listener.get("/livez").0, 200);
+    drop(stalled);
     assert_eq!(cluster.kvctl(&["get", "a"]).expect_code(0).stdout, "1\n");
     drop(idle);
 }

@@ -73,7 +73,12 @@ impl Router {
             PublicPath::Probe(probe) => probe.run(call.handle(), query).await,
             PublicPath::Metrics => match metrics::render(&call, &self.worker.shared.counts).await {
                 Some(metrics) => {
-                    let mut response = text(StatusCode::OK, metrics);
+                    // A client that does not read it must not hold uncounted memory.
+                    let Ok(memory) = self.worker.shared.responses.reserve(metrics.capacity())
+                    else {
+                        return text(StatusCode::SERVICE_UNAVAILABLE, "the server is overloaded\n");
+                    };
+                    let mut response = text(StatusCode::OK, memory.cover(metrics.into()));
                     let content_type = HeaderValue::from_static(metrics::CONTENT_TYPE);
                     response.headers_mut().insert(CONTENT_TYPE, content_type);
                     return response;

@@ -41,7 +41,11 @@ impl Connection {
 
     pub(super) fn begin_request(self: &Rc<Self>) -> InFlight {
         if self.in_flight.replace(self.in_flight.get() + 1) == 0 {
-            self.slot.set_busy();
+            match self.channel {
+                // Clients that do not read their responses must not keep a probe out.
+                Channel::MetricsOnly => self.slot.set_idle(),
+                _ => self.slot.set_busy(),
+            }
         }
         InFlight(Rc::clone(self))
     }

@@ -18,7 +18,6 @@ use super::body::{RequestBody, ResponseBody};
 use super::connection::{Connection, InFlight};
 use super::sender::Responder;
 use super::socket::Socket;
-use crate::browser::Channel;
 use crate::grpc;
 use crate::rpc::ResponseAborted;
 
@@ -96,7 +95,7 @@ async fn serve_stream(
     let (body, backlog) = RequestBody::http2(&router.worker, body);
     let responder = Responder::new(respond);
     let mut served = pin!(async {
-        if grpc::is_grpc(&head) && *channel != Channel::MetricsOnly {
+        if grpc::is_grpc(&head) {
             return grpc::serve(&router.worker, &router.routes, head, body, responder).await;
         }
         let has_body = head.method != Method::HEAD;

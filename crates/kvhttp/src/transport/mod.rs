@@ -56,6 +56,8 @@ async fn serve_stream(
     if is_open {
         let socket = Socket::new(stream, &first);
         match &first {
+            // The streams of HTTP/2 would draw on the memory that real clients need.
+            b"PRI " if connection.channel == Channel::MetricsOnly => {}
             b"PRI " => Box::pin(http2::serve(connection, socket)).await,
             _ => Box::pin(http1::serve(connection, socket)).await,
         }
