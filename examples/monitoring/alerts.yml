@@ -118,12 +118,12 @@ groups:
           runbook: docs/OPERATIONS.md#storage-quota
 
       # A server keeps about 300 descriptors in reserve, and rejects clients rather than use them.
-      - alert: KvctlFileDescriptorsLow
-        expr: process_open_fds{job=~"kvctl.*"} > 0.8 * (process_max_fds - 300)
+      - alert: KvctlConnectionsNearLimit
+        expr: kvctl_client_connections{job=~"kvctl.*"} > 0.8 * kvctl_client_connections_max
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} open files and may soon reject clients."
+          summary: "{{ $labels.instance }} has {{ $value }} clients and may soon reject more."
           runbook: docs/OPERATIONS.md#resource-limits
 
       - alert: KvctlCertificateExpiring

@@ -182,20 +182,20 @@ tests:
               summary: The keys of kvctl use 90% of the quota.
               runbook: docs/OPERATIONS.md#storage-quota
 
-  - name: file descriptors run out before the reserve is used
+  - name: a server near its limit of connections is reported
     interval: 1m
     input_series:
-      - {series: 'process_max_fds{job="kvctl", instance="a"}', values: 1000x5}
-      - {series: 'process_open_fds{job="kvctl", instance="a"}', values: 700x5}
-      - {series: 'process_max_fds{job="kvctl", instance="b"}', values: 1000x5}
-      - {series: 'process_open_fds{job="kvctl", instance="b"}', values: 500x5}
+      - {series: 'kvctl_client_connections_max{job="kvctl", instance="a"}', values: 1000x5}
+      - {series: 'kvctl_client_connections{job="kvctl", instance="a"}', values: 900x5}
+      - {series: 'kvctl_client_connections_max{job="kvctl", instance="b"}', values: 1000x5}
+      - {series: 'kvctl_client_connections{job="kvctl", instance="b"}', values: 500x5}
     alert_rule_test:
-      - alertname: KvctlFileDescriptorsLow
+      - alertname: KvctlConnectionsNearLimit
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: warning, job: kvctl, instance: a}
             exp_annotations:
-              summary: a has 700 open files and may soon reject clients.
+              summary: a has 900 clients and may soon reject more.
               runbook: docs/OPERATIONS.md#resource-limits
 
   - name: a certificate with 13 days left is reported, but not one with 15

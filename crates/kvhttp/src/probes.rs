@@ -116,7 +116,7 @@ impl Check {
 }
 
 const NO_LEADER: &str = "no leader";
-const NOT_READY: &str = "this server has not caught up with a cluster; see `kvctl status`";
+const NOT_READY: &str = "this server is catching up, or is in no cluster; see `kvctl status`";
 const SHUTTING_DOWN: &str = "this server is shutting down";
 
 fn reason(error: ServiceError) -> &'static str {

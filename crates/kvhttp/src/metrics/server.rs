@@ -108,6 +108,8 @@ fn network(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
     per_peer("sent_failures", "Messages that could not be sent.", "To", |it| it.dropped_messages)?;
     let connections = Gauge(metrics.client_connections.into());
     out.one("kvctl_client_connections", "Open client connections.", connections)?;
+    let limit = Gauge(metrics.client_connections_max.into());
+    out.one("kvctl_client_connections_max", "The limit of client connections.", limit)?;
     let certificates = metrics.certificates.iter().map(|(used_as, not_after)| {
         (vec![("use", (*used_as).to_owned())], Gauge(u64::try_from(*not_after).unwrap_or(0)))
     });

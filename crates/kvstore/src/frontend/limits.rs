@@ -63,6 +63,10 @@ impl Permits {
         self.taken.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn count_max(&self) -> u32 {
+        self.count_max
+    }
+
     pub(crate) fn try_acquire(&self) -> Option<Permit> {
         let take = |taken: u32| (taken < self.count_max).then(|| taken + 1);
         self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;

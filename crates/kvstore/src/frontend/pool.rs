@@ -164,10 +164,7 @@ impl WorkerPool {
     }
 
     /// Passes a batch of responses to the workers. Those of worker 0 are written before it returns.
-    pub(crate) fn deliver(&self, responses: impl ExactSizeIterator<Item = (ReplyTo, Outcome)>) {
-        if responses.len() == 0 {
-            return;
-        }
+    pub(crate) fn deliver(&self, responses: impl Iterator<Item = (ReplyTo, Outcome)>) {
         for (ReplyTo { worker, target, .. }, outcome) in responses {
             match usize::from(worker).checked_sub(1).and_then(|at| self.threads.get(at)) {
                 None => self.local.deliver(target, outcome),

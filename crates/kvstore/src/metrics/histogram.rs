@@ -18,12 +18,8 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    pub(crate) fn record(&mut self, time: Duration) {
-        self.record_us(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
-    }
-
     #[inline]
-    pub(crate) fn record_us(&mut self, time_us: u64) {
+    pub(crate) fn record(&mut self, time_us: u64) {
         let doublings = u64::BITS - (time_us.saturating_sub(1) / FIRST_BOUND_US).leading_zeros();
         if let Some(count) = self.counts.get_mut(BOUNDS.min(doublings as usize)) {
             *count += 1;
@@ -63,7 +59,7 @@ mod tests {
         ];
         for (time_us, bound) in cases {
             let mut histogram = Histogram::default();
-            histogram.record_us(time_us);
+            histogram.record(time_us);
             let filled: Vec<_> = histogram.buckets().filter(|(_, count)| *count > 0).collect();
             assert_eq!(filled, [(bound, 1)], "{time_us} µs");
         }

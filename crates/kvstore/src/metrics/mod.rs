@@ -34,6 +34,8 @@ pub struct ServerMetrics {
     pub refuses_writes: bool,
     /// The number of open client connections.
     pub client_connections: u32,
+    /// Their limit, which is lower than the configured one if file descriptors are scarce.
+    pub client_connections_max: u32,
     /// The expiry of each certificate by its use, in seconds of Unix time.
     pub certificates: Vec<(&'static str, i64)>,
 }

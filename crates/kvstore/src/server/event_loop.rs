@@ -138,9 +138,13 @@ impl EventLoop {
     }
 
     /// Passes the responses that are ready to the workers, and measures their latency.
+    #[inline]
     fn deliver(&mut self, server: &mut Server, now: Duration) {
-        let (meter, time) = (&mut server.meter, (now, ReplyTo::timestamp(now)));
         let responses = self.service.take_responses();
+        if responses.len() == 0 {
+            return;
+        }
+        let (meter, time) = (&mut server.meter, (now, ReplyTo::timestamp(now)));
         responses.as_slice().iter().for_each(|response| meter.on_response(time, response));
         self.workers.deliver(responses);
         if let Some(slow) = meter.take_slow_request() {

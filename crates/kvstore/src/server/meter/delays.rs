@@ -7,9 +7,6 @@ use std::time::Duration;
 
 use crate::metrics::SlowCause;
 
-/// Shorter delays are normal, and are not kept.
-const DELAY_MIN: Duration = Duration::from_millis(10);
-
 /// The number of delays of one kind that are kept.
 const DELAYS_MAX: usize = 64;
 
@@ -28,9 +25,6 @@ pub(super) struct Periods(VecDeque<Range<Duration>>);
 
 impl Periods {
     pub(super) fn add(&mut self, end: Duration, length: Duration) {
-        if length < DELAY_MIN {
-            return;
-        }
         if self.0.len() == DELAYS_MAX {
             self.0.pop_front();
         }

@@ -16,6 +16,9 @@ use crate::service::{Effect, ErrorKind, Response, ServiceError};
 /// A request that takes longer is counted and logged as slow.
 const SLOW_REQUEST_US: u32 = 500_000;
 
+/// Shorter delays of the disk and of the event loop are normal, and explain no slow request.
+const DELAY_US_MIN: u64 = 10_000;
+
 /// The event loop has stalled if it is this late, or takes this long for one step.
 const STALL_MIN: Duration = Duration::from_millis(100);
 
@@ -25,7 +28,7 @@ pub(super) struct Meter {
     counters: Counters,
     delays: Delays,
     /// When the event loop should have made progress. `None` before its first turn.
-    due: Option<Duration>,
+    due_us: Option<u64>,
     /// The last leader that this server has known.
     leader: Option<(Term, NodeId)>,
     /// The slowest request that has not been logged.
@@ -44,8 +47,17 @@ pub(super) struct SlowRequest {
 
 impl Meter {
     /// Call this at the start of a turn, and after each step of it.
+    #[inline]
     pub(super) fn on_progress(&mut self, now: Duration) {
-        let late = self.due.replace(now).map_or(Duration::ZERO, |due| now.saturating_sub(due));
+        let now_us = microseconds(now);
+        let late_us = self.due_us.replace(now_us).map_or(0, |due_us| now_us.saturating_sub(due_us));
+        if late_us >= DELAY_US_MIN {
+            self.on_late(now, Duration::from_micros(late_us));
+        }
+    }
+
+    #[cold]
+    fn on_late(&mut self, now: Duration, late: Duration) {
         self.delays.event_loop.add(now, late);
         if late >= STALL_MIN {
             self.counters.stalls += 1;
@@ -54,19 +66,24 @@ impl Meter {
     }
 
     /// The event loop may sleep until `deadline`.
+    #[inline]
     pub(super) fn on_sleep(&mut self, deadline: Duration) {
-        self.due = self.due.max(Some(deadline));
+        self.due_us = self.due_us.max(Some(microseconds(deadline)));
     }
 
     /// A write of the log has ended, at `now` at the latest.
+    #[inline]
     pub(super) fn on_log_write(&mut self, now: Duration, took: Duration) {
-        self.counters.log_writes.record(took);
-        self.delays.disk.add(now, took);
+        let took_us = microseconds(took);
+        self.counters.log_writes.record(took_us);
+        if took_us >= DELAY_US_MIN {
+            self.delays.disk.add(now, took);
+        }
     }
 
     pub(super) fn on_snapshot(&mut self, event: &SnapshotEvent) {
         if let SnapshotEvent::Written { took, .. } = event {
-            self.counters.snapshots.record(*took);
+            self.counters.snapshots.record(microseconds(*took));
         }
     }
 
@@ -92,7 +109,7 @@ impl Meter {
     ) {
         let Some((request_type, took_us)) = reply_to.age_us(now_us) else { return };
         if let Some(histogram) = self.counters.requests.get_mut(request_type as usize) {
-            histogram.record_us(took_us.into());
+            histogram.record(took_us.into());
         }
         if let (RequestType::Write, Err(error)) = (request_type, outcome) {
             self.counters.failed_writes += u64::from(was_not_committed(error));
@@ -117,6 +134,12 @@ impl Meter {
     pub(super) fn take_slow_request(&mut self) -> Option<SlowRequest> {
         self.slow.take()
     }
+}
+
+#[inline]
+fn microseconds(time: Duration) -> u64 {
+    // It overflows after half a million years.
+    time.as_micros() as u64
 }
 
 /// Whether the cluster has failed to commit a write. A redirect, an invalid request and a denied

@@ -36,6 +36,7 @@ impl Server {
             disk,
             refuses_writes: self.write_refusal().is_some(),
             client_connections: self.meter.clients.as_ref().map_or(0, Permits::taken),
+            client_connections_max: self.meter.clients.as_ref().map_or(0, Permits::count_max),
             certificates: expiries.map(|file| (file.used_as.name(), file.not_after)).collect(),
         }
     }
