@@ -117,7 +117,7 @@ fn a_file_that_does_not_list_the_members_of_today_is_said_to_be_out_of_date_once
     remove(&mut cluster, &follower);
     let told = status(&cluster, "KVCTL_CONFIG", &file);
     let expected = format!(
-        "kvctl: {file} is out of date: s4 joined, {follower} was removed. The cluster is healthy. \
+        "kvctl: {file} is out of date: s4 joined, {follower} was removed. Every member responds. \
          Update the file so that clients can find s4.\n"
     );
     assert_eq!(told, expected);

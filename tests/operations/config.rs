@@ -65,7 +65,10 @@ fn show_gives_the_source_of_each_value_and_no_password() {
     let settings: &Vec<Value> = shown["settings"].as_array().unwrap();
     for expected in [
         json!({ "name": "raft.heartbeat", "value": "100ms", "source": "file", "line": 9 }),
-        json!({ "name": "server.s1.addr", "value": "127.0.0.1:10000", "source": "file", "line": 5 }),
+        json!({ "name": "cluster", "value": "demo", "source": "file", "line": 1 }),
+        json!({
+            "name": "server.s1.addr", "value": "127.0.0.1:10000", "source": "file", "line": 5,
+        }),
         json!({ "name": "raft.election", "value": "500ms..1s", "source": "default" }),
         json!({ "name": "limits.quota", "value": null, "source": "default" }),
         json!({

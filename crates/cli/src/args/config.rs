@@ -48,7 +48,8 @@ error with its line, and exits with code 2.")]
     #[command(after_help = "\
 Examples:
   kvctl config show
-  kvctl --config /etc/kvctl/cluster.toml config show --id s1 -o json
+  kvctl config show --id s1
+  kvctl --config /etc/kvctl/cluster.toml config show -o json
 
 A source is a line of the file, an environment variable, or the default. These are the values for a
 process that starts now, in this environment. `kvctl status` compares the running servers.")]

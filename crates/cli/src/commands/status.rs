@@ -216,7 +216,7 @@ fn outdated(file: &Path, listed: &[Endpoint], status: &ClusterStatus) -> Option<
         Outdated::between(listed, members.clone().map(|it| (it.id.as_str(), it.address.as_str())))?;
     let answers = |member: &Member| status.reports().any(|report| report.node == member.id);
     let is_fine = members.clone().all(answers);
-    let fine = if is_fine { " The cluster is healthy." } else { "" };
+    let fine = if is_fine { " Every member responds." } else { "" };
     let advice = outdated.advice();
     Some(format!("{} is out of date: {outdated}.{fine} Update the file {advice}.", file.display()))
 }
