@@ -91,11 +91,19 @@ fn a_delete_and_a_compaction_at_its_revision_release_memory_and_disk_on_every_se
         }
     }
 
+    let present = cluster.leader();
     cluster.kill_all();
+    // A crash can leave an older snapshot behind, or a part of one that was being received.
+    let old = format!("{present}/snapshots/{:016x}-{:016x}", 1, 1);
+    let leftovers = [".own", "-0-0.part"].map(|end| cluster.directory().join(old.clone() + end));
+    leftovers.iter().for_each(|path| fs::write(path, "old").unwrap());
     cluster.start_all();
     cluster.wait_until_level(LIMIT);
     eventually("the release of disk space on the follower that was down", LIMIT, || {
         (disk_bytes(cluster.server(&absent).data()) < SMALL_STORE_DISK_BYTES).then_some(())
+    });
+    eventually("the removal of leftover files", LIMIT, || {
+        leftovers.iter().all(|path| !path.exists()).then_some(())
     });
     let count = cluster.sh(&format!("kvctl get --prefix '' --count --rev {revision}"));
     assert_eq!(count.expect_code(0).stdout, "6\n");

@@ -288,6 +288,10 @@ impl Maintenance {
 
     /// The compaction that discards the changes of a large oldest revision, if that is due.
     fn discard_oldest(&mut self, state: &LeaderState<'_>) -> Option<Action> {
+        // Clients that compact by themselves expect to watch from that revision, as in etcd.
+        if self.config.compaction == Compaction::Clients {
+            return None;
+        }
         let oldest = state.store.oldest_revision()?;
         self.oldest_revision.compaction(state.store, oldest, self.config.grace, state.now)
     }
