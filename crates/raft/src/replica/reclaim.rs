@@ -56,7 +56,7 @@ struct Sizes {
 #[derive(Debug)]
 struct Shrinkage {
     options: ReclaimOptions,
-    /// The largest state since the disk last held no excess.
+    /// The largest state since the last early snapshot, or since the disk last held no excess.
     peak_bytes: u64,
     /// The state at the previous check.
     previous_bytes: u64,
@@ -92,7 +92,8 @@ impl Shrinkage {
         if self.waited_checks <= self.backoff_checks + self.stagger_checks(state) {
             return false;
         }
-        self.waited_checks = 0;
+        // If the snapshot fails, the size of the old one raises the peak again.
+        (self.peak_bytes, self.waited_checks) = (state, 0);
         self.backoff_checks = (2 * self.backoff_checks).clamp(1, BACKOFF_CHECKS_MAX);
         true
     }
@@ -146,6 +147,8 @@ impl<M: StateMachine> Replica<M> {
         let sizes = Sizes { state, snapshot: status.snapshot_bytes, stored };
         if reclaim.shrinkage.is_snapshot_due(sizes) && self.node.applied() > status.snapshot {
             self.node.want_snapshot();
+            // Cached entries lie scattered in the freed memory, where each keeps a page in use.
+            self.node.evict_applied_entries();
         }
     }
 

@@ -139,6 +139,11 @@ impl Node {
         self.assert_invariants();
     }
 
+    /// Drops the cached entries that this server has applied and no follower needs.
+    pub(crate) fn evict_applied_entries(&mut self) {
+        self.log.evict(0, self.applied.min(self.pinned().unwrap_or(self.applied)));
+    }
+
     fn compact_to(&mut self, to: Index) {
         if to > self.log.start().index {
             self.log.compact(to);
