@@ -42,8 +42,19 @@ fn status_shows_details_differences_and_why_a_server_is_unreachable() {
     let dead = member(&cluster, &id).unwrap();
     assert_eq!(dead["error"]["kind"], "connection_refused");
     assert_eq!((&dead["version"], &dead["lag"]), (&Value::Null, &Value::Null));
-    let text = cluster.kvctl(&["status"]).expect_code(0).stdout;
-    assert!(text.contains(&format!("\n{id} is unreachable: connection refused\n")), "{text}");
+    let on_terminal = |cluster: &Cluster| {
+        let mut command = clean_command(KVCTL);
+        command.env("KVCTL_CONFIG", cluster.config());
+        printed_on_terminal(command, &["status"], 80)
+    };
+    let text = on_terminal(&cluster);
+    assert!(text.contains(&format!("{id} is unreachable: connection refused")), "{text}");
+    let piped = cluster.kvctl(&["status"]).expect_code(0).stdout;
+    let header = piped.lines().find(|line| line.contains("role")).unwrap();
+    let columns: Vec<&str> =
+        header.split(|it: char| !it.is_alphabetic()).filter(|it| !it.is_empty()).collect();
+    let released = "id role address term commit applied durable last snapshot reachable";
+    assert_eq!(columns.join(" "), format!("{released} version uptime lag free writes"));
 
     let config = fs::read_to_string(cluster.config()).unwrap().replace("..1s", "..1200ms");
     let config = config.replace(&format!("{id}\"\n"), &format!("{id}\"\nhttp = \"{http}\"\n"));
@@ -61,9 +72,7 @@ fn status_shows_details_differences_and_why_a_server_is_unreachable() {
         (cluster.status()?["differing_settings"] == differing).then_some(())
     });
 
-    let mut command = clean_command(KVCTL);
-    command.env("KVCTL_CONFIG", cluster.config());
-    let text = printed_on_terminal(command, &["status"], 80);
+    let text = on_terminal(&cluster);
     for words in ["version", "uptime", "lag", "free", "writes", "limits.quota differs: "] {
         assert!(text.contains(words), "{words} is missing:\n{text}");
     }

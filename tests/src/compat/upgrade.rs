@@ -178,6 +178,9 @@ fn exchange(
         traffic.wait_for(ANSWERS);
         cluster.start(id);
         wait_until_caught_up(cluster, id);
+        if feature_level(program) >= 3 {
+            cluster.kvctl(&["health", "--wait=60s"]).expect_code(0);
+        }
         traffic.wait_for(ANSWERS);
         eprintln!("{id} runs {name}");
         if at == 0 {

@@ -1,7 +1,7 @@
 //! `status`: what every member of the cluster says of itself, side by side.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
 use kvstore::client::{ClusterStatus, Endpoint};
@@ -38,12 +38,16 @@ impl Answer for StatusAnswer<'_> {
             self.status.revision().0
         );
         writeln!(out, "{}", output::fitted(&head))?;
-        writeln!(out, "{}", status_table::overview(&self.servers, self.status.leader()))?;
-        for server in &self.servers {
-            if let Err(why) = &server.status.report {
-                let line = format!("{} is unreachable: {why}", server.name());
-                writeln!(out, "{}", output::fitted(&line))?;
+        if io::stdout().is_terminal() {
+            writeln!(out, "{}", status_table::overview(&self.servers, self.status.leader()))?;
+            for server in &self.servers {
+                if let Err(why) = &server.status.report {
+                    let line = format!("{} is unreachable: {why}", server.name());
+                    writeln!(out, "{}", output::fitted(&line))?;
+                }
             }
+        } else {
+            writeln!(out, "{}", status_table::complete(&self.servers, self.status.leader()))?;
         }
         for difference in differences(&self.servers) {
             writeln!(out, "{}", output::fitted(&difference_text(&difference)))?;

@@ -1,4 +1,5 @@
-//! The two tables of `status`: an overview that fits 80 columns, and one with the Raft indexes.
+//! The tables of `status`: an overview that fits 80 columns, one with the Raft indexes, and both
+//! together.
 
 use std::time::Duration;
 
@@ -7,41 +8,56 @@ use kvstore::wire::response::{ServerRole, StatusReport};
 use super::details::{ServerDetails, refusal_text};
 use crate::output::Table;
 
-/// The default table.
+const NAME_COLUMNS: &[&str] = &["id", "role", "address"];
+const OVERVIEW_COLUMNS: &[&str] = &["version", "uptime", "lag", "free", "writes"];
+const INDEX_COLUMNS: &[&str] =
+    &["term", "commit", "applied", "durable", "last", "snapshot", "reachable"];
+
+/// The table on a terminal.
 pub(super) fn overview(servers: &[ServerDetails], leader: Option<&StatusReport>) -> Table {
-    let columns = ["id", "role", "address", "version", "uptime", "lag", "free", "writes"];
-    let mut table = Table::new(&columns).first_to_go(&["address", "version", "uptime", "free"]);
-    for server in servers {
-        let details = server.details();
-        let writes = server.write_refusal().map(|refusal| refusal_text(&refusal));
-        let rest = [
-            details.map(|it| it.version.clone()),
-            server.uptime().map(short_time),
-            lag(server, leader).map(|entries| entries.to_string()),
-            details.and_then(|it| it.disk_free_bytes).map(short_size),
-            writes.or(details.filter(|_| is_member(server)).map(|_| "ok".to_owned())),
-        ];
-        table.row(row(server, leader, rest));
-    }
+    let mut table = Table::new(&[NAME_COLUMNS, OVERVIEW_COLUMNS].concat())
+        .first_to_go(&["address", "version", "uptime", "free"]);
+    servers.iter().for_each(|it| table.row(row(it, leader, overview_cells(it, leader))));
     table
 }
 
 /// The table of `-o table`.
 pub(super) fn indexes(servers: &[ServerDetails], leader: Option<&StatusReport>) -> Table {
-    let numbers = ["term", "commit", "applied", "durable", "last", "snapshot"];
-    let columns = [&["id", "role", "address"][..], &numbers, &["reachable"]].concat();
-    let mut table = Table::new(&columns)
+    let mut table = Table::new(&[NAME_COLUMNS, INDEX_COLUMNS].concat())
         .first_to_go(&["snapshot", "durable", "last", "term", "applied", "commit"]);
+    servers.iter().for_each(|it| table.row(row(it, leader, index_cells(it))));
+    table
+}
+
+/// The table in a pipe. The columns of earlier releases keep their positions, for scripts.
+pub(super) fn complete(servers: &[ServerDetails], leader: Option<&StatusReport>) -> Table {
+    let mut table = Table::new(&[NAME_COLUMNS, INDEX_COLUMNS, OVERVIEW_COLUMNS].concat());
     for server in servers {
-        let report = server.report();
-        let numbers = report.map_or([None; 6], |it| {
-            [it.term, it.commit, it.applied, it.durable, it.last, it.snapshot].map(Some)
-        });
-        let numbers = numbers.into_iter().map(|number| Some(number?.to_string()));
-        let failure = server.status.report.as_ref().err().map(ToString::to_string);
-        table.row(row(server, leader, numbers.chain([failure.or(Some("yes".to_owned()))])));
+        table.row(row(server, leader, index_cells(server).chain(overview_cells(server, leader))));
     }
     table
+}
+
+fn overview_cells(server: &ServerDetails, leader: Option<&StatusReport>) -> [Option<String>; 5] {
+    let details = server.details();
+    let accepts_writes = details.is_some() && leader.is_some() && is_member(server);
+    let refusal = server.write_refusal().map(|refusal| refusal_text(&refusal));
+    [
+        details.map(|it| it.version.clone()),
+        server.uptime().map(short_time),
+        lag(server, leader).map(|entries| entries.to_string()),
+        details.and_then(|it| it.disk_free_bytes).map(short_size),
+        refusal.or(accepts_writes.then(|| "ok".to_owned())),
+    ]
+}
+
+fn index_cells(server: &ServerDetails) -> impl Iterator<Item = Option<String>> {
+    let numbers = server.report().map_or([None; 6], |it| {
+        [it.term, it.commit, it.applied, it.durable, it.last, it.snapshot].map(Some)
+    });
+    let failure = server.status.report.as_ref().err().map(ToString::to_string);
+    let numbers = numbers.into_iter().map(|number| Some(number?.to_string()));
+    numbers.chain([failure.or(Some("yes".to_owned()))])
 }
 
 fn row(
