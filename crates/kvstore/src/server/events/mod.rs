@@ -41,10 +41,12 @@ use crate::store::FeatureLevel;
 pub(super) type EventSink = Arc<dyn Fn(&Event) + Send + Sync>;
 
 /// Returns the logger for a program that has only such a callback. The program receives the
-/// problems that have no [`Event`] as warnings.
+/// problems that have no [`Event`] as warnings, except for those that depend on the machine's load:
+/// it may treat any warning as a failure.
 pub(super) fn warnings_to(events: EventSink, server: &str) -> Logger {
     Logger::new(server, move |record| {
-        if record.level >= Level::Warn && !EVENT_NAMES.contains(&record.name) {
+        let depends_on_load = matches!(record.name, "slow-request" | "follower-silent");
+        if record.level >= Level::Warn && !depends_on_load && !EVENT_NAMES.contains(&record.name) {
             events(&Event::Warning { text: format!("{}: {}", record.name, record.message) });
         }
     })
