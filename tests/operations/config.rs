@@ -35,14 +35,19 @@ fn check_accepts_a_valid_file_and_warns_about_plaintext() {
     assert_eq!((&*valid.stdout, &*valid.stderr), ("kv.toml is valid: cluster demo with s1\n", ""));
     let exposed = config(&VALID.replace("127.0.0.1", "kv1.internal"), &[], "check").expect_code(0);
     assert!(exposed.stderr.contains("requires --insecure"), "{}", exposed.stderr);
+    config(&VALID.replace("0.0.1", "0.0.256"), &[], "check").expect_text(0, "not a valid IP");
 }
 
 #[test]
 fn check_names_the_line_of_everything_that_would_stop_a_server() {
+    let neighbor = "[[server]]\nid = 's2'\naddr = '127.0.0.2:1'\nmetrics_listen = '0.0.0.0:2381'";
     let cases = [
         (VALID.replace("heartbeat", "hartbeat"), 9, "did you mean \"heartbeat\""),
         (VALID.replace("\"100ms\"", "\"100ms"), 9, "valid TOML"),
         (VALID.replace("0.0.0.0:2381", "127.0.0.1:10000"), 6, "already the \"addr\""),
+        (format!("{VALID}cluster_exists = true"), 10, "below a line [node]"),
+        (format!("{}[server]", VALID.replace("[[server]]", "[server]")), 10, "double brackets"),
+        (format!("{VALID}{neighbor}"), 6, "s2 also uses 0.0.0.0:2381"),
         (format!("{VALID}[wal]\nsegment = \"64KiB\""), 11, "segment"),
         (format!("{VALID}[node]\ndata = \"$HOME/kv\""), 11, "only {id} is expanded"),
         (format!("{VALID}[tls]\nca = 'ca.crt'\ncert = 'no.crt'\nkey = 'no.key'"), 10, ".crt"),

@@ -257,8 +257,8 @@ so you can leave --join in its command line.
 The server logs events to stderr: as text on a terminal, otherwise as one JSON object per line.
 See `kvctl help events`. A fatal error is printed last, as text, or as JSON with `-o json`.
 
-Ctrl-C or SIGTERM shuts the server down gracefully; a second signal stops it immediately. To run
-it in the background or under systemd, see `kvctl help service`.")]
+Ctrl-C or SIGTERM shuts the server down gracefully; a second signal stops it immediately. For other
+signals, see `kvctl help service`. For systemd and containers, see DEPLOYMENT.md in the manual.")]
 pub(crate) struct ServeArgs {
     /// ID of this server in the configuration
     #[arg(long, value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
@@ -281,11 +281,11 @@ pub(crate) struct ServeArgs {
     /// a published container port
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) listen: Option<String>,
-    /// Address for etcd's API, over gRPC and JSON [default: this server's `http` in the
+    /// Address for etcd's API and the REST API [default: this server's `http` in the
     /// configuration; 127.0.0.1:2379 for a local server without a configuration file]
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
     pub(crate) http: Option<String>,
-    /// Address to listen on for etcd's API if it differs from --http, such as 0.0.0.0:2379
+    /// Address to listen on if it differs from --http, such as 0.0.0.0:2379
     #[arg(long, value_name = "HOST:PORT", value_parser = values::address, requires = "http")]
     pub(crate) http_listen: Option<String>,
     /// Address that serves only health checks and metrics, without TLS [default: this server's

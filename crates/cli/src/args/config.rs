@@ -49,11 +49,13 @@ error with its line, and exits with code 2.")]
 Examples:
   kvctl config show
   kvctl config show --id s1
-  kvctl --config /etc/kvctl/cluster.toml config show -o json
+  kvctl config show /etc/kvctl/cluster.toml -o json
 
 A source is a line of the file, an environment variable, or the default. These are the values for a
 process that starts now, in this environment. `kvctl status` compares the running servers.")]
     Show {
+        /// The file to show [default: the file that other commands read]
+        file: Option<PathBuf>,
         /// Show the settings of this server only, with {id} expanded in paths
         #[arg(long, value_name = "ID", add = ArgValueCompleter::new(completion::servers))]
         id: Option<String>,

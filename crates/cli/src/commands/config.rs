@@ -39,7 +39,10 @@ pub(crate) fn run(global: &Global, command: ConfigCommand) -> Result<(), Failure
             }
             &{ checked }
         }
-        ConfigCommand::Show { id } => &show(&global.full_configuration()?, id.as_deref())?,
+        ConfigCommand::Show { file, id } => {
+            let config = FullConfig::discover(file.as_deref().or(global.config.as_deref()));
+            &show(&config.map_err(|error| invalid(&error))?, id.as_deref())?
+        }
     };
     Ok(output::print(answer, global.output, &mut io::stdout().lock())?)
 }
@@ -49,6 +52,7 @@ struct Checked {
     cluster: String,
     servers: Vec<String>,
     warnings: Vec<String>,
+    omits_certificates: bool,
 }
 
 fn check(file: Option<&Path>, id: Option<&str>) -> Result<Checked, Failure> {
@@ -61,8 +65,9 @@ fn check(file: Option<&Path>, id: Option<&str>) -> Result<Checked, Failure> {
         ServeError::Config(error) => invalid(&error),
         error => error.into(),
     })?;
+    let omits_certificates = config.tls.is_some() && id.is_none();
     let servers = config.base.servers.into_iter().map(|server| server.id).collect();
-    Ok(Checked { file, cluster: config.base.cluster, servers, warnings })
+    Ok(Checked { file, cluster: config.base.cluster, servers, warnings, omits_certificates })
 }
 
 fn invalid(error: &ConfigError) -> Failure {
@@ -72,7 +77,7 @@ fn invalid(error: &ConfigError) -> Failure {
             .field("line", place.line),
         ConfigError::Unreadable { path, source } => {
             Failure::usage(format!("cannot read {}: {source}", path.display()))
-                .hint("name the file: kvctl config check FILE")
+                .hint("give the path of the configuration file as an argument")
         }
         ConfigError::UnknownServer { .. } => Failure::from_text(Exit::Usage, &error.to_string()),
     }
@@ -81,11 +86,12 @@ fn invalid(error: &ConfigError) -> Failure {
 impl Answer for Checked {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let (file, servers) = (self.file.display(), self.servers.join(", "));
-        writeln!(out, "{file} is valid: cluster {} with {servers}", self.cluster)
+        let note = if self.omits_certificates { " (--id checks certificates)" } else { "" };
+        writeln!(out, "{file} is valid: cluster {} with {servers}{note}", self.cluster)
     }
 
     fn json(&self) -> Value {
-        let Checked { file, cluster, servers, warnings } = self;
+        let Checked { file, cluster, servers, warnings, .. } = self;
         let file = file.to_string_lossy();
         json!({ "file": file, "cluster": cluster, "servers": servers, "warnings": warnings })
     }

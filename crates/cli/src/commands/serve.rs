@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, Source};
+use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, Source, is_loopback};
 use kvstore::server::{
     self, Event, Exposure, HttpLaunch, Launch, Level, Logger, MetricsLaunch, Record, ServeError,
     ServeOptions,
@@ -118,11 +118,6 @@ fn metrics_launch(listen: String, http: Option<&HttpLaunch>) -> MetricsLaunch {
         |http| Arc::clone(&http.front_end),
     );
     MetricsLaunch { listen, front_end }
-}
-
-fn is_loopback(address: &str) -> bool {
-    address.starts_with("localhost:")
-        || address.parse::<std::net::SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
 }
 
 /// Damage is not the end of the world, but an operator has to look at it.

@@ -1,9 +1,8 @@
 //! The commands that start a restored server and add the others, as they are typed.
 
-use std::net::SocketAddr;
 use std::path::Path;
 
-use kvstore::config::{Config, HttpConfig, Source};
+use kvstore::config::{Config, HttpConfig, Source, is_loopback};
 use raft::storage::RestoreOptions;
 
 use crate::commands::serve::DEFAULT_HTTP_ADDRESS;
@@ -32,8 +31,8 @@ impl NextSteps {
         let own = quoted(own_address);
         let serve = |id: &str, address: &str, options: String| {
             let listen = config.listen_address(id).unwrap_or(address);
-            let requires_tls = config.tls().is_some_and(|tls| tls.transition.is_none());
-            let insecure = if requires_tls || is_loopback(listen) { "" } else { " --insecure" };
+            let insecure =
+                if config.requires_tls() || is_loopback(listen) { "" } else { " --insecure" };
             format!("{} --id {id} {options}{insecure}", invocation.typed("kvctl serve"))
         };
         // Only with `--join` does `serve` take an address that the configuration does not have.
@@ -76,11 +75,6 @@ impl NextSteps {
         };
         NextSteps { start, join, serves_http: own_http.is_some() }
     }
-}
-
-fn is_loopback(address: &str) -> bool {
-    address.starts_with("localhost:")
-        || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
 }
 
 /// A port nearby if the cluster is on one machine; the names of other machines are not known.

@@ -48,7 +48,7 @@ use crate::rpc::Worker;
 use crate::transport::{RequestBody, ResponseBody};
 
 pub(crate) fn serves(path: &str) -> bool {
-    path.starts_with("/v1/")
+    path == "/v1" || path.starts_with("/v1/")
 }
 
 /// Serves a request. `admitted` is the verdict of the rules for browsers.

@@ -37,6 +37,13 @@ pub fn parse_address(text: &str) -> Result<String, InvalidAddress> {
     })
 }
 
+/// Whether a `host:port` means this machine only. Other names than `localhost` are not looked up.
+#[must_use]
+pub fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:")
+        || address.parse::<std::net::SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
+}
+
 fn read(text: &str) -> Result<String, &'static str> {
     match text {
         "" => return Err("is empty"),

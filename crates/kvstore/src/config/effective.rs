@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::units::{Size, Time};
+use super::units::{Age, Size, Time};
 use super::{Compaction, Fsync, FullConfig, KeyPairPaths, PathTemplate, TlsConfig, WalIo};
 
 /// One setting.
@@ -95,7 +95,7 @@ impl Settings<'_> {
         self.add("limits.connections", limits.connections_max);
         self.add_optional("limits.quota", history.quota_bytes.map(Size));
         let is_auto = history.compaction == Compaction::Auto;
-        let time = |time: Duration| is_auto.then_some(Time(time));
+        let time = |time: Duration| is_auto.then_some(Age(time));
         self.add("history.compaction", if is_auto { "auto" } else { "clients" });
         self.add_optional("history.age", time(history.age_max));
         self.add_optional("history.size", is_auto.then_some(Size(history.bytes_max)));

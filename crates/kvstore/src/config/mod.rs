@@ -61,6 +61,8 @@ mod units;
 
 #[doc(hidden)]
 pub use crate::compat::{Disk, Place};
+#[doc(hidden)]
+pub use address::is_loopback;
 pub use address::{InvalidAddress, parse_address};
 pub use data::DataTemplate;
 #[cfg(feature = "server")]
@@ -360,6 +362,13 @@ impl Config {
     #[must_use]
     pub fn tls(&self) -> Option<&TlsConfig> {
         self.data.tls.as_deref()
+    }
+
+    /// Whether a server with this configuration refuses plaintext.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn requires_tls(&self) -> bool {
+        self.tls().is_some_and(|tls| tls.transition.is_none())
     }
 
     /// The server with this id.

@@ -50,6 +50,21 @@ pub fn keys() -> impl Iterator<Item = &'static str> {
     ROOT_KEYS.into_iter().chain(tables).chain(HTTP_KEYS).chain(AUTH_KEYS).chain(tls::keys())
 }
 
+/// The table that has a key of this name.
+fn table_of(key: &str) -> Option<&'static str> {
+    let tables = [
+        ("[server]", SERVER_KEYS.as_slice()),
+        ("node", &NODE_KEYS),
+        ("raft", &RAFT_KEYS),
+        ("wal", &WAL_KEYS),
+        ("limits", &LIMITS_KEYS),
+        ("history", &HISTORY_KEYS),
+        ("http", &HTTP_KEYS),
+        ("auth", &AUTH_KEYS),
+    ];
+    tables.into_iter().find(|(_, keys)| keys.contains(&key)).map(|(name, _)| name)
+}
+
 /// Checks that a configuration could give a cluster this name.
 ///
 /// # Errors
@@ -98,6 +113,10 @@ pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError>
     let document = DeTable::parse(text).map_err(|error| {
         if let Some((problem, remedy)) = find_copied(file.line(error.span())) {
             return file.error(error.span(), problem, remedy);
+        }
+        if file.line(error.span()).trim() == "[server]" {
+            let remedy = "start each server with [[server]], in double brackets";
+            return file.error(error.span(), "[server] can occur only once", remedy);
         }
         let problem = error.message().lines().collect::<Vec<_>>().join(", ");
         file.error(error.span(), problem, "the file must be valid TOML; see https://toml.io")
@@ -328,9 +347,10 @@ impl<'a> Table<'a> {
             let (span, key): (_, &str) = (key.span(), key.get_ref());
             if !known.contains(&key) {
                 let problem = format!("unknown key \"{key}\" in {name}");
-                let remedy = match closest(key, known) {
-                    Some(meant) => format!("did you mean \"{meant}\"?"),
-                    None => format!("valid keys: {}", known.join(", ")),
+                let remedy = match (table_of(key), closest(key, known)) {
+                    (_, Some(meant)) => format!("did you mean \"{meant}\"?"),
+                    (Some(table), None) => format!("it belongs below a line [{table}]"),
+                    (None, None) => format!("valid keys: {}", known.join(", ")),
                 };
                 return Err(file.error(Some(span), problem, remedy));
             }

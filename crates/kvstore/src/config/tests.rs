@@ -123,7 +123,7 @@ fn a_misspelt_key_is_answered_with_the_closest() {
         (
             "raft = 1",
             "kv.toml:9: unknown key \"raft\" in [[server]]; valid keys: id, addr, listen, http, \
-             http_listen",
+             http_listen, metrics_listen",
         ),
     ]);
 }

@@ -117,3 +117,15 @@ impl fmt::Display for Time {
         write!(formatter, "{}{unit}", ms / factor)
     }
 }
+
+/// The same, for the settings that accept days.
+pub(super) struct Age(pub(super) Duration);
+
+impl fmt::Display for Age {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.as_secs() / (24 * 60 * 60) {
+            days @ 1.. if self.0 == Duration::from_hours(24 * days) => write!(formatter, "{days}d"),
+            _ => Time(self.0).fmt(formatter),
+        }
+    }
+}

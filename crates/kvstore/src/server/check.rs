@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use super::error::ServeError;
 use super::options::{FSYNC_WARNING, log_options};
 use super::tls::ServerTls;
-use crate::config::{ConfigError, Fsync, FullConfig};
+use crate::config::{ConfigError, Fsync, FullConfig, ServerEntry, is_loopback};
 
 /// Checks what the parser cannot. With `id`, it also loads the certificates of that server, which
 /// exist only on its machine. Returns the warnings.
@@ -24,14 +24,18 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
         Some(id) => std::slice::from_ref(base.server(id)?),
         None => &base.servers,
     };
-    let requires_tls = base.tls().is_some_and(|tls| tls.transition.is_none());
     let (mut warnings, mut exposed) = (Vec::new(), Vec::new());
     for server in servers {
         warnings.extend(base.data.check(&server.id)?);
         let http = config.http.addresses.get(&server.id);
         let http = http.map(|http| http.listen.as_deref().unwrap_or(&http.advertised));
         let native = base.listen_address(&server.id).unwrap_or(&server.address);
-        if !requires_tls && !http.into_iter().chain([native]).all(is_loopback) {
+        check_metrics_listen(config, server)?;
+        if let Some(mistyped) =
+            [&*server.address, native].into_iter().chain(http).find(|it| is_mistyped_ip(it))
+        {
+            warnings.push(format!("{mistyped} of {} is not a valid IP address", server.id));
+        } else if !base.requires_tls() && !http.into_iter().chain([native]).all(is_loopback) {
             exposed.push(server.id.as_str());
         }
     }
@@ -49,8 +53,33 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
     Ok(warnings)
 }
 
-/// Host names are not resolved, because the file may be for other machines.
-fn is_loopback(address: &str) -> bool {
-    address.starts_with("localhost:")
-        || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
+/// Servers on different machines may have the same `metrics_listen`, and others may not.
+fn check_metrics_listen(config: &FullConfig, server: &ServerEntry) -> Result<(), ConfigError> {
+    let Some(listen) = config.http.metrics_listen.get(&server.id) else { return Ok(()) };
+    let shares_machine = |other: &&ServerEntry| {
+        let addresses = [&*server.address, &other.address];
+        host_of(&server.address) == host_of(&other.address)
+            || addresses.into_iter().all(is_loopback)
+    };
+    let uses_it = |other: &&ServerEntry| {
+        let http = config.http.addresses.get(&other.id).map(|http| &http.advertised);
+        [Some(&other.address), http, config.http.metrics_listen.get(&other.id)]
+            .contains(&Some(listen))
+    };
+    let others = config.base.servers.iter().filter(|other| other.id != server.id);
+    let Some(other) = others.filter(shares_machine).find(uses_it) else { return Ok(()) };
+    Err(ConfigError::Invalid {
+        place: config.place_of(&format!("server.{}.metrics_listen", server.id)),
+        problem: format!("{} also uses {listen}, on the same machine", other.id),
+        remedy: "give each server a port of its own".to_owned(),
+    })
+}
+
+fn is_mistyped_ip(address: &str) -> bool {
+    let is_numeric = host_of(address).bytes().all(|it| it.is_ascii_digit() || it == b'.');
+    is_numeric && address.parse::<SocketAddr>().is_err()
+}
+
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }

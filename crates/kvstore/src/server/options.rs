@@ -130,13 +130,9 @@ pub enum Exposure {
 }
 
 impl ServeOptions {
-    fn requires_tls(&self) -> bool {
-        self.config.tls().is_some_and(|tls| tls.transition.is_none())
-    }
-
     /// The addresses on which the server may listen.
     pub(super) fn allowed_exposure(&self) -> Exposure {
-        if self.requires_tls() { Exposure::Insecure } else { self.exposure }
+        if self.config.requires_tls() { Exposure::Insecure } else { self.exposure }
     }
 }
 
@@ -315,7 +311,7 @@ fn warnings(options: &ServeOptions, odd_name: Option<String>) -> Vec<(&'static s
         warnings.push(("unsafe-fsync", FSYNC_WARNING.to_owned()));
     }
     if options.exposure == Exposure::Insecure {
-        let text = match options.requires_tls() {
+        let text = match options.config.requires_tls() {
             true => "--insecure has no effect, because this server requires TLS; remove it",
             false => "--insecure: any client that can reach the port can read and write all data",
         };
