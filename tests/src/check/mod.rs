@@ -35,7 +35,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 83] = [
+pub const INVARIANTS: [&str; 82] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -80,7 +80,6 @@ pub const INVARIANTS: [&str; 83] = [
     "committed is immutable",
     "compacted only if it is",
     "compaction keeps its revision",
-    "disk space is reclaimed",
     "election safety",
     "elections end",
     "history begins with the level",

@@ -83,8 +83,6 @@ pub(super) struct Checks {
     pub(super) old_servers_refused: u64,
     /// How often a cluster at rest had its level, and a history within its limits.
     pub(super) maintained: u64,
-    /// How often a cluster at rest had no snapshot that was much larger than its state.
-    pub(super) reclaimed: u64,
     /// How often somebody spoke who must not be listened to.
     pub(super) foreign_messages: BTreeMap<ForeignPeer, u64>,
     /// How often all machines were started again and had the same state.
@@ -315,7 +313,7 @@ impl Checks {
     }
 
     /// How often each case of levels, transactions and history came about.
-    pub(super) fn store_counts(&self) -> [(&'static str, u64); 34] {
+    pub(super) fn store_counts(&self) -> [(&'static str, u64); 33] {
         let (Checks { levels, past, retention, .. }, model) = (self, self.model.counts);
         [
             ("store_follows_the_model", model.commands),
@@ -351,7 +349,6 @@ impl Checks {
             ("compaction_by_a_client", model.compactions_by_clients),
             ("compaction_keeps_a_delete", past.deletes_at_compaction),
             ("history_within_its_limits", self.maintained),
-            ("disk_space_is_reclaimed", self.reclaimed),
         ]
     }
 

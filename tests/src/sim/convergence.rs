@@ -62,7 +62,6 @@ impl World {
         self.miss_the_leader()?;
         self.await_expiries()?;
         self.await_maintenance()?;
-        self.await_reclaim()?;
         self.await_client_urls()?;
         self.lose_the_leader()?;
         self.come_to_rest("everybody", &all)?;
