@@ -172,6 +172,12 @@ impl Wal {
         self.in_flight.is_some()
     }
 
+    /// Whether the next commit has anything to write.
+    #[inline]
+    pub fn has_staged(&self) -> bool {
+        !self.staged.is_empty(self.last.index)
+    }
+
     fn begin(&mut self) -> Option<Flush> {
         let last = self.last.index;
         if self.staged.is_empty(last) {

@@ -50,7 +50,7 @@ pub(super) struct Flusher {
 pub(super) type TimedFlush = (FlushDone, Duration);
 
 /// Runs a write on this thread. Only metrics depend on the time.
-pub(super) fn run_timed(flush: Flush) -> TimedFlush {
+fn run_timed(flush: Flush) -> TimedFlush {
     let begun = Instant::now();
     (flush.run(), begun.elapsed())
 }

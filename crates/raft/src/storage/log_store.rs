@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use wal::Disk;
 
 use super::entry::{from_position, from_wal, to_position, to_wal};
 use super::hard_state::{decode_hard_state, encode_hard_state};
-use super::log_io::{Flusher, LogIo, TimedFlush, run_timed};
+use super::log_io::{Flusher, LogIo, TimedFlush};
 use super::segment_prealloc::{Backoff, JobThread};
 use super::snapshot_store::SnapshotOptions;
 use super::unreadable_segments::{UnreadableSegments, record_unreadable_segment};
@@ -463,8 +463,10 @@ impl LogStore {
         if self.flusher.is_some() {
             return self.complete_elsewhere();
         }
-        if let Some(flush) = self.wal.begin_commit()? {
-            self.finish_write(run_timed(flush))?;
+        let begun = self.wal.has_staged().then(Instant::now);
+        self.wal.commit()?;
+        if let Some(begun) = begun {
+            self.add_write_time(begun.elapsed());
         }
         self.compacted = false;
         self.preallocate_next()?;
@@ -493,16 +495,16 @@ impl LogStore {
         Ok(complete)
     }
 
-    fn finish_write(&mut self, (done, took): TimedFlush) -> Result<(), LogError> {
-        self.write_time = Some(took + self.write_time.unwrap_or_default());
-        self.wal.finish_commit(done)?;
-        Ok(())
+    #[inline]
+    fn add_write_time(&mut self, took: Duration) {
+        self.write_time = Some(self.write_time.map_or(took, |earlier| earlier + took));
     }
 
     /// A write has come back; what was submitted meanwhile is the next. All of it fits into one
     /// batch, since the room that was given ends where a batch does.
-    fn take_back(&mut self, done: TimedFlush) -> Result<Vec<Ticket>, LogError> {
-        self.finish_write(done)?;
+    fn take_back(&mut self, (done, took): TimedFlush) -> Result<Vec<Ticket>, LogError> {
+        self.add_write_time(took);
+        self.wal.finish_commit(done)?;
         self.preallocate_next()?;
         let complete = std::mem::take(&mut self.flushing);
         self.queued_bytes = 0;
