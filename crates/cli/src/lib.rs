@@ -38,6 +38,7 @@ mod completion;
 mod context;
 mod credentials;
 mod demo;
+mod etcd;
 mod exit;
 mod failure;
 mod file_kind;

@@ -1,0 +1,4 @@
+//! etcd's command line.
+
+#[allow(dead_code)]
+pub(crate) mod names;

@@ -1,0 +1,125 @@
+//! Converts the names, tokens and URLs in etcd's flags to server ids, cluster names and addresses.
+//!
+//! The results are stored in data directories, so the derivation of a name must never change.
+
+use std::fmt;
+
+use kvstore::config::{SERVERS_MAX, check_cluster_name, parse_address};
+use kvstore::wire::handshake::{CLUSTER_NAME_BYTES_MAX, NODE_ID_BYTES_MAX};
+use ring::digest::{SHA256, digest};
+
+/// etcd's default for `--name`.
+pub(crate) const DEFAULT_NAME: &str = "default";
+
+/// etcd's default for `--initial-cluster-token`.
+pub(crate) const DEFAULT_TOKEN: &str = "etcd-cluster";
+
+/// How many bytes of a name's SHA-256 a derived name contains.
+const HASH_BYTES: usize = 5;
+
+/// A URL in one of etcd's flags.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Url {
+    /// Whether the scheme is `https`.
+    pub(crate) has_tls: bool,
+    /// `HOST:PORT`.
+    pub(crate) address: String,
+}
+
+/// One member of `--initial-cluster`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct InitialMember {
+    /// The name as it was written; see [`server_id`].
+    pub(crate) name: String,
+    /// The advertised peer URL.
+    pub(crate) url: Url,
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}://{}", if self.has_tls { "https" } else { "http" }, self.address)
+    }
+}
+
+/// The id of the member with this name: the name itself if it is a valid id.
+pub(crate) fn server_id(name: &str) -> String {
+    derive(name, NODE_ID_BYTES_MAX)
+}
+
+/// The name of the cluster with this token: the token itself if it is a valid name.
+pub(crate) fn cluster_name(token: &str) -> String {
+    derive(token, CLUSTER_NAME_BYTES_MAX)
+}
+
+/// Long names often differ only at the end, so a hash of the whole name follows the prefix.
+fn derive(name: &str, bytes_max: usize) -> String {
+    if name.len() <= bytes_max && check_cluster_name(name).is_ok() {
+        return name.to_owned();
+    }
+    let hash = digest(&SHA256, name.as_bytes());
+    let hash: String =
+        hash.as_ref().iter().take(HASH_BYTES).map(|it| format!("{it:02x}")).collect();
+    let prefix: String = name
+        .chars()
+        .skip_while(|it| !it.is_ascii_alphanumeric())
+        .map(|it| if it.is_ascii_alphanumeric() || matches!(it, '_' | '.') { it } else { '-' })
+        .take(bytes_max - hash.len() - 1)
+        .collect();
+    match prefix.trim_end_matches(['-', '.']) {
+        "" => hash,
+        prefix => format!("{prefix}-{hash}"),
+    }
+}
+
+/// Parses `http://HOST:PORT` or `https://HOST:PORT`. The error is a sentence about `text`.
+pub(crate) fn parse_url(text: &str) -> Result<Url, String> {
+    let text = text.trim();
+    if text.contains('@') {
+        // The text is not repeated, because it may contain a password.
+        return Err("a URL must not contain a user name or a password".to_owned());
+    }
+    let (scheme, authority) = text.split_once("://").unwrap_or(("", text));
+    let has_tls = match scheme.to_ascii_lowercase().as_str() {
+        "http" => false,
+        "https" => true,
+        _ if text.starts_with("unix:") || text.starts_with("unixs:") => {
+            return Err(format!("{text:?} is a Unix socket, but only TCP is supported"));
+        }
+        _ => return Err(format!("{text:?} must start with http:// or https://")),
+    };
+    // A URL escapes the `%` before the zone of an IPv6 address.
+    match parse_address(&authority.replace("%25", "%")) {
+        Ok(address) => Ok(Url { has_tls, address }),
+        Err(_) => Err(format!(
+            "{text:?} must have the form {scheme}://HOST:PORT, with a port from 1 to 65535 and no \
+             path"
+        )),
+    }
+}
+
+/// Parses `NAME=URL,NAME=URL,...` in order. The members have distinct ids and addresses.
+pub(crate) fn parse_initial_cluster(text: &str) -> Result<Vec<InitialMember>, String> {
+    let mut members: Vec<InitialMember> = Vec::new();
+    for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+        let Some((name, url)) = entry.split_once('=') else {
+            let url = parse_url(entry).map_or("http://HOST:2380".to_owned(), |it| it.to_string());
+            return Err(format!("each member must have the form NAME=URL, such as s1={url}"));
+        };
+        let (name, url) = (name.trim().to_owned(), parse_url(url)?);
+        if members.iter().any(|other| server_id(&other.name) == server_id(&name)) {
+            return Err(format!("{name:?} is listed twice, but a member has only one peer URL"));
+        }
+        if let Some(other) = members.iter().find(|other| other.url.address == url.address) {
+            let (other, address) = (&other.name, &url.address);
+            return Err(format!("{other:?} and {name:?} have the same address {address}"));
+        }
+        if members.len() == SERVERS_MAX {
+            return Err(format!("too many members (limit {SERVERS_MAX})"));
+        }
+        members.push(InitialMember { name, url });
+    }
+    if members.is_empty() {
+        return Err("no member is listed; use NAME=URL,NAME=URL,...".to_owned());
+    }
+    Ok(members)
+}
