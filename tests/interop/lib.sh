@@ -89,6 +89,20 @@ go_command() {
     echo "$program"
 }
 
+# network_namespace ARRAY [UNSHARE_OPTION...]: appends to ARRAY the words that run a command in a
+# new network namespace, which has only the loopback interface.
+network_namespace() {
+    local -n words=$1
+    shift
+    require ip "install iproute2"
+    require unshare "install util-linux"
+    words+=(unshare --net "$@")
+    if [ "$(id -u)" -ne 0 ]; then words+=(--map-root-user); fi
+    words+=(sh -c 'ip link set lo up && exec "$@"' sh)
+    "${words[@]}" true ||
+        die "could not create a network namespace" "run as root, or enable user namespaces"
+}
+
 # targets: prints the systems selected by INTEROP_TARGET, the control first.
 targets() {
     case ${INTEROP_TARGET:-kvctl} in

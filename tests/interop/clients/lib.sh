@@ -24,13 +24,9 @@ install_sdist() {
 #
 # The suites expect one server on localhost:2379, so each run has its own network namespace.
 run_client_suite() {
-    local name=$1 cluster target work reports=() namespace=(unshare --net)
+    local name=$1 cluster target work reports=() namespace=()
     shift
-    require ip "install iproute2"
-    require unshare "install util-linux"
-    if [ "$(id -u)" -ne 0 ]; then namespace+=(--map-root-user); fi
-    "${namespace[@]}" true ||
-        die "could not create a network namespace" "run as root, or enable user namespaces"
+    network_namespace namespace
     cluster=$(go_command cluster)
     work=$(mktemp -d -t "interop-$name-XXXXXX")
     ln -s "$ETCDCTL_BIN" "$work/etcdctl"
@@ -39,7 +35,7 @@ run_client_suite() {
         reports+=("$work/$target.xml")
         # Excluded tests make COMMAND fail, so only the report decides the result.
         PATH=$work:$PATH TMPDIR=$work JUNIT_REPORT=$work/$target.xml no_proxy='*' \
-            "${namespace[@]}" sh -c 'ip link set lo up && exec "$@"' sh \
+            "${namespace[@]}" \
             "$cluster" -system "$target" -members 1 -localhost -token-ttl "${TOKEN_TTL:-0}" \
             -- timeout 900 "$@" >"$work/$target.log" 2>&1 || true
     done

@@ -1,12 +1,12 @@
-"""Checks the JUnit reports of a client library's tests against a list of exclusions.
-
-Usage: check_reports.py EXCLUSIONS DIR/etcd.xml DIR/kvctl.xml (one report is enough)
+"""Checks the JUnit reports of a third-party test suite against a list of exclusions.
 
 Every test must pass unless it is excluded, and an excluded test must have exactly the outcome
 that its category states. A line of EXCLUSIONS has the form `TEST CATEGORY REASON`.
 """
 
+import argparse
 import os
+import re
 import sys
 from collections import Counter
 from pathlib import Path
@@ -72,8 +72,14 @@ def check(system, results, exclusions):
 
 
 def main():
-    exclusions = read_exclusions(Path(sys.argv[1]))
-    reports = {Path(path).stem: read_report(Path(path)) for path in sys.argv[2:]}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--selected", default=".", help="the expression that selected the tests")
+    parser.add_argument("exclusions", type=Path)
+    parser.add_argument("reports", type=Path, nargs="+", help="DIR/etcd.xml or DIR/kvctl.xml")
+    arguments = parser.parse_args()
+    listed = read_exclusions(arguments.exclusions)
+    exclusions = {name: listed[name] for name in listed if re.search(arguments.selected, name)}
+    reports = {path.stem: read_report(path) for path in arguments.reports}
     problems = []
     for system, results in reports.items():
         problems += check(system, results, exclusions)
