@@ -64,6 +64,7 @@ fn status_shows_details_differences_and_why_a_server_is_unreachable() {
     let is_complete = |it: &Value| it["lag"] == 0 && it["disk_free_bytes"].as_u64() > Some(0);
     let server = eventually("details", LIMIT, || member(&cluster, &id).filter(is_complete));
     assert_eq!(server["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(server["name"], id);
     assert_eq!(server["http"], format!("http://{http}"));
     assert_eq!((&server["writes_refused"], &server["error"]), (&Value::Null, &Value::Null));
     assert_eq!(server["settings"]["limits.quota"], "1025KiB");

@@ -1,10 +1,11 @@
-//! The log gives a member only client URLs that it was started with, and takes them away only if it
-//! was started without any or was removed. At rest, the store has exactly the members' own URLs.
+//! The log gives a member only attributes (name, peer scheme and client URLs) that it was started
+//! with, and takes them away only if it was started without any or was removed. At rest, the store
+//! has exactly the members' own attributes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvstore::store::command::{LogBody, LogCommand};
-use kvstore::store::{Extension, MemberKey, Store, UrlList};
+use kvstore::store::{Extension, MemberAttributes, MemberKey, Store};
 use raft::node::{Incarnation, Member, Node, NodeId, RoleName};
 
 use super::Broken;
@@ -15,8 +16,8 @@ const CONVERGE: &str = "client URLs converge";
 /// What the members have advertised, and how often each case was checked.
 #[derive(Debug, Default)]
 pub(crate) struct ClientUrls {
-    /// The URLs of each start of a member, the latest last.
-    advertised: BTreeMap<Member, Vec<UrlList>>,
+    /// The attributes of each start of a member, the latest last.
+    advertised: BTreeMap<Member, Vec<MemberAttributes>>,
     published: BTreeSet<Member>,
     /// The published members that some leader's configuration did not list.
     unlisted: BTreeSet<Member>,
@@ -26,11 +27,11 @@ pub(crate) struct ClientUrls {
 }
 
 impl ClientUrls {
-    pub(crate) fn on_started(&mut self, member: Member, urls: UrlList) {
-        self.advertised.entry(member).or_default().push(urls);
+    pub(crate) fn on_started(&mut self, member: Member, attributes: MemberAttributes) {
+        self.advertised.entry(member).or_default().push(attributes);
     }
 
-    /// A running server has become another member, and goes on advertising its URLs.
+    /// A running server has become another member, and goes on advertising its attributes.
     pub(crate) fn on_moved(&mut self, before: Member, after: Member) {
         let latest = self.advertised.get(&before).and_then(|all| all.last()).cloned();
         self.advertised.entry(after).or_default().extend(latest);
@@ -44,16 +45,19 @@ impl ClientUrls {
     }
 
     pub(crate) fn on_applied(&mut self, command: &[u8]) -> Result<(), Broken> {
-        let Some((member, urls)) = published_by(command) else { return Ok(()) };
-        let is_deletion = urls.as_slice().is_empty();
+        let Some((member, attributes)) = published_by(command) else { return Ok(()) };
+        let is_deletion = attributes == MemberAttributes::NONE;
         self.published.insert(member);
         self.applied += 1;
         self.deleted += u64::from(is_deletion);
         let advertised = self.advertised.get(&member).map_or(&[][..], Vec::as_slice);
-        if advertised.contains(&urls) || is_deletion && self.unlisted.contains(&member) {
+        if advertised.contains(&attributes) || is_deletion && self.unlisted.contains(&member) {
             return Ok(());
         }
-        Err(Broken::new(OWN, format!("{member} gets {urls}, but has advertised {advertised:?}")))
+        Err(Broken::new(
+            OWN,
+            format!("{member} gets {attributes}, but has advertised {advertised:?}"),
+        ))
     }
 
     /// Checks the store of a leader at rest. `runs` tells whether a member takes part.
@@ -62,15 +66,19 @@ impl ClientUrls {
         (node, store): (&Node, &Store),
         runs: impl Fn(Member) -> bool,
     ) -> Result<(), Broken> {
-        let (members, stored) = (node.configuration(), store.client_urls());
-        if let Some((key, urls)) = stored.iter().find(|(key, _)| !members.contains(member_of(key)))
+        let (members, stored) = (node.configuration(), store.members());
+        if let Some((key, attributes)) =
+            stored.iter().find(|(key, _)| !members.contains(member_of(key)))
         {
-            return Err(Broken::new(CONVERGE, format!("{key:?} is no member, but has {urls}")));
+            return Err(Broken::new(
+                CONVERGE,
+                format!("{key:?} is no member, but has {attributes}"),
+            ));
         }
         for member in members.members().filter(|member| runs(*member)) {
             let found = stored.of(member.id.as_str(), member.incarnation.0);
             let due = self.advertised.get(&member).and_then(|all| all.last());
-            if found != due.map_or(&[][..], UrlList::as_slice) {
+            if found != due.unwrap_or(&MemberAttributes::NONE) {
                 return Err(Broken::new(CONVERGE, format!("{member} has {found:?}, not {due:?}")));
             }
         }
@@ -87,13 +95,16 @@ impl ClientUrls {
     }
 }
 
-/// The member and the URLs in a command that sets client URLs.
-pub(crate) fn published_by(command: &[u8]) -> Option<(Member, UrlList)> {
+/// The member and the attributes in a command that sets them.
+pub(crate) fn published_by(command: &[u8]) -> Option<(Member, MemberAttributes)> {
     let LogBody::Extension(extension) = LogCommand::from_bytes(command).ok()?.body else {
         return None;
     };
-    let Extension::SetClientUrls(key, urls) = *extension else { return None };
-    Some((member_of(&key), urls))
+    match *extension {
+        Extension::SetClientUrls(key, urls) => Some((member_of(&key), urls.into())),
+        Extension::SetAttributes(key, attributes) => Some((member_of(&key), attributes)),
+        _ => None,
+    }
 }
 
 fn member_of(key: &MemberKey) -> Member {

@@ -1,6 +1,7 @@
-//! Client URLs. Each start of a server may advertise other URLs than the one before, or none.
+//! Member attributes. Each start of a server may advertise other client URLs, another name or
+//! another peer scheme than the one before, or none.
 
-use kvstore::store::{FeatureLevel, UrlList};
+use kvstore::store::{FeatureLevel, MemberAttributes, UrlList};
 use raft::node::Member;
 
 use crate::check::Broken;
@@ -15,7 +16,7 @@ use super::world::World;
 const CONVERGENCE_MAX: u64 = 10 * SECOND;
 
 impl World {
-    /// Configures the URLs of a server that has just started.
+    /// Configures the attributes of a server that has just started.
     pub(super) fn advertise_client_urls(&mut self, server: usize) {
         let it = &mut self.servers[server];
         let mut rng = self.rng.single(Single::ClientUrls, [server as u64, it.life, 0]);
@@ -23,9 +24,16 @@ impl World {
         let (member, ports) = (it.member(), if it.is_old { &[] } else { ports });
         let urls = ports.iter().map(|port| format!("http://{member}:{port}")).collect();
         let urls = UrlList::new(urls).expect("they are few and short");
+        let id = member.id.as_str();
+        let usual = (id, false);
+        let (name, peer_has_tls) = match it.is_old {
+            true => usual,
+            false => rng.pick(&[usual, usual, usual, usual, (id, true), ("full name", false)]),
+        };
+        let attributes = MemberAttributes::new(id, name, peer_has_tls, urls).expect("it is short");
         if let Some(process) = &mut it.process {
-            process.service.advertise(urls.clone());
-            self.checks.client_urls.on_started(member, urls);
+            process.service.advertise(attributes.clone());
+            self.checks.client_urls.on_started(member, attributes);
         }
     }
 

@@ -189,6 +189,7 @@ fn describe_forward(message: &ForwardMessage) -> String {
         ForwardMessage::Lease(attempt, _) => format!("lease for {attempt:?}"),
         ForwardMessage::Watching => "has watchers".to_owned(),
         ForwardMessage::ClientUrls(urls) => format!("client URLs {urls}"),
+        ForwardMessage::Attributes(attributes) => format!("attributes: {attributes}"),
         ForwardMessage::NoSpace(is_raised) => format!("no space: {is_raised}"),
     }
 }

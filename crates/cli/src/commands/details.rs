@@ -29,6 +29,11 @@ impl ServerDetails {
         self.status.endpoint.id.as_ref().unwrap_or(&self.status.endpoint.address)
     }
 
+    /// The name that etcd's API shows for it, if that differs from its ID.
+    pub(super) fn full_name(&self) -> Option<&str> {
+        self.details()?.name.as_deref()
+    }
+
     pub(super) fn report(&self) -> Option<&StatusReport> {
         self.status.report.as_deref().ok()
     }

@@ -49,6 +49,13 @@ impl Answer for StatusAnswer<'_> {
         } else {
             writeln!(out, "{}", status_table::complete(&self.servers, self.status.leader()))?;
         }
+        for server in &self.servers {
+            if let Some(name) = server.full_name() {
+                let line =
+                    format!("{} is named {}", server.name(), output::visible(name.as_bytes()));
+                writeln!(out, "{}", output::fitted(&line))?;
+            }
+        }
         for difference in differences(&self.servers) {
             writeln!(out, "{}", output::fitted(&difference_text(&difference)))?;
         }
@@ -111,6 +118,7 @@ fn server_json(
     let settings = server.settings().into_iter().map(|(key, value)| (key, Value::from(value)));
     let mut object = json!({
         "id": endpoint.id,
+        "name": report.map(|report| server.full_name().unwrap_or(&report.node)),
         "role": report.map(|report| report.role.to_string()),
         "address": endpoint.address,
         "term": report.map(|report| report.term),

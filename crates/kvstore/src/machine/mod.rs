@@ -92,7 +92,7 @@ impl StateMachine for Store {
                 // Keep-alives wait for resets, and for the checkpoints before them in the log.
                 Extension::CheckpointLeases(_) | Extension::Compact(_) => true,
                 // A server is not ready for clients, who may delete keys, until it has published.
-                Extension::SetClientUrls(..) => true,
+                Extension::SetClientUrls(..) | Extension::SetAttributes(..) => true,
                 // Deleting keys may need a login, and a revocation must not wait for space.
                 Extension::Auth(_) => true,
             },

@@ -7,6 +7,7 @@ use raft::replica::Replica;
 use super::state::Server;
 use crate::config::{Config, FullConfig};
 use crate::leader::quota::StorageUsage;
+use crate::store::{MemberAttributes, UrlList};
 use crate::wire::details::{DetailReport, WriteRefusal};
 
 impl Server {
@@ -20,7 +21,17 @@ impl Server {
             damaged_entries: replica.map_or(0, |replica| replica.status().damaged),
             settings: self.settings.shared.clone(),
             unconnected_voters: self.unconnected_voters(),
+            name: self.attributes().name().map(str::to_owned),
         }
+    }
+
+    /// The attributes that this server publishes. The configuration limits their sizes.
+    pub(super) fn attributes(&self) -> MemberAttributes {
+        let id = self.me.id.as_str();
+        let peer_has_tls = self.tls.as_ref().is_some_and(|tls| tls.is_preferred());
+        UrlList::new(Vec::from_iter(self.settings.client_url.clone()))
+            .and_then(|urls| MemberAttributes::new(id, id, peer_has_tls, urls))
+            .unwrap_or_default()
     }
 
     fn unconnected_voters(&self) -> Vec<String> {

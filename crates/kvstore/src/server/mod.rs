@@ -101,7 +101,6 @@ use self::state::{Server, SharedServer};
 use self::tls::ServerTls;
 use crate::frontend::{HttpFrontEnd, PoolOptions, WorkerPool};
 use crate::service::{Service, ServiceOptions};
-use crate::store::UrlList;
 
 /// The time that requests in flight have to finish when the server shuts down.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -208,9 +207,7 @@ fn start_workers(
         limits: settings.limits,
         nonce: getrandom::u64()?,
     });
-    // The configuration limits the length of an address, so the list is valid.
-    service
-        .advertise(UrlList::new(Vec::from_iter(settings.client_url.clone())).unwrap_or_default());
+    service.advertise(server.borrow().attributes());
     let timer = LoopTimer::new(wake);
     Ok((Rc::clone(&workers), EventLoop::new(Rc::clone(server), service, workers, timer)))
 }

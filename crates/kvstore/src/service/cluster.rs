@@ -1,4 +1,4 @@
-//! The cluster as one server sees it: its members with their client URLs, its leader, and the
+//! The cluster as one server sees it: its members with their attributes, its leader, and the
 //! progress of that server.
 
 use std::time::Duration;
@@ -7,7 +7,7 @@ use raft::node::Index;
 
 use super::error::ServiceError;
 use super::host::{Host, current_leader};
-use super::publisher::urls_of;
+use super::publisher::attributes_of;
 use super::refusal;
 use super::request::Requester;
 use super::response::{ClusterReport, MemberReport};
@@ -28,12 +28,15 @@ impl<R: Requester> Service<R> {
         let point = node.point_at(applied);
         let configuration = point.as_ref().map_or(node.configuration(), |it| &it.configuration);
         let members = configuration.addresses().map(|(member, address)| {
-            let urls = if member == me { self.publisher.own() } else { urls_of(store, member) };
+            let attributes =
+                if member == me { &self.publisher.own } else { attributes_of(store, member) };
             MemberReport {
                 member,
                 address: address.to_owned(),
                 is_learner: !configuration.is_voter(member),
-                client_urls: urls.to_vec(),
+                name: attributes.name().unwrap_or(member.id.as_str()).to_owned(),
+                peer_has_tls: attributes.peer_has_tls(),
+                client_urls: attributes.client_urls().to_vec(),
             }
         });
         Ok(ClusterReport {

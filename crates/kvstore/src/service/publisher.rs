@@ -1,17 +1,17 @@
-//! The state with which a server publishes client URLs. `client_urls.rs` has the protocol.
+//! The state with which a server publishes its attributes. `client_urls.rs` has the protocol.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raft::node::Member;
 
-use crate::store::{Store, UrlList};
+use crate::store::{MemberAttributes, Store};
 
-/// This server's part in the replication of client URLs.
+/// This server's part in the replication of member attributes.
 #[derive(Debug, Default)]
 pub(super) struct Publisher {
-    /// The URLs that this server is configured with.
-    pub(super) own: UrlList,
+    /// The attributes that this server is configured with.
+    pub(super) own: MemberAttributes,
     /// The earliest time of the next announcement.
     pub(super) announce_at: Duration,
     /// The earliest time at which the leader looks for removed members again.
@@ -21,13 +21,9 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    pub(super) fn own(&self) -> &[String] {
-        self.own.as_slice()
-    }
-
-    /// Whether `store` has exactly this server's URLs.
+    /// Whether `store` has exactly this server's attributes.
     pub(super) fn is_published(&self, store: &Store, me: Member) -> bool {
-        urls_of(store, me) == self.own()
+        *attributes_of(store, me) == self.own
     }
 
     /// A new leader has not received the announcements that its predecessor did.
@@ -40,6 +36,6 @@ impl Publisher {
     }
 }
 
-pub(super) fn urls_of(store: &Store, member: Member) -> &[String] {
-    store.client_urls().of(member.id.as_str(), member.incarnation.0)
+pub(super) fn attributes_of(store: &Store, member: Member) -> &MemberAttributes {
+    store.members().of(member.id.as_str(), member.incarnation.0)
 }

@@ -93,7 +93,7 @@ pub struct ClusterReport {
     pub storage: StorageUsage,
     /// The leader, while it refuses writes because its disk is full or the quota is reached.
     pub no_space: Option<Member>,
-    /// Whether this server has applied the entry that publishes its client URLs. From then on,
+    /// Whether this server has applied the entry that publishes its attributes. From then on,
     /// every linearizable report of any member includes them.
     pub is_published: bool,
 }
@@ -108,6 +108,10 @@ pub struct MemberReport {
     pub address: String,
     /// Whether it has no vote.
     pub is_learner: bool,
+    /// Its full name, or its id if it has published no other name.
+    pub name: String,
+    /// Whether the scheme of its peer URL is `https`.
+    pub peer_has_tls: bool,
     /// Its published URLs. A server reports its own even before they are published.
     pub client_urls: Vec<String>,
 }

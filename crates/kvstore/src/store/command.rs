@@ -439,6 +439,7 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
             Extension::Auth(change) => change.validate()?,
             Extension::CheckpointLeases(_)
             | Extension::SetClientUrls(..)
+            | Extension::SetAttributes(..)
             | Extension::Compact(_) => {}
         },
     }

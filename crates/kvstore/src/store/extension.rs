@@ -14,11 +14,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::auth::AuthChange;
-use super::client_urls::{MemberKey, UrlList};
 use super::codec;
 use super::command::{EXTENSION_VERSION, SessionTag, Words};
 use super::lease::LeaseCheckpoint;
 use super::level::FeatureLevel;
+use super::member_attributes::{MemberAttributes, MemberKey, UrlList};
 use super::nested::NestedTxn;
 use super::reply::Revision;
 
@@ -34,13 +34,23 @@ pub enum Extension {
     /// Compacts like [`Action::Compact`](super::Action::Compact), but is rejected with `Compacted`
     /// unless the revision is above that of the last compaction.
     Compact(Revision),
-    /// Replaces the client URLs of a member. Only a leader proposes it.
+    /// `SetAttributes` in the [short form](MemberAttributes::short_form).
     SetClientUrls(MemberKey, UrlList),
     /// Changes users or roles.
     Auth(AuthChange),
+    /// Replaces the attributes of a member. Only a leader proposes it.
+    SetAttributes(MemberKey, MemberAttributes),
 }
 
 impl Extension {
+    /// The command that replaces the attributes of a member, in the short form if there is one.
+    pub fn set_attributes(member: MemberKey, attributes: MemberAttributes) -> Extension {
+        match attributes.short_form() {
+            Some(urls) => Extension::SetClientUrls(member, urls.clone()),
+            None => Extension::SetAttributes(member, attributes),
+        }
+    }
+
     /// The lowest feature level at which the store executes this command.
     pub fn level(&self) -> FeatureLevel {
         FeatureLevel::ETCD
@@ -48,7 +58,12 @@ impl Extension {
 
     /// Whether only a leader proposes it, on its own initiative.
     pub(super) fn is_maintenance(&self) -> bool {
-        matches!(self, Extension::CheckpointLeases(_) | Extension::SetClientUrls(..))
+        matches!(
+            self,
+            Extension::CheckpointLeases(_)
+                | Extension::SetClientUrls(..)
+                | Extension::SetAttributes(..)
+        )
     }
 
     /// Encodes the command.
@@ -70,6 +85,9 @@ impl fmt::Display for Extension {
             Extension::Compact(revision) => write!(formatter, "compact {revision}"),
             Extension::SetClientUrls(member, urls) => {
                 write!(formatter, "client URLs of {}: {urls}", Words(member.id.as_bytes()))
+            }
+            Extension::SetAttributes(member, attributes) => {
+                write!(formatter, "attributes of {}: {attributes}", Words(member.id.as_bytes()))
             }
         }
     }

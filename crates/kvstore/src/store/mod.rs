@@ -13,7 +13,6 @@
 mod action;
 #[doc(hidden)]
 pub mod auth;
-mod client_urls;
 pub(crate) mod codec;
 pub mod command;
 mod extension;
@@ -21,6 +20,7 @@ mod fence;
 mod lease;
 mod level;
 mod limits;
+mod member_attributes;
 #[doc(hidden)]
 pub mod nested;
 mod range;
@@ -62,8 +62,6 @@ mod view;
 mod work;
 
 pub use action::{Action, Applied, Rejection};
-#[doc(hidden)]
-pub use client_urls::{CLIENT_URL_BYTES_MAX, CLIENT_URLS_MAX, ClientUrls, MemberKey, UrlList};
 pub use command::{Condition, Operation, SessionId, SessionTag, Undecodable};
 #[doc(hidden)]
 pub use extension::Extension;
@@ -73,6 +71,11 @@ pub use lease::{CHECKPOINT_LEASES_MAX, LeaseCheckpoint};
 pub use lease::{Grant, LEASES_MAX, LeaseId, ParseLeaseIdError, SetLease, Ttl};
 pub use level::FeatureLevel;
 pub use limits::{SessionLimits, StoreLimits};
+#[doc(hidden)]
+pub use member_attributes::{
+    CLIENT_URL_BYTES_MAX, CLIENT_URLS_MAX, MEMBER_NAME_BYTES_MAX, MemberAttributes, MemberKey,
+    MemberTable, UrlList,
+};
 pub use range::{Content, KeyRange, Keys, Order};
 pub use reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
 pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep};

@@ -2,11 +2,11 @@
 
 use super::admission::Admission;
 use super::auth::{Auth, AuthError, Caller, Need, Principal, Verdict, authorize};
-use super::client_urls::ClientUrls;
 use super::command::{LogBody, LogCommand, Undecodable};
 use super::digest::Digest;
 use super::history::{FIRST_REVISION, History, HistorySize, HistoryStart};
 use super::keyspace::Keyspace;
+use super::member_attributes::MemberTable;
 use super::session::Sessions;
 use super::tree::{PREFETCHED_MAX, TreePath};
 use super::{
@@ -28,7 +28,7 @@ pub struct Store {
     pub(super) applied: u64,
     pub(super) keyspace: Keyspace,
     pub(super) sessions: Sessions,
-    pub(super) client_urls: ClientUrls,
+    pub(super) members: MemberTable,
     pub(super) auth: Arc<Auth>,
 }
 
@@ -54,7 +54,7 @@ impl Store {
             applied: 0,
             keyspace: Keyspace::default(),
             sessions: Sessions::new(limits.sessions),
-            client_urls: ClientUrls::default(),
+            members: MemberTable::default(),
             auth: Arc::default(),
         }
     }
@@ -128,7 +128,7 @@ impl Store {
                     Applied::Rejected(Rejection::LevelTooLow)
                 }
                 LogBody::Extension(extension) => {
-                    let state = (&mut *keyspace, &mut self.client_urls, &mut self.auth);
+                    let state = (&mut *keyspace, &mut self.members, &mut self.auth);
                     execute_extension(state, index, extension, live_bytes_max)?
                 }
             })
@@ -173,10 +173,10 @@ impl Store {
 
     /// Raises the applied index and the revision by `gap`, for a new cluster that starts with this
     /// state. Keys keep their revisions, and sessions their replies. Leases get their full TTL.
-    /// The client URLs and the tokens of the old cluster are dropped.
+    /// The member attributes and the tokens of the old cluster are dropped.
     pub fn skip_ahead(&mut self, gap: u64) {
         Arc::make_mut(&mut self.auth).drop_tokens();
-        self.client_urls = ClientUrls::default();
+        self.members = MemberTable::default();
         self.keyspace.leases_mut().drop_checkpoints();
         if gap == 0 {
             return;
@@ -219,10 +219,10 @@ impl Store {
         self.keyspace.leases()
     }
 
-    /// The URLs that the members have published.
+    /// The attributes that the members have published.
     #[doc(hidden)]
-    pub fn client_urls(&self) -> &ClientUrls {
-        &self.client_urls
+    pub fn members(&self) -> &MemberTable {
+        &self.members
     }
 
     /// Which commands it has been allowed to apply.
@@ -279,7 +279,7 @@ impl Store {
             self.sessions.drop_owners();
         }
         Arc::make_mut(&mut self.auth).drop_tokens();
-        self.client_urls = ClientUrls::default();
+        self.members = MemberTable::default();
         self.keyspace.leases_mut().drop_checkpoints();
         if self.level < FeatureLevel::LEASES {
             self.keyspace.remove_all_leases();
@@ -314,7 +314,7 @@ impl Store {
         }
         self.keyspace.digest(&mut digest);
         self.sessions.digest(&mut digest);
-        self.client_urls.digest(&mut digest);
+        self.members.digest(&mut digest);
         self.auth.digest(&mut digest);
         digest.finish()
     }
@@ -367,7 +367,7 @@ fn execute_action(
 
 /// Executes a command of version 3.
 fn execute_extension(
-    (keyspace, client_urls, auth): (&mut Keyspace, &mut ClientUrls, &mut Arc<Auth>),
+    (keyspace, members, auth): (&mut Keyspace, &mut MemberTable, &mut Arc<Auth>),
     index: u64,
     extension: &Extension,
     live_bytes_max: u64,
@@ -376,7 +376,8 @@ fn execute_extension(
         Extension::Txn(txn) => return Ok(keyspace.transact_nested(txn, live_bytes_max)),
         Extension::Compact(revision) => return Ok(compact_strictly(keyspace, *revision)),
         Extension::CheckpointLeases(it) => keyspace.leases_mut().apply_checkpoint(it),
-        Extension::SetClientUrls(member, urls) => client_urls.set(member, urls),
+        Extension::SetClientUrls(member, urls) => members.set(member, urls.clone().into()),
+        Extension::SetAttributes(member, attributes) => members.set(member, attributes.clone()),
         Extension::Auth(change) => Arc::make_mut(auth).apply(index, change)?,
     }
     Ok(Applied::Recorded)

@@ -43,6 +43,9 @@ pub struct DetailReport {
     /// The IDs of the other voters to which it has no connection.
     #[serde(deserialize_with = "codec::at_most::<ITEMS_MAX, _, _>")]
     pub unconnected_voters: Vec<String>,
+    /// Its full name, if that differs from its ID. A report may end before this field.
+    #[serde(skip)]
+    pub name: Option<String>,
 }
 
 /// Why a server refuses writes. It is a name, so that clients can show reasons that are newer than
@@ -80,9 +83,17 @@ impl Message for DetailReport {
 
     fn encode_body(&self, out: &mut BytesMut) {
         codec::append(out, self);
+        if self.name.is_some() {
+            codec::append(out, &self.name);
+        }
     }
 
     fn decode_body(body: &Bytes) -> Result<DetailReport, DecodeError> {
-        codec::take("DetailReport", body).map(|(report, _later_fields)| report)
+        let (report, rest) = codec::take("DetailReport", body)?;
+        if rest.is_empty() {
+            return Ok(report);
+        }
+        let (name, _later_fields) = codec::take("DetailReport", rest)?;
+        Ok(DetailReport { name, ..report })
     }
 }

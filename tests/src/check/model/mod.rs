@@ -232,7 +232,9 @@ impl StoreModel {
                 _ if level < FeatureLevel::ETCD => Applied::Rejected(Rejection::LevelTooLow),
                 Extension::Txn(txn) => self.transact_nested(txn),
                 Extension::Compact(revision) => self.compact_strictly(*revision),
-                Extension::SetClientUrls(..) | Extension::Auth(_) => Applied::Recorded,
+                Extension::SetClientUrls(..)
+                | Extension::SetAttributes(..)
+                | Extension::Auth(_) => Applied::Recorded,
                 other => unreachable!("the model does not have `{other}`"),
             },
         };

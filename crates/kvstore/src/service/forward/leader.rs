@@ -43,7 +43,8 @@ impl<R: Requester> Service<R> {
                 self.on_lease_result(host, (from, attempt), result);
             }
             ForwardMessage::Watching => self.watching.on_message(host, now, from),
-            ForwardMessage::ClientUrls(urls) => self.on_client_urls(host, now, from, urls),
+            ForwardMessage::ClientUrls(urls) => self.on_attributes(host, now, from, urls.into()),
+            ForwardMessage::Attributes(it) => self.on_attributes(host, now, from, it),
             ForwardMessage::NoSpace(is_raised) => self.alarm.on_message(now, from, is_raised),
         }
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::service::error::ServiceError;
 use crate::store::auth::Caller;
 use crate::store::nested::NESTED_ITEMS_MAX;
-use crate::store::{Keys, Rejection, UrlList, codec};
+use crate::store::{Keys, MemberAttributes, Rejection, UrlList, codec};
 use crate::wire::lease::{LeasePage, LeaseSubject};
 
 /// Identifies one attempt of a forwarded request.
@@ -39,10 +39,12 @@ pub enum ForwardMessage {
     Lease(Attempt, Result<LeasePage, Rejection>),
     /// The sender has watchers, and wants to learn of commits without delay.
     Watching,
-    /// The sender requests that the leader publish these as the sender's client URLs.
+    /// `Attributes` in the [short form](MemberAttributes::short_form).
     ClientUrls(UrlList),
     /// Whether the sender, as the leader, refuses writes for lack of space.
     NoSpace(bool),
+    /// The sender requests that the leader publish these as the sender's attributes.
+    Attributes(MemberAttributes),
 }
 
 /// The operations that are forwarded.

@@ -161,6 +161,7 @@ impl Rights<'_> {
                 Extension::Txn(txn) => self.nested_txn(txn),
                 Extension::CheckpointLeases(_)
                 | Extension::SetClientUrls(..)
+                | Extension::SetAttributes(..)
                 | Extension::Auth(AuthChange::AddToken(..) | AuthChange::ResetRoot(_)) => {
                     Err(Privilege::Server)
                 }

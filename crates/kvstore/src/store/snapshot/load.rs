@@ -7,9 +7,9 @@ use serde::de::DeserializeOwned;
 
 use super::history::HistoryLoader;
 use super::{
-    AUTH, BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS, EMPTY_COMPACTION, END, End,
-    HEAD, HISTORY_VERSION, Head, KEY, Key, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER,
-    OWNED_SESSION, Older, ROLE, RestoreError, SESSION, Session, TOMBSTONE, USER,
+    ATTRIBUTES, AUTH, BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS, EMPTY_COMPACTION,
+    END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE,
+    OLDER, OWNED_SESSION, Older, ROLE, RestoreError, SESSION, Session, TOMBSTONE, USER,
 };
 use crate::store::auth::{Permission, User};
 use crate::store::codec::{self, DecodeError};
@@ -19,8 +19,8 @@ use crate::store::record::Record;
 use crate::store::session::SessionRecord;
 use crate::store::tree::Records;
 use crate::store::{
-    Applied, EntryRef, FeatureLevel, Grant, KeyState, LeaseId, LeaseRecord, MemberKey, Revision,
-    SessionLimits, Store, StoreLimits, UrlList,
+    Applied, EntryRef, FeatureLevel, Grant, KeyState, LeaseId, LeaseRecord, MemberAttributes,
+    MemberKey, Revision, SessionLimits, Store, StoreLimits, UrlList,
 };
 
 /// What a snapshot of a store has in it.
@@ -49,7 +49,7 @@ enum Parsed<'a> {
     Checkpoint(Grant, u64),
     Minute(Revision, u32),
     EmptyCompaction(Revision),
-    ClientUrls(MemberKey, UrlList),
+    Attributes(MemberKey, MemberAttributes),
     Auth(AuthRecord),
     Session(SessionRecord),
     End(End),
@@ -182,8 +182,12 @@ fn read_version_4_record(kind: u8, body: &[u8]) -> Result<Parsed<'static>, Resto
         }
         EMPTY_COMPACTION => Parsed::EmptyCompaction(codec::exact("a compaction", body)?),
         CLIENT_URLS => {
-            let (member, urls) = codec::exact("client URLs", body)?;
-            Parsed::ClientUrls(member, urls)
+            let (member, urls): (_, UrlList) = codec::exact("client URLs", body)?;
+            Parsed::Attributes(member, urls.into())
+        }
+        ATTRIBUTES => {
+            let (member, attributes) = codec::exact("member attributes", body)?;
+            Parsed::Attributes(member, attributes)
         }
         AUTH => Parsed::Auth(AuthRecord::Head(codec::exact("the state of auth", body)?)),
         ROLE => {
@@ -326,7 +330,7 @@ impl SnapshotLoader {
                     history.note_empty_compaction(revision);
                 }
             }
-            (Parsed::ClientUrls(member, urls), _) => store.client_urls.set(&member, &urls),
+            (Parsed::Attributes(member, attributes), _) => store.members.set(&member, attributes),
             (Parsed::Auth(record), _) => restore_auth(store, record),
             (Parsed::Session(session), _) => {
                 if !store.sessions.restore(session) {

@@ -38,6 +38,7 @@
 //!  13 role         name, permissions                                                 by name
 //!  14 user         name, id, password hash, roles, digests of tokens                 by name
 //!  15 session      like 2 with `Verdict`s, then its owner     if it has an owner or an auth error
+//!  16 attributes   like 11 with name and peer scheme     instead of 11, if there is no short form
 //! ```
 //!
 //! Add new state to version 4 as a new kind of record. While that state is empty, write no record
@@ -85,6 +86,7 @@ const AUTH: u8 = 12;
 const ROLE: u8 = 13;
 const USER: u8 = 14;
 const OWNED_SESSION: u8 = 15;
+const ATTRIBUTES: u8 = 16;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -166,7 +168,10 @@ impl Store {
             out.keys(TOMBSTONE, history.tombstones(), history)?;
             history.minutes().try_for_each(|minute| out.write(MINUTE, &minute))?;
             history.empty_compaction().iter().try_for_each(|it| out.write(EMPTY_COMPACTION, it))?;
-            self.client_urls.iter().try_for_each(|it| out.write(CLIENT_URLS, &it))?;
+            self.members.iter().try_for_each(|(member, it)| match it.short_form() {
+                Some(urls) => out.write(CLIENT_URLS, &(member, urls)),
+                None => out.write(ATTRIBUTES, &(member, it)),
+            })?;
             self.auth.head().iter().try_for_each(|head| out.write(AUTH, head))?;
             self.auth.roles().try_for_each(|role| out.write(ROLE, &role))?;
             self.auth.users().try_for_each(|user| out.write(USER, user))?;
@@ -284,7 +289,7 @@ impl Store {
         let leases = self.leases();
         let checkpoints = leases.checkpoints().len() as u64 * CHECKPOINT_BYTES_MAX;
         let leases = leases.count() * LEASE_BYTES_MAX + leases.key_count() * LEASE_ID_BYTES_MAX;
-        let other = self.client_urls.records_bytes_max() + self.auth.records_bytes_max();
+        let other = self.members.records_bytes_max() + self.auth.records_bytes_max();
         [keys, history, leases, checkpoints, other, self.size().live_bytes, self.sessions.bytes()]
             .into_iter()
             .fold(HEAD_AND_END_BYTES_MAX, u64::saturating_add)

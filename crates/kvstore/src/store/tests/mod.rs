@@ -2,12 +2,12 @@
 
 mod auth;
 mod checkpoints;
-mod client_urls;
 mod commands;
 mod history;
 mod keys;
 mod large_changes;
 mod leases;
+mod member_attributes;
 mod model;
 mod nested;
 mod selections;

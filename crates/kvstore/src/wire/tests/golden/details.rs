@@ -15,7 +15,12 @@ fn report(refusal: WriteRefusal) -> DetailReport {
         damaged_entries: 2,
         settings: vec![("limits.quota".to_owned(), "2GiB".to_owned())],
         unconnected_voters: vec!["s3".to_owned()],
+        name: None,
     }
+}
+
+fn named_report() -> DetailReport {
+    DetailReport { name: Some("node.example".to_owned()), ..report(WriteRefusal::QUOTA) }
 }
 
 pub(super) fn add(golden: &mut Golden) {
@@ -26,6 +31,7 @@ pub(super) fn add(golden: &mut Golden) {
         ("details/report/empty", DetailReport::default()),
         ("details/report/disk-full", report(WriteRefusal::DISK_FULL)),
         ("details/report/quota", report(WriteRefusal::QUOTA)),
+        ("details/report/named", named_report()),
     ] {
         let bytes = encoded(1, &report);
         golden.add_frame(name, &bytes, &report, |it| DetailReport::decode_body(&it.body));
@@ -39,6 +45,10 @@ fn a_report_may_have_later_fields_but_must_not_be_truncated() {
     for length in 0..body.len() {
         assert!(DetailReport::decode_body(&body.clone().freeze().slice(..length)).is_err());
     }
+    body.extend_from_slice(b"\0later");
+    assert_eq!(DetailReport::decode_body(&body.split().freeze()), Ok(report));
+    named_report().encode_body(&mut body);
+    assert!(DetailReport::decode_body(&body.clone().freeze().slice(..body.len() - 1)).is_err());
     body.extend_from_slice(b"later");
-    assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(report));
+    assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(named_report()));
 }

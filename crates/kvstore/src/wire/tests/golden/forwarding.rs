@@ -10,7 +10,8 @@ use crate::service::{
     Attempt, Caller, Effect, ErrorKind, ForwardMessage, ForwardedOperation, ServiceError,
 };
 use crate::store::{
-    Action, Extension, FeatureLevel, MemberKey, Store, StoreLimits, UrlList, codec,
+    Action, Extension, FeatureLevel, MemberAttributes, MemberKey, Store, StoreLimits, UrlList,
+    codec,
 };
 use crate::wire::handshake::level_of_version;
 use crate::wire::lease::{LeasePage, LeaseSubject};
@@ -33,10 +34,18 @@ pub(super) fn set_client_urls() -> Extension {
     Extension::SetClientUrls(MemberKey { id: "s1".into(), incarnation: 9 }, urls())
 }
 
-fn snapshot_with_client_urls() -> Vec<u8> {
+fn attributes() -> MemberAttributes {
+    MemberAttributes::new("s1", "node.example", true, urls()).unwrap()
+}
+
+pub(super) fn set_attributes() -> Extension {
+    Extension::SetAttributes(MemberKey { id: "s1".into(), incarnation: 9 }, attributes())
+}
+
+fn snapshot_after(command: &Extension) -> Vec<u8> {
     let mut store = Store::new(StoreLimits::default());
     store.apply(1, &Action::RaiseLevel(FeatureLevel::ETCD).to_bytes(None)).unwrap();
-    store.apply(2, &set_client_urls().to_bytes(None)).unwrap();
+    store.apply(2, &command.to_bytes(None)).unwrap();
     let mut state = Vec::new();
     <Store as StateMachine>::write(store, &mut state).unwrap();
     state
@@ -57,6 +66,7 @@ fn messages() -> Vec<(&'static str, ForwardMessage)> {
         "watching" M::Watching => M::Watching,
         "client-urls" M::ClientUrls(_) => M::ClientUrls(urls()),
         "no-space" M::NoSpace(_) => M::NoSpace(true),
+        "attributes" M::Attributes(_) => M::Attributes(attributes()),
     })
 }
 
@@ -77,7 +87,8 @@ pub(super) fn add(golden: &mut Golden) {
         let read = |frame: &Frame| forward::decode(frame, Bytes::copy_from_slice);
         golden.add_frame(format!("forward/{name}"), &encoded(&message), &(TO, message), read);
     }
-    golden.add("level-3/snapshot-with-client-urls".to_string(), &snapshot_with_client_urls());
+    golden.add("level-3/snapshot-with-client-urls", &snapshot_after(&set_client_urls()));
+    golden.add("level-3/snapshot-with-attributes", &snapshot_after(&set_attributes()));
     use ErrorKind::*;
     let kinds = every!(ErrorKind {
         "not-leader" NotLeader => NotLeader, "no-leader" NoLeader => NoLeader,

@@ -258,6 +258,7 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
             "compact" Extension::Compact(_) => Extension::Compact(Revision(3)),
             "set-client-urls" Extension::SetClientUrls(..) => super::forwarding::set_client_urls(),
             "auth" Extension::Auth(_) => Extension::Auth(AuthChange::Enable),
+            "set-attributes" Extension::SetAttributes(..) => super::forwarding::set_attributes(),
         });
         for (name, command) in commands {
             golden.add(format!("level-{level}/command/{name}"), &command.to_bytes(None));
