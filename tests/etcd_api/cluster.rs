@@ -51,9 +51,6 @@ fn every_member_lists_the_urls_that_the_healthy_servers_have_now() {
     restart_with(&mut cluster, "s3", &format!("http = \"{}\"\n", moved.address), "");
     eventually("s3 to have no URL", LIMIT, || urls_of(first, "s3").is_null().then_some(()));
 
-    let (status, error) = first.post("/v3/cluster/member/remove", &json!({ "ID": "1" }));
-    assert_eq!(status, 501);
-    assert!(error["message"].as_str().unwrap().contains("kvctl member remove"), "{error}");
     cluster.kvctl(&["member", "remove", "s2", "--yes", "--timeout", "60s"]).expect_code(0);
     assert!(members(first, true).iter().all(|member| member["name"] != "s2"));
     eventually("the URL of s2 to be deleted", LIMIT, || {

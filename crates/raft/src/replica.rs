@@ -9,6 +9,7 @@
 
 mod apply;
 mod job;
+mod membership;
 mod proposals;
 mod reclaim;
 mod snapshot_transfer;
@@ -18,8 +19,8 @@ mod space;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::node::{
-    Actions, Change, ChangeOutcome, Config, Configuration, DeleteReserve, Entries, Entry, Envelope,
-    Event, Fetch, FetchId, Incarnation, Index, LeadershipChanged, Member, Node, NodeId, Payload,
+    Actions, ChangeOutcome, Config, Configuration, DeleteReserve, Entries, Entry, Envelope, Event,
+    Fetch, FetchId, Incarnation, Index, LeadershipChanged, Member, Node, NodeId, Payload,
     ProposeError, ReadError, ReadId, RestoreError, Status, Term, TransferEnded, TransferError,
 };
 use crate::state_machine::{StateMachine, Undecodable};
@@ -293,14 +294,6 @@ impl<M: StateMachine> Replica<M> {
     /// [`run_once`](Self::run_once) share one batch.
     pub fn propose(&mut self, token: Token, command: Payload) {
         self.queued.push_back((token, command));
-    }
-
-    /// Asks for a change of the membership.
-    pub fn change_membership(&mut self, token: Token, change: &Change) {
-        match self.node.change_membership(change) {
-            Ok(index) => self.changing.push_back((index, token)),
-            Err(error) => self.completions.push(Completion::Refused(token, error)),
-        }
     }
 
     /// Asks for leadership to be handed to a voter.

@@ -92,9 +92,9 @@ impl Host for SimHost<'_> {
         Ok(())
     }
 
-    fn expedite_commit(&mut self, follower: Member) {
-        self.driver.replica_mut().expedite_commit(follower);
+    fn replica_mut(&mut self) -> Option<&mut Replica<RecordingStore>> {
         self.requires_turn = true;
+        Some(self.driver.replica_mut())
     }
 
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)> {

@@ -187,6 +187,7 @@ fn describe_forward(message: &ForwardMessage) -> String {
         ForwardMessage::Request { attempt, .. } => format!("forwards {attempt:?}"),
         ForwardMessage::Failed(attempt, error) => format!("{attempt:?} failed: {error}"),
         ForwardMessage::Lease(attempt, _) => format!("lease for {attempt:?}"),
+        ForwardMessage::MembersChanged(attempt, _) => format!("members changed for {attempt:?}"),
         ForwardMessage::Watching => "has watchers".to_owned(),
         ForwardMessage::ClientUrls(urls) => format!("client URLs {urls}"),
         ForwardMessage::Attributes(attributes) => format!("attributes: {attributes}"),

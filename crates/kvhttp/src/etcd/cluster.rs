@@ -1,50 +1,36 @@
-//! etcd's Cluster service. It lists the members, which only `kvctl member` can change.
+//! etcd's Cluster service. A member that is added here is a reservation until its server starts.
 
 use std::time::Duration;
 
 use kvstore::Revision;
-use kvstore::frontend::member_id;
-use kvstore::service::{ClusterReport, MemberReport, Scope};
+use kvstore::config::parse_address;
+use kvstore::service::{
+    Admin, ClusterReport, MemberReport, NumberedChange, Reservation, ReservedRole, Scope,
+};
 use kvstore::wire::request::Consistency;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::errors;
 use crate::pb::etcdserverpb::{
-    Member, MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest,
-    MemberRemoveRequest, MemberUpdateRequest,
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
+    MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
+    MemberUpdateRequest, MemberUpdateResponse, ResponseHeader,
 };
 use crate::rpc::{Call, Routes};
 
 /// How long a list that need not be linearizable waits for URLs that this server may have missed.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// The pause between two checks whether a committed change has taken effect.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 pub(crate) fn routes(routes: &mut Routes) {
     routes.unary("/etcdserverpb.Cluster/MemberList", &["/v3/cluster/member/list"], list);
-    routes.unary(
-        "/etcdserverpb.Cluster/MemberAdd",
-        &["/v3/cluster/member/add"],
-        |call, _: MemberAddRequest| {
-            unimplemented(call, "start the new server, then run `kvctl member add`")
-        },
-    );
-    routes.unary(
-        "/etcdserverpb.Cluster/MemberRemove",
-        &["/v3/cluster/member/remove"],
-        |call, _: MemberRemoveRequest| unimplemented(call, "run `kvctl member remove NAME`"),
-    );
-    routes.unary(
-        "/etcdserverpb.Cluster/MemberUpdate",
-        &["/v3/cluster/member/update"],
-        |call, _: MemberUpdateRequest| {
-            let instead = "restart the server with its new address: `kvctl serve --addr HOST:PORT`";
-            unimplemented(call, instead)
-        },
-    );
-    routes.unary(
-        "/etcdserverpb.Cluster/MemberPromote",
-        &["/v3/cluster/member/promote"],
-        |call, _: MemberPromoteRequest| unimplemented(call, "run `kvctl member promote NAME`"),
-    );
+    routes.unary("/etcdserverpb.Cluster/MemberAdd", &["/v3/cluster/member/add"], add);
+    routes.unary("/etcdserverpb.Cluster/MemberRemove", &["/v3/cluster/member/remove"], remove);
+    routes.unary("/etcdserverpb.Cluster/MemberUpdate", &["/v3/cluster/member/update"], update);
+    routes.unary("/etcdserverpb.Cluster/MemberPromote", &["/v3/cluster/member/promote"], promote);
 }
 
 /// Returns what this server knows of its cluster.
@@ -57,10 +43,108 @@ async fn list(call: Call, request: MemberListRequest) -> Result<MemberListRespon
         true => report(&call, Consistency::Linearizable).await?,
         false => local_report(&call).await?,
     };
-    let mut members: Vec<Member> = report.members.into_iter().map(to_member).collect();
-    members.sort_by_key(|member| member.id);
-    // etcd's header has no revision here.
-    Ok(MemberListResponse { header: call.header(report.term, Revision(0)), members })
+    Ok(MemberListResponse { header: header(&call, &report), members: members(report) })
+}
+
+async fn add(call: Call, request: MemberAddRequest) -> Result<MemberAddResponse, Status> {
+    let deadline = Instant::now() + call.timeout();
+    call.authorize(Scope::Root).await?;
+    let peer = parse_peer_url(&request.peer_ur_ls)?;
+    let role = if request.is_learner { ReservedRole::Learner } else { ReservedRole::Voter };
+    let reserved = call.handle().reserve(call.caller(), peer, role, remaining(deadline)).await;
+    let member = reserved_member(&reserved.map_err(errors::service)?);
+    // kubeadm builds the new server's `--initial-cluster` from this list.
+    let report = wait_until(&call, deadline, |_| true).await?;
+    let header = header(&call, &report);
+    Ok(MemberAddResponse { header, member: Some(member), members: members(report) })
+}
+
+async fn remove(call: Call, request: MemberRemoveRequest) -> Result<MemberRemoveResponse, Status> {
+    let deadline = Instant::now() + call.timeout();
+    call.authorize(Scope::Root).await?;
+    let mut report = report(&call, Consistency::Stale).await?;
+    change(&call, NumberedChange::Remove(request.id), deadline).await?;
+    // A server that has removed itself serves no further reads.
+    if find(&report, request.id).is_none_or(|removed| removed.member != report.me) {
+        report = wait_until(&call, deadline, |it| find(it, request.id).is_none()).await?;
+    }
+    report.members.retain(|member| member.number != request.id);
+    Ok(MemberRemoveResponse { header: header(&call, &report), members: members(report) })
+}
+
+/// Responds when the learner votes.
+async fn promote(
+    call: Call,
+    request: MemberPromoteRequest,
+) -> Result<MemberPromoteResponse, Status> {
+    let deadline = Instant::now() + call.timeout();
+    call.authorize(Scope::Root).await?;
+    change(&call, NumberedChange::Promote(request.id), deadline).await?;
+    let votes = |report: &ClusterReport| find(report, request.id).is_some_and(|it| !it.is_learner);
+    let report = wait_until(&call, deadline, votes).await?;
+    Ok(MemberPromoteResponse { header: header(&call, &report), members: members(report) })
+}
+
+/// A server moves by restarting with its new address, and publishes the scheme of its URL itself.
+async fn update(call: Call, request: MemberUpdateRequest) -> Result<MemberUpdateResponse, Status> {
+    call.authorize(Scope::Root).await?;
+    let (wanted, _) = parse_peer_url(&request.peer_ur_ls)?;
+    let report = report(&call, Consistency::Linearizable).await?;
+    let reserved = report.reservations.iter().find(|it| it.id == request.id);
+    let (address, instead) = match (find(&report, request.id), reserved) {
+        (Some(it), _) => (&it.address, "restart it with the new --initial-advertise-peer-urls"),
+        (None, Some(it)) => (&it.address, "remove it, and add it with the new URL"),
+        (None, None) => return Err(errors::member_not_found()),
+    };
+    if !address.eq_ignore_ascii_case(&wanted) {
+        let text = format!("kvctl does not move a member through etcd's API; {instead}");
+        return Err(Status::unimplemented(text));
+    }
+    Ok(MemberUpdateResponse { header: header(&call, &report), members: members(report) })
+}
+
+async fn change(call: &Call, change: NumberedChange, deadline: Instant) -> Result<(), Status> {
+    let change = Admin::ChangeByNumber(change);
+    let changed = call.handle().admin(call.caller(), change, remaining(deadline)).await;
+    changed.map(drop).map_err(errors::service)
+}
+
+/// Waits for a linearizable report that shows a committed change. Any error is a timeout, because
+/// clients take other errors to mean that nothing has changed.
+async fn wait_until(
+    call: &Call,
+    deadline: Instant,
+    shows_change: impl Fn(&ClusterReport) -> bool,
+) -> Result<ClusterReport, Status> {
+    while Instant::now() < deadline {
+        let (caller, timeout) = (call.caller(), remaining(deadline));
+        match call.handle().cluster(caller, Consistency::Linearizable, timeout).await {
+            Ok(report) if shows_change(&report) => return Ok(report),
+            _ => sleep(POLL_INTERVAL).await,
+        }
+    }
+    Err(errors::timed_out())
+}
+
+fn remaining(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now())
+}
+
+/// Returns the address of the only URL, and whether that URL has TLS.
+fn parse_peer_url(urls: &[String]) -> Result<(String, bool), Status> {
+    let url = match urls {
+        [] => return Err(errors::member_bad_urls()),
+        [url] => url.trim(),
+        _ => return Err(Status::invalid_argument("a kvctl member has one peer URL; specify one")),
+    };
+    let (has_tls, authority) = match url.split_once("://") {
+        Some(("http", authority)) => (false, authority),
+        Some(("https", authority)) => (true, authority),
+        _ => return Err(errors::member_bad_urls()),
+    };
+    // A URL escapes the `%` before the zone of an IPv6 address.
+    let address = parse_address(&authority.replace("%25", "%"));
+    Ok((address.map_err(|_| errors::member_bad_urls())?, has_tls))
 }
 
 /// Clients replace their endpoints with the listed URLs. If a member has none, it may have
@@ -75,22 +159,44 @@ async fn local_report(call: &Call) -> Result<ClusterReport, Status> {
     Ok(current.unwrap_or(local))
 }
 
-fn to_member(report: MemberReport) -> Member {
-    // A server uses TLS on both of its addresses or on neither.
-    let has_tls = report.client_urls.iter().any(|url| url.starts_with("https://"));
-    let scheme = if has_tls { "https" } else { "http" };
+fn find(report: &ClusterReport, number: u64) -> Option<&MemberReport> {
+    report.members.iter().find(|member| member.number == number)
+}
+
+/// etcd's header has no revision here.
+fn header(call: &Call, report: &ClusterReport) -> Option<ResponseHeader> {
+    call.header(report.term, Revision(0))
+}
+
+fn members(report: ClusterReport) -> Vec<Member> {
+    let reserved = report.reservations.iter().map(reserved_member);
+    let mut members: Vec<Member> = report.members.into_iter().map(member).chain(reserved).collect();
+    members.sort_by_key(|member| member.id);
+    members
+}
+
+fn member(report: MemberReport) -> Member {
     Member {
-        id: member_id(report.member),
-        name: report.member.id.to_string(),
-        peer_ur_ls: vec![format!("{scheme}://{}", report.address)],
+        id: report.number,
+        name: report.name,
+        peer_ur_ls: peer_urls(&report.address, report.peer_has_tls),
         client_ur_ls: report.client_urls,
         is_learner: report.is_learner,
     }
 }
 
-async fn unimplemented(call: Call, instead: &str) -> Result<MemberListResponse, Status> {
-    call.authorize(Scope::Root).await?;
-    Err(Status::unimplemented(format!(
-        "kvctl does not change members through etcd's API; {instead}"
-    )))
+/// Clients recognize a member that has not started by its empty name.
+fn reserved_member(reservation: &Reservation) -> Member {
+    Member {
+        id: reservation.id,
+        name: String::new(),
+        peer_ur_ls: peer_urls(&reservation.address, reservation.has_tls),
+        client_ur_ls: Vec::new(),
+        is_learner: reservation.role == ReservedRole::Learner,
+    }
+}
+
+fn peer_urls(address: &str, has_tls: bool) -> Vec<String> {
+    let scheme = if has_tls { "https" } else { "http" };
+    vec![format!("{scheme}://{}", address.replace('%', "%25"))]
 }

@@ -1,6 +1,6 @@
 //! etcd's errors. Clients compare both the code and the text, so neither gets a hint.
 
-use kvstore::service::{Effect, ErrorKind, ServiceError};
+use kvstore::service::{Effect, ErrorKind, MemberError, ServiceError};
 use kvstore::store::auth::AuthError;
 use kvstore::store::{Refusal, Rejection};
 use tonic::{Code, Status};
@@ -33,6 +33,15 @@ errors! {
     lease_exists: FailedPrecondition, "lease already exists";
     lease_ttl_too_large: OutOfRange, "too large lease TTL";
 
+    member_bad_urls: InvalidArgument, "given member URLs are invalid";
+    member_not_found: NotFound, "member not found";
+    peer_url_exists: FailedPrecondition, "Peer URLs already exists";
+    member_not_learner: FailedPrecondition, "can only promote a learner member";
+    learner_not_ready: FailedPrecondition,
+        "can only promote a learner member which is in sync with leader";
+    not_enough_started: FailedPrecondition,
+        "re-configuration failed due to not enough started members";
+    unhealthy: Unavailable, "unhealthy cluster";
     bad_leader_transferee: FailedPrecondition, "bad leader transferee";
 
     auth_not_enabled: FailedPrecondition, "authentication is not enabled";
@@ -79,6 +88,12 @@ pub(crate) fn service(error: ServiceError) -> Status {
             Status::unavailable(error.to_string())
         }
         ErrorKind::Auth(error) => auth(error),
+        ErrorKind::Member(MemberError::NotFound) => member_not_found(),
+        ErrorKind::Member(MemberError::AddressInUse) => peer_url_exists(),
+        ErrorKind::Member(MemberError::NotLearner) => member_not_learner(),
+        ErrorKind::Member(MemberError::LearnerNotReady) => learner_not_ready(),
+        ErrorKind::Member(MemberError::LastVoter) => not_enough_started(),
+        ErrorKind::Member(MemberError::QuorumAtRisk) => unhealthy(),
         _ => Status::internal(error.to_string()),
     }
 }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use raft::node::SnapshotPoint;
+use raft::node::{Reservation, ReservedRole, SnapshotPoint};
 
 use super::backup::Backup;
 use super::handle::Handle;
 use crate::service::{
-    Admin, Caller, ClusterReport, ErrorKind, Operation, Response, ResponseBody, ServiceError,
+    Admin, Caller, ClusterReport, ErrorKind, NumberedChange, Operation, Response, ResponseBody,
+    ServiceError,
 };
 use crate::store::Store;
 use crate::wire::request::Consistency;
@@ -58,6 +59,24 @@ impl Handle {
         let state = self.store(caller, consistency, timeout).await?;
         let permit = self.snapshot_downloads().try_acquire();
         Backup::start(state, permit.ok_or_else(too_many_downloads)?).await
+    }
+
+    /// Reserves a place for a new member under a random number.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call).
+    pub async fn reserve(
+        &self,
+        caller: Caller,
+        (address, has_tls): (String, bool),
+        role: ReservedRole,
+        timeout: Duration,
+    ) -> Result<Reservation, ServiceError> {
+        let number = getrandom::u64()
+            .map_err(|error| ServiceError::not_applied(ErrorKind::Internal, error.to_string()))?;
+        let reservation = Reservation::new(number.max(1), address, has_tls, role);
+        let change = Admin::ChangeByNumber(NumberedChange::Reserve(reservation.clone()));
+        self.admin(caller, change, timeout).await.map(|_| reservation)
     }
 
     /// Makes an operator's request.

@@ -46,7 +46,7 @@ pub use passwords::hash_password;
 pub(crate) use pool::{PoolOptions, WorkerPool};
 pub(crate) use queue::{ReplyTo, Submission};
 pub use raft::node::Term;
-pub use server_state::{ServerState, member_id};
+pub use server_state::ServerState;
 pub use tokens::token_caller;
 #[doc(inline)]
 pub use watch::stream;

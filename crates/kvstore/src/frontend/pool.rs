@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use raft::node::Member;
 use tokio::runtime::LocalRuntime;
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -117,10 +116,9 @@ impl WorkerPool {
         self.handle.clone()
     }
 
-    pub(crate) fn set_identity(&self, cluster_id: [u8; 16], me: Member) {
-        if self.shared.cluster_id.set(cluster_id).is_ok() {
-            self.shared.state.set_identity(cluster_id, me);
-        }
+    pub(crate) fn set_identity(&self, cluster_id: [u8; 16], member_number: u64) {
+        let cluster_id = *self.shared.cluster_id.get_or_init(|| cluster_id);
+        self.shared.state.set_identity(cluster_id, member_number);
     }
 
     /// The state of the server, as the front ends see it.

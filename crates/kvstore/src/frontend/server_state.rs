@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
 
-use raft::node::{Member, NodeId, Term};
+use raft::node::{NodeId, Term};
 use tokio::sync::Notify;
 
 use crate::store::FeatureLevel;
@@ -16,7 +16,7 @@ use crate::store::FeatureLevel;
 pub struct ServerState {
     /// The 64-bit ID of the cluster, or 0 until this server belongs to one.
     pub cluster_id: u64,
-    /// The [`member_id`] of this server, or 0 until it belongs to a cluster.
+    /// The [number](crate::service::member_number) of this server, or 0 until it is in a cluster.
     pub member_id: u64,
     /// The Raft term.
     pub term: Term,
@@ -26,15 +26,6 @@ pub struct ServerState {
     pub level: FeatureLevel,
     /// Whether this server has begun to shut down. It serves requests for a moment longer.
     pub is_stopping: bool,
-}
-
-/// The number by which etcd's API names a member. It is never 0, and a server with a new data
-/// directory has a new one.
-#[must_use]
-pub fn member_id(member: Member) -> u64 {
-    // The incarnation is a random number already.
-    let name = u64::from(crc32fast::hash(member.id.as_str().as_bytes()));
-    (member.incarnation.0 ^ (name << 32)).max(1)
 }
 
 /// A [`ServerState`] that the event loop writes and any thread reads.
@@ -73,10 +64,10 @@ impl PublishedState {
         }
     }
 
-    pub(super) fn set_identity(&self, cluster: [u8; 16], me: Member) {
+    pub(super) fn set_identity(&self, cluster: [u8; 16], member_number: u64) {
         // The full ID is a hash, so any part of it identifies the cluster.
         self.cluster_id.store((u128::from_be_bytes(cluster) as u64).max(1), Release);
-        self.member_id.store(member_id(me), Release);
+        self.member_id.store(member_number, Release);
     }
 
     /// Wakes the waiting tasks if anything has changed.

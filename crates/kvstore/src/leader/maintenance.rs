@@ -125,9 +125,11 @@ impl Maintenance {
         self.quota_compaction.take()
     }
 
-    /// Forgets what was of an earlier term. False if this server does not lead.
+    /// Forgets what was of an earlier term. False if this server does not lead, or if its restored
+    /// cluster does not serve yet: leases must not expire while no client can renew them.
     fn enter_term(&mut self, node: &Node) -> bool {
-        let leads = node.role() == RoleName::Leader;
+        let leads =
+            node.role() == RoleName::Leader && node.configuration().voters_required().is_none();
         if leads && self.term != node.term() {
             let (term, bursts) = (node.term(), std::mem::take(&mut self.bursts));
             *self = Maintenance { term, bursts, ..Maintenance::new(self.config, self.heartbeat) };

@@ -16,7 +16,7 @@ use super::snapshot_jobs;
 use super::state::{Phase, Server, SharedServer};
 use crate::frontend::{ReplyTo, Submission, WorkerPool};
 use crate::leader::maintenance::LeaderState;
-use crate::service::Service;
+use crate::service::{Service, member_number};
 
 /// The longest that a server that stops waits for another one to lead.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -181,7 +181,7 @@ impl EventLoop {
                 server.meter.on_leadership(*now, term, leader);
             }
             server.leaderless_since = server.started + self.service.leaderless_since();
-            server.cluster_id().into_iter().for_each(|id| self.workers.set_identity(id, server.me));
+            self.publish_identity(server);
             // A new cluster gets its level at once, not with the next heartbeat.
             server.propose_maintenance(*now);
         }
@@ -189,7 +189,9 @@ impl EventLoop {
             self.workers.state().update(node.term(), node.leader(), server.level());
         }
         self.service.take_pinned_views().iter().for_each(|it| self.workers.before_compaction(it));
-        server.emit_node_events(events);
+        if server.emit_node_events(events) {
+            self.publish_identity(server);
+        }
         resumed.iter().for_each(|event| server.emit(event));
         for event in snapshot_events {
             server.meter.on_snapshot(&event);
@@ -204,6 +206,13 @@ impl EventLoop {
             server.emit(&Event::LevelRaised { level: server.level() });
         }
         Ok((deadline, write_deferred))
+    }
+
+    /// A new server learns its number from the entry that has added it.
+    fn publish_identity(&self, server: &Server) {
+        if let Some((cluster_id, node)) = server.cluster_id().zip(server.node()) {
+            self.workers.set_identity(cluster_id, member_number(node.configuration(), node.me()));
+        }
     }
 }
 
@@ -224,7 +233,8 @@ impl Server {
         self.inbox.push_front(proposals);
     }
 
-    fn emit_node_events(&mut self, events: Vec<node::Event>) {
+    /// Returns whether the configuration has changed.
+    fn emit_node_events(&mut self, events: Vec<node::Event>) -> bool {
         let tick = self.settings.tick;
         let have_members_changed =
             events.iter().any(|event| matches!(event, node::Event::MembersChanged { .. }));
@@ -234,6 +244,7 @@ impl Server {
             self.answer_join_requests();
             self.forget_peer_warnings();
         }
+        have_members_changed
     }
 
     /// Asks for leadership to be transferred to any server that is fit for it, if this one has it:

@@ -30,11 +30,10 @@ impl Host for Server {
         self.peers.forward(to, message)
     }
 
-    fn expedite_commit(&mut self, follower: Member) {
-        if let Some(running) = self.running_mut() {
-            running.driver_mut().replica_mut().expedite_commit(follower);
-            self.inbox.require_turn();
-        }
+    fn replica_mut(&mut self) -> Option<&mut Replica<Machine>> {
+        let Phase::Running(running) = &mut self.phase else { return None };
+        self.inbox.require_turn();
+        Some(running.driver_mut().replica_mut())
     }
 
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)> {

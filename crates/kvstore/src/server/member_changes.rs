@@ -84,7 +84,11 @@ impl Server {
     }
 
     /// Rejects a new member that could not apply the log.
-    fn check_level_of(&self, id: NodeId, level: FeatureLevel) -> Result<(), ServiceError> {
+    pub(super) fn check_level_of(
+        &self,
+        id: NodeId,
+        level: FeatureLevel,
+    ) -> Result<(), ServiceError> {
         let required = self.store().map(|store| self.maintenance.required_level(store));
         let Some(required) = required.filter(|required| level < *required) else { return Ok(()) };
         let text = HandshakeError::Outdated { peer: id, level: required };

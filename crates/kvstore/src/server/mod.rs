@@ -307,6 +307,7 @@ async fn run_server(
     server.borrow_mut().advance_bootstrap()?;
     spawn_local(peer::outbound::follow_members(Rc::clone(&server)));
     spawn_local(peer::join::request_to_join(Rc::clone(&server)));
+    spawn_local(peer::claims::run(Rc::clone(&server)));
     spawn_local(peer::relocate::run(Rc::clone(&server)));
     spawn_local(end_discovery_after(discovery_time, Rc::clone(&server), failures.clone()));
     spawn_local(tls::reload::run(Rc::clone(&server), reload));

@@ -54,6 +54,7 @@ impl Operation {
                 Admin::Inspect(Inspection::Log { .. } | Inspection::Metrics)
                 | Admin::Snapshot(_)
                 | Admin::ChangeMembers(_)
+                | Admin::ChangeByNumber(_)
                 | Admin::TransferLeadership(_) => Need::Root,
             },
         }
@@ -105,7 +106,9 @@ pub(super) fn is_current(node: &Node) -> bool {
 #[inline]
 pub(super) fn needs_confirmation(host: &impl Host, request: &Request) -> bool {
     let is_command = matches!(request.operation, Operation::Propose(_));
-    check(host, request).is_err() || !is_command && !host.node().is_some_and(is_current)
+    let may_start =
+        || request.operation.numbered_change().is_none() && host.node().is_some_and(is_current);
+    check(host, request).is_err() || !is_command && !may_start()
 }
 
 /// Whether a session has the result of an earlier attempt of this request.

@@ -7,6 +7,7 @@ use raft::node::Index;
 
 use super::error::ServiceError;
 use super::host::{Host, current_leader};
+use super::members::member_number;
 use super::publisher::attributes_of;
 use super::refusal;
 use super::request::Requester;
@@ -32,6 +33,7 @@ impl<R: Requester> Service<R> {
                 if member == me { &self.publisher.own } else { attributes_of(store, member) };
             MemberReport {
                 member,
+                number: member_number(configuration, member),
                 address: address.to_owned(),
                 is_learner: !configuration.is_voter(member),
                 name: attributes.name().unwrap_or(member.id.as_str()).to_owned(),
@@ -39,17 +41,20 @@ impl<R: Requester> Service<R> {
                 client_urls: attributes.client_urls().to_vec(),
             }
         });
+        let number = |member| member_number(node.configuration(), member);
         Ok(ClusterReport {
             me,
             leader: current_leader(node),
+            leader_number: current_leader(node).map_or(0, number),
             members: members.collect(),
+            reservations: configuration.reservations().to_vec(),
             term: node.term(),
             commit: node.commit(),
             applied,
             revision: store.revision(),
             level: store.level(),
             storage: StorageUsage::of(store, host.quota()),
-            no_space: self.alarm.leader_without_space(host, now),
+            no_space: self.alarm.leader_without_space(host, now).map(number),
             is_published: self.publisher.is_published(store, me),
         })
     }

@@ -13,7 +13,7 @@ use super::request::{Access, Admin, Operation, Request, Requester, Routing};
 use super::response::ResponseBody;
 use super::state::Service;
 use super::table::{Origin, PENDING_BYTES_MAX, Pending};
-use super::{admin, authorize, lease, refusal};
+use super::{admin, authorize, lease, members, refusal};
 use crate::leader::maintenance::has_applied_own_term;
 use crate::store::FeatureLevel;
 use crate::store::auth::{AuthError, Caller};
@@ -43,10 +43,22 @@ impl<R: Requester> Service<R> {
     /// Submits a request. `now` must have been read after the request arrived: a lease is renewed
     /// from that time on.
     #[inline]
-    pub fn submit(&mut self, host: &mut impl Host, now: Duration, requester: R, request: Request) {
-        if request.routing == Routing::Forward
-            && matches!(request.operation, Operation::Propose(_) | Operation::Lease(_))
-        {
+    pub fn submit(
+        &mut self,
+        host: &mut impl Host,
+        now: Duration,
+        requester: R,
+        mut request: Request,
+    ) {
+        let is_forwardable = match request.operation {
+            Operation::Propose(_) | Operation::Lease(_) => true,
+            Operation::Read { .. } | Operation::WaitForRevision(_) => false,
+            Operation::Admin(_) => {
+                members::recognize_reservation(host, &mut request.operation);
+                request.operation.numbered_change().is_some()
+            }
+        };
+        if request.routing == Routing::Forward && is_forwardable {
             return self.begin_forwarding(host, requester, request);
         }
         self.admit(host, now, Origin::Local(requester), request);
@@ -89,7 +101,10 @@ impl<R: Requester> Service<R> {
         if self.is_stopping {
             return Err(ServiceError::shutting_down());
         }
-        host.unavailable_reason().map_or(Ok(()), |reason| Err(refusal::not_ready(host, reason)))
+        let awaited = || refusal::awaited_members(host.node()?.configuration());
+        host.unavailable_reason()
+            .or_else(awaited)
+            .map_or(Ok(()), |reason| Err(refusal::not_ready(host, reason)))
     }
 
     /// Starts a request that is in the table, or starts it again after an attempt that had no
@@ -214,9 +229,15 @@ impl<R: Requester> Service<R> {
         let Some(pending) = self.table.get(key).filter(|it| !it.is_abandoned()) else {
             return drop(self.table.remove(key));
         };
-        match self.check_serving(host).and_then(|()| input_for(host, pending, key)) {
-            Ok(input) => host.push(input),
-            Err(error) => self.respond(host, now, key, Err(error)),
+        let started = self.check_serving(host).and_then(|()| {
+            if let Some(change) = pending.request.operation.numbered_change() {
+                return members::start(host, Token(key as u64), change);
+            }
+            host.push(input_for(host, pending, key)?);
+            Ok(None)
+        });
+        if let Some(result) = started.transpose() {
+            self.respond(host, now, key, result.map(ResponseBody::MembersChanged));
         }
     }
 
@@ -248,7 +269,9 @@ impl<R: Requester> Service<R> {
                 Admin::Cluster(_) => {
                     self.cluster_report(host, now).map(|it| ResponseBody::Cluster(Box::new(it)))
                 }
-                Admin::ChangeMembers(_) | Admin::TransferLeadership(_) => {
+                Admin::ChangeMembers(_)
+                | Admin::ChangeByNumber(_)
+                | Admin::TransferLeadership(_) => {
                     return self.start_confirmed(host, now, key);
                 }
             },
@@ -305,7 +328,10 @@ fn input_for<R>(host: &impl Host, pending: &Pending<R>, key: usize) -> Result<In
         }
         Operation::Read { .. } | Operation::WaitForRevision(_) | Operation::Lease(_) => read,
         Operation::Admin(admin) => match &**admin {
-            Admin::Inspect(_) | Admin::Snapshot(_) | Admin::Cluster(_) => read,
+            Admin::Inspect(_)
+            | Admin::Snapshot(_)
+            | Admin::Cluster(_)
+            | Admin::ChangeByNumber(_) => read,
             Admin::ChangeMembers(change) => Input::Change(token, host.resolve_change(change)?),
             Admin::TransferLeadership(None) => Input::TransferToAny(token),
             Admin::TransferLeadership(Some(to)) => Input::Transfer(token, admin::parse_id(to)?),

@@ -67,6 +67,31 @@ pub enum ErrorKind {
     NotAnnounced,
     /// The caller may not make the request, or users and roles cannot be changed as requested.
     Auth(AuthError),
+    /// The membership cannot be changed as requested.
+    Member(MemberError),
+}
+
+/// Why a [`NumberedChange`](super::NumberedChange) was refused. Add new variants at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum MemberError {
+    /// No member or reservation has the number.
+    #[error("there is no such member; run `kvctl status`")]
+    NotFound,
+    /// A member or a reservation has the address.
+    #[error("the address is in use; remove the member that has it first")]
+    AddressInUse,
+    /// Only a learner can be promoted.
+    #[error("the member already votes")]
+    NotLearner,
+    /// The learner has not started, or is behind.
+    #[error("the learner has not caught up; retry later")]
+    LearnerNotReady,
+    /// A cluster needs a voter.
+    #[error("the last voter cannot be removed; add another one first")]
+    LastVoter,
+    /// Too few of the remaining voters respond.
+    #[error("the remaining voters would have no quorum; start or remove those that are down first")]
+    QuorumAtRisk,
 }
 
 /// Whether a failed request can have changed anything.
@@ -164,5 +189,11 @@ impl From<AuthError> for ServiceError {
         let effect =
             if error == AuthError::RetryDenied { Effect::Unknown } else { Effect::NotApplied };
         ServiceError::new(ErrorKind::Auth(error), effect, error.to_string())
+    }
+}
+
+impl From<MemberError> for ServiceError {
+    fn from(error: MemberError) -> ServiceError {
+        ServiceError::not_applied(ErrorKind::Member(error), error.to_string())
     }
 }

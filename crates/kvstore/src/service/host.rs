@@ -45,8 +45,8 @@ pub trait Host {
     /// It was not sent.
     fn send(&mut self, to: Member, message: &ForwardMessage) -> Result<(), SendError>;
 
-    /// Calls [`Replica::expedite_commit`], and has another turn taken.
-    fn expedite_commit(&mut self, follower: Member);
+    /// The replica, for a call that takes effect at once. The host then takes another turn.
+    fn replica_mut(&mut self) -> Option<&mut Replica<Self::Machine>>;
 
     /// The leases and their timers, if this server leads and has applied an entry of its term.
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)>;
@@ -81,6 +81,13 @@ pub trait Host {
     /// # Errors
     /// That server has not asked to join, or cannot be added.
     fn resolve_change(&self, change: &MemberChange) -> Result<Change, ServiceError>;
+
+    /// Calls [`Replica::expedite_commit`].
+    fn expedite_commit(&mut self, follower: Member) {
+        if let Some(replica) = self.replica_mut() {
+            replica.expedite_commit(follower);
+        }
+    }
 
     /// The Raft node.
     fn node(&self) -> Option<&Node> {

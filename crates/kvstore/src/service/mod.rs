@@ -19,6 +19,7 @@
 //! | `turn.rs` | from the replica to a response |
 //! | `waiting.rs` | waits for a leader or a revision, and deadlines |
 //! | `lease.rs`, `admin.rs` | keep-alives; membership changes and leadership transfers |
+//! | `members.rs` | membership changes through etcd's API |
 //! | `cluster.rs`, `client_urls.rs`, `alarm.rs` | the member list, its URLs, and lack of space |
 //! | `forward/` | forwarding, on the follower and on the leader |
 
@@ -33,6 +34,7 @@ mod error;
 mod forward;
 mod host;
 mod lease;
+mod members;
 mod publisher;
 mod quota;
 mod refusal;
@@ -46,9 +48,11 @@ mod waiting;
 pub use crate::machine::background::BackgroundCommand;
 pub use crate::machine::observed::Machine;
 pub use crate::store::auth::Caller;
-pub use error::{Effect, ErrorKind, Outage, ServiceError};
+pub use error::{Effect, ErrorKind, MemberError, Outage, ServiceError};
 pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};
 pub use host::{Host, SendError};
+pub use members::{NumberedChange, member_number};
+pub use raft::node::{Reservation, ReservedRole};
 pub use request::{
     Admin, Inspection, Operation, Proposal, REQUEST_OVERHEAD_BYTES, Request, Requester, Routing,
     Scope,
@@ -56,5 +60,6 @@ pub use request::{
 pub use response::{ClusterReport, MemberReport, Report, Response, ResponseBody, TxnResults};
 pub use state::{Service, ServiceOptions};
 pub(crate) use {
-    admin::parse_id, refusal::role_of, request::TIMEOUT_MAX, table::PENDING_BYTES_MAX,
+    admin::parse_id, refusal::awaited_members, refusal::role_of, request::TIMEOUT_MAX,
+    table::PENDING_BYTES_MAX,
 };

@@ -1,6 +1,6 @@
 //! The errors that describe the state of this server or of its cluster.
 
-use raft::node::{Member, ProgressState, RoleName};
+use raft::node::{Configuration, Member, ProgressState, RoleName};
 
 use super::error::{ErrorKind, ServiceError};
 use super::host::Host;
@@ -28,6 +28,25 @@ pub(super) fn server_state(host: &impl Host) -> ServerState {
 #[cold]
 pub(super) fn not_ready(host: &impl Host, message: impl Into<String>) -> ServiceError {
     ServiceError::not_applied(ErrorKind::NotReady, message).with_server(server_state(host))
+}
+
+/// Why a restored cluster does not serve clients yet, if that is so.
+#[inline]
+pub(crate) fn awaited_members(configuration: &Configuration) -> Option<String> {
+    configuration.voters_required().map(|required| describe_awaited(configuration, required))
+}
+
+#[cold]
+fn describe_awaited(configuration: &Configuration, required: u32) -> String {
+    let reserved = configuration.reservations().iter().map(|it| it.address.as_str());
+    let learners = configuration.learners().iter().map(|it| it.address.as_str());
+    let missing: Vec<&str> = learners.chain(reserved).collect();
+    format!(
+        "this cluster was restored from a snapshot, and serves no clients until it has {required} \
+         voters. Start the other servers with empty data directories; waiting for: {}. If the \
+         snapshot was restored on several servers, keep the restored directory on only one",
+        missing.join(", ")
+    )
 }
 
 #[cold]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::error::{Effect, Outage, ServiceError};
+use super::members::NumberedChange;
 use crate::store::auth::Caller;
 use crate::store::command::{self, COMMAND_VERSION, CommandLimits, Invalid, LogBody, LogCommand};
 use crate::store::growth::growth_max;
@@ -55,8 +56,8 @@ pub enum Routing {
     },
     /// It rejects the request immediately.
     LeaderOnly,
-    /// It serves reads, and forwards writes and lease requests to the leader. Without a leader, a
-    /// request waits until its deadline.
+    /// It serves reads, and forwards writes, lease requests and numbered changes to the leader.
+    /// Without a leader, a request waits until its deadline.
     Forward,
 }
 
@@ -117,6 +118,8 @@ pub enum Admin {
     Cluster(Consistency),
     /// Changes the membership.
     ChangeMembers(MemberChange),
+    /// Changes the membership as etcd's API does. With [`Routing::Forward`], it is forwarded.
+    ChangeByNumber(NumberedChange),
     /// Transfers leadership to this voter, or to the most up-to-date one.
     TransferLeadership(Option<String>),
 }
@@ -275,9 +278,16 @@ impl Operation {
             Operation::Admin(admin) => match **admin {
                 Admin::Inspect(_) | Admin::Cluster(Consistency::Stale) => Access::Local,
                 Admin::Snapshot(consistency) | Admin::Cluster(consistency) => consistency.into(),
-                Admin::ChangeMembers(_) | Admin::TransferLeadership(_) => Access::Write,
+                Admin::ChangeMembers(_)
+                | Admin::ChangeByNumber(_)
+                | Admin::TransferLeadership(_) => Access::Write,
             },
         }
+    }
+
+    pub(super) fn numbered_change(&self) -> Option<&NumberedChange> {
+        let Operation::Admin(admin) = self else { return None };
+        if let Admin::ChangeByNumber(change) = &**admin { Some(change) } else { None }
     }
 
     /// What is known of the operation if it ends without a result.
@@ -291,6 +301,7 @@ impl Operation {
             Operation::Read { level, .. } => *level,
             Operation::Propose(proposal) => proposal.level,
             Operation::Lease(_) => FeatureLevel::LEASES,
+            Operation::Admin(_) if self.numbered_change().is_some() => FeatureLevel::ETCD,
             Operation::WaitForRevision(_) | Operation::Admin(_) => FeatureLevel::BASE,
         }
     }

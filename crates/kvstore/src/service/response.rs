@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft::node::{Index, Member, NodeId, SnapshotPoint, Term};
+use raft::node::{Index, Member, NodeId, Reservation, SnapshotPoint, Term};
 
 use crate::leader::quota::StorageUsage;
 use crate::metrics::ServerMetrics;
@@ -77,8 +77,12 @@ pub struct ClusterReport {
     pub me: Member,
     /// The leader, if this server knows one.
     pub leader: Option<Member>,
+    /// The [number](super::member_number) of that leader, or 0.
+    pub leader_number: u64,
     /// The members as of the last applied entry.
     pub members: Vec<MemberReport>,
+    /// The places that are reserved for servers that have not started, as of the same entry.
+    pub reservations: Vec<Reservation>,
     /// The Raft term of this server.
     pub term: Term,
     /// The last index that this server knows to be committed.
@@ -91,8 +95,9 @@ pub struct ClusterReport {
     pub level: FeatureLevel,
     /// How full this server's store is.
     pub storage: StorageUsage,
-    /// The leader, while it refuses writes because its disk is full or the quota is reached.
-    pub no_space: Option<Member>,
+    /// The number of the leader, while it refuses writes because its disk is full or the quota is
+    /// reached.
+    pub no_space: Option<u64>,
     /// Whether this server has applied the entry that publishes its attributes. From then on,
     /// every linearizable report of any member includes them.
     pub is_published: bool,
@@ -104,6 +109,8 @@ pub struct ClusterReport {
 pub struct MemberReport {
     /// Its id and incarnation.
     pub member: Member,
+    /// Its [number](super::member_number).
+    pub number: u64,
     /// The address at which its peers reach it.
     pub address: String,
     /// Whether it has no vote.

@@ -53,7 +53,7 @@ pub use election::TransferError;
 pub use events::{CampaignBlocker, DamageEvent, Event, StepDown, VoteKind, VoteRefusal};
 pub use membership::{
     Change, ChangeError, Configuration, ConfigurationError, ConfigurationParts, Learner,
-    LearnerPlan, Voter,
+    LearnerPlan, Reservation, ReservationChange, ReservedRole, Voter,
 };
 pub use message::{CampaignReason, Envelope, Message};
 pub use quorum::{Quorum, VoteResult, majority};

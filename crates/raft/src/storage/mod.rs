@@ -61,7 +61,7 @@ pub use log_store::{LogError, LogFindings, LogOptions, LogStore, Preallocation, 
 pub use peer_epochs::{DirEpoch, EpochCheck, PeerEpochs};
 pub use quorum_loss::{
     Gap, QuorumLossError, QuorumLossRecovery, RecoveryOptions, RecoveryReport, RestoreOptions,
-    check_restore_target, restore_snapshot,
+    check_restore_target, restore_snapshot, restore_snapshot_reserving,
 };
 pub use rollback_reports::{RollbackReport, RollbackReports};
 pub use snapshot_export::{

@@ -1,7 +1,6 @@
 //! The Alarm call. kvctl has one alarm, NOSPACE, which is active exactly while the leader refuses
 //! writes for lack of space. Clients can neither raise nor clear it.
 
-use kvstore::frontend::member_id;
 use kvstore::service::Scope;
 use kvstore::wire::request::Consistency;
 use tonic::Status;
@@ -20,7 +19,7 @@ pub(super) async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResp
     })?;
     let report = report(&call, Consistency::Linearizable).await?;
     let alarm = AlarmType::Nospace.into();
-    let active = report.no_space.map(|it| AlarmMember { member_id: member_id(it), alarm });
+    let active = report.no_space.map(|member_id| AlarmMember { member_id, alarm });
     let names_no_type = request.alarm == i32::from(AlarmType::None);
     let alarms = match action {
         AlarmAction::Get => active.filter(|it| names_no_type || it.alarm == request.alarm),

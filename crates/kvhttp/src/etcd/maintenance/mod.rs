@@ -4,7 +4,6 @@ mod alarm;
 mod hash;
 mod snapshot;
 
-use kvstore::frontend::member_id;
 use kvstore::service::{Admin, ErrorKind, Scope, ServiceError};
 use kvstore::wire::request::Consistency;
 use tonic::Status;
@@ -44,14 +43,14 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Status> {
     let report = report(&call, Consistency::Stale).await?;
     let no_leader = report.leader.is_none().then(|| errors::no_leader().message().to_owned());
-    let no_space = report.no_space.map(|it| format!("memberID:{} alarm:NOSPACE", member_id(it)));
+    let no_space = report.no_space.map(|it| format!("memberID:{it} alarm:NOSPACE"));
     // Clients divide by the size, or take 0 to mean that it is unknown.
     let db_size = signed(report.storage.used_bytes.max(1));
     Ok(StatusResponse {
         header: call.header(report.term, report.revision),
         version: VERSION.to_owned(),
         db_size,
-        leader: report.leader.map_or(0, member_id),
+        leader: report.leader_number,
         raft_index: report.commit.0,
         raft_term: report.term.0,
         raft_applied_index: report.applied.0,
@@ -84,9 +83,8 @@ async fn move_leader(call: Call, request: MoveLeaderRequest) -> Result<MoveLeade
     if before.leader != Some(before.me) {
         return Err(errors::not_leader());
     }
-    let mut voters = before.members.iter().filter(|it| !it.is_learner).map(|it| it.member);
-    let target = voters.find(|member| member_id(*member) == request.target_id);
-    let target = target.ok_or_else(errors::bad_leader_transferee)?;
+    let target = before.members.iter().find(|it| it.number == request.target_id && !it.is_learner);
+    let target = target.ok_or_else(errors::bad_leader_transferee)?.member;
     if target != before.me {
         let transfer = Admin::TransferLeadership(Some(target.id.to_string()));
         let transferred = call.handle().admin(call.caller(), transfer, call.timeout()).await;

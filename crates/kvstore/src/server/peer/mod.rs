@@ -16,6 +16,7 @@
 //! - `snapshots.rs` has the connections for snapshots (`snapshot_channel.rs`).
 
 mod authorize;
+pub(super) mod claims;
 mod connections;
 mod crash_check;
 mod credential;

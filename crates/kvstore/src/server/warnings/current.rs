@@ -164,6 +164,7 @@ impl Server {
         texts.extend(self.quota_problem());
         texts.extend(self.unreachable_voters_warning());
         texts.extend(self.relocation_warning());
+        texts.extend(self.reservation_warnings());
         texts.extend(self.new_cluster_warning());
         texts
     }

@@ -16,8 +16,7 @@ use crate::service::state::Service;
 use crate::service::waiting::timed_out;
 use crate::store::auth::Verdict;
 use crate::store::command::has_session;
-use crate::store::{Applied, Outcome, Refusal, Rejection, Reply, SessionTag, View};
-use crate::wire::lease::LeasePage;
+use crate::store::{Applied, Outcome, Refusal, Reply, SessionTag, View};
 
 impl<R: Requester> Service<R> {
     pub(in crate::service) fn begin_forwarding(
@@ -90,20 +89,21 @@ impl<R: Requester> Service<R> {
             forwarded.undecided.retain(|(number, _)| *number != attempt.number);
         }
         // An earlier attempt may still be applied, whatever the leader says about this one.
-        if is_transient(error.kind) || forwarded.may_be_applied() {
+        if forwarded.may_be_retried() && (is_transient(error.kind) || forwarded.may_be_applied()) {
             return forwarded.on_failed(attempt, error, now);
         }
         self.finish(host, attempt.request, Err(error));
     }
 
-    pub(super) fn on_lease_result(
+    /// The leader reports the result of a request that is not a command.
+    pub(super) fn on_result(
         &mut self,
         host: &impl Host,
         (from, attempt): (Member, Attempt),
-        result: Result<LeasePage, Rejection>,
+        result: ResponseBody,
     ) {
         if self.forwarder.sent_to(from, attempt).is_some_and(|it| it.write.is_none()) {
-            self.finish(host, attempt.request, Ok(ResponseBody::Lease(Box::new(result))));
+            self.finish(host, attempt.request, Ok(result));
         }
     }
 

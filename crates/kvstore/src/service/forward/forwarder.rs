@@ -76,7 +76,7 @@ impl<R> Forwarder<R> {
     /// waiting for room in a session, which only these can make.
     pub(super) fn retry_due(&mut self, now: Duration) {
         for (id, forwarded) in self.requests.iter_mut().rev() {
-            if forwarded.retry_at.take_if(|at| *at <= now).is_some() {
+            if forwarded.may_be_retried() && forwarded.retry_at.take_if(|at| *at <= now).is_some() {
                 self.queue.push_front(*id);
             }
         }
@@ -145,7 +145,7 @@ impl<R> Forwarder<R> {
                 ForwardedOperation::Write(command)
             }
             (Operation::Lease(subject), None) => ForwardedOperation::Lease((**subject).clone()),
-            _ => return None,
+            (other, None) => ForwardedOperation::Members(other.numbered_change()?.clone()),
         };
         let operation = match (operation, &forwarded.request.operation) {
             (ForwardedOperation::Write(command), Operation::Propose(it))
@@ -203,7 +203,13 @@ impl<R> Forwarded<R> {
 
     /// Whether this is a write that may have been applied, or may still be.
     pub(super) fn may_be_applied(&self) -> bool {
-        self.write.is_some() && !self.undecided.is_empty()
+        self.write.is_some() && !self.undecided.is_empty() || !self.may_be_retried()
+    }
+
+    /// A membership change has no session, so it is not sent again while an attempt is undecided.
+    /// A late attempt could otherwise bring back a reservation that was removed in between.
+    pub(super) fn may_be_retried(&self) -> bool {
+        self.request.operation.numbered_change().is_none() || self.undecided.is_empty()
     }
 }
 

@@ -3,13 +3,15 @@
 
 use std::time::Duration;
 
-use raft::node::Member;
+use raft::node::{Index, Member};
 
 use super::message::{Attempt, ForwardMessage, ForwardedOperation};
 use crate::service::error::ServiceError;
 use crate::service::host::Host;
 use crate::service::refusal;
-use crate::service::request::{Operation, Proposal, Request, Requester, Routing, TIMEOUT_MAX};
+use crate::service::request::{
+    Admin, Operation, Proposal, Request, Requester, Routing, TIMEOUT_MAX,
+};
 use crate::service::response::ResponseBody;
 use crate::service::state::Service;
 use crate::service::table::Origin;
@@ -40,7 +42,10 @@ impl<R: Requester> Service<R> {
                 self.on_attempt_failed(host, now, (from, attempt), error);
             }
             ForwardMessage::Lease(attempt, result) => {
-                self.on_lease_result(host, (from, attempt), result);
+                self.on_result(host, (from, attempt), ResponseBody::Lease(Box::new(result)));
+            }
+            ForwardMessage::MembersChanged(attempt, index) => {
+                self.on_result(host, (from, attempt), ResponseBody::MembersChanged(Index(index)));
             }
             ForwardMessage::Watching => self.watching.on_message(host, now, from),
             ForwardMessage::ClientUrls(urls) => self.on_attributes(host, now, from, urls.into()),
@@ -68,6 +73,9 @@ impl<R: Requester> Service<R> {
                 Operation::Propose(Proposal::new(command, &self.options.limits)?.reading(reads)?)
             }
             ForwardedOperation::Lease(subject) => Operation::Lease(Box::new(subject)),
+            ForwardedOperation::Members(change) => {
+                Operation::Admin(Box::new(Admin::ChangeByNumber(change)))
+            }
         })
     }
 
@@ -82,6 +90,7 @@ impl<R: Requester> Service<R> {
         let message = match result {
             Err(error) => ForwardMessage::Failed(attempt, error),
             Ok(ResponseBody::Lease(result)) => ForwardMessage::Lease(attempt, *result),
+            Ok(ResponseBody::MembersChanged(at)) => ForwardMessage::MembersChanged(attempt, at.0),
             // The member takes the result of a write from its own state machine.
             Ok(_) if is_self => return,
             Ok(_) => return host.expedite_commit(to),

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::service::error::ServiceError;
+use crate::service::members::NumberedChange;
 use crate::store::auth::Caller;
 use crate::store::nested::NESTED_ITEMS_MAX;
 use crate::store::{Keys, MemberAttributes, Rejection, UrlList, codec};
@@ -45,6 +46,8 @@ pub enum ForwardMessage {
     NoSpace(bool),
     /// The sender requests that the leader publish these as the sender's attributes.
     Attributes(MemberAttributes),
+    /// A membership change is committed, at this index or before.
+    MembersChanged(Attempt, u64),
 }
 
 /// The operations that are forwarded.
@@ -59,4 +62,6 @@ pub enum ForwardedOperation {
         #[serde(skip)] Bytes,
         #[serde(deserialize_with = "codec::at_most::<NESTED_ITEMS_MAX, _, _>")] Vec<Keys>,
     ),
+    /// A membership change.
+    Members(NumberedChange),
 }

@@ -92,6 +92,15 @@ pub enum ChangeError {
     Contradiction(ConfigurationError),
 }
 
+impl From<ConfigurationError> for ChangeError {
+    fn from(error: ConfigurationError) -> Self {
+        match error {
+            ConfigurationError::TooMany { members_max } => Self::TooMany { members_max },
+            error => Self::Contradiction(error),
+        }
+    }
+}
+
 impl Configuration {
     /// The joint configuration that begins `change`.
     ///
@@ -145,16 +154,12 @@ impl Configuration {
         final_configuration
     }
 
-    fn joint_with(&self, parts: ConfigurationParts) -> Result<Self, ChangeError> {
+    pub(super) fn joint_with(&self, parts: ConfigurationParts) -> Result<Self, ChangeError> {
         if parts.voters.is_empty() {
             return Err(ChangeError::NoVotersLeft);
         }
-        let joint =
-            Self::from_parts(ConfigurationParts { outgoing: self.voters().to_vec(), ..parts });
-        joint.map_err(|error| match error {
-            ConfigurationError::TooMany { members_max } => ChangeError::TooMany { members_max },
-            error => ChangeError::Contradiction(error),
-        })
+        let parts = ConfigurationParts { outgoing: self.voters().to_vec(), ..parts };
+        Ok(Self::from_parts(parts)?.following(self)?)
     }
 
     fn check_new(&self, member: Member) -> Result<(), ChangeError> {

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::reservation::Reservations;
 use crate::node::quorum::Quorum;
 use crate::node::types::{Member, NodeId};
 
@@ -62,6 +63,7 @@ pub struct ConfigurationParts {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Configuration {
     parts: ConfigurationParts,
+    pub(super) reservations: Reservations,
 }
 
 /// Why lists or bytes are not a configuration.
@@ -100,6 +102,7 @@ pub enum ConfigurationError {
 /// The empty configuration, of a server that has not seen any.
 pub(in crate::node) static EMPTY: Configuration = Configuration {
     parts: ConfigurationParts { voters: Vec::new(), outgoing: Vec::new(), learners: Vec::new() },
+    reservations: Reservations::NONE,
 };
 
 impl Configuration {
@@ -113,6 +116,8 @@ impl Configuration {
     const VOTERS_ONLY: u8 = 1;
     /// All lists.
     const ALL_PARTS: u8 = 2;
+    /// All lists, then the reservations. It is written only if there are any.
+    const WITH_RESERVATIONS: u8 = 3;
 
     /// A configuration of these voters alone, in any order.
     ///
@@ -133,7 +138,7 @@ impl Configuration {
         check_once(parts.voters.iter().map(|voter| voter.member))?;
         check_once(parts.outgoing.iter().map(|voter| voter.member))?;
         check_once(parts.learners.iter().map(|learner| learner.member))?;
-        let configuration = Self { parts };
+        let configuration = Self { parts, reservations: Reservations::NONE };
         let voting = |member: &Member| configuration.is_voter(*member);
         if let Some(member) =
             configuration.learners().iter().map(|learner| learner.member).find(voting)
@@ -161,7 +166,22 @@ impl Configuration {
         }
     }
 
-    /// Its lists, to make another one of.
+    pub(super) fn with_reservations(
+        mut self,
+        reservations: Reservations,
+    ) -> Result<Self, ConfigurationError> {
+        reservations.check(&self)?;
+        self.reservations = reservations;
+        Ok(self)
+    }
+
+    /// This configuration as the successor of `previous`, whose reservations it takes over.
+    pub(super) fn following(self, previous: &Self) -> Result<Self, ConfigurationError> {
+        let reservations = previous.reservations.carried_into(&self);
+        self.with_reservations(reservations)
+    }
+
+    /// Its lists, to make another one of. They do not include the reservations.
     #[must_use]
     pub fn into_parts(self) -> ConfigurationParts {
         self.parts
@@ -261,13 +281,16 @@ impl Configuration {
     /// Ends the change that is under way: from here on the voters alone decide.
     pub(in crate::node) fn drop_outgoing(&mut self) {
         self.parts.outgoing.clear();
+        self.reservations = self.reservations.carried_into(self);
     }
 
     /// Its bytes: a version, then the lists in postcard's encoding.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let ConfigurationParts { voters, outgoing, learners } = &self.parts;
-        let encoded = if outgoing.is_empty() && learners.is_empty() {
+        let encoded = if self.reservations != Reservations::NONE {
+            postcard::to_extend(&(&self.parts, &self.reservations), vec![Self::WITH_RESERVATIONS])
+        } else if outgoing.is_empty() && learners.is_empty() {
             postcard::to_extend(voters, vec![Self::VOTERS_ONLY])
         } else {
             postcard::to_extend(&self.parts, vec![Self::ALL_PARTS])
@@ -285,18 +308,24 @@ impl Configuration {
         let Some((&version, body)) = bytes.split_first() else {
             return Err(ConfigurationError::Malformed("it is empty".into()));
         };
+        let mut reservations = Reservations::NONE;
         let (parts, rest) = match version {
             Self::VOTERS_ONLY => {
                 let (voters, rest) = postcard::take_from_bytes(body).map_err(malformed)?;
                 (ConfigurationParts { voters, ..ConfigurationParts::default() }, rest)
             }
             Self::ALL_PARTS => postcard::take_from_bytes(body).map_err(malformed)?,
+            Self::WITH_RESERVATIONS => {
+                let (parts, mut rest) = postcard::take_from_bytes(body).map_err(malformed)?;
+                (reservations, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
+                (parts, rest)
+            }
             version => return Err(ConfigurationError::Version(version)),
         };
         if !rest.is_empty() {
             return Err(ConfigurationError::Malformed("it has trailing bytes".into()));
         }
-        Self::from_parts(parts)
+        Self::from_parts(parts)?.with_reservations(reservations)
     }
 }
 

@@ -5,17 +5,20 @@
 //! - `change`: what a change makes of a configuration. Every change uses joint consensus (4.3).
 //! - `reconfiguration`: how a leader carries a change out, promotes learners, and leaves.
 //! - `relocation`: how a server comes back whose address has changed.
+//! - `reservation`: places for servers that have not started yet.
 
 mod change;
 mod configuration;
 mod history;
 mod reconfiguration;
 mod relocation;
+mod reservation;
 
 pub use change::{Change, ChangeError};
 pub use configuration::{
     Configuration, ConfigurationError, ConfigurationParts, Learner, LearnerPlan, Voter,
 };
+pub use reservation::{Reservation, ReservationChange, ReservedRole};
 
 pub(in crate::node) use history::Membership;
 pub(in crate::node) use reconfiguration::Reconfiguration;

@@ -68,15 +68,31 @@ impl Node {
     /// # Errors
     /// Nothing was begun.
     pub fn change_membership(&mut self, change: &Change) -> Result<Index, ProposeError> {
-        self.check_takes_proposals()?;
-        self.check_may_change()?;
-        let joint = self.membership.current().joint_by(change)?;
-        let index = self.begin_change(joint)?;
+        self.begin_requested(|current| current.joint_by(change))
+    }
+
+    /// Begins a change whose end is to be reported.
+    pub(super) fn begin_requested(
+        &mut self,
+        joint: impl FnOnce(&Configuration) -> Result<Configuration, ChangeError>,
+    ) -> Result<Index, ProposeError> {
+        let index = self.begin_checked(joint)?;
         if let Role::Leader(leader) = &mut self.role {
             leader.reconfiguration.asked = Some(index);
         }
         self.assert_invariants();
         Ok(index)
+    }
+
+    /// Appends what `joint` makes of the current configuration, if a change may begin now.
+    pub(super) fn begin_checked(
+        &mut self,
+        joint: impl FnOnce(&Configuration) -> Result<Configuration, ChangeError>,
+    ) -> Result<Index, ProposeError> {
+        self.check_takes_proposals()?;
+        self.check_may_change()?;
+        let joint = joint(self.membership.current())?;
+        self.begin_change(joint)
     }
 
     /// One change at a time, and none before an entry of the own term is committed: an earlier

@@ -61,7 +61,9 @@ impl Node {
                 leader.progress.entry(member).or_insert_with(|| Progress::new(last));
             }
         }
-        self.append_configuration(replacements);
+        // The list has no more members than the one that it replaces, so the reservations fit.
+        let with_reservations = replacements.clone().following(self.membership.current());
+        self.append_configuration(with_reservations.unwrap_or(replacements));
     }
 
     /// Whether the newest configuration replaced all voters, and this server has no proof that all

@@ -53,7 +53,9 @@ use surviving_state::{RecoverySource, SurvivingState};
 use target::{InitialState, RecoveryTarget, cluster_of_one, first_identity};
 
 pub use error::QuorumLossError;
-pub use restore::{RestoreOptions, check_restore_target, restore_snapshot};
+pub use restore::{
+    RestoreOptions, check_restore_target, restore_snapshot, restore_snapshot_reserving,
+};
 pub use target::Gap;
 
 /// What the person who asks for a recovery says. What the directory says too must be the same.
@@ -333,7 +335,8 @@ impl OldServer {
         let gap = gap(&machine)?;
         let skipped = gap.entries;
         let state = InitialState { machine, position, term, gap };
-        let stage = target.write(&initial_cluster, state, source.lock, source.options)?;
+        let alone = initial_cluster.configuration.clone();
+        let stage = target.write(&initial_cluster, alone, state, source.lock, source.options)?;
 
         let identity = first_identity(server, stage, self.recovery);
         let report = RecoveryReport {

@@ -20,7 +20,7 @@ use super::super::snapshot_export::SnapshotFile;
 use super::error::QuorumLossError;
 use super::target::{Gap, InitialState, RecoveryTarget, cluster_of_one, first_identity};
 use crate::bootstrap::ClusterId;
-use crate::node::{Incarnation, Member, NodeId, Term};
+use crate::node::{Incarnation, Member, NodeId, Reservation, Term};
 use crate::state_machine::StateMachine;
 
 /// What a new file system has at its root.
@@ -69,9 +69,27 @@ pub fn restore_snapshot<M: StateMachine>(
     incarnation: Incarnation,
     gap: Gap<M>,
 ) -> Result<ClusterId, QuorumLossError> {
+    restore_snapshot_reserving(disk, snapshot, wanted, options, incarnation, gap, Vec::new())
+}
+
+/// Like [`restore_snapshot`], with reservations for the other members of the new cluster. See
+/// [`Configuration::voters_required`](crate::node::Configuration::voters_required).
+///
+/// # Errors
+/// As for `restore_snapshot`, or the reservations are invalid.
+pub fn restore_snapshot_reserving<M: StateMachine>(
+    disk: &Arc<dyn Disk>,
+    snapshot: &SnapshotFile,
+    wanted: &RestoreOptions,
+    options: &LogOptions,
+    incarnation: Incarnation,
+    gap: Gap<M>,
+    reserved: Vec<Reservation>,
+) -> Result<ClusterId, QuorumLossError> {
     let io = |source| DataDirError::Io { path: disk.path(""), source };
     let server = Member { id: wanted.id, incarnation };
     let initial_cluster = cluster_of_one(&wanted.cluster, server, &wanted.address)?;
+    let members = initial_cluster.configuration.awaiting(reserved)?;
     let lock = Arc::new(lock_data_dir(disk.as_ref())?);
     let names = [disk.list().map_err(io)?, disk.subdirectories().map_err(io)?].concat();
     check_restore_target(&disk.path(""), &names)?;
@@ -80,10 +98,11 @@ pub fn restore_snapshot<M: StateMachine>(
     let target = RecoveryTarget::at(Arc::clone(disk)).map_err(io)?;
     target.clear_subdirectories()?;
     let state = read_state(snapshot, gap)?;
-    let stage = target.write(&initial_cluster, state, &lock, options).inspect_err(|_| {
-        // A full disk gets its space back. If this fails too, the next restore clears it.
-        let _ = target.clear_subdirectories();
-    })?;
+    let stage =
+        target.write(&initial_cluster, members, state, &lock, options).inspect_err(|_| {
+            // A full disk gets its space back. If this fails too, the next restore clears it.
+            let _ = target.clear_subdirectories();
+        })?;
     commit(disk.as_ref(), &first_identity(server, stage, 0)).map_err(io)?;
     Ok(initial_cluster.cluster_id())
 }

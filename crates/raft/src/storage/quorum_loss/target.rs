@@ -106,10 +106,11 @@ impl RecoveryTarget {
     }
 
     /// Writes all that the new cluster starts with, and reads it back: a snapshot of the state, and
-    /// a log that begins behind it.
+    /// a log that begins behind it. `configuration` has the members of `initial_cluster`.
     pub(super) fn write<M: StateMachine>(
         &self,
         initial_cluster: &InitialCluster,
+        configuration: Configuration,
         state: InitialState<M>,
         lock: &Arc<wal::Lock>,
         options: &LogOptions,
@@ -127,7 +128,6 @@ impl RecoveryTarget {
         self.scratch.iter().try_for_each(empty)?;
         let disk = Arc::clone(&self.snapshots);
         let store = SnapshotStore::new(disk, Arc::clone(lock), options.snapshots);
-        let configuration = initial_cluster.configuration.clone();
         let image = machine.image();
         drop(machine);
         store.write::<M>(&SnapshotPoint { position, configuration }, image)?;

@@ -7,7 +7,8 @@ use raft::node::{Boot, Incarnation};
 
 use super::{Golden, every, units};
 use crate::service::{
-    Attempt, Caller, Effect, ErrorKind, ForwardMessage, ForwardedOperation, ServiceError,
+    Attempt, Caller, Effect, ErrorKind, ForwardMessage, ForwardedOperation, MemberError,
+    NumberedChange, Reservation, ReservedRole, ServiceError,
 };
 use crate::store::{
     Action, Extension, FeatureLevel, MemberAttributes, MemberKey, Store, StoreLimits, UrlList,
@@ -61,6 +62,17 @@ fn messages() -> Vec<(&'static str, ForwardMessage)> {
         "lease" M::Request { operation: O::Lease(_), .. } => {
             request(O::Lease(LeaseSubject::List(None)))
         },
+        "reserve" M::Request { operation: O::Members(NumberedChange::Reserve(_)), .. } => {
+            let reservation = Reservation::new(7, "a:1", true, ReservedRole::Learner);
+            request(O::Members(NumberedChange::Reserve(reservation)))
+        },
+        "remove" M::Request { operation: O::Members(NumberedChange::Remove(_)), .. } => {
+            request(O::Members(NumberedChange::Remove(7)))
+        },
+        "promote" M::Request { operation: O::Members(NumberedChange::Promote(_)), .. } => {
+            request(O::Members(NumberedChange::Promote(7)))
+        },
+        "members-changed" M::MembersChanged(..) => M::MembersChanged(ATTEMPT, 9),
         "failed" M::Failed(..) => M::Failed(ATTEMPT, ServiceError::unknown(ErrorKind::Busy, "why")),
         "lease-result" M::Lease(..) => M::Lease(ATTEMPT, Ok(LeasePage::default())),
         "watching" M::Watching => M::Watching,
@@ -99,6 +111,7 @@ pub(super) fn add(golden: &mut Golden) {
         "internal" Internal => Internal, "busy" Busy => Busy,
         "not-announced" NotAnnounced => NotAnnounced,
         "auth" Auth(_) => Auth(crate::store::auth::AuthError::InvalidLogin),
+        "member" Member(_) => Member(MemberError::QuorumAtRisk),
     });
     for (name, kind) in kinds {
         golden.add(format!("forward/error/{name}"), &postcard(&kind));

@@ -1,0 +1,31 @@
+//! Changes of the membership and of its reservations.
+
+use super::{Completion, Replica, Token};
+use crate::node::{Change, Index, Member, ProposeError, ReservationChange};
+use crate::state_machine::StateMachine;
+
+impl<M: StateMachine> Replica<M> {
+    /// Asks for a change of the membership.
+    pub fn change_membership(&mut self, token: Token, change: &Change) {
+        let begun = self.node.change_membership(change);
+        self.track_change(token, begun);
+    }
+
+    /// Asks for a change of the reservations. It completes like a change of the membership.
+    pub fn change_reservations(&mut self, token: Token, change: &ReservationChange) {
+        let begun = self.node.change_reservations(change);
+        self.track_change(token, begun);
+    }
+
+    /// See [`Node::claim_reservation`](crate::node::Node::claim_reservation).
+    pub fn claim_reservation(&mut self, member: Member, address: &str) -> bool {
+        self.node.claim_reservation(member, address)
+    }
+
+    fn track_change(&mut self, token: Token, begun: Result<Index, ProposeError>) {
+        match begun {
+            Ok(index) => self.changing.push_back((index, token)),
+            Err(error) => self.completions.push(Completion::Refused(token, error)),
+        }
+    }
+}
