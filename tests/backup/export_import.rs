@@ -101,7 +101,7 @@ fn a_file_with_a_bad_line_is_refused_before_anything_is_written() {
         (RELEASED, "kvctl snapshot show in | kvctl import -"),
         (b"\x1f\x8b\x08\0", "gunzip -c in | kvctl import -"),
         (document.as_bytes(), ".entries[]"),
-        (br#"{"header":{"revision":2},"kvs":[{"key":"YQ==","value":"MQ=="}]}"#, "etcdctl"),
+        (b"app/port\n8081\n", "etcdctl get -w json"),
         (&[&[0; 16][..], b"\xed\xda\x0c\xed"].concat(), "an etcd snapshot"),
     ];
     for (content, words) in foreign {

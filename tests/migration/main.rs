@@ -3,4 +3,5 @@
 #[allow(dead_code, reason = "this suite uses a part of it")]
 #[path = "../etcd_api/harness.rs"]
 mod harness;
+mod import;
 mod members;

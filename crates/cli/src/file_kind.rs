@@ -17,10 +17,6 @@ const COMPRESSED: [(&[u8], &str, &str); 5] = [
 const BBOLT_MAGIC: &[u8] = b"\xed\xda\x0c\xed";
 const SNAPSHOT_MAGIC: &str = "KVCTLSNP";
 
-/// Makes lines out of `etcdctl get -w json`, where keys and values are in base64.
-const FROM_ETCD: &str =
-    r#"jq -c '.kvs[]? | {key: (.key | @base64d), value_b64: (.value // ""), lease}'"#;
-
 /// What a file is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileKind {
@@ -66,6 +62,11 @@ impl FileKind {
         beginnings.into_iter().find(|it| text.starts_with(it.0.as_bytes())).map(|it| it.1)
     }
 
+    /// Whether `kvctl import` reads such a file.
+    pub(crate) fn is_importable(self) -> bool {
+        matches!(self, FileKind::JsonLines | FileKind::JsonArray | FileKind::EtcdDocument)
+    }
+
     /// What the file is, and what to type. `piped` is the command that got it, with `-` for it.
     pub(crate) fn explain(self, path: &Path, piped: &str) -> [String; 2] {
         let file = if path == Path::new("-") { "FILE".to_owned() } else { quoted(path) };
@@ -75,6 +76,7 @@ impl FileKind {
                  import -"
             )
         };
+        let import_directly = format!("import it into a running cluster: kvctl import {file}");
         let (what, next) = match self {
             FileKind::Snapshot => ("a snapshot", import("kvctl snapshot show")),
             FileKind::ReencodedSnapshot => (
@@ -82,21 +84,20 @@ impl FileKind {
                 "the file cannot be repaired; save a new snapshot: kvctl snapshot save FILE"
                     .to_owned(),
             ),
-            FileKind::JsonLines => (
-                "a JSON Lines file",
-                format!("import it into a running cluster: kvctl import {file}"),
-            ),
+            FileKind::JsonLines => ("a JSON Lines file", import_directly),
             FileKind::ShowDocument => (
                 "a single JSON document, such as the output of `show -o json`",
                 import("jq -c '.entries[]'"),
             ),
-            FileKind::JsonArray => ("a JSON array", import("jq -c '.[]'")),
-            FileKind::EtcdDocument => ("the output of `etcdctl get -w json`", import(FROM_ETCD)),
+            FileKind::JsonArray => {
+                ("a JSON array, such as the output of `consul kv export`", import_directly)
+            }
+            FileKind::EtcdDocument => ("the output of `etcdctl get -w json`", import_directly),
             FileKind::EtcdSnapshot => (
                 "an etcd snapshot",
                 format!(
-                    "restore it with etcd, then run: etcdctl get '' --prefix -w json | {FROM_ETCD} \
-                     | kvctl import -"
+                    "restore it with `kvctl snapshot restore {file}`, or import its keys: kvctl \
+                     snapshot show {file} | kvctl import -"
                 ),
             ),
             FileKind::Compressed(name, undo) => {

@@ -3,12 +3,18 @@
 
 use std::io::{self, Read};
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 const READ_BYTES: usize = 64 << 10;
 const HEAD_BYTES_MAX: usize = 512;
 /// Stands for a unit that cannot be decoded. No UTF-8 has this byte, so its line is refused.
 const UNDECODABLE: u8 = 0xff;
+
+/// Whether the byte belongs to a byte-order mark or is Ctrl-Z. Concatenated files have a mark each,
+/// and `copy` on Windows ends them with Ctrl-Z.
+pub(crate) fn is_file_mark(byte: u8) -> bool {
+    "\u{feff}\x1a".as_bytes().contains(&byte)
+}
 
 /// Why a line cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -126,7 +132,7 @@ impl<R: Read> TextLines<R> {
     }
 
     /// Whether a whole line is in memory, so that `next_line` does not wait for the input.
-    pub(crate) fn has_buffered_line(&mut self) -> bool {
+    fn has_buffered_line(&mut self) -> bool {
         if self.is_after_cr && !self.text.is_empty() {
             self.is_after_cr = false;
             self.text.advance(usize::from(self.text.starts_with(b"\n")));
@@ -155,6 +161,28 @@ impl<R: Read> TextLines<R> {
         let line = std::str::from_utf8(&line).map_err(invalid)?;
         // Concatenated files have a mark each, and `copy` on Windows ends them with Ctrl-Z.
         Ok(Some(line.trim_start_matches('\u{feff}').trim_end_matches('\x1a').to_owned()))
+    }
+
+    /// Reads until `recognize` returns a result for the start of the text, and consumes nothing.
+    /// `None` if the input ends first, or if a whole read was not enough.
+    pub(crate) fn peek<T>(&mut self, recognize: fn(&[u8]) -> Option<T>) -> io::Result<Option<T>> {
+        loop {
+            let found = recognize(&self.text);
+            if found.is_some() || self.has_ended || self.text.len() > READ_BYTES {
+                return Ok(found);
+            }
+            self.fill()?;
+        }
+    }
+
+    /// The next piece of the text, regardless of lines. It is empty at the end. The caller
+    /// validates the UTF-8, because a piece may end inside a character.
+    pub(crate) fn next_chunk(&mut self) -> io::Result<Bytes> {
+        while self.text.is_empty() && !self.has_ended {
+            self.fill()?;
+        }
+        self.searched = 0;
+        Ok(self.text.split().freeze())
     }
 
     fn fill(&mut self) -> io::Result<()> {

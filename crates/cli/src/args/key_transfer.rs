@@ -1,4 +1,4 @@
-//! The arguments of the commands that move keys as JSON lines.
+//! The arguments of the commands that move keys as JSON.
 
 use std::path::PathBuf;
 
@@ -59,11 +59,18 @@ Examples:
   kvctl import keys.jsonl --dry-run     # count the new and changed keys
   kvctl import defaults.jsonl --if-absent
   gunzip -c app.jsonl.gz | kvctl import -
+  etcdctl get app/ --prefix -w json | kvctl import -
+  consul kv export app/ | kvctl import - --skip-unchanged
 
-Each line has the format that export prints: `{\"key\":\"ana\",\"value\":\"4\"}`. Lines for the
-same key are written in order. Lines with a lease are skipped. A file is fully validated before
-the first write; input from a pipe is written as it arrives. If standard input is a terminal, the
-command prompts for confirmation before it changes existing keys.
+The format is detected by content: the JSON Lines that export prints, such as
+`{\"key\":\"ana\",\"value\":\"4\"}`, the output of `etcdctl get -w json`, or that of
+`consul kv export`. Only keys and values are imported: keys get new revisions, and keys with a
+lease are skipped. To replace an etcd cluster, use `kvctl snapshot restore` instead. See
+`kvctl help other-stores`.
+
+Values for the same key are written in order. A file is fully validated before the first write;
+input from a pipe is written as it arrives. If standard input is a terminal, the command prompts
+for confirmation before it changes existing keys.
 
 An import is not atomic. If it stops early, it reports which lines were written and how to
 resume. The --timeout option applies to each write, not to the whole import. See
@@ -75,11 +82,17 @@ pub(crate) struct ImportArgs {
     /// Skip keys that already exist
     #[arg(long)]
     pub(crate) if_absent: bool,
+    /// Do not rewrite a key that already has the value and no lease
+    #[arg(long)]
+    pub(crate) skip_unchanged: bool,
+    /// Accept etcd output without any value, which looks like that of --keys-only
+    #[arg(long)]
+    pub(crate) allow_empty_values: bool,
     /// Validate the input and compare it with the cluster, without writing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Start at this line number
-    #[arg(long, value_name = "N", default_value_t = 1,
+    /// Start at this line, or at this entry of an etcd or Consul export
+    #[arg(long, visible_alias = "from-entry", value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) from_line: u64,
     #[command(flatten)]

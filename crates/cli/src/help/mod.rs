@@ -67,7 +67,7 @@ pub(crate) fn at_prompt() -> String {
 
 fn list() -> String {
     let mut text = "Topics:\n".to_owned();
-    for topic in &TOPICS {
+    for topic in TOPICS {
         text.push_str(&described(&format!("  {:<12} ", topic.name), topic.about));
     }
     text.push_str("\nTo read a topic, run: kvctl help TOPIC\n");

@@ -46,13 +46,14 @@ impl Page {
 }
 
 /// The topics, in the order in which they are listed.
-pub(super) static TOPICS: [Topic; 28] = [
+pub(super) static TOPICS: &[Topic] = &[
     GUIDE.part("Keys and values", "keys", "keys, revisions, conditional writes and pagination"),
     GUIDE.part("Transactions", "txn", "transactions, as text and as JSON"),
     GUIDE.part("History and compaction", "history", "earlier revisions and compaction"),
     GUIDE.part("Watches", "watch", "streaming changes, and running a command for each"),
     GUIDE.part("Leases", "lease", "keys that expire, and how to renew them"),
     GUIDE.part("Locks and elections", "locks", "lock guarantees, fencing and leader election"),
+    GUIDE.part("Import from etcd or Consul", "other-stores", "copying keys from etcd or Consul"),
     GUIDE.part("TLS connections", "tls", "the certificates of client commands"),
     GUIDE.part("Users and roles", "auth", "logins, permissions and enabling auth"),
     GUIDE.part("Consistency", "consistency", "durability, linearizable reads and stale reads"),
@@ -137,7 +138,7 @@ mod tests {
 
     #[test]
     fn topics_fit_a_terminal_and_have_no_markup() {
-        for topic in &TOPICS {
+        for topic in TOPICS {
             for line in topic.render(80).lines() {
                 assert!(line.chars().count() <= 80, "{}: too long: {line}", topic.name);
                 let markup = ["```", "](", "**", "<!--", "|-", "##"];

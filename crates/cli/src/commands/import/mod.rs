@@ -1,7 +1,10 @@
-//! `import`: JSON lines into a running cluster. A regular file is read up to three times: to check
-//! it, to compare it with the cluster if a user is to be asked, and to write it. A stream is read
-//! once.
+//! `import`: keys from a file into a running cluster. A regular file is read up to three times: to
+//! check it, to compare it with the cluster if a user is to be asked, and to write it. A stream is
+//! read once. In etcd's and Consul's formats, entries take the place of lines.
 
+mod batch;
+mod document;
+mod format;
 mod pipeline;
 mod record;
 mod request;
@@ -21,6 +24,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Answer;
 use crate::quote::quoted;
+use format::Format;
 use pipeline::{Counts, Pipeline};
 use request::Action;
 use source::Source;
@@ -28,6 +32,8 @@ use source::Source;
 /// How long Ctrl-C waits for the writes in flight, so that their outcome is known.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const NOTHING_WRITTEN: &str = "nothing was written";
+const ETCD_NOTE: &str = "an import does not keep etcd's revisions, leases or users; to replace an \
+    etcd cluster, use `kvctl snapshot restore`";
 
 /// `kvctl import`.
 pub(super) async fn run(
@@ -35,12 +41,7 @@ pub(super) async fn run(
     args: ImportArgs,
     interrupted: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
-    let action = match (args.dry_run, args.if_absent) {
-        (true, _) => Action::Compare,
-        (false, true) => Action::SetIfAbsent,
-        (false, false) => Action::Set,
-    };
-    let mut pipeline = Pipeline::new(context.client(), action, args.from_line);
+    let mut pipeline = Pipeline::new(context.client(), action(&args), args.from_line);
     let result = tokio::select! {
         // Ctrl-C also ends the program before a pipe, which looks like the end of the input.
         biased;
@@ -62,9 +63,22 @@ pub(super) async fn run(
             "the input is empty; if it came from an export, check the export's prefix and exit \
              code",
         );
+    } else if pipeline.format == Format::Etcd {
+        context.note(ETCD_NOTE);
     }
-    let summary = ImportSummary { counts, lines, is_dry_run: args.dry_run };
+    let summary =
+        ImportSummary { counts, lines, format: pipeline.format, is_dry_run: args.dry_run };
     if args.dry_run { context.answer(&summary) } else { context.confirm(&summary) }
+}
+
+fn action(args: &ImportArgs) -> Action {
+    match args {
+        ImportArgs { dry_run: true, skip_unchanged: true, .. } => Action::CompareWithLease,
+        ImportArgs { dry_run: true, .. } => Action::Compare,
+        ImportArgs { if_absent: true, .. } => Action::SetIfAbsent,
+        ImportArgs { skip_unchanged: true, .. } => Action::SetIfChanged,
+        _ => Action::Set,
+    }
 }
 
 async fn import(
@@ -78,18 +92,34 @@ async fn import(
         confirm(context, &source, args.from_line, lines).await?;
     }
     let step = if args.dry_run { "comparing" } else { "writing" };
-    pipeline.run(source.read()?, progress_bar(context, step, lines)).await
+    pipeline.run(source.read()?, progress_bar(context, step, lines)).await?;
+    if !source.is_regular() {
+        warn(context, &pipeline.warnings);
+    }
+    Ok(())
 }
 
-/// Parses all lines, and returns how many there are.
+/// Parses the whole input, and returns the number of its records.
 async fn check(context: &CommandContext, source: &Source) -> Result<u64, Failure> {
     let (mut input, mut lines) = (source.read()?, 0);
     let bar = progress_bar(context, "checking", None);
     while let Some(batch) = input.recv().await {
-        lines += batch?.len() as u64;
+        let batch = batch?;
+        lines += batch.records.len() as u64;
+        bar.set_prefix(batch.format.unit().1);
         bar.set_position(lines);
+        if !batch.warnings.is_empty() {
+            bar.suspend(|| warn(context, &batch.warnings));
+        }
     }
     Ok(lines)
+}
+
+/// These warnings mean that data may be missing, so `-q` does not suppress them.
+fn warn(context: &CommandContext, warnings: &[String]) {
+    for text in warnings {
+        context.notice(&format!("warning: {text}"), &json!({ "warning": text }));
+    }
 }
 
 /// Asks the user if existing keys would get other values.
@@ -107,7 +137,7 @@ async fn confirm(
         comparison.run(source.read()?, progress_bar(context, "comparing", lines)).await?;
         match comparison.counts.replaced {
             0 => return Ok(()),
-            replaced => format!("{} would change existing keys", line_count(replaced)),
+            replaced => format!("{} would change existing keys", comparison.format.count(replaced)),
         }
     } else {
         "Piped input cannot be checked in advance and may change existing keys".to_owned()
@@ -120,8 +150,8 @@ fn progress_bar(context: &CommandContext, step: &'static str, lines: Option<u64>
         return ProgressBar::hidden();
     }
     let (bar, template) = match lines {
-        Some(lines) => (ProgressBar::new(lines), "{msg} {bar:30} {pos}/{len} lines, {eta} left"),
-        None => (ProgressBar::no_length(), "{msg} {pos} lines"),
+        Some(lines) => (ProgressBar::new(lines), "{msg} {bar:30} {pos}/{len} {prefix}, {eta} left"),
+        None => (ProgressBar::no_length(), "{msg} {pos} {prefix}"),
     };
     if let Ok(style) = ProgressStyle::with_template(template) {
         bar.set_style(style);
@@ -146,18 +176,26 @@ fn stopped(
         _ if pipeline.has_unanswered() => Exit::Unknown,
         _ => Exit::Unexpected,
     };
+    let (line, lines) = pipeline.format.unit();
     let done = match next_line - 1 {
-        last if last < args.from_line => "no lines are known to have been written".to_owned(),
-        last if last == args.from_line => format!("line {last} was written"),
-        last => format!("lines {} to {last} were written", args.from_line),
+        last if last < args.from_line => format!("no {lines} are known to have been written"),
+        last if last == args.from_line => format!("{line} {last} was written"),
+        last => format!("{lines} {} to {last} were written", args.from_line),
     };
     let rest = match failure.exit() {
-        Exit::Usage if !pipeline.has_unanswered() => "no later lines were written",
-        _ => "some later lines may have been written, and it is safe to import them again",
+        Exit::Usage if !pipeline.has_unanswered() => format!("no later {lines} were written"),
+        _ => {
+            format!("some later {lines} may have been written, and it is safe to import them again")
+        }
     };
-    let from_line = format!("--from-line {next_line}");
+    let from_line = format!("--from-{line} {next_line}");
     let fences = Vec::from_iter(context.fences().iter().map(|it| quoted(format!("--fence={it}"))));
-    let mut options = Vec::from_iter(args.if_absent.then_some("--if-absent"));
+    let flags = [
+        args.if_absent.then_some("--if-absent"),
+        args.skip_unchanged.then_some("--skip-unchanged"),
+        args.allow_empty_values.then_some("--allow-empty-values"),
+    ];
+    let mut options = Vec::from_iter(flags.into_iter().flatten());
     options.extend(fences.iter().chain([&from_line]).map(String::as_str));
     let (how, command) = match args.file == Path::new("-") {
         true => {
@@ -178,13 +216,10 @@ fn stopped(
         .field("next_line", next_line)
 }
 
-fn line_count(count: u64) -> String {
-    format!("{count} {}", if count == 1 { "line" } else { "lines" })
-}
-
 struct ImportSummary {
     counts: Counts,
     lines: u64,
+    format: Format,
     is_dry_run: bool,
 }
 
@@ -192,7 +227,7 @@ impl Answer for ImportSummary {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let Counts { created, replaced, unchanged, skipped_leases } = self.counts;
         let verb = if self.is_dry_run { "dry run: would import" } else { "imported" };
-        let lines = line_count(created + replaced + unchanged + skipped_leases);
+        let lines = self.format.count(created + replaced + unchanged + skipped_leases);
         write!(out, "{verb} {lines}: {created} created, {replaced} replaced")?;
         for (count, what) in [(unchanged, "unchanged"), (skipped_leases, "with a lease skipped")] {
             if count > 0 {
@@ -205,6 +240,7 @@ impl Answer for ImportSummary {
     fn json(&self) -> Value {
         json!({
             "dry_run": self.is_dry_run,
+            "format": self.format.name(),
             "lines": self.lines,
             "created": self.counts.created,
             "replaced": self.counts.replaced,

@@ -5,12 +5,12 @@ use std::collections::{HashSet, VecDeque};
 use bytes::Bytes;
 use indicatif::ProgressBar;
 use kvstore::{Client, Error};
-use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+use super::batch::Batches;
+use super::format::Format;
 use super::record::Record;
 use super::request::{Action, Effect};
-use super::source::Batch;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -49,6 +49,10 @@ pub(super) struct Pipeline {
     has_unknown_outcome: bool,
     pub(super) next_line: u64,
     pub(super) counts: Counts,
+    /// It is known before the first request is sent.
+    pub(super) format: Format,
+    /// The warnings about the input, once all of it has been read.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Pipeline {
@@ -63,16 +67,14 @@ impl Pipeline {
             has_unknown_outcome: false,
             next_line: from_line,
             counts: Counts::default(),
+            format: Format::default(),
+            warnings: Vec::new(),
         }
     }
 
     /// Goes through the input up to its end or the first failure, and waits for all that was sent.
     /// If the future is dropped, the fields stay right.
-    pub(super) async fn run(
-        &mut self,
-        input: mpsc::Receiver<Batch>,
-        bar: ProgressBar,
-    ) -> Result<(), Failure> {
+    pub(super) async fn run(&mut self, input: Batches, bar: ProgressBar) -> Result<(), Failure> {
         let sent = self.send_all(input, &bar).await;
         // A request that fails now is of an earlier line than a mistake in the input.
         self.drain().await.and(sent)
@@ -92,18 +94,17 @@ impl Pipeline {
         self.has_unknown_outcome || !self.keys_in_flight.is_empty()
     }
 
-    async fn send_all(
-        &mut self,
-        mut input: mpsc::Receiver<Batch>,
-        bar: &ProgressBar,
-    ) -> Result<(), Failure> {
+    async fn send_all(&mut self, mut input: Batches, bar: &ProgressBar) -> Result<(), Failure> {
         let first_line = self.next_line;
         loop {
             bar.set_position(self.next_line - first_line);
             tokio::select! {
                 batch = input.recv() => {
                     let Some(batch) = batch else { return Ok(()) };
-                    for record in batch? {
+                    let batch = batch?;
+                    (self.format, self.warnings) = (batch.format, batch.warnings);
+                    bar.set_prefix(self.format.unit().1);
+                    for record in batch.records {
                         self.send(record).await?;
                     }
                 }
@@ -114,8 +115,8 @@ impl Pipeline {
 
     async fn send(&mut self, record: Record) -> Result<(), Failure> {
         let pending_max = match self.action {
-            Action::Compare => READS_IN_FLIGHT_MAX,
-            Action::Set | Action::SetIfAbsent => WRITES_IN_FLIGHT_MAX,
+            Action::Compare | Action::CompareWithLease => READS_IN_FLIGHT_MAX,
+            Action::Set | Action::SetIfAbsent | Action::SetIfChanged => WRITES_IN_FLIGHT_MAX,
         };
         while self.pending.len() >= pending_max || self.bytes_in_flight >= IN_FLIGHT_BYTES_MAX {
             self.complete_oldest().await?;
@@ -160,7 +161,8 @@ impl Pipeline {
             Err(failure) => {
                 self.has_unknown_outcome |= failure.exit() == Exit::Unknown;
                 if !std::mem::replace(&mut self.has_failed, true) {
-                    return Err(failure.detail(format!("at line {}", self.next_line)));
+                    let (unit, _) = self.format.unit();
+                    return Err(failure.detail(format!("at {unit} {}", self.next_line)));
                 }
             }
         }

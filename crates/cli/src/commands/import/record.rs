@@ -1,5 +1,7 @@
-//! What one line of an import says.
+//! The record that each line or entry of an import yields, and the parser of JSON Lines.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kvstore::store::command::CommandLimits;
 use serde_json::Value;
@@ -7,10 +9,14 @@ use serde_json::Value;
 use crate::commands::json_fields::{take_key, take_value};
 use crate::output::visible_short;
 
+/// The maximum length of a line or an entry. The largest key and value fit, with every byte escaped
+/// as `\u0000`.
+pub(super) const RECORD_BYTES_MAX: usize = 10 << 20;
+
 /// The cluster that a key is written to gives it these anew.
 const IGNORED_FIELDS: [&str; 4] = ["create_revision", "mod_revision", "version", "revision"];
 
-/// The content of a line.
+/// The content of a line or an entry.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Record {
     /// A key to write.
@@ -21,20 +27,57 @@ pub(super) enum Record {
     Blank,
 }
 
+/// Which records an import accepts.
+#[derive(Clone)]
+pub(super) struct Rules {
+    pub(super) limits: CommandLimits,
+    /// The number of the first line or entry to import.
+    pub(super) from_line: u64,
+    /// Whether etcd's output may lack all values.
+    pub(super) allows_empty_values: bool,
+}
+
+impl Rules {
+    /// The record that sets a key, or the reason why the cluster would refuse it.
+    pub(super) fn set(&self, key: Bytes, value: Bytes) -> Result<Record, String> {
+        if key.is_empty() {
+            return Err("the key is empty".to_owned());
+        }
+        let limits = &self.limits;
+        let sizes = [
+            ("key", key.len(), limits.key_bytes_max),
+            ("value", value.len(), limits.value_bytes_max),
+        ];
+        match sizes.into_iter().find(|(_, bytes, max)| *bytes as u64 > u64::from(*max)) {
+            Some((name, bytes, max)) => Err(format!(
+                "the {name} is too large: {bytes} bytes (limit {max}, {name}_bytes_max)"
+            )),
+            None => Ok(Record::Set { key, value }),
+        }
+    }
+}
+
 /// Reads a line, or says what is wrong with it.
-pub(super) fn parse(line: &str, limits: &CommandLimits) -> Result<Record, String> {
+pub(super) fn parse(line: &str, rules: &Rules) -> Result<Record, String> {
     if line.trim().is_empty() {
         return Ok(Record::Blank);
     }
     let Value::Object(mut fields) = serde_json::from_str(line).map_err(syntax_error)? else {
         return Err("expected a JSON object".to_owned());
     };
+    if fields.contains_key("flags") {
+        return Err(
+            "`flags` is a field of Consul's export, whose values are base64\nhint: import the \
+            output of `consul kv export` unchanged, or restore its array with `jq --slurp .`"
+                .to_owned(),
+        );
+    }
     let key = take_key(&mut fields, "key")?;
     let value = take_value(&mut fields)?;
     if fields.remove("lease").is_some_and(|lease| is_lease(&lease)) {
         return Ok(Record::Leased);
     }
-    // Such a field may change what the others mean: Consul's `flags` come with values in base64.
+    // Such a field may change what the others mean.
     if let Some(name) = fields.keys().find(|name| !IGNORED_FIELDS.contains(&name.as_str())) {
         return Err(format!(
             "unknown field `{}`\nhint: remove the field, or import the file with the release that \
@@ -42,17 +85,17 @@ pub(super) fn parse(line: &str, limits: &CommandLimits) -> Result<Record, String
             visible_short(name.as_bytes())
         ));
     }
-    if key.is_empty() {
-        return Err("the key is empty".to_owned());
-    }
-    let sizes =
-        [("key", key.len(), limits.key_bytes_max), ("value", value.len(), limits.value_bytes_max)];
-    match sizes.into_iter().find(|(_, bytes, max)| *bytes as u64 > u64::from(*max)) {
-        Some((name, bytes, max)) => {
-            Err(format!("the {name} is too large: {bytes} bytes (limit {max}, {name}_bytes_max)"))
-        }
-        None => Ok(Record::Set { key, value }),
-    }
+    rules.set(key, value)
+}
+
+/// Whether a line looks like an element of etcd's `kvs`. Such a line is valid, so this is only a
+/// reason for a warning. In an export of kvctl, the value follows the key.
+pub(super) fn resembles_etcd(line: &str) -> bool {
+    let Ok(Value::Object(fields)) = serde_json::from_str(line) else { return false };
+    let is_base64 = |name: &str| {
+        fields.get(name).and_then(Value::as_str).is_some_and(|text| STANDARD.decode(text).is_ok())
+    };
+    fields.keys().take(2).eq(["key", "create_revision"]) && is_base64("key") && is_base64("value")
 }
 
 fn syntax_error(error: serde_json::Error) -> String {

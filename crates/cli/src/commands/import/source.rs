@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kvstore::config::Config;
-use kvstore::store::command::CommandLimits;
-use tokio::sync::mpsc;
 
-use super::record::{self, Record};
+use super::batch::{Batcher, Batches};
+use super::document::{self, DocumentError};
+use super::format::Format;
+use super::record::{self, RECORD_BYTES_MAX, Rules};
 use crate::args::ImportArgs;
 use crate::context::{CommandContext, Stdin};
 use crate::exit::Exit;
@@ -19,11 +20,8 @@ use crate::failure::Failure;
 use crate::file_kind::FileKind;
 use crate::text_lines::{TextError, TextLines};
 
-/// The largest key and value fit, with every byte escaped as `\u0000`.
-const LINE_BYTES_MAX: usize = 10 << 20;
-
-/// The records of consecutive lines, one for each. A failure is the last item of a pass.
-pub(super) type Batch = Result<Vec<Record>, Failure>;
+const ETCD_LINES_WARNING: &str = "the lines look like the `kvs` of etcd, but base64 in JSON Lines \
+    is stored without decoding; import the output of `etcdctl get -w json` unchanged";
 
 /// An open input.
 #[derive(Clone)]
@@ -32,8 +30,7 @@ pub(super) struct Source {
     path: PathBuf,
     /// Where a regular file begins; `None` for a stream, which can be read only once.
     start: Option<u64>,
-    from_line: u64,
-    limits: CommandLimits,
+    rules: Rules,
 }
 
 impl Source {
@@ -59,7 +56,12 @@ impl Source {
         let config = context.file().and_then(|path| Config::load(path).ok());
         let limits = config.unwrap_or_default().limits.command;
         let (file, path) = (Arc::new(file), args.file.clone());
-        Ok(Source { file, path, start, from_line: args.from_line, limits })
+        let rules = Rules {
+            limits,
+            from_line: args.from_line,
+            allows_empty_values: args.allow_empty_values,
+        };
+        Ok(Source { file, path, start, rules })
     }
 
     /// Whether it can be read more than once.
@@ -67,75 +69,96 @@ impl Source {
         self.start.is_some()
     }
 
-    /// Begins a pass over the lines from `--from-line` on.
-    pub(super) fn read(&self) -> Result<mpsc::Receiver<Batch>, Failure> {
+    /// Begins a pass over the records from `--from-line` on.
+    pub(super) fn read(&self) -> Result<Batches, Failure> {
         let failed = |error| Failure::file("read", &self.path, &error);
         if let Some(start) = self.start {
             (&*self.file).seek(io::SeekFrom::Start(start)).map_err(failed)?;
         }
-        let (sender, receiver) = mpsc::channel(2);
-        let source = self.clone();
-        std::thread::Builder::new().spawn(move || source.send_all(&sender)).map_err(failed)?;
-        Ok(receiver)
+        let (source, (batcher, batches)) = (self.clone(), Batcher::channel());
+        let parse = move || {
+            let result = source.parse(&batcher);
+            batcher.finish(result);
+        };
+        std::thread::Builder::new().spawn(parse).map_err(failed)?;
+        Ok(batches)
     }
 
-    /// A batch is what one read has brought, which bounds its size.
-    fn send_all(&self, sender: &mpsc::Sender<Batch>) {
-        let mut lines = TextLines::new(&*self.file, LINE_BYTES_MAX);
-        let (mut batch, mut number) = (Vec::new(), 0);
-        let failure = loop {
-            match self.next_record(&mut lines, &mut number) {
-                Ok(Some(record)) => batch.push(record),
-                end => break end.err(),
-            }
-            if !lines.has_buffered_line()
-                && sender.blocking_send(Ok(std::mem::take(&mut batch))).is_err()
-            {
-                return;
+    fn parse(&self, batcher: &Batcher) -> Result<(), Failure> {
+        let failed = |error| Failure::file("read", &self.path, &error);
+        let mut text = TextLines::new(batcher.before_reading(&*self.file), RECORD_BYTES_MAX);
+        let format = text.peek(Format::detect).map_err(failed)?.unwrap_or_default();
+        batcher.batch.borrow_mut().format = format;
+        let (last, warnings) = if format == Format::JsonLines {
+            self.parse_lines(text, batcher)?
+        } else {
+            match document::read(text, format, &self.rules, &mut |record| batcher.push(record)) {
+                Ok(summary) => (summary.entries, summary.warnings),
+                Err(DocumentError::Io(error)) => return Err(failed(error)),
+                Err(DocumentError::Invalid(at, why)) => return Err(self.invalid(at, &why)),
             }
         };
-        for item in [Ok(batch)].into_iter().chain(failure.map(Err)) {
-            // The import may have stopped.
-            let _ = sender.blocking_send(item);
+        let (from, (unit, _)) = (self.rules.from_line, format.unit());
+        if from - 1 > last {
+            let what = format!("--from-{unit} is {from}, but the input ends at {unit} {last}");
+            return Err(Failure::usage(what));
         }
+        batcher.batch.borrow_mut().warnings = warnings;
+        Ok(())
     }
 
-    fn next_record(
+    /// Returns the number of the last line, and the warnings.
+    fn parse_lines(
         &self,
-        lines: &mut TextLines<impl Read>,
-        number: &mut u64,
-    ) -> Result<Option<Record>, Failure> {
+        mut lines: TextLines<impl Read>,
+        batcher: &Batcher,
+    ) -> Result<(u64, Vec<String>), Failure> {
+        let (mut number, mut warnings) = (0, Vec::new());
         loop {
-            *number += 1;
-            let is_skipped = *number < self.from_line;
+            number += 1;
+            let is_skipped = number < self.rules.from_line;
             let parsed = match lines.next_line() {
-                Ok(None) if is_skipped => {
-                    let (from, last) = (self.from_line, *number - 1);
-                    let what = format!("--from-line is {from}, but the input ends at line {last}");
-                    return Err(Failure::usage(what));
-                }
-                Ok(None) => return Ok(None),
+                Ok(None) => return Ok((number - 1, warnings)),
                 Ok(Some(_)) | Err(TextError::Encoding(_)) if is_skipped => continue,
-                Ok(Some(line)) => record::parse(&line, &self.limits),
+                Ok(Some(line)) => {
+                    if number == 1 && record::resembles_etcd(&line) {
+                        warnings.push(ETCD_LINES_WARNING.to_owned());
+                    }
+                    record::parse(&line, &self.rules)
+                }
                 Err(TextError::Io(error)) => return Err(Failure::file("read", &self.path, &error)),
                 Err(error) => Err(error.to_string()),
             };
-            return parsed.map(Some).map_err(|why| self.bad_line(*number, &why, lines.head()));
+            batcher.push(parsed.map_err(|why| self.bad_line(number, &why, lines.head()))?);
         }
     }
 
     fn bad_line(&self, number: u64, why: &str, head: &[u8]) -> Failure {
-        let name = match self.path == Path::new("-") {
+        if let Some(kind) = FileKind::detect(head).filter(|it| number == 1 && !it.is_importable()) {
+            let [what, next] = kind.explain(&self.path, "kvctl import -");
+            let what = format!("{} is not in JSON Lines format: {what}", self.name());
+            return Failure::usage(what).hint(next);
+        }
+        let failure = self
+            .invalid(Some(format!("line {number}")), why)
+            .hint(r#"each line must look like this: {"key":"ana","value":"4"}"#);
+        match number == 1 && FileKind::detect(head).is_none() {
+            true => {
+                failure.hint("from another store, use `etcdctl get -w json` or `consul kv export`")
+            }
+            false => failure,
+        }
+    }
+
+    fn invalid(&self, position: Option<String>, why: &str) -> Failure {
+        let position = position.map(|it| format!(", {it}")).unwrap_or_default();
+        Failure::from_text(Exit::Usage, &format!("{}{position}: {why}", self.name()))
+    }
+
+    fn name(&self) -> String {
+        match self.path == Path::new("-") {
             true => "standard input".to_owned(),
             false => self.path.display().to_string(),
-        };
-        match FileKind::detect(head).filter(|kind| number == 1 && *kind != FileKind::JsonLines) {
-            Some(kind) => {
-                let [what, next] = kind.explain(&self.path, "kvctl import -");
-                Failure::usage(format!("{name} is not in JSON Lines format: {what}")).hint(next)
-            }
-            None => Failure::from_text(Exit::Usage, &format!("{name}, line {number}: {why}"))
-                .hint(r#"each line must look like this: {"key":"ana","value":"4"}"#),
         }
     }
 }

@@ -1,0 +1,183 @@
+//! etcd's responses to a get, in which keys and values are base64:
+//! `{"header":{...},"kvs":[{"key":"cA==","value":"ODA4MQ==",...}],"more":true,"count":2}`.
+
+use std::fmt;
+
+use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use super::{Dialect, Entries, EntryList, Integer, from_base64};
+use crate::commands::import::record::Record;
+use crate::output::visible_short;
+
+/// The memory for the entries that precede the first value.
+const WITHHELD_BYTES_MAX: usize = 16 << 20;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct KeyValue {
+    key: String,
+    /// etcd omits an empty value.
+    value: Option<String>,
+    #[serde(default)]
+    lease: Integer,
+    #[serde(default, rename = "create_revision", alias = "createRevision")]
+    _create_revision: Integer,
+    #[serde(default, rename = "mod_revision", alias = "modRevision")]
+    _mod_revision: Integer,
+    #[serde(default, rename = "version")]
+    _version: Integer,
+}
+
+pub(super) struct Etcd<'a> {
+    entries: Entries<'a>,
+    /// The output of `--keys-only` looks like keys with empty values, and importing it would erase
+    /// data. Records therefore wait here until some entry has a value. `None` from then on.
+    withheld: Option<Vec<Record>>,
+    withheld_bytes: usize,
+    /// Whether an entry of the current response has a value.
+    has_value: bool,
+    /// Whether some response has keys, but no value.
+    may_be_keys_only: bool,
+    /// The `more` of the last response. In earlier ones, it is a normal part of pagination.
+    is_partial: bool,
+}
+
+impl<'a> Etcd<'a> {
+    pub(super) fn new(entries: Entries<'a>) -> Etcd<'a> {
+        Etcd {
+            withheld: (!entries.rules.allows_empty_values).then(Vec::new),
+            entries,
+            withheld_bytes: 0,
+            has_value: false,
+            may_be_keys_only: false,
+            is_partial: false,
+        }
+    }
+
+    fn release(&mut self) {
+        self.withheld.take().into_iter().flatten().for_each(&mut self.entries.emit);
+    }
+
+    fn keys_only(&self) -> String {
+        format!(
+            "none of {} keys has a value, as in the output of `etcdctl get --keys-only`\nhint: \
+             export the keys without --keys-only, or pass --allow-empty-values if the values are \
+             empty",
+            self.entries.count
+        )
+    }
+}
+
+impl<'a> Dialect<'a> for Etcd<'a> {
+    type Entry = KeyValue;
+    const HINT: &'static str = "import the output of `etcdctl get PREFIX --prefix -w json`";
+
+    fn entries(&mut self) -> &mut Entries<'a> {
+        &mut self.entries
+    }
+
+    fn read_document<'de, D: Deserializer<'de>>(&mut self, json: D) -> Result<(), D::Error> {
+        self.deserialize(json)
+    }
+
+    fn accept(&mut self, entry: KeyValue) -> Result<(), String> {
+        if entry.value.is_some() {
+            self.has_value = true;
+            self.release();
+        }
+        if self.entries.is_skipped() {
+            return Ok(());
+        }
+        let record = match entry.lease.is_nonzero {
+            true => Record::Leased,
+            false => self.entries.rules.set(
+                from_base64("key", Some(&entry.key))?,
+                from_base64("value", entry.value.as_deref())?,
+            )?,
+        };
+        let Some(withheld) = &mut self.withheld else {
+            (self.entries.emit)(record);
+            return Ok(());
+        };
+        withheld.push(record);
+        self.withheld_bytes += size_of::<Record>() + entry.key.len();
+        if self.withheld_bytes > WITHHELD_BYTES_MAX { Err(self.keys_only()) } else { Ok(()) }
+    }
+
+    fn finish(mut self) -> Result<Vec<String>, String> {
+        // A get of a single key with an empty value is more likely than its `--keys-only`.
+        if self.withheld.is_some() && self.entries.count > 1 {
+            return Err(self.keys_only());
+        }
+        self.release();
+        let mut warnings = Vec::new();
+        if self.may_be_keys_only && !self.entries.rules.allows_empty_values {
+            warnings.push(
+                "a response has only empty values; check that it was not exported with --keys-only",
+            );
+        }
+        if self.is_partial {
+            warnings.push(
+                "the input has only some of the requested keys (`\"more\":true`); export without \
+                 --limit to get all of them",
+            );
+        }
+        Ok(warnings.into_iter().map(str::to_owned).collect())
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &mut Etcd<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
+        json.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Etcd<'_> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("etcd's response to a get")
+    }
+
+    /// `jq --slurp` puts the responses into an array.
+    fn visit_seq<S: SeqAccess<'de>>(self, mut responses: S) -> Result<(), S::Error> {
+        while responses.next_element_seed(&mut *self)?.is_some() {
+            self.entries.progress.end_entry();
+        }
+        Ok(())
+    }
+
+    fn visit_map<M: MapAccess<'de>>(self, mut fields: M) -> Result<(), M::Error> {
+        let entries_before = self.entries.count;
+        let (mut count, mut has_list) = (Integer::default(), false);
+        (self.has_value, self.is_partial) = (false, false);
+        while let Some(name) = fields.next_key::<String>()? {
+            match name.as_str() {
+                "header" => _ = fields.next_value::<IgnoredAny>()?,
+                "count" => count = fields.next_value()?,
+                "more" => self.is_partial = fields.next_value::<Option<bool>>()? == Some(true),
+                "kvs" => {
+                    has_list = true;
+                    fields.next_value_seed(EntryList(&mut *self))?;
+                }
+                _ => {
+                    return Err(self.entries.reject(format!(
+                        "etcd's response to a get has no field `{}`\nhint: {}",
+                        visible_short(name.as_bytes()),
+                        Etcd::HINT
+                    )));
+                }
+            }
+        }
+        if count.is_nonzero && !has_list {
+            return Err(self.entries.reject(
+                "the response has a count, but no keys\nhint: export the keys without `count_only`",
+            ));
+        }
+        self.may_be_keys_only |= self.entries.count > entries_before && !self.has_value;
+        Ok(())
+    }
+}
