@@ -1,7 +1,8 @@
 """Checks the JUnit reports of a third-party test suite against a list of exclusions.
 
 Every test must pass unless it is excluded, and an excluded test must have exactly the outcome
-that its category states. A line of EXCLUSIONS has the form `TEST CATEGORY REASON`.
+that its category states. A line of EXCLUSIONS has the form `TEST CATEGORY REASON`. With
+`TEST/PATTERN`, only the subtests that match the shell pattern may fail.
 """
 
 import argparse
@@ -9,6 +10,7 @@ import os
 import re
 import sys
 from collections import Counter
+from fnmatch import fnmatchcase
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -23,19 +25,20 @@ EXPECTED_OUTCOMES = {
 
 
 def read_exclusions(path):
-    """Returns the category and reason of each excluded test."""
+    """Returns the category, the reason and the pattern of each excluded test."""
     exclusions = {}
     for line in path.read_text().splitlines():
         if line and not line.startswith("#"):
-            name, category, reason = line.split(maxsplit=2)
+            test, category, reason = line.split(maxsplit=2)
             if category not in EXPECTED_OUTCOMES:
                 sys.exit(f"error: {path}: unknown category {category}")
-            exclusions[name] = (category, reason)
+            name, _, subtests = test.partition("/")
+            exclusions[name] = (category, reason, f"{name}/{subtests}" if subtests else "*")
     return exclusions
 
 
 def read_report(path):
-    """Returns the outcome and the output of each test."""
+    """Returns the outcome, the output and the failed subtests of each test."""
     if not path.exists():
         sys.exit(f"error: the run against {path.stem} produced no report")
     results = {}
@@ -44,24 +47,31 @@ def read_report(path):
         failures = case.findall("failure") + case.findall("error")
         # A test whose teardown fails can appear twice.
         if failures:
-            results[name] = ("failed", failures[0].text or "")
+            subtests = failures[0].get("subtests", "").split()
+            results[name] = ("failed", failures[0].text or "", subtests)
         else:
-            results.setdefault(name, ("passed" if case.find("skipped") is None else "skipped", ""))
+            outcome = "passed" if case.find("skipped") is None else "skipped"
+            results.setdefault(name, (outcome, "", []))
     return results
 
 
 def check(system, results, exclusions):
     """Prints the results of one system and returns its problems."""
     problems = [f"{name} is excluded but does not exist" for name in exclusions.keys() - results]
-    for name, (outcome, output) in results.items():
-        category, reason = exclusions.get(name, (None, None))
+    for name, (outcome, output, subtests) in results.items():
+        category, reason, pattern = exclusions.get(name, (None, None, None))
         expected = EXPECTED_OUTCOMES[category][system] if category else "passed"
+        problem = None
         if outcome != expected:
-            problems.append(f"{name}: {outcome}, expected {expected}")
+            problem = f"{outcome}, expected {expected}"
+        elif outcome == "failed" and not all(fnmatchcase(it, pattern) for it in subtests or [name]):
+            problem = f"only {pattern} may fail"
+        if problem:
+            problems.append(f"{name}: {problem}")
             print(f"--- {system}: {name}", *output.splitlines()[-25:], sep="\n")
         elif outcome != "passed":
             print(f"{system}: {name} {outcome} ({category}): {reason}")
-    counts = Counter(outcome for outcome, _ in results.values())
+    counts = Counter(outcome for outcome, *_ in results.values())
     if not counts["passed"]:
         problems.append("no test passed")
     line = f"{system}: " + ", ".join(f"{counts[it]} {it}" for it in ("passed", "failed", "skipped"))

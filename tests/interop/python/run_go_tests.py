@@ -54,8 +54,12 @@ def run_test(command, name, logs):
     if outcome == "SKIP":
         ElementTree.SubElement(case, "skipped")
     elif outcome == "FAIL":
-        subtests = re.findall(r"^ +--- FAIL: .*", output, re.MULTILINE)
-        ElementTree.SubElement(case, "failure").text = "\n".join([*subtests, f"see {log}"])
+        subtests = re.findall(r"^ +--- FAIL: (\S+)", output, re.MULTILINE)
+        # After a panic or a timeout, some subtests have no result.
+        completed = re.search(r"^FAIL$", output, re.MULTILINE)
+        failure = ElementTree.SubElement(case, "failure")
+        failure.set("subtests", " ".join(subtests) if completed else "")
+        failure.text = "\n".join([*subtests, f"see {log}"])
     return case
 
 
