@@ -21,7 +21,7 @@ pub(crate) enum Channel {
     /// Over TLS. The browser has checked the host against the certificate, which rules out DNS
     /// rebinding.
     Tls,
-    /// In plaintext, at the listener that serves only health checks and metrics.
+    /// At a listener that serves only health checks and metrics.
     MetricsOnly,
 }
 
@@ -29,14 +29,13 @@ pub(crate) enum Channel {
 pub(crate) struct BrowserRules {
     /// `[http] allowed_hosts`.
     allowed: Vec<String>,
-    /// The hosts of this server's HTTP address.
+    /// The hosts of this server's HTTP addresses.
     own: Vec<String>,
 }
 
 impl BrowserRules {
     pub(crate) fn new(settings: &HttpConfig, address: &HttpAddress) -> BrowserRules {
-        let own = [&address.advertised].into_iter().chain(&address.listen);
-        let own = own.map(|address| host_of(address).to_owned()).collect();
+        let own = address.all().map(|address| host_of(address).to_owned()).collect();
         BrowserRules { allowed: settings.allowed_hosts.clone(), own }
     }
 
@@ -47,6 +46,7 @@ impl BrowserRules {
         let hint = "hint: to allow it, add the host to `allowed_hosts` in [http]";
         if let Some(host) = authority.map(host_of)
             && channel == Channel::Loopback
+            && !is_listed(&self.allowed, "*")
             && !(is_local(host) || is_listed(&self.own, host) || is_listed(&self.allowed, host))
         {
             let text = format!("the host {host:?} is not a name of this server\n{hint}\n");

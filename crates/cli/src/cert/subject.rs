@@ -46,7 +46,8 @@ impl Subject {
                     .hint("add the server to the configuration, or name its hosts with --host"));
             }
         };
-        let http = config.http.addresses.get(id).map(|http| &http.advertised);
+        let http = config.http.addresses.get(id).into_iter().flat_map(|http| &http.advertised);
+        let http = http.map(|url| &url.address);
         let configured = address.into_iter().chain(http).map(|address| host_of(address));
         let mut hosts = Vec::new();
         for host in configured.chain(extra_hosts.iter().map(String::as_str)) {

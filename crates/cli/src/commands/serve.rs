@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, Source, is_loopback};
+use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, HttpUrl, Source, is_loopback};
 use kvstore::server::{
     self, Event, Exposure, HttpLaunch, Launch, Level, Logger, MetricsLaunch, Record, ServeError,
     ServeOptions,
@@ -37,8 +37,8 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
     }
     abort_on_panic();
     let FullConfig { base: config, io_threads, http, .. } = global.full_configuration()?;
-    let metrics_listen =
-        args.metrics_listen.as_ref().or(http.metrics_listen.get(&args.id)).cloned();
+    let metrics_listen = args.metrics_listen.clone().map(|address| vec![address.into()]);
+    let metrics_listen = metrics_listen.or_else(|| http.metrics_listen.get(&args.id).cloned());
     let http = http_launch(&args, &config, http);
     let metrics = metrics_listen.map(|listen| metrics_launch(listen, http.as_ref()));
     // Commands that events name go to the cluster that this server joins.
@@ -95,24 +95,24 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
 /// Returns how the server serves its HTTP address, if it has one.
 fn http_launch(args: &ServeArgs, config: &Config, http: HttpConfig) -> Option<HttpLaunch> {
     let chosen = match args.http.clone() {
-        Some(advertised) => Some(HttpAddress { advertised, listen: args.http_listen.clone() }),
+        Some(advertised) => Some(HttpAddress::single(advertised, args.http_listen.clone())),
         None => http.addresses.get(&args.id).cloned(),
     };
     let is_optional = chosen.is_none();
     // A server that other machines can reach would advertise a loopback URL to their clients.
     let is_local = args.join.is_empty() && args.addr.as_deref().is_none_or(is_loopback);
     let has_default = config.source == Source::Default && is_local;
-    let default = || HttpAddress { advertised: DEFAULT_HTTP_ADDRESS.to_owned(), listen: None };
+    let default = || HttpAddress::single(DEFAULT_HTTP_ADDRESS.to_owned(), None);
     let address = chosen.or_else(|| has_default.then(default))?;
     let front_end = Arc::new(kvhttp::FrontEnd::new(http, &address));
     Some(HttpLaunch { address, is_optional, front_end })
 }
 
 /// The listener for metrics shares the front end of the HTTP address, whose calls it reports.
-fn metrics_launch(listen: String, http: Option<&HttpLaunch>) -> MetricsLaunch {
+fn metrics_launch(listen: Vec<HttpUrl>, http: Option<&HttpLaunch>) -> MetricsLaunch {
     let front_end = http.map_or_else(
         || {
-            let address = HttpAddress { advertised: listen.clone(), listen: None };
+            let address = HttpAddress { advertised: listen.clone(), listen: Vec::new() };
             Arc::new(kvhttp::FrontEnd::new(HttpConfig::default(), &address)) as _
         },
         |http| Arc::clone(&http.front_end),

@@ -46,7 +46,7 @@ impl NextSteps {
             false => unlisted(own_address, data),
         };
         let own_http = match (http.addresses.get(&own_id), &config.source) {
-            (Some(address), _) => Some(address.advertised.as_str()),
+            (Some(address), _) => address.advertised.first().map(|url| url.address.as_str()),
             (None, Source::Default) if is_listed => Some(DEFAULT_HTTP_ADDRESS),
             (None, _) => None,
         };

@@ -103,7 +103,11 @@ fn mentions_tls(path: &Path) -> bool {
 
 /// The files of the `[tls]` table that concern clients.
 pub(super) fn sources_of(config: &Config) -> Option<(TlsSources, Dial)> {
-    let tls = config.tls()?;
+    let tls = config.tls().filter(|tls| tls.covers_native_clients())?;
+    let (ca, crl) = match tls.treats_clients_as_peers() {
+        true => (tls.peer_ca(), tls.peer_crl()),
+        false => (&tls.ca, tls.crl.as_ref()),
+    };
     // A client has no ID, so for `{id}` it takes the first server whose file is on this machine.
     let file = |template: &PathTemplate| {
         let mut paths = config.servers.iter().map(|server| template.path(&server.id));
@@ -111,8 +115,8 @@ pub(super) fn sources_of(config: &Config) -> Option<(TlsSources, Dial)> {
         PemSource::file(path.unwrap_or_default())
     };
     let sources = TlsSources {
-        ca: Some(file(&tls.ca)),
-        crl: tls.crl.as_ref().map(file),
+        ca: Some(file(ca)),
+        crl: crl.map(file),
         identity: tls.client.as_ref().map(|pair| (file(&pair.cert), file(&pair.key))),
     };
     let is_early = tls.transition == Some(Transition::DialPlaintext);

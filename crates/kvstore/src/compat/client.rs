@@ -45,7 +45,8 @@ impl From<&Config> for ClientOptions {
     /// configuration requires it, the options have no endpoints and [`Client::new`] fails.
     fn from(config: &Config) -> ClientOptions {
         let mut options = ClientOptions::from_settings(config.into());
-        if config.tls().is_some_and(|tls| tls.transition != Some(Transition::DialPlaintext)) {
+        let tls = config.tls().filter(|tls| tls.covers_native_clients());
+        if tls.is_some_and(|tls| tls.transition != Some(Transition::DialPlaintext)) {
             options.endpoints.clear();
         }
         options

@@ -19,7 +19,11 @@ pub struct DataTemplate {
     pub(super) cluster_exists: bool,
     /// See [`Config::listen_address`](super::Config::listen_address), by the servers' ids. It is
     /// kept here for the same reason.
-    pub(super) listen: BTreeMap<String, String>,
+    pub(super) listen: BTreeMap<String, Vec<String>>,
+    /// The full names of the servers that have one, by ID; kept here for the same reason.
+    pub(super) names: BTreeMap<String, String>,
+    /// A program has generated the configuration, so there is no file to read again.
+    pub(super) is_generated: bool,
     /// See [`Config::history`](super::Config::history); kept here for the same reason.
     pub(super) history: HistoryConfig,
     /// See [`Config::tls`](super::Config::tls); kept here for the same reason.
@@ -33,6 +37,8 @@ impl Default for DataTemplate {
             place: None,
             cluster_exists: false,
             listen: BTreeMap::new(),
+            names: BTreeMap::new(),
+            is_generated: false,
             history: HistoryConfig::default(),
             tls: None,
         }

@@ -4,7 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::units::{Age, Size, Time};
-use super::{Compaction, Fsync, FullConfig, KeyPairPaths, PathTemplate, TlsConfig, WalIo};
+use super::{
+    AllowedNames, Compaction, Fsync, FullConfig, KeyPairPaths, PathTemplate, TlsConfig, TlsMode,
+    WalIo,
+};
 
 /// One setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +56,8 @@ impl Settings<'_> {
         self.listed.push(Setting { name: name.to_owned(), value, line });
     }
 
-    fn add_list(&mut self, name: &str, values: &[String]) {
+    fn add_list(&mut self, name: &str, values: &[impl ToString]) {
+        let values: Vec<String> = values.iter().map(ToString::to_string).collect();
         self.add_optional(name, (!values.is_empty()).then(|| values.join(", ")));
     }
 
@@ -61,13 +65,17 @@ impl Settings<'_> {
         let FullConfig { base, http, .. } = self.config;
         for server in base.servers.iter().filter(|it| only.is_none_or(|id| id == it.id)) {
             let (id, name) = (&server.id, |key| format!("server.{}.{key}", server.id));
+            self.add(&name("name"), base.member_name(id));
             self.add(&name("addr"), &server.address);
-            self.add(&name("listen"), base.listen_address(id).unwrap_or(&server.address));
+            match base.listen_addresses(id) {
+                [] => self.add(&name("listen"), &server.address),
+                listen => self.add_list(&name("listen"), listen),
+            }
             let address = http.addresses.get(id);
-            self.add_optional(&name("http"), address.map(|it| &it.advertised));
-            let listen = address.map(|it| it.listen.as_ref().unwrap_or(&it.advertised));
-            self.add_optional(&name("http_listen"), listen);
-            self.add_optional(&name("metrics_listen"), http.metrics_listen.get(id));
+            self.add_list(&name("http"), address.map_or(&[][..], |it| &it.advertised));
+            self.add_list(&name("http_listen"), address.map_or(&[][..], |it| it.listeners()));
+            let metrics = http.metrics_listen.get(id).map_or(&[][..], Vec::as_slice);
+            self.add_list(&name("metrics_listen"), metrics);
         }
     }
 
@@ -105,20 +113,46 @@ impl Settings<'_> {
 
     /// The tables inside `[tls]` default to its values.
     fn add_tls(&mut self, tls: &TlsConfig) {
-        let (identity, crl) = (tls.identity.as_ref(), tls.crl.as_ref());
+        let (identity, crl) = (tls.identity.as_ref(), tls.crl_for_clients());
+        self.add("tls.mode", tls.mode.name());
         self.add_key_pair("tls", identity);
         self.add_path("tls.ca", Some(&tls.ca));
         self.add_path("tls.client_ca", tls.client_ca.as_ref());
-        self.add_path("tls.crl", crl);
+        self.add_path("tls.crl", tls.crl.as_ref());
+        self.add_path("tls.client_crl", crl);
+        self.add_allowed_names("tls", &tls.allowed);
+        self.add("tls.cn_is_user", tls.cn_is_user);
+        self.add("tls.min_version", tls.protocol.min_version.name());
+        self.add("tls.max_version", tls.protocol.max_version.name());
+        self.add_list("tls.cipher_suites", &tls.protocol.cipher_suites);
         self.add_optional("tls.transition", tls.transition.map(|step| step.name()));
-        self.add_key_pair("tls.peer", tls.peer.identity.as_ref().or(identity));
-        self.add_path("tls.peer.ca", tls.peer.ca.as_ref().or(Some(&tls.ca)));
-        self.add_path("tls.peer.crl", tls.peer.crl.as_ref().or(crl));
-        self.add_list("tls.peer.names", &tls.peer_names);
+        self.add_peer_tls(tls);
+        let identity = identity.filter(|_| tls.mode == TlsMode::On);
         self.add_key_pair("tls.http", tls.http.identity.as_ref().or(identity));
         self.add_path("tls.http.client_ca", tls.http.ca.as_ref().or(tls.client_ca.as_ref()));
         self.add_path("tls.http.crl", tls.http.crl.as_ref().or(crl));
         self.add_key_pair("tls.client", tls.client.as_ref());
+    }
+
+    fn add_peer_tls(&mut self, tls: &TlsConfig) {
+        let (policy, is_on) = (&tls.peer_policy, tls.peer_policy.mode == TlsMode::On);
+        let identity = tls.peer.identity.as_ref().or(tls.identity.as_ref()).filter(|_| is_on);
+        let dialing = policy.client_identity.as_ref().or(identity);
+        self.add("tls.peer.mode", policy.mode.name());
+        self.add_key_pair("tls.peer", identity);
+        self.add_path("tls.peer.ca", is_on.then(|| tls.peer_ca()));
+        self.add_path("tls.peer.crl", tls.peer_crl().filter(|_| is_on));
+        self.add_list("tls.peer.names", &policy.names);
+        self.add("tls.peer.client_auth", policy.client_auth);
+        self.add_path("tls.peer.client_cert", dialing.map(|pair| &pair.cert));
+        self.add_path("tls.peer.client_key", dialing.map(|pair| &pair.key));
+        self.add_allowed_names("tls.peer", &policy.allowed);
+        self.add("tls.peer.guards_clients", policy.guards_clients);
+    }
+
+    fn add_allowed_names(&mut self, table: &str, allowed: &AllowedNames) {
+        self.add_list(&format!("{table}.allowed_cns"), &allowed.common_names);
+        self.add_list(&format!("{table}.allowed_hosts"), &allowed.hosts);
     }
 
     fn add_key_pair(&mut self, table: &str, pair: Option<&KeyPairPaths>) {

@@ -73,14 +73,17 @@ pub use effective::Setting;
 pub(crate) use encoding::decode_wide;
 pub use history::{Compaction, HistoryConfig};
 #[doc(hidden)]
-pub use http::{HttpAddress, HttpConfig};
+pub use http::{HttpAddress, HttpConfig, HttpUrl, Scheme};
 #[doc(hidden)]
 pub use outdated::Outdated;
 #[doc(hidden)]
 pub use read::check_cluster_name;
 pub use read::keys;
 #[doc(hidden)]
-pub use tls::{KeyPairPaths, PathTemplate, TlsConfig, TlsOverrides, Transition};
+pub use tls::{
+    AllowedNames, CIPHER_SUITES, KeyPairPaths, PathTemplate, PeerPolicy, TlsConfig, TlsMode,
+    TlsOverrides, TlsProtocol, TlsVersion, Transition,
+};
 #[doc(hidden)]
 pub use units::{parse_duration, parse_ttl};
 
@@ -304,6 +307,12 @@ impl FullConfig {
         read::config(path, &encoding::decode(path, bytes)?)
     }
 
+    /// Reads a configuration that a program has generated. Errors call it `label`. The paths in
+    /// `[tls]` are literal, and relative ones start at the working directory.
+    pub fn from_text(label: &str, text: &str) -> Result<FullConfig, ConfigError> {
+        read::generated_config(label, text)
+    }
+
     /// Where a setting such as `wal.segment` is written.
     pub(crate) fn place_of(&self, name: &str) -> ConfigLocation {
         let path = match &self.base.source {
@@ -345,10 +354,35 @@ impl Config {
     }
 
     /// Where the server with this id listens, if that is not where others reach it: behind a
-    /// published port or NAT, or on all addresses of its machine.
+    /// published port or NAT, or on all addresses of its machine. Of several, it is the first.
     #[must_use]
     pub fn listen_address(&self, id: &str) -> Option<&str> {
-        self.data.listen.get(id).map(String::as_str)
+        self.listen_addresses(id).first().map(String::as_str)
+    }
+
+    /// All addresses in `listen` of the server with this ID.
+    pub(crate) fn listen_addresses(&self, id: &str) -> &[String] {
+        self.data.listen.get(id).map_or(&[], Vec::as_slice)
+    }
+
+    /// The full name of the server with this ID.
+    pub(crate) fn member_name<'a>(&'a self, id: &'a str) -> &'a str {
+        self.data.names.get(id).map_or(id, String::as_str)
+    }
+
+    /// Whether a program has generated this configuration.
+    #[cfg(feature = "server")]
+    pub(crate) fn is_generated(&self) -> bool {
+        self.data.is_generated
+    }
+
+    /// The file from which this configuration can be read again.
+    #[cfg(feature = "server")]
+    pub(crate) fn file(&self) -> Option<&Path> {
+        match &self.source {
+            Source::File(path) if !self.is_generated() => Some(path),
+            _ => None,
+        }
     }
 
     /// How much of the past the cluster keeps while a server with this configuration leads.
@@ -364,7 +398,8 @@ impl Config {
         self.data.tls.as_deref()
     }
 
-    /// Whether a server with this configuration refuses plaintext.
+    /// Whether a server with this configuration refuses plaintext wherever the configuration does
+    /// not explicitly allow it. Such a server needs no `--insecure`.
     #[doc(hidden)]
     #[must_use]
     pub fn requires_tls(&self) -> bool {

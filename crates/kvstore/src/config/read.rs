@@ -4,17 +4,17 @@
 mod history;
 mod http;
 mod lines;
+mod servers;
 mod tls;
 
-use super::address::{InvalidAddress, parse_address};
+use self::servers::ServerList;
 use super::encoding::find_copied;
 use super::units::{self, GIBIBYTE, KIBIBYTE, Size};
 use super::{
     Config, ConfigError, ConfigLocation, DataTemplate, ELECTION_HEARTBEATS_MIN, Fsync, FullConfig,
-    HttpConfig, IO_THREADS_MAX, Limits, RaftConfig, SERVERS_MAX, ServerEntry, Source, WalConfig,
-    WalIo,
+    IO_THREADS_MAX, Limits, RaftConfig, Source, WalConfig, WalIo,
 };
-use crate::wire::handshake::{CLUSTER_NAME_BYTES_MAX, NODE_ID_BYTES_MAX};
+use crate::wire::handshake::CLUSTER_NAME_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
@@ -23,8 +23,6 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 type Value<'a> = Spanned<DeValue<'a>>;
-/// By the ids of the servers.
-type ListenAddresses = BTreeMap<String, String>;
 
 /// The shortest and the longest pause between heartbeats that make sense.
 const HEARTBEATS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(10);
@@ -33,7 +31,8 @@ const ELECTION_MAX: Duration = Duration::from_secs(3600);
 // What stands in the file outside of tables, and in each of its tables.
 const ROOT_KEYS: [&str; 10] =
     ["cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls", "auth"];
-const SERVER_KEYS: [&str; 6] = ["id", "addr", "listen", "http", "http_listen", "metrics_listen"];
+const SERVER_KEYS: [&str; 7] =
+    ["id", "name", "addr", "listen", "http", "http_listen", "metrics_listen"];
 const NODE_KEYS: [&str; 3] = ["data", "cluster_exists", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 2] = ["segment", "disk"];
@@ -98,6 +97,8 @@ const CONNECTIONS_MAX: u64 = 1_000_000;
 struct File<'a> {
     path: &'a Path,
     text: &'a str,
+    /// A program has generated the text, so its line numbers would tell a user nothing.
+    is_generated: bool,
 }
 
 /// One table of it: its name and what it says.
@@ -109,8 +110,16 @@ struct Table<'a> {
 
 /// Reads the whole file.
 pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError> {
-    let file = File { path, text };
-    let document = DeTable::parse(text).map_err(|error| {
+    document(File { path, text, is_generated: false })
+}
+
+/// Reads a text that is in no file.
+pub(super) fn generated_config(label: &str, text: &str) -> Result<FullConfig, ConfigError> {
+    document(File { path: Path::new(label), text, is_generated: true })
+}
+
+fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
+    let document = DeTable::parse(file.text).map_err(|error| {
         if let Some((problem, remedy)) = find_copied(file.line(error.span())) {
             return file.error(error.span(), problem, remedy);
         }
@@ -127,7 +136,7 @@ pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError>
     let cluster = root.name("cluster", CLUSTER_NAME_BYTES_MAX)?.ok_or_else(|| {
         file.error(None, "the cluster has no name", "begin the file with: cluster = \"demo\"")
     })?;
-    let (servers, listen, http_addresses) = servers(&root)?;
+    let ServerList { servers, listen, names, http } = servers::read(&root)?;
     let mut io_threads = None;
     let mut data = match root.table("node", &NODE_KEYS)? {
         None => defaults.data,
@@ -138,7 +147,7 @@ pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError>
             data
         }
     };
-    data.listen = listen;
+    (data.listen, data.names, data.is_generated) = (listen, names, file.is_generated);
     data.history = history::read(&root)?;
     let raft = match root.table("raft", &RAFT_KEYS)? {
         None => defaults.raft,
@@ -154,81 +163,16 @@ pub(super) fn config(path: &Path, text: &str) -> Result<FullConfig, ConfigError>
     };
     let tls = tls::read(&root)?;
     data.tls = tls.clone().map(Box::new);
-    let source = Source::File(path.to_owned());
-    Ok(FullConfig {
+    let source = Source::File(file.path.to_owned());
+    let config = FullConfig {
         base: Config { source, cluster, servers, data, raft, wal, limits },
         io_threads,
-        http: http::read(&root, http_addresses)?,
+        http: http::read(&root, http)?,
         tls,
         lines: lines::of(file, document.get_ref()),
-    })
-}
-
-/// The list of servers, and where those listen that are reached elsewhere. Ids and addresses must
-/// differ, or servers would take each other's place.
-fn servers(
-    root: &Table<'_>,
-) -> Result<(Vec<ServerEntry>, ListenAddresses, HttpConfig), ConfigError> {
-    let remedy = "add for each server:\n[[server]]\nid = \"s1\"\naddr = \"127.0.0.1:10000\"";
-    let Some((span, value)) = root.entries.get("server") else {
-        return Err(root.file.error(None, "no servers are listed", remedy));
     };
-    let listed = value.get_ref().as_array();
-    let listed = listed.ok_or_else(|| {
-        root.file.error(Some(span.clone()), "\"server\" must be an array of tables", remedy)
-    })?;
-    if listed.len() > SERVERS_MAX {
-        let problem = format!("too many servers: {}", listed.len());
-        let remedy = format!("the limit is {SERVERS_MAX}, and three or five are recommended");
-        return Err(root.file.error(Some(span.clone()), problem, remedy));
-    }
-    let (mut servers, mut listen): (Vec<ServerEntry>, _) = (Vec::new(), BTreeMap::new());
-    let mut http_addresses = HttpConfig::default();
-    for value in listed {
-        let Some(table) = value.get_ref().as_table() else {
-            return Err(root.file.error(Some(value.span()), "each server must be a table", remedy));
-        };
-        let server = Table::new(root.file, "[[server]]", table, &SERVER_KEYS)?;
-        let place = || Some(value.span());
-        let id = server.name("id", NODE_ID_BYTES_MAX)?.ok_or_else(|| {
-            root.file.error(place(), "a server has no id", "add an id, for example: id = \"s1\"")
-        })?;
-        let address = address(&server, "addr")?.ok_or_else(|| {
-            let problem = format!("server {id} has no address");
-            root.file.error(
-                place(),
-                problem,
-                "add an address, for example: addr = \"127.0.0.1:10000\"",
-            )
-        })?;
-        if servers.iter().any(|other| other.id == id) {
-            let problem = format!("two servers have the same id {id}");
-            return Err(server.error("id", problem, "give each server a unique id"));
-        }
-        if let Some(other) = servers.iter().find(|other| other.address == address) {
-            let problem = format!("{id} and {} have the same address {address}", other.id);
-            return Err(server.error("addr", problem, "give each server a unique address"));
-        }
-        if let Some(own) = self::address(&server, "listen")? {
-            listen.insert(id.clone(), own);
-        }
-        servers.push(ServerEntry { id, address });
-        http::read_address(&server, &servers, &mut http_addresses.addresses)?;
-        http::read_metrics_listen(&server, &servers, &mut http_addresses)?;
-    }
-    if servers.is_empty() {
-        return Err(root.file.error(Some(span.clone()), "no servers are listed", remedy));
-    }
-    Ok((servers, listen, http_addresses))
-}
-
-/// An address below one of a server's keys.
-fn address(server: &Table<'_>, key: &str) -> Result<Option<String>, ConfigError> {
-    let Some(text) = server.text(key)? else { return Ok(None) };
-    let parsed = parse_address(text);
-    parsed.map(Some).map_err(|InvalidAddress { problem, remedy }| {
-        server.error(key, format!("\"{text}\" {problem}"), remedy)
-    })
+    http::check_schemes(&config)?;
+    Ok(config)
 }
 
 fn data(node: &Table<'_>) -> Result<Option<DataTemplate>, ConfigError> {
@@ -381,6 +325,30 @@ impl<'a> Table<'a> {
         }
     }
 
+    /// The same, for a table whose keys are all optional.
+    fn table_or_empty(
+        &self,
+        key: &str,
+        name: &'a str,
+        known: &[&str],
+    ) -> Result<Table<'a>, ConfigError> {
+        let empty = || Table { file: self.file, name, entries: BTreeMap::new() };
+        Ok(self.inner_table(key, name, known)?.unwrap_or_else(empty))
+    }
+
+    /// A string, or an array of at least one. It is empty only if the key is missing.
+    fn list(&self, key: &str) -> Result<Vec<&'a str>, ConfigError> {
+        let Some((_, value)) = self.entries.get(key) else { return Ok(Vec::new()) };
+        let Some(items) = value.get_ref().as_array() else {
+            return self.text(key).map(Vec::from_iter);
+        };
+        let texts: Option<Vec<_>> = items.iter().map(|item| item.get_ref().as_str()).collect();
+        texts.filter(|texts| !texts.is_empty()).ok_or_else(|| {
+            let problem = format!("\"{key}\" in {} must list at least one string", self.name);
+            self.error(key, problem, "put each value in quotation marks, or remove the key")
+        })
+    }
+
     fn text(&self, key: &str) -> Result<Option<&'a str>, ConfigError> {
         let Some((_, value)) = self.entries.get(key) else { return Ok(None) };
         match value.get_ref().as_str() {
@@ -528,6 +496,7 @@ impl File<'_> {
     }
 
     fn place(&self, span: Option<Range<usize>>) -> ConfigLocation {
+        let span = span.filter(|_| !self.is_generated);
         let before = span.and_then(|span| self.text.get(..span.start));
         let line = before.map(|before| before.matches('\n').count() as u64 + 1);
         ConfigLocation { path: self.path.to_owned(), line }

@@ -29,8 +29,7 @@ fn http_settings_are_read_and_checked() {
     };
     let table = "[http]\nwatch_progress = '50ms'\nallowed_hosts = ['KV.test', '::1']";
     let http = read("http = 'h:2'\nhttp_listen = '0.0.0.0:2'", table).unwrap();
-    assert_eq!(http.addresses["s1"].advertised, "h:2");
-    assert_eq!(http.addresses["s1"].listen.as_deref(), Some("0.0.0.0:2"));
+    assert_eq!(http.addresses["s1"], HttpAddress::single("h:2".into(), Some("0.0.0.0:2".into())));
     assert_eq!(http.watch_progress, Duration::from_millis(50));
     assert_eq!(http.allowed_hosts, ["kv.test", "::1"]);
 
@@ -122,8 +121,8 @@ fn a_misspelt_key_is_answered_with_the_closest() {
         ),
         (
             "raft = 1",
-            "kv.toml:9: unknown key \"raft\" in [[server]]; valid keys: id, addr, listen, http, \
-             http_listen, metrics_listen",
+            "kv.toml:9: unknown key \"raft\" in [[server]]; valid keys: id, name, addr, listen, \
+             http, http_listen, metrics_listen",
         ),
     ]);
 }

@@ -1,15 +1,39 @@
-//! The `[tls]` table: the files that a server or a client reads its certificates from.
+//! The `[tls]` table: the files that a server or a client reads its certificates from, and whom a
+//! server accepts. The table itself applies to clients, and supplies the defaults for peers.
 
 use std::path::PathBuf;
 
 use super::ConfigLocation;
 
-/// The `[tls]` table. Only `ca` is required, because a client needs nothing else.
+/// The cipher suites of TLS 1.2 that `cipher_suites` may list.
+pub const CIPHER_SUITES: [&str; 6] = [
+    "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
+];
+
+/// The value of a CA that stands for the CA bundle of the operating system.
+pub(super) const SYSTEM_CA: &str = "{system}";
+
+/// Where Debian, Red Hat, SUSE, and Alpine or macOS keep that bundle.
+const SYSTEM_CA_FILES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// The `[tls]` table. At most `ca` is required, because a client needs nothing else.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsConfig {
     /// Where the table begins.
     pub place: ConfigLocation,
+    /// Whether clients use TLS.
+    pub mode: TlsMode,
     /// The certificate of a server on both addresses and as a peer.
     pub identity: Option<KeyPairPaths>,
     /// The CAs that sign the certificates of servers.
@@ -18,17 +42,147 @@ pub struct TlsConfig {
     pub client_ca: Option<PathTemplate>,
     /// The certificate revocation lists.
     pub crl: Option<PathTemplate>,
+    /// The lists that replace `crl` for the certificates of clients.
+    pub client_crl: Option<PathTemplate>,
+    /// The names of which a client's certificate must have one.
+    pub allowed: AllowedNames,
+    /// Whether the common name of a client's certificate identifies its user.
+    pub cn_is_user: bool,
+    /// The versions and cipher suites of all connections of a server.
+    pub protocol: TlsProtocol,
     /// The step of a move from plaintext to TLS.
     pub transition: Option<Transition>,
-    /// `[tls.peer]`.
+    /// The files of `[tls.peer]`.
     pub peer: TlsOverrides,
-    /// `[tls.peer] names`: names that a peer's certificate may have instead of the peer's host.
-    /// `{id}` stands for the ID of that peer.
-    pub peer_names: Vec<String>,
+    /// The other keys of `[tls.peer]`.
+    pub peer_policy: PeerPolicy,
     /// `[tls.http]`.
     pub http: TlsOverrides,
     /// `[tls.client]`: the certificate that client commands present.
     pub client: Option<KeyPairPaths>,
+}
+
+impl TlsConfig {
+    /// Whether servers verify each other's certificates in both directions.
+    pub(crate) fn verifies_peers(&self) -> bool {
+        self.peer_policy.mode == TlsMode::On && self.peer_policy.client_auth
+    }
+
+    /// Whether peers are dialed with TLS, because all are known to accept it.
+    #[cfg(feature = "server")]
+    pub(crate) fn dials_peers_with_tls(&self) -> bool {
+        self.peer_policy.mode != TlsMode::Off && self.transition != Some(Transition::DialPlaintext)
+    }
+
+    /// Whether the clients of `addr` get the TLS settings of peers, because their own would let
+    /// any client through a port that is otherwise protected.
+    pub(crate) fn treats_clients_as_peers(&self) -> bool {
+        self.peer_policy.guards_clients && self.verifies_peers() && self.client_ca.is_none()
+    }
+
+    /// Whether the clients of `addr` use TLS.
+    pub(crate) fn covers_native_clients(&self) -> bool {
+        self.mode != TlsMode::Off || self.treats_clients_as_peers()
+    }
+
+    /// The CAs that sign the certificates of peers.
+    pub(crate) fn peer_ca(&self) -> &PathTemplate {
+        self.peer.ca.as_ref().unwrap_or(&self.ca)
+    }
+
+    /// The revocation lists for the certificates of peers.
+    pub(crate) fn peer_crl(&self) -> Option<&PathTemplate> {
+        self.peer.crl.as_ref().or(self.crl.as_ref())
+    }
+
+    /// The revocation lists for the certificates of clients.
+    pub(crate) fn crl_for_clients(&self) -> Option<&PathTemplate> {
+        self.client_crl.as_ref().or(self.crl.as_ref())
+    }
+}
+
+/// Whether clients, or peers, use TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TlsMode {
+    /// With the configured certificate.
+    On,
+    /// Plaintext.
+    Off,
+    /// With a self-signed certificate that the server creates.
+    Auto,
+}
+
+impl TlsMode {
+    /// The value in the configuration file.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            TlsMode::On => "on",
+            TlsMode::Off => "off",
+            TlsMode::Auto => "auto",
+        }
+    }
+}
+
+/// How servers authenticate each other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PeerPolicy {
+    /// Whether peers use TLS.
+    pub mode: TlsMode,
+    /// Whether a peer that connects must present a certificate.
+    pub client_auth: bool,
+    /// The certificate with which this server dials, if not the one with which it accepts.
+    pub client_identity: Option<KeyPairPaths>,
+    /// Names that a peer's certificate may have instead of the peer's host. `{id}` stands for the
+    /// ID of that peer.
+    pub names: Vec<String>,
+    /// The names of which a peer's certificate must also have one.
+    pub allowed: AllowedNames,
+    /// Whether the clients of `addr` need a certificate of the peer CA if there is no `client_ca`.
+    pub guards_clients: bool,
+}
+
+/// Restricts the certificates that a CA has signed. An empty list restricts nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AllowedNames {
+    /// The common name must be one of these.
+    pub common_names: Vec<String>,
+    /// The certificate must be valid for one of these host names or IP addresses.
+    pub hosts: Vec<String>,
+}
+
+/// What a server negotiates.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TlsProtocol {
+    /// The oldest version.
+    pub min_version: TlsVersion,
+    /// The newest version.
+    pub max_version: TlsVersion,
+    /// The cipher suites of TLS 1.2, among [`CIPHER_SUITES`]. If it is empty, all are allowed.
+    pub cipher_suites: Vec<String>,
+}
+
+/// A version of TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum TlsVersion {
+    /// TLS 1.2.
+    Tls12,
+    /// TLS 1.3.
+    Tls13,
+}
+
+impl TlsVersion {
+    /// The value in the configuration file.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            TlsVersion::Tls12 => "1.2",
+            TlsVersion::Tls13 => "1.3",
+        }
+    }
 }
 
 /// The files that replace those of `[tls]` for one kind of connection.
@@ -80,12 +234,30 @@ pub struct PathTemplate {
     /// The directory of the configuration file, at which a relative path starts.
     pub(super) directory: PathBuf,
     pub(super) path: String,
+    /// The path is from a generated configuration, in which nothing is expanded.
+    pub(super) is_literal: bool,
 }
 
 impl PathTemplate {
     /// The path for the server with this ID.
     #[must_use]
     pub fn path(&self, id: &str) -> PathBuf {
-        self.directory.join(self.path.replace("{id}", id))
+        match self.path.as_str() {
+            SYSTEM_CA => system_ca_file(),
+            path if self.is_literal => self.directory.join(path),
+            path => self.directory.join(path.replace("{id}", id)),
+        }
     }
+
+    /// The CA bundle of the operating system.
+    pub(super) fn system_ca() -> PathTemplate {
+        PathTemplate { directory: PathBuf::new(), path: SYSTEM_CA.to_owned(), is_literal: false }
+    }
+}
+
+/// If there is no bundle, the error of reading the file names the most common place.
+fn system_ca_file() -> PathBuf {
+    let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
+    let found = || SYSTEM_CA_FILES.into_iter().map(PathBuf::from).find(|path| path.exists());
+    named.map(PathBuf::from).or_else(found).unwrap_or_else(|| SYSTEM_CA_FILES[0].into())
 }

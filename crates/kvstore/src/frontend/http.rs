@@ -33,8 +33,7 @@ pub struct HttpConnection {
     pub caller: Caller,
     /// Whether the listener is bound to a loopback address.
     pub is_loopback: bool,
-    /// Whether the listener serves only health checks and metrics. It has no TLS, and must not
-    /// reach any data.
+    /// Whether the listener serves only health checks and metrics. It must not reach any data.
     pub is_metrics_only: bool,
     /// The front end keeps this until it has closed the socket.
     pub slot: ConnectionSlot,

@@ -5,7 +5,10 @@ use std::net::SocketAddr;
 use super::error::ServeError;
 use super::options::{FSYNC_WARNING, log_options};
 use super::tls::ServerTls;
-use crate::config::{ConfigError, Fsync, FullConfig, ServerEntry, is_loopback};
+use super::warnings::insecure;
+use crate::config::{
+    ConfigError, Fsync, FullConfig, HttpAddress, Scheme, ServerEntry, is_loopback,
+};
 
 /// Checks what the parser cannot. With `id`, it also loads the certificates of that server, which
 /// exist only on its machine. Returns the warnings.
@@ -27,18 +30,25 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
     let (mut warnings, mut exposed) = (Vec::new(), Vec::new());
     for server in servers {
         warnings.extend(base.data.check(&server.id)?);
-        let http = config.http.addresses.get(&server.id);
-        let http = http.map(|http| http.listen.as_deref().unwrap_or(&http.advertised));
-        let native = base.listen_address(&server.id).unwrap_or(&server.address);
         check_metrics_listen(config, server)?;
-        if let Some(mistyped) =
-            [&*server.address, native].into_iter().chain(http).find(|it| is_mistyped_ip(it))
-        {
+        let http = config.http.addresses.get(&server.id).map_or(&[][..], HttpAddress::listeners);
+        let native = match base.listen_addresses(&server.id) {
+            [] => std::slice::from_ref(&server.address),
+            listen => listen,
+        };
+        let (explicit, implicit): (Vec<_>, Vec<_>) =
+            http.iter().partition(|url| url.scheme == Some(Scheme::Http));
+        let mut all =
+            [&server.address].into_iter().chain(native).chain(http.iter().map(|url| &url.address));
+        let mut unconfirmed = implicit.iter().map(|url| &url.address).chain(native);
+        if let Some(mistyped) = all.find(|it| is_mistyped_ip(it)) {
             warnings.push(format!("{mistyped} of {} is not a valid IP address", server.id));
-        } else if !base.requires_tls() && !http.into_iter().chain([native]).all(is_loopback) {
+        } else if !base.requires_tls() && !unconfirmed.all(|it| is_loopback(it)) {
             exposed.push(server.id.as_str());
         }
+        warnings.extend(explicit.iter().map(|url| insecure::plaintext_url(&url.address)));
     }
+    warnings.extend(base.tls().into_iter().flat_map(insecure::weak_tls));
     if let Some((tls, id)) = base.tls().zip(id) {
         ServerTls::load(tls, id)?;
     }
@@ -55,19 +65,25 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
 
 /// Servers on different machines may have the same `metrics_listen`, and others may not.
 fn check_metrics_listen(config: &FullConfig, server: &ServerEntry) -> Result<(), ConfigError> {
-    let Some(listen) = config.http.metrics_listen.get(&server.id) else { return Ok(()) };
+    let listeners = |server: &ServerEntry| {
+        let urls = config.http.metrics_listen.get(&server.id).into_iter().flatten();
+        urls.map(|url| &url.address)
+    };
     let shares_machine = |other: &&ServerEntry| {
         let addresses = [&*server.address, &other.address];
         host_of(&server.address) == host_of(&other.address)
             || addresses.into_iter().all(is_loopback)
     };
-    let uses_it = |other: &&ServerEntry| {
-        let http = config.http.addresses.get(&other.id).map(|http| &http.advertised);
-        [Some(&other.address), http, config.http.metrics_listen.get(&other.id)]
-            .contains(&Some(listen))
+    let uses = |other: &ServerEntry, listen: &String| {
+        other.address == *listen
+            || config.http.addresses.get(&other.id).is_some_and(|http| http.advertises(listen))
+            || listeners(other).any(|it| it == listen)
     };
     let others = config.base.servers.iter().filter(|other| other.id != server.id);
-    let Some(other) = others.filter(shares_machine).find(uses_it) else { return Ok(()) };
+    let conflict = others
+        .filter(shares_machine)
+        .find_map(|other| Some((other, listeners(server).find(|it| uses(other, it))?)));
+    let Some((other, listen)) = conflict else { return Ok(()) };
     Err(ConfigError::Invalid {
         place: config.place_of(&format!("server.{}.metrics_listen", server.id)),
         problem: format!("{} also uses {listen}, on the same machine", other.id),

@@ -15,7 +15,7 @@ impl Server {
         let replica = self.replica();
         DetailReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            http_url: self.settings.client_url.clone(),
+            http_url: self.settings.client_urls.first().cloned(),
             disk_free_bytes: replica.and_then(Replica::disk_space).map(|space| space.free),
             write_refusal: self.write_refusal(),
             damaged_entries: replica.map_or(0, |replica| replica.status().damaged),

@@ -58,6 +58,7 @@ mod warnings;
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::io;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -219,25 +220,38 @@ async fn open(
     sinks: (EventSink, Logger),
     wake: &Arc<Notify>,
     failures: &Failures,
-) -> Result<(Server, Bound, Option<BoundHttp>), ServeError> {
+) -> Result<(Server, Vec<Bound>, Option<BoundHttp>), ServeError> {
     let mut settings = Settings::new(options, wake)?;
     let tls = options.config.tls().map(|tls| ServerTls::load(tls, &options.id)).transpose()?;
     let exposure = options.allowed_exposure();
-    let bound = Bound::take(&settings.listen, exposure).await?;
-    settings.name_port(bound.addresses());
+    let mut bound = Vec::new();
+    for listen in &settings.listen {
+        bound.push(Bound::take(listen, exposure).await?);
+    }
+    settings.name_port(&listening_addresses(&bound));
     let http = match http {
-        Some(http) => BoundHttp::take(http, exposure, tls.as_ref(), &mut settings).await?,
+        Some(http) => BoundHttp::take(http, exposure, options.config.tls(), &mut settings).await?,
         None => None,
     };
     let data_dir = settings.open_data_dir()?;
-    let mut warnings = settings.warnings.clone();
-    let of_address = bound.warnings(&settings.listen, &settings.address, exposure);
-    warnings.extend(of_address.into_iter().map(|text| ("listen-address", text)));
+    let own = http.iter().flat_map(|http| http.launch.address.all());
+    let own: Vec<&str> = own.chain([settings.address.as_str()]).collect();
+    let tls = tls.map(|tls| tls.add_self_signed(&options.id, &settings.data, &own)).transpose()?;
+    for bound in &bound {
+        for text in bound.warnings(&settings.address, exposure) {
+            settings.add_warning("listen-address", text);
+        }
+    }
+    let warnings = settings.warnings.clone();
     let mut server = Server::new(settings, data_dir, sinks, Arc::clone(wake), failures.clone());
     server.tls = tls.map(Rc::new);
     server.set_configured_servers(&options.config);
     warnings.into_iter().for_each(|(kind, text)| server.warn_of_start(kind, text));
     Ok((server, bound, http))
+}
+
+fn listening_addresses(bound: &[Bound]) -> Vec<SocketAddr> {
+    bound.iter().flat_map(Bound::addresses).copied().collect()
 }
 
 /// Runs the server, and logs the remaining summaries however it ends.
@@ -259,7 +273,7 @@ async fn run_server(
     sinks: (EventSink, Logger),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let (io_threads, Launch { options, on_start, http, metrics, reload, .. }) =
+    let (io_threads, Launch { options, name, on_start, http, metrics, reload, .. }) =
         (launch.io_threads(), launch);
     let metrics_limit = metrics.as_ref().map(|_| ClientLimit::of_metrics());
     let limit =
@@ -271,6 +285,7 @@ async fn run_server(
     let wake = Arc::new(Notify::new());
     let (failures, mut failed) = Failures::new();
     let (mut server, bound, http) = open(&options, http, sinks, &wake, &failures).await?;
+    name.into_iter().for_each(|name| server.settings.name = name);
     let limited = [limit.warning(), process_limits::file_size_warning()].into_iter().flatten();
     limited.for_each(|text| server.warn_of_start("resource-limit", text));
     let server = Rc::new(RefCell::new(server));
@@ -279,7 +294,7 @@ async fn run_server(
     if server.borrow().is_member_of_cluster() {
         server.borrow_mut().advance_bootstrap()?;
     }
-    let listens_on = bound.addresses().to_vec();
+    let listens_on = listening_addresses(&bound);
     let discovery_time = bootstrap::advance::discovery_time(&listens_on);
     let mut shutdown = pin!(shutdown);
     if is_over(shutdown.as_mut()).await {
@@ -291,10 +306,8 @@ async fn run_server(
     if let Some(on_start) = on_start {
         on_start(workers.handle());
     }
-    let listeners = bound.listen().map_err(|source| ServeError::Listen {
-        address: server.borrow().settings.listen.clone(),
-        source,
-    })?;
+    let listeners = bound.into_iter().map(Bound::listen).collect::<Result<Vec<_>, _>>()?;
+    let listeners = listeners.into_iter().flatten().collect();
     let limits = Rc::new(ConnectionLimits::new(limit));
     server.borrow_mut().meter.clients = Some(limits.clients());
     let mut accepting = net::listener::accept_all(&server, &workers, listeners, &limits);

@@ -1,7 +1,7 @@
 //! What a server is started with: options and configuration, checked and put together.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,9 +12,10 @@ use tokio::sync::Notify;
 
 use super::error::ServeError;
 use super::events::Logger;
-use super::tls::ServerTls;
+use super::warnings::insecure;
 use crate::config::{
-    Config, Fsync, HistoryConfig, HttpAddress, RaftConfig, Source, WalIo, check_directory,
+    Config, Fsync, HistoryConfig, HttpAddress, HttpUrl, RaftConfig, Source, TlsConfig, WalIo,
+    check_directory,
 };
 use crate::frontend::{Handle, HttpFrontEnd};
 use crate::store::command::CommandLimits;
@@ -47,6 +48,8 @@ pub struct ServeOptions {
 pub struct Launch {
     /// The options that released programs know.
     pub options: ServeOptions,
+    /// The member's full name, if not as the configuration says.
+    pub name: Option<String>,
     /// `[node] io_threads`; `None` follows the number of cores.
     pub io_threads: Option<u64>,
     /// Receives the server's handle before the server listens.
@@ -75,21 +78,10 @@ pub struct HttpLaunch {
 /// How a server serves its listener for health checks and metrics.
 #[doc(hidden)]
 pub struct MetricsLaunch {
-    /// The address to bind.
-    pub listen: String,
+    /// The addresses to bind.
+    pub listen: Vec<HttpUrl>,
     /// Serves the connections. If the server has an HTTP address, it is the front end of that.
     pub front_end: Arc<dyn HttpFrontEnd>,
-}
-
-impl HttpLaunch {
-    pub(super) fn listen_address(&self) -> &str {
-        self.address.listen.as_deref().unwrap_or(&self.address.advertised)
-    }
-
-    pub(super) fn url(&self, tls: Option<&ServerTls>) -> String {
-        let scheme = if tls.is_some_and(ServerTls::is_preferred) { "https" } else { "http" };
-        format!("{scheme}://{}", self.address.advertised)
-    }
 }
 
 impl From<ServeOptions> for Launch {
@@ -97,6 +89,7 @@ impl From<ServeOptions> for Launch {
         let (logger, reload) = (None, Arc::default());
         Launch {
             options,
+            name: None,
             io_threads: None,
             on_start: None,
             http: None,
@@ -140,12 +133,16 @@ impl ServeOptions {
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub(super) id: NodeId,
+    /// The member's full name.
+    pub(super) name: String,
+    /// Whether servers dial each other with TLS.
+    pub(super) peer_has_tls: bool,
     /// Where clients and the other servers reach it.
     pub(super) address: String,
-    /// Where it listens, which may be a name with several addresses.
-    pub(super) listen: String,
-    /// The URL at which clients reach its HTTP address, if it serves one.
-    pub(super) client_url: Option<String>,
+    /// Where it listens. Each may be a name with several addresses.
+    pub(super) listen: Vec<String>,
+    /// The URLs at which clients reach its HTTP addresses.
+    pub(super) client_urls: Vec<String>,
     /// The name of the cluster; empty as long as a server that joins has not been told.
     pub(super) cluster: String,
     /// The configuration file; `None` without one, and for a server that only joins.
@@ -188,46 +185,29 @@ impl Settings {
             config.servers.iter().map(server).collect::<Result<Vec<_>, _>>()?;
         initial_servers.sort();
         let (data, odd_name) = match &options.data {
+            Some(data) if config.is_generated() => (data.clone(), None),
             Some(data) => (data.clone(), check_directory(data)?),
             None => (config.data.directory(&options.id), config.data.check(&options.id)?),
         };
-        let own = initial_servers
-            .iter()
-            .find(|server| server.id == id && config.source != Source::Default);
-        let own = options.address.clone().or_else(|| own.map(|server| server.address.clone()));
-        let (cluster, address) = match (&options.join, own) {
-            (None, own) => {
-                let listed = config.server(&options.id);
-                let listed = listed.map_err(|unlisted| match data.is_dir() {
-                    true => ServeError::JoinedLater { unlisted, path: data.clone() },
-                    false => unlisted.into(),
-                })?;
-                (config.cluster.clone(), own.unwrap_or_else(|| listed.address.clone()))
-            }
-            (Some(_), None) => return Err(ServeError::NoAddress { id: options.id.clone() }),
-            (Some(_), Some(address)) => {
-                initial_servers.clear();
-                let name = match config.source {
-                    Source::File(_) => config.cluster.clone(),
-                    Source::Default => String::new(),
-                };
-                (name, address)
-            }
-        };
-        let listen = options.listen.as_deref().or(config.listen_address(&options.id));
-        let (listen, raft) = (listen.unwrap_or(&address).to_owned(), &config.raft);
+        let (cluster, address) = cluster_and_address(options, &data)?;
+        if options.join.is_some() {
+            initial_servers.clear();
+        }
+        let (raft, file) = (&config.raft, config.file().map(PathBuf::from));
         let tick = raft.heartbeat / NodeConfig::TICKS_PER_HEARTBEAT;
         let ticks = |time: Duration| {
             u32::try_from(time.as_nanos().div_ceil(tick.as_nanos().max(1))).unwrap_or(u32::MAX)
         };
         Ok(Settings {
             id,
+            name: config.member_name(&options.id).to_owned(),
+            peer_has_tls: config.tls().is_some_and(TlsConfig::dials_peers_with_tls),
+            listen: listen_addresses(options, &address),
             address,
-            listen,
-            client_url: None,
+            client_urls: Vec::new(),
             cluster,
-            file: file_of(config).filter(|_| options.join.is_none()),
-            config_file: file_of(config),
+            file: file.clone().filter(|_| options.join.is_none()),
+            config_file: file,
             initial_servers,
             join: options.join.clone(),
             data,
@@ -249,6 +229,14 @@ impl Settings {
             is_temporary: options.is_temporary,
             warnings: warnings(options, odd_name),
         })
+    }
+
+    /// Several listeners may have the same problem, which is reported once.
+    pub(super) fn add_warning(&mut self, kind: &'static str, text: String) {
+        let warning = (kind, text);
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
     }
 
     /// A server that listens on port 0 is reached at the port that the system has chosen.
@@ -284,10 +272,34 @@ impl Settings {
     }
 }
 
-fn file_of(config: &Config) -> Option<PathBuf> {
-    match &config.source {
-        Source::File(path) => Some(path.clone()),
-        Source::Default => None,
+/// The name of the cluster, and where others reach the server.
+fn cluster_and_address(
+    options: &ServeOptions,
+    data: &Path,
+) -> Result<(String, String), ServeError> {
+    let config = &options.config;
+    let listed = config.server(&options.id).map(|server| server.address.clone());
+    if options.join.is_none() {
+        let listed = listed.map_err(|unlisted| match data.is_dir() {
+            true => ServeError::JoinedLater { unlisted, path: data.to_owned() },
+            false => unlisted.into(),
+        })?;
+        return Ok((config.cluster.clone(), options.address.clone().unwrap_or(listed)));
+    }
+    let (cluster, listed) = match config.source {
+        Source::File(_) => (config.cluster.clone(), listed.ok()),
+        Source::Default => (String::new(), None),
+    };
+    let address = options.address.clone().or(listed);
+    Ok((cluster, address.ok_or_else(|| ServeError::NoAddress { id: options.id.clone() })?))
+}
+
+/// Where a server that is dialed at `address` listens.
+fn listen_addresses(options: &ServeOptions, address: &str) -> Vec<String> {
+    match (&options.listen, options.config.listen_addresses(&options.id)) {
+        (Some(listen), _) => vec![listen.clone()],
+        (None, []) => vec![address.to_owned()],
+        (None, configured) => configured.to_vec(),
     }
 }
 
@@ -310,13 +322,15 @@ fn warnings(options: &ServeOptions, odd_name: Option<String>) -> Vec<(&'static s
     if options.config.raft.fsync == Fsync::UnsafeNever {
         warnings.push(("unsafe-fsync", FSYNC_WARNING.to_owned()));
     }
-    if options.exposure == Exposure::Insecure {
+    let weak = options.config.tls().map(insecure::weak_tls).unwrap_or_default();
+    if options.exposure == Exposure::Insecure && weak.is_empty() {
         let text = match options.config.requires_tls() {
             true => "--insecure has no effect, because this server requires TLS; remove it",
             false => "--insecure: any client that can reach the port can read and write all data",
         };
         warnings.push(("insecure", text.to_owned()));
     }
+    warnings.extend(weak.into_iter().map(|text| ("insecure", text)));
     warnings
 }
 

@@ -104,6 +104,9 @@ pub(super) fn certificate_problem(error: &CertificateError) -> String {
         CertificateError::BadSignature => {
             "is signed by an unknown CA that has the name of a trusted one, or is damaged"
         }
+        CertificateError::ApplicationVerificationFailure => {
+            "has none of the names in allowed_cns or allowed_hosts"
+        }
         CertificateError::BadEncoding => "is damaged",
         CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
             "is signed with an unsupported algorithm, such as SHA-1 or ECDSA with P-521"
@@ -153,6 +156,7 @@ fn explain_alert(alert: AlertDescription, remote: Remote) -> String {
         (AlertDescription::UnsupportedCertificate, _) => {
             "its extended key usage does not allow this use"
         }
+        (AlertDescription::AccessDenied, _) => "it has none of the allowed names",
         (AlertDescription::BadCertificate, Remote::Peer) => "it is not valid for this host",
         // Go sends this alert for every certificate that it cannot verify.
         (AlertDescription::BadCertificate, Remote::Client) => {

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::{AUTH_KEYS, HTTP_KEYS, Table, address};
-use crate::config::{ConfigError, HttpAddress, HttpConfig, ServerEntry, units};
+use super::{AUTH_KEYS, HTTP_KEYS, Table, servers};
+use crate::config::{
+    ConfigError, FullConfig, HttpAddress, HttpConfig, HttpUrl, Scheme, ServerEntry, TlsMode, units,
+};
 
 /// The HTTP addresses by server ID.
 type Addresses = BTreeMap<String, HttpAddress>;
@@ -27,7 +29,8 @@ fn allowed_hosts(http: &Table<'_>) -> Result<Vec<String>, ConfigError> {
     let Some((_, value)) = http.entries.get("allowed_hosts") else { return Ok(Vec::new()) };
     let is_name = |host: &str| {
         let is_allowed = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_' | '.');
-        !host.is_empty() && host.chars().all(is_allowed) || host.parse::<IpAddr>().is_ok()
+        let is_dns_name = !host.is_empty() && host.chars().all(is_allowed);
+        is_dns_name || host == "*" || host.parse::<IpAddr>().is_ok()
     };
     let hosts = value.get_ref().as_array().and_then(|hosts| {
         let hosts = hosts.iter().map(|host| host.get_ref().as_str().filter(|host| is_name(host)));
@@ -50,23 +53,56 @@ pub(super) fn read_address(
         let problem = format!("{address} is already an address of {other}");
         Err(table.error(key, problem, "give each \"addr\" and \"http\" a unique address"))
     };
-    let http_of = |address: &str| addresses.iter().find(|(_, http)| http.advertised == address);
+    let http_of = |address: &str| addresses.iter().find(|(_, http)| http.advertises(address));
     if let Some((other, _)) = http_of(&server.address) {
         return conflict("addr", other, &server.address);
     }
-    let listen = address(table, "http_listen")?;
-    let Some(advertised) = address(table, "http")? else {
+    let (listen, advertised) = (urls(table, "http_listen")?, urls(table, "http")?);
+    if advertised.is_empty() {
         let remedy = "add the address that clients use, for example: http = \"kv1.internal:2379\"";
-        return match listen {
-            Some(_) => Err(table.error("http_listen", "\"http_listen\" requires \"http\"", remedy)),
-            None => Ok(()),
+        return match listen.is_empty() {
+            true => Ok(()),
+            false => Err(table.error("http_listen", "\"http_listen\" requires \"http\"", remedy)),
         };
-    };
-    let native = servers.iter().find(|other| other.address == advertised).map(|other| &other.id);
-    if let Some(other) = native.or(http_of(&advertised).map(|(id, _)| id)) {
-        return conflict("http", other, &advertised);
+    }
+    for HttpUrl { address, .. } in &advertised {
+        let native = servers.iter().find(|other| other.address == *address).map(|other| &other.id);
+        if let Some(other) = native.or(http_of(address).map(|(id, _)| id)) {
+            return conflict("http", other, address);
+        }
     }
     addresses.insert(server.id.clone(), HttpAddress { advertised, listen });
+    Ok(())
+}
+
+/// The addresses of a key, each with an optional scheme.
+fn urls(table: &Table<'_>, key: &str) -> Result<Vec<HttpUrl>, ConfigError> {
+    let url = |text: &str| {
+        let strip = |scheme: Scheme| Some((Some(scheme), text.strip_prefix(scheme.prefix())?));
+        let (scheme, rest) = strip(Scheme::Http).or(strip(Scheme::Https)).unwrap_or((None, text));
+        Ok(HttpUrl { scheme, address: servers::parse(table, key, rest)? })
+    };
+    servers::address_texts(table, key)?.into_iter().map(url).collect()
+}
+
+/// Checks that every `https` listener has a certificate. An advertised URL may be that of a proxy.
+pub(super) fn check_schemes(config: &FullConfig) -> Result<(), ConfigError> {
+    if config.tls.as_ref().is_some_and(|tls| tls.mode != TlsMode::Off) {
+        return Ok(());
+    }
+    let http = config.http.addresses.iter().map(|(id, http)| {
+        (id, if http.listen.is_empty() { "http" } else { "http_listen" }, http.listeners())
+    });
+    let metrics = config.http.metrics_listen.iter().map(|(id, it)| (id, "metrics_listen", &it[..]));
+    for (id, key, urls) in http.chain(metrics) {
+        if let Some(url) = urls.iter().find(|url| url.scheme == Some(Scheme::Https)) {
+            return Err(ConfigError::Invalid {
+                place: config.place_of(&format!("server.{id}.{key}")),
+                problem: format!("{url} needs a certificate, but TLS is off for clients"),
+                remedy: "set up [tls], or use http://".to_owned(),
+            });
+        }
+    }
     Ok(())
 }
 
@@ -78,12 +114,12 @@ pub(super) fn read_metrics_listen(
     config: &mut HttpConfig,
 ) -> Result<(), ConfigError> {
     const KEY: &str = "metrics_listen";
-    let (Some(server), Some(listen)) = (servers.last(), address(table, KEY)?) else {
-        return Ok(());
-    };
+    let listen = urls(table, KEY)?;
+    let Some(server) = servers.last().filter(|_| !listen.is_empty()) else { return Ok(()) };
     for other in ["addr", "listen", "http", "http_listen"] {
-        if address(table, other)?.as_ref() == Some(&listen) {
-            let problem = format!("{listen} is already the \"{other}\" of {}", server.id);
+        let is_taken = |used: &HttpUrl| listen.iter().any(|url| url.address == used.address);
+        if let Some(HttpUrl { address, .. }) = urls(table, other)?.into_iter().find(is_taken) {
+            let problem = format!("{address} is already the \"{other}\" of {}", server.id);
             return Err(table.error(KEY, problem, "use a port of its own, such as 2381"));
         }
     }

@@ -4,54 +4,180 @@ use std::path::Path;
 
 use super::Table;
 use crate::config::data::find_unreplaced;
-use crate::config::{ConfigError, KeyPairPaths, PathTemplate, TlsConfig, TlsOverrides, Transition};
+use crate::config::tls::SYSTEM_CA;
+use crate::config::{
+    AllowedNames, CIPHER_SUITES, ConfigError, KeyPairPaths, PathTemplate, PeerPolicy, TlsConfig,
+    TlsMode, TlsOverrides, TlsProtocol, TlsVersion, Transition,
+};
 
-const TLS_KEYS: [&str; 9] =
-    ["cert", "key", "ca", "client_ca", "crl", "transition", "peer", "http", "client"];
-const PEER_KEYS: [&str; 5] = ["cert", "key", "ca", "crl", "names"];
+const TLS_KEYS: [&str; 17] = [
+    "mode",
+    "cert",
+    "key",
+    "ca",
+    "client_ca",
+    "crl",
+    "client_crl",
+    "allowed_cns",
+    "allowed_hosts",
+    "cn_is_user",
+    "min_version",
+    "max_version",
+    "cipher_suites",
+    "transition",
+    "peer",
+    "http",
+    "client",
+];
+const PEER_KEYS: [&str; 12] = [
+    "mode",
+    "cert",
+    "key",
+    "ca",
+    "crl",
+    "names",
+    "client_auth",
+    "client_cert",
+    "client_key",
+    "allowed_cns",
+    "allowed_hosts",
+    "guards_clients",
+];
 const HTTP_KEYS: [&str; 4] = ["cert", "key", "client_ca", "crl"];
 const CLIENT_KEYS: [&str; 2] = ["cert", "key"];
+const ALLOWED_KEYS: [&str; 2] = ["allowed_cns", "allowed_hosts"];
+const PAIR_KEYS: [&str; 2] = ["cert", "key"];
 
 /// The keys of `[tls]` and of the tables inside it.
 pub(super) fn keys() -> impl Iterator<Item = &'static str> {
     TLS_KEYS.into_iter().chain(PEER_KEYS)
 }
 
+/// Returns `None` if neither clients nor peers use TLS.
 pub(super) fn read(root: &Table<'_>) -> Result<Option<TlsConfig>, ConfigError> {
     let Some(tls) = root.table("tls", &TLS_KEYS)? else { return Ok(None) };
-    let peer = tls.inner_table("peer", "tls.peer", &PEER_KEYS)?;
-    let http = tls.inner_table("http", "tls.http", &HTTP_KEYS)?;
-    let client = tls.inner_table("client", "tls.client", &CLIENT_KEYS)?;
-    let ca = path(&tls, "ca")?.ok_or_else(|| {
+    let peer = tls.table_or_empty("peer", "tls.peer", &PEER_KEYS)?;
+    let http = tls.table_or_empty("http", "tls.http", &HTTP_KEYS)?;
+    let client = tls.table_or_empty("client", "tls.client", &CLIENT_KEYS)?;
+    let mode = mode(&tls)?.unwrap_or(TlsMode::On);
+    let peer_policy = peer_policy(&peer, mode)?;
+    let needs_ca = peer_policy.mode == TlsMode::On && !peer.entries.contains_key("ca");
+    let ca = ca(&tls, "ca")?.or((!needs_ca).then(PathTemplate::system_ca)).ok_or_else(|| {
         let remedy = "add the CA that signs the servers' certificates: ca = \"certs/ca.crt\"";
         root.error("tls", "[tls] has no \"ca\"", remedy)
     })?;
-    Ok(Some(TlsConfig {
+    if mode == TlsMode::Off {
+        reject_unused(&tls, &["client_ca", "client_crl", "http"], "with mode = \"off\"")?;
+    }
+    let client_ca = self::ca(&tls, "client_ca")?;
+    if client_ca.is_none() {
+        reject_unused(&tls, &ALLOWED_KEYS, "without \"client_ca\"")?;
+    }
+    let config = TlsConfig {
         place: root.place("tls"),
-        identity: key_pair(&tls)?,
+        mode,
+        identity: key_pair(&tls, PAIR_KEYS)?,
         ca,
-        client_ca: path(&tls, "client_ca")?,
+        client_ca,
         crl: path(&tls, "crl")?,
+        client_crl: path(&tls, "client_crl")?,
+        allowed: allowed_names(&tls)?,
+        cn_is_user: tls.flag("cn_is_user")?.unwrap_or(true),
+        protocol: protocol(&tls)?,
         transition: transition(&tls)?,
-        peer: overrides(peer.as_ref(), "ca")?,
-        peer_names: peer.as_ref().map(names).transpose()?.unwrap_or_default(),
-        http: overrides(http.as_ref(), "client_ca")?,
-        client: client.as_ref().map(key_pair).transpose()?.flatten(),
-    }))
+        peer: overrides(&peer, "ca")?,
+        peer_policy,
+        http: overrides(&http, "client_ca")?,
+        client: key_pair(&client, PAIR_KEYS)?,
+    };
+    Ok((mode != TlsMode::Off || config.peer_policy.mode != TlsMode::Off).then_some(config))
 }
 
-fn overrides(table: Option<&Table<'_>>, ca_key: &str) -> Result<TlsOverrides, ConfigError> {
-    let Some(table) = table else { return Ok(TlsOverrides::default()) };
-    let (ca, crl) = (path(table, ca_key)?, path(table, "crl")?);
-    Ok(TlsOverrides { identity: key_pair(table)?, ca, crl })
+fn peer_policy(peer: &Table<'_>, client_mode: TlsMode) -> Result<PeerPolicy, ConfigError> {
+    let default_mode = if peer.entries.contains_key("cert") { TlsMode::On } else { client_mode };
+    let mode = mode(peer)?.unwrap_or(default_mode);
+    if mode != TlsMode::On {
+        let unused = PEER_KEYS.into_iter().filter(|key| !["mode", "guards_clients"].contains(key));
+        reject_unused(peer, &Vec::from_iter(unused), &format!("with mode = \"{}\"", mode.name()))?;
+    }
+    let client_auth = peer.flag("client_auth")?.unwrap_or(mode == TlsMode::On);
+    if !client_auth {
+        reject_unused(peer, &ALLOWED_KEYS, "with client_auth = false")?;
+    }
+    Ok(PeerPolicy {
+        mode,
+        client_auth,
+        client_identity: key_pair(peer, ["client_cert", "client_key"])?,
+        names: names(peer)?,
+        allowed: allowed_names(peer)?,
+        guards_clients: peer.flag("guards_clients")?.unwrap_or(client_mode != TlsMode::On),
+    })
 }
 
-fn key_pair(table: &Table<'_>) -> Result<Option<KeyPairPaths>, ConfigError> {
-    let (present, missing) = match (path(table, "cert")?, path(table, "key")?) {
+/// A key that seems to protect something must not be ignored.
+fn reject_unused(table: &Table<'_>, keys: &[&str], condition: &str) -> Result<(), ConfigError> {
+    let Some(key) = keys.iter().find(|key| table.entries.contains_key(**key)) else {
+        return Ok(());
+    };
+    let problem = format!("\"{key}\" in {} has no effect {condition}", table.name);
+    Err(table.error(key, problem, "remove it, or change that setting"))
+}
+
+fn mode(table: &Table<'_>) -> Result<Option<TlsMode>, ConfigError> {
+    let modes = [TlsMode::On, TlsMode::Off, TlsMode::Auto];
+    let find = |text: &str| modes.into_iter().find(|mode| mode.name() == text);
+    table.quantity("mode", find, "use \"on\", \"off\", or \"auto\" for a self-signed certificate")
+}
+
+fn protocol(tls: &Table<'_>) -> Result<TlsProtocol, ConfigError> {
+    let versions = [TlsVersion::Tls12, TlsVersion::Tls13];
+    let find = |text: &str| versions.into_iter().find(|version| version.name() == text);
+    let version = |key| tls.quantity(key, find, "use \"1.2\" or \"1.3\", in quotation marks");
+    let min_version = version("min_version")?.unwrap_or(TlsVersion::Tls12);
+    let max_version = version("max_version")?.unwrap_or(TlsVersion::Tls13);
+    if min_version > max_version {
+        let problem = "\"min_version\" in tls is above \"max_version\"";
+        return Err(tls.error("min_version", problem, "remove one of them"));
+    }
+    let cipher_suites = tls.list("cipher_suites")?;
+    if let Some(unknown) = cipher_suites.iter().find(|suite| !CIPHER_SUITES.contains(suite)) {
+        let problem = format!("{unknown:?} is not a supported cipher suite of TLS 1.2");
+        return Err(tls.error(
+            "cipher_suites",
+            problem,
+            format!("use {}", CIPHER_SUITES.join(", ")),
+        ));
+    }
+    let cipher_suites = cipher_suites.into_iter().map(str::to_owned).collect();
+    Ok(TlsProtocol { min_version, max_version, cipher_suites })
+}
+
+fn allowed_names(table: &Table<'_>) -> Result<AllowedNames, ConfigError> {
+    let list = |key| table.list(key).map(|names| names.into_iter().map(str::to_owned).collect());
+    Ok(AllowedNames { common_names: list("allowed_cns")?, hosts: list("allowed_hosts")? })
+}
+
+fn overrides(table: &Table<'_>, ca_key: &str) -> Result<TlsOverrides, ConfigError> {
+    let (ca, crl) = (ca(table, ca_key)?, path(table, "crl")?);
+    Ok(TlsOverrides { identity: key_pair(table, PAIR_KEYS)?, ca, crl })
+}
+
+fn ca(table: &Table<'_>, key: &str) -> Result<Option<PathTemplate>, ConfigError> {
+    match table.text(key)? {
+        Some(SYSTEM_CA) => Ok(Some(PathTemplate::system_ca())),
+        _ => path(table, key),
+    }
+}
+
+fn key_pair(
+    table: &Table<'_>,
+    [cert, key]: [&str; 2],
+) -> Result<Option<KeyPairPaths>, ConfigError> {
+    let (present, missing) = match (path(table, cert)?, path(table, key)?) {
         (Some(cert), Some(key)) => return Ok(Some(KeyPairPaths { cert, key })),
         (None, None) => return Ok(None),
-        (Some(_), None) => ("cert", "key"),
-        (None, Some(_)) => ("key", "cert"),
+        (Some(_), None) => (cert, key),
+        (None, Some(_)) => (key, cert),
     };
     let problem = format!("[{}] has \"{present}\" but no \"{missing}\"", table.name);
     Err(table.error(present, problem, "set both; they may name the same file"))
@@ -59,18 +185,19 @@ fn key_pair(table: &Table<'_>) -> Result<Option<KeyPairPaths>, ConfigError> {
 
 fn path(table: &Table<'_>, key: &str) -> Result<Option<PathTemplate>, ConfigError> {
     let Some(path) = table.text(key)? else { return Ok(None) };
+    let is_literal = table.file.is_generated;
     let problem = if path.is_empty() {
         "is empty".to_owned()
     } else if path.contains("-----BEGIN") || path.contains('\n') {
         // The value is not shown, because it may be a private key.
         "is not a path".to_owned()
-    } else if path.trim() != path {
+    } else if path.trim() != path && !is_literal {
         "begins or ends with a space".to_owned()
-    } else if let Some(found) = find_unreplaced(path) {
+    } else if let Some(found) = find_unreplaced(path).filter(|_| !is_literal) {
         format!("contains {found}, but only {{id}} is expanded")
     } else {
         let directory = table.file.path.parent().unwrap_or(Path::new("")).to_owned();
-        return Ok(Some(PathTemplate { directory, path: path.to_owned() }));
+        return Ok(Some(PathTemplate { directory, path: path.to_owned(), is_literal }));
     };
     let problem = format!("\"{key}\" in {} {problem}", table.name);
     Err(table.error(key, problem, "specify the path of a PEM file"))

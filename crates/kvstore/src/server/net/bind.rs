@@ -27,8 +27,10 @@ const HTTP_NAMES: Names =
     Names { address_key: "http", listen_key: "http_listen", listen_option: "--http-listen" };
 
 /// The sockets of a server. The kernel refuses connections until they listen.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Bound {
+    /// The `host:port` that was resolved.
+    listen: String,
     sockets: Vec<(TcpSocket, ReservedAddress)>,
     addresses: Vec<SocketAddr>,
     /// Addresses of the same name that other programs use.
@@ -50,13 +52,13 @@ impl Bound {
         if exposure == Exposure::LoopbackOnly && is_exposed {
             return Err(ServeError::Exposed { address: listen.to_owned() });
         }
-        Bound::take_all(&resolved).map_err(failed)
+        Ok(Bound { listen: listen.to_owned(), ..Bound::take_all(&resolved).map_err(failed)? })
     }
 
     /// Takes the addresses that can be taken. One is enough: a machine without IPv6 may still have
     /// an IPv6 address for `localhost`.
     fn take_all(addresses: &[SocketAddr]) -> io::Result<Bound> {
-        let mut bound = Bound { sockets: Vec::new(), addresses: Vec::new(), taken: Vec::new() };
+        let mut bound = Bound::default();
         let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
         for address in addresses {
             match bind(*address) {
@@ -81,29 +83,18 @@ impl Bound {
         &self.addresses
     }
 
-    /// What may keep others from reaching a server that listens on `listen` and is dialed at
-    /// `address`.
-    pub(crate) fn warnings(&self, listen: &str, address: &str, exposure: Exposure) -> Vec<String> {
-        self.warnings_naming(&NATIVE_NAMES, listen, address, exposure)
+    /// What may keep others from reaching a server that is dialed at `address`.
+    pub(crate) fn warnings(&self, address: &str, exposure: Exposure) -> Vec<String> {
+        self.warnings_naming(&NATIVE_NAMES, address, exposure)
     }
 
     /// The same for the HTTP address.
-    pub(crate) fn http_warnings(
-        &self,
-        listen: &str,
-        address: &str,
-        exposure: Exposure,
-    ) -> Vec<String> {
-        self.warnings_naming(&HTTP_NAMES, listen, address, exposure)
+    pub(crate) fn http_warnings(&self, address: &str, exposure: Exposure) -> Vec<String> {
+        self.warnings_naming(&HTTP_NAMES, address, exposure)
     }
 
-    fn warnings_naming(
-        &self,
-        names: &Names,
-        listen: &str,
-        address: &str,
-        exposure: Exposure,
-    ) -> Vec<String> {
+    fn warnings_naming(&self, names: &Names, address: &str, exposure: Exposure) -> Vec<String> {
+        let listen = &self.listen;
         let taken = self.taken.iter().map(|taken| {
             format!(
                 "another program listens on {taken}, which {listen} also resolves to; connections \
@@ -118,9 +109,11 @@ impl Bound {
     }
 
     /// Lets connections come.
-    pub(crate) fn listen(self) -> io::Result<Vec<TcpListener>> {
+    pub(crate) fn listen(self) -> Result<Vec<TcpListener>, ServeError> {
         // From then on the kernel itself turns other servers away.
-        self.sockets.into_iter().map(|(socket, _reserved)| socket.listen(BACKLOG)).collect()
+        let listeners = self.sockets.into_iter().map(|(socket, _reserved)| socket.listen(BACKLOG));
+        let listeners: io::Result<_> = listeners.collect();
+        listeners.map_err(|source| ServeError::Listen { address: self.listen, source })
     }
 }
 
@@ -181,7 +174,7 @@ mod tests {
         let bound = bound.unwrap();
         let hosts: Vec<String> = bound.addresses().iter().map(|it| it.ip().to_string()).collect();
         assert_eq!(hosts, ["127.0.0.1", "127.0.0.2"]);
-        assert_eq!(bound.warnings("h:1", "h:1", Exposure::LoopbackOnly), [""; 0]);
+        assert_eq!(bound.warnings("h:1", Exposure::LoopbackOnly), [""; 0]);
         let addresses = bound.addresses().to_vec();
         let listeners = bound.listen().unwrap();
         for (address, listener) in addresses.iter().zip(listeners) {
@@ -206,7 +199,7 @@ mod tests {
         let taken = other.local_addr().unwrap();
         let free = "127.0.0.2:0".parse().unwrap();
         let bound = Bound::take_all(&[taken, free]).unwrap();
-        let warnings = bound.warnings("h:1", "h:1", Exposure::LoopbackOnly);
+        let warnings = bound.warnings("h:1", Exposure::LoopbackOnly);
         assert!(matches!(&warnings[..], [it] if it.contains(&taken.to_string())), "{warnings:?}");
         let nowhere = "192.0.2.1:0".parse().unwrap();
         for all in [[taken, nowhere], [nowhere, taken]] {

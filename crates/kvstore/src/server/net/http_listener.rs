@@ -1,4 +1,4 @@
-//! The HTTP address: binds it, and passes its connections to the workers.
+//! The HTTP addresses: binds them, and passes their connections to the workers.
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -10,8 +10,10 @@ use tokio::time::{sleep, timeout};
 
 use super::bind::Bound;
 use super::connection_limits::{ConnectionKind, ConnectionLimits};
+use super::endpoint::{Accepts, Endpoint, advertised_url, endpoints};
 use super::listener::{ACCEPT_PAUSE, ACCEPTS_PER_TURN, notice_vanished};
 use super::plaintext_http;
+use crate::config::{TlsConfig, is_loopback};
 use crate::frontend::{ConnectionSlot, DetachedHttpStream, HttpConnection, Layer, WorkerPool};
 use crate::server::error::ServeError;
 use crate::server::events::{Record, process};
@@ -20,13 +22,19 @@ use crate::server::state::Server;
 use crate::server::tls::{
     HANDSHAKE_TIMEOUT, Port, Rejections, ServerTls, close_gently, starts_with_tls,
 };
+use crate::server::warnings::insecure;
 use crate::service::Caller;
 
-/// The HTTP address of a server that does not listen yet.
+/// The HTTP addresses of a server that does not listen yet.
 pub(crate) struct BoundHttp {
+    endpoints: Vec<BoundEndpoint>,
+    pub(crate) launch: HttpLaunch,
+}
+
+struct BoundEndpoint {
     listeners: Listeners,
     listens_on: Vec<SocketAddr>,
-    pub(crate) launch: HttpLaunch,
+    accepts: Accepts,
 }
 
 enum Listeners {
@@ -38,39 +46,32 @@ enum Listeners {
 }
 
 impl BoundHttp {
-    /// Binds the address, and records its URL or a warning in `settings`. Returns `None` if the
-    /// address is optional and cannot be used.
+    /// Binds the addresses, and records their URLs and warnings in `settings`. Returns `None` if
+    /// the address is optional and cannot be used.
     pub(in crate::server) async fn take(
         launch: HttpLaunch,
         exposure: Exposure,
-        tls: Option<&ServerTls>,
+        tls: Option<&TlsConfig>,
         settings: &mut Settings,
     ) -> Result<Option<BoundHttp>, ServeError> {
-        let (listen, advertised) = (launch.listen_address(), &launch.address.advertised);
-        let taken = Bound::take(listen, exposure).await.and_then(|bound| {
-            let warnings = bound.http_warnings(listen, advertised, exposure);
-            let listens_on = bound.addresses().to_vec();
-            let listeners = match launch.is_optional {
-                true => Listeners::Listening(start_listening(bound, &launch)?),
-                false => Listeners::Later(bound),
-            };
-            Ok((listeners, listens_on, warnings))
-        });
-        let (listeners, listens_on, warnings) = match taken {
-            Ok(taken) => taken,
-            Err(ServeError::Listen { source, .. }) if launch.is_optional => {
-                let text = format!(
-                    "etcd's API is not served: cannot listen on {listen}: {source}; choose another \
-                     address with --http"
-                );
-                settings.warnings.push(("http-unavailable", text));
-                return Ok(None);
+        let mut bound = Vec::new();
+        for endpoint in endpoints(launch.address.listeners(), Accepts::by_default(tls)) {
+            match BoundEndpoint::take(&endpoint, &launch, exposure, settings).await {
+                Ok(endpoint) => bound.push(endpoint),
+                Err(ServeError::Listen { address, source }) if launch.is_optional => {
+                    let text = format!(
+                        "etcd's API is not served: cannot listen on {address}: {source}; choose \
+                         another address with --http"
+                    );
+                    settings.add_warning("http-unavailable", text);
+                    return Ok(None);
+                }
+                Err(error) => return Err(error),
             }
-            Err(error) => return Err(error),
-        };
-        settings.warnings.extend(warnings.into_iter().map(|text| ("listen-address", text)));
-        settings.client_url = Some(launch.url(tls));
-        Ok(Some(BoundHttp { listeners, listens_on, launch }))
+        }
+        let advertised = launch.address.advertised.iter();
+        settings.client_urls = advertised.map(|url| advertised_url(url, tls)).collect();
+        Ok(Some(BoundHttp { endpoints: bound, launch }))
     }
 
     /// Starts to accept connections, and returns the record that announces it.
@@ -81,49 +82,73 @@ impl BoundHttp {
         workers: &Rc<WorkerPool>,
         limits: &Rc<ConnectionLimits>,
     ) -> Result<Record, ServeError> {
-        let BoundHttp { listeners, listens_on, launch } = self;
-        let listeners = match listeners {
-            Listeners::Later(bound) => start_listening(bound, &launch)?,
-            Listeners::Listening(listeners) => listeners,
-        };
-        for (listener, address) in listeners.into_iter().zip(&listens_on) {
-            let acceptor = Rc::new(Acceptor {
-                is_loopback: address.ip().is_loopback(),
-                is_metrics_only: false,
-                tls: server.tls.clone(),
-                rejections: server.rejections.clone(),
-                workers: Rc::clone(workers),
-            });
-            tasks.spawn_local(acceptor.run(listener, Rc::clone(limits)));
+        let mut all = Vec::new();
+        for BoundEndpoint { listeners, listens_on, accepts } in self.endpoints {
+            let listeners = match listeners {
+                Listeners::Later(bound) => bound.listen()?,
+                Listeners::Listening(listeners) => listeners,
+            };
+            for (listener, address) in listeners.into_iter().zip(listens_on) {
+                let is_loopback = address.ip().is_loopback();
+                let acceptor =
+                    Acceptor { is_loopback, ..Acceptor::new(server, workers, Port::Http, accepts) };
+                tasks.spawn_local(Rc::new(acceptor).run(listener, Rc::clone(limits)));
+                all.push(address);
+            }
         }
-        Ok(process::http_listening(&launch.url(server.tls.as_deref()), &listens_on))
+        Ok(process::http_listening(&server.settings.client_urls.join(","), &all))
     }
 }
 
-fn start_listening(bound: Bound, launch: &HttpLaunch) -> Result<Vec<TcpListener>, ServeError> {
-    let address = launch.listen_address().to_owned();
-    bound.listen().map_err(|source| ServeError::Listen { address, source })
+impl BoundEndpoint {
+    async fn take(
+        endpoint: &Endpoint,
+        launch: &HttpLaunch,
+        exposure: Exposure,
+        settings: &mut Settings,
+    ) -> Result<BoundEndpoint, ServeError> {
+        let Endpoint { address, accepts, is_explicitly_plaintext } = endpoint;
+        let allowed = if *is_explicitly_plaintext { Exposure::Insecure } else { exposure };
+        let bound = Bound::take(address, allowed).await?;
+        // One address that other machines can use is enough.
+        let advertised = launch.address.advertised.iter().map(|url| &url.address);
+        let advertised = advertised.min_by_key(|it| is_loopback(it)).unwrap_or(address);
+        let warnings = bound.http_warnings(advertised, allowed);
+        let listens_on = bound.addresses().to_vec();
+        let listeners = match launch.is_optional {
+            true => Listeners::Listening(bound.listen()?),
+            false => Listeners::Later(bound),
+        };
+        warnings.into_iter().for_each(|text| settings.add_warning("listen-address", text));
+        if *is_explicitly_plaintext {
+            settings.add_warning("insecure", insecure::plaintext_url(address));
+        }
+        Ok(BoundEndpoint { listeners, listens_on, accepts: *accepts })
+    }
 }
 
 /// Passes the connections of one listener to the workers.
 pub(super) struct Acceptor {
+    port: Port,
+    accepts: Accepts,
     is_loopback: bool,
-    is_metrics_only: bool,
+    /// `None` if the listener accepts only plaintext.
     tls: Option<Rc<ServerTls>>,
     rejections: Rejections,
     workers: Rc<WorkerPool>,
 }
 
 impl Acceptor {
-    /// The acceptor of the listener for health checks and metrics, which never uses TLS.
-    pub(super) fn for_metrics(server: &Server, workers: &Rc<WorkerPool>) -> Acceptor {
-        Acceptor {
-            is_loopback: false,
-            is_metrics_only: true,
-            tls: None,
-            rejections: server.rejections.clone(),
-            workers: Rc::clone(workers),
-        }
+    pub(super) fn new(
+        server: &Server,
+        workers: &Rc<WorkerPool>,
+        port: Port,
+        accepts: Accepts,
+    ) -> Acceptor {
+        let tls = server.tls.clone().filter(|_| accepts != Accepts::Plaintext);
+        assert!(tls.is_some() || accepts == Accepts::Plaintext, "an https listener has [tls]");
+        let (rejections, workers) = (server.rejections.clone(), Rc::clone(workers));
+        Acceptor { port, accepts, is_loopback: false, tls, rejections, workers }
     }
 
     pub(super) async fn run(self: Rc<Self>, listener: TcpListener, limits: Rc<ConnectionLimits>) {
@@ -147,7 +172,7 @@ impl Acceptor {
                     let rejections = self.rejections.clone();
                     let on_tls = move || rejections.report_unexpected_tls(Port::Http, remote);
                     // The report would advise to configure TLS.
-                    let layer = match self.is_metrics_only {
+                    let layer = match self.port == Port::Metrics {
                         true => Layer::Plaintext(None),
                         false => Layer::Plaintext(Some(Box::new(on_tls))),
                     };
@@ -191,17 +216,17 @@ impl Acceptor {
         remote: SocketAddr,
     ) -> Option<(TcpStream, Layer, Caller)> {
         if !timeout(HANDSHAKE_TIMEOUT, starts_with_tls(&socket)).await.ok()?.ok()? {
-            if tls.accepts_plaintext() {
+            if self.accepts == Accepts::Both {
                 return Some((socket, Layer::Plaintext(None), Caller::Anonymous));
             }
-            self.rejections.report_plaintext(Port::Http, remote);
+            self.rejections.report_plaintext(self.port, remote);
             plaintext_http::refuse(socket).await;
             return None;
         }
-        match tls.accept(&socket, Port::Http, remote).await {
+        match tls.accept(&socket, self.port, remote).await {
             Ok(tls) => Some((socket, Layer::Tls(tls.session, tls.input), tls.caller)),
             Err(reason) => {
-                self.rejections.report(Port::Http, remote, reason);
+                self.rejections.report(self.port, remote, reason);
                 close_gently(socket).await;
                 None
             }
@@ -211,7 +236,7 @@ impl Acceptor {
     fn serve(&self, (socket, layer, caller): (TcpStream, Layer, Caller), slot: ConnectionSlot) {
         if let Ok(socket) = socket.into_std() {
             let (stream, is_loopback) = (DetachedHttpStream { socket, layer }, self.is_loopback);
-            let is_metrics_only = self.is_metrics_only;
+            let is_metrics_only = self.port == Port::Metrics;
             self.workers.serve_http(HttpConnection {
                 stream,
                 caller,

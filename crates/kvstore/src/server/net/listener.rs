@@ -17,7 +17,7 @@ use crate::peer_identity::{PeerSession, read_hello};
 use crate::server::peer::{self, PeerCredential};
 use crate::server::platform;
 use crate::server::state::{Server, SharedServer};
-use crate::server::tls::{Port, close_gently, starts_with_tls};
+use crate::server::tls::{Port, Purpose, close_gently, starts_with_tls};
 use crate::service::Caller;
 use crate::store::FeatureLevel;
 use crate::tls::is_tls_record;
@@ -105,12 +105,15 @@ const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(30);
 
 /// What TLS has established about the other side of a connection.
 enum Credential {
-    /// It has sent plaintext, and this server requires TLS.
-    Missing,
-    /// It has sent plaintext, which this server accepts from clients and peers.
-    Plaintext,
+    /// It has sent plaintext, which this server may accept from clients, from peers, or from both.
+    Plaintext {
+        for_clients: bool,
+        for_peers: bool,
+    },
     Client(Caller),
     Peer(PeerCredential),
+    /// It has used TLS as a peer, and this server does not verify peers.
+    UnverifiedPeer,
 }
 
 /// A connection that has sent its first frame, or bytes that are no frame.
@@ -141,11 +144,18 @@ async fn open(server: &SharedServer, socket: TcpStream, remote: SocketAddr) -> i
             (session, input) = (Some(established.session), established.input);
             match established.peer {
                 Some(peer) => Credential::Peer(PeerCredential::new(peer, remote)),
-                None => Credential::Client(established.caller),
+                None if established.purpose != Purpose::Peer => {
+                    Credential::Client(established.caller)
+                }
+                None if !tls.config.verifies_peers() => Credential::UnverifiedPeer,
+                None => return Err(io::ErrorKind::InvalidData.into()),
             }
         }
-        Some(tls) if !tls.accepts_plaintext() => Credential::Missing,
-        _ => Credential::Plaintext,
+        Some(tls) => Credential::Plaintext {
+            for_clients: tls.accepts_plaintext_clients(),
+            for_peers: tls.accepts_plaintext_peers(),
+        },
+        None => Credential::Plaintext { for_clients: true, for_peers: true },
     };
     let socket = BufferedSocket::with_tls(socket, session);
     let first = timeout(HELLO_TIMEOUT, socket.first_frame(&mut input)).await??;
@@ -193,7 +203,7 @@ async fn shake_hands(
         .map_err(io::Error::other)?;
     socket.flush();
     let (caller, certificate) = match credential {
-        Credential::Missing | Credential::Plaintext => (Caller::Anonymous, None),
+        Credential::Plaintext { .. } | Credential::UnverifiedPeer => (Caller::Anonymous, None),
         Credential::Client(caller) => (caller, None),
         Credential::Peer(certificate) => (Caller::Server, Some(certificate)),
     };
@@ -248,11 +258,8 @@ fn authorize(
     opened: &Opened,
     remote: SocketAddr,
 ) -> Result<(u16, Role), Refused> {
-    if let Credential::Missing = opened.credential {
-        server.rejections.report_plaintext(Port::Native, remote);
-        let text = "this server requires TLS, and the connection is plaintext; use a kvctl with \
-                    TLS support, and give it --cacert or a [tls] table";
-        return Err(Refused::new(RefusedReason::Identity, text));
+    if let Credential::Plaintext { for_clients: false, for_peers: false } = opened.credential {
+        return Err(refuse_plaintext(server, remote));
     }
     let frame = opened.first.as_ref().map_err(|error| {
         if server.tls.is_none() && is_tls_record(&opened.input) {
@@ -264,9 +271,20 @@ fn authorize(
     })?;
     let (version, role) = read_hello(frame)?;
     let authorized = match (&opened.credential, &role) {
-        (Credential::Plaintext, _) | (Credential::Client(_), Role::Client(_)) => Ok(()),
+        (Credential::Plaintext { for_clients: false, .. }, Role::Client(_))
+        | (Credential::Plaintext { for_peers: false, .. }, Role::Peer(_) | Role::Snapshots(_)) => {
+            return Err(refuse_plaintext(server, remote));
+        }
+        (Credential::Plaintext { .. }, _)
+        | (Credential::Client(_), Role::Client(_))
+        | (Credential::UnverifiedPeer, Role::Peer(_) | Role::Snapshots(_)) => Ok(()),
+        // It would otherwise avoid the certificate that clients need.
+        (Credential::UnverifiedPeer, Role::Client(_)) => {
+            Err("an unverified peer connection claims to be a client; connect as a client"
+                .to_owned())
+        }
         (Credential::Peer(certificate), role) => server.authorize_hello(certificate, role),
-        (Credential::Client(_) | Credential::Missing, _) => {
+        (Credential::Client(_), _) => {
             Err("a client connection claims to be a peer; peers need a peer certificate".to_owned())
         }
     };
@@ -274,6 +292,13 @@ fn authorize(
         server.rejections.report(Port::Native, remote, reason.as_str());
         Refused::new(RefusedReason::Identity, reason)
     })
+}
+
+fn refuse_plaintext(server: &Server, remote: SocketAddr) -> Refused {
+    server.rejections.report_plaintext(Port::Native, remote);
+    let text = "this server requires TLS, and the connection is plaintext; use a kvctl with TLS \
+                support, and give it --cacert or a [tls] table";
+    Refused::new(RefusedReason::Identity, text)
 }
 
 fn identify(

@@ -1,4 +1,4 @@
-//! The listener that serves only health checks and metrics.
+//! The listeners that serve only health checks and metrics.
 
 use std::rc::Rc;
 
@@ -6,6 +6,7 @@ use tokio::task::JoinSet;
 
 use super::bind::Bound;
 use super::connection_limits::ConnectionLimits;
+use super::endpoint::{Accepts, advertised_url, endpoints};
 use super::http_listener::Acceptor;
 use super::process_limits::ClientLimit;
 use crate::frontend::WorkerPool;
@@ -13,17 +14,25 @@ use crate::server::error::ServeError;
 use crate::server::events::{Level, Record};
 use crate::server::options::{Exposure, MetricsLaunch};
 use crate::server::state::Server;
+use crate::server::tls::Port;
 
-/// The address, before the server listens on it.
+/// The addresses, before the server listens on them.
 pub(crate) struct BoundMetrics {
-    bound: Bound,
+    bound: Vec<(Bound, Accepts)>,
     pub(crate) launch: MetricsLaunch,
 }
 
 impl BoundMetrics {
-    /// Any address is allowed, because the listener serves no data.
+    /// Any address is allowed, because the listeners serve no data.
     pub(crate) async fn take(launch: MetricsLaunch) -> Result<BoundMetrics, ServeError> {
-        Ok(BoundMetrics { bound: Bound::take(&launch.listen, Exposure::Insecure).await?, launch })
+        let mut bound = Vec::new();
+        for endpoint in endpoints(&launch.listen, Accepts::Plaintext) {
+            bound.push((
+                Bound::take(&endpoint.address, Exposure::Insecure).await?,
+                endpoint.accepts,
+            ));
+        }
+        Ok(BoundMetrics { bound, launch })
     }
 
     /// Starts to accept connections. Dropping the returned tasks stops that.
@@ -32,18 +41,18 @@ impl BoundMetrics {
         server: &Server,
         workers: &Rc<WorkerPool>,
     ) -> Result<JoinSet<()>, ServeError> {
-        let address = self.launch.listen;
-        let url = format!("http://{address}");
-        let listeners =
-            self.bound.listen().map_err(|source| ServeError::Listen { address, source })?;
         let limits = Rc::new(ConnectionLimits::new(ClientLimit::of_metrics()));
-        let acceptor = Rc::new(Acceptor::for_metrics(server, workers));
         let mut tasks = JoinSet::new();
-        for listener in listeners {
-            tasks.spawn_local(Rc::clone(&acceptor).run(listener, Rc::clone(&limits)));
+        for (bound, accepts) in self.bound {
+            let acceptor = Rc::new(Acceptor::new(server, workers, Port::Metrics, accepts));
+            for listener in bound.listen()? {
+                tasks.spawn_local(Rc::clone(&acceptor).run(listener, Rc::clone(&limits)));
+            }
         }
-        let message = format!("serving health checks and metrics at {url}");
-        server.log(Record::new(Level::Info, "metrics", message).field("url", url));
+        for url in self.launch.listen.iter().map(|url| advertised_url(url, None)) {
+            let message = format!("serving health checks and metrics at {url}");
+            server.log(Record::new(Level::Info, "metrics", message).field("url", url));
+        }
         Ok(tasks)
     }
 }

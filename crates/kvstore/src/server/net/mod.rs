@@ -3,6 +3,7 @@
 
 pub(super) mod bind;
 pub(super) mod connection_limits;
+mod endpoint;
 mod http_connections;
 pub(super) mod http_listener;
 pub(super) mod listener;

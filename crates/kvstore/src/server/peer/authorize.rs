@@ -114,7 +114,7 @@ impl Server {
         if is_named_within(RECHECK_INTERVAL) {
             return Ok(Permission::Member);
         }
-        check_usage(certificate)?;
+        self.check_usage(certificate)?;
         if self.names_server(certificate, id) {
             peer.named_at.set(Some(Instant::now()));
         }
@@ -160,7 +160,7 @@ impl Server {
     /// A server that searches for its cluster sends the requests of a client, without its ID.
     fn authorize_server(&self, peer: &PeerCredential) -> Result<(), String> {
         let certificate = &peer.certificate;
-        check_usage(certificate)?;
+        self.check_usage(certificate)?;
         match self.trusted_addresses().any(|(id, address)| certificate.names(id, address)) {
             true => Ok(()),
             false => Err(format!(
@@ -172,7 +172,7 @@ impl Server {
     }
 
     /// What the peer on a connection may do now. One without a credential leads to a `--join`
-    /// address, or is plaintext, which is accepted only where it is trusted.
+    /// address, or is unverified, which is accepted only where the configuration allows it.
     pub(super) fn permission(&self, connection: &OpenConnection) -> Permission {
         let Some(peer) = &connection.certificate else { return Permission::Member };
         self.permission_of(peer, connection.session.member.id).unwrap_or_else(|refusal| {
@@ -212,16 +212,18 @@ impl Server {
         let request = self.peers.join_request(id);
         request.is_some_and(|it| self.permission(&it.connection) != Permission::Member)
     }
-}
 
-fn check_usage(certificate: &PeerCertificate) -> Result<(), String> {
-    match certificate.is_for_servers() {
-        true => Ok(()),
-        false => Err(format!(
+    /// A client's certificate is a peer's only if servers dial with separate ones.
+    fn check_usage(&self, certificate: &PeerCertificate) -> Result<(), String> {
+        let policy = self.tls.as_ref().map(|tls| &tls.config.peer_policy);
+        if certificate.is_for_servers() || policy.is_some_and(|it| it.client_identity.is_some()) {
+            return Ok(());
+        }
+        Err(format!(
             "the peer presented a client certificate: its extended key usage does not allow server \
              authentication. It names {}",
             certificate.describe()
-        )),
+        ))
     }
 }
 

@@ -68,7 +68,7 @@ pub(super) struct Handshaken {
     pub(super) socket: Rc<BufferedSocket>,
     /// Who answered.
     pub(super) session: PeerSession,
-    /// Its certificate, if the connection uses TLS.
+    /// Its certificate, if peers are verified.
     pub(super) certificate: Option<PeerCredential>,
     /// Its heartbeat interval and election timeout.
     pub(super) timing: Timing,
@@ -105,13 +105,17 @@ async fn open(
     // partition a new one works at once, where the old one would wait for its own timers.
     let unacknowledged_max = server.borrow().settings.election_timeout_max();
     platform::set_unacknowledged_max(&socket, unacknowledged_max)?;
-    let Some(tls) = server.borrow().tls.clone().filter(|tls| tls.is_preferred()) else {
+    let Some(tls) = server.borrow().tls.clone().filter(|_| server.borrow().settings.peer_has_tls)
+    else {
         return Ok((BufferedSocket::new(socket), BytesMut::new(), None));
     };
+    let (remote, needs_certificate) = (socket.peer_addr()?, tls.config.verifies_peers());
     let tls = timeout(TLS_TIMEOUT, tls.connect(&socket, address)).await.map_err(timed_out)??;
-    let certificate = tls.peer.ok_or(io::ErrorKind::InvalidData)?;
-    let certificate = PeerCredential::new(certificate, socket.peer_addr()?);
-    Ok((BufferedSocket::with_tls(socket, Some(tls.session)), tls.input, Some(certificate)))
+    if needs_certificate && tls.peer.is_none() {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let certificate = tls.peer.map(|certificate| PeerCredential::new(certificate, remote));
+    Ok((BufferedSocket::with_tls(socket, Some(tls.session)), tls.input, certificate))
 }
 
 /// The handshake accepts a name that is configured for any server. It must be one for `id`.

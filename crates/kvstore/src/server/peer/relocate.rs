@@ -12,7 +12,6 @@
 //! configuration file.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
@@ -242,7 +241,8 @@ impl Server {
 
     /// Whether the other servers refuse the requests of a search.
     fn is_anonymous(&self) -> bool {
-        !self.tls.as_ref().is_some_and(|tls| tls.is_preferred()) && self.peers.relocation.is_denied
+        self.tls.as_ref().and_then(|tls| tls.client_config_for_peers()).is_none()
+            && self.peers.relocation.is_denied
     }
 
     fn report_relocation_warning(&mut self) {
@@ -319,8 +319,8 @@ impl Server {
         let own = self.settings.address.clone();
         let addresses: BTreeSet<String> = listed.chain(in_file).chain([own]).collect();
         let endpoints = addresses.into_iter().map(|address| Endpoint { id: None, address });
-        let tls = self.tls.as_ref().filter(|tls| tls.is_preferred());
-        let security = tls.map(|tls| Security::with_connector(Arc::clone(&tls.credentials().dial)));
+        let tls = self.tls.as_ref().and_then(|tls| tls.client_config_for_peers());
+        let security = tls.map(Security::with_connector);
         let options = Settings {
             endpoints: endpoints.collect(),
             cluster: Some(self.settings.cluster.clone()),

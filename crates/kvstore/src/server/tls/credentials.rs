@@ -1,21 +1,23 @@
-//! The files of `[tls]`, and the configurations of rustls that are built from them. They are
-//! loaded as a whole, so that no connection uses a mixture of old and new files.
+//! The configurations of rustls that are built from the files of `[tls]`. They are loaded as a
+//! whole, so that no connection uses a mixture of old and new files.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{ClientConfig, ServerConfig};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 
+use super::allowed_names::RestrictedVerifier;
+use super::paths::{Files, Paths, ProfilePaths, file_error};
 use super::peer_names::{PeerNames, PeerVerifier};
-use crate::config::{KeyPairPaths, PathTemplate, TlsConfig, TlsOverrides};
-use crate::tls::{
-    CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, PemFile, Trust, provider,
-};
+use crate::config::{TlsProtocol, TlsVersion};
+use crate::tls::{CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, provider};
 use crate::wire::tls::{CertificateExpiry, CertificateUse};
 
 /// A kind of connection. Each may have its own certificate and CAs.
@@ -23,120 +25,118 @@ use crate::wire::tls::{CertificateExpiry, CertificateUse};
 pub(crate) enum Purpose {
     /// A client of the binary protocol.
     Client,
+    /// A peer that has connected.
     Peer,
+    /// A peer that this server has dialed.
+    Dial,
     Http,
+    /// Like `Http`, but without HTTP/2.
+    Metrics,
 }
 
-/// The files for one kind of connection.
-#[derive(Debug)]
-struct ProfilePaths {
-    cert: PathBuf,
-    key: PathBuf,
-    /// The CAs that verify the other side, which needs no certificate without them.
-    ca: Option<PathBuf>,
-    crl: Option<PathBuf>,
-}
-
-/// The files of one server.
-#[derive(Debug)]
-pub(super) struct Paths {
-    client: ProfilePaths,
-    peer: ProfilePaths,
-    http: ProfilePaths,
-}
-
-/// The contents of the files at one time.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Files {
-    contents: BTreeMap<PathBuf, Result<PemFile, FileError>>,
-    world_readable_keys: BTreeSet<PathBuf>,
-}
-
-impl Paths {
-    /// `None` if the configuration has no certificate for servers.
-    pub(super) fn new(config: &TlsConfig, id: &str) -> Option<Paths> {
-        let default = config.identity.as_ref()?;
-        let profile = |overrides: &TlsOverrides, ca: Option<&PathTemplate>| {
-            let KeyPairPaths { cert, key } = overrides.identity.as_ref().unwrap_or(default);
-            let ca = overrides.ca.as_ref().or(ca).map(|ca| ca.path(id));
-            let crl = overrides.crl.as_ref().or(config.crl.as_ref()).map(|crl| crl.path(id));
-            ProfilePaths { cert: cert.path(id), key: key.path(id), ca, crl }
-        };
-        Some(Paths {
-            client: profile(&TlsOverrides::default(), config.client_ca.as_ref()),
-            peer: profile(&config.peer, Some(&config.ca)),
-            http: profile(&config.http, config.client_ca.as_ref()),
-        })
-    }
-
-    /// Reads each file once. It waits for the disk.
-    pub(super) fn read(&self) -> Files {
-        let mut files = Files { contents: BTreeMap::new(), world_readable_keys: BTreeSet::new() };
-        for ProfilePaths { cert, key, ca, crl } in [&self.client, &self.peer, &self.http] {
-            for path in [cert, key].into_iter().chain(ca).chain(crl) {
-                files.contents.entry(path.clone()).or_insert_with(|| PemFile::read(path));
-            }
-            if key.metadata().is_ok_and(|it| it.permissions().mode() & 0o004 != 0) {
-                files.world_readable_keys.insert(key.clone());
-            }
-        }
-        files
-    }
-}
-
-impl Files {
-    fn get(&self, path: &Path) -> Result<&PemFile, FileError> {
-        let file = self.contents.get(path).ok_or_else(|| file_error(path, "it was not read"))?;
-        file.as_ref().map_err(Clone::clone)
-    }
-}
-
-fn file_error(path: &Path, problem: impl ToString) -> FileError {
-    FileError { file: path.display().to_string(), problem: problem.to_string() }
-}
-
-/// What a server uses for one kind of connection.
+/// What a server uses for one kind of connection that it accepts.
 #[derive(Debug)]
 pub(crate) struct Profile {
     pub(super) config: Arc<ServerConfig>,
     pub(crate) identity: Identity,
-    trust: Option<Trust>,
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
 impl Profile {
-    fn new(paths: &ProfilePaths, files: &Files, protocols: &[&[u8]]) -> Result<Profile, FileError> {
-        let identity = Identity::new(files.get(&paths.cert)?, files.get(&paths.key)?)?;
-        let crl = paths.crl.as_ref().map(|crl| files.get(crl)).transpose()?;
-        let trust = paths.ca.as_ref().map(|ca| Trust::new(files.get(ca)?, crl)).transpose()?;
-        let verifier = trust.as_ref().map(|trust| Arc::clone(&trust.clients));
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| file_error(&paths.cert, error))?
+    fn new(
+        paths: &ProfilePaths,
+        files: &Files,
+        protocol: &TlsProtocol,
+        alpn: &[&[u8]],
+    ) -> Result<Profile, FileError> {
+        let (identity, trust) = files.parse(paths)?;
+        let verifier = trust.map(|trust| -> Arc<dyn ClientCertVerifier> {
+            Arc::new(RestrictedVerifier { chains: trust.clients, allowed: paths.allowed.clone() })
+        });
+        let mut config = ServerConfig::builder_with_provider(restricted_provider(protocol))
+            .with_protocol_versions(&versions(protocol))
+            .map_err(|error| file_error(&paths.identity.cert, error))?
             .with_client_cert_verifier(
-                verifier.unwrap_or_else(WebPkiClientVerifier::no_client_auth),
+                verifier.clone().unwrap_or_else(WebPkiClientVerifier::no_client_auth),
             )
             .with_cert_resolver(identity.resolver());
-        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+        config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
         // A resumed session skips the verification of certificates, and would outlive a revocation.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(Profile { config: Arc::new(config), identity, trust })
+        Ok(Profile { config: Arc::new(config), identity, verifier })
+    }
+
+    fn without_http2(&self) -> Profile {
+        let mut config = ServerConfig::clone(&self.config);
+        config.alpn_protocols.retain(|protocol| protocol != b"h2");
+        let (identity, verifier) = (self.identity.clone(), self.verifier.clone());
+        Profile { config: Arc::new(config), identity, verifier }
     }
 
     /// Whether the other side must present a certificate.
     pub(crate) fn requires_certificate(&self) -> bool {
-        self.trust.is_some()
+        self.verifier.is_some()
     }
 }
 
-/// Everything that was loaded from the files.
+/// What a server uses to dial its peers.
+#[derive(Debug)]
+pub(crate) struct Dialer {
+    pub(crate) config: Arc<ClientConfig>,
+    identity: Identity,
+    verifier: Arc<PeerVerifier>,
+}
+
+impl Dialer {
+    fn new(
+        paths: &ProfilePaths,
+        files: &Files,
+        protocol: &TlsProtocol,
+        names: &PeerNames,
+    ) -> Result<Dialer, FileError> {
+        let (identity, trust) = files.parse(paths)?;
+        let verifier = Arc::new(PeerVerifier {
+            chains: trust.map(|trust| trust.servers),
+            names: names.clone(),
+            allowed: paths.allowed.clone(),
+        });
+        let mut config = ClientConfig::builder_with_provider(restricted_provider(protocol))
+            .with_protocol_versions(&versions(protocol))
+            .map_err(|error| file_error(&paths.identity.cert, error))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::clone(&verifier) as _)
+            .with_client_cert_resolver(identity.resolver());
+        config.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
+        config.resumption = Resumption::disabled();
+        Ok(Dialer { config: Arc::new(config), identity, verifier })
+    }
+}
+
+fn versions(protocol: &TlsProtocol) -> Vec<&'static SupportedProtocolVersion> {
+    let all = [(TlsVersion::Tls13, &TLS13), (TlsVersion::Tls12, &TLS12)].into_iter();
+    let allowed = protocol.min_version..=protocol.max_version;
+    all.filter(|(name, _)| allowed.contains(name)).map(|(_, version)| version).collect()
+}
+
+fn restricted_provider(protocol: &TlsProtocol) -> Arc<CryptoProvider> {
+    let (mut provider, listed) = (CryptoProvider::clone(&provider()), &protocol.cipher_suites);
+    provider.cipher_suites.retain(|suite| {
+        matches!(suite, SupportedCipherSuite::Tls13(_))
+            || listed.is_empty()
+            || listed.iter().any(|name| suite.suite().as_str() == Some(name))
+    });
+    Arc::new(provider)
+}
+
+/// Everything that was loaded from the files. A kind of connection without a profile is plaintext.
 #[derive(Debug)]
 pub(crate) struct Credentials {
-    client: Profile,
-    peer: Profile,
-    http: Profile,
-    /// The configuration with which peers are dialed.
-    pub(crate) dial: Arc<ClientConfig>,
+    client: Option<Profile>,
+    peer: Option<Profile>,
+    http: Option<Profile>,
+    metrics: Option<Profile>,
+    pub(crate) dialer: Option<Dialer>,
     /// When the certificates expire.
     pub(crate) expiries: Vec<CertificateExpiry>,
     pub(crate) world_readable_keys: BTreeSet<PathBuf>,
@@ -150,39 +150,35 @@ impl Credentials {
         files: &Files,
         names: &PeerNames,
     ) -> Result<Credentials, FileError> {
-        let client = Profile::new(&paths.client, files, &[CLIENT_PROTOCOL])?;
-        let peer = Profile::new(&paths.peer, files, &[PEER_PROTOCOL])?;
-        let http = Profile::new(&paths.http, files, &[b"h2", b"http/1.1", b"http/1.0"])?;
-        let failed = |problem: String| file_error(&paths.peer.cert, problem);
-        let trust = peer.trust.as_ref().ok_or_else(|| failed("no CA verifies peers".into()))?;
-        let verifier = PeerVerifier { chains: Arc::clone(&trust.servers), names: names.clone() };
-        let mut dial = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| failed(error.to_string()))?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_cert_resolver(peer.identity.resolver());
-        dial.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
-        dial.resumption = Resumption::disabled();
+        let profile = |own: &Option<ProfilePaths>, alpn: &[&[u8]]| {
+            own.as_ref().map(|own| Profile::new(own, files, &paths.protocol, alpn)).transpose()
+        };
+        let client = profile(&paths.client, &[CLIENT_PROTOCOL])?;
+        let peer = profile(&paths.peer, &[PEER_PROTOCOL])?;
+        let http = profile(&paths.http, &[b"h2", b"http/1.1", b"http/1.0"])?;
+        let dialer = paths.dial.as_ref().map(|own| Dialer::new(own, files, &paths.protocol, names));
         let mut credentials = Credentials {
             client,
             peer,
+            metrics: http.as_ref().map(Profile::without_http2),
             http,
-            dial: Arc::new(dial),
+            dialer: dialer.transpose()?,
             expiries: expiries(paths, files),
             world_readable_keys: files.world_readable_keys.clone(),
             peer_problem: None,
         };
-        let own = credentials.peer.identity.chain();
-        credentials.peer_problem = credentials.verify(Purpose::Peer, own).err();
+        credentials.peer_problem = credentials.verify_own().err();
         Ok(credentials)
     }
 
-    pub(crate) fn profile(&self, purpose: Purpose) -> &Profile {
+    /// `None` if such connections are plaintext, or are not accepted but dialed.
+    pub(crate) fn profile(&self, purpose: Purpose) -> Option<&Profile> {
         match purpose {
-            Purpose::Client => &self.client,
-            Purpose::Peer => &self.peer,
-            Purpose::Http => &self.http,
+            Purpose::Client => self.client.as_ref(),
+            Purpose::Peer => self.peer.as_ref(),
+            Purpose::Dial => None,
+            Purpose::Http => self.http.as_ref(),
+            Purpose::Metrics => self.metrics.as_ref(),
         }
     }
 
@@ -192,23 +188,39 @@ impl Credentials {
         purpose: Purpose,
         chain: &[CertificateDer<'_>],
     ) -> Result<(), rustls::Error> {
-        let Some(trust) = &self.profile(purpose).trust else { return Ok(()) };
         let (leaf, issuers) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
-        trust.clients.verify_client_cert(leaf, issuers, UnixTime::now()).map(|_| ())
+        if let (Purpose::Dial, Some(dialer)) = (purpose, &self.dialer) {
+            return dialer.verifier.verify_for_any_host(leaf, issuers);
+        }
+        match self.profile(purpose).and_then(|profile| profile.verifier.as_ref()) {
+            Some(verifier) => verifier.verify_client_cert(leaf, issuers, UnixTime::now()).map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Verifies this server's certificates as its peers would, in both directions.
+    fn verify_own(&self) -> Result<(), rustls::Error> {
+        let (Some(dialer), Some(peer)) = (&self.dialer, &self.peer) else { return Ok(()) };
+        self.verify(Purpose::Peer, dialer.identity.chain())?;
+        self.verify(Purpose::Dial, peer.identity.chain())
     }
 }
 
 /// The expiry of each file of certificates. A chain ends with its first certificate that expires,
 /// and a bundle of CAs with its last.
 fn expiries(paths: &Paths, files: &Files) -> Vec<CertificateExpiry> {
-    let Paths { client, peer, http } = paths;
+    let Paths { client, peer, dial, http, .. } = paths;
+    let [client_cert, peer_cert, dial_cert, http_cert] =
+        [client, peer, dial, http].map(|it| it.as_ref().map(|it| &it.identity.cert));
+    let [client_ca, dial_ca, http_ca] = [client, dial, http].map(|it| it.as_ref()?.ca.as_ref());
     let listed = [
-        (CertificateUse::Server, Some(&client.cert)),
-        (CertificateUse::Peer, Some(&peer.cert)),
-        (CertificateUse::Http, Some(&http.cert)),
-        (CertificateUse::Ca, peer.ca.as_ref()),
-        (CertificateUse::ClientCa, client.ca.as_ref()),
-        (CertificateUse::HttpClientCa, http.ca.as_ref()),
+        (CertificateUse::Server, client_cert),
+        (CertificateUse::Peer, peer_cert),
+        (CertificateUse::Peer, dial_cert),
+        (CertificateUse::Http, http_cert),
+        (CertificateUse::Ca, dial_ca),
+        (CertificateUse::ClientCa, client_ca),
+        (CertificateUse::HttpClientCa, http_ca),
     ];
     let mut seen = BTreeSet::new();
     let expiry = |(used_as, path): (CertificateUse, Option<&PathBuf>)| {

@@ -1,7 +1,7 @@
 //! The TLS handshakes of a server. The event loop moves the bytes. The cryptography of accepted
 //! connections runs in [lanes](super::lanes); that of dials, which this server paces, runs inline.
 
-use std::io;
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,12 +30,16 @@ const LINGER: Duration = Duration::from_secs(1);
 /// The first byte of a TLS handshake.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
+/// The fatal alert `protocol_version`, which clients and peers report as a plaintext address.
+const NO_TLS_ALERT: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 70];
+
 /// A connection whose handshake has succeeded.
 pub(crate) struct Established {
     pub(crate) session: Box<TlsSession>,
     /// The plaintext that arrived with the end of the handshake.
     pub(crate) input: BytesMut,
-    /// The common name of a client's certificate.
+    pub(crate) purpose: Purpose,
+    /// The common name of a client's certificate, if that was verified and identifies a user.
     pub(crate) caller: Caller,
     /// The certificate of the other side, if the peer CA has verified it.
     pub(crate) peer: Option<PeerCertificate>,
@@ -78,16 +82,24 @@ impl ServerTls {
                 other = Remote::Peer;
             }
             let (credentials, lane) = (self.credentials(), self.lanes.of(purpose));
-            let config = Arc::clone(&credentials.profile(purpose).config);
+            let Some(profile) = credentials.profile(purpose) else {
+                let _ = NonBlocking(socket).write_all(&NO_TLS_ALERT);
+                return Ok(None);
+            };
+            let config = Arc::clone(&profile.config);
             let started =
                 lane.run(remote.ip(), move || hello.into_connection(config).map_err(Box::new));
             let connection = started.await?.map_err(|failed| send_alert(socket, *failed))?;
             let step = async |connection| lane.run(remote.ip(), || process(connection)).await;
             let connection = complete(socket, connection.into(), step).await?;
-            io::Result::Ok(self.establish(connection, credentials, purpose, remote))
+            io::Result::Ok(Some(self.establish(connection, credentials, purpose, remote)))
         };
         match timeout(HANDSHAKE_TIMEOUT, handshake).await {
-            Ok(Ok(established)) => Ok(established),
+            Ok(Ok(Some(established))) => Ok(established),
+            Ok(Ok(None)) => Err(format!(
+                "the other side uses TLS, but mode is \"off\" in {}",
+                if other == Remote::Peer { "[tls.peer]" } else { "[tls]" }
+            )),
             Ok(Err(error)) => Err(explain(&error, other).unwrap_or_else(|| {
                 format!(
                     "the connection ended during the TLS handshake ({error}); the other side may \
@@ -108,11 +120,12 @@ impl ServerTls {
             tls_error(rustls::Error::General("a certificate cannot name this host".to_owned()))
         })?;
         let (credentials, remote) = (self.credentials(), socket.peer_addr()?);
-        let connection = ClientConnection::new(Arc::clone(&credentials.dial), host);
+        let dialer = credentials.dialer.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        let connection = ClientConnection::new(Arc::clone(&dialer.config), host);
         let connection = connection.map_err(tls_error)?.into();
         let step = async |connection| Ok(process(connection));
         let connection = complete(socket, connection, step).await?;
-        Ok(self.establish(connection, credentials, Purpose::Peer, remote))
+        Ok(self.establish(connection, credentials, Purpose::Dial, remote))
     }
 
     fn establish(
@@ -124,19 +137,29 @@ impl ServerTls {
     ) -> Established {
         let chain = connection.peer_certificates().unwrap_or_default();
         let (caller, peer) = match (chain.first(), purpose) {
-            (None, _) => (Caller::Anonymous, None),
-            (Some(leaf), Purpose::Peer) => {
+            (Some(leaf), Purpose::Peer | Purpose::Dial) if self.config.verifies_peers() => {
                 (Caller::Anonymous, PeerCertificate::new(leaf, &self.names))
             }
-            (Some(leaf), Purpose::Client | Purpose::Http) => {
+            (Some(leaf), _) if self.identifies_user(purpose) => {
                 let name = CertificateInfo::parse(leaf).and_then(|info| info.common_name);
                 (name.map_or(Caller::Anonymous, |name| Caller::certificate(&name)), None)
             }
+            _ => (Caller::Anonymous, None),
         };
         let revocation = self.sessions.add(chain, &credentials, purpose, remote);
         let mut input = BytesMut::new();
         let session = TlsSession::new(connection, revocation, &mut input);
-        Established { session, input, caller, peer }
+        Established { session, input, purpose, caller, peer }
+    }
+
+    /// A server requests a certificate only if it verifies it, so one that is present is valid.
+    /// Only `client_ca` vouches for users.
+    fn identifies_user(&self, purpose: Purpose) -> bool {
+        match purpose {
+            Purpose::Client => self.config.cn_is_user && !self.config.treats_clients_as_peers(),
+            Purpose::Http => self.config.cn_is_user,
+            Purpose::Peer | Purpose::Dial | Purpose::Metrics => false,
+        }
     }
 }
 
@@ -146,6 +169,7 @@ fn purpose_of(hello: &Accepted, port: Port) -> Purpose {
     let is_peer = hello.alpn().is_some_and(|mut offered| offered.any(|it| it == PEER_PROTOCOL));
     match port {
         Port::Http => Purpose::Http,
+        Port::Metrics => Purpose::Metrics,
         Port::Native if is_peer => Purpose::Peer,
         Port::Native => Purpose::Client,
     }

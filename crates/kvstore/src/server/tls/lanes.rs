@@ -47,8 +47,8 @@ impl Lanes {
 
     pub(super) fn of(&self, purpose: Purpose) -> &Lane {
         match purpose {
-            Purpose::Peer => &self.peers,
-            Purpose::Client | Purpose::Http => &self.clients,
+            Purpose::Peer | Purpose::Dial => &self.peers,
+            Purpose::Client | Purpose::Http | Purpose::Metrics => &self.clients,
         }
     }
 }

@@ -2,8 +2,11 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `state.rs`, `port.rs` | what a server holds for TLS, and its two addresses |
-//! | `credentials.rs` | the files of `[tls]`, and what rustls needs for each kind of connection |
+//! | `state.rs`, `port.rs` | what a server holds for TLS, and its kinds of addresses |
+//! | `paths.rs` | which files of `[tls]` apply to each kind of connection |
+//! | `credentials.rs` | what rustls needs for each kind of connection |
+//! | `self_signed.rs` | the certificate of `mode = "auto"` |
+//! | `allowed_names.rs` | whether a certificate has one of the allowed names |
 //! | `peer_names.rs` | whether a certificate names a server |
 //! | `handshake.rs`, `lanes.rs` | handshakes, whose cryptography runs on other threads |
 //! | `sessions.rs` | the established connections, which are verified again after a reload |
@@ -12,13 +15,16 @@
 //!
 //! Which server a peer's certificate may speak for is decided in `peer/authorize.rs`.
 
+mod allowed_names;
 mod credentials;
 mod handshake;
 mod lanes;
+mod paths;
 mod peer_names;
 mod port;
 mod rejections;
 pub(super) mod reload;
+mod self_signed;
 mod sessions;
 mod state;
 #[cfg(test)]

@@ -1,15 +1,19 @@
 //! Whether a certificate names a server: by its host, or by one of `[tls.peer] names`.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use raft::node::NodeId;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 
-use crate::tls::{CertificateInfo, server_name};
+use super::allowed_names;
+use crate::config::AllowedNames;
+use crate::tls::{CertificateInfo, provider, server_name};
 
 /// `[tls.peer] names`.
 #[derive(Clone, Debug)]
@@ -95,8 +99,41 @@ impl PeerCertificate {
 /// The handshake does not know the peer's ID, so the dial then checks that the name is for that ID.
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
-    pub(super) chains: Arc<WebPkiServerVerifier>,
+    /// Without CAs, any certificate is accepted.
+    pub(super) chains: Option<Arc<WebPkiServerVerifier>>,
     pub(super) names: PeerNames,
+    pub(super) allowed: AllowedNames,
+}
+
+impl PeerVerifier {
+    /// Verifies everything except the host.
+    pub(super) fn verify_for_any_host(
+        &self,
+        leaf: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+    ) -> Result<(), Error> {
+        let host = ServerName::from(IpAddr::from(Ipv4Addr::UNSPECIFIED));
+        self.verify(leaf, issuers, (&host, UnixTime::now()), || true)
+    }
+
+    fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        (host, now): (&ServerName<'_>, UnixTime),
+        may_lack_host: impl Fn() -> bool,
+    ) -> Result<(), Error> {
+        let Some(chains) = &self.chains else { return Ok(()) };
+        match chains.verify_server_cert(leaf, issuers, host, &[], now) {
+            Ok(_) => {}
+            // rustls checks the name last, so the chain is valid and not revoked.
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if may_lack_host() => {}
+            Err(error) => return Err(error),
+        }
+        allowed_names::check(&self.allowed, leaf)
+    }
 }
 
 impl ServerCertVerifier for PeerVerifier {
@@ -105,19 +142,14 @@ impl ServerCertVerifier for PeerVerifier {
         leaf: &CertificateDer<'_>,
         issuers: &[CertificateDer<'_>],
         host: &ServerName<'_>,
-        ocsp: &[u8],
+        _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let has_configured_name = || {
             PeerCertificate::new(leaf, &self.names).is_some_and(|it| it.has_any_configured_name())
         };
-        match self.chains.verify_server_cert(leaf, issuers, host, ocsp, now) {
-            // rustls checks the name last, so the chain is valid and not revoked.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if has_configured_name() => Ok(ServerCertVerified::assertion()),
-            result => result,
-        }
+        self.verify(leaf, issuers, (host, now), has_configured_name)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -126,7 +158,8 @@ impl ServerCertVerifier for PeerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, certificate, signature)
+        let algorithms = provider().signature_verification_algorithms;
+        verify_tls12_signature(message, certificate, signature, &algorithms)
     }
 
     fn verify_tls13_signature(
@@ -135,10 +168,11 @@ impl ServerCertVerifier for PeerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, certificate, signature)
+        let algorithms = provider().signature_verification_algorithms;
+        verify_tls13_signature(message, certificate, signature, &algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
+        provider().signature_verification_algorithms.supported_schemes()
     }
 }

@@ -1,11 +1,12 @@
 //! Names the address on which a connection has arrived.
 
-/// One of the two addresses of a server.
+/// A kind of address of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::server) enum Port {
     /// The address for the binary protocol and for peers.
     Native,
     Http,
+    Metrics,
 }
 
 impl Port {
@@ -14,6 +15,7 @@ impl Port {
         match self {
             Port::Native => "addr",
             Port::Http => "http",
+            Port::Metrics => "metrics_listen",
         }
     }
 }

@@ -29,7 +29,7 @@ impl Rejections {
 
     /// Reports a TLS handshake on an address without TLS.
     pub(in crate::server) fn report_unexpected_tls(&self, port: Port, remote: SocketAddr) {
-        let reason = "the other side uses TLS, but this server has no [tls] and expects plaintext";
+        let reason = "the other side uses TLS, but this address has none and expects plaintext";
         self.report(port, remote, reason);
     }
 

@@ -14,7 +14,8 @@ use rustls::server::ParsedCertificate;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::credentials::{Files, Purpose};
+use super::credentials::Purpose;
+use super::paths::Files;
 use super::{Credentials, Rejections, ServerTls};
 use crate::config::Config;
 use crate::server::events;
@@ -129,7 +130,8 @@ fn reject_if_host_is_lost(
 ) -> Result<Credentials, String> {
     let Ok(name) = ServerName::try_from(host) else { return Ok(loaded) };
     let names_host = |credentials: &Credentials| {
-        let leaf = credentials.profile(Purpose::Client).identity.chain().first();
+        let profile = credentials.profile(Purpose::Client).or(credentials.profile(Purpose::Peer));
+        let leaf = profile.and_then(|profile| profile.identity.chain().first());
         let leaf = leaf.and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
         leaf.is_some_and(|leaf| verify_server_name(&leaf, &name).is_ok())
     };

@@ -39,8 +39,9 @@ impl Session {
         revocation.revoke();
         let (port, other) = match self.purpose {
             Purpose::Client => (Port::Native, Remote::Client),
-            Purpose::Peer => (Port::Native, Remote::Peer),
+            Purpose::Peer | Purpose::Dial => (Port::Native, Remote::Peer),
             Purpose::Http => (Port::Http, Remote::Client),
+            Purpose::Metrics => (Port::Metrics, Remote::Client),
         };
         let reason = format!("closed after a reload: {}", explain_tls(&error, other));
         rejections.report(port, self.remote, reason);

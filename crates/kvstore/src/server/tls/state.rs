@@ -1,19 +1,24 @@
 //! The certificates, connections and handshake threads of a server.
 
 use std::cell::RefCell;
+use std::path::Path;
 use std::sync::Arc;
 
-use super::credentials::{Credentials, Files, Paths};
+use rustls::ClientConfig;
+
+use super::credentials::Credentials;
 use super::lanes::Lanes;
+use super::paths::{Files, KeyPairFiles, NoCertificate, Paths};
 use super::peer_names::PeerNames;
+use super::self_signed;
 use super::sessions::Sessions;
-use crate::config::{ConfigError, TlsConfig, Transition};
+use crate::config::{ConfigError, TlsConfig, TlsMode};
 use crate::server::error::ServeError;
 
 /// The TLS state of a server. It belongs to the thread of the event loop.
 #[derive(Debug)]
 pub(in crate::server) struct ServerTls {
-    pub(in crate::server) transition: Option<Transition>,
+    pub(in crate::server) config: TlsConfig,
     pub(super) paths: Arc<Paths>,
     pub(super) names: PeerNames,
     pub(super) credentials: RefCell<Arc<Credentials>>,
@@ -28,22 +33,47 @@ pub(in crate::server) struct ServerTls {
 }
 
 impl ServerTls {
-    /// Loads the certificates of the server with this ID.
+    /// Loads the configured certificates of the server with this ID. A server must then call
+    /// [`add_self_signed`](Self::add_self_signed).
     pub(in crate::server) fn load(config: &TlsConfig, id: &str) -> Result<ServerTls, ServeError> {
+        ServerTls::load_with(config, id, None)
+    }
+
+    /// Adds the certificate of `mode = "auto"`, if one is needed. It is in the data directory,
+    /// which the caller has locked. A new one is valid for the hosts of `addresses`.
+    pub(in crate::server) fn add_self_signed(
+        self,
+        id: &str,
+        data: &Path,
+        addresses: &[&str],
+    ) -> Result<ServerTls, ServeError> {
+        if ![self.config.mode, self.config.peer_policy.mode].contains(&TlsMode::Auto) {
+            return Ok(self);
+        }
+        let files = self_signed::ensure(data, id, addresses)
+            .map_err(|source| ServeError::Data { path: data.to_owned(), source })?;
+        ServerTls::load_with(&self.config, id, Some(&files))
+    }
+
+    fn load_with(
+        config: &TlsConfig,
+        id: &str,
+        self_signed: Option<&KeyPairFiles>,
+    ) -> Result<ServerTls, ServeError> {
         let invalid = |problem: String, remedy: &str| ConfigError::Invalid {
             place: config.place.clone(),
             problem,
             remedy: remedy.to_owned(),
         };
-        let paths = Paths::new(config, id).ok_or_else(|| {
+        let paths = Paths::new(config, id, self_signed).map_err(|NoCertificate| {
             let problem = "a server needs \"cert\" and \"key\" in [tls]".to_owned();
             invalid(problem, "`kvctl cert init` creates them")
         })?;
-        let (files, names) = (paths.read(), PeerNames::new(&config.peer_names));
+        let (files, names) = (paths.read(), PeerNames::new(&config.peer_policy.names));
         let credentials = Credentials::new(&paths, &files, &names)
             .map_err(|error| invalid(error.to_string(), "check the files in [tls]"))?;
         Ok(ServerTls {
-            transition: config.transition,
+            config: config.clone(),
             paths: Arc::new(paths),
             names,
             credentials: RefCell::new(Arc::new(credentials)),
@@ -60,13 +90,21 @@ impl ServerTls {
         Arc::clone(&self.credentials.borrow())
     }
 
-    pub(in crate::server) fn accepts_plaintext(&self) -> bool {
-        self.transition.is_some()
+    /// Whether a client of the binary protocol may use plaintext.
+    pub(in crate::server) fn accepts_plaintext_clients(&self) -> bool {
+        self.config.transition.is_some() || !self.config.covers_native_clients()
     }
 
-    /// Whether all servers are known to accept TLS, so that it is dialed and advertised.
-    pub(in crate::server) fn is_preferred(&self) -> bool {
-        self.transition != Some(Transition::DialPlaintext)
+    pub(in crate::server) fn accepts_plaintext_peers(&self) -> bool {
+        self.config.transition.is_some() || self.config.peer_policy.mode == TlsMode::Off
+    }
+
+    /// The configuration with which this server sends the requests of a client to its peers. They
+    /// accept that only from a peer that they verify.
+    pub(in crate::server) fn client_config_for_peers(&self) -> Option<Arc<ClientConfig>> {
+        let is_verified = self.config.dials_peers_with_tls() && self.config.verifies_peers();
+        let credentials = self.credentials();
+        credentials.dialer.as_ref().filter(|_| is_verified).map(|it| Arc::clone(&it.config))
     }
 
     /// Why the files are not the ones in use.

@@ -98,7 +98,7 @@ async fn large_messages_pass_both_ways_after_a_move_to_another_thread() {
     let ca = Authority::new("ours");
     let client = ca.issue("ana", Profile::Client);
     let (stream, socket, established) = connect(&server_of(&ca), &ca, Some(&client)).await;
-    let Established { session, mut input, caller, peer } = established.unwrap();
+    let Established { session, mut input, caller, peer, .. } = established.unwrap();
     assert!(caller == Caller::certificate("ana") && peer.is_none());
     let message: Vec<u8> = (0..8_000_003_u32).map(|it| (it % 251) as u8).collect();
     let socket = BufferedSocket::with_tls(socket, Some(session));

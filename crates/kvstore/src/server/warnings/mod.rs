@@ -5,6 +5,7 @@
 
 mod current;
 mod disk_space;
+pub(super) mod insecure;
 pub(super) mod new_cluster;
 mod quota;
 pub(super) mod security;

@@ -56,15 +56,16 @@ impl Server {
 
     fn auth_warning(&self) -> Option<String> {
         let is_enabled = self.store()?.auth().is_enabled();
-        let Some(tls) = self.tls.as_deref().filter(|tls| !tls.accepts_plaintext()) else {
+        let Some(tls) = self.tls.as_deref().filter(|tls| tls.config.transition.is_none()) else {
             let text = "authentication is enabled, but this server accepts plaintext: passwords \
                         can be read on the network, and any host can act as a peer; require TLS";
             return is_enabled.then(|| text.to_owned());
         };
         let credentials = tls.credentials();
-        let is_open = |purpose| !credentials.profile(purpose).requires_certificate();
-        // `client_ca` also covers the HTTP address, which can only replace it.
-        (!is_enabled && is_open(Purpose::Client)).then(|| {
+        // Plaintext has a warning of its own.
+        let is_open =
+            |purpose| credentials.profile(purpose).is_some_and(|it| !it.requires_certificate());
+        (!is_enabled && (is_open(Purpose::Client) || is_open(Purpose::Http))).then(|| {
             "clients are not authenticated: any client that can reach the port can read and write \
              all data; set client_ca in [tls], or run `kvctl auth enable`"
                 .to_owned()
@@ -75,7 +76,7 @@ impl Server {
     fn tls_warnings(&self) -> Vec<(&'static str, String)> {
         let Some(tls) = &self.tls else { return Vec::new() };
         let (credentials, now) = (tls.credentials(), unix_now());
-        let transition = tls.transition.map(|it| ("tls-transition", transition_warning(it)));
+        let transition = tls.config.transition.map(|it| ("tls-transition", transition_warning(it)));
         let mut warnings = Vec::from_iter(transition);
         let expiries = credentials.expiries.iter().filter_map(|it| expiry_warning(it, now));
         warnings.extend(expiries.map(|text| ("certificate-expiry", text)));

@@ -1,0 +1,113 @@
+//! Reads the `[[server]]` tables.
+
+use std::collections::BTreeMap;
+
+use super::{SERVER_KEYS, Table, http};
+use crate::config::{
+    ConfigError, HttpConfig, InvalidAddress, SERVERS_MAX, ServerEntry, parse_address,
+};
+use crate::wire::handshake::NODE_ID_BYTES_MAX;
+
+/// The most addresses in one key. A member can publish as many client URLs.
+const ADDRESSES_MAX: usize = 16;
+const MEMBER_NAME_BYTES_MAX: usize = 255;
+
+/// What the tables say. The maps are keyed by server ID.
+#[derive(Default)]
+pub(super) struct ServerList {
+    pub(super) servers: Vec<ServerEntry>,
+    pub(super) listen: BTreeMap<String, Vec<String>>,
+    pub(super) names: BTreeMap<String, String>,
+    pub(super) http: HttpConfig,
+}
+
+/// Ids and addresses must differ, or servers would take each other's place.
+pub(super) fn read(root: &Table<'_>) -> Result<ServerList, ConfigError> {
+    let remedy = "add for each server:\n[[server]]\nid = \"s1\"\naddr = \"127.0.0.1:10000\"";
+    let Some((span, value)) = root.entries.get("server") else {
+        return Err(root.file.error(None, "no servers are listed", remedy));
+    };
+    let listed = value.get_ref().as_array();
+    let listed = listed.ok_or_else(|| {
+        root.file.error(Some(span.clone()), "\"server\" must be an array of tables", remedy)
+    })?;
+    if listed.len() > SERVERS_MAX {
+        let problem = format!("too many servers: {}", listed.len());
+        let remedy = format!("the limit is {SERVERS_MAX}, and three or five are recommended");
+        return Err(root.file.error(Some(span.clone()), problem, remedy));
+    }
+    let mut list = ServerList::default();
+    let ServerList { servers, listen, names, http } = &mut list;
+    for value in listed {
+        let Some(table) = value.get_ref().as_table() else {
+            return Err(root.file.error(Some(value.span()), "each server must be a table", remedy));
+        };
+        let server = Table::new(root.file, "[[server]]", table, &SERVER_KEYS)?;
+        let place = || Some(value.span());
+        let id = server.name("id", NODE_ID_BYTES_MAX)?.ok_or_else(|| {
+            root.file.error(place(), "a server has no id", "add an id, for example: id = \"s1\"")
+        })?;
+        let address = address(&server)?.ok_or_else(|| {
+            let problem = format!("server {id} has no address");
+            root.file.error(
+                place(),
+                problem,
+                "add an address, for example: addr = \"127.0.0.1:10000\"",
+            )
+        })?;
+        if servers.iter().any(|other| other.id == id) {
+            let problem = format!("two servers have the same id {id}");
+            return Err(server.error("id", problem, "give each server a unique id"));
+        }
+        if let Some(other) = servers.iter().find(|other| other.address == address) {
+            let problem = format!("{id} and {} have the same address {address}", other.id);
+            return Err(server.error("addr", problem, "give each server a unique address"));
+        }
+        let own = addresses(&server, "listen")?;
+        listen.extend((!own.is_empty()).then(|| (id.clone(), own)));
+        names.extend(member_name(&server)?.map(|name| (id.clone(), name)));
+        servers.push(ServerEntry { id, address });
+        http::read_address(&server, servers, &mut http.addresses)?;
+        http::read_metrics_listen(&server, servers, http)?;
+    }
+    if servers.is_empty() {
+        return Err(root.file.error(Some(span.clone()), "no servers are listed", remedy));
+    }
+    Ok(list)
+}
+
+fn address(server: &Table<'_>) -> Result<Option<String>, ConfigError> {
+    server.text("addr")?.map(|text| parse(server, "addr", text)).transpose()
+}
+
+/// The addresses of a key that takes one or several.
+fn addresses(server: &Table<'_>, key: &str) -> Result<Vec<String>, ConfigError> {
+    address_texts(server, key)?.into_iter().map(|text| parse(server, key, text)).collect()
+}
+
+pub(super) fn address_texts<'a>(
+    server: &Table<'a>,
+    key: &str,
+) -> Result<Vec<&'a str>, ConfigError> {
+    let texts = server.list(key)?;
+    if texts.len() > ADDRESSES_MAX {
+        let problem = format!("too many addresses in \"{key}\": {}", texts.len());
+        return Err(server.error(key, problem, format!("the limit is {ADDRESSES_MAX}")));
+    }
+    Ok(texts)
+}
+
+pub(super) fn parse(server: &Table<'_>, key: &str, text: &str) -> Result<String, ConfigError> {
+    parse_address(text).map_err(|InvalidAddress { problem, remedy }| {
+        server.error(key, format!("\"{text}\" {problem}"), remedy)
+    })
+}
+
+fn member_name(server: &Table<'_>) -> Result<Option<String>, ConfigError> {
+    let Some(name) = server.text("name")? else { return Ok(None) };
+    if (1..=MEMBER_NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control) {
+        return Ok(Some(name.to_owned()));
+    }
+    let remedy = format!("use 1 to {MEMBER_NAME_BYTES_MAX} bytes without control characters");
+    Err(server.error("name", "invalid value for \"name\"", remedy))
+}
