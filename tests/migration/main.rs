@@ -4,4 +4,5 @@
 #[path = "../etcd_api/harness.rs"]
 mod harness;
 mod import;
+mod listeners;
 mod members;

@@ -4,6 +4,7 @@
 use raft::node::RoleName;
 use raft::replica::Replica;
 
+use super::options::Settings;
 use super::state::Server;
 use crate::config::{Config, FullConfig};
 use crate::leader::quota::StorageUsage;
@@ -27,10 +28,9 @@ impl Server {
 
     /// The attributes that this server publishes. The configuration limits their sizes.
     pub(super) fn attributes(&self) -> MemberAttributes {
-        let id = self.me.id.as_str();
-        let peer_has_tls = self.tls.as_ref().is_some_and(|tls| tls.is_preferred());
-        UrlList::new(Vec::from_iter(self.settings.client_url.clone()))
-            .and_then(|urls| MemberAttributes::new(id, id, peer_has_tls, urls))
+        let Settings { id, name, peer_has_tls, client_urls, .. } = &self.settings;
+        UrlList::new(client_urls.clone())
+            .and_then(|urls| MemberAttributes::new(id.as_str(), name, *peer_has_tls, urls))
             .unwrap_or_default()
     }
 
