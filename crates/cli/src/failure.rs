@@ -149,6 +149,12 @@ impl Failure {
         self
     }
 
+    /// The same, with another exit code.
+    pub(crate) fn with_exit(mut self, exit: Exit) -> Failure {
+        self.exit = exit;
+        self
+    }
+
     /// The code that the process ends with.
     pub(crate) fn exit(&self) -> Exit {
         self.exit

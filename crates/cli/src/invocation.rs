@@ -82,7 +82,9 @@ impl Invocation {
                 self.config.as_ref().map(|config| format!("kvctl --config {config}"))
             }
             // They work at a prompt too.
-            Target::Nothing if self.is_at_prompt() && command != "completions" => {
+            Target::Nothing
+                if self.is_at_prompt() && !matches!(command, "completions" | "etcd") =>
+            {
                 Some(String::new())
             }
             Target::Nothing | Target::Prompt => None,

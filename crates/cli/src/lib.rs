@@ -19,7 +19,7 @@
 //! 3. `context`, `requests`: the state that commands share, and their requests to the cluster.
 //! 4. `commands`: most commands, including `serve` and `recover`. `wal` has the offline log tools,
 //!    `snapshot` has backup and restore, `lock` has locks and elections, and `cert` creates
-//!    certificates.
+//!    certificates. `etcd` translates etcd's command line to the options of `serve`.
 //! 5. `shell`, then `demo`, which is a shell that starts its own servers.
 //! 6. `bench`, `completion`, `help`.
 //!
@@ -71,6 +71,7 @@ use commands::TypedCommand;
 use context::CommandContext;
 use exit::Exit;
 use failure::Failure;
+use invocation::Invocation;
 use output::Format;
 use signals::Signals;
 
@@ -81,18 +82,27 @@ pub fn main() -> ExitCode {
         return lock::supervisor::main().map_or(Exit::Unexpected, |()| Exit::Ok).into();
     }
     signals::catch_file_size_signal();
+    let words: Vec<_> = std::env::args_os().collect();
+    if let Some(flags) = etcd::flags_of(&words) {
+        return exit_code(etcd::run(flags), Format::Text, &Invocation::default());
+    }
     CompleteEnv::with_factory(args::command).complete();
-    let cli = match args::parse(std::env::args_os()) {
+    let cli = match args::parse(words) {
         Ok(cli) => cli,
         Err(error) => return ended_by_arguments(&error),
     };
     let (format, invocation) = (cli.global.output, cli.global.invocation.clone());
-    match run(cli) {
+    exit_code(run(cli), format, &invocation)
+}
+
+/// Reports a failure, and returns the exit code of the result.
+fn exit_code(result: Result<(), Failure>, format: Format, invocation: &Invocation) -> ExitCode {
+    match result {
         Ok(()) => Exit::Ok.into(),
         Err(failure) => {
             let exit = failure.exit();
             if exit != Exit::Ok && !failure.is_silent() {
-                report(&failure.typed_as(&invocation), format);
+                report(&failure.typed_as(invocation), format);
             }
             if exit.code() == Exit::Interrupted.code() {
                 signals::die_of_ctrl_c();
@@ -106,6 +116,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
     let Cli { global, command } = cli;
     match command {
         Command::Serve(args) => commands::serve::run(&global, args),
+        // `main` has passed etcd's flags on if no option stood before them.
+        Command::Etcd(_) => Err(Failure::usage("kvctl's options do not apply to `kvctl etcd`")
+            .hint("start the line with `kvctl etcd`; to list its flags, run: kvctl etcd --help")),
         Command::Help(args) => print(&help::explain(&args.topic)?),
         Command::Version => print(&commands::version()),
         Command::Completions(args) => print(&completion::script(&args.shell)?),

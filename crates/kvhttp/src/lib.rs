@@ -50,6 +50,8 @@ use kvstore::frontend::{Handle, HttpConnection, HttpFrontEnd};
 
 use self::browser::BrowserRules;
 #[doc(hidden)]
+pub use self::etcd::VERSION as ETCD_VERSION;
+#[doc(hidden)]
 pub use self::rest::RestRoute;
 use self::router::Router;
 #[doc(hidden)]

@@ -1,5 +1,6 @@
 //! The arguments of each command, with the example that its help ends with.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -243,7 +244,7 @@ pub(crate) struct LogArgs {
 }
 
 /// `serve`.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[command(after_help = "\
 Examples:
   kvctl serve --id s1 --config examples/cluster.toml
@@ -317,9 +318,27 @@ pub(crate) struct ServeArgs {
     pub(crate) exit_with: Option<u32>,
 }
 
+/// `etcd`. These definitions serve only the help; `crate::etcd` parses the flags.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  kvctl etcd --name s1 --data-dir /var/lib/etcd
+  kvctl etcd --config-file /etc/etcd/etcd.yml
+  kvctl etcd --print-config --name s1   # the same settings for `kvctl serve`
+
+kvctl does the same when it is started through a link named `etcd`. It reads ETCD_* variables, and
+neither kv.toml nor the global options. `kvctl etcd --help` lists the flags that are honored,
+ignored and refused. See ETCD_FLAGS.md and MIGRATION.md in the manual.")]
+pub(crate) struct EtcdArgs {
+    /// Flags of etcd 3.4 to 3.7
+    #[arg(value_name = "FLAGS", allow_hyphen_values = true, trailing_var_arg = true)]
+    flags: Vec<OsString>,
+}
+
 /// The lowest level that a server logs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogLevel {
+    #[default]
     Info,
     Warn,
     Error,

@@ -37,8 +37,9 @@ pub(crate) use cluster::{
     ReplaceArgs, TransferArgs,
 };
 pub(crate) use commands::{
-    BenchArgs, BenchOperation, BenchTarget, CasArgs, CompletionsArgs, DelArgs, DemoArgs, GetArgs,
-    HelpArgs, LogArgs, LogFormat, LogLevel, ManArgs, ServeArgs, SetArgs, ShowArgs, TxnArgs,
+    BenchArgs, BenchOperation, BenchTarget, CasArgs, CompletionsArgs, DelArgs, DemoArgs, EtcdArgs,
+    GetArgs, HelpArgs, LogArgs, LogFormat, LogLevel, ManArgs, ServeArgs, SetArgs, ShowArgs,
+    TxnArgs,
 };
 pub(crate) use config::{ConfigArgs, ConfigCommand};
 pub(crate) use credentials::{
@@ -53,7 +54,7 @@ pub(crate) use recovery::{
     SnapshotShowArgs,
 };
 pub(crate) use target::{Target, target_of};
-pub(crate) use values::{ValueSource, ttl as parse_ttl};
+pub(crate) use values::{ValueSource, io_threads as parse_io_threads, ttl as parse_ttl};
 pub(crate) use wal::{DumpArgs, LogLocationArgs, RepairArgs, WalArgs, WalCommand};
 
 use crate::invocation::{Invocation, TypedAt};
@@ -213,6 +214,8 @@ Examples:
     Log(LogArgs),
     /// Run a server
     Serve(ServeArgs),
+    /// Run a server with etcd's flags, variables or configuration file
+    Etcd(EtcdArgs),
     /// Check a configuration file, or show the effective settings
     Config(ConfigArgs),
     /// List, add, promote, remove and replace cluster members
@@ -294,7 +297,7 @@ impl Command {
 pub(crate) const GROUPS: [(&str, &[&str]); 7] = [
     ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact"]),
     ("Coordination", &["lease", "lock", "elect"]),
-    ("Cluster", &["status", "health", "log", "serve", "config", "member", "leader"]),
+    ("Cluster", &["status", "health", "log", "serve", "etcd", "config", "member", "leader"]),
     ("Security", &["cert", "user", "role", "auth"]),
     ("Backup and recovery", &["snapshot", "export", "import", "wal", "recover"]),
     ("Tools", &["demo", "shell", "bench"]),
@@ -436,8 +439,19 @@ fn explained(error: clap::Error, line: &CommandLine<'_>) -> clap::Error {
 }
 
 /// The commands that are no use at the prompt of a shell.
-pub(crate) const COMMAND_LINE_ONLY: [&str; 10] =
-    ["lock", "elect", "serve", "cert", "wal", "recover", "demo", "shell", "completions", "man"];
+pub(crate) const COMMAND_LINE_ONLY: [&str; 11] = [
+    "lock",
+    "elect",
+    "serve",
+    "etcd",
+    "cert",
+    "wal",
+    "recover",
+    "demo",
+    "shell",
+    "completions",
+    "man",
+];
 
 /// The parser of the command line, with the commands grouped in its help.
 pub(crate) fn command() -> clap::Command {

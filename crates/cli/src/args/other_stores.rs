@@ -28,7 +28,7 @@ const COMMANDS: [(&[&str], &str); 29] = [
     (&["restore", "load"], "kvctl snapshot restore FILE --id ID, or kvctl import FILE"),
     (&["defrag", "alarm"], "not needed: servers compact their logs automatically"),
     (&["acl", "users", "roles", "login"], "kvctl help auth explains users and roles"),
-    (&["server", "start", "agent", "run"], "kvctl serve --id ID"),
+    (&["server", "start", "agent", "run"], "kvctl serve --id ID, or kvctl etcd with etcd's flags"),
     (&["cli", "connect", "repl", "console"], "kvctl shell"),
     (&["check", "benchmark", "perf"], "kvctl bench put"),
     (&["kv", "kvctl"], "omit this word: kvctl get KEY"),
@@ -66,6 +66,13 @@ const LOCK_OPTIONS: [(&[&str], &str); 6] = [
     (&["-l"], "use: kvctl elect NAME --observe"),
 ];
 
+/// Whether an option is one of those that only etcd's server has.
+fn is_etcd_server_flag(name: &str) -> bool {
+    ["--initial-", "--listen-", "--advertise-", "--peer-", "--config-file"]
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
+}
+
 /// What to type instead of a command that does not exist.
 pub(super) fn command(word: &str) -> Option<&'static str> {
     meant(&COMMANDS, &word.to_lowercase())
@@ -76,6 +83,12 @@ pub(super) fn option(command: &[&str], word: &str) -> Option<&'static str> {
     let name = word.split('=').next().unwrap_or_default();
     match command {
         ["lock" | "elect"] => meant(&LOCK_OPTIONS, name).or(meant(&OPTIONS, name)),
+        [] | ["serve"] if is_etcd_server_flag(name) => {
+            Some("to start a server with etcd's flags, use: kvctl etcd FLAGS")
+        }
+        ["serve"] if name == "--name" => {
+            Some("use --id ID, or etcd's flags with: kvctl etcd FLAGS")
+        }
         _ => meant(&OPTIONS, name),
     }
 }

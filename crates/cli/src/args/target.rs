@@ -22,7 +22,7 @@ pub(crate) fn target_of(command: &str) -> Option<Target> {
         | "lease" | "lock" | "elect" | "user" | "role" | "auth" | "health" => Target::Cluster,
         "serve" | "recover" | "wal" | "cert" | "config" => Target::Configuration,
         "shell" | "demo" => Target::Prompt,
-        "help" | "version" | "completions" | "man" => Target::Nothing,
+        "etcd" | "help" | "version" | "completions" | "man" => Target::Nothing,
         _ => return None,
     })
 }

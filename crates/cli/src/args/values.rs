@@ -47,7 +47,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// A number of I/O threads.
-pub(super) fn io_threads(text: &str) -> Result<u64, String> {
+pub(crate) fn io_threads(text: &str) -> Result<u64, String> {
     let threads = text.parse().ok().filter(|threads| *threads <= IO_THREADS_MAX);
     threads.ok_or_else(|| format!("expected a number from 0 to {IO_THREADS_MAX}"))
 }

@@ -1,5 +1,5 @@
-//! Writes a server's log to stderr. A write can block, on a full pipe or a stopped terminal, and
-//! the server must not wait for it. A separate thread therefore writes the lines of a bounded
+//! Writes a server's log. A write can block, on a full pipe or a stopped terminal, and the server
+//! must not wait for it. A separate thread therefore writes the lines of a bounded
 //! queue. Lines that do not fit in the queue are dropped and counted.
 
 use std::io::{self, IsTerminal, Write};
@@ -10,13 +10,29 @@ use std::time::Duration;
 use kvstore::server::{Level, Logger, Record};
 
 use crate::args::{LogFormat, LogLevel, ServeArgs};
-use crate::invocation::Invocation;
 
 /// The most lines that wait to be written. The logger limits their length.
 const LINES_MAX: usize = 1024;
 
 /// How long the process waits for the last lines to be written.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Changes the text of a record before it is written.
+pub(crate) type Reword = Box<dyn Fn(&mut Record) + Send>;
+
+/// Where a server's log goes.
+pub(crate) struct LogOutput {
+    /// Each of them receives every line.
+    pub(crate) targets: Vec<Box<dyn Write + Send>>,
+    /// Whether the default format is text.
+    pub(crate) is_terminal: bool,
+}
+
+impl LogOutput {
+    pub(crate) fn stderr() -> LogOutput {
+        LogOutput { targets: vec![Box::new(io::stderr())], is_terminal: io::stderr().is_terminal() }
+    }
+}
 
 /// Accepts lines without waiting for their reader.
 #[derive(Default)]
@@ -35,9 +51,13 @@ struct Queue {
 }
 
 impl EventWriter {
-    /// Returns a logger that prints to stderr as `args` specify, and its writer.
-    pub(super) fn for_stderr(args: &ServeArgs, invocation: Invocation) -> (Logger, Arc<Self>) {
-        let format = match (args.log_format, io::stderr().is_terminal()) {
+    /// Returns a logger that prints as `args` specify, and its writer.
+    pub(super) fn for_server(
+        args: &ServeArgs,
+        output: LogOutput,
+        reword: Reword,
+    ) -> (Logger, Arc<Self>) {
+        let format = match (args.log_format, output.is_terminal) {
             (Some(LogFormat::Text), _) | (None, true) => Record::to_text,
             (Some(LogFormat::Json), _) | (None, false) => Record::to_json,
         };
@@ -48,21 +68,21 @@ impl EventWriter {
         };
         let id = args.id.clone();
         let dropped_line = move |count| format(&Record::dropped(&id, count));
-        let writer = EventWriter::start(io::stderr(), dropped_line);
+        let writer = EventWriter::start(output.targets, dropped_line);
         let sink = Arc::clone(&writer);
         let logger = Logger::new(&args.id, move |record| {
             if record.level >= level_min {
                 let mut record = record.clone();
-                record.message = invocation.typed(&record.message);
+                reword(&mut record);
                 sink.push(format(&record));
             }
         });
         (logger, writer)
     }
 
-    /// Starts the thread that writes to `out`. `dropped_line` reports a number of dropped lines.
+    /// Starts the thread that writes to `targets`. `dropped_line` reports a number of dropped lines.
     fn start(
-        mut out: impl Write + Send + 'static,
+        mut targets: Vec<Box<dyn Write + Send>>,
         dropped_line: impl Fn(u64) -> String + Send + 'static,
     ) -> Arc<EventWriter> {
         let writer = Arc::new(EventWriter::default());
@@ -71,8 +91,11 @@ impl EventWriter {
             loop {
                 let Queue { lines, dropped, .. } = shared.take();
                 for line in lines.into_iter().chain((dropped > 0).then(|| dropped_line(dropped))) {
-                    // The server continues when its log has no reader any more.
-                    let _ = out.write_all((line + "\n").as_bytes());
+                    let line = line + "\n";
+                    for target in &mut targets {
+                        // The server continues when its log has no reader any more.
+                        let _ = target.write_all(line.as_bytes());
+                    }
                 }
             }
         });
@@ -144,7 +167,8 @@ mod tests {
         let (asked, is_asked) = mpsc::channel();
         let (out, told) = mpsc::channel();
         let stalled = Stalled { asked, may_go_on, out };
-        let event_writer = EventWriter::start(stalled, |lines| format!("{lines} dropped"));
+        let event_writer =
+            EventWriter::start(vec![Box::new(stalled)], |lines| format!("{lines} dropped"));
         // The first line is with the reader, the others fill the queue, and seven are too many.
         event_writer.push("0".to_owned());
         is_asked.recv().unwrap();

@@ -19,6 +19,7 @@ mod leader;
 mod lease;
 pub(crate) mod log;
 mod member;
+mod readiness;
 pub(crate) mod recover;
 pub(crate) mod serve;
 mod service_manager;
@@ -146,6 +147,7 @@ async fn run(
                 )))
         }
         Command::Serve(_)
+        | Command::Etcd(_)
         | Command::Cert(_)
         | Command::Config(_)
         | Command::Wal(_)

@@ -3,21 +3,25 @@
 use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, HttpUrl, Source, is_loopback};
+use kvstore::frontend::Handle;
 use kvstore::server::{
-    self, Event, Exposure, HttpLaunch, Launch, Level, Logger, MetricsLaunch, Record, ServeError,
-    ServeOptions,
+    self, EtcdData, Event, Exposure, HttpLaunch, Launch, Level, Logger, MetricsLaunch, Record,
+    ServeError, ServeOptions,
 };
 use raft::node::RestoreError;
 use raft::storage::DataDirError;
 use rustix::process::{Pid, getppid};
+use tokio::sync::watch;
 
-use super::event_writer::EventWriter;
+pub(crate) use super::event_writer::LogOutput;
+use super::event_writer::{EventWriter, Reword};
+use super::readiness;
 use super::service_manager::ServiceManager;
+pub(crate) use super::service_manager::StartedWhen;
 use crate::args::{Global, ServeArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -29,56 +33,73 @@ use crate::signals::{EarlySignals, ServerSignal, ServerSignals};
 /// The HTTP address of a server without a configuration file. The port is etcd's.
 pub(crate) const DEFAULT_HTTP_ADDRESS: &str = "127.0.0.1:2379";
 
+/// A server as a command line describes it.
+pub(crate) struct Server {
+    pub(crate) args: ServeArgs,
+    pub(crate) config: FullConfig,
+    /// Where the server requests to join. With any list, even an empty one, it never bootstraps.
+    pub(crate) join: Option<Vec<String>>,
+    pub(crate) log_output: LogOutput,
+    /// Adapts the commands and options that a record names to this command line.
+    pub(crate) reword: Reword,
+    /// Warnings about the command line.
+    pub(crate) warnings: Vec<Record>,
+    pub(crate) started_when: StartedWhen,
+}
+
 /// `kvctl serve`.
 pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
     let early = EarlySignals::hold();
     if let Some(parent) = args.exit_with {
         end_with_parent(parent)?;
     }
-    abort_on_panic();
-    let FullConfig { base: config, io_threads, http, .. } = global.full_configuration()?;
-    let metrics_listen = args.metrics_listen.clone().map(|address| vec![address.into()]);
-    let metrics_listen = metrics_listen.or_else(|| http.metrics_listen.get(&args.id).cloned());
-    let http = http_launch(&args, &config, http);
-    let metrics = metrics_listen.map(|listen| metrics_launch(listen, http.as_ref()));
+    let config = global.full_configuration()?;
+    let id = args.id.clone();
+    let data = args.data.clone().unwrap_or_else(|| config.base.data.directory(&id));
     // Commands that events name go to the cluster that this server joins.
     let invocation = Invocation { endpoints: args.join.clone(), ..global.invocation.clone() };
-    let (logger, event_writer) = EventWriter::for_stderr(&args, invocation.clone());
-    let options = ServeOptions {
-        id: args.id.clone(),
+    let of_log = invocation.clone();
+    let server = Server {
         config,
-        data: args.data,
-        address: args.addr,
-        listen: args.listen,
-        join: (!args.join.is_empty()).then_some(args.join),
-        exposure: if args.insecure { Exposure::Insecure } else { Exposure::LoopbackOnly },
-        is_temporary: args.exit_with.is_some(),
+        join: Some(args.join.clone()).filter(|join| !join.is_empty()),
+        log_output: LogOutput::stderr(),
+        reword: Box::new(move |record| record.message = of_log.typed(&record.message)),
+        warnings: Vec::new(),
+        started_when: StartedWhen::Listening,
+        args,
     };
-    let data = options.data.clone().unwrap_or_else(|| options.config.data.directory(&args.id));
-    let observer = Arc::new(Observer::new(&logger));
+    serve(server, early, |error| explain(error, &data, &id).typed_as(&invocation))
+}
+
+/// Runs a server until it is stopped. `explain` describes an error that ends it.
+pub(crate) fn serve(
+    server: Server,
+    early: EarlySignals,
+    explain: impl FnOnce(ServeError) -> Failure,
+) -> Result<(), Failure> {
+    abort_on_panic();
+    let Server { args, config, join, log_output, reword, warnings, started_when } = server;
+    let (logger, event_writer) = EventWriter::for_server(&args, log_output, reword);
+    warnings.into_iter().for_each(|warning| logger.log(warning));
+    let observer = Arc::new(Observer::new(&logger, started_when));
     let has_hung_up = Cell::new(false);
-    let mut launch = Launch::from(options);
+    let mut launch = launch(args, config, join);
     let on_reload = reload_handler(&launch, &logger, &observer);
     let shutdown = shutdown(early, on_reload, &has_hung_up);
     launch.logger = Some(logger.clone());
-    launch.io_threads = args.io_threads.or(io_threads);
-    (launch.http, launch.metrics) = (http, metrics);
+    if started_when == StartedWhen::Ready {
+        let announce = Arc::clone(&observer).announcing_readiness(logger.clone());
+        launch.on_start = Some(Box::new(announce));
+    }
     let notified = Arc::clone(&observer);
     let served = server::serve_launch(launch, Arc::new(move |it| notified.on_event(it)), shutdown);
     let served = served.map_err(|error| {
         // A server that fails to start prints only the error, as any other command does.
-        if observer.has_listened.load(Ordering::Relaxed) {
+        if *observer.has_listened.borrow() {
             let text = error.to_string();
             logger.log(Record::new(Level::Error, "fatal", &text).field("reason", text));
         }
-        let is_lost = matches!(&error, ServeError::DataDir(DataDirError::LostHistory { .. }));
-        let failure = Failure::from(error);
-        let failure = match failure.exit() {
-            Exit::Damaged if is_lost => what_to_do(failure, &data).way_back(&args.id),
-            Exit::Damaged => what_to_do(failure, &data),
-            _ => failure,
-        };
-        failure.typed_as(&invocation)
+        explain(error)
     });
     let is_written = event_writer.end();
     observer.manager.iter().for_each(ServiceManager::end);
@@ -89,6 +110,46 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
         // again.
         true => Err(Failure::new(Exit::Interrupted, "the terminal was closed")),
         false => Ok(()),
+    }
+}
+
+fn launch(args: ServeArgs, config: FullConfig, join: Option<Vec<String>>) -> Launch {
+    let FullConfig { base: config, io_threads, http, .. } = config;
+    let metrics_listen = args.metrics_listen.clone().map(|address| vec![address.into()]);
+    let metrics_listen = metrics_listen.or_else(|| http.metrics_listen.get(&args.id).cloned());
+    let http = http_launch(&args, &config, http);
+    let metrics = metrics_listen.map(|listen| metrics_launch(listen, http.as_ref()));
+    let mut launch = Launch::from(ServeOptions {
+        id: args.id,
+        config,
+        data: args.data,
+        address: args.addr,
+        listen: args.listen,
+        join,
+        exposure: if args.insecure { Exposure::Insecure } else { Exposure::LoopbackOnly },
+        is_temporary: args.exit_with.is_some(),
+    });
+    launch.io_threads = args.io_threads.or(io_threads);
+    (launch.http, launch.metrics) = (http, metrics);
+    launch
+}
+
+/// Adds what to do about an error that has ended the server `id`.
+fn explain(error: ServeError, data: &Path, id: &str) -> Failure {
+    let is_lost = matches!(&error, ServeError::DataDir(DataDirError::LostHistory { .. }));
+    let is_etcds = EtcdData::in_error(&error) == Some(EtcdData::Only);
+    let failure = Failure::from(error);
+    match failure.exit() {
+        Exit::Damaged if is_lost => what_to_do(failure, data).way_back(id),
+        Exit::Damaged => what_to_do(failure, data),
+        _ if is_etcds => failure
+            .hint("while etcd is running, save a snapshot: etcdctl snapshot save FILE")
+            .hint(format!(
+                "stop etcd, move the directory away, and run on one server: kvctl snapshot \
+                 restore FILE --data {} --id {id}",
+                quoted(data)
+            )),
+        _ => failure,
     }
 }
 
@@ -141,21 +202,36 @@ fn what_to_do(damage: Failure, data: &Path) -> Failure {
 /// Follows the state of the server.
 struct Observer {
     manager: Option<ServiceManager>,
-    has_listened: AtomicBool,
+    has_listened: watch::Sender<bool>,
 }
 
 impl Observer {
-    fn new(logger: &Logger) -> Observer {
-        let manager = ServiceManager::from_environment().unwrap_or_else(|text| {
+    fn new(logger: &Logger, started_when: StartedWhen) -> Observer {
+        let manager = ServiceManager::from_environment(started_when).unwrap_or_else(|text| {
             logger.log(Record::warning("service-manager", &text));
             None
         });
-        Observer { manager, has_listened: AtomicBool::new(false) }
+        Observer { manager, has_listened: watch::Sender::new(false) }
+    }
+
+    /// Returns the function that starts a task which reports when the server is ready.
+    fn announcing_readiness(self: Arc<Self>, logger: Logger) -> impl FnOnce(Handle) + Send {
+        const MESSAGE: &str = "ready to serve client requests";
+        move |handle| {
+            tokio::spawn(async move {
+                // The sender belongs to `self`, so waiting cannot fail.
+                let _ = self.has_listened.subscribe().wait_for(|has_listened| *has_listened).await;
+                if readiness::wait(&handle).await {
+                    logger.log(Record::new(Level::Info, "ready", MESSAGE));
+                    self.manager.iter().for_each(|manager| manager.on_ready(MESSAGE));
+                }
+            });
+        }
     }
 
     fn on_event(&self, event: &Event) {
         if let Event::Listening { .. } = event {
-            self.has_listened.store(true, Ordering::Relaxed);
+            self.has_listened.send_replace(true);
         }
         self.manager.iter().for_each(|manager| manager.on_event(event));
     }
@@ -209,6 +285,7 @@ impl From<ServeError> for Failure {
     fn from(error: ServeError) -> Failure {
         let exit = match &error {
             damage if damage.is_damage() => Exit::Damaged,
+            etcds if EtcdData::in_error(etcds).is_some() => Exit::Refused,
             ServeError::DataDir(error) if error.is_unfinished_restore() => Exit::Refused,
             ServeError::Config(_)
             | ServeError::Id(_)

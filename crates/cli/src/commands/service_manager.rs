@@ -6,6 +6,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
@@ -30,12 +31,23 @@ const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Messages that wait to be sent. If the manager takes none, later ones are dropped.
 const MESSAGES_MAX: usize = 64;
 
+/// When a server counts as started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StartedWhen {
+    /// It accepts connections.
+    Listening,
+    /// It can serve requests, which takes a quorum. Units that were written for etcd expect this.
+    Ready,
+}
+
 /// The service manager that started this process and asked to be notified.
 pub(super) struct ServiceManager {
     /// `None` once it was told everything.
     messages: Mutex<Option<SyncSender<String>>>,
     /// Ends when all messages are sent.
     sent: Mutex<Receiver<()>>,
+    /// Whether `READY=1` is withheld until `on_ready`.
+    awaits_readiness: AtomicBool,
 }
 
 impl ServiceManager {
@@ -43,16 +55,18 @@ impl ServiceManager {
     ///
     /// # Errors
     /// The name is not one that can be used, so the manager will wait in vain.
-    pub(super) fn from_environment() -> Result<Option<ServiceManager>, String> {
+    pub(super) fn from_environment(
+        started_when: StartedWhen,
+    ) -> Result<Option<ServiceManager>, String> {
         let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else {
             return Ok(None);
         };
-        ServiceManager::at(&name).map(Some).map_err(|error| {
+        ServiceManager::at(&name, started_when).map(Some).map_err(|error| {
             format!("cannot notify the service manager at {name:?} (NOTIFY_SOCKET): {error}")
         })
     }
 
-    fn at(name: &OsStr) -> io::Result<ServiceManager> {
+    fn at(name: &OsStr, started_when: StartedWhen) -> io::Result<ServiceManager> {
         let address = address(name)?;
         let socket = UnixDatagram::unbound()?;
         let (messages, queued) = mpsc::sync_channel(MESSAGES_MAX);
@@ -62,14 +76,33 @@ impl ServiceManager {
             send_all(&socket, &address, &queued);
             drop(is_sending);
         });
-        Ok(ServiceManager { messages: Mutex::new(Some(messages)), sent: Mutex::new(sent) })
+        let awaits_readiness = AtomicBool::new(started_when == StartedWhen::Ready);
+        Ok(ServiceManager {
+            messages: Mutex::new(Some(messages)),
+            sent: Mutex::new(sent),
+            awaits_readiness,
+        })
     }
 
     /// Passes on what a manager needs to know, or shows to a person who asks it.
     pub(super) fn on_event(&self, event: &Event) {
+        self.send(match (event, self.awaits_readiness.load(Ordering::Relaxed)) {
+            (Event::Listening { .. }, true) => vec![format!("STATUS={}", one_line(event))],
+            (Event::ReloadRequested { .. }, true) => Vec::new(),
+            _ => messages(event),
+        });
+    }
+
+    /// Reports that the server can serve requests.
+    pub(super) fn on_ready(&self, status: &str) {
+        self.awaits_readiness.store(false, Ordering::Relaxed);
+        self.send(vec![format!("{READY}\nSTATUS={status}")]);
+    }
+
+    fn send(&self, messages: Vec<String>) {
         let queue = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(queue) = queue.as_ref() else { return };
-        for message in messages(event) {
+        for message in messages {
             // The queue is full only if the manager has read nothing for long.
             let _ = queue.try_send(message);
         }
@@ -171,7 +204,7 @@ mod tests {
     }
 
     fn tells_when_it_listens(name: &OsStr, socket: &UnixDatagram) {
-        let manager = ServiceManager::at(name).unwrap();
+        let manager = ServiceManager::at(name, StartedWhen::Listening).unwrap();
         let first = receive(socket);
         assert!(first.starts_with("EXTEND_TIMEOUT_USEC=60000000\n"), "{first}");
         manager.on_event(&listening());
@@ -203,7 +236,8 @@ mod tests {
     #[test]
     fn a_name_that_cannot_be_used_is_said() {
         for name in ["vsock:2:1234", "notify", "/", &"/long".repeat(40)] {
-            assert!(ServiceManager::at(OsStr::new(name)).is_err() || name == "/", "{name}");
+            let manager = ServiceManager::at(OsStr::new(name), StartedWhen::Listening);
+            assert!(manager.is_err() || name == "/", "{name}");
         }
     }
 }

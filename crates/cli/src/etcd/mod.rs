@@ -1,4 +1,122 @@
-//! etcd's command line.
+//! etcd's command line: `kvctl etcd FLAGS`, or kvctl started through a link named `etcd`.
+//!
+//! The server knows nothing of it. This module translates etcd's settings to the text of a
+//! configuration file, and starts the server as `kvctl serve` does. It reads no `kv.toml`, and no
+//! `KVCTL_*` variable except `KVCTL_IO_THREADS`.
+//!
+//! 1. `flags` lists every flag as honored, ignored or refused.
+//! 2. `arguments` and `config_file` read the `settings`, and `policy` decides which of them count.
+//! 3. `translation` builds the configuration from `cluster`, `urls`, `tuning` and `tls`.
+//! 4. `hints` rewords the server's advice.
 
-#[allow(dead_code)]
+mod arguments;
+mod cluster;
+mod config_file;
+mod directory;
+mod document;
+mod flags;
+mod help;
+mod hints;
+mod log;
 pub(crate) mod names;
+mod policy;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod translation;
+mod tuning;
+mod urls;
+mod values;
+mod yaml;
+
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::path::Path;
+
+use kvstore::server::Record;
+use raft::storage::DataDirError;
+
+use self::arguments::{Action, Variables};
+use self::directory::{Address, Membership};
+use self::hints::Hints;
+use self::settings::Settings;
+use self::translation::Translation;
+use crate::args::{self, variables};
+use crate::commands::serve::{self, Server, StartedWhen};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::signals::EarlySignals;
+
+/// Returns etcd's flags if the command line, with the program's name, is etcd's.
+pub(crate) fn flags_of(words: &[OsString]) -> Option<&[OsString]> {
+    match words {
+        [program, flags @ ..] if Path::new(program).file_name()? == "etcd" => Some(flags),
+        [_, command, flags @ ..] if command == "etcd" => Some(flags),
+        _ => None,
+    }
+}
+
+/// As in etcd, the exit code is 2 if the flags cannot be parsed, and 1 after any other error.
+pub(crate) fn run(words: &[OsString]) -> Result<(), Failure> {
+    let (action, flags) = arguments::parse(words)?;
+    let result = match action {
+        Action::Help => return crate::print(&help::help()),
+        Action::Version => return crate::print(&help::version()),
+        Action::PrintConfig => print_config(flags),
+        Action::Serve => start(flags),
+    };
+    result.map_err(|failure| match failure.exit() {
+        Exit::Ok | Exit::Interrupted => failure,
+        _ => failure.with_exit(Exit::Unexpected),
+    })
+}
+
+fn membership(settings: &Settings) -> Result<Option<Membership>, DataDirError> {
+    let address =
+        if settings.is_set(cluster::ADVERTISE) { Address::Known } else { Address::Needed };
+    directory::membership(&cluster::data_directory(settings), address)
+}
+
+fn print_config(flags: Settings) -> Result<(), Failure> {
+    let mut warnings = Vec::new();
+    let settings = policy::effective(flags, &Variables::new(std::env::vars_os()), &mut warnings)?;
+    let membership = membership(&settings).unwrap_or_else(|error| {
+        warnings.push(format!("the cluster's name and members are those of the flags: {error}"));
+        None
+    });
+    let translation = Translation::new(settings, membership, &mut warnings)?;
+    translation.configuration()?;
+    for warning in warnings {
+        // If stderr is gone, the user cannot be told.
+        let _ = writeln!(io::stderr(), "warning: {warning}");
+    }
+    crate::print(&translation.printed())
+}
+
+fn start(flags: Settings) -> Result<(), Failure> {
+    let mut warnings = Vec::new();
+    let settings = policy::effective(flags, &Variables::new(std::env::vars_os()), &mut warnings)?;
+    let membership = membership(&settings).map_err(|error| Failure::usage(error.to_string()))?;
+    let mut translation = Translation::new(settings, membership, &mut warnings)?;
+    let early = EarlySignals::hold();
+    let hints = Hints::new(&translation.cluster);
+    let mut args = std::mem::take(&mut translation.args);
+    args.io_threads = io_threads()?;
+    let server = Server {
+        config: translation.configuration()?,
+        join: translation.join_addresses(),
+        log_output: log::output(&translation.settings)?,
+        reword: Box::new(move |record| hints.reword(record)),
+        warnings: warnings.iter().map(|text| Record::warning("etcd-flags", text)).collect(),
+        started_when: StartedWhen::Ready,
+        args,
+    };
+    serve::serve(server, early, |error| hints::failure(error, &translation))
+}
+
+fn io_threads() -> Result<Option<u64>, Failure> {
+    const NAME: &str = "KVCTL_IO_THREADS";
+    let threads = variables::set(NAME).map(|it| args::parse_io_threads(&it.to_string_lossy()));
+    threads.transpose().map_err(|problem| Failure::usage(format!("{NAME}: {problem}")))
+}

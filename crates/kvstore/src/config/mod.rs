@@ -76,9 +76,9 @@ pub use history::{Compaction, HistoryConfig};
 pub use http::{HttpAddress, HttpConfig, HttpUrl, Scheme};
 #[doc(hidden)]
 pub use outdated::Outdated;
-#[doc(hidden)]
-pub use read::check_cluster_name;
 pub use read::keys;
+#[doc(hidden)]
+pub use read::{check_cluster_name, closest};
 #[doc(hidden)]
 pub use tls::{
     AllowedNames, CIPHER_SUITES, KeyPairPaths, PathTemplate, PeerPolicy, TlsConfig, TlsMode,
@@ -300,11 +300,7 @@ impl FullConfig {
 
     /// Reads the configuration in a file.
     pub fn load(path: &Path) -> Result<FullConfig, ConfigError> {
-        let bytes = encoding::read(path).map_err(|source| ConfigError::Unreadable {
-            path: path.to_owned(),
-            source: name_missing_target(path, source),
-        })?;
-        read::config(path, &encoding::decode(path, bytes)?)
+        read::config(path, &read_text(path)?)
     }
 
     /// Reads a configuration that a program has generated. Errors call it `label`. The paths in
@@ -414,7 +410,7 @@ impl Config {
         let ids: Vec<&str> = self.servers.iter().map(|server| server.id.as_str()).collect();
         let (origin, remedy) = match &self.source {
             Source::File(path) => {
-                let meant = read::closest(id, &ids);
+                let meant = closest(id, &ids);
                 let meant = meant.map_or(String::new(), |id| format!("did you mean {id}? "));
                 (
                     path.display().to_string(),
@@ -428,6 +424,19 @@ impl Config {
         };
         Err(ConfigError::UnknownServer { id: id.to_owned(), origin, remedy })
     }
+}
+
+/// Reads a configuration file of bounded size in any Unicode encoding.
+///
+/// # Errors
+/// The file is unreadable, too large, or in another encoding.
+#[doc(hidden)]
+pub fn read_text(path: &Path) -> Result<String, ConfigError> {
+    let bytes = encoding::read(path).map_err(|source| ConfigError::Unreadable {
+        path: path.to_owned(),
+        source: name_missing_target(path, source),
+    })?;
+    encoding::decode(path, bytes)
 }
 
 /// Says of a file that is missing behind a link which one it is.

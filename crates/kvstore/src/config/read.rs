@@ -510,7 +510,8 @@ fn integer(value: &Value<'_>) -> Option<u64> {
 }
 
 /// The name among `known` that `written` was most likely meant to be.
-pub(super) fn closest<'a>(written: &str, known: &[&'a str]) -> Option<&'a str> {
+#[must_use]
+pub fn closest<'a>(written: &str, known: &[&'a str]) -> Option<&'a str> {
     let similar = |name: &&'a str| strsim::normalized_damerau_levenshtein(written, name);
     let best =
         known.iter().copied().max_by(|one, other| similar(one).total_cmp(&similar(other)))?;

@@ -26,6 +26,7 @@ mod bootstrap;
 mod check;
 mod details;
 mod error;
+mod etcd_data;
 mod event_loop;
 mod events;
 mod failover;
@@ -73,6 +74,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 #[doc(hidden)]
 pub use check::check_config;
 pub use error::ServeError;
+#[doc(hidden)]
+pub use etcd_data::EtcdData;
 pub use events::{EVENT_NAMES, Event, Field};
 #[doc(hidden)]
 pub use events::{Level, LogSubscription, Logger, Record};

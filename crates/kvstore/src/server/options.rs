@@ -264,6 +264,7 @@ impl Settings {
 
     /// Opens and locks the data directory, or makes a new one.
     pub(super) fn open_data_dir(&self) -> Result<DataDir, ServeError> {
+        super::etcd_data::refuse(&self.data)?;
         let failed = |source| ServeError::Data { path: self.data.clone(), source };
         let disk = wal::RealDisk::open(&self.data).map_err(failed)?;
         let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();

@@ -1,0 +1,171 @@
+//! Translates `--name` and the `--initial-*` flags: who this server is, and whether it bootstraps a
+//! cluster, joins one, or is a member already.
+
+use std::net::ToSocketAddrs;
+use std::path::PathBuf;
+
+use super::directory::Membership;
+use super::names::{
+    DEFAULT_NAME, DEFAULT_TOKEN, InitialMember, Url, cluster_name, parse_initial_cluster, server_id,
+};
+use super::settings::Settings;
+use super::urls::{PeerListeners, advertised_for};
+use crate::failure::Failure;
+
+const LIST: &str = "initial-cluster";
+pub(super) const ADVERTISE: &str = "initial-advertise-peer-urls";
+
+/// How the server gets into its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    /// It bootstraps the cluster with the listed members, unless they have a cluster already.
+    Bootstrap,
+    /// It joins the cluster of the listed members, whatever its name is.
+    Join,
+    /// Its data directory belongs to a cluster.
+    Restart,
+}
+
+/// This server and the other listed members.
+#[derive(Clone, Debug)]
+pub(super) struct Cluster {
+    pub(super) name: String,
+    pub(super) start: Start,
+    pub(super) id: String,
+    pub(super) me: InitialMember,
+    pub(super) others: Vec<InitialMember>,
+}
+
+pub(super) fn data_directory(settings: &Settings) -> PathBuf {
+    let default = || format!("{}.etcd", settings.text("name").unwrap_or(DEFAULT_NAME));
+    settings.text("data-dir").map_or_else(default, str::to_owned).into()
+}
+
+impl Cluster {
+    pub(super) fn new(
+        settings: &Settings,
+        listeners: &PeerListeners,
+        membership: Option<Membership>,
+    ) -> Result<Cluster, Failure> {
+        let start = match settings.text("initial-cluster-state") {
+            None | Some("new") => Start::Bootstrap,
+            Some("existing") => Start::Join,
+            Some(other) => {
+                let failure =
+                    settings.error("initial-cluster-state", format!("invalid value {other:?}"));
+                return Err(failure.hint("use new or existing"));
+            }
+        };
+        let advertised = match settings.urls(ADVERTISE)?.as_slice() {
+            [] => None,
+            [url] => Some(url.clone()),
+            _ => {
+                return Err(settings
+                    .error(ADVERTISE, "a member can advertise only one peer URL")
+                    .hint("keep the one that all members can reach"));
+            }
+        };
+        let cluster = match membership {
+            Some(membership) => restart(settings, listeners, advertised, membership)?,
+            None => first_start(settings, listeners, advertised, start)?,
+        };
+        if cluster.me.url.has_tls != listeners.has_tls {
+            let flag = if settings.is_set(ADVERTISE) { ADVERTISE } else { LIST };
+            let (url, listen) = (&cluster.me.url, settings.source("listen-peer-urls"));
+            return Err(settings
+                .error(flag, format!("{url} does not have the scheme of {listen}"))
+                .hint("use either http or https in all peer URLs"));
+        }
+        Ok(cluster)
+    }
+}
+
+/// The cluster and its members are those of the directory. The list may be stale or invalid; it only
+/// adds addresses that the certificates of peers may name.
+fn restart(
+    settings: &Settings,
+    listeners: &PeerListeners,
+    advertised: Option<Url>,
+    Membership { id, cluster, address }: Membership,
+) -> Result<Cluster, Failure> {
+    let name = settings.text("name").unwrap_or(&id).to_owned();
+    if server_id(&name) != id {
+        let directory = data_directory(settings);
+        let problem = format!("{} belongs to the member {id}, not {name:?}", directory.display());
+        return Err(settings
+            .error("name", problem)
+            .hint("use that member's name, or another --data-dir"));
+    }
+    let listed = address.map(|address| Url { has_tls: listeners.has_tls, address });
+    let url = advertised.or(listed).ok_or_else(|| {
+        Failure::usage(format!("the data directory does not have the peer URL of {name} yet"))
+            .hint(format!("set --{ADVERTISE}"))
+    })?;
+    let mut others =
+        parse_initial_cluster(settings.text(LIST).unwrap_or_default()).unwrap_or_default();
+    others.retain(|other| server_id(&other.name) != id && other.url.address != url.address);
+    others.truncate(kvstore::config::SERVERS_MAX - 1);
+    Ok(Cluster {
+        name: cluster,
+        start: Start::Restart,
+        id,
+        me: InitialMember { name, url },
+        others,
+    })
+}
+
+fn first_start(
+    settings: &Settings,
+    listeners: &PeerListeners,
+    advertised: Option<Url>,
+    start: Start,
+) -> Result<Cluster, Failure> {
+    let name = settings.text("name").unwrap_or(DEFAULT_NAME);
+    let members = match settings.text(LIST) {
+        Some(list) => parse_initial_cluster(list).map_err(|it| settings.error(LIST, it))?,
+        None => {
+            let url = advertised.clone().unwrap_or_else(|| advertised_for(listeners));
+            vec![InitialMember { name: name.to_owned(), url }]
+        }
+    };
+    let (mut mine, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|it| it.name == name);
+    let me = mine.pop().ok_or_else(|| {
+        settings
+            .error(LIST, format!("this member, {name:?}, is not listed"))
+            .hint("set --name to one of the listed names, or add this member to the list")
+    })?;
+    if let Some(url) = advertised.filter(|url| !is_same_endpoint(url, &me.url)) {
+        let problem = format!(
+            "{name} is listed with {}, but {} is {url}",
+            me.url,
+            settings.source(ADVERTISE)
+        );
+        return Err(settings.error(LIST, problem).hint("use the same URL in both"));
+    }
+    if let Some(other) = others.iter().find(|other| other.url.has_tls != me.url.has_tls) {
+        return Err(settings
+            .error(LIST, format!("{} and {} have different schemes", me.url, other.url))
+            .hint("use either http or https in all peer URLs"));
+    }
+    if start == Start::Join && others.is_empty() {
+        return Err(settings
+            .error(
+                "initial-cluster-state",
+                "`existing` joins a cluster, but no other member is listed",
+            )
+            .detail(format!("{} contains no data of a member", data_directory(settings).display()))
+            .hint("set --initial-cluster to the list that `etcdctl member add` prints"));
+    }
+    let token = settings.text("initial-cluster-token").unwrap_or(DEFAULT_TOKEN);
+    Ok(Cluster { name: cluster_name(token), start, id: server_id(name), me, others })
+}
+
+/// Like etcd, this accepts a host name in one URL and its address in the other.
+fn is_same_endpoint(one: &Url, other: &Url) -> bool {
+    let resolve = |url: &Url| url.address.to_socket_addrs().map(Vec::from_iter).unwrap_or_default();
+    one == other
+        || one.has_tls == other.has_tls && {
+            let addresses = resolve(other);
+            resolve(one).iter().any(|address| addresses.contains(address))
+        }
+}

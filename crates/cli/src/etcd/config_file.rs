@@ -1,0 +1,203 @@
+//! Reads etcd's `--config-file`. Most of its keys are the names of flags.
+//!
+//! etcd skips keys that it does not know. Here they are errors, because a misspelled or misplaced
+//! key may have been meant to protect the server.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use kvstore::config::{ConfigError, closest, read_text};
+
+use super::flags::{self, Flag, Kind};
+use super::settings::{Setting, Settings};
+use super::values::Value;
+use super::yaml::{self, Content, Node};
+use crate::failure::Failure;
+use crate::output::visible_short;
+
+/// The keys of a nested section, and the flag of each.
+type Section = &'static [(&'static str, &'static str)];
+
+const SECTIONS: [(&str, Section); 3] = [
+    (
+        "client-transport-security",
+        &[
+            ("cert-file", "cert-file"),
+            ("key-file", "key-file"),
+            ("client-cert-file", "client-cert-file"),
+            ("client-key-file", "client-key-file"),
+            ("client-cert-auth", "client-cert-auth"),
+            ("trusted-ca-file", "trusted-ca-file"),
+            ("auto-tls", "auto-tls"),
+            ("allowed-hostname", "client-cert-allowed-hostname"),
+        ],
+    ),
+    (
+        "peer-transport-security",
+        &[
+            ("cert-file", "peer-cert-file"),
+            ("key-file", "peer-key-file"),
+            ("client-cert-file", "peer-client-cert-file"),
+            ("client-key-file", "peer-client-key-file"),
+            ("client-cert-auth", "peer-client-cert-auth"),
+            ("trusted-ca-file", "peer-trusted-ca-file"),
+            ("auto-tls", "peer-auto-tls"),
+            ("allowed-cn", "peer-cert-allowed-cn"),
+            ("allowed-hostname", "peer-cert-allowed-hostname"),
+            ("skip-client-san-verification", "peer-skip-client-san-verification"),
+        ],
+    ),
+    (
+        "socket-options",
+        &[("reuse-port", "socket-reuse-port"), ("reuse-address", "socket-reuse-address")],
+    ),
+];
+
+pub(super) fn read(path: &Path) -> Result<Settings, Failure> {
+    let text = read_text(path).map_err(|error| match error {
+        ConfigError::Unreadable { source, .. } => Failure::file("read", path, &source),
+        error => Failure::usage(error.to_string()),
+    })?;
+    parse(&path.display().to_string(), &text)
+}
+
+/// Parses the text of the file that is called `name` in messages.
+pub(super) fn parse(name: &str, text: &str) -> Result<Settings, Failure> {
+    let mut file = File { name, settings: Settings::default() };
+    let root = yaml::parse(text).map_err(|(line, problem)| file.error(line, problem))?;
+    // With etcd's defaults, the server would start empty in the working directory.
+    let root = root.ok_or_else(|| Failure::usage(format!("{name}: the file has no settings")))?;
+    for (key, line, value) in file.entries(&root)? {
+        match SECTIONS.iter().find(|(name, _)| *name == key) {
+            Some((name, section)) => file.section(name, section, value)?,
+            None => file.top_level(&key, line, value)?,
+        }
+    }
+    Ok(file.settings)
+}
+
+struct File<'a> {
+    name: &'a str,
+    settings: Settings,
+}
+
+impl File<'_> {
+    fn error(&self, line: usize, problem: impl Display) -> Failure {
+        Failure::usage(format!("{}:{line}: {problem}", self.name))
+    }
+
+    /// The keys of a mapping with their lines and values. Go matches keys in any case.
+    fn entries<'n>(&self, node: &'n Node) -> Result<Vec<(String, usize, &'n Node)>, Failure> {
+        let expected = |line| {
+            self.error(line, "expected `key: value`")
+                .hint("the file is YAML or JSON, with the names of etcd's flags as keys")
+        };
+        let Content::Map(pairs) = &node.content else { return Err(expected(node.line)) };
+        let entry = |(key, value): &'n (Node, Node)| match &key.content {
+            Content::Scalar(name) => Ok((name.to_ascii_lowercase(), key.line, value)),
+            _ => Err(expected(key.line)),
+        };
+        pairs.iter().map(entry).collect()
+    }
+
+    fn section(&mut self, name: &str, section: Section, node: &Node) -> Result<(), Failure> {
+        if is_empty(node) {
+            return Ok(());
+        }
+        for (key, line, value) in self.entries(node)? {
+            let found = section.iter().find(|(known, _)| *known == key);
+            match found.and_then(|(_, flag)| flags::find(flag)) {
+                Some(flag) => self.set(flag, &format!("{name}.{key}"), line, value)?,
+                None if is_empty(value) => {}
+                None => {
+                    let keys: Vec<&str> = section.iter().map(|(key, _)| *key).collect();
+                    return Err(self.unknown(&key, line, closest(&key, &keys)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn top_level(&mut self, key: &str, line: usize, value: &Node) -> Result<(), Failure> {
+        let nested = SECTIONS.iter().find_map(|(name, section)| {
+            section.iter().find(|(_, flag)| *flag == key).map(|(key, _)| (name, key))
+        });
+        match (flags::find(key), nested) {
+            (Some(flag), None) if key != "config-file" => self.set(flag, key, line, value),
+            _ if is_empty(value) => Ok(()),
+            (_, Some((section, nested))) => Err(self
+                .error(line, format!("etcd does not read {key} at the top level of the file"))
+                .hint(format!("write it as `{nested}`, indented below `{section}:`"))),
+            _ if key == "discovery-config" => Err(self
+                .error(line, "discovery is not supported")
+                .hint("list the members in `initial-cluster`")),
+            _ => {
+                let sections = closest(key, &SECTIONS.map(|(name, _)| name));
+                let meant = sections.filter(|_| matches!(value.content, Content::Map(_)));
+                Err(self.unknown(key, line, meant.or(flags::closest(key))))
+            }
+        }
+    }
+
+    fn unknown(&self, key: &str, line: usize, meant: Option<&str>) -> Failure {
+        let failure = self.error(line, format!("unknown key `{}`", visible_short(key.as_bytes())));
+        match meant.filter(|meant| *meant != key) {
+            Some(meant) => failure.hint(format!("did you mean `{meant}`?")),
+            None => failure.hint("remove it; `kvctl etcd --help` lists the settings"),
+        }
+    }
+
+    fn set(&mut self, flag: Flag, key: &str, line: usize, node: &Node) -> Result<(), Failure> {
+        let source = format!("{key} ({}:{line})", self.name);
+        let invalid = || Failure::usage(format!("{source}: expected a single value or a list"));
+        let text = match &node.content {
+            Content::Null => return Ok(()),
+            Content::Scalar(text) => text.clone(),
+            Content::List(items) => {
+                let items = items.iter().filter_map(|item| match &item.content {
+                    Content::Null => None,
+                    Content::Scalar(text) => Some(Ok(text.as_str())),
+                    _ => Some(Err(invalid())),
+                });
+                items.collect::<Result<Vec<_>, _>>()?.join(",")
+            }
+            Content::Map(_) => return Err(invalid()),
+        };
+        let setting = match typed(flag.kind, &text) {
+            Some(value) => Setting { flag, value, source },
+            None => Setting::parse(flag, &text, source)?,
+        };
+        match self.settings.insert(setting) {
+            Some(earlier) => Err(self
+                .error(line, format!("{key} is already set by {}", earlier.source))
+                .hint("remove one of them")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The spellings that only the file has: YAML 1.1's booleans, floating-point numbers as Helm prints
+/// large integers, and durations in nanoseconds.
+fn typed(kind: Kind, text: &str) -> Option<Value> {
+    let whole = || {
+        let number = text.parse::<f64>().ok().filter(|_| text.contains(['.', 'e', 'E']))?;
+        (number.fract() == 0.0 && number.abs() < 9e18).then_some(number as i64)
+    };
+    match (kind, text.to_ascii_lowercase().as_str()) {
+        (Kind::Bool, "y" | "yes" | "on") => Some(Value::Bool(true)),
+        (Kind::Bool, "n" | "no" | "off") => Some(Value::Bool(false)),
+        (Kind::Integer, _) => whole().map(|number| Value::Integer(number.into())),
+        (Kind::Duration, _) => text.parse().ok().or_else(whole).map(Value::Nanoseconds),
+        _ => None,
+    }
+}
+
+/// Whether a value switches nothing on. Templates list keys with such values.
+fn is_empty(node: &Node) -> bool {
+    match &node.content {
+        Content::Null => true,
+        Content::Scalar(text) => matches!(text.as_str(), "" | "false"),
+        Content::List(items) => items.is_empty(),
+        Content::Map(pairs) => pairs.is_empty(),
+    }
+}

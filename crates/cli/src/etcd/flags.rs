@@ -1,0 +1,318 @@
+//! Every flag of etcd 3.4 to 3.7, and what happens to it. `--help` and `docs/ETCD_FLAGS.md` are
+//! generated from these tables.
+
+use Kind::{Bool, Duration, Integer, Text};
+
+/// The syntax of a flag's value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Bool,
+    Integer,
+    Duration,
+    Text,
+}
+
+/// What happens to a flag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Treatment {
+    /// It is translated to a setting of the server.
+    Honored,
+    /// It has no effect, and the server warns about that.
+    Ignored,
+    /// The server does not start, unless the flag has this value or is empty.
+    Refused { unless: &'static str },
+}
+
+/// Flags with the same treatment and explanation.
+#[derive(Debug)]
+pub(super) struct Group {
+    pub(super) flags: &'static [(&'static str, Kind)],
+    pub(super) treatment: Treatment,
+    /// The setting of an honored flag, the reason for an ignored one, or the alternative to a
+    /// refused one.
+    pub(super) note: &'static str,
+}
+
+/// One flag.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Flag {
+    /// The name in etcd 3.7, without dashes.
+    pub(super) name: &'static str,
+    pub(super) kind: Kind,
+    pub(super) group: &'static Group,
+}
+
+type Flags = &'static [(&'static str, Kind)];
+
+const fn honored(flags: Flags, note: &'static str) -> Group {
+    Group { flags, treatment: Treatment::Honored, note }
+}
+
+const fn ignored(flags: Flags, note: &'static str) -> Group {
+    Group { flags, treatment: Treatment::Ignored, note }
+}
+
+const fn refused(flags: Flags, unless: &'static str, note: &'static str) -> Group {
+    Group { flags, treatment: Treatment::Refused { unless }, note }
+}
+
+pub(super) static HONORED: &[Group] = &[
+    honored(&[("config-file", Text)], "reads these settings from a YAML or JSON file"),
+    honored(&[("name", Text)], "`name` and `id` in `[[server]]`"),
+    honored(&[("data-dir", Text)], "`[node] data`; the default is `NAME.etcd`"),
+    honored(&[("listen-peer-urls", Text)], "`listen`; the scheme selects `[tls.peer] mode`"),
+    honored(&[("initial-advertise-peer-urls", Text)], "`addr`; one URL"),
+    honored(&[("listen-client-urls", Text), ("listen-client-http-urls", Text)], "`http_listen`"),
+    honored(&[("advertise-client-urls", Text)], "`http`"),
+    honored(&[("listen-metrics-urls", Text)], "`metrics_listen`"),
+    honored(&[("initial-cluster", Text)], "one `[[server]]` for each member"),
+    honored(&[("initial-cluster-state", Text)], "`existing` is `kvctl serve --join`"),
+    honored(&[("initial-cluster-token", Text)], "`cluster`"),
+    honored(&[("heartbeat-interval", Integer)], "`[raft] heartbeat`; at least 10 ms"),
+    honored(&[("election-timeout", Integer)], "`[raft] election`, from this value to twice that"),
+    honored(&[("unsafe-no-fsync", Bool)], "`[raft] fsync = \"unsafe-never\"`"),
+    honored(&[("quota-backend-bytes", Integer)], "`[limits] quota`; 2 GiB by default"),
+    honored(&[("max-request-bytes", Integer)], "`[limits] request`; at most 1.5 MiB"),
+    honored(
+        &[("auto-compaction-mode", Text), ("auto-compaction-retention", Text)],
+        "`[history] age` or `revisions`; by default, `compaction = \"clients\"`",
+    ),
+    honored(&[("watch-progress-notify-interval", Duration)], "`[http] watch_progress`"),
+    honored(&[("cert-file", Text), ("key-file", Text)], "`[tls] cert` and `key`"),
+    honored(&[("trusted-ca-file", Text)], "`[tls] client_ca`"),
+    honored(&[("client-cert-auth", Bool)], "`[tls] cn_is_user`"),
+    honored(&[("client-crl-file", Text)], "`[tls] client_crl`"),
+    honored(&[("client-cert-allowed-hostname", Text)], "`[tls] allowed_hosts`"),
+    honored(&[("auto-tls", Bool)], "`[tls] mode = \"auto\"`"),
+    honored(&[("peer-cert-file", Text), ("peer-key-file", Text)], "`[tls.peer] cert` and `key`"),
+    honored(
+        &[("peer-client-cert-file", Text), ("peer-client-key-file", Text)],
+        "`[tls.peer] client_cert` and `client_key`",
+    ),
+    honored(&[("peer-trusted-ca-file", Text)], "`[tls.peer] ca`"),
+    honored(&[("peer-client-cert-auth", Bool)], "`[tls.peer] client_auth`"),
+    honored(&[("peer-crl-file", Text)], "`[tls.peer] crl`"),
+    honored(
+        &[("peer-cert-allowed-cn", Text), ("peer-cert-allowed-hostname", Text)],
+        "`[tls.peer] allowed_cns` and `allowed_hosts`",
+    ),
+    honored(&[("peer-auto-tls", Bool)], "`[tls.peer] mode = \"auto\"`"),
+    honored(
+        &[("tls-min-version", Text), ("tls-max-version", Text)],
+        "`[tls] min_version` and `max_version`",
+    ),
+    honored(&[("cipher-suites", Text)], "`[tls] cipher_suites`: those that kvctl supports"),
+    honored(
+        &[("auth-token", Text), ("auth-token-ttl", Integer)],
+        "`[auth] token_ttl`; 5 minutes by default. `jwt` is refused without `priv-key`",
+    ),
+    honored(&[("log-level", Text), ("log-format", Text)], "the same options of `kvctl serve`"),
+    honored(&[("log-outputs", Text), ("log-output", Text)], "`stderr`, `stdout` or files"),
+];
+
+pub(super) static IGNORED: &[Group] = &[
+    ignored(
+        &[
+            ("backend-batch-interval", Duration),
+            ("backend-batch-limit", Integer),
+            ("backend-bbolt-freelist-type", Text),
+            ("bootstrap-defrag-threshold-megabytes", Integer),
+            ("compaction-batch-limit", Integer),
+            ("compaction-sleep-interval", Duration),
+            ("memory-mlock", Bool),
+            ("experimental-stop-grpc-service-on-defrag", Bool),
+            ("experimental-txn-mode-write-with-shared-buffer", Bool),
+        ],
+        "kvctl keeps its data in memory and does not use bbolt",
+    ),
+    ignored(
+        &[
+            ("snapshot-count", Integer),
+            ("snapshot-catchup-entries", Integer),
+            ("experimental-snapshot-catch-up-entries", Integer),
+            ("max-snapshots", Integer),
+            ("max-wals", Integer),
+        ],
+        "snapshots follow the size of the log, and old files are removed automatically",
+    ),
+    ignored(
+        &[
+            ("corrupt-check-time", Duration),
+            ("compact-hash-check-time", Duration),
+            ("experimental-compact-hash-check-enabled", Bool),
+            ("experimental-initial-corrupt-check", Bool),
+        ],
+        "the checksums of the log and of snapshots are always verified",
+    ),
+    ignored(
+        &[
+            ("pre-vote", Bool),
+            ("strict-reconfig-check", Bool),
+            ("experimental-enable-lease-checkpoint", Bool),
+            ("experimental-enable-lease-checkpoint-persist", Bool),
+        ],
+        "always enabled",
+    ),
+    ignored(
+        &[("max-txn-ops", Integer), ("max-concurrent-streams", Integer), ("max-learners", Integer)],
+        "the limits are fixed; a transaction has at most 128 operations in each list",
+    ),
+    ignored(
+        &[
+            ("initial-election-tick-advance", Bool),
+            ("raft-read-timeout", Duration),
+            ("raft-write-timeout", Duration),
+            ("grpc-keepalive-interval", Duration),
+            ("grpc-keepalive-min-time", Duration),
+            ("grpc-keepalive-timeout", Duration),
+            ("socket-reuse-address", Bool),
+            ("socket-reuse-port", Bool),
+            ("experimental-set-member-localaddr", Bool),
+            ("experimental-wait-cluster-ready-timeout", Duration),
+        ],
+        "kvctl uses its own timeouts and socket options",
+    ),
+    ignored(
+        &[("client-cert-file", Text), ("client-key-file", Text)],
+        "the gateway does not connect to its own server",
+    ),
+    ignored(&[("peer-skip-client-san-verification", Bool)], "a peer's certificate must name it"),
+    ignored(&[("self-signed-cert-validity", Integer)], "the validity is fixed"),
+    ignored(&[("cors", Text)], "requests from other origins are always rejected"),
+    ignored(
+        &[
+            ("enable-pprof", Bool),
+            ("metrics", Text),
+            ("enable-distributed-tracing", Bool),
+            ("distributed-tracing-address", Text),
+            ("distributed-tracing-instance-id", Text),
+            ("distributed-tracing-sampling-rate", Integer),
+            ("distributed-tracing-service-name", Text),
+        ],
+        "there is one set of metrics, and no profiling or tracing",
+    ),
+    ignored(
+        &[
+            ("logger", Text),
+            ("debug", Bool),
+            ("log-package-levels", Text),
+            ("enable-log-rotation", Bool),
+            ("log-rotation-config-json", Text),
+            ("warning-apply-duration", Duration),
+            ("warning-unary-request-duration", Duration),
+        ],
+        "kvctl has its own log events; rotate a log file with logrotate's `copytruncate`",
+    ),
+    ignored(
+        &[
+            ("feature-gates", Text),
+            ("downgrade-check-time", Duration),
+            ("next-cluster-version-compatible", Bool),
+        ],
+        "they concern etcd's own features and versions",
+    ),
+    ignored(
+        &[("enable-v2", Bool), ("experimental-enable-v2v3", Text), ("v2-deprecation", Text)],
+        "there is no v2 API",
+    ),
+    ignored(
+        &[
+            ("discovery-cacert", Text),
+            ("discovery-cert", Text),
+            ("discovery-dial-timeout", Duration),
+            ("discovery-fallback", Text),
+            ("discovery-insecure-skip-tls-verify", Bool),
+            ("discovery-insecure-transport", Bool),
+            ("discovery-keepalive-time", Duration),
+            ("discovery-keepalive-timeout", Duration),
+            ("discovery-key", Text),
+            ("discovery-password", Text),
+            ("discovery-proxy", Text),
+            ("discovery-request-timeout", Duration),
+            ("discovery-srv-name", Text),
+            ("discovery-user", Text),
+            ("proxy-dial-timeout", Integer),
+            ("proxy-failure-wait", Integer),
+            ("proxy-read-timeout", Integer),
+            ("proxy-refresh-interval", Integer),
+            ("proxy-write-timeout", Integer),
+        ],
+        "they have no effect without discovery or the proxy, which are refused",
+    ),
+];
+
+pub(super) static REFUSED: &[Group] = &[
+    refused(
+        &[
+            ("discovery", Text),
+            ("discovery-endpoints", Text),
+            ("discovery-srv", Text),
+            ("discovery-token", Text),
+        ],
+        "",
+        "list the members in `--initial-cluster`",
+    ),
+    refused(
+        &[("force-new-cluster", Bool)],
+        "false",
+        "run `kvctl recover --data DIR` once, then start without this flag",
+    ),
+    refused(&[("wal-dir", Text)], "", "put `--data-dir`, which contains the log, on that disk"),
+    refused(&[("proxy", Text)], "off", "connect clients to the members, or use a TCP proxy"),
+    refused(
+        &[("enable-grpc-gateway", Bool)],
+        "true",
+        "the gateway is always served, with the same TLS and permissions as gRPC; remove the flag",
+    ),
+    refused(
+        &[("host-whitelist", Text)],
+        "*",
+        "use https client URLs, for which etcd does not check the host either, and remove the flag",
+    ),
+    refused(
+        &[("bcrypt-cost", Integer)],
+        "10",
+        "passwords are hashed with cost 10; remove the flag",
+    ),
+];
+
+/// The flags that earlier versions of etcd spell with the prefix `experimental-`.
+pub(super) const FORMERLY_EXPERIMENTAL: [&str; 19] = [
+    "backend-bbolt-freelist-type",
+    "bootstrap-defrag-threshold-megabytes",
+    "compact-hash-check-time",
+    "compaction-batch-limit",
+    "compaction-sleep-interval",
+    "corrupt-check-time",
+    "distributed-tracing-address",
+    "distributed-tracing-instance-id",
+    "distributed-tracing-sampling-rate",
+    "distributed-tracing-service-name",
+    "downgrade-check-time",
+    "enable-distributed-tracing",
+    "max-learners",
+    "memory-mlock",
+    "peer-skip-client-san-verification",
+    "snapshot-catchup-entries",
+    "warning-apply-duration",
+    "warning-unary-request-duration",
+    "watch-progress-notify-interval",
+];
+
+pub(super) fn all() -> impl Iterator<Item = Flag> {
+    let groups = [HONORED, IGNORED, REFUSED].into_iter().flatten();
+    groups.flat_map(|group| group.flags.iter().map(move |&(name, kind)| Flag { name, kind, group }))
+}
+
+/// The flag with this name, which has no leading dashes.
+pub(super) fn find(name: &str) -> Option<Flag> {
+    let renamed =
+        name.strip_prefix("experimental-").filter(|it| FORMERLY_EXPERIMENTAL.contains(it));
+    all().find(|flag| flag.name == renamed.unwrap_or(name))
+}
+
+/// The name that an unknown one was most likely meant to be.
+pub(super) fn closest(name: &str) -> Option<&'static str> {
+    let names: Vec<&str> = all().map(|flag| flag.name).collect();
+    kvstore::config::closest(name.get(..name.floor_char_boundary(100))?, &names)
+}

@@ -1,0 +1,110 @@
+//! Rewords the server's advice for an operator who uses etcd's flags and `etcdctl`.
+
+use kvstore::server::{EtcdData, Field, Record, ServeError};
+
+use super::cluster::Cluster;
+use super::names::server_id;
+use super::translation::{LABEL, Translation};
+use crate::failure::Failure;
+use crate::quote::quoted;
+
+/// Phrases of the server's messages, and what replaces each. Earlier ones are replaced first.
+const PHRASES: [(&str, &str); 9] = [
+    (
+        "a different server list or cluster name in its configuration file; start all servers \
+         with the same file",
+        "a different --initial-cluster or --initial-cluster-token; start all members with the same",
+    ),
+    ("this server's configuration names", "--initial-cluster-token is"),
+    (
+        "start this server with the configuration of its own cluster",
+        "correct --initial-cluster or the token",
+    ),
+    ("the configuration file", "--initial-cluster"),
+    ("--join and the address of", "--initial-cluster-state=existing and a list that includes"),
+    ("--join", "--initial-cluster-state=existing"),
+    ("--addr ", "--initial-advertise-peer-urls "),
+    ("--insecure: ", "--listen-peer-urls has an http URL: "),
+    ("fsync is \"unsafe-never\"", "--unsafe-no-fsync"),
+];
+
+/// The replacements for one server.
+#[derive(Clone, Debug)]
+pub(super) struct Hints(Vec<(String, String)>);
+
+impl Hints {
+    pub(super) fn new(cluster: &Cluster) -> Hints {
+        let mut phrases = Vec::new();
+        for member in [&cluster.me].into_iter().chain(&cluster.others) {
+            let (id, address) = (server_id(&member.name), &member.url.address);
+            let (name, url) = (quoted(&member.name), quoted(member.url.to_string()));
+            let add = format!("etcdctl member add {name} --peer-urls={url}");
+            for address in [quoted(address), format!("'{address}'"), address.clone()] {
+                phrases.push((format!("kvctl member add {id} {address}"), add.clone()));
+            }
+            let replace = format!("`etcdctl member remove` with its ID, and `{add}`");
+            phrases.push((format!("`kvctl member replace {id}`"), replace));
+        }
+        phrases.extend(PHRASES.map(|(ours, etcds)| (ours.to_owned(), etcds.to_owned())));
+        Hints(phrases)
+    }
+
+    fn reworded(&self, text: &str) -> String {
+        self.0.iter().fold(text.to_owned(), |text, (ours, etcds)| match text.contains(ours) {
+            true => text.replace(ours, etcds),
+            false => text,
+        })
+    }
+
+    pub(super) fn reword(&self, record: &mut Record) {
+        if !matches!(record.name, "waiting" | "joining" | "stuck" | "refused" | "warning" | "fatal")
+        {
+            return;
+        }
+        record.message = self.reworded(&record.message);
+        for (_, field) in &mut record.fields {
+            if let Field::Text(text) = field {
+                *text = self.reworded(text);
+            }
+        }
+        if record.name == "waiting" {
+            record.message += "; unlike etcd, kvctl needs every member of --initial-cluster to \
+                               start once, not only a majority";
+        }
+    }
+}
+
+/// The error with which the server has stopped, or has not started.
+pub(super) fn failure(error: ServeError, translation: &Translation) -> Failure {
+    let hints = Hints::new(&translation.cluster);
+    match &error {
+        ServeError::Config(error) => return translation.explain(error),
+        ServeError::Listen { .. } => {
+            return Failure::usage(translation.with_flags(&error.to_string()));
+        }
+        _ => {}
+    }
+    let text = hints.reworded(&error.to_string().replace(&format!("{LABEL}: "), ""));
+    let failure = Failure::usage(text.lines().next().unwrap_or_default());
+    match EtcdData::in_error(&error) {
+        Some(EtcdData::Only) => migration_steps(failure, translation),
+        _ => text.lines().skip(1).fold(failure, Failure::detail),
+    }
+}
+
+fn migration_steps(failure: Failure, translation: &Translation) -> Failure {
+    let Translation { settings, cluster, data, .. } = translation;
+    let mut restore = format!(
+        "kvctl snapshot restore FILE --data-dir {} --name {} --initial-advertise-peer-urls {}",
+        quoted(data),
+        quoted(&cluster.me.name),
+        quoted(cluster.me.url.to_string()),
+    );
+    for flag in ["initial-cluster", "initial-cluster-token"] {
+        restore.extend(settings.text(flag).map(|value| format!(" --{flag} {}", quoted(value))));
+    }
+    failure
+        .hint("while etcd is running, save a snapshot: etcdctl snapshot save FILE")
+        .hint("stop etcd, and move its data directory away on every member")
+        .verbatim(format!("hint: on one member only, run: {restore}"))
+}

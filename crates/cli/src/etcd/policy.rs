@@ -1,0 +1,117 @@
+//! Decides which settings count, and reports those that are ignored or refused.
+
+use std::path::Path;
+
+use super::arguments::Variables;
+use super::config_file;
+use super::flags::Treatment;
+use super::settings::{Setting, Settings};
+use super::values::Value;
+use crate::failure::Failure;
+
+/// The honored flags that protect data or access.
+const PROTECTIONS: [&str; 21] = [
+    "data-dir",
+    "initial-cluster",
+    "initial-cluster-state",
+    "cert-file",
+    "key-file",
+    "trusted-ca-file",
+    "client-cert-auth",
+    "client-crl-file",
+    "client-cert-allowed-hostname",
+    "auto-tls",
+    "peer-cert-file",
+    "peer-key-file",
+    "peer-trusted-ca-file",
+    "peer-client-cert-auth",
+    "peer-crl-file",
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
+    "peer-auto-tls",
+    "tls-min-version",
+    "cipher-suites",
+    "auth-token-ttl",
+];
+
+/// Returns the settings of the configuration file if there is one, and otherwise the flags and
+/// variables. None of them is refused.
+pub(super) fn effective(
+    mut flags: Settings,
+    variables: &Variables,
+    warnings: &mut Vec<String>,
+) -> Result<Settings, Failure> {
+    let file = flags.text("config-file").map(Path::new).or(variables.config_file().map(Path::new));
+    let settings = match file {
+        Some(path) => {
+            let settings = config_file::read(path)?;
+            let overridden = flags.iter().cloned().chain(variables.overridden());
+            warnings.extend(check_overridden(overridden, &settings, path)?);
+            settings
+        }
+        None => {
+            variables.merge_into(&mut flags)?;
+            flags
+        }
+    };
+    check_refused(&settings)?;
+    let is_ignored = |it: &&Setting| it.flag.group.treatment == Treatment::Ignored;
+    let ignored = settings.iter().filter(is_ignored).map(|setting| setting.source.as_str());
+    warnings.extend(listing("these settings have no effect in kvctl", ignored));
+    let unknown = variables.unknown.iter().map(String::as_str);
+    warnings.extend(listing("these variables are not settings of etcd", unknown));
+    Ok(settings)
+}
+
+fn listing<'a>(what: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let names: Vec<&str> = names.collect();
+    (!names.is_empty()).then(|| format!("{what}: {}", names.join(", ")))
+}
+
+pub(super) fn check_refused(settings: &Settings) -> Result<(), Failure> {
+    match settings.iter().find(|setting| is_refused(setting)) {
+        Some(Setting { source, flag, .. }) => {
+            Err(Failure::usage(format!("{source} is not supported")).hint(flag.group.note))
+        }
+        None => Ok(()),
+    }
+}
+
+fn is_refused(setting: &Setting) -> bool {
+    let Treatment::Refused { unless } = setting.flag.group.treatment else { return false };
+    match (&setting.value, Value::parse(setting.flag.kind, unless)) {
+        // The only such number is bcrypt's cost, and a lower one requests less protection.
+        (Value::Integer(given), Ok(Value::Integer(ours))) => *given > ours,
+        (Value::Text(text), _) => !text.is_empty() && text != unless,
+        (value, harmless) => Ok(value) != harmless.as_ref(),
+    }
+}
+
+/// etcd ignores flags and variables if it has a configuration file. Returns the warning about that,
+/// or fails if one of them requests a protection that the file does not provide.
+fn check_overridden(
+    overridden: impl Iterator<Item = Setting>,
+    file: &Settings,
+    path: &Path,
+) -> Result<Option<String>, Failure> {
+    let overridden: Vec<Setting> = overridden.filter(|it| it.flag.name != "config-file").collect();
+    let protects = |setting: &Setting| {
+        let is_default = matches!(
+            (setting.flag.name, &setting.value),
+            ("initial-cluster-state" | "tls-min-version", Value::Text(text))
+                if text == "new" || text == "TLS1.2"
+        );
+        is_refused(setting)
+            || PROTECTIONS.contains(&setting.flag.name) && setting.is_set() && !is_default
+    };
+    let is_dropped = |it: &&Setting| protects(it) && !file.get(it.flag.name).is_some_and(protects);
+    let path = path.display();
+    if let Some(Setting { source, .. }) = overridden.iter().find(is_dropped) {
+        return Err(Failure::usage(format!(
+            "{source} protects data or access, but only the settings in {path} would be used"
+        ))
+        .hint(format!("move it into the file, or remove {source}")));
+    }
+    let what = format!("only {path} is used, as in etcd; these settings are ignored");
+    Ok(listing(&what, overridden.iter().map(|setting| setting.source.as_str())))
+}

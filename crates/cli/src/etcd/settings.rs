@@ -1,0 +1,115 @@
+//! The values that were given for etcd's flags, each with the place where the user wrote it.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use super::flags::Flag;
+use super::names::{Url, parse_url};
+use super::values::Value;
+use crate::failure::Failure;
+
+/// The value of one flag.
+#[derive(Clone, Debug)]
+pub(super) struct Setting {
+    pub(super) flag: Flag,
+    pub(super) value: Value,
+    /// How messages refer to it: as a flag, a variable, or a key in a file.
+    pub(super) source: String,
+}
+
+/// The settings by the names of their flags.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Settings(BTreeMap<&'static str, Setting>);
+
+impl Setting {
+    pub(super) fn parse(flag: Flag, text: &str, source: String) -> Result<Setting, Failure> {
+        match Value::parse(flag.kind, text) {
+            Ok(value) => Ok(Setting { flag, value, source }),
+            Err(expected) => {
+                let shown = text.get(..text.floor_char_boundary(100)).unwrap_or_default();
+                Err(Failure::usage(format!("{source}: invalid value {shown:?}"))
+                    .hint(format!("use {expected}")))
+            }
+        }
+    }
+
+    /// Whether it is neither empty nor false.
+    pub(super) fn is_set(&self) -> bool {
+        self.value != Value::Bool(false) && self.value != Value::Text(String::new())
+    }
+}
+
+impl Settings {
+    /// Adds a setting, and returns the one that it replaces.
+    pub(super) fn insert(&mut self, setting: Setting) -> Option<Setting> {
+        self.0.insert(setting.flag.name, setting)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Setting> {
+        self.0.values()
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Setting> {
+        debug_assert!(super::flags::find(name).is_some(), "{name} is not a flag");
+        self.0.get(name)
+    }
+
+    /// Whether the flag was given, and is neither empty nor false.
+    pub(super) fn is_set(&self, name: &str) -> bool {
+        self.get(name).is_some_and(Setting::is_set)
+    }
+
+    /// An empty text counts as unset.
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        match &self.get(name)?.value {
+            Value::Text(text) if !text.is_empty() => Some(text),
+            _ => None,
+        }
+    }
+
+    /// An integer, or a duration in nanoseconds.
+    pub(super) fn number(&self, name: &str) -> Option<i128> {
+        match self.get(name)?.value {
+            Value::Integer(number) => Some(number),
+            Value::Nanoseconds(number) => Some(number.into()),
+            _ => None,
+        }
+    }
+
+    /// The items of a comma-separated list.
+    pub(super) fn list(&self, name: &str) -> Vec<&str> {
+        let items = self.text(name).unwrap_or_default().split(',');
+        items.map(str::trim).filter(|item| !item.is_empty()).collect()
+    }
+
+    /// The distinct URLs of a list.
+    pub(super) fn urls(&self, name: &str) -> Result<Vec<Url>, Failure> {
+        const URLS_MAX: usize = 64;
+        let items = self.list(name);
+        if items.len() > URLS_MAX {
+            return Err(self.error(name, format!("too many URLs (limit {URLS_MAX})")));
+        }
+        let mut urls = Vec::new();
+        for item in items {
+            let url = parse_url(item).map_err(|problem| self.error(name, problem))?;
+            if !urls.contains(&url) {
+                urls.push(url);
+            }
+        }
+        Ok(urls)
+    }
+
+    /// How messages refer to a flag, also to one that was not given.
+    pub(super) fn source(&self, name: &str) -> String {
+        self.get(name).map_or_else(|| format!("--{name}"), |setting| setting.source.clone())
+    }
+
+    /// A sentence about a flag.
+    pub(super) fn about(&self, name: &str, text: impl Display) -> String {
+        format!("{}: {text}", self.source(name))
+    }
+
+    pub(super) fn error(&self, name: &str, problem: impl Display) -> Failure {
+        Failure::usage(self.about(name, problem))
+    }
+}

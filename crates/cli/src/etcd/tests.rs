@@ -1,0 +1,231 @@
+//! Tests of the parsers and of the translation. None of them starts a server.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::Path;
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::RngSeed;
+
+use super::arguments::{self, Variables};
+use super::flags::{self, Group, Kind, Treatment};
+use super::names::{cluster_name, server_id};
+use super::settings::Settings;
+use super::translation::Translation;
+use super::values::Value;
+use super::{config_file, policy};
+use crate::failure::Failure;
+
+fn parse(words: &[impl AsRef<str>]) -> Result<Settings, Failure> {
+    let words: Vec<OsString> = words.iter().map(|word| word.as_ref().into()).collect();
+    Ok(arguments::parse(&words)?.1)
+}
+
+fn translate(settings: Settings) -> Result<(Translation, Vec<String>), Failure> {
+    let mut warnings = Vec::new();
+    policy::check_refused(&settings)?;
+    let translation = Translation::new(settings, None, &mut warnings)?;
+    translation.configuration()?;
+    Ok((translation, warnings))
+}
+
+#[test]
+fn derived_names_never_change() {
+    assert_eq!(server_id("cp-1.example.com"), "cp-1.example.com");
+    assert_eq!(
+        server_id("ip-10-0-0-1.eu-central-1.compute.internal"),
+        "ip-10-0-0-1.eu-centra-bc2dd44b34"
+    );
+    assert_eq!(cluster_name("/my token"), "my-token-8c206f1916");
+}
+
+#[test]
+fn values_have_the_syntax_of_go() {
+    for (text, expected) in [("010", 8), ("0x1F", 31), ("-1", -1), ("+1_000", 1000), ("0b11", 3)] {
+        assert_eq!(Value::parse(Kind::Integer, text), Ok(Value::Integer(expected)), "{text}");
+    }
+    for (text, ms) in
+        [("0", 0), ("1h30m", 5_400_000), ("1.5s", 1500), (".5s", 500), ("-2.s", -2000)]
+    {
+        assert_eq!(Value::parse(Kind::Duration, text), Ok(Value::Nanoseconds(ms * 1_000_000)));
+    }
+    for (kind, texts) in [
+        (Kind::Integer, ["", "08", "1_", "++1", "1e3", "18446744073709551616"]),
+        (Kind::Duration, ["", "5", "1d", ".s", "1.2.3s", "2562048h"]),
+        (Kind::Bool, ["", "yes", "tRUE", "2", " true", "on"]),
+    ] {
+        assert_eq!(texts.into_iter().find(|text| Value::parse(kind, text).is_ok()), None);
+    }
+}
+
+#[test]
+fn flags_become_these_settings() {
+    let clients = "--listen-client-urls=https://127.0.0.1:1 --cert-file=c --key-file=k";
+    let peers = "--listen-peer-urls=https://127.0.0.1:2 --peer-cert-file=c --peer-key-file=k";
+    for (line, expected, warnings) in [
+        ("", "election = \"1000ms..2000ms\"\n\n[limits]\nquota = 2147483648\n", 0),
+        ("", "compaction = \"clients\"\n\n[auth]\ntoken_ttl = \"300s\"", 0),
+        ("--heartbeat-interval=1 --election-timeout=5", "election = \"50ms..100ms\"", 2),
+        ("--quota-backend-bytes=5120", "quota = 65536", 1),
+        ("--quota-backend-bytes=-1", "quota = 1099511627776", 0),
+        ("--max-request-bytes=1000", "request = 1000", 0),
+        ("--max-request-bytes=10485760", "quota = 2147483648\n\n", 1),
+        ("--auto-compaction-retention=2", "age = \"7200s\"\nsize = 2147483648", 0),
+        ("--auto-compaction-retention=30m", "age = \"1800s\"", 0),
+        ("--auto-compaction-retention=9 --auto-compaction-mode=revision", "revisions = 9", 0),
+        ("--auth-token=jwt,priv-key=k,ttl=3s --auth-token-ttl=9", "token_ttl = \"3s\"", 1),
+        ("--cert-file=c --key-file=k --bcrypt-cost=4 --wal-dir= --proxy=off", "[auth]", 1),
+        (&format!("{clients} --trusted-ca-file=ca"), "client_ca = \"ca\"\ncn_is_user = false", 0),
+        (&format!("{clients} --client-cert-auth"), "\"{system}\"\ncn_is_user = true", 0),
+        (&format!("{clients} --auto-tls"), "mode = \"on\"", 1),
+        (
+            &format!("{clients} --cipher-suites=TLS_RSA_WITH_RC4_128_SHA"),
+            "min_version = \"1.3\"",
+            1,
+        ),
+        (
+            &format!("{clients} --cipher-suites=TLS_X,TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305"),
+            "cipher_suites = [\"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256\"]",
+            0,
+        ),
+        (peers, "ca = \"{system}\"\nclient_auth = false", 0),
+        (&format!("{peers} --peer-trusted-ca-file=ca"), "ca = \"ca\"\nclient_auth = true", 0),
+    ] {
+        let settings = parse(&Vec::from_iter(line.split_whitespace())).unwrap();
+        let (translation, warned) = translate(settings).unwrap();
+        let text = translation.document.text();
+        assert!(text.contains(expected), "{line}:\n{text}");
+        assert_eq!(warned.len(), warnings, "{line}: {warned:?}");
+    }
+}
+
+#[test]
+fn a_bad_file_is_refused_with_its_line() {
+    let level =
+        |at: usize| format!("k{at}: &a{at} [{}]\n", vec![format!("*a{}", at - 1); 9].join(","));
+    let aliases = format!("k0: &a0 x\n{}", (1..30).map(level).collect::<String>());
+    for (text, expected) in [
+        ("# nothing\n", "f: the file has no settings"),
+        ("ETCD_NAME=s1", "f:1: expected `key: value`"),
+        ("name: a\nNAME: b", "f:2: name is already set by name (f:1)"),
+        ("name: a\n---\nname: b", "f:3: the file contains a second YAML document"),
+        ("name: a\n\0\nwal-dir: b", "f:2: the file contains a NUL byte"),
+        ("client-cert-auth: true", "below `client-transport-security:`"),
+        ("peer-transport-securty:\n  auto-tls: true", "did you mean `peer-transport-security`?"),
+        ("client-transport-security:\n  allowed-cn: [a]", "f:2: unknown key `allowed-cn`"),
+        ("\nheartbeat-interval: 1.5", "heartbeat-interval (f:2): invalid value"),
+        ("name: &a [*a]", "inside its anchor"),
+        (&"- ".repeat(100_000), "nested too deeply"),
+        (&aliases, "too many values"),
+    ] {
+        let error = config_file::parse("f", text).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+/// A flag with a value that is plausible for it, or one that is not.
+fn setting() -> impl Strategy<Value = (&'static str, String)> {
+    let honored = flags::all().filter(|flag| flag.group.treatment == Treatment::Honored);
+    select(Vec::from_iter(honored)).prop_flat_map(|flag| {
+        let plausible: &[&str] = match flag.kind {
+            Kind::Bool => &["true", "0"],
+            Kind::Integer => &["0", "1", "100", "5000", "-1", "18446744073709551615"],
+            Kind::Duration => &["0", "1ns", "5s", "-1s", "2562047h"],
+            _ if flag.name.ends_with("-urls") => {
+                &["http://127.0.0.1:1", "https://127.0.0.1:2", "https://[::1]:3,http://127.0.0.1:4"]
+            }
+            _ => &["a", "a=http://127.0.0.1:1", "revision", "TLS1.3", "1h", "9999999999999999999"],
+        };
+        let value = prop_oneof![9 => select(plausible).prop_map(str::to_owned), 1 => "(?s).{1,12}"];
+        (Just(flag.name), value)
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 2000,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn every_spelling_has_the_same_result(given in prop::collection::vec(setting(), 0..6)) {
+        let result = |settings: Result<Settings, Failure>| {
+            settings.and_then(translate).map(|(translation, _)| translation.printed())
+        };
+        let attached = Vec::from_iter(given.iter().map(|(name, value)| format!("--{name}={value}")));
+        let expected = result(parse(&attached));
+        if let Err(error) = &expected {
+            prop_assert!(error.to_string().contains("--"), "no flag is named: {error}");
+        }
+        let separate = given.iter().flat_map(|(name, value)| match flags::find(name).unwrap().kind {
+            Kind::Bool => vec![format!("-{name}={value}")],
+            _ => vec![format!("-{name}"), value.clone()],
+        });
+        prop_assert_eq!(&result(parse(&Vec::from_iter(separate))), &expected);
+
+        let distinct: BTreeSet<&str> = given.iter().map(|(name, _)| *name).collect();
+        let variable = |name: &str| format!("ETCD_{}", name.to_uppercase().replace('-', "_"));
+        let variables = given.iter().map(|(name, value)| (variable(name).into(), value.into()));
+        let mut settings = Settings::default();
+        let merged = Variables::new(variables).merge_into(&mut settings).map(|()| settings);
+        let expected = expected.ok().filter(|_| distinct.len() == given.len());
+        prop_assert_eq!(result(merged).ok(), expected);
+    }
+
+    #[test]
+    fn a_file_is_read_or_refused_by_name(
+        pieces in prop::collection::vec(
+            prop_oneof![
+                "(name|log-outputs|peer-transport-security|auto-tls): ",
+                "[\\[\\]{}:,\\n \"'#&*!|>?a-]{1,3}",
+                "(?s).",
+            ],
+            0..12,
+        )
+    ) {
+        if let Err(error) = config_file::parse("FILE", &pieces.concat()) {
+            prop_assert!(error.to_string().contains("FILE:"), "{error}");
+        }
+    }
+}
+
+fn table(heading: &str, groups: &[Group]) -> String {
+    let row = |group: &Group| {
+        let mark = |name| if flags::FORMERLY_EXPERIMENTAL.contains(name) { "†" } else { "" };
+        let names = group.flags.iter().map(|(name, _)| format!("`--{name}`{}", mark(name)));
+        let accepted = match group.treatment {
+            Treatment::Refused { unless: "" } => " empty |".to_owned(),
+            Treatment::Refused { unless } => format!(" `{unless}` |"),
+            _ => String::new(),
+        };
+        format!("| {} |{accepted} {} |\n", Vec::from_iter(names).join(", "), group.note)
+    };
+    let rule = "|---".repeat(heading.matches('|').count() - 1);
+    format!("{heading}\n{rule}|\n{}", groups.iter().map(row).collect::<String>())
+}
+
+#[test]
+fn the_manual_has_the_tables_of_flags() {
+    const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p kvctl --lib tables_of_flags";
+    let names: BTreeSet<&str> = flags::all().map(|flag| flag.name).collect();
+    assert_eq!(names.len(), flags::all().count(), "a flag is listed twice");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/ETCD_FLAGS.md");
+    let file = std::fs::read_to_string(&path).unwrap();
+    let mut page = file.clone();
+    for (heading, groups) in [
+        ("| Flag | Setting |", flags::HONORED),
+        ("| Flag | Reason |", flags::IGNORED),
+        ("| Flag | Accepted value | Alternative |", flags::REFUSED),
+    ] {
+        let start = page.find(heading).unwrap();
+        let end = page[start..].find("\n\n").map_or(page.len(), |at| start + at + 1);
+        page.replace_range(start..end, &table(heading, groups));
+    }
+    match std::env::var_os("UPDATE_DOCS") {
+        Some(_) => std::fs::write(&path, page).unwrap(),
+        None => assert!(page == file, "docs/ETCD_FLAGS.md is out of date; run: {UPDATE}"),
+    }
+}

@@ -1,0 +1,250 @@
+//! Translates the TLS flags. As in etcd:
+//!
+//! - The scheme of a listen URL decides whether that listener uses TLS.
+//! - A trusted CA alone makes certificates mandatory, and so does `--client-cert-auth` alone, with
+//!   the system's CAs.
+//! - The common name is a user only with `--client-cert-auth`.
+//! - Certificate files take precedence over auto-TLS.
+//!
+//! etcd starts even if a flag that verifies the other side can have no effect. That is refused.
+
+use kvstore::config::CIPHER_SUITES;
+
+use super::document::Document;
+use super::settings::Settings;
+use crate::failure::Failure;
+
+/// The value of a CA key that stands for the CAs of the operating system.
+const SYSTEM_CAS: &str = "{system}";
+
+/// The flags for clients, or those for peers.
+struct Side {
+    name: &'static str,
+    cert: &'static str,
+    key: &'static str,
+    auto: &'static str,
+    ca: &'static str,
+    cert_auth: &'static str,
+    /// The flags that reject some of the certificates that the CA has signed.
+    restrictions: &'static [&'static str],
+}
+
+const CLIENTS: Side = Side {
+    name: "client",
+    cert: "cert-file",
+    key: "key-file",
+    auto: "auto-tls",
+    ca: "trusted-ca-file",
+    cert_auth: "client-cert-auth",
+    restrictions: &["client-crl-file", "client-cert-allowed-hostname"],
+};
+
+const PEERS: Side = Side {
+    name: "peer",
+    cert: "peer-cert-file",
+    key: "peer-key-file",
+    auto: "peer-auto-tls",
+    ca: "peer-trusted-ca-file",
+    cert_auth: "peer-client-cert-auth",
+    restrictions: &["peer-crl-file", "peer-cert-allowed-cn", "peer-cert-allowed-hostname"],
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    Off,
+    On,
+    Auto,
+}
+
+/// For each side, the flag that has an https URL.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HttpsFlags {
+    pub(super) clients: Option<&'static str>,
+    pub(super) peers: Option<&'static str>,
+}
+
+pub(super) fn write(
+    settings: &Settings,
+    https: HttpsFlags,
+    document: &mut Document,
+    warnings: &mut Vec<String>,
+) -> Result<(), Failure> {
+    let clients = CLIENTS.mode(settings, https.clients, warnings)?;
+    let peers = PEERS.mode(settings, https.peers, warnings)?;
+    let versions = versions(settings)?;
+    if (clients, peers) == (Mode::Off, Mode::Off) {
+        return Ok(());
+    }
+    document.table("[tls]");
+    CLIENTS.write_identity(settings, clients, document);
+    if CLIENTS.requires_certificates(settings) {
+        CLIENTS.write_ca(settings, "client_ca", document);
+        document.set("cn_is_user", settings.is_set(CLIENTS.cert_auth));
+        write_path(settings, "client-crl-file", "client_crl", document);
+        write_list(settings, "client-cert-allowed-hostname", "allowed_hosts", document);
+    }
+    write_protocol(settings, versions, document, warnings)?;
+    document.table("[tls.peer]");
+    PEERS.write_identity(settings, peers, document);
+    document.set("guards_clients", true);
+    if peers == Mode::On {
+        write_peer_verification(settings, document)?;
+    }
+    Ok(())
+}
+
+impl Side {
+    fn requires_certificates(&self, settings: &Settings) -> bool {
+        settings.is_set(self.ca) || settings.is_set(self.cert_auth)
+    }
+
+    fn mode(
+        &self,
+        settings: &Settings,
+        https: Option<&str>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Mode, Failure> {
+        let Side { name, cert, key, auto, ca, .. } = *self;
+        let first_set =
+            |flags: &[&'static str]| flags.iter().copied().find(|it| settings.is_set(it));
+        let restriction = first_set(self.restrictions);
+        let verification = first_set(&[self.cert_auth, ca]).or(restriction);
+        let Some(https) = https else {
+            let problem = format!("it has no effect, because no {name} listener has an https URL");
+            if let Some(flag) = verification {
+                let hint = format!("use https in --listen-{name}-urls, or remove this setting");
+                return Err(settings.error(flag, problem).hint(hint));
+            }
+            warnings.extend(first_set(&[cert, key, auto]).map(|it| settings.about(it, problem)));
+            return Ok(Mode::Off);
+        };
+        if check_pair(settings, cert, key)? {
+            if let Some(flag) = restriction.filter(|_| !self.requires_certificates(settings)) {
+                let problem = format!("it has no effect, because {name}s need no certificate");
+                return Err(settings.error(flag, problem).hint(format!("add --{ca}")));
+            }
+            let overridden = format!("ignored, because {} is set", settings.source(cert));
+            warnings.extend(first_set(&[auto]).map(|it| settings.about(it, overridden)));
+            return Ok(Mode::On);
+        }
+        match (settings.is_set(auto), verification) {
+            (true, None) => Ok(Mode::Auto),
+            (true, Some(flag)) => Err(settings
+                .error(flag, format!("it has no effect with {}", settings.source(auto)))
+                .hint(format!("use --{cert} and --{key}, or remove this setting"))),
+            (false, _) => Err(settings
+                .error(https, "an https URL requires a certificate")
+                .hint(format!("add --{cert} and --{key}, or --{auto}"))),
+        }
+    }
+
+    fn write_identity(&self, settings: &Settings, mode: Mode, document: &mut Document) {
+        match mode {
+            Mode::Off => document.set("mode", "off"),
+            Mode::Auto => document.set("mode", "auto"),
+            Mode::On => {
+                document.set("mode", "on");
+                write_path(settings, self.cert, "cert", document);
+                write_path(settings, self.key, "key", document);
+            }
+        }
+    }
+
+    fn write_ca(&self, settings: &Settings, key: &'static str, document: &mut Document) {
+        match settings.is_set(self.ca) {
+            true => write_path(settings, self.ca, key, document),
+            false => document.set_from(self.ca, key, SYSTEM_CAS),
+        }
+    }
+}
+
+/// Returns whether a certificate and its key are set.
+fn check_pair(settings: &Settings, cert: &str, key: &str) -> Result<bool, Failure> {
+    match (settings.is_set(cert), settings.is_set(key)) {
+        (true, false) => Err(settings.error(cert, format!("it requires --{key}"))),
+        (false, true) => Err(settings.error(key, format!("it requires --{cert}"))),
+        (is_set, _) => Ok(is_set),
+    }
+}
+
+fn write_path(settings: &Settings, flag: &'static str, key: &'static str, document: &mut Document) {
+    let path = settings.text(flag).map(|path| match path {
+        SYSTEM_CAS => format!("./{path}"),
+        _ => path.to_owned(),
+    });
+    document.set_from(flag, key, path);
+}
+
+fn write_list(settings: &Settings, flag: &'static str, key: &'static str, document: &mut Document) {
+    document.set_from(flag, key, settings.list(flag));
+}
+
+fn write_peer_verification(settings: &Settings, document: &mut Document) -> Result<(), Failure> {
+    const ALLOWED: [&str; 2] = ["peer-cert-allowed-cn", "peer-cert-allowed-hostname"];
+    PEERS.write_ca(settings, "ca", document);
+    document.set("client_auth", PEERS.requires_certificates(settings));
+    write_path(settings, "peer-crl-file", "crl", document);
+    write_list(settings, ALLOWED[0], "allowed_cns", document);
+    write_list(settings, ALLOWED[1], "allowed_hosts", document);
+    if check_pair(settings, "peer-client-cert-file", "peer-client-key-file")? {
+        write_path(settings, "peer-client-cert-file", "client_cert", document);
+        write_path(settings, "peer-client-key-file", "client_key", document);
+        // A certificate that is used only for dialing often names no host.
+        let names = ALLOWED.map(|flag| settings.list(flag)).concat();
+        document.set_from("peer-client-cert-file", "names", names);
+    }
+    Ok(())
+}
+
+/// The lowest and the highest TLS version.
+fn versions(settings: &Settings) -> Result<(&'static str, &'static str), Failure> {
+    let version = |flag, default| match settings.text(flag) {
+        None => Ok(default),
+        Some("TLS1.2") => Ok("1.2"),
+        Some("TLS1.3") => Ok("1.3"),
+        Some(other) => Err(settings
+            .error(flag, format!("invalid value {other:?}"))
+            .hint("use TLS1.2 or TLS1.3")),
+    };
+    let (min, max) = (version("tls-min-version", "1.2")?, version("tls-max-version", "1.3")?);
+    if min > max {
+        let problem = format!("it is higher than {}", settings.source("tls-max-version"));
+        return Err(settings.error("tls-min-version", problem));
+    }
+    Ok((min, max))
+}
+
+/// As in Go, the list of cipher suites restricts only TLS 1.2.
+fn write_protocol(
+    settings: &Settings,
+    (mut min, max): (&str, &str),
+    document: &mut Document,
+    warnings: &mut Vec<String>,
+) -> Result<(), Failure> {
+    const FLAG: &str = "cipher-suites";
+    let listed = settings.list(FLAG);
+    if let Some(name) = listed.iter().find(|name| !name.starts_with("TLS_")) {
+        return Err(settings
+            .error(FLAG, format!("{name:?} is not the name of a cipher suite"))
+            .hint(format!("use some of {}", CIPHER_SUITES.join(","))));
+    }
+    // Go also accepts the suites with ChaCha20 without the name of their hash.
+    let is_listed = |suite: &&str| {
+        let short = suite.strip_suffix("_SHA256").filter(|it| it.ends_with("POLY1305"));
+        listed.iter().any(|name| name == suite || Some(*name) == short)
+    };
+    let suites: Vec<&str> = CIPHER_SUITES.iter().copied().filter(is_listed).collect();
+    if !listed.is_empty() && suites.is_empty() && min == "1.2" {
+        let problem = "kvctl supports none of these suites for TLS 1.2";
+        if max == "1.2" {
+            let hint = format!("add one of {}", CIPHER_SUITES.join(","));
+            return Err(settings.error(FLAG, problem).hint(hint));
+        }
+        warnings.push(settings.about(FLAG, format!("{problem}, so it accepts only TLS 1.3")));
+        min = "1.3";
+    }
+    document.set_from("tls-min-version", "min_version", (min != "1.2").then_some(min));
+    document.set_from("tls-max-version", "max_version", (max != "1.3").then_some(max));
+    document.set_from(FLAG, "cipher_suites", (min == "1.2").then_some(suites));
+    Ok(())
+}

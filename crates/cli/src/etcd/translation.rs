@@ -1,0 +1,135 @@
+//! Puts the parts of the translation together: a configuration, and the options of `kvctl serve`.
+
+use std::path::PathBuf;
+
+use kvstore::config::{ConfigError, FullConfig, Source};
+
+use super::cluster::{ADVERTISE, Cluster, Start, data_directory};
+use super::directory::Membership;
+use super::document::Document;
+use super::log;
+use super::names::server_id;
+use super::settings::Settings;
+use super::tls::{self, HttpsFlags};
+use super::tuning::Tuning;
+use super::urls::{ClientUrls, PeerListeners};
+use crate::args::ServeArgs;
+use crate::failure::Failure;
+use crate::quote::quoted;
+
+/// The name of the configuration in the server's messages.
+pub(super) const LABEL: &str = "etcd's flags";
+
+/// etcd's settings in the server's terms.
+#[derive(Debug)]
+pub(super) struct Translation {
+    pub(super) settings: Settings,
+    pub(super) cluster: Cluster,
+    pub(super) data: PathBuf,
+    pub(super) document: Document,
+    pub(super) args: ServeArgs,
+}
+
+impl Translation {
+    /// `membership` is what the data directory says.
+    pub(super) fn new(
+        settings: Settings,
+        membership: Option<Membership>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Translation, Failure> {
+        let (peers, clients) = (PeerListeners::new(&settings)?, ClientUrls::new(&settings)?);
+        let cluster = Cluster::new(&settings, &peers, membership)?;
+        let data = data_directory(&settings);
+        let mut document = Document::default();
+        document.set("cluster", cluster.name.as_str());
+        document.table("[[server]]");
+        document.set("id", cluster.id.as_str());
+        document.set_from("name", "name", Some(&*cluster.me.name).filter(|it| *it != cluster.id));
+        document.set_from(ADVERTISE, "addr", cluster.me.url.address.as_str());
+        peers.write(&mut document);
+        clients.write(&mut document);
+        for other in &cluster.others {
+            let id = server_id(&other.name);
+            document.table("[[server]]");
+            document.set("id", id.as_str());
+            document.set_from("initial-cluster", "name", Some(&*other.name).filter(|it| *it != id));
+            document.set_from("initial-cluster", "addr", other.url.address.as_str());
+        }
+        document.table("[node]");
+        document.set("data", data.to_string_lossy());
+        if cluster.start == Start::Restart {
+            document.set("cluster_exists", true);
+        }
+        Tuning { settings: &settings, document: &mut document, warnings }.write()?;
+        let https = HttpsFlags {
+            clients: clients.flag_with_tls(),
+            peers: peers.has_tls.then_some("listen-peer-urls"),
+        };
+        tls::write(&settings, https, &mut document, warnings)?;
+        let has_tls = https.clients.or(https.peers).is_some();
+        let args = ServeArgs {
+            id: cluster.id.clone(),
+            data: Some(data.clone()),
+            addr: Some(cluster.me.url.address.clone()),
+            listen: peers.any_port,
+            // With `[tls]`, the mode of each side is the consent to plaintext.
+            insecure: !has_tls && settings.is_set("listen-peer-urls"),
+            log_level: log::level(&settings)?,
+            log_format: log::format(&settings)?,
+            ..ServeArgs::default()
+        };
+        Ok(Translation { settings, cluster, data, document, args })
+    }
+
+    /// Parses the configuration with the code that reads a file for `kvctl serve`.
+    pub(super) fn configuration(&self) -> Result<FullConfig, Failure> {
+        let config = FullConfig::from_text(LABEL, self.document.text());
+        let mut config = config.map_err(|error| self.explain(&error))?;
+        if self.cluster.start == Start::Join {
+            // Like `kvctl serve --join` without a file, the server then accepts any cluster name.
+            config.base.source = Source::Default;
+        }
+        Ok(config)
+    }
+
+    /// Names the user's flags instead of a place in the configuration.
+    pub(super) fn explain(&self, error: &ConfigError) -> Failure {
+        let ConfigError::Invalid { problem, remedy, .. } = error else {
+            return Failure::usage(error.to_string());
+        };
+        let failure = Failure::usage(self.with_flags(problem));
+        // Advice about a table would be of no use.
+        if remedy.contains(" [") { failure } else { failure.hint(remedy) }
+    }
+
+    /// Puts the flags that a problem is about in front of it.
+    pub(super) fn with_flags(&self, problem: &str) -> String {
+        let flags = self.document.flags_in(problem).into_iter();
+        let sources: Vec<String> = flags.map(|flag| self.settings.source(flag)).collect();
+        match sources.is_empty() {
+            true => problem.to_owned(),
+            false => format!("{}: {problem}", sources.join(", ")),
+        }
+    }
+
+    /// The addresses of the other members, if this server must not bootstrap a cluster.
+    pub(super) fn join_addresses(&self) -> Option<Vec<String>> {
+        let others = self.cluster.others.iter().map(|other| other.url.address.clone());
+        (self.cluster.start != Start::Bootstrap).then(|| others.collect())
+    }
+
+    /// What `--print-config` prints.
+    pub(super) fn printed(&self) -> String {
+        let ServeArgs { id, listen, insecure, .. } = &self.args;
+        let join = self.join_addresses().filter(|_| self.cluster.start == Start::Join);
+        let mut options = String::new();
+        options.extend(join.map(|join| format!(" --join {}", quoted(join.join(",")))));
+        options.extend(listen.as_ref().map(|listen| format!(" --listen {}", quoted(listen))));
+        options.extend(insecure.then_some(" --insecure"));
+        format!(
+            "# Save this as kv.toml in the server's working directory, and start the server with:\n\
+             #   kvctl serve --config kv.toml --id {id}{options}\n{}",
+            self.document.text()
+        )
+    }
+}

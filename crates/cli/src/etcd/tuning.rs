@@ -1,0 +1,205 @@
+//! Translates timeouts, limits, compaction and tokens. A value that etcd accepts but that is outside
+//! of our range is replaced with the nearest one, with a warning.
+
+use std::ops::RangeInclusive;
+
+use super::document::Document;
+use super::settings::Settings;
+use super::values::nanoseconds;
+use crate::failure::Failure;
+
+const MILLISECOND_NS: i128 = 1_000_000;
+const SECOND_NS: i128 = 1000 * MILLISECOND_NS;
+const HOUR_SECONDS: i128 = 3600;
+
+/// The longest interval that the configuration can express, in whole seconds.
+const INTERVAL_SECONDS_MAX: i128 = u32::MAX as i128 / 1000;
+
+/// A hundred years, which stands for no limit.
+const AGE_SECONDS_MAX: i128 = 100 * 365 * 24 * HOUR_SECONDS;
+
+const QUOTA_BYTES: RangeInclusive<i128> = 64 << 10..=1 << 40;
+
+/// The defaults and limits of etcd.
+const DEFAULT_QUOTA_BYTES: i128 = 2 << 30;
+const DEFAULT_REQUEST_BYTES: i128 = 1536 << 10;
+const DEFAULT_TOKEN_SECONDS: i128 = 300;
+const ELECTION_MS_MAX: i128 = 50_000;
+const ELECTION_HEARTBEATS_MIN: i128 = 5;
+
+pub(super) struct Tuning<'a> {
+    pub(super) settings: &'a Settings,
+    pub(super) document: &'a mut Document,
+    pub(super) warnings: &'a mut Vec<String>,
+}
+
+impl Tuning<'_> {
+    pub(super) fn write(&mut self) -> Result<(), Failure> {
+        self.raft()?;
+        let quota = self.limits()?;
+        self.history(quota)?;
+        self.watch_progress();
+        self.tokens()
+    }
+
+    fn clamp(&mut self, flag: &str, value: i128, range: RangeInclusive<i128>, unit: &str) -> u64 {
+        let used = value.clamp(*range.start(), *range.end());
+        if used != value {
+            let text = format!("{value} {unit} is outside of kvctl's range; using {used} {unit}");
+            self.warnings.push(self.settings.about(flag, text));
+        }
+        u64::try_from(used).unwrap_or(u64::MAX)
+    }
+
+    fn positive(&self, flag: &str, default: i128) -> Result<i128, Failure> {
+        match self.settings.number(flag).unwrap_or(default) {
+            number @ 1.. => Ok(number),
+            _ => Err(self.settings.error(flag, "the value must be greater than 0")),
+        }
+    }
+
+    fn raft(&mut self) -> Result<(), Failure> {
+        const HEARTBEAT: &str = "heartbeat-interval";
+        const ELECTION: &str = "election-timeout";
+        let (heartbeat, election) =
+            (self.positive(HEARTBEAT, 100)?, self.positive(ELECTION, 1000)?);
+        if !(ELECTION_HEARTBEATS_MIN * heartbeat..=ELECTION_MS_MAX).contains(&election) {
+            let problem = format!(
+                "{election} ms must be at least {ELECTION_HEARTBEATS_MIN} times {} ({heartbeat} \
+                 ms), and at most {ELECTION_MS_MAX} ms",
+                self.settings.source(HEARTBEAT)
+            );
+            return Err(self.settings.error(ELECTION, problem));
+        }
+        let heartbeat = self.clamp(HEARTBEAT, heartbeat, 10..=ELECTION_MS_MAX, "ms");
+        let shortest = ELECTION_HEARTBEATS_MIN * i128::from(heartbeat);
+        let election = self.clamp(ELECTION, election, shortest..=ELECTION_MS_MAX, "ms");
+        self.document.table("[raft]");
+        self.document.set("heartbeat", format!("{heartbeat}ms"));
+        // etcd draws each timeout from the same range.
+        self.document.set("election", format!("{election}ms..{}ms", 2 * election));
+        if self.settings.is_set("unsafe-no-fsync") {
+            self.document.set("fsync", "unsafe-never");
+        }
+        Ok(())
+    }
+
+    /// Returns the quota.
+    fn limits(&mut self) -> Result<u64, Failure> {
+        const QUOTA: &str = "quota-backend-bytes";
+        const REQUEST: &str = "max-request-bytes";
+        let quota = match self.settings.number(QUOTA).unwrap_or(0) {
+            0 => DEFAULT_QUOTA_BYTES,
+            // A negative value disables etcd's quota.
+            ..0 => *QUOTA_BYTES.end(),
+            bytes => bytes,
+        };
+        let quota = self.clamp(QUOTA, quota, QUOTA_BYTES, "bytes");
+        self.document.table("[limits]");
+        self.document.set("quota", quota);
+        let request = self.positive(REQUEST, DEFAULT_REQUEST_BYTES)?;
+        let request = self.clamp(REQUEST, request, 1..=DEFAULT_REQUEST_BYTES, "bytes");
+        // etcd's API has the default as a limit of its own.
+        if i128::from(request) < DEFAULT_REQUEST_BYTES {
+            self.document.set("request", request);
+        }
+        Ok(quota)
+    }
+
+    fn history(&mut self, quota: u64) -> Result<(), Failure> {
+        const MODE: &str = "auto-compaction-mode";
+        const RETENTION: &str = "auto-compaction-retention";
+        let settings = self.settings;
+        let is_periodic = match settings.text(MODE) {
+            None | Some("periodic") => true,
+            Some("revision") => false,
+            Some(other) => {
+                let failure = settings.error(MODE, format!("invalid value {other:?}"));
+                return Err(failure.hint("use periodic or revision"));
+            }
+        };
+        let text = settings.text(RETENTION).unwrap_or("0");
+        // The retention is in nanoseconds or in revisions.
+        let retention = match (text.parse::<u64>().map(i128::from), nanoseconds(text)) {
+            (Ok(hours), _) if is_periodic => hours * HOUR_SECONDS * SECOND_NS,
+            (Ok(revisions), _) => revisions,
+            (_, Some(duration @ 0..)) => {
+                let text =
+                    format!("in revision mode, {text} means {duration} revisions, as in etcd");
+                self.warnings.extend((!is_periodic).then(|| settings.about(RETENTION, text)));
+                duration.into()
+            }
+            _ => {
+                return Err(settings
+                    .error(RETENTION, format!("invalid value {text:?}"))
+                    .hint("use a number of hours or revisions, or a duration such as 30m"));
+            }
+        };
+        self.document.table("[history]");
+        if retention == 0 {
+            self.document.set("compaction", "clients");
+            return Ok(());
+        }
+        // Only the retention and the quota limit etcd's history.
+        let age = if is_periodic { (retention + SECOND_NS - 1) / SECOND_NS } else { i128::MAX };
+        self.document.set("age", format!("{}s", age.min(AGE_SECONDS_MAX)));
+        self.document.set("size", quota);
+        if !is_periodic {
+            self.document.set("revisions", i64::try_from(retention).unwrap_or(i64::MAX));
+        }
+        Ok(())
+    }
+
+    fn watch_progress(&mut self) {
+        const FLAG: &str = "watch-progress-notify-interval";
+        // For etcd, 0 means the default, and the minimum is 100 ms.
+        if let Some(interval @ 1..) = self.settings.number(FLAG) {
+            let ms = self.clamp(
+                FLAG,
+                interval / MILLISECOND_NS,
+                100..=INTERVAL_SECONDS_MAX * 1000,
+                "ms",
+            );
+            self.document.table("[http]");
+            self.document.set("watch_progress", format!("{ms}ms"));
+        }
+    }
+
+    fn tokens(&mut self) -> Result<(), Failure> {
+        let (flag, seconds) = match self.settings.list("auth-token").split_first() {
+            None | Some((&"simple", _)) => {
+                ("auth-token-ttl", self.settings.number("auth-token-ttl"))
+            }
+            Some((&"jwt", options)) => ("auth-token", self.jwt_seconds(options)?),
+            Some(_) => {
+                let failure = self.settings.error("auth-token", "unknown type of token");
+                return Err(failure.hint("use simple or jwt"));
+            }
+        };
+        let seconds = seconds.filter(|seconds| *seconds > 0).unwrap_or(DEFAULT_TOKEN_SECONDS);
+        let seconds = self.clamp(flag, seconds, 1..=INTERVAL_SECONDS_MAX, "s");
+        self.document.table("[auth]");
+        self.document.set("token_ttl", format!("{seconds}s"));
+        Ok(())
+    }
+
+    /// With a private key, etcd issues the tokens itself. Clients treat them as opaque, so ours can
+    /// take their place.
+    fn jwt_seconds(&mut self, options: &[&str]) -> Result<Option<i128>, Failure> {
+        const FLAG: &str = "auth-token";
+        let option = |name| options.iter().find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
+        if option("priv-key").is_none_or(str::is_empty) {
+            return Err(self
+                .settings
+                .error(FLAG, "JWTs that another service signs are not supported")
+                .hint("remove this setting, and let clients use passwords or certificates"));
+        }
+        let text = "kvctl issues its own tokens and accepts no JWTs; only `ttl` is used";
+        self.warnings.push(self.settings.about(FLAG, text));
+        let Some(ttl) = option("ttl") else { return Ok(None) };
+        match nanoseconds(ttl) {
+            Some(ttl @ 1..) => Ok(Some((i128::from(ttl) + SECOND_NS - 1) / SECOND_NS)),
+            _ => Err(self.settings.error(FLAG, format!("invalid ttl {ttl:?}")).hint("use ttl=5m")),
+        }
+    }
+}

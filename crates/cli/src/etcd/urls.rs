@@ -1,0 +1,121 @@
+//! Translates the URLs on which the server listens, and those that it advertises to clients.
+
+use std::net::{Ipv6Addr, SocketAddr, TcpListener};
+
+use super::document::Document;
+use super::names::{Url, parse_url};
+use super::settings::Settings;
+use crate::failure::Failure;
+
+const DEFAULT_PEER_ADDRESS: &str = "localhost:2380";
+const DEFAULT_CLIENT_ADDRESS: &str = "localhost:2379";
+
+/// `--listen-peer-urls`.
+#[derive(Clone, Debug)]
+pub(super) struct PeerListeners {
+    pub(super) has_tls: bool,
+    /// Empty if the system chooses the port.
+    pub(super) addresses: Vec<String>,
+    /// `HOST:0`. Kubernetes' test frameworks start a single member so.
+    pub(super) any_port: Option<String>,
+}
+
+impl PeerListeners {
+    pub(super) fn new(settings: &Settings) -> Result<PeerListeners, Failure> {
+        const FLAG: &str = "listen-peer-urls";
+        if let [only] = settings.list(FLAG).as_slice()
+            && let Some(url) =
+                only.strip_suffix(":0").and_then(|it| parse_url(&format!("{it}:1")).ok())
+        {
+            let any_port = url.address.strip_suffix('1').map(|host| format!("{host}0"));
+            return Ok(PeerListeners { has_tls: url.has_tls, addresses: Vec::new(), any_port });
+        }
+        let urls = settings.urls(FLAG)?;
+        let has_tls = urls.iter().any(|url| url.has_tls);
+        if urls.iter().any(|url| url.has_tls != has_tls) {
+            return Err(settings
+                .error(FLAG, "http and https cannot be mixed")
+                .hint("use either http or https in all peer URLs"));
+        }
+        let mut addresses: Vec<String> = urls.into_iter().map(|url| url.address).collect();
+        if addresses.is_empty() {
+            addresses.push(DEFAULT_PEER_ADDRESS.to_owned());
+        }
+        Ok(PeerListeners { has_tls, addresses, any_port: None })
+    }
+
+    pub(super) fn write(&self, document: &mut Document) {
+        let addresses = Vec::from_iter(self.addresses.iter().map(|it| bound_address(it)));
+        document.set_from("listen-peer-urls", "listen", addresses);
+    }
+}
+
+/// The peer URL of a single member that does not advertise one.
+pub(super) fn advertised_for(listeners: &PeerListeners) -> Url {
+    let listen = listeners.addresses.first().map_or(DEFAULT_PEER_ADDRESS, String::as_str);
+    let address = match listen.parse::<SocketAddr>() {
+        Ok(address) if address.ip().is_unspecified() => format!("localhost:{}", address.port()),
+        _ => listen.to_owned(),
+    };
+    Url { has_tls: listeners.has_tls, address }
+}
+
+/// The URLs for clients and for metrics. An empty list stands for etcd's default.
+#[derive(Clone, Debug)]
+pub(super) struct ClientUrls {
+    listen: Vec<Url>,
+    listen_http: Vec<Url>,
+    advertised: Vec<Url>,
+    metrics: Vec<Url>,
+}
+
+impl ClientUrls {
+    pub(super) fn new(settings: &Settings) -> Result<ClientUrls, Failure> {
+        Ok(ClientUrls {
+            listen: settings.urls("listen-client-urls")?,
+            listen_http: settings.urls("listen-client-http-urls")?,
+            advertised: settings.urls("advertise-client-urls")?,
+            metrics: settings.urls("listen-metrics-urls")?,
+        })
+    }
+
+    /// The flag of a listener that needs the certificate for clients.
+    pub(super) fn flag_with_tls(&self) -> Option<&'static str> {
+        let lists = [
+            ("listen-client-urls", &self.listen),
+            ("listen-client-http-urls", &self.listen_http),
+            ("listen-metrics-urls", &self.metrics),
+        ];
+        lists.into_iter().find(|(_, urls)| urls.iter().any(|url| url.has_tls)).map(|(flag, _)| flag)
+    }
+
+    pub(super) fn write(&self, document: &mut Document) {
+        // An address without a scheme follows `[tls]`, and causes no warning about plaintext.
+        let default = match self.flag_with_tls() {
+            Some(_) => format!("http://{DEFAULT_CLIENT_ADDRESS}"),
+            None => DEFAULT_CLIENT_ADDRESS.to_owned(),
+        };
+        let or_default =
+            |urls: Vec<String>| if urls.is_empty() { vec![default.clone()] } else { urls };
+        let bound = |url: &Url| Url { address: bound_address(&url.address), ..*url }.to_string();
+        let advertised = or_default(self.advertised.iter().map(Url::to_string).collect());
+        let mut listen = or_default(self.listen.iter().map(bound).collect());
+        listen.extend(self.listen_http.iter().filter(|it| !self.listen.contains(it)).map(bound));
+        document.set_from("advertise-client-urls", "http", advertised);
+        document.set_from("listen-client-urls", "http_listen", listen);
+        let metrics = Vec::from_iter(self.metrics.iter().map(bound));
+        document.set_from("listen-metrics-urls", "metrics_listen", metrics);
+    }
+}
+
+/// For Go, `0.0.0.0` includes the IPv6 addresses, and deployments with IPv6 depend on that.
+fn bound_address(address: &str) -> String {
+    let is_dual_stack = || {
+        let socket = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0));
+        socket.is_ok_and(|socket| rustix::net::sockopt::ipv6_v6only(&socket) == Ok(false))
+    };
+    match address.strip_prefix("0.0.0.0:") {
+        Some(port) if is_dual_stack() => format!("[::]:{port}"),
+        _ => address.to_owned(),
+    }
+}

@@ -1,0 +1,261 @@
+//! etcd's command line, through a link named `etcd`.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use tempfile::TempDir;
+use verify::cluster::{EventStream, Run, clean_command, free_addresses, run};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// A working directory with the link.
+struct Machine(TempDir);
+
+/// A running server.
+struct Member {
+    child: Child,
+    events: EventStream,
+}
+
+impl Machine {
+    fn new() -> Machine {
+        let directory = tempfile::tempdir().unwrap();
+        symlink(PROGRAM, directory.path().join("etcd")).unwrap();
+        Machine(directory)
+    }
+
+    fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    /// Leading words of the form `NAME=VALUE` are variables, as in a shell.
+    fn command(&self, program: &str, line: &str) -> Command {
+        let mut command = clean_command(program);
+        for (name, _) in
+            std::env::vars_os().filter(|it| it.0.to_string_lossy().starts_with("ETCD_"))
+        {
+            command.env_remove(name);
+        }
+        let mut words = line.split_whitespace().peekable();
+        while let Some(variable) = words.next_if(|it| it.starts_with(char::is_uppercase)) {
+            command.envs(variable.split_once('='));
+        }
+        command.args(words).current_dir(self.path());
+        command
+    }
+
+    fn etcd_command(&self, line: &str) -> Command {
+        self.command(self.path().join("etcd").to_str().unwrap(), line)
+    }
+
+    fn etcd(&self, line: &str) -> Run {
+        run::<&str>(self.etcd_command(line), &[], b"")
+    }
+
+    fn kvctl(&self, line: &str) -> Run {
+        run::<&str>(self.command(PROGRAM, line), &[], b"")
+    }
+
+    fn start(&self, line: &str) -> Member {
+        let mut child = self.etcd_command(line).stderr(Stdio::piped()).spawn().unwrap();
+        Member { events: EventStream::follow(child.stderr.take().unwrap()), child }
+    }
+}
+
+impl Member {
+    fn story(&self, event: &str) -> String {
+        self.events.wait_for_event(event, LIMIT)["story"].as_str().unwrap().to_owned()
+    }
+
+    fn ready(self) -> Member {
+        assert!(self.story("ready").ends_with("ready to serve client requests"));
+        self
+    }
+
+    fn stop(mut self) {
+        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        assert_eq!(self.child.wait().unwrap().code(), Some(0));
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// The peer address of a new member, and its flags except for those of the cluster.
+fn member(name: &str) -> (String, String) {
+    let [peer, client] = free_addresses(2)[..] else { unreachable!() };
+    let flags = format!(
+        "--name {name} --listen-peer-urls=http://{peer} -listen-client-urls http://{client} \
+         --advertise-client-urls=http://{client} --heartbeat-interval=50 --election-timeout=500"
+    );
+    (peer.to_string(), flags)
+}
+
+#[test]
+fn a_cluster_bootstraps_grows_and_restarts_with_stale_flags() {
+    let machine = Machine::new();
+    // Neither of these may affect the servers.
+    fs::write(machine.path().join("kv.toml"), "not a configuration").unwrap();
+    let environment = "KVCTL_DATA=elsewhere KVCTL_CONFIG=missing ETCD_SERVICE_HOST=secret";
+    let names = ["a", "b"].map(|last| format!("a-name-that-is-longer-than-any-server-id-{last}"));
+    let [(peer_a, a), (peer_b, b)] = names.each_ref().map(|name| member(name));
+    let list = format!("{}=http://{peer_a},{}=http://{peer_b}", names[0], names[1]);
+    let cluster = format!("--initial-cluster={list} --initial-cluster-token=one/token");
+
+    let socket = machine.path().join("notify");
+    let manager = UnixDatagram::bind(&socket).unwrap();
+    let first =
+        format!("{environment} NOTIFY_SOCKET={} {a} {cluster} --max-wals=3", socket.display());
+    let first = machine.start(&first);
+    assert!(first.story("waiting").contains("every member of --initial-cluster"));
+    let next_message = || {
+        let mut buffer = [0; 1024];
+        manager.set_read_timeout(Some(LIMIT)).unwrap();
+        let length = manager.recv(&mut buffer).unwrap();
+        String::from_utf8_lossy(&buffer[..length]).into_owned()
+    };
+    let mut messages = std::iter::repeat_with(next_message);
+    let early = messages.find(|it| it.contains("READY") || it.contains("waiting")).unwrap();
+    assert!(!early.contains("READY"), "{early}");
+    let second = machine.start(&format!("{b} {cluster}")).ready();
+    let first = first.ready();
+    assert!(messages.any(|it| it.starts_with("READY=1")));
+    let log = first.events.lines().join("\n");
+    assert!(log.contains("--max-wals") && log.contains("ETCD_SERVICE_HOST"), "{log}");
+    assert!(!log.contains("secret"), "{log}");
+    let data = machine.path().join(format!("{}.etcd", names[0]));
+    assert_eq!(data.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    fs::remove_file(machine.path().join("kv.toml")).unwrap();
+    machine.kvctl(&format!("-e {peer_a} --timeout 60s set key value")).expect_code(0);
+
+    // The token of a member that joins does not count.
+    let (peer_c, c) = member("c");
+    let existing =
+        format!("--initial-cluster={list},c=http://{peer_c} --initial-cluster-state existing");
+    let third = machine.start(&format!("{c} {existing}"));
+    let hint = format!("etcdctl member add c --peer-urls=http://{peer_c}");
+    assert!(third.story("joining").ends_with(&hint), "{}", third.story("joining"));
+    machine.kvctl(&format!("-e {peer_a} --timeout 60s member add c {peer_c}")).expect_code(0);
+    third.ready().stop();
+    second.stop();
+
+    // Only the directories know the cluster and the peer URLs now.
+    let stale = "--initial-cluster=gone=http://127.0.0.1:1 --initial-cluster-token=another";
+    let restarted = [b, c].map(|flags| machine.start(&format!("{flags} {stale}")));
+    for member in restarted.map(Member::ready).iter() {
+        assert!(member.events.lines().iter().all(|line| !line.contains("relocat")));
+        let get = machine.kvctl(&format!("-e {peer_c} --timeout 60s get key")).expect_code(0);
+        assert_eq!(get.stdout.trim(), "value");
+    }
+}
+
+#[test]
+fn no_server_starts_on_etcds_data() {
+    let machine = Machine::new();
+    let (_, flags) = member("s1");
+    let data = machine.path().join("s1.etcd");
+    fs::create_dir_all(data.join("member/snap")).unwrap();
+    machine.etcd(&flags).expect_text(1, "kvctl snapshot restore FILE --data-dir s1.etcd --name s1");
+    let [peer, http] = free_addresses(2)[..] else { unreachable!() };
+    let serve = format!("serve --id s1 --data s1.etcd --listen {peer} --http {http}");
+    machine.kvctl(&serve).expect_text(6, "kvctl snapshot restore FILE --data s1.etcd --id s1");
+    assert_eq!(fs::read_dir(&data).unwrap().count(), 1, "nothing was written");
+
+    // The operator has migrated, and then gone back to etcd in the same directory.
+    fs::remove_dir_all(data.join("member")).unwrap();
+    machine.start(&flags).ready().stop();
+    fs::create_dir(data.join("member")).unwrap();
+    machine.etcd(&flags).expect_text(1, "both etcd's `member` directory and kvctl's data");
+}
+
+#[test]
+fn paths_are_literal_and_the_log_goes_where_it_is_sent() {
+    let machine = Machine::new();
+    let (_, flags) = member("s1");
+    let line = format!("{flags} --data-dir={{id}}/$x\"'\\ --log-outputs=stderr,etcd.log");
+    machine.start(&line).ready().stop();
+    assert!(machine.path().join("{id}/$x\"'\\/identity").exists());
+    let log = fs::read_to_string(machine.path().join("etcd.log")).unwrap();
+    let last: Value = serde_json::from_str(log.lines().last().unwrap()).unwrap();
+    assert_eq!(last["event"], "stopped");
+    let other = line.replace("--name s1", "--name s2");
+    machine.etcd(&other).expect_text(1, "belongs to the member s1, not \"s2\"");
+    let https = "--listen-client-urls=https://127.0.0.1:1 --cert-file={id}.crt --key-file=k";
+    machine.etcd(&format!("{line} {https}")).expect_text(1, "--cert-file: {id}.crt: ");
+}
+
+#[test]
+fn flags_variables_and_files_give_the_same_configuration() {
+    let machine = Machine::new();
+    let flags = "--name=007 --listen-client-urls https://127.0.0.1:1 --cert-file c --key-file k \
+                 --trusted-ca-file=ca --client-cert-auth --quota-backend-bytes=8589934592 \
+                 --experimental-watch-progress-notify-interval=5s --force-new-cluster=false";
+    let variables = "ETCD_NAME=007 ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:1 ETCD_CERT_FILE=c \
+                     ETCD_KEY_FILE=k ETCD_TRUSTED_CA_FILE=ca ETCD_CLIENT_CERT_AUTH=1 ETCD_WAL_DIR= \
+                     ETCD_QUOTA_BACKEND_BYTES=0x200000000 ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL=5s";
+    let yaml = "\u{feff}name: 007\r\nlisten-client-urls: https://127.0.0.1:1\r\nwal-dir:\r\n\
+                quota-backend-bytes: 8.589934592e+09\r\nproxy: 'off'\r\n\
+                watch-progress-notify-interval: 5000000000\r\nclient-transport-security:\r\n  \
+                cert-file: c\r\n  key-file: k\r\n  trusted-ca-file: ca\r\n  client-cert-auth: yes";
+    let json = "{\n\t\"name\":\"007\",\"listen-client-urls\":\"https://127.0.0.1:1\",\n\t\
+                \"quota-backend-bytes\":8589934592,\"watch-progress-notify-interval\":\t\"5s\",\
+                \"client-transport-security\":{\"cert-file\":\"c\",\"key-file\":\"k\",\
+                \"trusted-ca-file\":\"ca\",\"client-cert-auth\":true}\n}";
+    let utf16: Vec<u8> = json.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(machine.path().join("a.yml"), yaml).unwrap();
+    fs::write(machine.path().join("a.json"), utf16).unwrap();
+    let expected = machine.kvctl(&format!("etcd --print-config {flags}")).expect_code(0).stdout;
+    for line in ["id = \"007\"", "cn_is_user = true", "quota = 8589934592", "\"5000ms\""] {
+        assert!(expected.contains(line), "{line} is not in {expected}");
+    }
+    for line in [variables, "--config-file a.yml --name=unused", "ETCD_CONFIG_FILE=a.json"] {
+        let printed = machine.etcd(&format!("{line} --print-config")).expect_code(0);
+        assert_eq!(printed.stdout, expected, "{line}");
+    }
+    fs::write(machine.path().join("kv.toml"), expected).unwrap();
+    machine.kvctl("config check").expect_code(0);
+}
+
+#[test]
+fn an_error_names_the_flag_and_the_alternative() {
+    let machine = Machine::new();
+    fs::write(machine.path().join("a.yml"), "name: s1\n").unwrap();
+    let https = "--listen-client-urls=https://127.0.0.1:1";
+    for (line, code, words) in [
+        ("--data-dri=x", 2, "did you mean --data-dir?"),
+        ("--client-cert-auth false", 2, "--client-cert-auth=false"),
+        ("--election-timeout=5s", 2, "--election-timeout: invalid value \"5s\""),
+        ("grpc-proxy start", 2, "not supported"),
+        ("ETCD_NAME=a --name=a", 1, "ETCD_NAME and --name are both set"),
+        ("ETCD_FORCE_NEW_CLUSTER=true", 1, "kvctl recover"),
+        ("--wal-dir=/wal", 1, "--wal-dir is not supported"),
+        ("--bcrypt-cost=12", 1, "cost 10"),
+        ("--auth-token=jwt,pub-key=k,sign-method=RS256", 1, "another service signs"),
+        ("--initial-cluster-state=existing", 1, "no other member is listed"),
+        ("--initial-cluster=s1=http://h:1", 1, "\"default\", is not listed"),
+        ("--listen-client-urls=unix://socket:0", 1, "only TCP"),
+        ("--client-cert-auth", 1, "no client listener has an https URL"),
+        (https, 1, "add --cert-file and --key-file, or --auto-tls"),
+        (&format!("{https} --auto-tls --trusted-ca-file=ca"), 1, "no effect with --auto-tls"),
+        ("--advertise-client-urls=http://localhost:2380", 1, "--advertise-client-urls"),
+        ("ETCD_PEER_CLIENT_CERT_AUTH=true --config-file=a.yml", 1, "protects data or access"),
+        ("--config-file=/dev/zero", 1, "too large"),
+    ] {
+        machine.etcd(&format!("{line} --print-config")).expect_text(code, words);
+    }
+    machine.etcd("--name").expect_text(2, "--name requires a value");
+    assert!(machine.etcd("--version").expect_code(0).stdout.starts_with("etcd Version: 3.7.4\n"));
+    assert!(machine.etcd("-h").expect_code(0).stdout.contains("--initial-cluster-token"));
+    machine.kvctl("serve --id s1 --initial-cluster x").expect_text(2, "kvctl etcd FLAGS");
+}
