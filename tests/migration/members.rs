@@ -148,12 +148,11 @@ fn any_member_removes_any_member_unless_the_quorum_would_be_lost() {
     let mut left = remove(&cluster, through, &leader);
     assert!(left.len() == 3 && !left.contains(&leader), "{left:?}");
 
-    let down = left.pop().unwrap();
+    // The leader has no time to notice the failure by itself.
+    let leader = cluster.leader();
+    let down = left.iter().find(|name| **name != leader).unwrap().clone();
+    left.retain(|name| *name != down);
     cluster.server_mut(&down).kill();
-    eventually("the leader to miss the stopped voter", LIMIT, || {
-        let list = cluster.kvctl(&["member", "list"]).stdout;
-        list.lines().any(|it| it.contains(&down) && it.contains("no response")).then_some(())
-    });
     let through = Gateway::of(cluster.server(&left[0]));
     assert_refused(through, REMOVE, json!({ "ID": id_of(through, &left[1]) }), "unhealthy cluster");
     assert_eq!(remove(&cluster, &left[0], &down).len(), 2);

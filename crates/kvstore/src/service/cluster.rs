@@ -14,6 +14,7 @@ use super::request::Requester;
 use super::response::{ClusterReport, MemberReport};
 use super::state::Service;
 use crate::leader::quota::StorageUsage;
+use crate::store::MemberAttributes;
 
 impl<R: Requester> Service<R> {
     pub(super) fn cluster_report(
@@ -31,13 +32,16 @@ impl<R: Requester> Service<R> {
         let members = configuration.addresses().map(|(member, address)| {
             let attributes =
                 if member == me { &self.publisher.own } else { attributes_of(store, member) };
+            // kubeadm finds a new member by its peer URL, also before that member has published it.
+            let is_unpublished = *attributes == MemberAttributes::default();
+            let scheme_of = if is_unpublished { &self.publisher.own } else { attributes };
             MemberReport {
                 member,
                 number: member_number(configuration, member),
                 address: address.to_owned(),
                 is_learner: !configuration.is_voter(member),
                 name: attributes.name().unwrap_or(member.id.as_str()).to_owned(),
-                peer_has_tls: attributes.peer_has_tls(),
+                peer_has_tls: scheme_of.peer_has_tls(),
                 client_urls: attributes.client_urls().to_vec(),
             }
         });

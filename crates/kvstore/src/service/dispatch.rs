@@ -231,7 +231,7 @@ impl<R: Requester> Service<R> {
         };
         let started = self.check_serving(host).and_then(|()| {
             if let Some(change) = pending.request.operation.numbered_change() {
-                return members::start(host, Token(key as u64), change);
+                return self.member_changes.start(host, now, Token(key as u64), change);
             }
             host.push(input_for(host, pending, key)?);
             Ok(None)

@@ -4,9 +4,11 @@
 //! read, checks it, and passes it to the replica in the same step, so the configuration cannot
 //! change between the check and the start.
 
+use std::time::Duration;
+
 use raft::node::{
-    Change, ChangeError, Configuration, FollowerStatus, Index, LearnerPlan, Member, Node,
-    ProgressState, Reservation, ReservationChange, RoleName, majority,
+    Change, ChangeError, Configuration, Index, LearnerPlan, Member, Node, ProgressState,
+    Reservation, ReservationChange, RoleName, Term, majority,
 };
 use raft::replica::Token;
 use serde::{Deserialize, Serialize};
@@ -61,85 +63,140 @@ pub(super) fn recognize_reservation(host: &impl Host, operation: &mut Operation)
     }
 }
 
-/// Starts a change that is confirmed and authorized. Returns the commit index if there is nothing
-/// to do; otherwise the replica completes `token`.
-pub(super) fn start(
-    host: &mut impl Host,
-    token: Token,
-    change: &NumberedChange,
-) -> Result<Option<Index>, ServiceError> {
-    let leader = host.node().filter(|node| node.role() == RoleName::Leader);
-    let node = leader.ok_or_else(|| refusal::not_leader(host))?;
-    // A refusal must not depend on a configuration that may never be committed.
-    if node.configuration().is_joint() || node.configuration_index() > node.commit() {
-        return Err(ServiceError::not_applied(ErrorKind::Busy, ChangeError::Pending.to_string()));
-    }
-    let (plan, commit) = (plan(node, change)?, node.commit());
-    match (plan, host.replica_mut()) {
-        (Plan::Members(change), Some(replica)) => replica.change_membership(token, &change),
-        (Plan::Reservations(change), Some(replica)) => replica.change_reservations(token, &change),
-        _ => return Ok(Some(commit)),
-    }
-    Ok(None)
+/// Checks and starts the changes that reach a leader.
+#[derive(Debug)]
+pub(super) struct MemberChanges {
+    /// How long a removal waits for the responses of the remaining voters.
+    response_timeout: Duration,
+    probe: Option<Probe>,
 }
 
-fn plan(node: &Node, change: &NumberedChange) -> Result<Plan, MemberError> {
-    let configuration = node.configuration();
-    let is_reserved = |number| configuration.reservations().iter().any(|it| it.id == number);
-    let member = |number| {
-        let found = configuration.members().find(|it| member_number(configuration, *it) == number);
-        found.ok_or(MemberError::NotFound)
-    };
-    match *change {
-        NumberedChange::Reserve(ref reservation) => {
-            let mut addresses = configuration.addresses();
-            if addresses.any(|(_, address)| reservation.is_at(address))
-                || configuration.reservation_at(&reservation.address).is_some()
-            {
-                return Err(MemberError::AddressInUse);
+/// The heartbeat that the remaining voters must acknowledge before a removal starts. A voter that
+/// has just failed would otherwise look healthy for an election timeout.
+#[derive(Clone, Copy, Debug)]
+struct Probe {
+    removed: Member,
+    term: Term,
+    heartbeat_seq: u64,
+    started: Duration,
+}
+
+impl MemberChanges {
+    pub(super) fn new(response_timeout: Duration) -> MemberChanges {
+        MemberChanges { response_timeout, probe: None }
+    }
+
+    /// Starts a change that is confirmed and authorized. Returns the commit index if there is
+    /// nothing to do; otherwise the replica completes `token`.
+    pub(super) fn start(
+        &mut self,
+        host: &mut impl Host,
+        now: Duration,
+        token: Token,
+        change: &NumberedChange,
+    ) -> Result<Option<Index>, ServiceError> {
+        let leader = host.node().filter(|node| node.role() == RoleName::Leader);
+        let node = leader.ok_or_else(|| refusal::not_leader(host))?;
+        // A refusal must not depend on a configuration that may never be committed.
+        if node.configuration().is_joint() || node.configuration_index() > node.commit() {
+            let text = ChangeError::Pending.to_string();
+            return Err(ServiceError::not_applied(ErrorKind::Busy, text));
+        }
+        let (plan, commit) = (self.plan(node, now, change)?, node.commit());
+        match (plan, host.replica_mut()) {
+            (Plan::Members(change), Some(it)) => it.change_membership(token, &change),
+            (Plan::Reservations(change), Some(it)) => it.change_reservations(token, &change),
+            _ => return Ok(Some(commit)),
+        }
+        Ok(None)
+    }
+
+    fn plan(
+        &mut self,
+        node: &Node,
+        now: Duration,
+        change: &NumberedChange,
+    ) -> Result<Plan, ServiceError> {
+        let configuration = node.configuration();
+        let is_reserved = |number| configuration.reservations().iter().any(|it| it.id == number);
+        let member = |number| {
+            let has_number = |it: &Member| member_number(configuration, *it) == number;
+            configuration.members().find(has_number).ok_or(MemberError::NotFound)
+        };
+        match *change {
+            NumberedChange::Reserve(ref reservation) => Ok(plan_reservation(node, reservation)?),
+            NumberedChange::Remove(number) if is_reserved(number) => {
+                Ok(Plan::Reservations(ReservationChange::Cancel(number)))
             }
-            Ok(Plan::Reservations(ReservationChange::Reserve(reservation.clone())))
+            NumberedChange::Remove(number) => self.plan_removal(node, now, member(number)?),
+            NumberedChange::Promote(number) if is_reserved(number) => {
+                Err(MemberError::LearnerNotReady.into())
+            }
+            NumberedChange::Promote(number) => Ok(plan_promotion(node, member(number)?)?),
         }
-        NumberedChange::Remove(number) if is_reserved(number) => {
-            Ok(Plan::Reservations(ReservationChange::Cancel(number)))
+    }
+
+    /// A removal needs a majority of the remaining voters. Without one it could not be committed,
+    /// and nothing after it could. The error is `Busy` while their responses may still arrive, so
+    /// that the request is retried.
+    fn plan_removal(
+        &mut self,
+        node: &Node,
+        now: Duration,
+        removed: Member,
+    ) -> Result<Plan, ServiceError> {
+        let (configuration, id) = (node.configuration(), removed.id);
+        if configuration.members().any(|other| other.id == id && other != removed) {
+            let text = format!(
+                "{id} is being replaced and has two IDs; wait until it has one, or remove both \
+                 with `kvctl member remove {id}`"
+            );
+            return Err(ServiceError::not_applied(ErrorKind::Invalid, text));
         }
-        NumberedChange::Remove(number) => plan_removal(node, member(number)?),
-        NumberedChange::Promote(number) if is_reserved(number) => Err(MemberError::LearnerNotReady),
-        NumberedChange::Promote(number) => plan_promotion(node, member(number)?),
+        let voters = configuration.voters().iter().map(|voter| voter.member);
+        let remaining: Vec<Member> = voters.filter(|voter| *voter != removed).collect();
+        if remaining.is_empty() {
+            return Err(MemberError::LastVoter.into());
+        }
+        let (term, heartbeat_seq) = (node.term(), node.heartbeat_seq().unwrap_or(u64::MAX));
+        let is_current = |it: &Probe| {
+            (it.removed, it.term) == (removed, term) && now < it.started + 2 * self.response_timeout
+        };
+        let probe = self.probe.take().filter(is_current);
+        let probe = probe.unwrap_or(Probe { removed, term, heartbeat_seq, started: now });
+        let responsive =
+            remaining.iter().filter(|it| node.is_responsive(**it, probe.heartbeat_seq));
+        if responsive.count() >= majority(remaining.len()) {
+            return Ok(Plan::Members(Change::Remove(id)));
+        }
+        if now >= probe.started + self.response_timeout {
+            return Err(MemberError::QuorumAtRisk.into());
+        }
+        self.probe = Some(probe);
+        let text = "a majority of the remaining voters has not responded yet; retry later";
+        Err(ServiceError::not_applied(ErrorKind::Busy, text))
     }
 }
 
-/// A removal needs a majority of the remaining voters. Without one it could not be committed, and
-/// nothing after it could.
-fn plan_removal(node: &Node, removed: Member) -> Result<Plan, MemberError> {
-    let voters = node.configuration().voters().iter().map(|voter| voter.member);
-    let remaining: Vec<Member> = voters.filter(|voter| voter.id != removed.id).collect();
-    if remaining.is_empty() {
-        return Err(MemberError::LastVoter);
+fn plan_reservation(node: &Node, reservation: &Reservation) -> Result<Plan, MemberError> {
+    let configuration = node.configuration();
+    if configuration.addresses().any(|(_, address)| reservation.is_at(address))
+        || configuration.reservation_at(&reservation.address).is_some()
+    {
+        return Err(MemberError::AddressInUse);
     }
-    let responds = |voter: &&Member| {
-        **voter == node.me()
-            || progress_of(node, **voter).is_some_and(|it| it.state == ProgressState::Replicate)
-    };
-    match remaining.iter().filter(responds).count() >= majority(remaining.len()) {
-        true => Ok(Plan::Members(Change::Remove(removed.id))),
-        false => Err(MemberError::QuorumAtRisk),
-    }
+    Ok(Plan::Reservations(ReservationChange::Reserve(reservation.clone())))
 }
 
 fn plan_promotion(node: &Node, member: Member) -> Result<Plan, MemberError> {
     let learner = node.configuration().learner(member).ok_or(MemberError::NotLearner)?;
-    let needed = node.commit().0.saturating_sub(LEARNER_LAG_ENTRIES_MAX);
-    let is_ready = progress_of(node, member).is_some_and(|progress| {
-        progress.state == ProgressState::Replicate && progress.matched.0 >= needed.max(1)
+    let needed = node.commit().0.saturating_sub(LEARNER_LAG_ENTRIES_MAX).max(1);
+    let is_ready = node.followers().any(|it| {
+        it.member == member && it.state == ProgressState::Replicate && it.matched.0 >= needed
     });
     match learner.plan {
         _ if !is_ready => Err(MemberError::LearnerNotReady),
         LearnerPlan::Stay => Ok(Plan::Members(Change::Promote(member.id))),
         LearnerPlan::Promote { .. } => Ok(Plan::Nothing),
     }
-}
-
-fn progress_of(node: &Node, member: Member) -> Option<FollowerStatus> {
-    node.followers().find(|follower| follower.member == member)
 }

@@ -43,8 +43,9 @@ fn describe_awaited(configuration: &Configuration, required: u32) -> String {
     let missing: Vec<&str> = learners.chain(reserved).collect();
     format!(
         "this cluster was restored from a snapshot, and serves no clients until it has {required} \
-         voters. Start the other servers with empty data directories; waiting for: {}. If the \
-         snapshot was restored on several servers, keep the restored directory on only one",
+         voters. Start the other servers with empty data directories; waiting for: {}. If one of \
+         them already serves clients, keep its data, and empty the directory of this server. If \
+         they all wait like this one, keep one restored directory and empty the others",
         missing.join(", ")
     )
 }

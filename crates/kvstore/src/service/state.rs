@@ -13,6 +13,7 @@ use super::error::{Outage, ServiceError};
 use super::forward::forwarder::Forwarder;
 use super::forward::watching::Watching;
 use super::host::Host;
+use super::members::MemberChanges;
 use super::publisher::Publisher;
 use super::request::Requester;
 use super::response::{Response, ResponseBody};
@@ -67,6 +68,7 @@ pub struct Service<R> {
     pub(super) watching: Watching,
     pub(super) publisher: Publisher,
     pub(super) alarm: SpaceAlarm,
+    pub(super) member_changes: MemberChanges,
     /// Keys of the table, by the time at which the wait ends.
     pub(super) waiting_for_leader: BTreeSet<(Duration, usize)>,
     /// Writes that wait for the writes in flight, oldest first.
@@ -103,6 +105,7 @@ impl<R: Requester> Service<R> {
             watching: Watching::default(),
             publisher: Publisher::default(),
             alarm: SpaceAlarm::new(options.election_timeout),
+            member_changes: MemberChanges::new(options.election_timeout),
             waiting_for_leader: BTreeSet::new(),
             waiting_for_quota: VecDeque::new(),
             waiting_for_reset: Vec::new(),

@@ -261,6 +261,26 @@ impl Node {
         progress.into_iter().flatten()
     }
 
+    /// On a leader, the sequence number of its latest heartbeat. It starts again in each term.
+    #[must_use]
+    pub fn heartbeat_seq(&self) -> Option<u64> {
+        let Role::Leader(leader) = &self.role else { return None };
+        Some(leader.pending_reads.heartbeat_seq())
+    }
+
+    /// Whether this leader can count on `member` to store new entries: it is the leader itself, or
+    /// it is receiving entries, has space for them, and has acknowledged this heartbeat.
+    #[must_use]
+    pub fn is_responsive(&self, member: Member, heartbeat_seq: u64) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        member == self.config.me
+            || leader.progress.get(&member).is_some_and(|progress| {
+                progress.state() == ProgressState::Replicate
+                    && progress.seq_acked() >= heartbeat_seq
+                    && !progress.lacks_space()
+            })
+    }
+
     /// The node at this moment.
     #[must_use]
     pub fn status(&self) -> Status {

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use super::dial::{self, Purpose};
 use crate::server::state::{Server, SharedServer};
 use crate::service::{Host, awaited_members};
+use crate::store::FeatureLevel;
 
 /// The pause between two checks for a server that may claim a reservation.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -40,6 +41,7 @@ async fn claim(server: &SharedServer, member: Member, at: &ServerAddr) {
     let server = &mut *server.borrow_mut();
     let is_claimant = reached.session.member == member && reached.session.cluster.is_none();
     if is_claimant
+        && reached.session.level >= FeatureLevel::ETCD
         && server.check_level_of(member.id, reached.session.level).is_ok()
         && server.replica_mut().is_some_and(|it| it.claim_reservation(member, &at.address))
     {
@@ -48,16 +50,15 @@ async fn claim(server: &SharedServer, member: Member, at: &ServerAddr) {
 }
 
 impl Server {
-    /// On the leader, the servers with an unused ID that request to join from a reserved address.
+    /// On the leader, the servers that request to join and may claim a reservation.
     fn claimants(&self) -> Vec<(Member, ServerAddr)> {
         let leader = self.node().filter(|node| node.role() == RoleName::Leader);
         let Some(configuration) = leader.map(|node| node.configuration()) else {
             return Vec::new();
         };
-        let requests = self.peers.join_requests.iter().filter(|request| {
-            configuration.reservation_at(&request.address).is_some()
-                && configuration.address_of(request.member.id).is_none()
-        });
+        let requests = self.peers.join_requests.iter();
+        let requests =
+            requests.filter(|it| configuration.claim_by(it.member, &it.address).is_some());
         let claimant = |member: Member, address: &String| {
             (member, ServerAddr { id: member.id, address: address.clone() })
         };

@@ -8,7 +8,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
-use crate::node::membership::{Change, ChangeError, Configuration, ConfigurationError};
+use crate::node::membership::{Change, ChangeError, Configuration, ConfigurationError, Learner};
 use crate::node::quorum::majority;
 use crate::node::replication::ProposeError;
 use crate::node::types::{Index, Member};
@@ -168,6 +168,24 @@ impl Configuration {
         self.clone().with_reservations(Reservations { open, claimed: Vec::new(), voters_required })
     }
 
+    /// The change by which `member` takes the place that is reserved at `address`, if it may.
+    ///
+    /// A restored cluster that awaits its members accepts no requests, so an operator cannot replace
+    /// a learner that has lost its directory. The next server at its address does that.
+    #[must_use]
+    pub fn claim_by(&self, member: Member, address: &str) -> Option<Change> {
+        let is_there = |it: &&Learner| it.address.eq_ignore_ascii_case(address);
+        let lost = self.voters_required().and(self.learners().iter().find(is_there));
+        let role = self.reservation_at(address).map(|reservation| reservation.role);
+        let address = address.to_owned();
+        let change = match role {
+            Some(ReservedRole::Voter) => Change::AddVoter { member, address },
+            Some(ReservedRole::Learner) => Change::AddLearner { member, address },
+            None => Change::Replace { old: lost?.member.id, member, address },
+        };
+        self.joint_by(&change).is_ok().then_some(change)
+    }
+
     /// The joint configuration that begins `change`.
     fn joint_reserving(&self, change: &ReservationChange) -> Result<Self, ChangeError> {
         let mut reservations = self.reservations.clone();
@@ -203,12 +221,8 @@ impl Node {
     /// The caller must have reached that very incarnation at the address. Call this again until the
     /// reservation is gone: the node may not lead, or another change may be in progress.
     pub fn claim_reservation(&mut self, member: Member, address: &str) -> bool {
-        let current = self.membership.current();
-        let Some(reservation) = current.reservation_at(address) else { return false };
-        let address = address.to_owned();
-        let change = match reservation.role {
-            ReservedRole::Voter => Change::AddVoter { member, address },
-            ReservedRole::Learner => Change::AddLearner { member, address },
+        let Some(change) = self.membership.current().claim_by(member, address) else {
+            return false;
         };
         let has_begun = self.begin_checked(|current| current.joint_by(&change)).is_ok();
         self.assert_invariants();

@@ -87,6 +87,20 @@ fn a_restored_cluster_waits_until_a_majority_of_its_list_votes() {
 }
 
 #[test]
+fn a_lost_learner_is_replaced_only_while_a_restored_cluster_waits() {
+    let wiped = Member { incarnation: Incarnation(2), ..member("s2") };
+    let waiting = alone().awaiting(vec![reservation(7, "s2:1")]).unwrap();
+    let claimed = add(&waiting, "s2").final_configuration();
+    assert_eq!(claimed.claim_by(member("s2"), "s2:1"), None);
+    let replaced = claimed.joint_by(&claimed.claim_by(wiped, "s2:1").unwrap()).unwrap();
+    let promoted = replaced.final_configuration().joint_promoting(wiped).unwrap();
+    assert_eq!(promoted.final_configuration().voters_required(), None);
+
+    let serving = add(&reserve(&alone(), 7, "s2:1").unwrap(), "s2").final_configuration();
+    assert_eq!(serving.claim_by(wiped, "s2:1"), None);
+}
+
+#[test]
 fn servers_that_have_all_moved_keep_the_reservations() {
     let waiting = alone().awaiting(vec![reservation(7, "s2:1")]).unwrap();
     let moved = Member { incarnation: Incarnation(2), ..member("s1") };
