@@ -17,12 +17,12 @@ use kvstore::wire::handshake::{PeerHello, VersionRange, Welcome};
 use kvstore::wire::{Answer, ClusterClaim, Hello, Role};
 use rustls::crypto::CryptoProvider;
 use rustls::{CipherSuite, ClientConfig, ClientConnection, StreamOwned};
+use serde_json::{Value, json};
 use tempfile::TempDir;
-use verify::cluster::{Background, Run, free_addresses, run, shell_command};
+use verify::cluster::{Background, Run, eventually, free_addresses, run, shell_command};
 
 use self::pki::{Ca, Pair};
-
-const PROGRAM: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
+use crate::harness::{Gateway, LIMIT, PROGRAM};
 
 const CLIENT_FILES: &str = "cert = 'server.crt'\nkey = 'server.key'\nca = 'clients-ca.crt'";
 const PEER_FILES: &str = "cert = 'peer.crt'\nkey = 'peer.key'\nca = 'peers-ca.crt'";
@@ -74,7 +74,7 @@ impl Site {
     fn start_alone(&self, rest: &str) -> Background {
         self.configure(rest);
         let server = self.serve("--id s1");
-        server.wait_for_text("leader");
+        server.wait_for_text("feature-level");
         server
     }
 
@@ -378,27 +378,46 @@ fn a_self_signed_certificate_survives_a_restart() {
     assert_eq!(site.sh("find data -name auto.key -perm 600").stdout, "data/s1/tls/auto.key\n");
 }
 
-/// kubeadm gives each server the list of the members that existed when it was added.
+/// kubeadm adds a learner, starts it with the list of the members at that time, and promotes it.
 #[test]
 fn servers_with_outdated_lists_accept_later_members_after_a_restart() {
     let site = Site::new();
+    let gateway = Gateway { address: site.addresses[1] };
     let (mut list, mut servers) = (String::new(), Vec::new());
     let serve = |id: &str| site.serve(&format!("--id {id} --config {id}.toml"));
+    let change = |action: &str, request: Value| {
+        eventually(action, LIMIT, || {
+            let (status, body) = gateway.post(&format!("/v3/cluster/member/{action}"), &request);
+            (status == 200).then_some(body)
+        })
+    };
     for id in ["s1", "s2", "s3"] {
         let address = free_addresses(1)[0];
         site.install(id, &site.peers.issue(pki::server(&address.ip().to_string())));
-        list += &format!("[[server]]\nid = '{id}'\naddr = '{address}'\n");
+        list += &format!("[[server]]\nid = '{id}'\nname = 'node {id}'\naddr = '{address}'\n");
+        if id == "s1" {
+            list += &format!("http = 'http://{}'\n", gateway.address);
+        }
         let tls = "[tls]\ncert = '{id}.crt'\nkey = '{id}.key'\nca = 'peers-ca.crt'";
-        let head = format!("cluster = 'c'\nnode.cluster_exists = {}", id != "s1");
+        let head =
+            format!("cluster = 'c'\nwal.segment = '8MiB'\nnode.cluster_exists = {}", id != "s1");
         site.write(&format!("{id}.toml"), &format!("{head}\n{list}{tls}"));
+        let learner = json!({ "peerURLs": [format!("https://{address}")], "isLearner": true });
+        let added = (id != "s1").then(|| change("add", learner));
         servers.push(serve(id));
-        if id != "s1" {
-            site.sh(&format!("kvctl --config s1.toml member add {id} {address}")).expect_code(0);
+        match added {
+            Some(added) => drop(change("promote", json!({ "ID": added["member"]["ID"] }))),
+            None => gateway.wait_until_healthy(),
         }
     }
+    let members = change("list", json!({ "linearizable": true }));
+    assert!(members.to_string().contains("\"node s1\""), "{members}");
+    // Without s2, a write needs s1 and s3, and shows that both have the final member list.
+    drop(servers.remove(1));
+    site.sh("kvctl --config s3.toml set k 1").expect_code(0);
     servers.clear();
     let _majority = ["s1", "s3"].map(serve);
-    site.sh("kvctl --config s3.toml set k v").expect_code(0);
+    site.sh("kvctl --config s3.toml set k 2").expect_code(0);
 }
 
 #[test]

@@ -22,6 +22,15 @@ fn with(more: &str) -> Result<Config, String> {
 }
 
 #[test]
+fn a_generated_configuration_has_literal_paths_and_no_line_numbers() {
+    let head = "cluster = 'c'\nserver = [{ id = 's1', addr = 'h:1' }]\n[tls]";
+    let config = FullConfig::from_text("flags", &format!("{head}\nca = '$x/{{id}} '")).unwrap();
+    assert_eq!(config.tls.unwrap().ca.path("s1"), Path::new("$x/{id} "));
+    let error = FullConfig::from_text("flags", &format!("{head}\nmode = 'no'")).unwrap_err();
+    assert!(error.to_string().starts_with("flags: \"mode\" in tls cannot be"), "{error}");
+}
+
+#[test]
 fn http_settings_are_read_and_checked() {
     let read = |server: &str, rest: &str| {
         let text = format!("cluster = 'c'\n[[server]]\nid = 's1'\naddr = 'h:1'\n{server}\n{rest}");

@@ -64,6 +64,7 @@ pub struct TlsConfig {
 
 impl TlsConfig {
     /// Whether servers verify each other's certificates in both directions.
+    #[cfg(feature = "client")]
     pub(crate) fn verifies_peers(&self) -> bool {
         self.peer_policy.mode == TlsMode::On && self.peer_policy.client_auth
     }
@@ -76,11 +77,13 @@ impl TlsConfig {
 
     /// Whether the clients of `addr` get the TLS settings of peers, because their own would let
     /// any client through a port that is otherwise protected.
+    #[cfg(feature = "client")]
     pub(crate) fn treats_clients_as_peers(&self) -> bool {
         self.peer_policy.guards_clients && self.verifies_peers() && self.client_ca.is_none()
     }
 
     /// Whether the clients of `addr` use TLS.
+    #[cfg(feature = "client")]
     pub(crate) fn covers_native_clients(&self) -> bool {
         self.mode != TlsMode::Off || self.treats_clients_as_peers()
     }

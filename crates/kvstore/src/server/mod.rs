@@ -276,7 +276,7 @@ async fn run_server(
     sinks: (EventSink, Logger),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let (io_threads, Launch { options, name, on_start, http, metrics, reload, .. }) =
+    let (io_threads, Launch { options, on_start, http, metrics, reload, .. }) =
         (launch.io_threads(), launch);
     let metrics_limit = metrics.as_ref().map(|_| ClientLimit::of_metrics());
     let limit =
@@ -288,7 +288,6 @@ async fn run_server(
     let wake = Arc::new(Notify::new());
     let (failures, mut failed) = Failures::new();
     let (mut server, bound, http) = open(&options, http, sinks, &wake, &failures).await?;
-    name.into_iter().for_each(|name| server.settings.name = name);
     let limited = [limit.warning(), process_limits::file_size_warning()].into_iter().flatten();
     limited.for_each(|text| server.warn_of_start("resource-limit", text));
     let server = Rc::new(RefCell::new(server));

@@ -48,8 +48,6 @@ pub struct ServeOptions {
 pub struct Launch {
     /// The options that released programs know.
     pub options: ServeOptions,
-    /// The member's full name, if not as the configuration says.
-    pub name: Option<String>,
     /// `[node] io_threads`; `None` follows the number of cores.
     pub io_threads: Option<u64>,
     /// Receives the server's handle before the server listens.
@@ -89,7 +87,6 @@ impl From<ServeOptions> for Launch {
         let (logger, reload) = (None, Arc::default());
         Launch {
             options,
-            name: None,
             io_threads: None,
             on_start: None,
             http: None,

@@ -169,6 +169,15 @@ async fn an_invalid_set_of_files_leaves_the_previous_one_in_use() {
     assert_eq!(server.tls.reload_error(), None);
 }
 
+#[test]
+fn the_configurable_cipher_suites_are_those_that_rustls_has_for_tls_1_2() {
+    let provider = crate::tls::provider();
+    let suites = provider.cipher_suites.iter().filter(|suite| suite.tls13().is_none());
+    let mut names: Vec<&str> = suites.filter_map(|suite| suite.suite().as_str()).collect();
+    names.sort_unstable();
+    assert_eq!(names, crate::config::CIPHER_SUITES);
+}
+
 #[tokio::test]
 async fn a_dialed_peer_needs_its_host_or_a_configured_name() {
     let (ca, foreign) = (Authority::new("ours"), Authority::new("theirs"));
