@@ -72,8 +72,8 @@ pub fn explain_tls(error: &Error, remote: Remote) -> String {
             format!("{other} requested a protocol (ALPN) that this address does not serve")
         }
         Error::PeerIncompatible(reason) => format!(
-            "{other} supports no TLS version or cipher in common; TLS 1.2 or 1.3 is required \
-             ({reason:?})"
+            "{other} supports no TLS version or cipher in common; TLS 1.2 or 1.3 is required, and \
+             [tls] may restrict that further ({reason:?})"
         ),
         error => format!("TLS error: {error}"),
     }
