@@ -133,7 +133,7 @@ fn the_output_of_etcdctl_is_imported_byte_for_byte() {
         forms.iter().zip(["kvctl import in", "cat in | kvctl import -"].repeat(2))
     {
         write(&cluster, form);
-        let done = cluster.sh(command).expect_text(0, "kvctl snapshot restore");
+        let done = cluster.sh(command).expect_text(0, "kvctl help snapshot restore");
         assert_eq!(
             done.stdout,
             "imported 5 entries: 4 created, 0 replaced, 1 with a lease skipped\n"
@@ -183,6 +183,7 @@ fn a_bad_export_is_refused_with_its_position_before_anything_is_written() {
         (&large, "line 21, column 2 (entry 4): the value is too large"),
         (&lossy, "(entry 4): Consul has exported different keys as"),
         (&CONSUL.replace("42,", r#"42,"namespace":"b","#), "(entry 2): the keys are from several"),
+        (r#"[{"key":"cA==","version":1}]"#, "(entry 1): unknown field `version`\n"),
         (r#"[{"key":"p","value":"8081"}]"#, "(entry 1): missing field `flags`"),
         (r#"{"key":"p","flags":0,"value":"ODA4MQ=="}"#, "jq --slurp"),
     ];

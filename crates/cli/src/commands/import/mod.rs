@@ -33,7 +33,7 @@ use source::Source;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const NOTHING_WRITTEN: &str = "nothing was written";
 const ETCD_NOTE: &str = "an import does not keep etcd's revisions, leases or users; to replace an \
-    etcd cluster, use `kvctl snapshot restore`";
+    etcd cluster, see `kvctl help snapshot restore`";
 
 /// `kvctl import`.
 pub(super) async fn run(

@@ -130,6 +130,8 @@ impl Entries<'_> {
         let (line, column) = (error.line(), error.column());
         let message = error.to_string();
         let message = message.trim_end_matches(&format!(" at line {line} column {column}"));
+        // The list of known fields would mix the spellings of different sources.
+        let message = message.rsplit_once(", expected one of `").map_or(message, |it| it.0);
         let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
         let why = match (self.problem.take(), error.classify()) {
             (Some(problem), _) => problem,
