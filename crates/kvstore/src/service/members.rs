@@ -11,28 +11,16 @@ use raft::node::{
     Reservation, ReservationChange, RoleName, Term, majority,
 };
 use raft::replica::Token;
-use serde::{Deserialize, Serialize};
 
 use super::error::{ErrorKind, MemberError, ServiceError};
 use super::host::Host;
 use super::refusal;
-use super::request::{Admin, Operation};
+use super::request::{Admin, NumberedChange, Operation};
 use crate::wire::admin::MemberChange;
 
 /// A learner may be promoted if it lacks at most this many committed entries. It votes only after
 /// Raft has seen it catch up completely.
 const LEARNER_LAG_ENTRIES_MAX: u64 = 4096;
-
-/// A change of the membership. The order of the variants is part of the forwarding protocol.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NumberedChange {
-    /// Reserves a place for a server that has not started yet.
-    Reserve(Reservation),
-    /// Removes the member or the reservation with this number.
-    Remove(u64),
-    /// Makes the learner with this number a voter.
-    Promote(u64),
-}
 
 /// What the replica must do for a change.
 enum Plan {

@@ -51,11 +51,11 @@ pub use crate::store::auth::Caller;
 pub use error::{Effect, ErrorKind, MemberError, Outage, ServiceError};
 pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};
 pub use host::{Host, SendError};
-pub use members::{NumberedChange, member_number};
+pub use members::member_number;
 pub use raft::node::{Reservation, ReservedRole};
 pub use request::{
-    Admin, Inspection, Operation, Proposal, REQUEST_OVERHEAD_BYTES, Request, Requester, Routing,
-    Scope,
+    Admin, Inspection, NumberedChange, Operation, Proposal, REQUEST_OVERHEAD_BYTES, Request,
+    Requester, Routing, Scope,
 };
 pub use response::{ClusterReport, MemberReport, Report, Response, ResponseBody, TxnResults};
 pub use state::{Service, ServiceOptions};

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft::node::Reservation;
+use serde::{Deserialize, Serialize};
 
 use super::error::{Effect, Outage, ServiceError};
-use super::members::NumberedChange;
 use crate::store::auth::Caller;
 use crate::store::command::{self, COMMAND_VERSION, CommandLimits, Invalid, LogBody, LogCommand};
 use crate::store::growth::growth_max;
@@ -122,6 +123,17 @@ pub enum Admin {
     ChangeByNumber(NumberedChange),
     /// Transfers leadership to this voter, or to the most up-to-date one.
     TransferLeadership(Option<String>),
+}
+
+/// A change of the membership. The order of the variants is part of the forwarding protocol.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NumberedChange {
+    /// Reserves a place for a server that has not started yet.
+    Reserve(Reservation),
+    /// Removes the member or the reservation with this number.
+    Remove(u64),
+    /// Makes the learner with this number a voter.
+    Promote(u64),
 }
 
 /// What a server can report about itself.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::service::error::ServiceError;
-use crate::service::members::NumberedChange;
+use crate::service::request::NumberedChange;
 use crate::store::auth::Caller;
 use crate::store::nested::NESTED_ITEMS_MAX;
 use crate::store::{Keys, MemberAttributes, Rejection, UrlList, codec};

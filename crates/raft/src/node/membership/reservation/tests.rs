@@ -1,3 +1,5 @@
+//! Reservations through the changes of a configuration.
+
 use super::*;
 use crate::node::membership::{ConfigurationParts, Voter};
 use crate::node::types::{Incarnation, NodeId};
