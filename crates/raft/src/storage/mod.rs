@@ -63,6 +63,8 @@ pub use quorum_loss::{
     Gap, QuorumLossError, QuorumLossRecovery, RecoveryOptions, RecoveryReport, RestoreOptions,
     check_restore_target, restore_snapshot, restore_snapshot_reserving,
 };
+#[doc(hidden)]
+pub use quorum_loss::{StreamedState, restore_streamed};
 pub use rollback_reports::{RollbackReport, RollbackReports};
 pub use snapshot_export::{
     CORRUPT_RANGES_MAX, CorruptRange, SnapshotFile, SnapshotMetadata, SnapshotWriter,

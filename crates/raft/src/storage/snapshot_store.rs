@@ -9,7 +9,7 @@
 //! next.writing                         space held for the next own one, which is written there
 //! ```
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::Arc;
 
 use wal::disk::{is_exhaustion, is_no_space, uninterrupted, write_all_at};
@@ -166,8 +166,18 @@ impl SnapshotStore {
         point: &SnapshotPoint,
         image: M::Image,
     ) -> Result<SnapshotId, SnapshotError> {
+        self.write_with(point, M::state_version(&image), |out| M::write(image, out))
+    }
+
+    /// Like [`write`](Self::write), for a state of this version that `state` writes.
+    pub(super) fn write_with(
+        &self,
+        point: &SnapshotPoint,
+        version: u16,
+        state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<SnapshotId, SnapshotError> {
         let stored = Stored { position: point.position, origin: Origin::Own };
-        let id = self.write_next::<M>(point, image, stored);
+        let id = self.write_next(point, version, state, stored);
         let id = id.map_err(|source| self.write_error(NEXT, source))?;
         let found = self.verify(stored)?;
         match found == id {
@@ -180,15 +190,16 @@ impl SnapshotStore {
 
     /// Writes a snapshot into the space that is held for it, and beyond that if it must. After a
     /// failure that space is held as before.
-    fn write_next<M: StateMachine>(
+    fn write_next(
         &self,
         point: &SnapshotPoint,
-        image: M::Image,
+        version: u16,
+        state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
         stored: Stored,
     ) -> io::Result<SnapshotId> {
         let _turn = self.reserved.lock();
         let (file, reserved) = self.open_reserved()?;
-        let written = self.write_file::<M>(file, point, image).and_then(|id| {
+        let written = self.write_file(file, point, version, state).and_then(|id| {
             self.publish(NEXT, stored)?;
             Ok(id)
         });
@@ -202,19 +213,20 @@ impl SnapshotStore {
         written
     }
 
-    fn write_file<M: StateMachine>(
+    fn write_file(
         &self,
         file: Box<dyn File>,
         point: &SnapshotPoint,
-        image: M::Image,
+        version: u16,
+        state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<SnapshotId> {
         let SnapshotPoint { position, configuration } = point.clone();
         let SnapshotOptions { block_bytes, piece_bytes_max, .. } = self.options;
         let sizes = PieceSizes { block_bytes, piece_bytes_max };
         let stop = self.stop.clone();
         let mut out = StateWriter::new(file, position, configuration, sizes, stop);
-        out.set_state_version(M::state_version(&image));
-        M::write(image, &mut out)?;
+        out.set_state_version(version);
+        state(&mut out)?;
         out.finish()
     }
 

@@ -55,8 +55,9 @@ use target::{InitialState, RecoveryTarget, cluster_of_one, first_identity};
 pub use error::QuorumLossError;
 pub use restore::{
     RestoreOptions, check_restore_target, restore_snapshot, restore_snapshot_reserving,
+    restore_streamed,
 };
-pub use target::Gap;
+pub use target::{Gap, StreamedState};
 
 /// What the person who asks for a recovery says. What the directory says too must be the same.
 #[derive(Clone, Debug, Default)]

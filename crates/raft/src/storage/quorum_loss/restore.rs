@@ -7,20 +7,24 @@
 //! The last step is one rename, so marker and identity never exist together: what lies beside a
 //! marker was never served, and the next restore may remove it.
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::Arc;
 
 use wal::Disk;
 
 use super::super::atomic_file::lock_data_dir;
 use super::super::data_dir::{DataDirError, INITIAL_CLUSTER, LOCK, LOG, RESTORE_MARKER, SNAPSHOTS};
-use super::super::identity::{self, Identity, IdentityFile};
+use super::super::identity::{self, Identity, IdentityFile, Stage};
 use super::super::log_store::LogOptions;
 use super::super::snapshot_export::SnapshotFile;
 use super::error::QuorumLossError;
-use super::target::{Gap, InitialState, RecoveryTarget, cluster_of_one, first_identity};
-use crate::bootstrap::ClusterId;
-use crate::node::{Incarnation, Member, NodeId, Reservation, Term};
+use super::target::{
+    Gap, InitialState, RecoveryTarget, StreamedState, cluster_of_one, first_identity,
+};
+use crate::bootstrap::{ClusterId, InitialCluster};
+use crate::node::{
+    Configuration, Incarnation, Member, NodeId, Position, Reservation, SnapshotPoint, Term,
+};
 use crate::state_machine::StateMachine;
 
 /// What a new file system has at its root.
@@ -86,6 +90,44 @@ pub fn restore_snapshot_reserving<M: StateMachine>(
     gap: Gap<M>,
     reserved: Vec<Reservation>,
 ) -> Result<ClusterId, QuorumLossError> {
+    restore_with(disk, wanted, incarnation, reserved, |target, cluster, members, lock| {
+        target.write(cluster, members, read_state(snapshot, gap)?, lock, options)
+    })
+}
+
+/// Like [`restore_snapshot_reserving`], for a state that is not in memory as a whole.
+///
+/// # Errors
+/// As for `restore_snapshot_reserving`, or `state` failed.
+#[doc(hidden)]
+pub fn restore_streamed(
+    disk: &Arc<dyn Disk>,
+    state: StreamedState<impl FnOnce(&mut dyn Write) -> io::Result<()>>,
+    wanted: &RestoreOptions,
+    options: &LogOptions,
+    incarnation: Incarnation,
+    reserved: Vec<Reservation>,
+) -> Result<ClusterId, QuorumLossError> {
+    restore_with(disk, wanted, incarnation, reserved, |target, cluster, configuration, lock| {
+        let position = Position { index: state.index, term: Term(1) };
+        let point = SnapshotPoint { position, configuration };
+        target.write_streamed(cluster, &point, position.term, state, lock, options)
+    })
+}
+
+/// Performs the three steps of a restore. `write` is the second.
+fn restore_with(
+    disk: &Arc<dyn Disk>,
+    wanted: &RestoreOptions,
+    incarnation: Incarnation,
+    reserved: Vec<Reservation>,
+    write: impl FnOnce(
+        &RecoveryTarget,
+        &InitialCluster,
+        Configuration,
+        &Arc<wal::Lock>,
+    ) -> Result<Stage, QuorumLossError>,
+) -> Result<ClusterId, QuorumLossError> {
     let io = |source| DataDirError::Io { path: disk.path(""), source };
     let server = Member { id: wanted.id, incarnation };
     let initial_cluster = cluster_of_one(&wanted.cluster, server, &wanted.address)?;
@@ -97,12 +139,10 @@ pub fn restore_snapshot_reserving<M: StateMachine>(
 
     let target = RecoveryTarget::at(Arc::clone(disk)).map_err(io)?;
     target.clear_subdirectories()?;
-    let state = read_state(snapshot, gap)?;
-    let stage =
-        target.write(&initial_cluster, members, state, &lock, options).inspect_err(|_| {
-            // A full disk gets its space back. If this fails too, the next restore clears it.
-            let _ = target.clear_subdirectories();
-        })?;
+    let stage = write(&target, &initial_cluster, members, &lock).inspect_err(|_| {
+        // A full disk gets its space back. If this fails too, the next restore clears it.
+        let _ = target.clear_subdirectories();
+    })?;
     commit(disk.as_ref(), &first_identity(server, stage, 0)).map_err(io)?;
     Ok(initial_cluster.cluster_id())
 }

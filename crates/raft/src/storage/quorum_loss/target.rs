@@ -1,7 +1,7 @@
 //! Writes the new cluster of a recovery or a restore. Nothing of it counts before an identity names
 //! it.
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::Arc;
 
 use wal::Disk;
@@ -33,6 +33,18 @@ pub struct Gap<M> {
     pub entries: u64,
     /// Raises the machine's applied index by so many, and its own counters with it.
     pub skip: fn(&mut M, u64),
+}
+
+/// The state of a new cluster, as a stream.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct StreamedState<W> {
+    /// The index that the state has applied.
+    pub index: Index,
+    /// Its [version](StateMachine::state_version).
+    pub version: u16,
+    /// Writes it as [`StateMachine::write`] does.
+    pub write: W,
 }
 
 /// What a new cluster starts with.
@@ -125,12 +137,33 @@ impl RecoveryTarget {
         (gap.skip)(&mut machine, gap.entries);
         assert_eq!(machine.applied(), position.index, "state and log must skip the same gap");
 
+        let image = machine.image();
+        drop(machine);
+        let state = StreamedState {
+            index: position.index,
+            version: M::state_version(&image),
+            write: |out: &mut dyn Write| M::write(image, out),
+        };
+        let point = SnapshotPoint { position, configuration };
+        self.write_streamed(initial_cluster, &point, term, state, lock, options)
+    }
+
+    /// Like [`write`](Self::write), for a state at `point`. `term` is the highest known term.
+    pub(super) fn write_streamed(
+        &self,
+        initial_cluster: &InitialCluster,
+        point: &SnapshotPoint,
+        term: Term,
+        state: StreamedState<impl FnOnce(&mut dyn Write) -> io::Result<()>>,
+        lock: &Arc<wal::Lock>,
+        options: &LogOptions,
+    ) -> Result<Stage, QuorumLossError> {
+        let position = point.position;
+        assert_eq!(state.index, position.index, "the log must begin after the state");
         self.scratch.iter().try_for_each(empty)?;
         let disk = Arc::clone(&self.snapshots);
         let store = SnapshotStore::new(disk, Arc::clone(lock), options.snapshots);
-        let image = machine.image();
-        drop(machine);
-        store.write::<M>(&SnapshotPoint { position, configuration }, image)?;
+        store.write_with(point, state.version, state.write)?;
 
         let mut options = options.clone();
         (options.preallocation, options.log_io) = (Preallocation::Inline, LogIo::Inline);
