@@ -7,3 +7,4 @@ mod harness;
 mod import;
 mod listeners;
 mod members;
+mod snapshot;

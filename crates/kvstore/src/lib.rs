@@ -104,13 +104,13 @@ pub use api::{Cluster, credentials, holder, holder_clock};
 #[cfg(feature = "client")]
 pub use client::{Endpoint, RequestId};
 #[cfg(feature = "server")]
-#[doc(hidden)]
-pub use machine::read_state_version;
-#[cfg(feature = "server")]
 pub use machine::read_summary;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub use machine::snapshot_keys::read_keys;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use machine::{read_state_version, write_imported};
 pub use store::auth::{AuthError, Permission, PermissionKind};
 pub use store::txn::Relation;
 pub use store::{Fence, Keys, LeaseId, ParseFenceError, ParseLeaseIdError, Revision};

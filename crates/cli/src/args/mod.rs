@@ -50,8 +50,8 @@ pub(crate) use key_transfer::{ExportArgs, ImportArgs};
 pub(crate) use lease::{ExpiryArgs, FENCE_VARIABLE, LeaseArgs, LeaseCommand, inherited_fences};
 pub(crate) use lock::{ContenderArgs, ElectArgs, LockArgs};
 pub(crate) use recovery::{
-    RecoverArgs, RestoreArgs, SaveArgs, SnapshotArgs, SnapshotCommand, SnapshotFileArgs,
-    SnapshotShowArgs,
+    HashCheckArgs, RecoverArgs, RestoreArgs, SaveArgs, SnapshotArgs, SnapshotCommand,
+    SnapshotFileArgs, SnapshotShowArgs,
 };
 pub(crate) use target::{Target, target_of};
 pub(crate) use values::{ValueSource, io_threads as parse_io_threads, ttl as parse_ttl};

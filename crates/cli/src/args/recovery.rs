@@ -3,7 +3,8 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgAction, Args, Subcommand};
 
 use super::key_transfer::PrefixArgs;
 use super::values;
@@ -66,7 +67,9 @@ Examples:
   kvctl snapshot restore monday.snapshot --data data/s1 --id s1
 
 A snapshot contains the entire state at one point in time. Servers use the same file format, so
-these commands also read the snapshots in a data directory. See `kvctl help backup`."
+these commands also read the snapshots in a data directory. See `kvctl help backup`.
+
+restore, show, inspect and verify also read the snapshots of etcd 3.4 and later."
 )]
 pub(crate) struct SnapshotArgs {
     #[command(subcommand)]
@@ -78,7 +81,7 @@ pub(crate) struct SnapshotArgs {
 pub(crate) enum SnapshotCommand {
     /// Save the state of the cluster to a file
     Save(SaveArgs),
-    /// Create a new single-server cluster from a snapshot
+    /// Create a new cluster from a snapshot of kvctl or etcd
     Restore(RestoreArgs),
     /// Print the keys in a snapshot as JSON Lines
     Show(SnapshotShowArgs),
@@ -99,7 +102,10 @@ Examples:
   gunzip -c monday.snapshot.gz | kvctl snapshot verify -
 
 Exits with code 0 if the file is intact. If it is corrupt, reports the location and kind of
-corruption and exits with code 10.")]
+corruption and exits with code 10.
+
+For an etcd snapshot, it also lists everything that exceeds kvctl's limits, and then exits with
+code 6.")]
     Verify(SnapshotFileArgs),
 }
 
@@ -140,9 +146,17 @@ Examples:
   kvctl snapshot restore monday.snapshot --data data/s1 --id s1
   kvctl snapshot restore monday.snapshot --data copy --id s1 --cluster copy --addr 127.0.0.1:11000
   gunzip -c monday.snapshot.gz | kvctl snapshot restore - --data data/s1 --id s1
+  kvctl snapshot restore etcd.db --name m1 --initial-cluster m1=http://a:2380,m2=http://b:2380
 
-Restore on one server only. Start the other servers with empty data directories and add them with
-the commands that restore prints.
+Restore on one server only. Start the other servers with empty data directories and the commands
+that restore prints. The members of --initial-cluster join automatically, and the cluster serves
+clients once a majority of them has joined.
+
+Use --id for a server that starts with `kvctl serve`, and etcdutl's options for one that starts
+with etcd's flags. Their values must match those flags.
+
+From an etcd snapshot, keys keep their revisions, versions and leases, and users keep their roles
+and passwords. Earlier revisions read as compacted.
 
 The command first contacts the configured servers, and fails if one belongs to a cluster with the
 same name. If a restore is interrupted, run it again. See `kvctl help backup`.")]
@@ -154,8 +168,8 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "DIR", env = "KVCTL_DATA", hide_env_values = true)]
     pub(crate) data: Option<PathBuf>,
     /// ID of the server that will use the data directory
-    #[arg(long, value_name = "ID")]
-    pub(crate) id: String,
+    #[arg(long, value_name = "ID", required_unless_present_any = INSTEAD_OF_ID)]
+    pub(crate) id: Option<String>,
     /// Name of the new cluster [default: the name in the configuration]
     #[arg(long, value_name = "NAME", value_parser = cluster_name)]
     pub(crate) cluster: Option<String>,
@@ -168,6 +182,57 @@ pub(crate) struct RestoreArgs {
     /// Proceed even if a cluster with this name responds
     #[arg(long)]
     pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) hash_check: HashCheckArgs,
+    #[command(flatten)]
+    pub(crate) etcd: Box<EtcdutlArgs>,
+}
+
+/// With one of these options, the server has etcdutl's default name.
+const INSTEAD_OF_ID: [&str; 4] =
+    ["name", "data_dir", "initial_cluster", "initial_advertise_peer_urls"];
+
+const ETCDUTL: &str = "Options of etcdutl";
+
+/// The options of `etcdutl snapshot restore`.
+#[derive(Args, Debug)]
+pub(crate) struct EtcdutlArgs {
+    /// Data directory [default: NAME.etcd]
+    #[arg(long, value_name = "DIR", help_heading = ETCDUTL)]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Name of this member, instead of --id [default: default]
+    #[arg(long, value_name = "NAME", conflicts_with = "id", help_heading = ETCDUTL)]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) name: Option<String>,
+    /// Peer URL of this member [default: its URL in --initial-cluster, or http://localhost:2380]
+    #[arg(long, value_name = "URL", conflicts_with = "addr", help_heading = ETCDUTL)]
+    pub(crate) initial_advertise_peer_urls: Option<String>,
+    /// All members, as NAME=URL,NAME=URL,...; the others join when they start
+    #[arg(long, value_name = "LIST", help_heading = ETCDUTL)]
+    pub(crate) initial_cluster: Option<String>,
+    /// Token of the cluster, instead of --cluster [default: etcd-cluster]
+    #[arg(long, value_name = "TOKEN", conflicts_with = "cluster", help_heading = ETCDUTL)]
+    pub(crate) initial_cluster_token: Option<String>,
+    /// Raise the revision by at least N; a restore always raises it to the time in microseconds
+    #[arg(long, value_name = "N", help_heading = ETCDUTL)]
+    pub(crate) bump_revision: Option<u64>,
+    /// Has no effect: earlier revisions always read as compacted
+    #[arg(long, value_name = "BOOL", help_heading = ETCDUTL)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    mark_compacted: Option<bool>,
+    /// Not supported: the log is always in the data directory
+    #[arg(long, value_name = "DIR", help_heading = ETCDUTL)]
+    pub(crate) wal_dir: Option<PathBuf>,
+}
+
+/// Whether an etcd snapshot must have a checksum.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct HashCheckArgs {
+    /// Accept a copy of etcd's member/snap/db, which has no checksum and may lack the last writes
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, default_value_t = false)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(hide_default_value = true, hide_possible_values = true)]
+    pub(crate) skip_hash_check: bool,
 }
 
 fn cluster_name(name: &str) -> Result<String, String> {
@@ -185,9 +250,8 @@ Examples:
 The output has the same format as `kvctl export`. The entire file is verified first. If the
 stored state is corrupt, the command prints no keys and exits with code 10.")]
 pub(crate) struct SnapshotShowArgs {
-    /// Snapshot file, or - for standard input
-    #[arg(value_name = "FILE")]
-    pub(crate) file: PathBuf,
+    #[command(flatten)]
+    pub(crate) input: SnapshotFileArgs,
     /// Which keys
     #[command(flatten)]
     pub(crate) keys: PrefixArgs,
@@ -199,4 +263,6 @@ pub(crate) struct SnapshotFileArgs {
     /// Snapshot file, or - for standard input
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
+    #[command(flatten)]
+    pub(crate) hash_check: HashCheckArgs,
 }

@@ -1,19 +1,16 @@
-//! Looking at a snapshot's file: what it is, and whether it is whole.
+//! Inspects and verifies a snapshot file in kvctl's format.
 
 use std::io::{self, Write};
 use std::path::Path;
 
 use kvstore::read_summary;
-use kvstore::store::{SnapshotSummary, Store};
+use kvstore::store::SnapshotSummary;
 use raft::storage::{CORRUPT_RANGES_MAX, CorruptRange, SnapshotError, SnapshotFile};
 use serde_json::{Value, json};
-use wal::{Disk, ReadOnlyDisk};
 
-use super::unnamed::{self, Unnamed};
 use super::{Described, print};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::file_kind::FileKind;
 use crate::output::{Answer, Format};
 use crate::quote::quoted;
 
@@ -26,61 +23,11 @@ pub(super) fn split(path: &Path) -> Result<(&Path, &str), Failure> {
     Ok((parent.unwrap_or(Path::new(".")), name))
 }
 
-/// `piped` is the command that was given the file, with `-` for it.
-fn open(path: &Path, piped: &str) -> Result<SnapshotFile, Failure> {
-    if unnamed::is_meant(path) {
-        let disk = Unnamed::of_stdin(piped)?;
-        return open_on(&*disk, unnamed::NAME, path, piped);
-    }
-    let (parent, name) = split(path)?;
-    // What is no file, or cannot be read, is not damaged.
-    // Opening a named pipe would wait for its writer.
-    let readable = std::fs::metadata(path).and_then(|metadata| match metadata.is_file() {
-        true => std::fs::File::open(path).map(|_| metadata),
-        false => Ok(metadata),
-    });
-    let metadata = readable.map_err(|error| Failure::file("read", path, &error))?;
-    if !metadata.is_file() {
-        return Err(Failure::new(
-            Exit::Unexpected,
-            format!("{} is not a regular file", path.display()),
-        )
-        .hint(format!("to read from a pipe, use standard input: {piped}")));
-    }
-    let disk = ReadOnlyDisk::open(parent).map_err(|error| Failure::file("read", path, &error))?;
-    open_on(&*disk, name, path, piped)
-}
-
-/// Opens a snapshot, or says what the file is instead.
-fn open_on(disk: &dyn Disk, name: &str, path: &Path, piped: &str) -> Result<SnapshotFile, Failure> {
-    SnapshotFile::open(disk, name).and_then(SnapshotFile::readable_by::<Store>).map_err(|error| {
-        let (failure, mut head) = (failure(&error), [0; 512]);
-        let read = disk.open(name).and_then(|file| file.read_at(&mut head, 0));
-        match FileKind::detect(&head) {
-            _ if failure.exit() != Exit::Damaged => failure,
-            Some(FileKind::Snapshot) => failure
-                .detail("the file was truncated or modified, for example by a text-mode transfer")
-                .hint("use another copy of the snapshot"),
-            Some(kind) => {
-                let [what, next] = kind.explain(path, piped);
-                failure.detail(what).hint(next)
-            }
-            None if matches!(read, Ok(0)) => failure.detail("the file is empty"),
-            None => failure.hint("to create a snapshot, run: kvctl snapshot save FILE"),
-        }
-    })
-}
-
-/// Opens a snapshot and checks every byte of its state.
-pub(super) fn open_checked(
-    path: &Path,
-    piped: &str,
-) -> Result<(SnapshotFile, SnapshotSummary), Failure> {
-    let file = open(path, piped)?;
-    let summary = summary(&file, path).map_err(|failure| {
+/// Checks every byte of the state.
+pub(super) fn check(file: &SnapshotFile, path: &Path) -> Result<SnapshotSummary, Failure> {
+    summary(file, path).map_err(|failure| {
         failure.hint(format!("list all corrupt ranges: kvctl snapshot verify {}", quoted(path)))
-    })?;
-    Ok((file, summary))
+    })
 }
 
 pub(super) fn failure(error: &SnapshotError) -> Failure {
@@ -112,9 +59,8 @@ fn summary(file: &SnapshotFile, path: &Path) -> Result<SnapshotSummary, Failure>
 }
 
 /// `kvctl snapshot inspect`.
-pub(super) fn inspect(format: Format, path: &Path) -> Result<(), Failure> {
-    let file = open(path, "kvctl snapshot inspect -")?;
-    let read = summary(&file, path);
+pub(super) fn inspect(format: Format, file: &SnapshotFile, path: &Path) -> Result<(), Failure> {
+    let read = summary(file, path);
     let summary = read.as_ref().ok().copied();
     let described =
         Described { path: path.display().to_string(), metadata: file.metadata(), summary };
@@ -155,14 +101,13 @@ impl Answer for VerifyReport {
 }
 
 /// `kvctl snapshot verify`.
-pub(super) fn verify(format: Format, path: &Path) -> Result<(), Failure> {
-    let file = open(path, "kvctl snapshot verify -")?;
+pub(super) fn verify(format: Format, file: &SnapshotFile, path: &Path) -> Result<(), Failure> {
     let corrupt_ranges = file.corrupt_ranges();
     let count = corrupt_ranges.len();
     let shown = path.display().to_string();
     if corrupt_ranges.is_empty() {
         // Every byte is as it was written; what was written must be a state as well.
-        summary(&file, path)?;
+        summary(file, path)?;
     }
     print(
         format,

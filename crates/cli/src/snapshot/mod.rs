@@ -1,12 +1,18 @@
 //! `snapshot`: the state of a cluster as a file, looking at such files, and restoring one. Only
-//! saving needs a server.
+//! saving needs a server. The other commands also read etcd's snapshots (`etcd/`).
 
+mod console;
+mod etcd;
+mod etcd_steps;
 mod file;
+mod input;
 mod next_steps;
 mod restore;
+mod restore_report;
 mod save;
 mod show;
 mod stream;
+mod target;
 mod unnamed;
 
 use std::io::{self, Write};
@@ -15,6 +21,8 @@ use kvstore::store::SnapshotSummary;
 use raft::storage::SnapshotMetadata;
 use serde_json::{Map, Value, json};
 
+use self::console::Console;
+use self::input::{Input, Snapshot};
 use crate::args::{Global, SnapshotCommand, SnapshotFileArgs, SnapshotShowArgs};
 use crate::context::{CommandContext, Stdin};
 use crate::failure::Failure;
@@ -23,9 +31,9 @@ use crate::output::{self, Answer, Format};
 /// The parts of `kvctl snapshot` that need no server.
 pub(crate) fn offline(global: &Global, command: SnapshotCommand) -> Result<(), Failure> {
     match command {
-        SnapshotCommand::Inspect(args) => file::inspect(global.output, &args.file),
-        SnapshotCommand::Verify(args) => file::verify(global.output, &args.file),
-        SnapshotCommand::Show(args) => show::show(global.output, args),
+        SnapshotCommand::Inspect(args) => inspect(&global.into(), &args),
+        SnapshotCommand::Verify(args) => verify(&global.into(), &args),
+        SnapshotCommand::Show(args) => show(&global.into(), args),
         SnapshotCommand::Restore(args) => restore::run(global, args),
         SnapshotCommand::Save(_) => {
             Err(Failure::usage("saving a snapshot requires a running server"))
@@ -40,18 +48,43 @@ pub(crate) async fn run(context: &CommandContext, command: SnapshotCommand) -> R
         SnapshotCommand::Restore(_) => {
             Err(Failure::usage("this command is not available in the interactive shell"))
         }
-        SnapshotCommand::Inspect(SnapshotFileArgs { file })
-        | SnapshotCommand::Verify(SnapshotFileArgs { file })
-        | SnapshotCommand::Show(SnapshotShowArgs { file, .. })
-            if unnamed::is_meant(&file) && context.stdin() == Stdin::Taken =>
-        {
+        SnapshotCommand::Inspect(SnapshotFileArgs { file, .. })
+        | SnapshotCommand::Verify(SnapshotFileArgs { file, .. })
+        | SnapshotCommand::Show(SnapshotShowArgs {
+            input: SnapshotFileArgs { file, .. }, ..
+        }) if unnamed::is_meant(&file) && context.stdin() == Stdin::Taken => {
             Err(Failure::usage("cannot read `-`: the shell is using standard input")
                 .hint("specify a file instead"))
         }
-        SnapshotCommand::Inspect(args) => file::inspect(context.format(), &args.file),
-        SnapshotCommand::Verify(args) => file::verify(context.format(), &args.file),
-        SnapshotCommand::Show(args) => show::show(context.format(), args),
+        SnapshotCommand::Inspect(args) => inspect(&context.into(), &args),
+        SnapshotCommand::Verify(args) => verify(&context.into(), &args),
+        SnapshotCommand::Show(args) => show(&context.into(), args),
     }
+}
+
+fn open(console: &Console, command: &str, args: &SnapshotFileArgs) -> Result<Snapshot, Failure> {
+    let piped = format!("kvctl snapshot {command} -");
+    Input { path: &args.file, piped: &piped, hash_check: args.hash_check, buffer_in: None }
+        .open(console)
+}
+
+fn inspect(console: &Console, args: &SnapshotFileArgs) -> Result<(), Failure> {
+    match open(console, "inspect", args)? {
+        Snapshot::Kvctl(snapshot) => file::inspect(console.format, &snapshot, &args.file),
+        Snapshot::Etcd(snapshot) => snapshot.inspect(console),
+    }
+}
+
+fn verify(console: &Console, args: &SnapshotFileArgs) -> Result<(), Failure> {
+    match open(console, "verify", args)? {
+        Snapshot::Kvctl(snapshot) => file::verify(console.format, &snapshot, &args.file),
+        Snapshot::Etcd(snapshot) => snapshot.verify(console),
+    }
+}
+
+fn show(console: &Console, args: SnapshotShowArgs) -> Result<(), Failure> {
+    let snapshot = open(console, "show", &args.input)?;
+    show::show(console, snapshot, &args.input.file, &args.keys.into_prefix())
 }
 
 /// Prints an answer on stdout.

@@ -1,11 +1,14 @@
 //! The commands that start a restored server and add the others, as they are typed.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kvstore::config::{Config, HttpConfig, Source, is_loopback};
 use raft::storage::RestoreOptions;
 
+use super::etcd_steps;
+use super::target::Target;
 use crate::commands::serve::DEFAULT_HTTP_ADDRESS;
+use crate::etcd::names::{InitialMember, server_id};
 use crate::invocation::Invocation;
 use crate::quote::quoted;
 
@@ -15,16 +18,29 @@ pub(super) struct NextSteps {
     pub(super) start: String,
     /// For each other server: what starts it, and what adds it.
     pub(super) join: Vec<[String; 2]>,
+    /// Starts each member that has a reservation.
+    pub(super) reserved: Vec<String>,
     /// Whether these commands give the servers an HTTP address.
     pub(super) serves_http: bool,
 }
 
 impl NextSteps {
-    pub(super) fn new(
+    /// The commands are spelled like the options of the restore.
+    pub(super) fn for_target(invocation: &Invocation, target: &Target) -> NextSteps {
+        let Target { config, data, first, others, etcd_flags } = target;
+        let Some(flags) = etcd_flags else {
+            return NextSteps::new(invocation, &config.base, &config.http, first, others, data);
+        };
+        let (start, reserved) = etcd_steps::commands(flags, others, data);
+        NextSteps { start, join: Vec::new(), reserved, serves_http: true }
+    }
+
+    fn new(
         invocation: &Invocation,
         config: &Config,
         http: &HttpConfig,
         restored: &RestoreOptions,
+        others: &[InitialMember],
         data: &Path,
     ) -> NextSteps {
         let (own_id, own_address) = (restored.id.to_string(), &restored.address);
@@ -39,8 +55,11 @@ impl NextSteps {
         let unlisted = |address: &str, data: &Path| {
             format!("--data {} --join {own} --addr {}", quoted(data), quoted(address))
         };
-        let is_listed = config.cluster == restored.cluster
-            && config.server(&own_id).is_ok_and(|server| server.address == *own_address);
+        let lists = |id: &str, address: &str| {
+            config.cluster == restored.cluster
+                && config.server(id).is_ok_and(|server| server.address == address)
+        };
+        let is_listed = lists(&own_id, own_address);
         let options = match is_listed {
             true => format!("--data {}", quoted(data)),
             false => unlisted(own_address, data),
@@ -51,29 +70,39 @@ impl NextSteps {
             (None, _) => None,
         };
         let start = serve(&own_id, own_address, options);
-        let steps = |id: &str, address: &str, options| {
-            let add = format!("kvctl -e {own} member add {id} {}", quoted(address));
-            [serve(id, address, options), add]
+        let other = |id: &str, address: &str, offset| {
+            if is_listed && config.source != Source::Default && lists(id, address) {
+                return serve(id, address, format!("--join {own}"));
+            }
+            let mut options = unlisted(address, &example_directory(data, &own_id, id));
+            options.extend(own_http.map(|it| format!(" --http {}", example_address(it, offset))));
+            serve(id, address, options)
         };
-        let join = if is_listed && config.source != Source::Default && config.servers.len() > 1 {
+        let reserved = others.iter().zip(1..);
+        let reserved = reserved.map(|(it, n)| other(&server_id(&it.name), &it.url.address, n));
+        let steps = |((id, address), offset): ((String, String), u16)| {
+            let add = format!("kvctl -e {own} member add {id} {}", quoted(&address));
+            [other(&id, &address, offset), add]
+        };
+        let added: Vec<(String, String)> = if !others.is_empty() {
+            Vec::new()
+        } else if is_listed && config.source != Source::Default && config.servers.len() > 1 {
             let others = config.servers.iter().filter(|server| server.id != own_id);
-            others.map(|it| steps(&it.id, &it.address, format!("--join {own}"))).collect()
+            others.map(|it| (it.id.clone(), it.address.clone())).collect()
         } else {
-            let ids = ["s2", "s3", "s1"].into_iter().filter(|id| *id != own_id);
-            let example = |(id, offset)| {
-                let address = example_address(own_address, offset);
-                let name = match data.file_name().map(|name| name.to_string_lossy()) {
-                    Some(name) if name != own_id => format!("{name}-{id}"),
-                    _ => String::from(id),
-                };
-                let mut options = unlisted(&address, &data.with_file_name(name));
-                options
-                    .extend(own_http.map(|it| format!(" --http {}", example_address(it, offset))));
-                steps(id, &address, options)
-            };
-            ids.zip(1..=2).map(example).collect()
+            let ids = ["s2", "s3", "s1"].into_iter().filter(|id| *id != own_id).zip(1..=2);
+            ids.map(|(id, offset)| (id.to_owned(), example_address(own_address, offset))).collect()
         };
-        NextSteps { start, join, serves_http: own_http.is_some() }
+        let join = added.into_iter().zip(1..).map(steps).collect();
+        NextSteps { start, join, reserved: reserved.collect(), serves_http: own_http.is_some() }
+    }
+}
+
+/// A directory for the server `id`, next to that of the restored server.
+fn example_directory(data: &Path, own_id: &str, id: &str) -> PathBuf {
+    match data.file_name().map(|name| name.to_string_lossy()) {
+        Some(name) if name != own_id => data.with_file_name(format!("{name}-{id}")),
+        _ => data.with_file_name(id),
     }
 }
 

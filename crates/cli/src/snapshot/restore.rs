@@ -1,25 +1,27 @@
-//! `snapshot restore`: a new cluster of one server out of a saved snapshot. Arguments, directory,
+//! `snapshot restore`: a new cluster from a snapshot of kvctl or of etcd. Arguments, directory,
 //! file and running servers are all checked before the directory is touched.
 
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::{self, Path};
 
 use kvstore::Endpoint;
-use kvstore::config::{Config, FullConfig, Source};
-use kvstore::server::{self, NewClusterError, Restored, ServeError};
-use kvstore::store::SnapshotSummary;
-use raft::node::NodeId;
-use raft::storage::{DataDirError, QuorumLossError, RestoreOptions};
-use serde_json::{Value, json};
+use kvstore::config::Source;
+use kvstore::server::{
+    self, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored, ServeError,
+};
+use raft::storage::{DataDirError, QuorumLossError};
 
+use super::console::Console;
+use super::file;
+use super::input::{Input, Snapshot};
 use super::next_steps::NextSteps;
-use super::{file, print};
+use super::restore_report::{RestoreReport, Saved};
+use super::target::Target;
 use crate::args::{Global, RestoreArgs};
-use crate::commands::recover::{HTTP_NOTE, no_first_revision};
+use crate::commands::recover::no_first_revision;
 use crate::credentials::{Credentials, check_access};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::{Answer, Format};
+use crate::output::Format;
 use crate::quote::quoted;
 use crate::runtime::block_on;
 use crate::signals::Signals;
@@ -30,6 +32,7 @@ const UNFINISHED: &str =
 
 /// `kvctl snapshot restore`.
 pub(super) fn run(global: &Global, args: RestoreArgs) -> Result<(), Failure> {
+    let console = Console::from(global);
     let report = block_on(async {
         let mut signals = Signals::listen()?;
         tokio::select! {
@@ -39,41 +42,45 @@ pub(super) fn run(global: &Global, args: RestoreArgs) -> Result<(), Failure> {
                 "run this command again; if it reports that the directory is not empty, the \
                  restore had completed"
             )),
-            report = restore(global, args) => report,
+            report = restore(global, args, console.clone()) => report,
         }
-    })?;
+    });
+    console.clear();
+    let report = report?;
     match global.quiet && global.output == Format::Text {
         true => Ok(()),
-        false => print(global.output, &report),
+        false => console.print(&report),
     }
 }
 
-async fn restore(global: &Global, args: RestoreArgs) -> Result<RestoreReport, Failure> {
-    let FullConfig { base: config, http, .. } = global.full_configuration()?;
-    let wanted = options(&config, &args)?;
-    let data = match &args.data {
-        Some(data) => data.clone(),
-        None => {
-            config.data.check(&args.id).map_err(ServeError::from)?;
-            config.data.directory(&args.id)
-        }
-    };
-    server::check_restore_directory(&data).map_err(|error| failure(error, UNCHANGED))?;
-    let (path, piped) = (args.file.clone(), piped_command(global, &args, &data));
-    let opened = on_thread(move || file::open_checked(&path, &piped)).await?;
-    let (snapshot, saved) = opened.map_err(|failure| failure.detail(UNCHANGED))?;
+async fn restore(
+    global: &Global,
+    args: RestoreArgs,
+    console: Console,
+) -> Result<RestoreReport, Failure> {
+    let target = Target::new(global, &args)?;
+    check_directory(&target.data)?;
+    let (piped, path, hash_check) =
+        (piped_command(global, &args), args.file.clone(), args.hash_check);
+    let quota = target.config.base.history().quota_bytes;
+    // The temporary directory may be in RAM, while the data directory must have room anyway.
+    let data = path::absolute(&target.data).unwrap_or_default();
+    let reader = console.clone();
+    let opened = on_thread(move || {
+        let buffer_in = data.ancestors().find(|it| it.is_dir());
+        open(&Input { path: &path, piped: &piped, hash_check, buffer_in }, quota, &reader)
+    });
+    let (snapshot, saved) = opened.await?.map_err(|failure| failure.detail(UNCHANGED))?;
     if !args.force {
-        check_no_cluster_runs(global, &config, &wanted).await?;
+        check_no_cluster_runs(global, &target).await?;
     }
-    let next = NextSteps::new(&global.invocation, &config, &http, &wanted, &data);
+    if args.id.is_none() && args.etcd.name.is_none() {
+        console.warn("without --name, only a server named `default` can start from the directory");
+    }
+    let next = NextSteps::for_target(&global.invocation, &target);
     on_thread(move || {
-        let restored =
-            server::restore(&data, &config, &snapshot, saved.revision, &wanted, args.min_revision);
-        let restored = restored.map_err(|error| match error {
-            NewClusterError::Serve(error) => failure(error, UNFINISHED),
-            NewClusterError::FirstRevision(error) => no_first_revision(error),
-        })?;
-        Ok(RestoreReport { file: args.file, data, wanted, saved, restored, next })
+        let restored = write(&snapshot, &saved, &target, &args, &console)?;
+        Ok(RestoreReport { file: args.file, target, saved, restored, next })
     })
     .await?
 }
@@ -86,50 +93,136 @@ async fn on_thread<T: Send + 'static>(
     result.map_err(|error| Failure::new(Exit::Unexpected, error.to_string()))
 }
 
-fn options(config: &Config, args: &RestoreArgs) -> Result<RestoreOptions, Failure> {
-    let id = NodeId::new(&args.id).map_err(ServeError::from)?;
-    let address = match (&args.addr, config.server(&args.id)) {
-        (Some(address), _) => address.clone(),
-        (None, Ok(server)) => server.address.clone(),
-        (None, Err(error)) => {
-            return Err(Failure::from_text(Exit::Usage, &error.to_string())
-                .hint("to specify the server's address directly, add --addr HOST:PORT"));
+fn check_directory(data: &Path) -> Result<(), Failure> {
+    let member = data.join("member");
+    if !member.is_dir() {
+        return server::check_restore_directory(data).map_err(|error| failure(error, UNCHANGED));
+    }
+    // The directory itself may be a mount point, so only its content is moved.
+    let absolute: path::PathBuf = path::absolute(data).unwrap_or_default().components().collect();
+    let mut backup = absolute.into_os_string();
+    backup.push("-member.old");
+    Err(Failure::new(Exit::Refused, format!("{} contains etcd's data", data.display()))
+        .detail(UNCHANGED)
+        .hint(format!(
+            "stop etcd, and move its data away as a backup: mv {} {}",
+            quoted(member),
+            quoted(backup)
+        ))
+        .hint("or restore into another directory: --data-dir DIR"))
+}
+
+/// Opens a snapshot, and checks that all of it can be restored.
+fn open(
+    input: &Input<'_>,
+    quota: Option<u64>,
+    console: &Console,
+) -> Result<(Snapshot, Saved), Failure> {
+    let mut snapshot = input.open(console)?;
+    let saved = match &mut snapshot {
+        Snapshot::Kvctl(file) => {
+            let summary = file::check(file, input.path)?;
+            Saved {
+                source: "kvctl",
+                keys: summary.keys,
+                revision: summary.revision.0,
+                index: summary.applied,
+                base_index: summary.applied,
+                warnings: Vec::new(),
+            }
+        }
+        Snapshot::Etcd(etcd) => {
+            etcd.check_quota(quota);
+            etcd.warn(console);
+            etcd.check_limits()?;
+            Saved {
+                source: "etcd",
+                keys: etcd.key_count(),
+                revision: etcd.state().revision().0,
+                index: etcd.index(),
+                base_index: etcd.state().applied(),
+                warnings: etcd.warnings(),
+            }
         }
     };
-    let cluster = args.cluster.clone().unwrap_or_else(|| config.cluster.clone());
-    match &config.source {
-        Source::File(path) if cluster != config.cluster => {
-            let (path, named) = (path.display(), &config.cluster);
-            Err(Failure::usage(format!("--cluster is {cluster}, but {path} specifies {named}"))
-                .detail("a server that uses this file would reject the restored directory")
-                .hint("omit --cluster, or specify the new cluster's configuration: --config FILE"))
+    Ok((snapshot, saved))
+}
+
+/// Writes the data directory.
+fn write(
+    snapshot: &Snapshot,
+    saved: &Saved,
+    target: &Target,
+    args: &RestoreArgs,
+    console: &Console,
+) -> Result<Restored, Failure> {
+    let bump = args.etcd.bump_revision.filter(|bump| *bump > 0);
+    let bumped = bump.map(|bump| saved.revision.saturating_add(bump));
+    let reserved = target.others.iter().map(|member| ReservedAddress {
+        address: member.url.address.clone(),
+        has_tls: member.url.has_tls,
+    });
+    let plan = RestorePlan {
+        first: target.first.clone(),
+        reserved: reserved.collect(),
+        min_revision: args.min_revision.max(bumped),
+    };
+    let (data, config) = (&target.data, &target.config.base);
+    let restored = match snapshot {
+        Snapshot::Kvctl(file) => {
+            server::restore(data, config, file, kvstore::Revision(saved.revision), &plan)
         }
-        _ => Ok(RestoreOptions { cluster, id, address }),
-    }
+        Snapshot::Etcd(etcd) => {
+            let progress = console.progress("writing", etcd.live_bytes());
+            let keys = etcd.keys().inspect(|key| {
+                progress.inc(key.as_ref().map_or(0, |it| (it.key.len() + it.value.len()) as u64));
+            });
+            server::restore_imported(data, config, etcd.state(), keys, &plan)
+        }
+    };
+    restored.map_err(|error| match error {
+        NewClusterError::Serve(error) => failure(error, UNFINISHED),
+        NewClusterError::FirstRevision(FirstRevisionError::MinimumOutOfRange { saved, max })
+            if bumped > args.min_revision =>
+        {
+            Failure::usage(format!("--bump-revision must be at most {}", max - saved))
+        }
+        NewClusterError::FirstRevision(error) => no_first_revision(error),
+    })
 }
 
 /// This command, reading standard input.
-fn piped_command(global: &Global, args: &RestoreArgs, data: &Path) -> String {
-    let program = global.invocation.program_outside();
-    let mut command =
-        format!("{program} snapshot restore - --data {} --id {}", quoted(data), args.id);
-    for (option, value) in [("--cluster", &args.cluster), ("--addr", &args.addr)] {
-        command.extend(value.iter().map(|value| format!(" {option} {}", quoted(value))));
+fn piped_command(global: &Global, args: &RestoreArgs) -> String {
+    let (etcd, number) = (&args.etcd, |number: u64| number.to_string());
+    let options = [
+        ("data", args.data.as_ref().filter(|_| etcd.data_dir.is_none()).map(quoted)),
+        ("data-dir", etcd.data_dir.as_ref().map(quoted)),
+        ("id", args.id.as_ref().map(quoted)),
+        ("name", etcd.name.as_ref().map(quoted)),
+        ("cluster", args.cluster.as_ref().map(quoted)),
+        ("addr", args.addr.as_ref().map(quoted)),
+        ("initial-advertise-peer-urls", etcd.initial_advertise_peer_urls.as_ref().map(quoted)),
+        ("initial-cluster", etcd.initial_cluster.as_ref().map(quoted)),
+        ("initial-cluster-token", etcd.initial_cluster_token.as_ref().map(quoted)),
+        ("min-revision", args.min_revision.map(number)),
+        ("bump-revision", etcd.bump_revision.map(number)),
+    ];
+    let mut command = format!("{} snapshot restore -", global.invocation.program_outside());
+    for (option, value) in options {
+        command.extend(value.map(|value| format!(" --{option} {value}")));
     }
-    command.extend(args.min_revision.map(|revision| format!(" --min-revision {revision}")));
+    command.extend(args.hash_check.skip_hash_check.then_some(" --skip-hash-check"));
     command
 }
 
 /// A restore on each server would make as many clusters of one name.
-async fn check_no_cluster_runs(
-    global: &Global,
-    config: &Config,
-    wanted: &RestoreOptions,
-) -> Result<(), Failure> {
+async fn check_no_cluster_runs(global: &Global, target: &Target) -> Result<(), Failure> {
+    let (config, wanted) = (&target.config.base, &target.first);
     // Without a file the configured address is a guess.
     let listed = config.servers.iter().filter(|_| config.source != Source::Default);
     let mut addresses: Vec<&String> = listed.map(|server| &server.address).collect();
     addresses.extend(global.endpoints.iter().chain([&wanted.address]));
+    addresses.extend(target.others.iter().map(|member| &member.url.address));
     addresses.sort();
     addresses.dedup();
     // A client keeps to the first cluster that it meets, so each address gets its own.
@@ -152,9 +245,13 @@ async fn check_no_cluster_runs(
     let Some(first) = running.first().map(quoted) else { return Ok(()) };
     let what =
         format!("a cluster named {} is already running at {}", wanted.cluster, running.join(", "));
+    let join = match target.etcd_flags {
+        Some(_) => "their usual flags".to_owned(),
+        None => format!("--join {first}"),
+    };
     Err(Failure::new(Exit::Refused, what)
         .detail(format!("{UNCHANGED}: restoring would create a second cluster with the same name"))
-        .hint(format!("restore on one server only; start the others empty, with --join {first}"))
+        .hint(format!("restore on one server only; start the others empty, with {join}"))
         .hint(format!(
             "to restore only missing keys, run: kvctl snapshot show FILE PREFIX | kvctl -e {first} \
              import - --if-absent"
@@ -175,63 +272,5 @@ fn failure(error: ServeError, consequence: &str) -> Failure {
             refused.detail(UNCHANGED)
         }
         error => Failure::from(error).detail(consequence),
-    }
-}
-
-struct RestoreReport {
-    file: PathBuf,
-    data: PathBuf,
-    wanted: RestoreOptions,
-    saved: SnapshotSummary,
-    restored: Restored,
-    next: NextSteps,
-}
-
-impl Answer for RestoreReport {
-    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let RestoreOptions { cluster, id, address } = &self.wanted;
-        let (Restored { cluster_id, gap }, saved) = (self.restored, self.saved.revision.0);
-        writeln!(out, "restored  {} into {}", self.file.display(), self.data.display())?;
-        writeln!(out, "keys      {}", self.saved.keys)?;
-        writeln!(out, "revision  {}, raised from the saved {saved}", saved + gap)?;
-        writeln!(out, "cluster   {cluster}, with the new id {cluster_id}")?;
-        writeln!(out, "server    {id} at {address}, its only member")?;
-        writeln!(out, "\nStart it:\n  {}", self.next.start)?;
-        writeln!(out, "\nRestore on this one server only. Start each other server with an empty")?;
-        writeln!(out, "directory (move its old one away), then add it:")?;
-        self.next.join.iter().flatten().try_for_each(|line| writeln!(out, "  {line}"))?;
-        if !self.next.serves_http {
-            writeln!(out, "{HTTP_NOTE}")?;
-        }
-        if self.next.start.ends_with("--insecure") {
-            writeln!(
-                out,
-                "--insecure allows any host that can reach a server to read and write data."
-            )?;
-        }
-        writeln!(
-            out,
-            "\nRestart client applications: clients of the old cluster reject the new one."
-        )
-    }
-
-    fn json(&self) -> Value {
-        let join = self.next.join.iter().map(|[start, add]| json!({ "start": start, "add": add }));
-        json!({
-            "file": self.file.display().to_string(),
-            "directory": self.data.display().to_string(),
-            "server": self.wanted.id.to_string(),
-            "address": self.wanted.address,
-            "cluster": self.wanted.cluster,
-            "new_cluster_id": self.restored.cluster_id.to_string(),
-            "keys": self.saved.keys,
-            "saved_index": self.saved.applied,
-            "saved_revision": self.saved.revision.0,
-            "gap": self.restored.gap,
-            "index": self.saved.applied + self.restored.gap,
-            "revision": self.saved.revision.0 + self.restored.gap,
-            "start": self.next.start,
-            "join": join.collect::<Vec<_>>(),
-        })
     }
 }

@@ -2,11 +2,14 @@
 //! only at its end, and no key is printed before that.
 
 use std::io::{self, BufWriter, Write};
+use std::path::Path;
 
 use kvstore::{KeyValue, read_keys};
+use raft::storage::SnapshotFile;
 
+use super::console::Console;
 use super::file;
-use crate::args::SnapshotShowArgs;
+use super::input::Snapshot;
 use crate::commands::keys::{self, Shown};
 use crate::failure::Failure;
 use crate::output::Format;
@@ -15,9 +18,13 @@ use crate::output::Format;
 const TABLE_ROWS_MAX: usize = 10_000;
 
 /// `kvctl snapshot show`.
-pub(super) fn show(format: Format, args: SnapshotShowArgs) -> Result<(), Failure> {
-    let (snapshot, _) = file::open_checked(&args.file, "kvctl snapshot show -")?;
-    let prefix = args.keys.into_prefix();
+pub(super) fn show(
+    console: &Console,
+    snapshot: Snapshot,
+    path: &Path,
+    prefix: &[u8],
+) -> Result<(), Failure> {
+    let format = console.format;
     let (mut out, mut rows) = (BufWriter::new(io::stdout().lock()), Vec::new());
     let mut print = |entry: &KeyValue| match format {
         Format::Table => {
@@ -32,20 +39,38 @@ pub(super) fn show(format: Format, args: SnapshotShowArgs) -> Result<(), Failure
             keys::print_line(&mut out, Format::Jsonl, entry, Shown::Value)
         }
     };
+    match snapshot {
+        Snapshot::Kvctl(file) => print_keys(&file, path, prefix, print)?,
+        Snapshot::Etcd(etcd) => {
+            etcd.warn(console);
+            for key in etcd.keys_with_prefix(prefix) {
+                print(&key?.into())?;
+            }
+        }
+    }
+    if format == Format::Table {
+        print_table(&mut out, &mut rows)?;
+    }
+    Ok(out.flush()?)
+}
+
+fn print_keys(
+    snapshot: &SnapshotFile,
+    path: &Path,
+    prefix: &[u8],
+    mut print: impl FnMut(&KeyValue) -> io::Result<()>,
+) -> Result<(), Failure> {
+    file::check(snapshot, path)?;
     // An error of the output is kept apart: it is no damage of the file.
     let mut printed = Ok(());
     let read = snapshot.read_state(|input| {
-        read_keys(input, &prefix, |entry| {
+        read_keys(input, prefix, |entry| {
             printed = print(&entry);
             printed.as_ref().copied().map_err(|error| error.kind().into())
         })
     });
     printed?;
-    read.map_err(|error| file::failure(&error))?;
-    if format == Format::Table {
-        print_table(&mut out, &mut rows)?;
-    }
-    Ok(out.flush()?)
+    read.map_err(|error| file::failure(&error))
 }
 
 fn print_table(out: &mut impl Write, rows: &mut Vec<Vec<String>>) -> io::Result<()> {

@@ -3,14 +3,13 @@
 //! kept in a temporary file without a name, which the system removes when this process ends.
 
 use std::fs;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use wal::{Disk, File, disk::Lock};
 
-use super::stream;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -31,21 +30,13 @@ pub(super) struct Unnamed {
 impl Unnamed {
     /// An empty file, where temporary files lie.
     pub(super) fn new() -> Result<Arc<Unnamed>, Failure> {
-        let file = tempfile::tempfile().map_err(|error| no_room(&error))?;
-        Ok(Arc::new(Unnamed { file: Arc::new(file) }))
+        let file = tempfile::tempfile().map_err(|error| no_room(&std::env::temp_dir(), &error))?;
+        Ok(Unnamed::of(file))
     }
 
-    /// A file with the snapshot on standard input. `piped` is the command that reads it.
-    pub(super) fn of_stdin(piped: &str) -> Result<Arc<Unnamed>, Failure> {
-        if io::stdin().is_terminal() {
-            return Err(Failure::usage("cannot read `-`: standard input is a terminal").hint(
-                "pipe a snapshot to the command, for example: gunzip -c FILE | kvctl snapshot \
-                 verify -",
-            ));
-        }
-        let unnamed = Unnamed::new()?;
-        stream::copy_stdin(&unnamed.file, piped).map_err(|error| no_room(&error))??;
-        Ok(unnamed)
+    /// A disk with this file.
+    pub(super) fn of(file: fs::File) -> Arc<Unnamed> {
+        Arc::new(Unnamed { file: Arc::new(file) })
     }
 
     /// Copies all of it to standard output. Fails if any byte cannot be written.
@@ -66,8 +57,8 @@ impl Unnamed {
     }
 }
 
-fn no_room(error: &io::Error) -> Failure {
-    let directory = std::env::temp_dir();
+/// The failure to write a temporary file in this directory.
+pub(super) fn no_room(directory: &Path, error: &io::Error) -> Failure {
     let what = format!("cannot buffer the snapshot in {}: {error}", directory.display());
     Failure::new(Exit::Unexpected, what).hint("set TMPDIR to use another directory")
 }

@@ -17,7 +17,7 @@ use crate::wire::auth::{PASSWORD_BYTES_MAX, Secret};
 const COST: u32 = 10;
 
 /// A hash with a higher cost would occupy a thread for seconds with each login.
-const COST_MAX: u32 = 14;
+pub const COST_MAX: u32 = 14;
 
 /// The number of passwords that may wait for a thread.
 const WAITING_MAX: u32 = 1024;
@@ -198,10 +198,16 @@ pub fn hash_password(password: &Secret) -> Result<PasswordHash, ServiceError> {
     bcrypt::hash(&password.0, COST).map(PasswordHash).map_err(internal)
 }
 
+/// The cost of a bcrypt hash, or `None` if it is not one.
+#[must_use]
+pub fn hash_cost(hash: &PasswordHash) -> Option<u32> {
+    hash.0.parse::<bcrypt::HashParts>().ok().map(|parts| parts.get_cost())
+}
+
 /// Checks a hash that was not made here.
 pub(super) fn check_hash(hash: &PasswordHash) -> Result<(), ServiceError> {
-    match hash.0.parse::<bcrypt::HashParts>() {
-        Ok(parts) if parts.get_cost() <= COST_MAX => Ok(()),
+    match hash_cost(hash) {
+        Some(cost) if cost <= COST_MAX => Ok(()),
         _ => {
             let message =
                 format!("the password hash is not bcrypt with a cost of up to {COST_MAX}");

@@ -15,8 +15,9 @@ use raft::{StateMachine, Undecodable};
 
 use crate::store::command::{LogBody, Operation};
 use crate::store::{
-    Action, Applied, Extension, FeatureLevel, LogCommand, PREFETCHED_MAX, RECORD_BYTES_MAX,
-    SnapshotCounter, SnapshotLoader, SnapshotSummary, Store, TreePath, released_result,
+    Action, Applied, Extension, FeatureLevel, ImportedState, KeyVersion, LogCommand,
+    PREFETCHED_MAX, RECORD_BYTES_MAX, SnapshotCounter, SnapshotLoader, SnapshotSummary, Store,
+    TreePath, released_result,
 };
 
 /// Records are small, and what they are written to or read from is not fast with small pieces.
@@ -57,14 +58,7 @@ impl StateMachine for Store {
 
     fn write(image: Store, out: &mut dyn Write) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
-        image.records(|record| {
-            let length = u32::try_from(record.len()).unwrap_or(u32::MAX);
-            if length > RECORD_BYTES_MAX {
-                return Err(io::Error::other("a record of the store is too long"));
-            }
-            out.write_all(&length.to_le_bytes())?;
-            out.write_all(record)
-        })?;
+        image.records(|record| write_record(&mut out, record))?;
         out.flush()
     }
 
@@ -104,6 +98,38 @@ impl StateMachine for Store {
         each_record(input, |record| loader.take(record))?;
         loader.finish().map_err(malformed)
     }
+}
+
+fn write_record(out: &mut impl Write, record: &[u8]) -> io::Result<()> {
+    let length = u32::try_from(record.len()).unwrap_or(u32::MAX);
+    if length > RECORD_BYTES_MAX {
+        return Err(io::Error::other("a record of the store is too long"));
+    }
+    out.write_all(&length.to_le_bytes())?;
+    out.write_all(record)
+}
+
+/// Writes the snapshot state of a store that holds `state` and `keys`.
+///
+/// # Errors
+/// `keys` or `out` failed, or a server would reject the keys when it loads the snapshot.
+pub fn write_imported(
+    state: &ImportedState,
+    keys: impl ExactSizeIterator<Item = io::Result<KeyVersion>>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
+    let mut counter = SnapshotCounter::default();
+    state.records(keys.len() as u64, keys, |record| {
+        if let Some(key) = counter.take_key(record).map_err(malformed)?
+            && (key.state.mod_revision >= state.revision()
+                || key.lease.is_some_and(|id| state.leases().get(id).is_none()))
+        {
+            return Err(malformed("an imported key has an invalid revision or lease"));
+        }
+        write_record(&mut out, record)
+    })?;
+    out.flush()
 }
 
 /// A command and its index.

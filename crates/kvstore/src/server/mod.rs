@@ -84,8 +84,8 @@ pub use options::{Exposure, ServeOptions};
 pub use options::{HttpLaunch, Launch, MetricsLaunch};
 #[doc(hidden)]
 pub use quorum_loss::{
-    FirstRevisionError, NewClusterError, Restored, check_restore_directory, prepare_recovery_at,
-    restore,
+    FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,
+    check_restore_directory, prepare_recovery_at, restore, restore_imported,
 };
 pub use quorum_loss::{Recovery, prepare_recovery};
 

@@ -102,6 +102,12 @@ impl Reply {
 }
 
 impl EntryRef<'_> {
+    /// Feeds the key with all that is kept with it.
+    pub(super) fn digest(&self, digest: &mut Digest) {
+        digest.bytes(self.key);
+        self.digest_without_key(digest);
+    }
+
     /// Feeds value, numbers and lease.
     pub(super) fn digest_without_key(&self, digest: &mut Digest) {
         digest.bytes(self.value);

@@ -273,13 +273,8 @@ impl Keyspace {
         found.into_iter().flatten().map(Record::entry)
     }
 
-    /// Feeds every key, in order, with all that is kept with it.
-    pub(super) fn digest(&self, digest: &mut Digest) {
-        digest.word(self.len());
-        for entry in self.iter() {
-            digest.bytes(entry.key);
-            entry.digest_without_key(digest);
-        }
+    /// Feeds the leases and the history.
+    pub(super) fn digest_without_keys(&self, digest: &mut Digest) {
         self.leases.digest(digest);
         if let Some(history) = &self.history {
             history.digest(digest);

@@ -96,6 +96,9 @@ pub use reading::{Entry, ReadError, Reading, Work};
 #[doc(hidden)]
 pub use select::{Selection, Selector, SortKey};
 #[cfg(feature = "server")]
+#[doc(hidden)]
+pub use snapshot::ImportedState;
+#[cfg(feature = "server")]
 pub use snapshot::{
     RECORD_BYTES_MAX, RestoreError, SnapshotCounter, SnapshotLoader, SnapshotSummary,
 };

@@ -188,6 +188,13 @@ impl Store {
         self.keyspace.skip_ahead(gap);
     }
 
+    /// Like [`skip_ahead`](Self::skip_ahead) with a gap above 0, and raises the feature level.
+    pub(crate) fn skip_ahead_to_etcd_level(&mut self, gap: u64) {
+        assert!(gap > 0, "the history must begin before the level is raised");
+        self.skip_ahead(gap);
+        self.level = self.level.max(FeatureLevel::ETCD);
+    }
+
     /// The index of the last entry that was applied.
     pub fn applied(&self) -> u64 {
         self.applied
@@ -305,6 +312,13 @@ impl Store {
     /// A digest of everything that is replicated. Two servers that have applied the log up to the
     /// same index have the same one. Reads the whole store.
     pub fn hash(&self) -> u64 {
+        let mut digest = self.digest_before_keys(self.keyspace.len());
+        self.keyspace.iter().for_each(|entry| entry.digest(&mut digest));
+        self.digest_after_keys(digest)
+    }
+
+    /// Begins the [`hash`](Self::hash) of this store with `count` keys.
+    pub(super) fn digest_before_keys(&self, count: u64) -> Digest {
         let mut digest = Digest::new();
         digest.word(self.limits.live_bytes_max);
         digest.word(self.applied);
@@ -312,7 +326,13 @@ impl Store {
         if self.level > FeatureLevel::BASE {
             digest.word(self.level.0.into());
         }
-        self.keyspace.digest(&mut digest);
+        digest.word(count);
+        digest
+    }
+
+    /// Completes the [`hash`](Self::hash), after all keys were fed in ascending order.
+    pub(super) fn digest_after_keys(&self, mut digest: Digest) -> u64 {
+        self.keyspace.digest_without_keys(&mut digest);
         self.sessions.digest(&mut digest);
         self.members.digest(&mut digest);
         self.auth.digest(&mut digest);

@@ -4,27 +4,29 @@
 #![allow(clippy::result_large_err, reason = "a process restores or recovers only once")]
 
 mod first_revision;
+mod restore;
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use raft::bootstrap::ClusterId;
 use raft::node::Incarnation;
 use raft::storage::{
     DataDirError, Gap, LogIo, LogOptions, Preallocation, QuorumLossError, QuorumLossRecovery,
-    RecoveryOptions, RecoveryReport, RestoreOptions, SnapshotFile, SnapshotOptions,
-    check_restore_target, restore_snapshot,
+    RecoveryOptions, RecoveryReport, SnapshotOptions,
 };
 
 use super::error::ServeError;
 use super::options::log_options;
-use crate::config::{Config, check_directory};
+use crate::config::Config;
 use crate::store::{Revision, Store, StoreLimits};
 
 pub use self::first_revision::FirstRevisionError;
 use self::first_revision::first_revision;
+pub use self::restore::{
+    ReservedAddress, RestorePlan, Restored, check_restore_directory, restore, restore_imported,
+};
 
 /// The reason why a restore or a recovery failed.
 #[derive(Debug, thiserror::Error)]
@@ -55,59 +57,10 @@ fn offline_log_options(config: &Config) -> Result<LogOptions, ServeError> {
         wal,
         recent_bytes_max: 16 << 20,
         preallocation: Preallocation::Inline,
-        snapshots: SnapshotOptions::default(),
+        // No log waits for the disk meanwhile, so the snapshot needs few syncs.
+        snapshots: SnapshotOptions { piece_bytes_max: 4 << 20, ..SnapshotOptions::default() },
         log_io: LogIo::Inline,
     })
-}
-
-/// The cluster that a restore has made.
-#[derive(Clone, Copy, Debug)]
-pub struct Restored {
-    /// Its id.
-    pub cluster_id: ClusterId,
-    /// How far its log index and its revision are above the saved ones.
-    pub gap: u64,
-}
-
-/// Checks that a snapshot can be restored into this directory, and changes nothing.
-///
-/// # Errors
-/// It is not empty or cannot be read, or a server would refuse its name.
-pub fn check_restore_directory(directory: &Path) -> Result<(), ServeError> {
-    check_directory(directory)?;
-    let name = |item: io::Result<fs::DirEntry>| Ok(item?.file_name().to_string_lossy().into());
-    let names: io::Result<Vec<String>> =
-        fs::read_dir(directory).and_then(|items| items.map(name).collect());
-    match names {
-        Ok(names) => Ok(check_restore_target(&directory.display().to_string(), &names)?),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(source) => Err(ServeError::Data { path: directory.to_path_buf(), source }),
-    }
-}
-
-/// Creates a single-server cluster from a snapshot whose revision is `saved`, in an empty or
-/// missing directory. The cluster starts at `min_revision` or higher.
-///
-/// # Errors
-/// The directory is in use or not empty, the snapshot is corrupt, the disk failed, or there is no
-/// safe first revision.
-pub fn restore(
-    directory: &Path,
-    config: &Config,
-    snapshot: &SnapshotFile,
-    saved: Revision,
-    wanted: &RestoreOptions,
-    min_revision: Option<u64>,
-) -> Result<Restored, NewClusterError> {
-    check_restore_directory(directory)?;
-    let options = offline_log_options(config)?;
-    let incarnation = Incarnation(getrandom::u64().map_err(ServeError::from)?);
-    let gap = choose_gap(saved, min_revision)?;
-    let failed = |source| ServeError::Data { path: directory.to_path_buf(), source };
-    let disk = wal::RealDisk::open(directory).map_err(failed)?;
-    let skipped = gap.entries;
-    let cluster_id = restore_snapshot(&disk, snapshot, wanted, &options, incarnation, gap)?;
-    Ok(Restored { cluster_id, gap: skipped })
 }
 
 /// A new cluster that was made out of a directory and does not count yet.

@@ -10,10 +10,15 @@ use super::state::{Auth, Password, TOKENS_PER_USER_MAX, User};
 
 // Every server must refuse the same changes, so other limits need another feature level. They are
 // chosen so that each list fits one response.
-const USERS_MAX: u32 = 8192;
-const ROLES_MAX: u32 = 8192;
-const ROLES_PER_USER_MAX: u32 = 256;
-const ROLE_BYTES_MAX: u32 = 256 << 10;
+
+/// The maximum number of users.
+pub const USERS_MAX: u32 = 8192;
+/// The maximum number of roles.
+pub const ROLES_MAX: u32 = 8192;
+/// The maximum number of roles of one user.
+pub const ROLES_PER_USER_MAX: u32 = 256;
+/// The maximum size of the permissions of one role.
+pub const ROLE_BYTES_MAX: u32 = 256 << 10;
 
 impl Auth {
     /// Applies the change in the entry at `index`. After an error, nothing has changed.

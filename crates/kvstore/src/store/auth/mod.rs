@@ -24,6 +24,8 @@ mod spans;
 mod state;
 
 #[cfg(feature = "server")]
+pub use apply::{ROLE_BYTES_MAX, ROLES_MAX, ROLES_PER_USER_MAX, USERS_MAX};
+#[cfg(feature = "server")]
 pub use authorize::{LEASE_PAGE_MAX, Need, Principal, authorize};
 pub use caller::{Caller, TokenDigest};
 pub use change::{AuthChange, NAME_BYTES_MAX, PasswordHash, ROOT};

@@ -82,14 +82,18 @@ impl Permission {
 
     /// What it counts toward the size of its role.
     #[cfg(feature = "server")]
-    pub(super) fn bytes(&self) -> usize {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bytes(&self) -> usize {
         const OVERHEAD_BYTES: usize = 64;
         OVERHEAD_BYTES + self.key.len() + self.range_end.len()
     }
 
     /// Whether it covers at least one key.
     #[cfg(feature = "server")]
-    pub(super) fn is_valid(&self) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
         let end = &self.range_end;
         !self.key.is_empty() && (end.is_empty() || *end == LOWEST_KEY || self.key < end)
     }

@@ -170,6 +170,18 @@ impl Auth {
         self.users.insert(Arc::clone(&user.name), Arc::new(user));
     }
 
+    /// Adds a user that another store had. It has no tokens.
+    pub(in crate::store) fn import_user(
+        &mut self,
+        name: &str,
+        id: u64,
+        password: Password,
+        roles: Vec<String>,
+    ) {
+        let (roles, tokens) = (roles.into_iter().collect(), VecDeque::new());
+        self.insert_user(User { name: name.into(), id, password, roles, tokens });
+    }
+
     pub(super) fn remove_user(&mut self, name: &str) {
         let Some(user) = self.users.remove(name) else { return };
         self.bytes -= user.bytes();

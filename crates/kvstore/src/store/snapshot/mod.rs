@@ -46,12 +46,14 @@
 //! rejects the unknown kind.
 
 mod history;
+mod import;
 mod load;
 
 use arrayvec::ArrayVec;
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
+pub use self::import::ImportedState;
 pub use self::load::{SnapshotCounter, SnapshotLoader, SnapshotSummary};
 use super::history::History;
 use super::record::Record;

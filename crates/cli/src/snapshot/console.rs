@@ -1,0 +1,91 @@
+//! The output of the snapshot commands: results on stdout, and warnings and progress on stderr.
+
+use std::io::{self, IsTerminal, Write};
+
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
+
+use crate::args::Global;
+use crate::context::CommandContext;
+use crate::failure::Failure;
+use crate::output::{self, Answer, Format};
+
+const TEMPLATE: &str = "{prefix:9} {bar:40} {percent:>3} %  {binary_bytes_per_sec}";
+
+/// Clones share one progress bar.
+#[derive(Clone, Debug)]
+pub(super) struct Console {
+    pub(super) format: Format,
+    is_quiet: bool,
+    bar: ProgressBar,
+}
+
+impl From<&Global> for Console {
+    fn from(global: &Global) -> Console {
+        Console::new(global.output, global.quiet)
+    }
+}
+
+impl From<&CommandContext> for Console {
+    fn from(context: &CommandContext) -> Console {
+        Console::new(context.format(), context.is_quiet())
+    }
+}
+
+impl Console {
+    fn new(format: Format, is_quiet: bool) -> Console {
+        let bar = match !is_quiet && io::stderr().is_terminal() {
+            true => ProgressBar::no_length(),
+            false => ProgressBar::hidden(),
+        };
+        if let Ok(style) = ProgressStyle::with_template(TEMPLATE) {
+            bar.set_style(style);
+        }
+        Console { format, is_quiet, bar }
+    }
+
+    /// Shows the progress of a step that processes about this many bytes, until it is dropped.
+    pub(super) fn progress(&self, step: &'static str, bytes: u64) -> Progress<'_> {
+        self.bar.set_prefix(step);
+        self.bar.set_length(bytes);
+        self.bar.reset();
+        Progress(&self.bar)
+    }
+
+    /// Removes the progress bar of a step that continues on another thread.
+    pub(super) fn clear(&self) {
+        if self.bar.length().is_some() {
+            self.bar.finish_and_clear();
+        }
+    }
+
+    /// Prints a warning, unless `-q` was given.
+    pub(super) fn warn(&self, text: &str) {
+        // If stderr is gone, the user cannot be told.
+        let _ = match self.format.is_json() {
+            _ if self.is_quiet => Ok(()),
+            true => writeln!(anstream::stderr(), "{}", json!({ "warning": text })),
+            false => writeln!(anstream::stderr(), "kvctl: warning: {text}"),
+        };
+    }
+
+    /// Prints the result of the command.
+    pub(super) fn print(&self, answer: &dyn Answer) -> Result<(), Failure> {
+        Ok(output::print(answer, self.format, &mut io::stdout().lock())?)
+    }
+}
+
+/// The progress of one step.
+pub(super) struct Progress<'a>(&'a ProgressBar);
+
+impl Progress<'_> {
+    pub(super) fn inc(&self, bytes: u64) {
+        self.0.inc(bytes);
+    }
+}
+
+impl Drop for Progress<'_> {
+    fn drop(&mut self) {
+        self.0.finish_and_clear();
+    }
+}

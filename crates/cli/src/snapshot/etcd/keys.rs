@@ -1,0 +1,161 @@
+//! The current keys of an etcd snapshot. etcd's bucket `key` holds every version in the order of
+//! revisions, so one pass finds the newest version of each key, and a second pass reads only those.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Bound;
+
+use kvstore::store::command::CommandLimits;
+use kvstore::store::{ImportedState, KeyState, KeyVersion, LeaseId, Revision, StoreLimits};
+
+use super::bolt::{Entry, Error, Source, corrupt};
+use super::findings::{Findings, Kind};
+use super::records::{self, KeyValue};
+use crate::output::size;
+
+/// No cluster reaches this revision, and a restore could overflow above it.
+const REVISION_MAX: u64 = 1 << 62;
+
+/// Parses a key of the bucket `key`, or a compaction revision: the revision, `_`, and the position
+/// in that revision. A `t` follows for a tombstone, which the second result reports.
+pub(super) fn parse_revision(bytes: &[u8], offset: u64) -> Result<(Revision, bool), Error> {
+    match bytes.split_first_chunk().map(|(main, rest)| (u64::from_be_bytes(*main), rest)) {
+        Some((main, [b'_', _, _, _, _, _, _, _, _, mark @ ..]))
+            if main <= REVISION_MAX && matches!(mark, [] | [b't']) =>
+        {
+            Ok((Revision(main), !mark.is_empty()))
+        }
+        _ => corrupt(offset, "invalid revision"),
+    }
+}
+
+/// Where the newest version of a key is, and what must be reported about it.
+#[derive(Clone, Copy, Debug)]
+struct Newest {
+    offset: u64,
+    record_bytes: u32,
+    value_bytes: u32,
+    has_possible_version: bool,
+    lacks_lease: bool,
+}
+
+/// The keys that exist, without their values.
+#[derive(Debug, Default)]
+pub(super) struct KeyIndex {
+    keys: BTreeMap<Box<[u8]>, Newest>,
+    /// The revision of the last version that was added.
+    pub(super) revision: Revision,
+}
+
+fn key_state(record: &KeyValue) -> KeyState {
+    KeyState {
+        create_revision: Revision(record.create_revision),
+        mod_revision: Revision(record.mod_revision),
+        version: record.version,
+    }
+}
+
+/// The lease of a key, if that lease exists.
+fn existing_lease(record: &KeyValue, state: &ImportedState) -> Option<LeaseId> {
+    LeaseId::new(record.lease).filter(|id| state.leases().get(*id).is_some())
+}
+
+impl KeyIndex {
+    /// Adds the next entry of the bucket `key`. `state` must have all leases.
+    ///
+    /// An unfinished compaction does not matter: etcd removes versions oldest first, so it never
+    /// removes a tombstone before the versions that the tombstone hides.
+    pub(super) fn add(&mut self, entry: &Entry<'_>, state: &ImportedState) -> Result<(), Error> {
+        let (revision, is_tombstone) = parse_revision(entry.key, entry.offset)?;
+        self.revision = revision;
+        // `etcdutl snapshot restore --bump-revision` writes a revision without a record.
+        if entry.value.is_empty() {
+            return Ok(());
+        }
+        let record: KeyValue = records::decode(entry.value, entry.offset)?;
+        if record.key.is_empty() {
+            return corrupt(entry.offset, "record without a key");
+        }
+        if is_tombstone {
+            self.keys.remove(record.key.as_slice());
+            return Ok(());
+        }
+        if record.mod_revision != revision.0 || !(1..=revision.0).contains(&record.create_revision)
+        {
+            return corrupt(entry.offset, "record with inconsistent revisions");
+        }
+        let newest = Newest {
+            offset: entry.offset,
+            record_bytes: u32::try_from(entry.value.len()).map_err(io::Error::other)?,
+            value_bytes: u32::try_from(record.value.len()).map_err(io::Error::other)?,
+            has_possible_version: ImportedState::accepts(key_state(&record)),
+            lacks_lease: record.lease != 0 && existing_lease(&record, state).is_none(),
+        };
+        self.keys.insert(record.key.into(), newest);
+        Ok(())
+    }
+
+    /// The number of keys.
+    pub(super) fn len(&self) -> u64 {
+        self.keys.len() as u64
+    }
+
+    /// The total size of all keys and values.
+    pub(super) fn live_bytes(&self) -> u64 {
+        self.keys.iter().map(|(key, newest)| key.len() as u64 + u64::from(newest.value_bytes)).sum()
+    }
+
+    /// Checks the current keys against the limits. Earlier versions are not restored.
+    pub(super) fn check(&self, findings: &mut Findings) {
+        let limits = CommandLimits::default();
+        for (key, newest) in &self.keys {
+            let checks = [
+                (Kind::KeySize, key.len() > limits.key_bytes_max as usize),
+                (Kind::ValueSize, newest.value_bytes > limits.value_bytes_max),
+                (Kind::KeyVersion, !newest.has_possible_version),
+                (Kind::MissingLease, newest.lacks_lease),
+            ];
+            checks.iter().filter(|it| it.1).for_each(|(kind, _)| findings.add(*kind, key));
+        }
+        let live_bytes = self.live_bytes();
+        if live_bytes > StoreLimits::default().live_bytes_max {
+            findings.set(Kind::DataSize, Some(size(live_bytes)));
+        }
+    }
+
+    /// Reads all keys in ascending order.
+    pub(super) fn read_all(
+        &self,
+        source: &dyn Source,
+        state: &ImportedState,
+    ) -> impl ExactSizeIterator<Item = io::Result<KeyVersion>> {
+        self.keys.iter().map(move |(key, newest)| read(source, state, key, newest))
+    }
+
+    /// Reads the keys with this prefix in ascending order.
+    pub(super) fn read_prefix(
+        &self,
+        source: &dyn Source,
+        state: &ImportedState,
+        prefix: &[u8],
+    ) -> impl Iterator<Item = io::Result<KeyVersion>> {
+        let from = self.keys.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        let keys = from.take_while(move |(key, _)| key.starts_with(prefix));
+        keys.map(move |(key, newest)| read(source, state, key, newest))
+    }
+}
+
+fn read(
+    source: &dyn Source,
+    state: &ImportedState,
+    key: &[u8],
+    newest: &Newest,
+) -> io::Result<KeyVersion> {
+    let bytes = source.bytes_at(newest.offset, newest.record_bytes.into())?;
+    let record = records::decode::<KeyValue>(&bytes, newest.offset).ok();
+    let record = record
+        .filter(|it| it.key == key && it.value.len() == newest.value_bytes as usize)
+        .ok_or_else(|| io::Error::other("the etcd snapshot was modified while it was read"))?;
+    let (state, lease) = (key_state(&record), existing_lease(&record, state));
+    Ok(KeyVersion { state, key: record.key.into(), value: record.value.into(), lease })
+}

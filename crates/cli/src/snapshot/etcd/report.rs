@@ -1,0 +1,124 @@
+//! What `snapshot inspect` and `snapshot verify` print for an etcd snapshot. The JSON has the same
+//! fields as for kvctl's snapshots, and some more.
+
+use std::io::{self, Write};
+
+use serde_json::{Value, json};
+
+use super::EtcdSnapshot;
+use super::contents::{Contents, Member};
+use super::findings::Finding;
+use crate::failure::Failure;
+use crate::output::{Answer, visible};
+use crate::snapshot::console::Console;
+use crate::snapshot::hex;
+
+impl EtcdSnapshot {
+    /// `kvctl snapshot inspect`.
+    pub(in crate::snapshot) fn inspect(mut self, console: &Console) -> Result<(), Failure> {
+        self.check_quota(None);
+        self.warn(console);
+        console.print(&Description(&self))
+    }
+
+    /// `kvctl snapshot verify`.
+    pub(in crate::snapshot) fn verify(mut self, console: &Console) -> Result<(), Failure> {
+        self.check_quota(None);
+        self.warn(console);
+        console.print(&Verdict(&self))?;
+        self.check_limits()
+    }
+
+    fn problems(&self) -> Vec<Value> {
+        self.contents.findings.problems().map(Finding::json).collect()
+    }
+}
+
+impl Member {
+    fn role(&self) -> &'static str {
+        if self.is_learner { "learner" } else { "voter" }
+    }
+}
+
+struct Description<'a>(&'a EtcdSnapshot);
+
+impl Answer for Description<'_> {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let EtcdSnapshot { path, bytes, checksum, contents, .. } = self.0;
+        let Contents { state, findings, term, version, members, .. } = contents;
+        let auth = state.auth();
+        let (users, roles) = (auth.users().count(), auth.roles().count());
+        let enabled = if auth.is_enabled() { "enabled" } else { "disabled" };
+        let term = term.map(|term| format!(", term {term}")).unwrap_or_default();
+        writeln!(out, "file      {}", path.display())?;
+        writeln!(out, "source    etcd {}", version.as_deref().unwrap_or("(unknown version)"))?;
+        writeln!(out, "entry     {}{term}", self.0.index())?;
+        writeln!(out, "revision  {}", state.revision())?;
+        writeln!(out, "keys      {}", self.0.key_count())?;
+        writeln!(out, "leases    {}", state.leases().count())?;
+        writeln!(out, "auth      {enabled}; users: {users}, roles: {roles}")?;
+        for member in members {
+            let line = format!("{} {}", member.name, member.peer_urls.join(","));
+            writeln!(out, "member    {}, {}", visible(line.as_bytes()), member.role())?;
+        }
+        let live_bytes = self.0.live_bytes();
+        writeln!(out, "bytes     {bytes}, of which {live_bytes} are current keys and values")?;
+        writeln!(out, "hash      {}", checksum.as_deref().map_or_else(|| "none".into(), hex))?;
+        findings.problems().try_for_each(|problem| writeln!(out, "problem   {}", problem.text()))
+    }
+
+    fn json(&self) -> Value {
+        let EtcdSnapshot { path, bytes, checksum, contents, .. } = self.0;
+        let (state, auth) = (&contents.state, contents.state.auth());
+        let member = |it: &Member| json!({ "id": it.name, "address": it.peer_urls.join(","), "part": it.role() });
+        json!({
+            "file": path.display().to_string(),
+            "index": self.0.index(),
+            "term": contents.term,
+            "revision": state.revision().0,
+            "keys": self.0.key_count(),
+            "sessions": 0,
+            "feature_level": null,
+            "members": contents.members.iter().map(member).collect::<Vec<_>>(),
+            "bytes": bytes,
+            "state_bytes": self.0.live_bytes(),
+            "hash": checksum.as_deref().map(hex),
+            "source": "etcd",
+            "etcd_version": contents.version,
+            "leases": state.leases().count(),
+            "auth_enabled": auth.is_enabled(),
+            "users": auth.users().count(),
+            "roles": auth.roles().count(),
+            "problems": self.0.problems(),
+            "warnings": self.0.warnings(),
+        })
+    }
+}
+
+struct Verdict<'a>(&'a EtcdSnapshot);
+
+impl Answer for Verdict<'_> {
+    fn text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let EtcdSnapshot { path, bytes, checksum, contents, .. } = self.0;
+        if contents.findings.problems().next().is_some() {
+            // The error that follows lists them.
+            return Ok(());
+        }
+        let state = if checksum.is_some() { "is intact" } else { "is readable" };
+        let (keys, revision) = (self.0.key_count(), contents.state.revision());
+        writeln!(out, "{} {state}, {bytes} bytes", path.display())?;
+        writeln!(out, "kvctl can restore this etcd snapshot: {keys} keys at revision {revision}")
+    }
+
+    fn json(&self) -> Value {
+        json!({
+            "file": self.0.path.display().to_string(),
+            "bytes": self.0.bytes,
+            "whole": true,
+            "damaged": [],
+            "source": "etcd",
+            "problems": self.0.problems(),
+            "warnings": self.0.warnings(),
+        })
+    }
+}

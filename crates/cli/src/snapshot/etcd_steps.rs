@@ -1,0 +1,67 @@
+//! The commands that start a restored cluster with etcd's flags.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use kvstore::config::is_loopback;
+
+use super::target::EtcdFlags;
+use crate::etcd::names::{InitialMember, Url};
+use crate::quote::quoted;
+
+const PEER_TLS_FLAGS: &str = " --peer-cert-file CERT --peer-key-file KEY --peer-trusted-ca-file CA";
+
+/// The command of the restored server, and those of the other members.
+pub(super) fn commands(
+    EtcdFlags { member: first, token }: &EtcdFlags,
+    others: &[InitialMember],
+    data: &Path,
+) -> (String, Vec<String>) {
+    let all: Vec<&InitialMember> = [first].into_iter().chain(others).collect();
+    let list: Vec<String> = all.iter().map(|it| format!("{}={}", it.name, it.url)).collect();
+    let command = |InitialMember { name, url }: &InitialMember, data: &Path| {
+        let mut flags = vec![
+            ("name", quoted(name)),
+            ("data-dir", quoted(data)),
+            ("initial-advertise-peer-urls", quoted(url.to_string())),
+            ("listen-peer-urls", quoted(listen_url(url).to_string())),
+            ("initial-cluster", quoted(list.join(","))),
+            ("initial-cluster-token", quoted(token)),
+        ];
+        if let Some(client) = local_client_url(url, &all).map(quoted) {
+            flags.extend([
+                ("listen-client-urls", client.clone()),
+                ("advertise-client-urls", client),
+            ]);
+        }
+        let flags: String =
+            flags.iter().map(|(flag, value)| format!(" --{flag}={value}")).collect();
+        format!("kvctl etcd{flags}{}", if url.has_tls { PEER_TLS_FLAGS } else { "" })
+    };
+    // Members on other machines usually have the same path as this one.
+    let directory = |member: &InitialMember| match is_loopback(&member.url.address) {
+        true => data.with_file_name(format!("{}.etcd", member.name.replace('/', "-"))),
+        false => PathBuf::from(data),
+    };
+    (command(first, data), others.iter().map(|it| command(it, &directory(it))).collect())
+}
+
+/// As in etcd, a listener needs an IP address or `localhost`.
+fn listen_url(url: &Url) -> Url {
+    let is_usable = url.address.parse::<SocketAddr>().is_ok() || is_loopback(&url.address);
+    match url.address.rsplit_once(':') {
+        Some((_, port)) if !is_usable => Url { address: format!("0.0.0.0:{port}"), ..url.clone() },
+        _ => url.clone(),
+    }
+}
+
+/// Members on one machine cannot share the default client URL. Like etcd, they use the port below
+/// their peer port, unless another member has it.
+fn local_client_url(peer: &Url, all: &[&InitialMember]) -> Option<String> {
+    let (host, port) = peer.address.rsplit_once(':').filter(|_| is_loopback(&peer.address))?;
+    let port: u16 = port.parse().ok()?;
+    let ports = [port.checked_sub(1), port.checked_add(1000), port.checked_sub(1000)];
+    let mut addresses = ports.into_iter().flatten().map(|port| format!("{host}:{port}"));
+    let address = addresses.find(|address| all.iter().all(|it| it.url.address != *address))?;
+    Some(format!("http://{address}"))
+}

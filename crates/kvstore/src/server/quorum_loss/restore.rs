@@ -1,0 +1,154 @@
+//! Creates a new cluster from a saved snapshot, or from a state that is imported from another store.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use raft::bootstrap::ClusterId;
+use raft::node::{Incarnation, Index, Reservation, ReservedRole};
+use raft::storage::{
+    Disk, Gap, LogOptions, RestoreOptions, SnapshotFile, StreamedState, check_restore_target,
+    restore_snapshot_reserving, restore_streamed,
+};
+
+use super::first_revision::first_revision;
+use super::{NewClusterError, offline_log_options};
+use crate::config::{Config, check_directory};
+use crate::machine::write_imported;
+use crate::server::error::ServeError;
+use crate::store::{FeatureLevel, ImportedState, KeyVersion, Revision, Store};
+
+/// The cluster that a restore creates.
+#[derive(Clone, Debug)]
+pub struct RestorePlan {
+    /// The name of the cluster, and its first server.
+    pub first: RestoreOptions,
+    /// The other members, which join when they start with empty directories.
+    pub reserved: Vec<ReservedAddress>,
+    /// The cluster starts at this revision or higher.
+    pub min_revision: Option<u64>,
+}
+
+/// The peer address of a member that joins a restored cluster later.
+#[derive(Clone, Debug)]
+pub struct ReservedAddress {
+    /// `HOST:PORT`.
+    pub address: String,
+    /// Whether its peer URL is `https`.
+    pub has_tls: bool,
+}
+
+/// The cluster that a restore has made.
+#[derive(Clone, Copy, Debug)]
+pub struct Restored {
+    /// Its id.
+    pub cluster_id: ClusterId,
+    /// How far its log index and its revision are above the saved ones.
+    pub gap: u64,
+}
+
+/// Checks that a snapshot can be restored into this directory, and changes nothing.
+///
+/// # Errors
+/// It is not empty or cannot be read, or a server would refuse its name.
+pub fn check_restore_directory(directory: &Path) -> Result<(), ServeError> {
+    check_directory(directory)?;
+    let name = |item: io::Result<fs::DirEntry>| Ok(item?.file_name().to_string_lossy().into());
+    let names: io::Result<Vec<String>> =
+        fs::read_dir(directory).and_then(|items| items.map(name).collect());
+    match names {
+        Ok(names) => Ok(check_restore_target(&directory.display().to_string(), &names)?),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(source) => Err(ServeError::Data { path: directory.to_path_buf(), source }),
+    }
+}
+
+/// Creates a cluster from a snapshot whose revision is `saved`, in an empty or missing directory.
+///
+/// # Errors
+/// The directory is in use or not empty, the snapshot is corrupt, the disk failed, or there is no
+/// safe first revision.
+pub fn restore(
+    directory: &Path,
+    config: &Config,
+    snapshot: &SnapshotFile,
+    saved: Revision,
+    plan: &RestorePlan,
+) -> Result<Restored, NewClusterError> {
+    let Prepared { disk, options, incarnation, reserved, gap } =
+        Prepared::new(directory, config, saved, plan)?;
+    // Reservations need feature level 3.
+    let skip =
+        if reserved.is_empty() { Store::skip_ahead } else { Store::skip_ahead_to_etcd_level };
+    let skip = Gap { entries: gap, skip };
+    let cluster_id = restore_snapshot_reserving(
+        &disk,
+        snapshot,
+        &plan.first,
+        &options,
+        incarnation,
+        skip,
+        reserved,
+    )?;
+    Ok(Restored { cluster_id, gap })
+}
+
+/// Like [`restore`], for an imported state with these keys, which must ascend.
+///
+/// # Errors
+/// The same as for `restore`, or `keys` returned an error or an invalid key.
+pub fn restore_imported(
+    directory: &Path,
+    config: &Config,
+    state: &ImportedState,
+    keys: impl ExactSizeIterator<Item = io::Result<KeyVersion>>,
+    plan: &RestorePlan,
+) -> Result<Restored, NewClusterError> {
+    let Prepared { disk, options, incarnation, reserved, gap } =
+        Prepared::new(directory, config, state.revision(), plan)?;
+    let mut state = state.clone();
+    state.raise_revision(Revision(state.revision().0 + gap));
+    let streamed = StreamedState {
+        index: Index(state.applied()),
+        version: FeatureLevel::ETCD.0,
+        write: |out: &mut dyn Write| write_imported(&state, keys, out),
+    };
+    let cluster_id =
+        restore_streamed(&disk, streamed, &plan.first, &options, incarnation, reserved)?;
+    Ok(Restored { cluster_id, gap })
+}
+
+/// What both kinds of restore need.
+struct Prepared {
+    disk: Arc<dyn Disk>,
+    options: LogOptions,
+    incarnation: Incarnation,
+    reserved: Vec<Reservation>,
+    gap: u64,
+}
+
+impl Prepared {
+    /// The directory is created last, so an error before that leaves nothing behind.
+    fn new(
+        directory: &Path,
+        config: &Config,
+        saved: Revision,
+        plan: &RestorePlan,
+    ) -> Result<Prepared, NewClusterError> {
+        check_restore_directory(directory)?;
+        let options = offline_log_options(config)?;
+        let random = || getrandom::u64().map_err(ServeError::from);
+        let reserve = |it: &ReservedAddress| {
+            let id = random()?.max(1);
+            Ok(Reservation::new(id, &it.address, it.has_tls, ReservedRole::Voter))
+        };
+        let reserved = plan.reserved.iter().map(reserve).collect::<Result<_, ServeError>>()?;
+        let incarnation = Incarnation(random()?);
+        let gap = first_revision(saved.0, plan.min_revision, SystemTime::now())? - saved.0;
+        let failed = |source| ServeError::Data { path: directory.to_path_buf(), source };
+        let disk = wal::RealDisk::open(directory).map_err(failed)?;
+        Ok(Prepared { disk, options, incarnation, reserved, gap })
+    }
+}

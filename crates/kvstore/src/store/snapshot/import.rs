@@ -1,0 +1,130 @@
+//! Writes the snapshot records of a state that comes from another store, such as etcd. The keys are
+//! streamed, so their values need not fit in memory.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+
+use super::{AUTH, CHECKPOINTS_VERSION, END, End, HEAD, KEY, Key, LEASE, ROLE, RecordWriter, USER};
+use crate::store::auth::{Auth, Password, Permission};
+use crate::store::history::{FIRST_REVISION, HistoryStart, KEY_OVERHEAD_BYTES};
+use crate::store::{
+    EntryRef, FeatureLevel, Grant, KeyState, KeyVersion, LeaseId, LeaseOrigin, LeaseRecord, Leases,
+    Revision, Store, StoreLimits, Ttl,
+};
+
+/// The leases, users and roles of an imported state. The caller enforces the limits on them.
+///
+/// The state is at [`FeatureLevel::ETCD`], and has no history and no sessions.
+#[derive(Clone, Debug)]
+pub struct ImportedState {
+    /// A store without keys.
+    store: Store,
+}
+
+impl Default for ImportedState {
+    fn default() -> ImportedState {
+        let mut store = Store::new(StoreLimits::default());
+        store.level = FeatureLevel::ETCD;
+        store.skip_ahead(FIRST_REVISION.0);
+        ImportedState { store }
+    }
+}
+
+impl ImportedState {
+    /// What each key counts toward the quota, in addition to its key and value.
+    pub const KEY_OVERHEAD_BYTES: u64 = KEY_OVERHEAD_BYTES;
+
+    /// Whether a key of a store can have these revisions and this version.
+    #[must_use]
+    pub fn accepts(state: KeyState) -> bool {
+        state.is_possible()
+    }
+
+    /// The revision.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.store.revision()
+    }
+
+    /// The log index that the state claims to have applied. It is at least the revision.
+    #[must_use]
+    pub fn applied(&self) -> u64 {
+        self.store.applied
+    }
+
+    /// The leases.
+    #[must_use]
+    pub fn leases(&self) -> &Leases {
+        self.store.leases()
+    }
+
+    /// The users and roles.
+    #[must_use]
+    pub fn auth(&self) -> &Auth {
+        self.store.auth()
+    }
+
+    /// Raises the revision to `revision`, unless it is higher. Earlier revisions read as compacted.
+    pub fn raise_revision(&mut self, revision: Revision) {
+        self.store.skip_ahead(revision.0.saturating_sub(self.revision().0));
+    }
+
+    /// Adds a lease. Returns false if its ID is in use.
+    pub fn add_lease(&mut self, id: LeaseId, ttl: Ttl) -> bool {
+        let grant = Grant { index: self.store.applied, id };
+        let lease = LeaseRecord { grant, ttl, origin: LeaseOrigin::Grant };
+        self.store.keyspace.leases_mut().insert(lease)
+    }
+
+    /// Adds a role. The permissions must be valid, have distinct ranges, and be ordered by key.
+    pub fn add_role(&mut self, name: &str, permissions: Vec<Permission>) {
+        Arc::make_mut(&mut self.store.auth).insert_role(name, permissions);
+    }
+
+    /// Adds a user. The index in `password` is ignored: log indexes identify users and their
+    /// logins, so each user gets a new one.
+    pub fn add_user(&mut self, name: &str, mut password: Password, roles: Vec<String>) {
+        self.store.applied += 1;
+        let id = self.store.applied;
+        if let Password::Set(index, _) = &mut password {
+            *index = id;
+        }
+        Arc::make_mut(&mut self.store.auth).import_user(name, id, password, roles);
+    }
+
+    /// Sets whether permissions are enforced, and etcd's auth revision. Call this after the users
+    /// and roles have been added.
+    pub fn set_auth(&mut self, is_enabled: bool, revision: u64) {
+        let auth = Arc::make_mut(&mut self.store.auth);
+        // A snapshot records the flag only if there has been a change.
+        let is_used = is_enabled || auth.users().next().is_some() || auth.roles().next().is_some();
+        auth.restore_head((is_enabled, revision.saturating_sub(1).max(is_used.into())));
+    }
+
+    /// Passes to `sink` the records that [`Store::records`] would, if the store held these `count`
+    /// keys. The keys must ascend, be older than the revision, and name only existing leases.
+    pub(crate) fn records<E>(
+        &self,
+        count: u64,
+        keys: impl Iterator<Item = Result<KeyVersion, E>>,
+        sink: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        /// The place in the history of a change that is compacted.
+        const COMPACTED: u64 = 0;
+        let (store, mut out) = (&self.store, RecordWriter { record: BytesMut::new(), sink });
+        out.write(HEAD, &(store.head(CHECKPOINTS_VERSION), HistoryStart::at(store.revision())))?;
+        store.leases().granted_after(None).try_for_each(|lease| out.write(LEASE, &lease))?;
+        let mut digest = store.digest_before_keys(count);
+        for version in keys {
+            let KeyVersion { key, value, state, lease } = &version?;
+            let (state, lease) = (*state, *lease);
+            EntryRef { key, value, state, lease }.digest(&mut digest);
+            out.version(KEY, (Key { key, value, state }, COMPACTED), lease)?;
+        }
+        store.auth.head().iter().try_for_each(|head| out.write(AUTH, head))?;
+        store.auth.roles().try_for_each(|role| out.write(ROLE, &role))?;
+        store.auth.users().try_for_each(|user| out.write(USER, user))?;
+        out.write(END, &End { keys: count, sessions: 0, digest: store.digest_after_keys(digest) })
+    }
+}
