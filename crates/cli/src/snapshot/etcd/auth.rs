@@ -115,10 +115,8 @@ fn permission(stored: records::Permission) -> Option<Permission> {
         2 => PermissionKind::ReadWrite,
         _ => return None,
     };
-    // The empty key cannot exist, so a range from it starts at the lowest key.
-    let starts_empty = stored.key.is_empty() && !stored.range_end.is_empty();
-    let key = if starts_empty { vec![0] } else { stored.key };
-    Some(Permission::from_etcd(kind, key.into(), stored.range_end.into()))
+    // etcd sorts the empty key after all others, so a range that starts there is empty too.
+    Some(Permission::from_etcd(kind, stored.key.into(), stored.range_end.into()))
         .filter(|it| it.is_valid())
 }
 

@@ -146,10 +146,7 @@ fn what_is_changed_is_reported_and_allows_no_more_than_etcd_did() {
     let leases = [b"leased", b"orphan"].map(|key| store.get(key).unwrap().lease);
     assert_eq!(leases, [LeaseId::new(u64::MAX), None]);
     assert_eq!(store.auth().user("ana").unwrap().password(), &Password::Removed);
-    let permissions = [
-        Permission::from_etcd(PermissionKind::Read, "\0".into(), "\0".into()),
-        Permission::from_etcd(PermissionKind::ReadWrite, "b".into(), "".into()),
-    ];
+    let permissions = [Permission::from_etcd(PermissionKind::ReadWrite, "b".into(), "".into())];
     assert_eq!(store.auth().permissions("0").unwrap(), permissions);
 }
 
