@@ -27,8 +27,9 @@ type object struct {
 	}
 	Data  map[string]string
 	Items []object
-	// Message is set in a Status object, which describes an error.
+	// Message and Code are set in a Status object, which describes an error.
 	Message string
+	Code    int
 }
 
 type event struct {

@@ -113,12 +113,20 @@ func (s *suite) pagination() error {
 }
 
 func (s *suite) createAll(collection string, names []string) error {
+	return inParallel(len(names), func(i int) error {
+		_, err := s.create(collection, configMap(names[i], names[i]))
+		return err
+	})
+}
+
+// inParallel calls task with each number below count.
+func inParallel(count int, task func(int) error) error {
 	errs := make([]error, 16)
 	var workers sync.WaitGroup
 	for worker := range errs {
 		workers.Go(func() {
-			for i := worker; i < len(names) && errs[worker] == nil; i += len(errs) {
-				_, errs[worker] = s.create(collection, configMap(names[i], names[i]))
+			for i := worker; i < count && errs[worker] == nil; i += len(errs) {
+				errs[worker] = task(i)
 			}
 		})
 	}

@@ -1,14 +1,17 @@
 // Command kubernetes tests kube-apiserver and kube-controller-manager on three servers of each
 // target, with and without the watch cache. With -kubeadm it tests the certificates of kubeadm.
+// With -scenario it tests kubeadm's static Pods, or the migration from etcd, on three nodes.
 package main
 
 import (
 	"flag"
 	"fmt"
+	"log"
 	"os"
 	"time"
 
 	"kvctl/interop/internal/cluster"
+	shared "kvctl/interop/internal/suite"
 	"kvctl/interop/internal/summary"
 )
 
@@ -19,6 +22,9 @@ var (
 	binDir  = flag.String("bin", "", "directory of kube-apiserver and kube-controller-manager")
 	quick   = flag.Bool("quick", false, "use fewer objects, and do not limit the write pause")
 	kubeadm = flag.Bool("kubeadm", false, "use mutual TLS with kubeadm's certificates")
+
+	scenario = flag.String("scenario", "", "manifest or migration; see kubernetes/nodes.sh")
+	kubelet  = flag.String("kubelet", "", "run the static Pods of the node with this directory")
 )
 
 // suite is the state that the checks of one control plane share.
@@ -60,6 +66,25 @@ var checks = []check{
 
 func main() {
 	flag.Parse()
+	switch {
+	case *kubelet != "":
+		runKubelet(*kubelet)
+	case *scenario == "manifest":
+		shared.Main(func(system cluster.System) error {
+			return runSite(string(system), system, manifestChecks)
+		})
+	case *scenario == "migration":
+		if err := runSite("etcd to kvctl and back", cluster.Etcd, migrationChecks); err != nil {
+			log.Fatal(err)
+		}
+	case *scenario != "":
+		log.Fatalf("unknown scenario %q", *scenario)
+	default:
+		runVariants()
+	}
+}
+
+func runVariants() {
 	variants := []variant{
 		{name: "--watch-cache=true", watchCache: true, checks: checks},
 		{name: "--watch-cache=false", checks: checks},

@@ -108,7 +108,7 @@ func (s *suite) largeSecret() error {
 	return expectStatus(http.StatusNotFound, s.get(secrets+"/large", nil))
 }
 
-func (s *suite) customResource() error {
+func (s *suite) defineWidgets() error {
 	_, err := s.create(definitions, `{"metadata": {"name": "widgets.example.com"}, "spec": {
 		"group": "example.com",
 		"scope": "Namespaced",
@@ -119,7 +119,11 @@ func (s *suite) customResource() error {
 	if err != nil {
 		return err
 	}
-	if err := s.eventually(func() error { return s.get(widgets, nil) }); err != nil {
+	return s.eventually(func() error { return s.get(widgets, nil) })
+}
+
+func (s *suite) customResource() error {
+	if err := s.defineWidgets(); err != nil {
 		return err
 	}
 	created, err := s.create(widgets, `{"apiVersion": "example.com/v1", "kind": "Widget",

@@ -1,0 +1,95 @@
+// This file measures the downtime of a migration with writes through the API server.
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+)
+
+const probeWrites = defaultNamespace + "/configmaps"
+
+// probeWriter creates one object after another, so that each acknowledged write can be found.
+type probeWriter struct {
+	api *api
+	// stop may be called more than once.
+	stop   func()
+	mutex  sync.Mutex
+	writes []acknowledgement
+}
+
+type acknowledgement struct {
+	at     time.Time
+	object object
+}
+
+func startProbeWriter(a *api) *probeWriter {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	w := &probeWriter{api: a, stop: func() { cancel(); running.Wait() }}
+	running.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			w.write(ctx, fmt.Sprint("probe-", i))
+			time.Sleep(50 * time.Millisecond)
+		}
+	})
+	return w
+}
+
+// write has a short timeout, so that a request to a stopped server does not extend the downtime.
+func (w *probeWriter) write(ctx context.Context, name string) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	response, err := w.api.open(ctx, "POST", probeWrites, configMap(name, name))
+	if err != nil {
+		return
+	}
+	defer response.Close()
+	var created object
+	if json.NewDecoder(response).Decode(&created) == nil {
+		w.mutex.Lock()
+		defer w.mutex.Unlock()
+		w.writes = append(w.writes, acknowledgement{time.Now(), created})
+	}
+}
+
+// acknowledgedAfter returns a condition for eventually.
+func (w *probeWriter) acknowledgedAfter(moment time.Time) func() error {
+	return func() error {
+		if _, next := w.gapAround(moment); next.IsZero() {
+			return errors.New("no write was acknowledged")
+		}
+		return nil
+	}
+}
+
+// gapAround returns the times of the last write before a moment and of the first write after it.
+func (w *probeWriter) gapAround(moment time.Time) (previous, next time.Time) {
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	for _, write := range w.writes {
+		if write.at.After(moment) {
+			return previous, write.at
+		}
+		previous = write.at
+	}
+	return previous, next
+}
+
+// verify requires that every acknowledged write exists. The writer must have stopped.
+func (w *probeWriter) verify() error {
+	for _, write := range w.writes {
+		var read object
+		if err := w.api.get(probeWrites+"/"+write.object.Metadata.Name, &read); err != nil {
+			return err
+		}
+		if read.Metadata != write.object.Metadata {
+			return fmt.Errorf("wrote %+v, read %+v", write.object.Metadata, read.Metadata)
+		}
+	}
+	return nil
+}
