@@ -40,3 +40,18 @@ isolated() {
         "$@" &
         wait $!' isolated "$@"
 }
+
+# with_machines WORK COMMAND...: runs a script that sources boot.sh, in namespaces of its own.
+with_machines() {
+    local debian
+    require systemd-nspawn "install the package systemd-container"
+    debian=$(install_debian)
+    # The machines' systemd needs a control group of its own.
+    hierarchy=$(findmnt --noheadings --first-only --types cgroup2 --output TARGET) ||
+        die "cgroup v2 is not mounted"
+    cgroup=$(sed -n 's/^0:://p' /proc/self/cgroup)/${1##*/}
+    mkdir "$hierarchy$cgroup"
+    trap 'find "$hierarchy$cgroup" -depth -type d -delete' EXIT
+    isolated "${@:2}" "$1" "$debian" "$hierarchy" "$cgroup" ||
+        die "a check failed" "see the files of the machines, such as var/log/journal, in $1"
+}
