@@ -110,6 +110,7 @@ impl<'a> LocalServer<'a> {
     /// should tell it who the members are.
     #[must_use]
     pub fn is_non_member(&self, peer: Member, status: &BootstrapStatus) -> bool {
-        !self.contains(peer) && !matches!(status, BootstrapStatus::Member(_))
+        !self.node.is_some_and(|node| node.has_admitted(peer))
+            && !matches!(status, BootstrapStatus::Member(_))
     }
 }

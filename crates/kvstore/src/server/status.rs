@@ -91,7 +91,7 @@ impl Server {
                 ..self.seen(member, address, kind_of(configuration, member))
             }
         });
-        let waiting = self.peers.join_requests();
+        let waiting = self.peers.join_requests().filter(|it| !configuration.contains(it.member));
         let waiting =
             waiting.map(|request| self.seen(request.member, &request.address, MemberKind::Joining));
         // What it was called when the newest list was written, which its own log may lack.

@@ -8,13 +8,19 @@
 //! replacements 1 2            s1 and s2 hear that the servers as they are replace all voters
 //! change 1 add 4              s1 is asked to add s4 (also: learn 4, promote 4, remove 4,
 //!                             replace 3 4, and replace 3 3 once s3 is s3')
+//! reserve 1 voter 4           s1 is asked to reserve the address of s4, as number 4 (also:
+//!                             learner 4, cancel 4)
+//! claim 1 4                   s1 has reached s4 at its address, and adds it if that is reserved
 //! transfer 1 2 / handover 1   s1 is asked to hand over to s2, or to the best
 //! members [1]                 whom the servers take for members
 //! ```
 
 use std::fmt::Write;
 
-use raft::node::{Boot, Change, Config, Configuration, Incarnation, Member, NodeId, Voter};
+use raft::node::{
+    Boot, Change, Config, Configuration, Incarnation, Member, NodeId, Reservation,
+    ReservationChange, ReservedRole, Voter,
+};
 
 use super::server::Server;
 use super::{Cluster, Outcome, member, render, server_id};
@@ -101,6 +107,35 @@ impl Cluster {
             Ok(index) => writeln!(output, "{leader} begins the change at {index}"),
             Err(error) => writeln!(output, "{leader} refused: {error}"),
         };
+        Ok(())
+    }
+
+    pub fn reserve(&mut self, arguments: &[&str], output: &mut String) -> Outcome {
+        let (leader, number) = (server_id(arguments.first())?, server_id(arguments.get(2))?);
+        let number = number_of(number);
+        let reserve = |role| {
+            let address = format!("127.0.0.1:{number}");
+            ReservationChange::Reserve(Reservation::new(number, address, false, role))
+        };
+        let change = match arguments[1] {
+            "voter" => reserve(ReservedRole::Voter),
+            "learner" => reserve(ReservedRole::Learner),
+            "cancel" => ReservationChange::Cancel(number),
+            other => return Err(format!("no change is called {other}")),
+        };
+        let _ = match self.server(leader)?.node()?.change_reservations(&change) {
+            Ok(index) => writeln!(output, "{leader} begins the change at {index}"),
+            Err(error) => writeln!(output, "{leader} refused: {error}"),
+        };
+        Ok(())
+    }
+
+    pub fn claim(&mut self, arguments: &[&str], output: &mut String) -> Outcome {
+        let (leader, id) = (server_id(arguments.first())?, server_id(arguments.get(1))?);
+        let (member, address) = (self.server(id)?.member(), format!("127.0.0.1:{}", number_of(id)));
+        if !self.server(leader)?.node()?.claim_reservation(member, &address) {
+            let _ = writeln!(output, "{leader} begins no claim");
+        }
         Ok(())
     }
 

@@ -113,6 +113,8 @@ impl Cluster {
             "swap" => self.swap(server_id(arguments.first())?)?,
             "replacements" => self.replacements(arguments)?,
             "change" => self.change(arguments, output)?,
+            "reserve" => self.reserve(arguments, output)?,
+            "claim" => self.claim(arguments, output)?,
             "transfer" => self.transfer(arguments, output)?,
             "handover" => self.hand_over(arguments, output)?,
             "members" => self.members(arguments, output)?,

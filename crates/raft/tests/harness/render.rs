@@ -92,6 +92,15 @@ pub fn configuration(configuration: &Configuration) -> String {
             LearnerPlan::Promote { replaces: Some(old) } => format!("is to replace {}", life(*old)),
         };
     }
+    for member in configuration.members() {
+        if let Some(number) = configuration.claimed_id(member) {
+            let _ = write!(text, ", {} is #{number}", life(member));
+        }
+    }
+    for reservation in configuration.reservations() {
+        let role = format!("{:?}", reservation.role).to_lowercase();
+        let _ = write!(text, ", #{} is reserved for a {role}", reservation.id);
+    }
     text
 }
 

@@ -54,7 +54,7 @@ impl Server {
         let Some(status) = self.bootstrap_status() else { return };
         self.peers.join_requests.answer_all(&status);
         if let Phase::Running(running) = &self.phase {
-            self.peers.join_requests.remove_members(running.node().configuration());
+            self.peers.join_requests.remove_members(running.node());
         }
     }
 }

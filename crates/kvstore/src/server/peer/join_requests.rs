@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use raft::bootstrap::BootstrapStatus;
-use raft::node::{Configuration, Member, NodeId};
+use raft::node::{Member, Node, NodeId};
 
 use super::open_connection::OpenConnection;
 use crate::store::FeatureLevel;
@@ -70,7 +70,7 @@ impl JoinRequests {
     }
 
     /// Forgets those that have been added.
-    pub(super) fn remove_members(&mut self, members: &Configuration) {
-        self.waiting.retain(|_, request| !members.contains(request.member));
+    pub(super) fn remove_members(&mut self, node: &Node) {
+        self.waiting.retain(|_, request| !node.has_admitted(request.member));
     }
 }

@@ -166,13 +166,15 @@ impl Node {
         }
     }
 
-    /// Gives every member that the configuration in force lists a record of its progress. Those
-    /// that it lists no more keep theirs, until they know.
+    /// Gives every member that the configuration in force has admitted a record of its progress.
+    /// Those that it lists no more keep theirs, until they know.
     pub(in crate::node) fn track_members(&mut self) {
         let (me, last) = (self.config.me, self.log.last().index);
-        let Role::Leader(leader) = &mut self.role else { return };
         let configuration = self.membership.current();
-        for member in configuration.members().filter(|member| *member != me) {
+        let others = configuration.members().filter(|it| *it != me && self.has_admitted(*it));
+        let others: Vec<Member> = others.collect();
+        let Role::Leader(leader) = &mut self.role else { return };
+        for member in others {
             leader.progress.entry(member).or_insert_with(|| Progress::new(last));
         }
         let is_meant_to_vote = |member: &Member| {

@@ -170,8 +170,8 @@ impl Configuration {
 
     /// The change by which `member` takes the place that is reserved at `address`, if it may.
     ///
-    /// A restored cluster that awaits its members accepts no requests, so an operator cannot replace
-    /// a learner that has lost its directory. The next server at its address does that.
+    /// A restored cluster that awaits its members accepts no requests, so an operator cannot
+    /// replace a learner that has lost its directory. The next server at its address does that.
     #[must_use]
     pub fn claim_by(&self, member: Member, address: &str) -> Option<Change> {
         let is_there = |it: &&Learner| it.address.eq_ignore_ascii_case(address);
@@ -227,6 +227,21 @@ impl Node {
         let has_begun = self.begin_checked(|current| current.joint_by(&change)).is_ok();
         self.assert_invariants();
         has_begun
+    }
+
+    /// Whether the configuration lists `member`, other than by a claim that may still be lost.
+    ///
+    /// A server stops requesting to join when it receives its first entry. If the next leader then
+    /// overwrote the claim, the reservation would stay open forever. So until the claim is
+    /// committed, the leader sends that server nothing, and its request to join remains valid.
+    #[must_use]
+    pub fn has_admitted(&self, member: Member) -> bool {
+        let current = self.membership.current();
+        let is_claiming = current.is_joint()
+            && current.learner(member).is_some()
+            && (current.claimed_id(member).is_some() || current.voters_required().is_some())
+            && !self.membership.before().contains(member);
+        current.contains(member) && !is_claiming
     }
 }
 
