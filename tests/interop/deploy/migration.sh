@@ -14,7 +14,7 @@ endpoints=http://192.0.2.1:2379,http://192.0.2.2:2379,http://192.0.2.3:2379
 
 ssh() { on "${1#kv}" "${*:2}"; }
 kvctl() { "$KVCTL_BIN" "$@"; }
-etcdctl() { "$ETCDCTL_BIN" "$@"; }
+etcdctl() { env -u ETCDCTL_BIN "$ETCDCTL_BIN" "$@"; }
 client() { etcdctl --endpoints "$endpoints" --command-timeout 60s "$@"; }
 
 # follow STEP...: runs command blocks of the manual.
