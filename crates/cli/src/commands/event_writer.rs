@@ -1,6 +1,6 @@
 //! Writes a server's log. A write can block, on a full pipe or a stopped terminal, and the server
-//! must not wait for it. A separate thread therefore writes the lines of a bounded
-//! queue. Lines that do not fit in the queue are dropped and counted.
+//! must not wait for it. A separate thread therefore writes the lines of a bounded queue. Lines
+//! that do not fit in the queue are dropped and counted.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -80,7 +80,7 @@ impl EventWriter {
         (logger, writer)
     }
 
-    /// Starts the thread that writes to `targets`. `dropped_line` reports a number of dropped lines.
+    /// Starts the thread that writes to `targets`. `dropped_line` reports how many were dropped.
     fn start(
         mut targets: Vec<Box<dyn Write + Send>>,
         dropped_line: impl Fn(u64) -> String + Send + 'static,

@@ -135,7 +135,7 @@ fn launch(args: ServeArgs, config: FullConfig, join: Option<Vec<String>>) -> Lau
 }
 
 /// Adds what to do about an error that has ended the server `id`.
-fn explain(error: ServeError, data: &Path, id: &str) -> Failure {
+pub(crate) fn explain(error: ServeError, data: &Path, id: &str) -> Failure {
     let is_lost = matches!(&error, ServeError::DataDir(DataDirError::LostHistory { .. }));
     let is_etcds = EtcdData::in_error(&error) == Some(EtcdData::Only);
     let failure = Failure::from(error);

@@ -80,8 +80,8 @@ impl Cluster {
     }
 }
 
-/// The cluster and its members are those of the directory. The list may be stale or invalid; it only
-/// adds addresses that the certificates of peers may name.
+/// The cluster and its members are those of the directory. The list may be stale or invalid; it
+/// only adds addresses that the certificates of peers may name.
 fn restart(
     settings: &Settings,
     listeners: &PeerListeners,
@@ -97,7 +97,11 @@ fn restart(
             .hint("use that member's name, or another --data-dir"));
     }
     let listed = address.map(|address| Url { has_tls: listeners.has_tls, address });
-    let url = advertised.or(listed).ok_or_else(|| {
+    // Another spelling of the listed address must not move the member.
+    let advertised = advertised.map(|url| Url { has_tls: listeners.has_tls, ..url });
+    let moved =
+        advertised.filter(|url| !listed.as_ref().is_some_and(|it| is_same_endpoint(url, it)));
+    let url = moved.or(listed).ok_or_else(|| {
         Failure::usage(format!("the data directory does not have the peer URL of {name} yet"))
             .hint(format!("set --{ADVERTISE}"))
     })?;

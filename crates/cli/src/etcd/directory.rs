@@ -13,22 +13,12 @@ use wal::{Disk, Inspector, Item, Payload, ReadOnlyDisk, Record};
 pub(super) struct Membership {
     pub(super) id: String,
     pub(super) cluster: String,
-    /// The address at which the cluster lists the member, if it was searched for and found.
+    /// The address at which the cluster lists the member. A new member may not know it yet.
     pub(super) address: Option<String>,
 }
 
-/// Whether to search for the member's address, which may mean reading the whole log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Address {
-    Needed,
-    Known,
-}
-
 /// Returns `None` if the directory is missing or empty, or if its bootstrap is incomplete.
-pub(super) fn membership(
-    path: &Path,
-    address: Address,
-) -> Result<Option<Membership>, DataDirError> {
+pub(super) fn membership(path: &Path) -> Result<Option<Membership>, DataDirError> {
     // The server creates a missing directory, and reports one that it cannot open.
     let Ok(disk) = ReadOnlyDisk::open(path) else { return Ok(None) };
     let Some(mut report) = DataDirReport::read(&*disk)? else { return Ok(None) };
@@ -40,12 +30,9 @@ pub(super) fn membership(
     }
     // A member that moves gets a new incarnation, so any list that has this one is current.
     let member = identity.member;
-    let search = || {
-        address_in(&cluster.configuration, member)
-            .or_else(|| in_snapshots(report.active_dir.as_deref().unwrap_or(&*disk), member))
-            .or_else(|| in_log(report.log.as_ref()?, member))
-    };
-    let address = (address == Address::Needed).then(search).flatten();
+    let address = address_in(&cluster.configuration, member)
+        .or_else(|| in_snapshots(report.active_dir.as_deref().unwrap_or(&*disk), member))
+        .or_else(|| in_log(report.log.as_ref()?, member));
     Ok(Some(Membership { id: member.id.to_string(), cluster: cluster.name.clone(), address }))
 }
 

@@ -1,15 +1,19 @@
 //! Rewords the server's advice for an operator who uses etcd's flags and `etcdctl`.
 
 use kvstore::server::{EtcdData, Field, Record, ServeError};
+use raft::storage::DataDirError;
 
-use super::cluster::Cluster;
-use super::names::server_id;
-use super::translation::{LABEL, Translation};
+use super::cluster::{Cluster, data_directory};
+use super::names::{DEFAULT_NAME, server_id};
+use super::settings::Settings;
+use super::translation::Translation;
+use crate::commands::serve;
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::quote::quoted;
 
 /// Phrases of the server's messages, and what replaces each. Earlier ones are replaced first.
-const PHRASES: [(&str, &str); 9] = [
+const PHRASES: [(&str, &str); 17] = [
     (
         "a different server list or cluster name in its configuration file; start all servers \
          with the same file",
@@ -25,6 +29,14 @@ const PHRASES: [(&str, &str); 9] = [
     ("--join", "--initial-cluster-state=existing"),
     ("--addr ", "--initial-advertise-peer-urls "),
     ("--insecure: ", "--listen-peer-urls has an http URL: "),
+    ("\"addr\" and \"http\"", "peer URL and client URL"),
+    ("set \"addr\"", "set --initial-advertise-peer-urls"),
+    ("and \"listen\"", "and --listen-peer-urls"),
+    ("set \"http\"", "set --advertise-client-urls"),
+    ("and \"http_listen\"", "and --listen-client-urls"),
+    ("set client_ca in [tls]", "set --trusted-ca-file"),
+    ("`kvctl auth enable`", "`etcdctl auth enable`"),
+    ("`kvctl member remove", "`etcdctl member remove"),
     ("fsync is \"unsafe-never\"", "--unsafe-no-fsync"),
 ];
 
@@ -43,13 +55,14 @@ impl Hints {
                 phrases.push((format!("kvctl member add {id} {address}"), add.clone()));
             }
             let replace = format!("`etcdctl member remove` with its ID, and `{add}`");
-            phrases.push((format!("`kvctl member replace {id}`"), replace));
+            phrases.push((format!("`kvctl member replace {id}`"), replace.clone()));
+            phrases.push((format!(": kvctl member replace {id}"), format!(" {replace}")));
         }
         phrases.extend(PHRASES.map(|(ours, etcds)| (ours.to_owned(), etcds.to_owned())));
         Hints(phrases)
     }
 
-    fn reworded(&self, text: &str) -> String {
+    pub(super) fn reworded(&self, text: &str) -> String {
         self.0.iter().fold(text.to_owned(), |text, (ours, etcds)| match text.contains(ours) {
             true => text.replace(ours, etcds),
             false => text,
@@ -76,20 +89,22 @@ impl Hints {
 
 /// The error with which the server has stopped, or has not started.
 pub(super) fn failure(error: ServeError, translation: &Translation) -> Failure {
-    let hints = Hints::new(&translation.cluster);
-    match &error {
-        ServeError::Config(error) => return translation.explain(error),
-        ServeError::Listen { .. } => {
-            return Failure::usage(translation.with_flags(&error.to_string()));
+    let Translation { cluster, data, .. } = translation;
+    let failure = match &error {
+        ServeError::Config(error) => translation.explain(error),
+        ServeError::Listen { .. } => Failure::usage(translation.with_flags(&error.to_string())),
+        _ if EtcdData::in_error(&error) == Some(EtcdData::Only) => {
+            return migration_steps(Failure::usage(error.to_string()), translation);
         }
-        _ => {}
-    }
-    let text = hints.reworded(&error.to_string().replace(&format!("{LABEL}: "), ""));
-    let failure = Failure::usage(text.lines().next().unwrap_or_default());
-    match EtcdData::in_error(&error) {
-        Some(EtcdData::Only) => migration_steps(failure, translation),
-        _ => text.lines().skip(1).fold(failure, Failure::detail),
-    }
+        _ => serve::explain(error, data, &cluster.id),
+    };
+    Failure::from_text(Exit::Unexpected, &Hints::new(cluster).reworded(&failure.to_string()))
+}
+
+/// An error of the data directory, before the cluster is known.
+pub(super) fn directory_failure(error: DataDirError, settings: &Settings) -> Failure {
+    let id = server_id(settings.text("name").unwrap_or(DEFAULT_NAME));
+    serve::explain(error.into(), &data_directory(settings), &id)
 }
 
 fn migration_steps(failure: Failure, translation: &Translation) -> Failure {

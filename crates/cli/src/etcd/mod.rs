@@ -35,10 +35,9 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use kvstore::server::Record;
-use raft::storage::DataDirError;
 
 use self::arguments::{Action, Variables};
-use self::directory::{Address, Membership};
+use self::cluster::data_directory;
 use self::hints::Hints;
 use self::settings::Settings;
 use self::translation::Translation;
@@ -72,21 +71,15 @@ pub(crate) fn run(words: &[OsString]) -> Result<(), Failure> {
     })
 }
 
-fn membership(settings: &Settings) -> Result<Option<Membership>, DataDirError> {
-    let address =
-        if settings.is_set(cluster::ADVERTISE) { Address::Known } else { Address::Needed };
-    directory::membership(&cluster::data_directory(settings), address)
-}
-
 fn print_config(flags: Settings) -> Result<(), Failure> {
     let mut warnings = Vec::new();
     let settings = policy::effective(flags, &Variables::new(std::env::vars_os()), &mut warnings)?;
-    let membership = membership(&settings).unwrap_or_else(|error| {
+    let membership = directory::membership(&data_directory(&settings)).unwrap_or_else(|error| {
         warnings.push(format!("the cluster's name and members are those of the flags: {error}"));
         None
     });
     let translation = Translation::new(settings, membership, &mut warnings)?;
-    translation.configuration()?;
+    translation.configuration().map_err(|error| hints::failure(error.into(), &translation))?;
     for warning in warnings {
         // If stderr is gone, the user cannot be told.
         let _ = writeln!(io::stderr(), "warning: {warning}");
@@ -97,14 +90,17 @@ fn print_config(flags: Settings) -> Result<(), Failure> {
 fn start(flags: Settings) -> Result<(), Failure> {
     let mut warnings = Vec::new();
     let settings = policy::effective(flags, &Variables::new(std::env::vars_os()), &mut warnings)?;
-    let membership = membership(&settings).map_err(|error| Failure::usage(error.to_string()))?;
+    let membership = directory::membership(&data_directory(&settings));
+    let membership = membership.map_err(|error| hints::directory_failure(error, &settings))?;
     let mut translation = Translation::new(settings, membership, &mut warnings)?;
+    let config = translation.configuration();
+    let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
     let early = EarlySignals::hold();
     let hints = Hints::new(&translation.cluster);
     let mut args = std::mem::take(&mut translation.args);
     args.io_threads = io_threads()?;
     let server = Server {
-        config: translation.configuration()?,
+        config,
         join: translation.join_addresses(),
         log_output: log::output(&translation.settings)?,
         reword: Box::new(move |record| hints.reword(record)),

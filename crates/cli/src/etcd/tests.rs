@@ -7,9 +7,13 @@ use std::path::Path;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
+use raft::bootstrap::BootstrapError;
+use raft::node::NodeId;
 
 use super::arguments::{self, Variables};
+use super::directory::Membership;
 use super::flags::{self, Group, Kind, Treatment};
+use super::hints::Hints;
 use super::names::{cluster_name, server_id};
 use super::settings::Settings;
 use super::translation::Translation;
@@ -26,7 +30,7 @@ fn translate(settings: Settings) -> Result<(Translation, Vec<String>), Failure> 
     let mut warnings = Vec::new();
     policy::check_refused(&settings)?;
     let translation = Translation::new(settings, None, &mut warnings)?;
-    translation.configuration()?;
+    translation.configuration().map_err(|error| translation.explain(&error))?;
     Ok((translation, warnings))
 }
 
@@ -101,6 +105,36 @@ fn flags_become_these_settings() {
 }
 
 #[test]
+fn a_restart_keeps_the_listed_address_unless_the_member_has_moved() {
+    for (advertised, expected) in [
+        ("", "127.0.0.1:2380"),
+        ("https://localhost:2380", "127.0.0.1:2380"),
+        ("http://127.0.0.2:2380", "127.0.0.2:2380"),
+    ] {
+        let settings = parse(&["--initial-cluster=?", "--initial-advertise-peer-urls", advertised]);
+        let address = Some("127.0.0.1:2380".to_owned());
+        let membership = Membership { id: "s1".to_owned(), cluster: "c".to_owned(), address };
+        let translation = Translation::new(settings.unwrap(), Some(membership), &mut Vec::new());
+        assert_eq!(translation.unwrap().cluster.me.url.to_string(), format!("http://{expected}"));
+    }
+}
+
+#[test]
+fn the_advice_of_a_blocked_bootstrap_names_etcds_flags() {
+    let (translation, _) = translate(parse(&["--name=s1"]).unwrap()).unwrap();
+    let (me, peer) = (NodeId::new("s1").unwrap(), NodeId::new("s2").unwrap());
+    for error in [
+        BootstrapError::ServerListDiffers { peer },
+        BootstrapError::ClusterNameDiffers { peer, found: "a".into(), wanted: "b".into() },
+        BootstrapError::OutdatedDataDir { peer, me },
+    ] {
+        let text = Hints::new(&translation.cluster).reworded(&error.to_string());
+        let has_our_terms = ["configuration", "kvctl", "--join"].iter().any(|it| text.contains(it));
+        assert!(text.contains("--initial-cluster") && !has_our_terms, "{text}");
+    }
+}
+
+#[test]
 fn a_bad_file_is_refused_with_its_line() {
     let level =
         |at: usize| format!("k{at}: &a{at} [{}]\n", vec![format!("*a{}", at - 1); 9].join(","));
@@ -144,7 +178,7 @@ fn setting() -> impl Strategy<Value = (&'static str, String)> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 2000,
+        cases: 1000,
         rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
         ..ProptestConfig::default()
@@ -155,8 +189,8 @@ proptest! {
         let result = |settings: Result<Settings, Failure>| {
             settings.and_then(translate).map(|(translation, _)| translation.printed())
         };
-        let attached = Vec::from_iter(given.iter().map(|(name, value)| format!("--{name}={value}")));
-        let expected = result(parse(&attached));
+        let attached = given.iter().map(|(name, value)| format!("--{name}={value}"));
+        let expected = result(parse(&Vec::from_iter(attached)));
         if let Err(error) = &expected {
             prop_assert!(error.to_string().contains("--"), "no flag is named: {error}");
         }

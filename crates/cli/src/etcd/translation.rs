@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::quote::quoted;
 
 /// The name of the configuration in the server's messages.
-pub(super) const LABEL: &str = "etcd's flags";
+const LABEL: &str = "etcd's flags";
 
 /// etcd's settings in the server's terms.
 #[derive(Debug)]
@@ -40,6 +40,11 @@ impl Translation {
         let (peers, clients) = (PeerListeners::new(&settings)?, ClientUrls::new(&settings)?);
         let cluster = Cluster::new(&settings, &peers, membership)?;
         let data = data_directory(&settings);
+        let path = data.to_string_lossy();
+        if path.trim() != path {
+            // A stray space or carriage return would select a new, empty directory.
+            return Err(settings.error("data-dir", format!("{path:?} begins or ends with a space")));
+        }
         let mut document = Document::default();
         document.set("cluster", cluster.name.as_str());
         document.table("[[server]]");
@@ -56,7 +61,7 @@ impl Translation {
             document.set_from("initial-cluster", "addr", other.url.address.as_str());
         }
         document.table("[node]");
-        document.set("data", data.to_string_lossy());
+        document.set("data", path);
         if cluster.start == Start::Restart {
             document.set("cluster_exists", true);
         }
@@ -82,9 +87,8 @@ impl Translation {
     }
 
     /// Parses the configuration with the code that reads a file for `kvctl serve`.
-    pub(super) fn configuration(&self) -> Result<FullConfig, Failure> {
-        let config = FullConfig::from_text(LABEL, self.document.text());
-        let mut config = config.map_err(|error| self.explain(&error))?;
+    pub(super) fn configuration(&self) -> Result<FullConfig, ConfigError> {
+        let mut config = FullConfig::from_text(LABEL, self.document.text())?;
         if self.cluster.start == Start::Join {
             // Like `kvctl serve --join` without a file, the server then accepts any cluster name.
             config.base.source = Source::Default;

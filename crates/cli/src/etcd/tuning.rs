@@ -1,5 +1,5 @@
-//! Translates timeouts, limits, compaction and tokens. A value that etcd accepts but that is outside
-//! of our range is replaced with the nearest one, with a warning.
+//! Translates timeouts, limits, compaction and tokens. A value that etcd accepts but that is
+//! outside of our range is replaced with the nearest one, with a warning.
 
 use std::ops::RangeInclusive;
 

@@ -53,11 +53,17 @@ impl PeerListeners {
 /// The peer URL of a single member that does not advertise one.
 pub(super) fn advertised_for(listeners: &PeerListeners) -> Url {
     let listen = listeners.addresses.first().map_or(DEFAULT_PEER_ADDRESS, String::as_str);
-    let address = match listen.parse::<SocketAddr>() {
-        Ok(address) if address.ip().is_unspecified() => format!("localhost:{}", address.port()),
-        _ => listen.to_owned(),
-    };
-    Url { has_tls: listeners.has_tls, address }
+    reachable(&Url { has_tls: listeners.has_tls, address: listen.to_owned() })
+}
+
+/// The URL at which this machine reaches a listener.
+fn reachable(listen: &Url) -> Url {
+    match listen.address.parse::<SocketAddr>() {
+        Ok(address) if address.ip().is_unspecified() => {
+            Url { address: format!("localhost:{}", address.port()), ..*listen }
+        }
+        _ => listen.clone(),
+    }
 }
 
 /// The URLs for clients and for metrics. An empty list stands for etcd's default.
@@ -71,10 +77,15 @@ pub(super) struct ClientUrls {
 
 impl ClientUrls {
     pub(super) fn new(settings: &Settings) -> Result<ClientUrls, Failure> {
+        let listen = settings.urls("listen-client-urls")?;
+        let mut advertised = settings.urls("advertise-client-urls")?;
+        if advertised.is_empty() {
+            advertised.extend(listen.first().map(reachable));
+        }
         Ok(ClientUrls {
-            listen: settings.urls("listen-client-urls")?,
+            listen,
             listen_http: settings.urls("listen-client-http-urls")?,
-            advertised: settings.urls("advertise-client-urls")?,
+            advertised,
             metrics: settings.urls("listen-metrics-urls")?,
         })
     }
