@@ -180,6 +180,21 @@ fn no_server_starts_on_etcds_data() {
 }
 
 #[test]
+fn a_restored_directory_starts_whatever_the_list_says() {
+    let machine = Machine::new();
+    let (peer, flags) = member("s1");
+    let original = machine.start(&format!("{flags} --data-dir=original")).ready();
+    machine.kvctl(&format!("-e {peer} --timeout 60s set key value")).expect_code(0);
+    machine.kvctl(&format!("-e {peer} --timeout 60s snapshot save backup")).expect_code(0);
+    original.stop();
+    let restore = format!("snapshot restore backup --data s1.etcd --id s1 --addr {peer}");
+    machine.kvctl(&restore).expect_code(0);
+    let _restored = machine.start(&format!("{flags} --initial-cluster-state=existing")).ready();
+    let get = machine.kvctl(&format!("-e {peer} --timeout 60s get key")).expect_code(0);
+    assert_eq!(get.stdout.trim(), "value");
+}
+
+#[test]
 fn paths_are_literal_and_the_log_goes_where_it_is_sent() {
     let machine = Machine::new();
     let (_, flags) = member("s1");
@@ -231,6 +246,8 @@ fn flags_variables_and_files_give_the_same_configuration() {
 fn an_error_names_the_flag_and_the_alternative() {
     let machine = Machine::new();
     fs::write(machine.path().join("a.yml"), "name: s1\n").unwrap();
+    fs::write(machine.path().join("b.yml"), "client-transport-security: {allowed-cn: ['a,b']}")
+        .unwrap();
     let https = "--listen-client-urls=https://127.0.0.1:1";
     for (line, code, words) in [
         ("--data-dri=x", 2, "did you mean --data-dir?"),
@@ -250,6 +267,8 @@ fn an_error_names_the_flag_and_the_alternative() {
         (&format!("{https} --auto-tls --trusted-ca-file=ca"), 1, "no effect with --auto-tls"),
         ("--advertise-client-urls=http://localhost:2380", 1, "--advertise-client-urls"),
         ("ETCD_PEER_CLIENT_CERT_AUTH=true --config-file=a.yml", 1, "protects data or access"),
+        ("--peer-cert-allowed-cn=,", 1, "only commas and spaces"),
+        ("--config-file=b.yml", 1, "must not be empty or contain a comma"),
         ("--config-file=/dev/zero", 1, "too large"),
     ] {
         machine.etcd(&format!("{line} --print-config")).expect_text(code, words);

@@ -29,6 +29,7 @@ const SECTIONS: [(&str, Section); 3] = [
             ("client-cert-auth", "client-cert-auth"),
             ("trusted-ca-file", "trusted-ca-file"),
             ("auto-tls", "auto-tls"),
+            ("allowed-cn", "client-cert-allowed-cn"),
             ("allowed-hostname", "client-cert-allowed-hostname"),
         ],
     ),
@@ -149,15 +150,18 @@ impl File<'_> {
 
     fn set(&mut self, flag: Flag, key: &str, line: usize, node: &Node) -> Result<(), Failure> {
         let source = format!("{key} ({}:{line})", self.name);
-        let invalid = || Failure::usage(format!("{source}: expected a single value or a list"));
+        let invalid = || {
+            Failure::usage(format!("{source}: expected a value, or a list of values"))
+                .hint("an item of a list must not be empty or contain a comma")
+        };
         let text = match &node.content {
             Content::Null => return Ok(()),
             Content::Scalar(text) => text.clone(),
             Content::List(items) => {
-                let items = items.iter().filter_map(|item| match &item.content {
-                    Content::Null => None,
-                    Content::Scalar(text) => Some(Ok(text.as_str())),
-                    _ => Some(Err(invalid())),
+                // Dropping or splitting an item could widen a list of allowed names.
+                let items = items.iter().map(|item| match &item.content {
+                    Content::Scalar(text) if !text.is_empty() && !text.contains(',') => Ok(&**text),
+                    _ => Err(invalid()),
                 });
                 items.collect::<Result<Vec<_>, _>>()?.join(",")
             }

@@ -83,6 +83,10 @@ pub(super) static HONORED: &[Group] = &[
     honored(&[("client-cert-auth", Bool)], "`[tls] cn_is_user`"),
     honored(&[("client-crl-file", Text)], "`[tls] client_crl`"),
     honored(&[("client-cert-allowed-hostname", Text)], "`[tls] allowed_hosts`"),
+    honored(
+        &[("client-cert-allowed-cn", Text)],
+        "`[tls] allowed_cns`; etcd has it only in its file",
+    ),
     honored(&[("auto-tls", Bool)], "`[tls] mode = \"auto\"`"),
     honored(&[("peer-cert-file", Text), ("peer-key-file", Text)], "`[tls.peer] cert` and `key`"),
     honored(
@@ -176,7 +180,10 @@ pub(super) static IGNORED: &[Group] = &[
         &[("client-cert-file", Text), ("client-key-file", Text)],
         "the gateway does not connect to its own server",
     ),
-    ignored(&[("peer-skip-client-san-verification", Bool)], "a peer's certificate must name it"),
+    ignored(
+        &[("peer-skip-client-san-verification", Bool)],
+        "a peer's certificate must name its listed host, and is never compared with the source IP",
+    ),
     ignored(&[("self-signed-cert-validity", Integer)], "the validity is fixed"),
     ignored(&[("cors", Text)], "requests from other origins are always rejected"),
     ignored(

@@ -10,7 +10,7 @@ use super::values::Value;
 use crate::failure::Failure;
 
 /// The honored flags that protect data or access.
-const PROTECTIONS: [&str; 21] = [
+const PROTECTIONS: [&str; 22] = [
     "data-dir",
     "initial-cluster",
     "initial-cluster-state",
@@ -19,6 +19,7 @@ const PROTECTIONS: [&str; 21] = [
     "trusted-ca-file",
     "client-cert-auth",
     "client-crl-file",
+    "client-cert-allowed-cn",
     "client-cert-allowed-hostname",
     "auto-tls",
     "peer-cert-file",

@@ -147,7 +147,7 @@ fn a_bad_file_is_refused_with_its_line() {
         ("name: a\n\0\nwal-dir: b", "f:2: the file contains a NUL byte"),
         ("client-cert-auth: true", "below `client-transport-security:`"),
         ("peer-transport-securty:\n  auto-tls: true", "did you mean `peer-transport-security`?"),
-        ("client-transport-security:\n  allowed-cn: [a]", "f:2: unknown key `allowed-cn`"),
+        ("client-transport-security:\n  allowed: [a]", "f:2: unknown key `allowed`"),
         ("\nheartbeat-interval: 1.5", "heartbeat-interval (f:2): invalid value"),
         ("name: &a [*a]", "inside its anchor"),
         (&"- ".repeat(100_000), "nested too deeply"),

@@ -36,7 +36,7 @@ const CLIENTS: Side = Side {
     auto: "auto-tls",
     ca: "trusted-ca-file",
     cert_auth: "client-cert-auth",
-    restrictions: &["client-crl-file", "client-cert-allowed-hostname"],
+    restrictions: &["client-crl-file", "client-cert-allowed-cn", "client-cert-allowed-hostname"],
 };
 
 const PEERS: Side = Side {
@@ -69,6 +69,11 @@ pub(super) fn write(
     document: &mut Document,
     warnings: &mut Vec<String>,
 ) -> Result<(), Failure> {
+    let mut lists = CLIENTS.restrictions.iter().chain(PEERS.restrictions).chain(&["cipher-suites"]);
+    if let Some(flag) = lists.find(|flag| settings.is_set(flag) && settings.list(flag).is_empty()) {
+        // A template whose variables are unset must not lift the restriction.
+        return Err(settings.error(flag, "the value has only commas and spaces"));
+    }
     let clients = CLIENTS.mode(settings, https.clients, warnings)?;
     let peers = PEERS.mode(settings, https.peers, warnings)?;
     let versions = versions(settings)?;
@@ -81,6 +86,7 @@ pub(super) fn write(
         CLIENTS.write_ca(settings, "client_ca", document);
         document.set("cn_is_user", settings.is_set(CLIENTS.cert_auth));
         write_path(settings, "client-crl-file", "client_crl", document);
+        write_list(settings, "client-cert-allowed-cn", "allowed_cns", document);
         write_list(settings, "client-cert-allowed-hostname", "allowed_hosts", document);
     }
     write_protocol(settings, versions, document, warnings)?;
