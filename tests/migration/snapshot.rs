@@ -251,7 +251,11 @@ fn the_options_of_etcdutl_are_honored_or_refused_with_advice() {
         ("--name n --bump-revision 9000000000000000", "--bump-revision must be at most"),
         ("--name n --data a --data-dir b", "only one of"),
         ("--initial-cluster a=http://h:1", "set --name to one of \"a\""),
-        ("--name a --initial-cluster a=http://h:1 --addr h:2", "lists it at http://h:1"),
+        (
+            "--name a --initial-cluster a=http://[::1]:1 --addr [::1]:2",
+            "lists it at http://[::1]:1",
+        ),
+        ("--name a --initial-cluster a=http://h:1,b=https://h:2", "different schemes"),
         ("--name a --initial-advertise-peer-urls h:1", "must start with http://"),
     ] {
         site.sh(&format!("kvctl snapshot restore backup --force {options}")).expect_text(2, words);

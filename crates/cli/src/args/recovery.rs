@@ -219,6 +219,7 @@ pub(crate) struct EtcdutlArgs {
     /// Has no effect: earlier revisions always read as compacted
     #[arg(long, value_name = "BOOL", help_heading = ETCDUTL)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(hide_possible_values = true)]
     mark_compacted: Option<bool>,
     /// Not supported: the log is always in the data directory
     #[arg(long, value_name = "DIR", help_heading = ETCDUTL)]

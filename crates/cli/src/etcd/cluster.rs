@@ -165,7 +165,7 @@ fn first_start(
 }
 
 /// Like etcd, this accepts a host name in one URL and its address in the other.
-fn is_same_endpoint(one: &Url, other: &Url) -> bool {
+pub(crate) fn is_same_endpoint(one: &Url, other: &Url) -> bool {
     let resolve = |url: &Url| url.address.to_socket_addrs().map(Vec::from_iter).unwrap_or_default();
     one == other
         || one.has_tls == other.has_tls && {

@@ -38,6 +38,7 @@ use kvstore::server::Record;
 
 use self::arguments::{Action, Variables};
 use self::cluster::data_directory;
+pub(crate) use self::cluster::is_same_endpoint;
 use self::hints::Hints;
 use self::settings::Settings;
 use self::translation::Translation;

@@ -126,8 +126,8 @@ fn is_etcd_wal(head: &[u8]) -> bool {
 fn with_etcd_advice(failure: Failure, database: &str) -> Failure {
     failure.hint("while etcd is running, create a snapshot: etcdctl snapshot save FILE").hint(
         format!(
-            "if etcd cannot run any more, pass {database} and --skip-hash-check; that file may lack \
-             the last writes"
+            "if etcd cannot run any more, pass {database} and --skip-hash-check; that file may \
+             lack the last writes"
         ),
     )
 }

@@ -11,6 +11,7 @@ use super::next_steps::NextSteps;
 use super::target::Target;
 use crate::commands::recover::HTTP_NOTE;
 use crate::output::Answer;
+use crate::quote::quoted;
 
 /// What the snapshot contained.
 pub(super) struct Saved {
@@ -43,6 +44,10 @@ impl RestoreReport {
             )?;
             writeln!(out, "directory (move its old data away). It joins automatically:")?;
             self.next.reserved.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
+            if let Some(flags) = &self.target.etcd_flags {
+                let token = quoted(&flags.token);
+                writeln!(out, "A server joins only if its --initial-cluster-token is {token}.")?;
+            }
             let majority = members / 2 + 1;
             writeln!(
                 out,

@@ -9,6 +9,7 @@ use raft::node::NodeId;
 use raft::storage::RestoreOptions;
 
 use crate::args::{Global, RestoreArgs};
+use crate::etcd::is_same_endpoint;
 use crate::etcd::names::{
     DEFAULT_NAME, DEFAULT_TOKEN, InitialMember, Url, cluster_name, parse_initial_cluster,
     parse_url, server_id,
@@ -115,7 +116,13 @@ fn members(args: &RestoreArgs, id: &str) -> Result<(Option<Url>, Vec<InitialMemb
         ))
         .hint(format!("set {option} to one of {}", names.join(", "))));
     };
-    Ok((Some(members.remove(own).url), members))
+    let own = members.remove(own).url;
+    if let Some(other) = members.iter().find(|other| other.url.has_tls != own.has_tls) {
+        let what =
+            format!("invalid --initial-cluster: {own} and {} have different schemes", other.url);
+        return Err(Failure::usage(what).hint("use either http or https in all peer URLs"));
+    }
+    Ok((Some(own), members))
 }
 
 /// The peer URL of this server, if the options specify one.
@@ -133,12 +140,12 @@ fn own_url(args: &RestoreArgs, listed: Option<Url>) -> Result<Option<Url>, Failu
         (None, None) => return Ok(listed),
     };
     match listed {
-        Some(listed) if listed != given => {
+        Some(listed) if !is_same_endpoint(&listed, &given) => {
             let what =
                 format!("this server is at {given}, but --initial-cluster lists it at {listed}");
             Err(Failure::usage(what).hint("specify the same URL in both options"))
         }
-        _ => Ok(Some(given)),
+        listed => Ok(listed.or(Some(given))),
     }
 }
 

@@ -121,7 +121,7 @@ fn permission(stored: records::Permission) -> Option<Permission> {
 }
 
 /// etcd can hold several permissions on one range, and revokes them together. A role of kvctl has
-/// one, so they are replaced with their union. The result is ordered by key, and otherwise as given.
+/// one, so they are replaced with their union. The result is sorted stably by key.
 fn merge_equal_ranges(permissions: Vec<Permission>) -> Vec<Permission> {
     let (mut merged, mut positions) = (Vec::<Permission>::new(), BTreeMap::new());
     for permission in permissions {

@@ -206,6 +206,8 @@ struct Page {
     bytes: u64,
     /// The start of the page, which includes all elements.
     buffer: Vec<u8>,
+    /// An inline page has no unused space.
+    is_inline: bool,
 }
 
 /// The state of the traversal of one bucket.
@@ -266,7 +268,7 @@ impl<'a> Database<'a> {
             0 => {
                 let (offset, bytes) = (bucket.offset + BUCKET_BYTES, bucket.bytes - BUCKET_BYTES);
                 let buffer = self.source.bytes_at(offset, bytes.min(BUFFERED_BYTES_MAX))?;
-                Page { offset, bytes, buffer }
+                Page { offset, bytes, buffer, is_inline: true }
             }
             id => self.read_page(id, bucket.offset)?,
         };
@@ -296,7 +298,8 @@ impl<'a> Database<'a> {
             BRANCH_PAGE if count > 0 => {}
             _ => return corrupt(page.offset, "invalid page type"),
         }
-        // The data of the elements must not overlap, or a small page could take long to read.
+        // bbolt leaves no gaps, so a gap means a corrupt count or size. An overlap could make a
+        // small page take long to read.
         let mut data_end = HEADER_BYTES + count * ELEMENT_BYTES;
         for (element, number) in elements.chunks(ELEMENT_BYTES as usize).zip(0..) {
             let at = HEADER_BYTES + number * ELEMENT_BYTES;
@@ -306,7 +309,7 @@ impl<'a> Database<'a> {
             };
             let start = at + u64::from(position);
             let end = start + u64::from(key_bytes) + u64::from(value_bytes);
-            if start < data_end || end > page.bytes {
+            if start != data_end || end > page.bytes {
                 return corrupt(page.offset + at, "invalid position or size of an element");
             }
             if key_bytes > KEY_BYTES_MAX || value_bytes > VALUE_BYTES_MAX {
@@ -332,6 +335,9 @@ impl<'a> Database<'a> {
                 self.walk_page(&child, depth + 1, walk)?;
             }
         }
+        if page.is_inline && data_end != page.bytes {
+            return corrupt(page.offset, "too few elements in the page");
+        }
         Ok(())
     }
 
@@ -353,7 +359,7 @@ impl<'a> Database<'a> {
         let (bytes, buffered) = (count * page_bytes, buffer.len());
         buffer.resize(bytes.min(BUFFERED_BYTES_MAX) as usize, 0);
         self.source.fill(buffer.split_at_mut(buffered).1, offset + buffered as u64)?;
-        Ok(Page { offset, bytes, buffer })
+        Ok(Page { offset, bytes, buffer, is_inline: false })
     }
 
     /// Returns false if the page was visited before.

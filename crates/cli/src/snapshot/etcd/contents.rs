@@ -40,7 +40,7 @@ pub(super) struct Contents {
     /// The last log entry that etcd had applied. etcd 3.4 does not store its term.
     pub(super) index: Option<u64>,
     pub(super) term: Option<u64>,
-    /// The version of the cluster, such as `3.7.0`.
+    /// The version of the cluster, such as `3.7`.
     pub(super) version: Option<String>,
     pub(super) members: Vec<Member>,
 }
@@ -162,7 +162,7 @@ impl Contents {
     fn read_cluster(&mut self, buckets: &mut Buckets<'_>) -> Result<(), Error> {
         buckets.read("cluster", |entry| {
             if entry.key == b"clusterVersion" {
-                let version = visible_short(entry.value);
+                let version = visible_short(entry.value.strip_suffix(b".0").unwrap_or(entry.value));
                 let mut numbers = version.split('.').map(|part| part.parse().unwrap_or(0));
                 if numbers.next().zip(numbers.next()) > Some(VERSION_MAX) {
                     self.findings.set(Kind::NewerVersion, Some(format!("etcd {version}")));

@@ -79,7 +79,7 @@ impl Kind {
             Kind::NoRoot => fixed("no_root", "auth is enabled, but no user root has the role root"),
             Kind::MissingLease => fixed(
                 "missing_lease",
-                "keys whose lease is missing are kept without a lease and, as in etcd, never expire",
+                "keys whose lease is missing are kept without one and, as in etcd, never expire",
             ),
             Kind::LeaseTtl => ("lease_ttl", format!("lease TTLs are reduced to {} s", u32::MAX)),
             Kind::LeaseId => fixed("lease_id", "a lease with the ID 0 is dropped; it has no keys"),

@@ -16,6 +16,8 @@ use crate::output::size;
 /// No cluster reaches this revision, and a restore could overflow above it.
 const REVISION_MAX: u64 = 1 << 62;
 
+pub(super) const MODIFIED: &str = "the etcd snapshot was modified while it was read";
+
 /// Parses a key of the bucket `key`, or a compaction revision: the revision, `_`, and the position
 /// in that revision. A `t` follows for a tombstone, which the second result reports.
 pub(super) fn parse_revision(bytes: &[u8], offset: u64) -> Result<(Revision, bool), Error> {
@@ -61,15 +63,16 @@ fn existing_lease(record: &KeyValue, state: &ImportedState) -> Option<LeaseId> {
 }
 
 impl KeyIndex {
-    /// Adds the next entry of the bucket `key`. `state` must have all leases.
+    /// Adds the next entry of the bucket `key`. `state` must have all leases, and the revision of
+    /// the last compaction.
     ///
     /// An unfinished compaction does not matter: etcd removes versions oldest first, so it never
     /// removes a tombstone before the versions that the tombstone hides.
     pub(super) fn add(&mut self, entry: &Entry<'_>, state: &ImportedState) -> Result<(), Error> {
         let (revision, is_tombstone) = parse_revision(entry.key, entry.offset)?;
         self.revision = revision;
-        // `etcdutl snapshot restore --bump-revision` writes a revision without a record.
-        if entry.value.is_empty() {
+        // `etcdutl snapshot restore --bump-revision` writes a compacted revision without a record.
+        if entry.value.is_empty() && !is_tombstone && revision <= state.revision() {
             return Ok(());
         }
         let record: KeyValue = records::decode(entry.value, entry.offset)?;
@@ -155,7 +158,7 @@ fn read(
     let record = records::decode::<KeyValue>(&bytes, newest.offset).ok();
     let record = record
         .filter(|it| it.key == key && it.value.len() == newest.value_bytes as usize)
-        .ok_or_else(|| io::Error::other("the etcd snapshot was modified while it was read"))?;
+        .ok_or_else(|| io::Error::other(MODIFIED))?;
     let (state, lease) = (key_state(&record), existing_lease(&record, state));
     Ok(KeyVersion { state, key: record.key.into(), value: record.value.into(), lease })
 }

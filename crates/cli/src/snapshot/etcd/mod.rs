@@ -23,7 +23,9 @@ mod tests;
 
 use std::fs::{File, TryLockError};
 use std::io;
+use std::iter;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use kvstore::store::{ImportedState, KeyVersion};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
@@ -64,6 +66,8 @@ pub(super) struct EtcdSnapshot {
     file: File,
     path: PathBuf,
     bytes: u64,
+    /// When the file was last modified before it was verified.
+    modified: Option<SystemTime>,
     /// The verified SHA-256, if the file has one.
     checksum: Option<Vec<u8>>,
     contents: Contents,
@@ -83,7 +87,8 @@ impl EtcdSnapshot {
             let what = format!("{} is in use by a running etcd", path.display());
             return Err(Failure::new(Exit::Refused, what).hint(SAVE_HINT));
         }
-        let bytes = file.metadata().map_err(|error| failed(error.into()))?.len();
+        let metadata = file.metadata().map_err(|error| failed(error.into()))?;
+        let (bytes, modified) = (metadata.len(), metadata.modified().ok());
         let database = Database::open(&file, bytes).map_err(failed)?;
         let meta = database.meta();
         let checksum = match bytes % meta.page_bytes {
@@ -106,7 +111,7 @@ impl EtcdSnapshot {
         if meta.is_only_copy {
             contents.findings.set(Kind::OneMetaPage, None);
         }
-        Ok(EtcdSnapshot { file, path: path.to_owned(), bytes, checksum, contents })
+        Ok(EtcdSnapshot { file, path: path.to_owned(), bytes, modified, checksum, contents })
     }
 
     /// Adds a warning if the keys fill the configured quota, or the default one.
@@ -168,7 +173,21 @@ impl EtcdSnapshot {
 
     /// Reads the current keys in ascending order.
     pub(super) fn keys(&self) -> impl ExactSizeIterator<Item = io::Result<KeyVersion>> {
-        self.contents.keys.read_all(&self.file, self.state())
+        let keys = self.contents.keys.read_all(&self.file, self.state());
+        let count = keys.len();
+        keys.enumerate().map(move |(number, key)| match number + 1 == count {
+            true => self.check_unmodified().and(key),
+            false => key,
+        })
+    }
+
+    /// The values are read after the checksum was verified, so the file must not have changed.
+    fn check_unmodified(&self) -> io::Result<()> {
+        let metadata = self.file.metadata()?;
+        match (metadata.len(), metadata.modified().ok()) == (self.bytes, self.modified) {
+            true => Ok(()),
+            false => Err(io::Error::other(keys::MODIFIED)),
+        }
     }
 
     /// Reads the current keys with this prefix in ascending order.
@@ -177,7 +196,9 @@ impl EtcdSnapshot {
         prefix: &[u8],
     ) -> impl Iterator<Item = Result<KeyVersion, Failure>> {
         let keys = self.contents.keys.read_prefix(&self.file, self.state(), prefix);
-        keys.map(|key| key.map_err(|error| Failure::file("read", &self.path, &error)))
+        let modified = iter::once_with(|| self.check_unmodified().err()).flatten().map(Err);
+        keys.chain(modified)
+            .map(|key| key.map_err(|error| Failure::file("read", &self.path, &error)))
     }
 }
 

@@ -70,7 +70,10 @@ impl Answer for Description<'_> {
     fn json(&self) -> Value {
         let EtcdSnapshot { path, bytes, checksum, contents, .. } = self.0;
         let (state, auth) = (&contents.state, contents.state.auth());
-        let member = |it: &Member| json!({ "id": it.name, "address": it.peer_urls.join(","), "part": it.role() });
+        let member = |it: &Member| {
+            let address = it.peer_urls.join(",");
+            json!({ "id": it.name, "address": address, "part": it.role() })
+        };
         json!({
             "file": path.display().to_string(),
             "index": self.0.index(),

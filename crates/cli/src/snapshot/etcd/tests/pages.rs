@@ -98,6 +98,7 @@ fn each_invalid_tree_has_its_error() {
         (12, 1, "page cycle or shared page"),
         (8, 0x10, "invalid page type"),
         (11, 0xff, "too many elements in the page"),
+        (10, 1, "invalid position or size of an element"),
         (16, 1, "unexpected nested bucket"),
         (20, 0, "invalid position or size of an element"),
         (28, 2, "invalid position or size of an element"),
@@ -110,6 +111,14 @@ fn each_invalid_tree_has_its_error() {
         });
         assert_eq!(changed, expected, "byte {at}");
     }
+}
+
+#[test]
+fn an_inline_bucket_cannot_lose_all_its_elements() {
+    let (mut builder, mut page) = (Builder::new(512), keys(b"ab"));
+    page[10] = 0;
+    builder.commit(0, &Entries::from([(b"auth".to_vec(), [bucket_at(0), page].concat())]));
+    assert!(read(&builder.file).unwrap_err().to_string().starts_with("too few elements"));
 }
 
 #[test]
