@@ -4,6 +4,7 @@
 #![allow(clippy::result_large_err, reason = "a process restores or recovers only once")]
 
 mod first_revision;
+mod new_cluster;
 mod restore;
 
 use std::fs;
@@ -13,54 +14,24 @@ use std::time::SystemTime;
 
 use raft::node::Incarnation;
 use raft::storage::{
-    DataDirError, Gap, LogIo, LogOptions, Preallocation, QuorumLossError, QuorumLossRecovery,
-    RecoveryOptions, RecoveryReport, SnapshotOptions,
+    DataDirError, Gap, QuorumLossError, QuorumLossRecovery, RecoveryOptions, RecoveryReport,
 };
 
 use super::error::ServeError;
-use super::options::log_options;
 use crate::config::Config;
 use crate::store::{Revision, Store, StoreLimits};
 
 pub use self::first_revision::FirstRevisionError;
 use self::first_revision::first_revision;
+pub use self::new_cluster::NewClusterError;
+use self::new_cluster::offline_log_options;
 pub use self::restore::{
     ReservedAddress, RestorePlan, Restored, check_restore_directory, restore, restore_imported,
 };
 
-/// The reason why a restore or a recovery failed.
-#[derive(Debug, thiserror::Error)]
-pub enum NewClusterError {
-    /// The configuration, the directory or the snapshot is not usable.
-    #[error(transparent)]
-    Serve(#[from] ServeError),
-    /// The new cluster could reuse revisions of the old one. Nothing was changed.
-    #[error(transparent)]
-    FirstRevision(#[from] FirstRevisionError),
-}
-
-impl From<QuorumLossError> for NewClusterError {
-    fn from(error: QuorumLossError) -> Self {
-        NewClusterError::Serve(error.into())
-    }
-}
-
 fn choose_gap(saved: Revision, min_revision: Option<u64>) -> Result<Gap<Store>, NewClusterError> {
     let first = first_revision(saved.0, min_revision, SystemTime::now())?;
     Ok(Gap { entries: first - saved.0, skip: Store::skip_ahead })
-}
-
-fn offline_log_options(config: &Config) -> Result<LogOptions, ServeError> {
-    // Whatever a server of this configuration may risk, this is done once and for good.
-    let wal = wal::Options { fsync: wal::Fsync::Always, ..log_options(config)? };
-    Ok(LogOptions {
-        wal,
-        recent_bytes_max: 16 << 20,
-        preallocation: Preallocation::Inline,
-        // No log waits for the disk meanwhile, so the snapshot needs few syncs.
-        snapshots: SnapshotOptions { piece_bytes_max: 4 << 20, ..SnapshotOptions::default() },
-        log_io: LogIo::Inline,
-    })
 }
 
 /// A new cluster that was made out of a directory and does not count yet.

@@ -1,4 +1,4 @@
-//! Creates a new cluster from a saved snapshot, or from a state that is imported from another store.
+//! Creates a new cluster from a saved snapshot, or from the state of another store.
 
 use std::fs;
 use std::io::{self, Write};
@@ -14,7 +14,7 @@ use raft::storage::{
 };
 
 use super::first_revision::first_revision;
-use super::{NewClusterError, offline_log_options};
+use super::new_cluster::{NewClusterError, offline_log_options};
 use crate::config::{Config, check_directory};
 use crate::machine::write_imported;
 use crate::server::error::ServeError;
