@@ -247,6 +247,13 @@ impl<R: Requester> Service<R> {
         if let Err(error) = authorize::check(host, &pending.request) {
             return self.deny(host, now, key, error);
         }
+        // A joiner may have admitted the read before its log said that its cluster awaits members.
+        if let Some(why) = host.node().and_then(|it| refusal::awaited_members(it.configuration()))
+            && pending.request.operation.access() != Access::Local
+        {
+            let error = refusal::not_ready(host, why);
+            return self.respond(host, now, key, Err(error));
+        }
         let result = match &pending.request.operation {
             Operation::Read { level, .. } => match host.store() {
                 Some(store) if *level <= store.level() => Ok(ResponseBody::View(self.view(store))),
