@@ -25,6 +25,7 @@ pub mod progress;
 pub(crate) mod quota;
 pub mod reads;
 pub mod refusals;
+pub(crate) mod reservations;
 pub(crate) mod retention;
 pub mod retirement;
 pub(crate) mod selections;
@@ -35,7 +36,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 82] = [
+pub const INVARIANTS: [&str; 89] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -47,6 +48,7 @@ pub const INVARIANTS: [&str; 82] = [
     "a forwarded write is reported truthfully",
     "a healthy leader leads on",
     "a holder has time to reconnect",
+    "a joiner gets its reserved place",
     "a leader counts entries of its own term",
     "a leader counts what it was told",
     "a leader has a quorum's votes",
@@ -54,13 +56,19 @@ pub const INVARIANTS: [&str; 82] = [
     "a lease ends in one revision",
     "a lease outlasts its validity",
     "a lock has one holder",
+    "a member change is reported truthfully",
+    "a member has its reserved role",
     "a member is where the log says",
+    "a member keeps its number",
     "a message is for one life",
     "a part belongs to its snapshot",
     "a read sees what was committed",
     "a request ends once",
     "a request is carried out once",
+    "a reservation is claimed once",
+    "a reservation lasts until it is claimed or removed",
     "a restart restores no permission",
+    "a restored cluster waits for its voters",
     "a selection follows the model",
     "a session has one owner",
     "a session knows what is open",

@@ -2,10 +2,14 @@
 //! directory is damaged, wiped or of lost history must at any time be together a minority of
 //! every set of voters that is in force. Then every committed entry has an undamaged copy, on a
 //! voter that comes back: a quorum holds it, and the undamaged voters are more than half.
+//!
+//! A forwarded membership change takes effect at an unknown later time. Until it is decided, the
+//! budget assumes the worst: a removal costs an unharmed voter, and a promotion happens at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft::node::{Configuration, Index, LearnerPlan, Member, Node, Term};
+use kvstore::service::{NumberedChange, member_number};
+use raft::node::{Configuration, Index, Learner, LearnerPlan, Member, Node, Term};
 use wal::sim_disk::SimDisk;
 
 /// Bytes of a file that are not what was written.
@@ -58,6 +62,10 @@ pub(super) struct Budget {
     damaged: BTreeMap<Member, Vec<Scar>>,
     /// Members whose logs have lost their ends, and up to where they reached.
     lacking: BTreeMap<Member, Index>,
+    /// The numbers that undecided removals name.
+    removals: BTreeSet<u64>,
+    /// The numbers that undecided promotions name.
+    promotions: BTreeSet<u64>,
 }
 
 impl Budget {
@@ -122,18 +130,78 @@ impl Budget {
         self.damaged.keys().copied()
     }
 
+    /// These forwarded changes may still take effect.
+    pub(super) fn set_undecided<'a>(&mut self, changes: impl Iterator<Item = &'a NumberedChange>) {
+        self.removals.clear();
+        self.promotions.clear();
+        for change in changes {
+            match change {
+                NumberedChange::Reserve(_) => {}
+                NumberedChange::Remove(number) => self.removals.extend([number]),
+                NumberedChange::Promote(number) => self.promotions.extend([number]),
+            }
+        }
+    }
+
+    /// Whether one more change may be undecided.
+    pub(super) fn bears_undecided(&self, change: &NumberedChange) -> bool {
+        match *change {
+            NumberedChange::Reserve(_) => true,
+            NumberedChange::Promote(number) => !self.named(number).any(|it| self.is_harmed(it)),
+            NumberedChange::Remove(number) => {
+                let is_free = self.removals.contains(&number) || self.names_lost(number);
+                let removals = self.removals() + usize::from(!is_free);
+                let mut halves = self.in_force().flat_map(|it| [it.voters(), it.outgoing()]);
+                halves.all(|half| self.leaves_most(half.iter().map(|it| it.member), None, removals))
+            }
+        }
+    }
+
+    /// How many unharmed voters the undecided removals may cost.
+    pub(super) fn removals(&self) -> usize {
+        self.removals.iter().filter(|number| !self.names_lost(**number)).count()
+    }
+
+    /// Whether a learner may become a voter without a further request.
+    pub(super) fn may_be_promoted(&self, configuration: &Configuration, learner: &Learner) -> bool {
+        learner.plan != LearnerPlan::Stay
+            || self.promotions.contains(&member_number(configuration, learner.member))
+    }
+
+    /// The members that have this number in a configuration that may be in force.
+    fn named(&self, number: u64) -> impl Iterator<Item = Member> {
+        self.in_force().flat_map(move |configuration| {
+            configuration.members().filter(move |it| member_number(configuration, *it) == number)
+        })
+    }
+
+    fn names_lost(&self, number: u64) -> bool {
+        let mut named = self.named(number).peekable();
+        named.peek().is_some() && named.all(|member| self.is_lost(member))
+    }
+
     /// Whether most of some voters stay unharmed, if `victim` is harmed too.
     pub(super) fn leaves_most_of(
         &self,
         voters: impl Iterator<Item = Member>,
         victim: Option<Member>,
     ) -> bool {
+        self.leaves_most(voters, victim, self.removals())
+    }
+
+    /// The same, after the removal of so many unharmed voters.
+    fn leaves_most(
+        &self,
+        voters: impl Iterator<Item = Member>,
+        victim: Option<Member>,
+        removals: usize,
+    ) -> bool {
         let (mut all, mut harmed) = (0, 0);
         for voter in voters {
             all += 1;
             harmed += usize::from(self.is_harmed(voter) || victim == Some(voter));
         }
-        all == 0 || 2 * harmed < all
+        harmed == 0 || 2 * harmed + removals < all
     }
 
     /// Whether harm may come to this member.
@@ -141,7 +209,7 @@ impl Budget {
         // Whoever learns may vote at any moment.
         let is_incoming_voter = |configuration: &Configuration| {
             let learner = configuration.learner(victim);
-            learner.is_some_and(|learner| learner.plan != LearnerPlan::Stay)
+            learner.is_some_and(|learner| self.may_be_promoted(configuration, learner))
         };
         let members = |voters: &[raft::node::Voter]| -> Vec<Member> {
             voters.iter().map(|voter| voter.member).collect()

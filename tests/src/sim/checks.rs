@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use kvstore::store::{Action, Applied, Store};
-use raft::node::{Configuration, Envelope, Index, Member, Message, Node, Position, Term, Voter};
+use raft::node::{
+    Configuration, Envelope, Event, Index, Member, Message, Node, Position, Term, Voter,
+};
 
 use crate::check::acknowledgements::Acknowledgements;
 use crate::check::agreement::Agreement;
@@ -27,6 +29,7 @@ use crate::check::progress::Progress;
 use crate::check::quota::QuotaChecks;
 use crate::check::reads::Reads;
 use crate::check::refusals::Refusals;
+use crate::check::reservations::Reservations;
 use crate::check::retention::Retention;
 use crate::check::retirement::Retirement;
 use crate::check::selections::Selections;
@@ -63,6 +66,7 @@ pub(super) struct Checks {
     pub(super) refusals: Refusals,
     pub(super) forwarding: Forwarding,
     pub(super) client_urls: ClientUrls,
+    pub(super) reservations: Reservations,
     retirement: Retirement,
     transfers: Transfers,
     pub(super) model: StoreModel,
@@ -107,6 +111,7 @@ impl Checks {
         let switches = &self.switches;
         switches.judge(self.progress.on_started(member, node))?;
         self.configurations.on_started(node);
+        self.reservations.on_started(node);
         self.damage.on_started(member, node);
         switches.judge(self.durable_prefix.on_started(member, node, &self.committed))
     }
@@ -180,6 +185,22 @@ impl Checks {
             self.sample_reads(&store.view())?;
         }
         Ok(())
+    }
+
+    /// A server's turn has had these events. Returns whether another configuration is committed.
+    pub(super) fn on_configurations(
+        &mut self,
+        process: &Process,
+        events: &[Event],
+    ) -> Result<bool, Broken> {
+        let Checks { reservations, committed, model, switches, .. } = self;
+        reservations.on_events(process.node(), events);
+        let checked = reservations.on_committed(committed.last(), |it| committed.term_at(it));
+        let has_changed = checked != Ok(false);
+        switches.judge(checked.map(drop))?;
+        let has_expired = model.leases.live.is_empty();
+        switches.judge(reservations.check_idle(has_expired, "the restored lease expires"))?;
+        Ok(has_changed)
     }
 
     /// Compares a store with those of other servers at the same index, and with the model.

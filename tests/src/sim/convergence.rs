@@ -17,10 +17,10 @@ use super::server::{Process, Server, number_of};
 use super::world::World;
 
 /// Without faults, a cluster comes to rest within so long.
-const REST_MAX: u64 = 30 * SECOND;
+pub(super) const REST_MAX: u64 = 30 * SECOND;
 /// What comes to that for each entry that a server lacks. Of what one voter wrote alone, a learner
 /// gets some hundred entries a second over a network that delays and reorders messages of a few.
-const ENTRY_MAX: u64 = 10 * MILLISECOND;
+pub(super) const ENTRY_MAX: u64 = 10 * MILLISECOND;
 
 /// A cluster at rest serves what it is asked for within so long.
 const SERVICE_MAX: u64 = 10 * SECOND;
@@ -41,6 +41,10 @@ impl World {
         self.settle_budget();
         self.stop_faults();
         self.clients.iter_mut().for_each(|client| client.is_done = true);
+        if self.checks.reservations.awaits_voters() {
+            self.await_claims()?;
+            self.settle_budget();
+        }
         let quorum = self.choose_quorum();
         let now = self.now();
         self.trace.tell(now, || format!("calm for {quorum:?} alone"));
@@ -49,11 +53,15 @@ impl World {
         self.empty_quota("a quorum alone", &quorum)?;
         self.check_service("a quorum alone", &quorum)?;
         self.checks.quorums += 1;
+        self.count_bare_quorum(&quorum);
         self.heal_all()?;
         let all: Vec<usize> = (0..self.servers.len()).collect();
         self.come_to_rest("everybody", &all)?;
+        self.checks.reservations.on_requests_ended();
+        self.budget.set_undecided(std::iter::empty());
         self.empty_quota("everybody", &all)?;
         self.await_holders()?;
+        self.await_claims()?;
         // Requests that a client has given up may still be on their way.
         while self.travelling > 0 {
             self.step()?;
@@ -69,6 +77,14 @@ impl World {
         self.start_cold(&all)?;
         self.check_service("everybody after a cold start", &all)?;
         self.await_watchers()
+    }
+
+    /// Counts a quorum that has served, but could not have if reservations were voters.
+    fn count_bare_quorum(&mut self, quorum: &[usize]) {
+        let Some(node) = self.leader_among(quorum).and_then(Server::node) else { return };
+        let members = node.configuration();
+        let is_bare = 2 * quorum.len() <= members.voters().len() + members.reservations().len();
+        self.checks.reservations.count_if("reservation_open_with_a_bare_quorum", is_bare);
     }
 
     /// Unharmed voters that are a quorum of every configuration that is in force or may soon be,
@@ -90,18 +106,19 @@ impl World {
         let counts = |member: Member| chosen.contains(&member) && !self.budget.is_harmed(member);
         // What a learner has said last may still be on its way, and make a voter of it. Those that
         // are not chosen would then be missing, so the chosen voters must outnumber them too.
-        let is_missing = |learner: &&Learner| {
+        let is_missing = |configuration: &Configuration, learner: &Learner| {
             let runs = |server: &Server| server.member() == learner.member;
-            learner.plan != LearnerPlan::Stay
+            self.budget.may_be_promoted(configuration, learner)
                 && !chosen.contains(&learner.member)
                 && self.servers.iter().any(runs)
         };
         let has_all = |configuration: &Configuration| {
-            let missing = configuration.learners().iter().filter(is_missing).count();
+            let missing =
+                configuration.learners().iter().filter(|it| is_missing(configuration, it)).count();
             let voters = configuration.voters();
             let present = voters.iter().filter(|voter| counts(voter.member)).count();
             configuration.quorum().has(|voter| counts(voter.member))
-                && 2 * present > voters.len() + missing
+                && 2 * present > voters.len() + missing + self.budget.removals()
         };
         // Bootstrap a cluster takes all of its founders.
         self.is_founded && self.budget.in_force().all(has_all)
@@ -349,7 +366,7 @@ impl World {
         last - nodes().map(|node| node.applied().0).min().unwrap_or(last)
     }
 
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let states = self.servers.iter().map(|server| match (&server.process, &server.entrance) {
             (Some(process), _) => format!("\n  {:?}", process.driver.replica().status()),
             (_, Some(entrance)) => format!("\n  {} {:?}", server.member(), entrance.step()),

@@ -2,9 +2,12 @@
 
 use raft::node::{ReadId, Term};
 
+use super::agenda::{Agenda, Moment};
 use super::client::{Answer, Sent};
 use super::holders::{HolderEvent, HolderRequest};
 use super::network::{ConnectionKey, Path, Travelling};
+use super::plan::{NEVER, Plan};
+use super::restored::FIRST_CLAIM_MICROS;
 use super::schedule::PlannedFault;
 use super::server::Asked;
 use super::users::UserRequest;
@@ -72,4 +75,30 @@ pub(super) enum Happening {
     User,
     /// A user sends a write again.
     UserRetry(Box<UserRequest>),
+    /// The operator who uses etcd's API acts.
+    MemberOperator,
+    /// Leaders look for servers that may claim a reservation.
+    Claims,
+}
+
+/// Schedules the first request of the workloads that a script does not list.
+pub(super) fn plan_workloads(plan: &Plan, agenda: &mut Agenda<Happening>) {
+    let store = &plan.store;
+    if store.quota_bytes != NEVER {
+        agenda.plan(Moment(1), Happening::Filler(0));
+    }
+    if store.forwards_every != NEVER {
+        agenda.plan(Moment(store.forwards_every), Happening::Forwarder);
+    }
+    if store.users_every != NEVER {
+        agenda.plan(Moment(store.users_every), Happening::User);
+    }
+    if store.member_changes_every != NEVER {
+        agenda.plan(Moment(store.member_changes_every), Happening::MemberOperator);
+    }
+    if plan.is_restored {
+        agenda.plan(Moment(FIRST_CLAIM_MICROS), Happening::Claims);
+    } else if store.member_changes_every != NEVER {
+        agenda.plan(Moment(store.member_changes_every), Happening::Claims);
+    }
 }

@@ -51,6 +51,8 @@ pub(super) enum Waiter {
         is_delete: bool,
     },
     User(Box<UserRequest>),
+    /// The membership change at this position among the operator's requests.
+    MemberChange(usize),
 }
 
 impl Requester for Waiter {
@@ -149,6 +151,7 @@ impl World {
         let Some(Process { service, driver, inbox, maintenance, .. }) = &mut it.process else {
             return Ok(());
         };
+        let configuration_index = driver.replica().node().configuration_index();
         let mut host = SimHost {
             number: server,
             driver,
@@ -162,6 +165,9 @@ impl World {
         call(service, &mut host, it.clock.read(moment));
         let SimHost { sent, requires_turn, .. } = host;
         let responses: Vec<_> = service.take_responses().collect();
+        if driver.replica().node().configuration_index() != configuration_index {
+            self.note_configuration(server);
+        }
         let refuses_peer = sent.iter().any(|said| {
             matches!(said, Said::Forward(_, ForwardMessage::Failed(_, it)) if is_quota_refusal(it))
         });
@@ -237,6 +243,11 @@ impl World {
         result: Result<Response, ServiceError>,
     ) -> Result<(), Broken> {
         let result = result.map(|response| response.body);
+        // A watcher only waits for a revision of its server, and a user may inspect a server.
+        if !matches!(waiter, Waiter::Watcher { .. } | Waiter::User(_)) {
+            let checked = self.checks.reservations.on_client_response(result.is_ok());
+            self.checks.switches.judge(checked)?;
+        }
         match waiter {
             Waiter::Client(asked, what, committed) => {
                 self.respond_to_client(server, (asked, what, committed), result)
@@ -251,6 +262,7 @@ impl World {
             }
             Waiter::Forwarder(write, _) => self.respond_to_forwarder(server, write, result),
             Waiter::User(request) => self.respond_to_user(server, request, result),
+            Waiter::MemberChange(request) => self.respond_to_member_change(request, &result),
         }
     }
 }

@@ -197,6 +197,7 @@ impl Shrinking<'_> {
             for founders in [self.best.plan.founders.min(servers), servers.min(3)] {
                 let mut candidate = self.best.clone();
                 (candidate.plan.servers, candidate.plan.founders) = (servers, founders);
+                candidate.plan.is_restored &= founders == 1;
                 candidate.planned_faults.retain(|planned_fault| planned_fault.server < servers);
                 let exists = |it: &FrameFault| it.frame.from.max(it.frame.to) < servers;
                 frame_faults(&mut candidate).retain(exists);
@@ -210,11 +211,12 @@ impl Shrinking<'_> {
     /// Does without what goes wrong at all times, and with one client where that will do.
     fn calm(&mut self) {
         type Change = fn(&mut Script);
-        let changes: [Change; 11] = [
+        let changes: [Change; 12] = [
             |it| it.plan.store.holders = 0,
             |it| it.plan.store.forwards_every = super::plan::NEVER,
             |it| it.plan.store.quota_bytes = super::plan::NEVER,
             |it| it.plan.store.users_every = super::plan::NEVER,
+            |it| it.plan.store.member_changes_every = super::plan::NEVER,
             |it| it.plan.store.watchers = 0,
             |it| it.plan.faults.drift_ppm_max = 0,
             |it| it.plan.faults.broken_starts_permille = 0,

@@ -15,6 +15,8 @@
 //! and the reads of the past, `watchers` the clients that follow changes, `holders` those with
 //! leases and locks, `forwarders` those whose server forwards their writes, `nested` the commands
 //! and reads behind etcd's API, and `users` the users, their roles and their requests.
+//! `reservations` changes the membership as etcd's API does, and `restored` starts a cluster from a
+//! snapshot.
 //!
 //! What happens in a run is data: `schedule` has its faults, requests and mishaps, `script` writes
 //! them down and reads them again, and `minimise` leaves out of a script what a failure does not
@@ -54,6 +56,8 @@ mod recording_store;
 pub mod repeat;
 pub mod report;
 mod requests;
+mod reservations;
+mod restored;
 mod rng;
 mod run;
 mod schedule;

@@ -69,6 +69,7 @@ impl World {
             let has_left = it.process.is_some()
                 && !self.budget.contains(member)
                 && it.process.as_ref().is_some_and(|process| process.former().is_none())
+                && !self.checks.reservations.is_claiming(member)
                 && self.rng.operator.permille(200);
             if is_refused || has_left {
                 self.exchange_disk(server);
@@ -100,7 +101,7 @@ impl World {
 
     /// The server gets an empty disk, and waits to be taken in. Perhaps its file still says that it
     /// founds a cluster with others; one of them at least knows better.
-    fn exchange_disk(&mut self, server: usize) {
+    pub(super) fn exchange_disk(&mut self, server: usize) {
         let now = self.now();
         self.trace.tell(now, || format!("s{} gets an empty disk", server + 1));
         let member = self.servers[server].member();
@@ -207,11 +208,18 @@ impl World {
         match self.rng.single(Single::Move, names).below(4) {
             0 => self.exchange_disk(server),
             1 => self.move_server(server)?,
-            _ if self.may_all_move() => {
-                (0..self.servers.len()).try_for_each(|server| self.move_server(server))?;
-            }
-            _ => return Ok(false),
+            _ => return self.move_all(),
         }
+        Ok(true)
+    }
+
+    /// All servers move, if the cluster can bear that. Returns whether they have moved.
+    pub(super) fn move_all(&mut self) -> Result<bool, Broken> {
+        // A restored cluster that waits would refuse to replace its moved learners.
+        if !self.may_all_move() || self.checks.reservations.awaits_voters() {
+            return Ok(false);
+        }
+        (0..self.servers.len()).try_for_each(|server| self.move_server(server))?;
         Ok(true)
     }
 
@@ -317,9 +325,11 @@ impl World {
         }
         let Some(process) = &mut self.servers[leader].process else { return Ok(()) };
         let configuration = process.node().configuration();
-        if !self.budget.bears(configuration, &change) {
+        // The service of a restored cluster refuses every change until enough servers vote.
+        if configuration.voters_required().is_some() || !self.budget.bears(configuration, &change) {
             return Ok(());
         }
+        self.checks.reservations.on_ordinary_change(configuration, &change);
         self.trace.tell(now, || format!("s{} is asked for {change:?}", leader + 1));
         let token = Token(process.next_name());
         process.orders.insert(token, None);

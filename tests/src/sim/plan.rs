@@ -13,6 +13,8 @@ use wal::sim_disk::Random;
 use super::agenda::{MILLISECOND, SECOND};
 use super::quota::plan_quota;
 use super::reclaim::ReclaimPlan;
+use super::reservations::plan_member_changes;
+use super::restored::plan_restore;
 use super::rng::RandomExt;
 use super::users::plan_users;
 
@@ -23,6 +25,8 @@ pub(super) struct Plan {
     pub(super) servers: usize,
     /// Those that found the cluster.
     pub(super) founders: usize,
+    /// The only founder is restored from a snapshot, with reservations for all other servers.
+    pub(super) is_restored: bool,
     pub(super) clients: usize,
     /// So many of them share a session, and have requests of it under way at once.
     pub(super) clients_per_session: usize,
@@ -72,6 +76,8 @@ pub(super) struct StorePlan {
     pub(super) clients_compact: bool,
     /// The mean time between two requests of users.
     pub(super) users_every: u64,
+    /// The mean time between two actions of the operator who uses etcd's API.
+    pub(super) member_changes_every: u64,
 }
 
 impl StorePlan {
@@ -106,6 +112,7 @@ impl StorePlan {
             quota_bytes: NEVER,
             clients_compact: false,
             users_every: NEVER,
+            member_changes_every: NEVER,
         }
     }
 
@@ -319,6 +326,7 @@ impl Plan {
         let mut plan = Plan {
             servers: SERVERS_MAX.min(founders + outside),
             founders,
+            is_restored: false,
             clients: rng.pick(&[1, 3, 6, CLIENTS_MAX]),
             clients_per_session: 1,
             reads_anywhere_permille: rng.pick(&[0, 300, 900]),
@@ -346,6 +354,8 @@ impl Plan {
         plan_quota(&mut plan, rng);
         plan_users(&mut plan, rng);
         plan.reclaim = ReclaimPlan::draw(rng);
+        plan_member_changes(&mut plan, rng);
+        plan_restore(&mut plan, rng);
         plan.turn_off(allowed);
         plan
     }
@@ -372,6 +382,9 @@ impl Plan {
         }
         if !allowed.allows(FaultKind::TornWrite) || !allowed.allows(FaultKind::FsyncError) {
             self.faults.broken_starts_permille = 0;
+        }
+        if !allowed.allows(FaultKind::Membership) {
+            self.store.member_changes_every = NEVER;
         }
         self.store.adds_old_learners &= allowed.allows(FaultKind::Membership);
         self.faults.deafens_leaders = self.faults.every(FaultKind::LeaderIsolation).is_some();

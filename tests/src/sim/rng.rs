@@ -67,6 +67,8 @@ pub(super) enum Single {
     ClientUrls,
     /// A request of a user, by its time; or a retry, by its number and attempt.
     User,
+    /// An action of the operator who uses etcd's API, or a partition after a claim, by its time.
+    MemberOperator,
 }
 
 impl RngStreams {

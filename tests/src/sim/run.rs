@@ -163,6 +163,9 @@ fn run_world(script: &Script, switches: Switches, watch: Watch) -> (Result<(), B
 
 impl World {
     fn live(&mut self) -> Result<(), Broken> {
+        if self.plan.is_restored {
+            self.restore_first_server();
+        }
         let end = Moment(self.plan.length);
         while self.now() < end {
             self.step()?;
@@ -199,6 +202,7 @@ impl World {
                 .chain(self.checks.selections.named())
                 .chain(self.checks.quota.named())
                 .chain(self.checks.client_urls.named())
+                .chain(self.checks.reservations.named())
                 .chain(self.checks.auth.counts.named_with(self.checks.model.auth.counts))
                 .chain(CaseCounts::named(&cases))
                 .collect(),

@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::history::{ClientRequest, KEYS_MAX, place};
 use super::observer::words;
-use super::plan::{Allowed, CLIENTS_MAX, FaultKind, Plan, SERVERS_MAX};
+use super::plan::{Allowed, CLIENTS_MAX, FaultKind, Plan, SERVERS_MAX, StorePlan};
 use super::rng::RngStreams;
 use super::schedule::{FrameFault, FrameName, PlannedFault, PlannedRequest};
 
@@ -60,12 +60,13 @@ impl Field<'_> {
 /// What a script says of its world, by name. Times are in microseconds.
 pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
     use Field::{Count, Flag, Number, Short};
-    let Plan { servers, founders, clients, clients_per_session, .. } = plan;
+    let Plan { servers, founders, is_restored, clients, clients_per_session, .. } = plan;
     let Plan { reads_anywhere_permille, keys, length, looks_closely, network, disk, .. } = plan;
     let Plan { faults, limits, store, reclaim, .. } = plan;
     let mut fields = vec![
         ("servers", Count(servers)),
         ("founders", Count(founders)),
+        ("restored", Flag(is_restored)),
         ("clients", Count(clients)),
         ("clients_per_session", Count(clients_per_session)),
         ("reads_anywhere_permille", Number(reads_anywhere_permille)),
@@ -108,6 +109,18 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
         ("snapshot_chunk_bytes_max", Number(&mut snapshots.chunk_bytes_max)),
         ("snapshot_bytes_per_heartbeat", Number(&mut snapshots.bytes_per_heartbeat)),
         ("sessions_max", Number(&mut limits.sessions_max)),
+    ]);
+    fields.extend(store_fields(store));
+    fields.extend([
+        ("reclaim_interval_ticks", Short(&mut reclaim.interval_ticks)),
+        ("reclaim_freed_bytes_min", Number(&mut reclaim.freed_bytes_min)),
+    ]);
+    fields
+}
+
+fn store_fields(store: &mut StorePlan) -> Vec<(&'static str, Field<'_>)> {
+    use Field::{Count, Flag, Number};
+    vec![
         ("old_servers", Number(&mut store.old_servers)),
         ("upgraded_by", Number(&mut store.upgraded_by)),
         ("adds_old_learners", Flag(&mut store.adds_old_learners)),
@@ -125,10 +138,8 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
         ("quota_bytes", Number(&mut store.quota_bytes)),
         ("clients_compact", Flag(&mut store.clients_compact)),
         ("users_every", Number(&mut store.users_every)),
-        ("reclaim_interval_ticks", Short(&mut reclaim.interval_ticks)),
-        ("reclaim_freed_bytes_min", Number(&mut reclaim.freed_bytes_min)),
-    ]);
-    fields
+        ("member_changes_every", Number(&mut store.member_changes_every)),
+    ]
 }
 
 /// How a script says that it tells all there is of something.
@@ -241,10 +252,14 @@ impl Script {
             && *clients <= CLIENTS_MAX
             && store.forwards_every > 0
             && store.users_every > 0
+            && store.member_changes_every > 0
             && store.watchers.max(store.holders) <= CLIENTS_MAX
             && (1..=KEYS_MAX).contains(&place(*keys));
         if !are_few || *founders == 0 || founders > servers || *clients_per_session == 0 {
             return Err("there cannot be so many servers, clients or keys".into());
+        }
+        if self.plan.is_restored && (*founders > 1 || store.old_servers != 0) {
+            return Err("a restored cluster has one founder and no old servers".into());
         }
         if network.delay_min > network.delay_max || disk.sync_min > disk.sync_max {
             return Err("the least is more than the most".into());

@@ -14,7 +14,7 @@ use super::client::{Client, Session};
 use super::clock::ServerClock;
 use super::exit::{Cause, End, StartError};
 use super::forwarders::Forwarders;
-use super::happening::Happening;
+use super::happening::{Happening, plan_workloads};
 use super::history::History;
 use super::holders::Holders;
 use super::maintenance::plan_upgrades;
@@ -22,7 +22,7 @@ use super::nested::NestedTxns;
 use super::network::{ConnectionKey, Network, Outbox};
 use super::observer::Observer;
 use super::operator::LOOK_EVERY;
-use super::plan::{DiskPlan, FaultKind, NEVER, Plan, StorePlan};
+use super::plan::{DiskPlan, FaultKind, Plan};
 use super::rng::{RandomExt, RngStreams, Single};
 use super::run::Watch;
 use super::schedule::Schedule;
@@ -74,19 +74,6 @@ pub(super) struct World {
     pub(super) recent: BTreeMap<u64, u64>,
 }
 
-/// Schedules the first request of the workloads that a script does not list.
-fn plan_workloads(plan: &StorePlan, agenda: &mut Agenda<Happening>) {
-    if plan.quota_bytes != NEVER {
-        agenda.plan(Moment(1), Happening::Filler(0));
-    }
-    if plan.forwards_every != NEVER {
-        agenda.plan(Moment(plan.forwards_every), Happening::Forwarder);
-    }
-    if plan.users_every != NEVER {
-        agenda.plan(Moment(plan.users_every), Happening::User);
-    }
-}
-
 impl World {
     pub(super) fn new(script: &Script, watch: Watch) -> World {
         let mut rng = RngStreams::new(script.seed);
@@ -121,7 +108,7 @@ impl World {
             agenda.plan(Moment(planned_fault.at), Happening::PlannedFault(*planned_fault));
         }
         agenda.plan(Moment(LOOK_EVERY), Happening::Look);
-        plan_workloads(&plan.store, &mut agenda);
+        plan_workloads(&plan, &mut agenda);
         World {
             schedule,
             agenda,
@@ -214,10 +201,9 @@ impl World {
                 self.make_room(server);
                 Ok(())
             }
+            Happening::Cut(_) if self.has_no_faults => Ok(()),
             Happening::Cut(path) => {
-                if !self.has_no_faults {
-                    self.network.cut(path);
-                }
+                self.network.cut(path);
                 Ok(())
             }
             Happening::Mend(path) => {
@@ -251,6 +237,8 @@ impl World {
             Happening::Forwarder => self.on_forwarder(),
             Happening::User => self.on_user(),
             Happening::UserRetry(request) => self.retry_as_user(request),
+            Happening::MemberOperator => self.on_member_operator(),
+            Happening::Claims => self.on_claim_timer(),
         }
     }
 
@@ -485,6 +473,7 @@ impl World {
         let known = checks.committed();
         checks.on_turn(me, process)?;
         self.check_committed(server, known)?;
+        self.check_reservations(server, &events)?;
         self.follow_leases()?;
         let World { servers, checks, budget, trace, .. } = self;
         let Some(process) = &servers[server].process else { return Ok(()) };
