@@ -89,6 +89,9 @@ pub(super) fn write(
         write_list(settings, "client-cert-allowed-cn", "allowed_cns", document);
         write_list(settings, "client-cert-allowed-hostname", "allowed_hosts", document);
     }
+    if settings.is_set("client-crl-file") || settings.is_set("peer-crl-file") {
+        document.set("crl_any_issuer", true);
+    }
     write_protocol(settings, versions, document, warnings)?;
     document.table("[tls.peer]");
     PEERS.write_identity(settings, peers, document);

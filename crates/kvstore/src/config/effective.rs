@@ -121,6 +121,7 @@ impl Settings<'_> {
         self.add_path("tls.crl", tls.crl.as_ref());
         self.add_path("tls.client_crl", crl);
         self.add_allowed_names("tls", &tls.allowed);
+        self.add("tls.crl_any_issuer", tls.crl_any_issuer);
         self.add("tls.cn_is_user", tls.cn_is_user);
         self.add("tls.min_version", tls.protocol.min_version.name());
         self.add("tls.max_version", tls.protocol.max_version.name());

@@ -44,6 +44,8 @@ pub struct TlsConfig {
     pub crl: Option<PathTemplate>,
     /// The lists that replace `crl` for the certificates of clients.
     pub client_crl: Option<PathTemplate>,
+    /// Whether a CRL also revokes the certificates of other issuers that have a listed serial number.
+    pub crl_any_issuer: bool,
     /// The names of which a client's certificate must have one.
     pub allowed: AllowedNames,
     /// Whether the common name of a client's certificate identifies its user.

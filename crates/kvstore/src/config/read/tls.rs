@@ -10,7 +10,7 @@ use crate::config::{
     TlsMode, TlsOverrides, TlsProtocol, TlsVersion, Transition,
 };
 
-const TLS_KEYS: [&str; 17] = [
+const TLS_KEYS: [&str; 18] = [
     "mode",
     "cert",
     "key",
@@ -21,6 +21,7 @@ const TLS_KEYS: [&str; 17] = [
     "allowed_cns",
     "allowed_hosts",
     "cn_is_user",
+    "crl_any_issuer",
     "min_version",
     "max_version",
     "cipher_suites",
@@ -82,6 +83,7 @@ pub(super) fn read(root: &Table<'_>) -> Result<Option<TlsConfig>, ConfigError> {
         crl: path(&tls, "crl")?,
         client_crl: path(&tls, "client_crl")?,
         allowed: allowed_names(&tls)?,
+        crl_any_issuer: tls.flag("crl_any_issuer")?.unwrap_or(false),
         cn_is_user: tls.flag("cn_is_user")?.unwrap_or(true),
         protocol: protocol(&tls)?,
         transition: transition(&tls)?,

@@ -1,5 +1,6 @@
 //! `allowed_cns` and `allowed_hosts`: restricts which of a CA's certificates are accepted.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
@@ -8,6 +9,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use x509_parser::parse_x509_certificate;
 
 use crate::config::AllowedNames;
 use crate::tls::CertificateInfo;
@@ -40,6 +42,8 @@ fn is_valid_for(leaf: &CertificateDer<'_>, host: &str) -> bool {
 pub(super) struct RestrictedVerifier {
     pub(super) chains: Arc<dyn ClientCertVerifier>,
     pub(super) allowed: AllowedNames,
+    /// For `crl_any_issuer`: serial numbers that no certificate of a chain may have.
+    pub(super) revoked_serials: BTreeSet<Vec<u8>>,
 }
 
 impl ClientCertVerifier for RestrictedVerifier {
@@ -54,6 +58,13 @@ impl ClientCertVerifier for RestrictedVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.chains.verify_client_cert(leaf, issuers, now)?;
+        let is_listed = |der: &CertificateDer<'_>| {
+            parse_x509_certificate(der)
+                .is_ok_and(|(_, it)| self.revoked_serials.contains(it.raw_serial()))
+        };
+        if !self.revoked_serials.is_empty() && issuers.iter().chain([leaf]).any(is_listed) {
+            return Err(CertificateError::Revoked.into());
+        }
         check(&self.allowed, leaf).map(|()| verified)
     }
 

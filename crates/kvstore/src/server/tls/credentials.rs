@@ -50,8 +50,9 @@ impl Profile {
         alpn: &[&[u8]],
     ) -> Result<Profile, FileError> {
         let (identity, trust) = files.parse(paths)?;
+        let (allowed, revoked_serials) = (paths.allowed.clone(), files.revoked_serials(paths)?);
         let verifier = trust.map(|trust| -> Arc<dyn ClientCertVerifier> {
-            Arc::new(RestrictedVerifier { chains: trust.clients, allowed: paths.allowed.clone() })
+            Arc::new(RestrictedVerifier { chains: trust.clients, allowed, revoked_serials })
         });
         let mut config = ServerConfig::builder_with_provider(restricted_provider(protocol))
             .with_protocol_versions(&versions(protocol))

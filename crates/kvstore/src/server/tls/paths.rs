@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use x509_parser::parse_x509_crl;
+
 use crate::config::{AllowedNames, KeyPairPaths, PathTemplate, TlsConfig, TlsMode, TlsProtocol};
 use crate::tls::{FileError, Identity, PemFile, Trust};
 
@@ -22,6 +24,7 @@ pub(super) struct ProfilePaths {
     /// The CAs that verify the other side. Without them, it is not verified.
     pub(super) ca: Option<PathBuf>,
     pub(super) crl: Option<PathBuf>,
+    pub(super) crl_any_issuer: bool,
     pub(super) allowed: AllowedNames,
 }
 
@@ -64,6 +67,7 @@ impl Paths {
             identity,
             ca: path(policy.client_auth.then(|| config.peer_ca())),
             crl: path(config.peer_crl().filter(|_| is_on)),
+            crl_any_issuer: config.crl_any_issuer,
             allowed: policy.allowed.clone(),
         });
         let dial = peer.clone().map(|peer| ProfilePaths {
@@ -76,6 +80,7 @@ impl Paths {
                 identity,
                 ca: path(ca.or(config.client_ca.as_ref())),
                 crl: path(crl.or(config.crl_for_clients())),
+                crl_any_issuer: config.crl_any_issuer,
                 allowed: config.allowed.clone(),
             };
         let client = match config.treats_clients_as_peers() {
@@ -127,6 +132,22 @@ impl Files {
         let crl = paths.crl.as_ref().map(|crl| self.get(crl)).transpose()?;
         let trust = paths.ca.as_ref().map(|ca| Trust::new(self.get(ca)?, crl)).transpose()?;
         Ok((identity, trust))
+    }
+
+    /// The serial numbers that a profile rejects whichever CA has issued them.
+    pub(super) fn revoked_serials(
+        &self,
+        paths: &ProfilePaths,
+    ) -> Result<BTreeSet<Vec<u8>>, FileError> {
+        let mut serials = BTreeSet::new();
+        let Some(path) = paths.crl.as_ref().filter(|_| paths.crl_any_issuer) else {
+            return Ok(serials);
+        };
+        for der in self.get(path)?.revocation_lists()? {
+            let (_, crl) = parse_x509_crl(&der).map_err(|error| file_error(path, error))?;
+            serials.extend(crl.iter_revoked_certificates().map(|it| it.raw_serial().to_vec()));
+        }
+        Ok(serials)
     }
 }
 

@@ -22,6 +22,9 @@ use crate::tls::{Remote, Trust, client_config, explain, server_name};
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
 
 const HOST: &str = "127.0.0.1";
+const CONFIG: &str = "cluster = 'demo'\nserver = [{ id = 's1', addr = '127.0.0.1:1' }]\n[tls]\n\
+                      cert = '{id}.crt'\nkey = '{id}.key'\nca = 'ca.crt'\nclient_ca = 'ca.crt'\n\
+                      crl = 'crl.pem'\npeer.names = ['{id}.example']";
 
 /// The TLS state of a server, and the directory of its files.
 struct Fixture {
@@ -39,10 +42,7 @@ fn fixture(ca: &Authority, own: &Issued) -> Fixture {
     install(directory.path(), own);
     fs::write(directory.path().join("ca.crt"), ca.pem()).unwrap();
     fs::write(directory.path().join("crl.pem"), ca.revoke(&[])).unwrap();
-    let text = "cluster = 'demo'\nserver = [{ id = 's1', addr = '127.0.0.1:1' }]\n[tls]\n\
-                cert = '{id}.crt'\nkey = '{id}.key'\nca = 'ca.crt'\nclient_ca = 'ca.crt'\n\
-                crl = 'crl.pem'\npeer.names = ['{id}.example']";
-    let config = Config::parse(&directory.path().join("kv.toml"), text).unwrap();
+    let config = Config::parse(&directory.path().join("kv.toml"), CONFIG).unwrap();
     Fixture { tls: ServerTls::load(config.tls().unwrap(), "s1").unwrap(), directory }
 }
 
@@ -90,6 +90,21 @@ async fn both_sides_name_the_cause_of_a_rejection() {
         let at_server = established.err().unwrap();
         let at_client = explain(&stream.read_u8().await.unwrap_err(), Remote::Server).unwrap();
         assert!(at_server.contains(cause) && at_client.contains(cause), "{at_server}; {at_client}");
+    }
+}
+
+#[tokio::test]
+async fn a_crl_of_another_issuer_revokes_only_with_crl_any_issuer() {
+    let ca = Authority::new("ours");
+    let (mut server, listed) = (server_of(&ca), ca.issue("eve", Profile::Client));
+    let directory = server.directory.path().to_owned();
+    fs::write(directory.join("crl.pem"), Authority::new("signer").revoke(&[&listed])).unwrap();
+    for any_issuer in [false, true] {
+        let text = format!("{CONFIG}\ncrl_any_issuer = {any_issuer}");
+        let config = Config::parse(&directory.join("kv.toml"), &text).unwrap();
+        server.tls = ServerTls::load(config.tls().unwrap(), "s1").unwrap();
+        assert_eq!(connect(&server, &ca, Some(&listed)).await.2.is_err(), any_issuer);
+        assert!(connect(&server, &ca, Some(&ca.issue("ana", Profile::Client))).await.2.is_ok());
     }
 }
 
