@@ -16,9 +16,9 @@ use writer::while_writing;
 
 /// Sections with numbered steps, which have no commands to extract, and the suites that cover them.
 const COVERED_ELSEWHERE: [(&str, &str); 3] = [
-    ("Change a member's address", "tests/moved.rs"),
+    ("Change a member's address", "tests/servers/moved.rs"),
     ("Downgrade", "tests/backup/export_import.rs"),
-    ("Inspect and repair a log", "tests/wal_tools.rs"),
+    ("Inspect and repair a log", "tests/servers/wal_tools.rs"),
 ];
 
 #[test]

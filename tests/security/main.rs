@@ -54,7 +54,9 @@ fn main() {
         setup::the_tables_for_existing_authorities_are_valid,
     ];
     let all = [in_namespaces, with_openssl, others].into_iter().flatten().collect();
-    libtest_mimic::run(&Arguments::from_args(), all).exit();
+    let mut arguments = Arguments::from_args();
+    arguments.test_threads = arguments.test_threads.or(verify::test_threads());
+    libtest_mimic::run(&arguments, all).exit();
 }
 
 fn trial(name: &str, test: fn(), obstacle: Option<&str>) -> Trial {

@@ -19,3 +19,9 @@ pub mod register;
 pub mod rot;
 pub mod sim;
 pub mod tidy;
+
+/// The value of `RUST_TEST_THREADS`, which `libtest-mimic` does not read by itself.
+#[must_use]
+pub fn test_threads() -> Option<usize> {
+    std::env::var("RUST_TEST_THREADS").ok()?.parse().ok()
+}

@@ -28,9 +28,7 @@ const TAKE_OVER: Duration = Duration::from_secs(2);
 
 fn main() {
     let mut arguments = Arguments::from_args();
-    // Unlike the standard harness, this one does not read the variable.
-    let threads = std::env::var("RUST_TEST_THREADS").ok().and_then(|text| text.parse().ok());
-    arguments.test_threads = arguments.test_threads.or(threads);
+    arguments.test_threads = arguments.test_threads.or(verify::test_threads());
     let (trace, mount) = (cannot_trace(), cannot_mount());
     let clock = leases::faketime().is_none().then_some("needs libfaketime");
     let trials = vec![

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! SNAPSHOT_TEST_MIB=256 SNAPSHOT_TEST_WRITERS=64 \
-//!     cargo test --release -p verify --test snapshot_transfer -- --nocapture
+//!     cargo test --release -p verify --test servers snapshot_transfer:: -- --nocapture
 //! ```
 
 use std::net::SocketAddrV4;

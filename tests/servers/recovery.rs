@@ -1,6 +1,6 @@
 //! Losing a leader costs milliseconds: its followers learn of its death from the closed connection
 //! and do not wait for an election timeout. The figures are printed and gate nothing:
-//! `FAILOVER_ROUNDS=20 cargo test --release -p verify --test recovery -- --nocapture`.
+//! `FAILOVER_ROUNDS=20 cargo test --release -p verify --test servers recovery:: -- --nocapture`.
 
 use std::time::Duration;
 
