@@ -118,6 +118,16 @@ fn etcd_keys() -> Value {
 }
 
 #[test]
+fn a_keys_only_response_is_refused_after_a_complete_one() {
+    let cluster = verify::cluster::Cluster::started(crate::harness::PROGRAM, 1);
+    let input = br#"{"header":{},"kvs":[{"key":"YQ==","value":"MQ=="}]}
+        {"header":{},"kvs":[{"key":"YQ=="},{"key":"Yg=="}]}"#;
+    let run = cluster.kvctl_with_input(&["import", "-", "--timeout", "60s"], input);
+    assert!(run.code != Some(0) && run.stderr.contains("--keys-only"), "{}", run.stderr);
+    assert_ne!(cluster.kvctl(&["get", "a"]).stdout, "\n");
+}
+
+#[test]
 fn the_output_of_etcdctl_is_imported_byte_for_byte() {
     let cluster = started();
     let mut sorted: Value = serde_json::from_str(ETCD).unwrap();

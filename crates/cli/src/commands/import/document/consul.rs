@@ -92,20 +92,21 @@ impl<'a> Dialect<'a> for Consul<'a> {
     }
 
     fn accept(&mut self, pair: Pair) -> Result<(), String> {
-        if self.entries.is_skipped() {
-            return Ok(());
-        }
+        // A resumed import must still notice a collision with an entry that it skips.
         let scope = [pair.partition, pair.namespace];
         if *self.scope.get_or_insert_with(|| scope.clone()) != scope {
             return Err("the keys are from several namespaces or partitions, so their names may \
                 collide\nhint: import each namespace separately"
                 .to_owned());
         }
+        self.check_distinct(&pair.key)?;
+        if self.entries.is_skipped() {
+            return Ok(());
+        }
         if pair.session.is_some_and(|session| !session.is_empty()) {
             (self.entries.emit)(Record::Leased);
             return Ok(());
         }
-        self.check_distinct(&pair.key)?;
         let value = from_base64("value", pair.value.as_deref())?;
         (self.entries.emit)(self.entries.rules.set(pair.key.into(), value)?);
         self.flagged_count += u64::from(pair.flags.is_nonzero);

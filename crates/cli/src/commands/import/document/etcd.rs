@@ -32,11 +32,13 @@ pub(super) struct KeyValue {
 pub(super) struct Etcd<'a> {
     entries: Entries<'a>,
     /// The output of `--keys-only` looks like keys with empty values, and importing it would erase
-    /// data. Records therefore wait here until some entry has a value. `None` from then on.
+    /// data. Records therefore wait here until an entry has a value. `None` from then until the
+    /// next response.
     withheld: Option<Vec<Record>>,
     withheld_bytes: usize,
     /// Whether an entry of the current response has a value.
     has_value: bool,
+    has_any_value: bool,
     /// Whether some response has keys, but no value.
     may_be_keys_only: bool,
     /// The `more` of the last response. In earlier ones, it is a normal part of pagination.
@@ -50,21 +52,22 @@ impl<'a> Etcd<'a> {
             entries,
             withheld_bytes: 0,
             has_value: false,
+            has_any_value: false,
             may_be_keys_only: false,
             is_partial: false,
         }
     }
 
     fn release(&mut self) {
+        self.withheld_bytes = 0;
         self.withheld.take().into_iter().flatten().for_each(&mut self.entries.emit);
     }
 
-    fn keys_only(&self) -> String {
+    fn keys_only(count: u64) -> String {
         format!(
-            "none of {} keys has a value, as in the output of `etcdctl get --keys-only`\nhint: \
-             export the keys without --keys-only, or pass --allow-empty-values if the values are \
-             empty",
-            self.entries.count
+            "none of {count} keys has a value, as in the output of `etcdctl get --keys-only`\n\
+             hint: export the keys without --keys-only, or pass --allow-empty-values if the values \
+             are empty"
         )
     }
 }
@@ -83,7 +86,7 @@ impl<'a> Dialect<'a> for Etcd<'a> {
 
     fn accept(&mut self, entry: KeyValue) -> Result<(), String> {
         if entry.value.is_some() {
-            self.has_value = true;
+            (self.has_value, self.has_any_value) = (true, true);
             self.release();
         }
         if self.entries.is_skipped() {
@@ -102,13 +105,16 @@ impl<'a> Dialect<'a> for Etcd<'a> {
         };
         withheld.push(record);
         self.withheld_bytes += size_of::<Record>() + entry.key.len();
-        if self.withheld_bytes > WITHHELD_BYTES_MAX { Err(self.keys_only()) } else { Ok(()) }
+        match self.withheld_bytes > WITHHELD_BYTES_MAX {
+            true => Err(Etcd::keys_only(withheld.len() as u64)),
+            false => Ok(()),
+        }
     }
 
     fn finish(mut self) -> Result<Vec<String>, String> {
         // A get of a single key with an empty value is more likely than its `--keys-only`.
-        if self.withheld.is_some() && self.entries.count > 1 {
-            return Err(self.keys_only());
+        if self.withheld.is_some() && !self.has_any_value && self.entries.count > 1 {
+            return Err(Etcd::keys_only(self.entries.count));
         }
         self.release();
         let mut warnings = Vec::new();
@@ -154,6 +160,9 @@ impl<'de> Visitor<'de> for &mut Etcd<'_> {
         let entries_before = self.entries.count;
         let (mut count, mut has_list) = (Integer::default(), false);
         (self.has_value, self.is_partial) = (false, false);
+        if !self.entries.rules.allows_empty_values {
+            self.withheld.get_or_insert_default();
+        }
         while let Some(name) = fields.next_key::<String>()? {
             match name.as_str() {
                 "header" => _ = fields.next_value::<IgnoredAny>()?,
@@ -177,7 +186,11 @@ impl<'de> Visitor<'de> for &mut Etcd<'_> {
                 "the response has a count, but no keys\nhint: export the keys without `count_only`",
             ));
         }
-        self.may_be_keys_only |= self.entries.count > entries_before && !self.has_value;
+        let count = self.entries.count - entries_before;
+        if self.withheld.is_some() && count > 1 {
+            return Err(self.entries.reject(Etcd::keys_only(count)));
+        }
+        self.may_be_keys_only |= count > 0 && !self.has_value;
         Ok(())
     }
 }
