@@ -101,7 +101,7 @@ func (m *migration) restoreEverywhere() error {
 		}
 	}
 	for _, n := range nodes {
-		if err := m.until("grep 'restored on several servers' " + n.name + "/etcd.log"); err != nil {
+		if err := m.until("grep 'serves no clients until' " + n.name + "/etcd.log"); err != nil {
 			return err
 		}
 	}
