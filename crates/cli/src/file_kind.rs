@@ -96,8 +96,8 @@ impl FileKind {
             FileKind::EtcdSnapshot => (
                 "an etcd snapshot",
                 format!(
-                    "restore it with `kvctl snapshot restore {file}`, or import its keys: kvctl \
-                     snapshot show {file} | kvctl import -"
+                    "to replace etcd with it, see `kvctl help snapshot restore`; to import its \
+                     keys: kvctl snapshot show {file} | kvctl import -"
                 ),
             ),
             FileKind::Compressed(name, undo) => {

@@ -234,7 +234,7 @@ Examples:
     Snapshot(SnapshotArgs),
     /// Export all keys, or those with a prefix, as JSON Lines
     Export(ExportArgs),
-    /// Import keys from JSON Lines
+    /// Import keys from JSON Lines, etcd or Consul
     Import(ImportArgs),
     /// Recover from quorum loss: turn a surviving server into a new cluster
     Recover(RecoverArgs),

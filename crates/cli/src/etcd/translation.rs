@@ -8,7 +8,7 @@ use super::cluster::{ADVERTISE, Cluster, Start, data_directory};
 use super::directory::Membership;
 use super::document::Document;
 use super::log;
-use super::names::server_id;
+use super::names::{cluster_name, server_id};
 use super::settings::Settings;
 use super::tls::{self, HttpsFlags};
 use super::tuning::Tuning;
@@ -39,6 +39,17 @@ impl Translation {
     ) -> Result<Translation, Failure> {
         let (peers, clients) = (PeerListeners::new(&settings)?, ClientUrls::new(&settings)?);
         let cluster = Cluster::new(&settings, &peers, membership)?;
+        let token = settings.text("initial-cluster-token");
+        if cluster.start == Start::Restart
+            && token.is_some_and(|token| cluster_name(token) != cluster.name)
+        {
+            let problem = format!(
+                "it is ignored, because the data directory belongs to the cluster {0:?}; a new \
+                 member needs --initial-cluster-token={0} or --initial-cluster-state=existing",
+                cluster.name
+            );
+            warnings.push(settings.about("initial-cluster-token", problem));
+        }
         let data = data_directory(&settings);
         let path = data.to_string_lossy();
         if path.trim() != path {

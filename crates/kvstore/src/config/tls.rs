@@ -44,7 +44,7 @@ pub struct TlsConfig {
     pub crl: Option<PathTemplate>,
     /// The lists that replace `crl` for the certificates of clients.
     pub client_crl: Option<PathTemplate>,
-    /// Whether a CRL also revokes the certificates of other issuers that have a listed serial number.
+    /// Whether a CRL revokes by serial number alone, whichever CA has issued a certificate.
     pub crl_any_issuer: bool,
     /// The names of which a client's certificate must have one.
     pub allowed: AllowedNames,

@@ -16,7 +16,7 @@ pub(in crate::server) fn weak_tls(tls: &TlsConfig) -> Vec<String> {
     let clients = match tls.mode {
         TlsMode::Off if tls.covers_native_clients() => Some("those to the HTTP APIs use plaintext"),
         TlsMode::Off => Some("they use plaintext"),
-        TlsMode::Auto => Some("no CA vouches for this server's self-signed certificate"),
+        TlsMode::Auto => Some("this server's certificate is self-signed"),
         TlsMode::On => None,
     };
     let peers = match tls.peer_policy.mode {
