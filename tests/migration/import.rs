@@ -119,7 +119,7 @@ fn etcd_keys() -> Value {
 
 #[test]
 fn a_keys_only_response_is_refused_after_a_complete_one() {
-    let cluster = verify::cluster::Cluster::started(crate::harness::PROGRAM, 1);
+    let cluster = Cluster::started(crate::harness::PROGRAM, 1);
     let input = br#"{"header":{},"kvs":[{"key":"YQ==","value":"MQ=="}]}
         {"header":{},"kvs":[{"key":"YQ=="},{"key":"Yg=="}]}"#;
     let run = cluster.kvctl_with_input(&["import", "-", "--timeout", "60s"], input);
