@@ -118,7 +118,6 @@ fn server_json(
     let settings = server.settings().into_iter().map(|(key, value)| (key, Value::from(value)));
     let mut object = json!({
         "id": endpoint.id,
-        "name": report.map(|report| server.full_name().unwrap_or(&report.node)),
         "role": report.map(|report| report.role.to_string()),
         "address": endpoint.address,
         "term": report.map(|report| report.term),
@@ -137,6 +136,7 @@ fn server_json(
         "writes_refused": server.write_refusal().map(|refusal| refusal.name().to_owned()),
         "error": error.map(|why| json!({ "kind": why.cause(), "message": why.to_string() })),
         "settings": report.map(|_| settings.collect::<Map<_, _>>()),
+        "name": report.map(|report| server.full_name().unwrap_or(&report.node)),
     });
     // Only while there is something to tell.
     if let Some(receiving) = report.and_then(|report| report.receiving.as_ref())

@@ -74,7 +74,8 @@ impl Input<'_> {
         // Opening a named pipe would wait for its writer.
         let metadata = fs::metadata(self.path).map_err(unreadable)?;
         if metadata.is_dir() {
-            return Err(directory_failure(self.path));
+            // A path without a file name, such as `.`, is a usage error.
+            return file::split(self.path).and(Err(directory_failure(self.path)));
         }
         if !metadata.is_file() {
             let what = format!("{} is not a regular file", self.path.display());
