@@ -117,7 +117,7 @@ impl Cluster {
             let address = format!("127.0.0.1:{number}");
             ReservationChange::Reserve(Reservation::new(number, address, false, role))
         };
-        let change = match arguments[1] {
+        let change = match arguments.get(1).copied().unwrap_or_default() {
             "voter" => reserve(ReservedRole::Voter),
             "learner" => reserve(ReservedRole::Learner),
             "cancel" => ReservationChange::Cancel(number),
