@@ -31,19 +31,32 @@ pub(crate) struct BrowserRules {
     allowed: Vec<String>,
     /// The hosts of this server's HTTP addresses.
     own: Vec<String>,
+    /// The last line of a rejection.
+    hint: &'static str,
+}
+
+/// Applies the rules of a plaintext loopback listener that has no configuration.
+///
+/// # Errors
+///
+/// Returns the status and text with which the request is rejected.
+pub fn check_loopback_request(head: &Parts) -> Result<(), (StatusCode, String)> {
+    let hint = "hint: open the page at `localhost` or at a loopback address";
+    BrowserRules { allowed: Vec::new(), own: Vec::new(), hint }.check(head, Channel::Loopback)
 }
 
 impl BrowserRules {
     pub(crate) fn new(settings: &HttpConfig, address: &HttpAddress) -> BrowserRules {
         let own = address.all().map(|address| host_of(address).to_owned()).collect();
-        BrowserRules { allowed: settings.allowed_hosts.clone(), own }
+        let hint = "hint: to allow it, add the host to `allowed_hosts` in [http]";
+        BrowserRules { allowed: settings.allowed_hosts.clone(), own, hint }
     }
 
     /// Returns the status and text with which a request is rejected.
     pub(crate) fn check(&self, head: &Parts, channel: Channel) -> Result<(), (StatusCode, String)> {
         let header = |name| head.headers.get(name).map(|value| value.to_str().unwrap_or("?"));
         let authority = head.uri.authority().map(|it| it.as_str()).or_else(|| header(HOST));
-        let hint = "hint: to allow it, add the host to `allowed_hosts` in [http]";
+        let hint = self.hint;
         if let Some(host) = authority.map(host_of)
             && channel == Channel::Loopback
             && !is_listed(&self.allowed, "*")

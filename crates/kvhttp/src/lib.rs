@@ -1,5 +1,5 @@
-//! What a kvctl server offers on its HTTP address: etcd's v3 API, over gRPC and as JSON, and a
-//! REST API.
+//! What a kvctl server offers on its HTTP address: etcd's v3 API, over gRPC and as JSON, a REST
+//! API, and a web UI.
 //!
 //! The server accepts connections and passes them to [`FrontEnd`] on its workers. Requests reach
 //! the store only through `kvstore`'s `Handle`, so this crate decides nothing about consistency.
@@ -20,6 +20,7 @@
 //! | `grpc.rs`, `gateway/` | messages as gRPC frames, and as JSON |
 //! | `rest/`, `json.rs` | the REST API, and the JSON objects that it shares with `kvctl` |
 //! | `probes.rs`, `metrics/` | `/livez`, `/readyz` and `/metrics` |
+//! | `ui.rs` | the web UI's files, embedded from `ui/` |
 //! | `transport/` | HTTP/1.1 and HTTP/2 connections |
 //! | `pb.rs` | the messages, generated from `proto/` |
 //!
@@ -41,6 +42,7 @@ mod rest;
 mod router;
 mod rpc;
 mod transport;
+mod ui;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -50,6 +52,8 @@ use kvstore::frontend::{Handle, HttpConnection, HttpFrontEnd};
 
 use self::browser::BrowserRules;
 #[doc(hidden)]
+pub use self::browser::check_loopback_request;
+#[doc(hidden)]
 pub use self::etcd::VERSION as ETCD_VERSION;
 #[doc(hidden)]
 pub use self::rest::RestRoute;
@@ -57,6 +61,8 @@ use self::router::Router;
 #[doc(hidden)]
 pub use self::rpc::CallDescription;
 use self::rpc::{Shared, Worker};
+#[doc(hidden)]
+pub use self::ui::ui_file;
 
 /// Lists every call of etcd's API that a server serves, in no particular order.
 #[doc(hidden)]

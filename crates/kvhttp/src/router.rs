@@ -13,7 +13,7 @@ use crate::metrics::{self, Api};
 use crate::probes::Probe;
 use crate::rpc::{Call, Encoding, Routes, Worker};
 use crate::transport::{RequestBody, ResponseBody};
-use crate::{gateway, rest};
+use crate::{gateway, rest, ui};
 
 /// Everything that one worker needs to serve requests.
 pub(crate) struct Router {
@@ -47,6 +47,12 @@ impl Router {
             self.worker.shared.counts.count_response(Api::Gateway, response.status());
             return response;
         }
+        if channel != Channel::MetricsOnly
+            && let Some(file) = ui::ui_file(head.uri.path())
+        {
+            let is_read = head.method == Method::GET || head.method == Method::HEAD;
+            return if is_read { file.map(ResponseBody::Whole) } else { allow_only("GET, HEAD") };
+        }
         self.serve_public(&head).await
     }
 
@@ -56,9 +62,7 @@ impl Router {
             return text(StatusCode::NOT_FOUND, "404 page not found\n");
         };
         if head.method != Method::GET {
-            let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
-            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
-            return response;
+            return allow_only("GET");
         }
         let call = Call::new(Rc::clone(&self.worker), Encoding::Json, None);
         let query = head.uri.query().unwrap_or("");
@@ -106,6 +110,12 @@ impl PublicPath {
             _ => Probe::at(path).map(PublicPath::Probe),
         }
     }
+}
+
+fn allow_only(methods: &'static str) -> Response<ResponseBody> {
+    let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
+    response
 }
 
 fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<ResponseBody> {

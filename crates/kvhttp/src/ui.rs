@@ -1,0 +1,60 @@
+//! The files of the web UI, which are embedded in the program. They contain no data of the cluster,
+//! so they need no login.
+
+use bytes::Bytes;
+use http::header::{
+    CACHE_CONTROL, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY,
+    X_CONTENT_TYPE_OPTIONS,
+};
+use http::{HeaderValue, Response};
+
+macro_rules! embed {
+    ($($name:literal,)*) => {
+        &[$(($name, include_bytes!(concat!("../ui/", $name))),)*]
+    };
+}
+
+/// Every file under `ui/`, in alphabetical order.
+#[rustfmt::skip]
+static FILES: &[(&str, &[u8])] = embed![
+];
+
+/// The page runs only its own scripts, contacts only its own server, and cannot parse text as HTML.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'";
+
+/// Returns the response to a `GET` of `/` or `/ui/NAME`, or `None` if there is no such file.
+#[must_use]
+pub fn ui_file(path: &str) -> Option<Response<Bytes>> {
+    let name = match path {
+        "/" => "index.html",
+        // The page's URLs are relative, so it works only at `/`.
+        _ => path.strip_prefix("/ui/").filter(|name| *name != "index.html")?,
+    };
+    let (_, contents) = FILES.iter().find(|(listed, _)| *listed == name)?;
+    let mut response = Response::new(Bytes::from_static(contents));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_LENGTH, HeaderValue::from(contents.len()));
+    for (header, value) in [
+        (CONTENT_TYPE, content_type(name)?),
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (REFERRER_POLICY, "no-referrer"),
+        // After an upgrade, a browser must not combine cached files with new ones.
+        (CACHE_CONTROL, "no-cache"),
+    ] {
+        headers.insert(header, HeaderValue::from_static(value));
+    }
+    Some(response)
+}
+
+fn content_type(name: &str) -> Option<&'static str> {
+    match name.rsplit_once('.')?.1 {
+        "html" => Some("text/html; charset=utf-8"),
+        "css" => Some("text/css; charset=utf-8"),
+        "js" => Some("text/javascript; charset=utf-8"),
+        "svg" => Some("image/svg+xml"),
+        _ => None,
+    }
+}
