@@ -17,6 +17,10 @@ macro_rules! embed {
 /// Every file under `ui/`, in alphabetical order.
 #[rustfmt::skip]
 static FILES: &[(&str, &[u8])] = embed![
+    "base.css",
+    "dom.js",
+    "icon.svg",
+    "index.html",
 ];
 
 /// The page runs only its own scripts, contacts only its own server, and cannot parse text as HTML.
