@@ -17,10 +17,14 @@ macro_rules! embed {
 /// Every file under `ui/`, in alphabetical order.
 #[rustfmt::skip]
 static FILES: &[(&str, &[u8])] = embed![
+    "api.js",
     "base.css",
     "dom.js",
     "icon.svg",
     "index.html",
+    "keys/keys.css",
+    "keys/view.js",
+    "login.js",
 ];
 
 /// The page runs only its own scripts, contacts only its own server, and cannot parse text as HTML.
