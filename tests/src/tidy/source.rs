@@ -100,7 +100,7 @@ pub fn repository() -> PathBuf {
 }
 
 /// Every file of the repository whose name ends with one of `endings`, in the order of their
-/// paths. Folders that hold what was built, and hidden ones, are left out.
+/// paths. Hidden folders, and those with built or installed files, are skipped.
 pub fn text_files(endings: &[&str]) -> Vec<Source> {
     let root = repository();
     let mut files = Vec::new();
@@ -110,7 +110,8 @@ pub fn text_files(endings: &[&str]) -> Vec<Source> {
             let path = entry.expect("a folder of the repository can be listed").path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if path.is_dir() {
-                if !name.starts_with('.') && !["target", "data"].contains(&name.as_str()) {
+                let is_generated = ["target", "data", "node_modules"].contains(&name.as_str());
+                if !name.starts_with('.') && !is_generated {
                     folders.push(path);
                 }
             } else if endings.iter().any(|ending| name.ends_with(ending)) {

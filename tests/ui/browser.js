@@ -1,0 +1,45 @@
+// Opens pages in headless Chromium, and records everything that a page must never do.
+
+import { chromium } from "playwright-core";
+
+import { TIMEOUT_MS } from "./servers.js";
+
+export function launchBrowser() {
+  return chromium.launch({ executablePath: process.env.CHROMIUM_BIN ?? "/usr/bin/chromium" });
+}
+
+/**
+ * Opens `url` in a new browser context with Playwright's `options`. `problems` collects uncaught
+ * exceptions, console errors, CSP violations, dialogs and requests to other origins.
+ */
+export async function openWatchedPage(browser, url, options = {}) {
+  const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, ...options });
+  context.setDefaultTimeout(TIMEOUT_MS);
+  await context.addInitScript(() => {
+    document.addEventListener("securitypolicyviolation", (event) => {
+      console.error(`CSP violation: ${event.violatedDirective} ${event.blockedURI}`);
+    });
+  });
+  const [page, problems] = [await context.newPage(), []];
+  page.on("pageerror", (error) => problems.push(`exception: ${error.stack}`));
+  page.on("console", (message) => {
+    if (message.type() !== "error" || isFailedApiRequest(message)) return;
+    problems.push(`console: ${message.text()} (${message.location().url})`);
+  });
+  page.on("dialog", (dialog) => {
+    problems.push(`dialog: ${dialog.type()} ${dialog.message()}`);
+    dialog.dismiss().catch(() => {});
+  });
+  context.on("request", (request) => {
+    const isForeign = new URL(request.url()).origin !== new URL(url).origin;
+    if (isForeign) problems.push(`request to another origin: ${request.url()}`);
+  });
+  await page.goto(url);
+  return { page, problems };
+}
+
+/** Chromium logs each failed request, although the page expects and handles those of the API. */
+function isFailedApiRequest(message) {
+  const isApi = /^https?:\/\/[^/]+\/(v1|v3|demo)\//.test(message.location().url);
+  return isApi && message.text().startsWith("Failed to load resource");
+}
