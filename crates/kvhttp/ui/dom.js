@@ -106,9 +106,10 @@ export function syncChildren(parent, children) {
  * @param {Element} parent
  * @param {(item: Item) => string | number} keyOf
  * @param {(item: Item) => {element: Element, update?: (item: Item) => void}} create
+ * @param {Element[]} [leading] Elements that always precede the items, such as a header.
  * @returns {(items: Item[]) => void}
  */
-export function keyedList(parent, keyOf, create) {
+export function keyedList(parent, keyOf, create, leading = []) {
   /** @type {Map<string | number, ReturnType<typeof create>>} */
   let views = new Map();
   return (items) => {
@@ -119,6 +120,6 @@ export function keyedList(parent, keyOf, create) {
       view.update?.(item);
       views.set(keyOf(item), view);
     }
-    syncChildren(parent, [...views.values()].map((view) => view.element));
+    syncChildren(parent, [...leading, ...[...views.values()].map((view) => view.element)]);
   };
 }

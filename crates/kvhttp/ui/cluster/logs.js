@@ -1,0 +1,169 @@
+// The servers' logs as a table with one column per index, so that equal and conflicting entries
+// stand above each other.
+
+import { el, keyedList, setAttributes, setText } from "../dom.js";
+import { chooseColumns } from "./columns.js";
+import * as model from "./model.js";
+import { entries, number } from "./words.js";
+
+/** @import { Column } from "./columns.js" */
+/** @import { Cluster, Entry, Member, Report } from "./types.js" */
+
+/** As in cluster.css. */
+const TERM_COLOURS = 6;
+
+/**
+ * @typedef {object} Cell
+ * @property {Column} column
+ * @property {string} kind The classes of the cell's box.
+ * @property {number} [term]
+ * @property {string} [text]
+ * @property {string} [spoken] What the box's look means, for screen readers.
+ * @property {boolean} [isCommitIndex]
+ */
+
+/** @typedef {{member: Member, cells: Cell[]}} Row */
+
+export function createLogs() {
+  const corner = el("th", { scope: "col" }, "Index");
+  const [head, body] = [el("tr", {}, corner), el("tbody")];
+  const showHead = keyedList(head, columnKey, createHeading, [corner]);
+  const showRows = keyedList(body, (/** @type {Row} */ row) => row.member.id, createRow);
+  // An empty box of an entry's size, which measures the room in the current font size.
+  const ruler = el("div", { class: "log-ruler" });
+  const scroller = el(
+    "div",
+    { class: "log-scroller", role: "group", "aria-label": "Entries", tabindex: 0 },
+    el("table", { class: "logs" }, el("thead", {}, head), body),
+    ruler,
+  );
+  const note = el("p", { class: "card-note" });
+  const title = el("h2", { id: "logs-title" }, "Logs");
+  const header = el("div", { class: "card-head" }, title, createLegend());
+  const attributes = { class: "card", "aria-labelledby": title.id };
+  const element = el("section", attributes, header, scroller, note);
+
+  /** @param {Cluster} cluster */
+  const update = (cluster) => {
+    const reports = cluster.members.flatMap(({ report }) => report ?? []);
+    const room = (scroller.clientWidth - corner.offsetWidth) / (ruler.offsetWidth || 1);
+    const columns = chooseColumns(reports, room);
+    const leader = model.leaderOf(cluster)?.report;
+    showHead(columns);
+    showRows(cluster.members.map((member) => {
+      const cells = columns.map((column) => cellOf(column, member.report, reports, leader));
+      return { member, cells };
+    }));
+    const skew = "Each server reports at a slightly different moment, so under load the logs " +
+      "differ more here than the lag shows.";
+    setText(note, cluster.demo || reports.length < 2 ? "" : skew);
+  };
+  return { element, update };
+}
+
+function createLegend() {
+  const items = [
+    ["committed", "committed"],
+    ["uncommitted", "uncommitted"],
+    ["commit-mark", "commit index"],
+  ].map(([kind, text]) => el("li", {}, el("span", { class: `sample ${kind}` }), text));
+  return el("ul", { class: "legend", "aria-hidden": "true" }, ...items);
+}
+
+/** @param {Column} column */
+function columnKey({ first, last, isGap }) {
+  return isGap ? `${first}-${last}` : first;
+}
+
+/** @param {Column} column */
+function createHeading({ first, last, isGap }) {
+  if (!isGap) return { element: el("th", { scope: "col" }, number(first)) };
+  const name = `${entries(first, last)}, not shown`;
+  const attributes = { scope: "col", class: "gap", title: name, "aria-label": name };
+  return { element: el("th", attributes, "…") };
+}
+
+/** @param {Row} first */
+function createRow({ member: { id } }) {
+  const commit = el("div", { class: "log-commit" });
+  const heading = el("th", { scope: "row" }, el("div", { class: "log-id", title: id }, id), commit);
+  const element = el("tr", { "data-server": id });
+  const keyOf = (/** @type {Cell} */ cell) => columnKey(cell.column);
+  const showCells = keyedList(element, keyOf, createCell, [heading]);
+  /** @param {Row} row */
+  const update = ({ member, cells }) => {
+    setAttributes(element, { "data-state": member.state });
+    setText(commit, member.report ? `commit ${number(member.report.commit)}` : "no report");
+    showCells(cells);
+  };
+  return { element, update };
+}
+
+function createCell() {
+  const [term, text] = [el("div", { class: "term" }), el("div", { class: "command" })];
+  const spoken = el("span", { class: "visually-hidden" });
+  const box = el("div", {}, term, text, spoken);
+  const element = el("td", {}, box);
+  /** @param {Cell} cell */
+  const update = (cell) => {
+    const colour = cell.term === undefined ? null : cell.term % TERM_COLOURS;
+    const title = [cell.text, cell.spoken].filter(Boolean).join("\n") || null;
+    setAttributes(element, { class: cell.isCommitIndex && "commit-index" });
+    setAttributes(box, { class: cell.kind, "data-colour": colour, title });
+    setText(term, cell.term === undefined ? "" : `${cell.term < 100 ? "term " : "t"}${cell.term}`);
+    setText(text, cell.text ?? "");
+    setText(spoken, cell.spoken ?? "");
+  };
+  return { element, update };
+}
+
+/**
+ * @param {Column} column
+ * @param {Report | null} report
+ * @param {Report[]} reports
+ * @param {Report | undefined} leader
+ * @returns {Cell}
+ */
+function cellOf(column, report, reports, leader) {
+  const index = column.first;
+  if (!report || index > report.last) return { column, kind: "absent" };
+  const isCommitted = index <= report.commit;
+  const isCommitIndex = isCommitted && report.commit <= column.last;
+  if (column.isGap) return { column, kind: "elided", isCommitIndex };
+  const state = isCommitted ? "committed" : "uncommitted";
+  const common = { column, kind: `entry ${state}`, isCommitIndex };
+  const entry = model.entryAt(report, index) ?? (isCommitted && committedEntry(reports, index));
+  if (!entry) {
+    return { ...common, text: index <= report.snapshot ? "snapshot" : "…", spoken: state };
+  }
+  const command = commandOf(reports, entry);
+  const leaders = leader && leader.term >= report.term ? model.entryAt(leader, index) : undefined;
+  const conflicts = !isCommitted && leaders !== undefined && leaders.term !== entry.term;
+  return {
+    ...common,
+    kind: `${common.kind}${conflicts ? " conflict" : ""}${command === "" ? " no-op" : ""}`,
+    term: entry.term,
+    text: command === "" ? "no-op" : command,
+    spoken: conflicts ? `${state}, conflicts with the leader's entry` : state,
+  };
+}
+
+/**
+ * All servers commit the same entry at an index, so any report that has it will do.
+ * @param {Report[]} reports
+ * @param {number} index
+ */
+function committedEntry(reports, index) {
+  const committed = reports.filter(({ commit }) => index <= commit);
+  return committed.map((report) => model.entryAt(report, index)).find(Boolean);
+}
+
+/**
+ * Entries with the same index and term are identical, so any report's text will do.
+ * @param {Report[]} reports
+ * @param {Entry} entry
+ */
+function commandOf(reports, { index, term }) {
+  const copies = reports.map((report) => model.entryAt(report, index));
+  return copies.find((copy) => copy?.term === term && copy.command !== undefined)?.command;
+}

@@ -1,0 +1,156 @@
+// The table of servers, with the role, term and lag of each.
+
+import { el, keyedList, setAttributes, setText } from "../dom.js";
+import * as model from "./model.js";
+import { count, duration, number } from "./words.js";
+
+/** @import { Cluster, Member } from "./types.js" */
+
+/**
+ * Creates the demo's buttons for one server.
+ * @typedef {(id: string) => {element: Element, update: (row: Row) => void}} Controls
+ */
+
+/** @typedef {{cluster: Cluster, member: Member}} Row */
+
+/** @typedef {{title: string, text: (row: Row) => string}} Column */
+
+const UNKNOWN = "–";
+
+/** @type {Column[]} */
+const COLUMNS = [
+  { title: "Term", text: ({ member }) => String(member.report?.term ?? UNKNOWN) },
+  { title: "Lag", text: lagText },
+  { title: "State", text: stateText },
+];
+
+/**
+ * The demo shows its controls instead of these.
+ * @type {Column[]}
+ */
+const OPERATOR_COLUMNS = [
+  { title: "Applied", text: ({ member: { report } }) => report ? number(report.applied) : UNKNOWN },
+  { title: "Keys", text: ({ member: { report } }) => (report ? number(report.keys) : UNKNOWN) },
+  {
+    title: "Uptime",
+    text: ({ member }) => (model.isReporting(member) ? uptime(member.report.uptime_ms) : UNKNOWN),
+  },
+];
+
+/** @param {Controls} [controls] */
+export function createServers(controls) {
+  const columns = controls ? COLUMNS : [...COLUMNS, ...OPERATOR_COLUMNS];
+  const titles = ["Server", "Role", ...columns.map(({ title }) => title)];
+  if (controls) titles.push("Experiments");
+  const headings = titles.map((title) => el("th", { scope: "col", "data-title": title }, title));
+  const table = el("table", { class: "servers" });
+  const showRows = keyedList(
+    table,
+    (/** @type {Row} */ row) => row.member.id,
+    (row) => createRow(row, columns, controls),
+    [el("thead", {}, el("tr", {}, ...headings))],
+  );
+  const title = el("h2", { id: "servers-title", class: "visually-hidden" }, "Servers");
+  const attributes = { class: "card servers-card", "aria-labelledby": title.id };
+  return {
+    element: el("section", attributes, title, table),
+    /** @param {Cluster} cluster */
+    update(cluster) {
+      showRows(cluster.members.map((member) => ({ cluster, member })));
+    },
+  };
+}
+
+/**
+ * @param {Row} first
+ * @param {Column[]} columns
+ * @param {Controls} [createControls]
+ */
+function createRow({ member: { id } }, columns, createControls) {
+  const role = el("span");
+  const address = el("div", { class: "address" });
+  const cells = columns.map((column) => {
+    return { column, cell: el("td", { "data-title": column.title }) };
+  });
+  const controls = createControls?.(id);
+  const main = el(
+    "tr",
+    {},
+    el("th", { scope: "row" }, el("div", {}, id), !controls && address),
+    el("td", { class: "role" }, role),
+    ...cells.map(({ cell }) => cell),
+    controls && el("td", { class: "controls" }, controls.element),
+  );
+  const notes = createNotes(main.children.length);
+  const element = el("tbody", { "data-server": id }, main, notes.element);
+  /** @param {Row} row */
+  const update = (row) => {
+    const { cluster, member } = row;
+    const { name, tone } = model.roleOf(cluster, member);
+    setAttributes(element, { "data-state": member.state });
+    setAttributes(role, { class: `badge ${tone}` });
+    setText(role, name);
+    setText(address, member.address);
+    setAttributes(address, { title: member.address });
+    for (const { column, cell } of cells) setText(cell, column.text(row));
+    controls?.update(row);
+    notes.update(row);
+  };
+  return { element, update };
+}
+
+/**
+ * Creates the row below a server's, for its warnings and the progress of a snapshot.
+ * @param {number} span
+ */
+function createNotes(span) {
+  const warnings = el("div", { class: "stack" });
+  const showWarnings = keyedList(warnings, (/** @type {string} */ text) => text, (text) => {
+    return { element: el("p", { class: "notice warn" }, text) };
+  });
+  const [caption, bar] = [el("span"), el("progress")];
+  const snapshot = el("label", { class: "row" }, caption, bar);
+  const element = el("tr", { class: "notes" }, el("td", { colspan: span }, snapshot, warnings));
+  /** @param {Row} row */
+  const update = ({ member }) => {
+    const report = model.isReporting(member) ? member.report : null;
+    const texts = [...(report?.warnings ?? [])];
+    if (member.state === "unsupported") {
+      texts.push(`${member.id} runs an older version, which cannot report its role or its log.`);
+    }
+    showWarnings(texts);
+    if (report?.receiving) {
+      const { from, bytes, done_bytes } = report.receiving;
+      const progress = `${(done_bytes / 1e6).toFixed(1)} of ${(bytes / 1e6).toFixed(1)} MB`;
+      setText(caption, `Receiving a snapshot from ${from}: ${progress}`);
+      setAttributes(bar, { max: bytes, value: done_bytes });
+    }
+    setAttributes(snapshot, { hidden: !report?.receiving });
+    setAttributes(element, { hidden: !report?.receiving && texts.length === 0 });
+  };
+  return { element, update };
+}
+
+/** @param {Row} row */
+function lagText({ cluster, member }) {
+  const leader = model.leaderOf(cluster);
+  const lag = leader && leader !== member ? model.lag(leader.report, member) : undefined;
+  if (lag === undefined) return UNKNOWN;
+  return lag === 0 ? "none" : count(lag, "entry", "entries");
+}
+
+/** @param {Row} row */
+function stateText({ cluster, member: { id, state, age_ms } }) {
+  if (state === "unsupported") return "connected";
+  if (state === "unreachable" && age_ms !== null) return `unreachable for ${uptime(age_ms)}`;
+  if (state !== "up") return state;
+  return cluster.demo?.stopped_clocks.includes(id) ? "clock stopped" : "up";
+}
+
+/**
+ * Counts in minutes, so that an idle cluster causes almost no repaints.
+ * @param {number} ms
+ */
+function uptime(ms) {
+  return ms < 60_000 ? "< 1 min" : duration(ms);
+}

@@ -1,0 +1,50 @@
+// The response of `GET v1/cluster`, which docs/REST_API.md describes.
+
+/**
+ * @typedef {object} Cluster
+ * @property {string} cluster
+ * @property {string | null} server The responding server, or null in the demo.
+ * @property {number} time_ms
+ * @property {Member[]} members
+ * @property {RaftEvent[]} events
+ * @property {Demo} [demo]
+ */
+
+/**
+ * @typedef {object} Member
+ * @property {string} id
+ * @property {"voter" | "learner" | "joining"} kind
+ * @property {string} address
+ * @property {"up" | "unreachable" | "unsupported" | "stopped" | "paused"} state
+ * @property {number | null} age_ms
+ * @property {Report | null} report Unless the member is up, this is its last report.
+ */
+
+/**
+ * @typedef {object} Report
+ * @property {string} role
+ * @property {number} term
+ * @property {string | null} leader
+ * @property {number} commit
+ * @property {number} applied
+ * @property {number} last
+ * @property {number} snapshot
+ * @property {number} keys
+ * @property {number} uptime_ms
+ * @property {string[]} warnings
+ * @property {{from: string, bytes: number, done_bytes: number} | null} receiving
+ * @property {Record<string, number>} matched
+ * @property {Entry[]} log The end of the log.
+ */
+
+/** @typedef {{index: number, term: number, command?: string}} Entry */
+
+/**
+ * The other fields depend on `event`; see docs/LOGGING.md.
+ * @typedef {{time_ms: number, event: string, server?: string, severity?: string, story?: string}
+ *   & Record<string, any>} RaftEvent
+ */
+
+/** @typedef {{slow: boolean, partition: string[][] | null, stopped_clocks: string[]}} Demo */
+
+export {};

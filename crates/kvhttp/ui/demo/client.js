@@ -1,0 +1,117 @@
+// A form that writes or reads a key through a chosen server, so that the user can see what each
+// side of a partition does with a request.
+
+import { ApiError, request } from "../api.js";
+import { el, keyedList, setText } from "../dom.js";
+
+/** @import { Cluster } from "../cluster/types.js" */
+
+const RESULTS_MAX = 2;
+
+/** A browser opens six connections at most, and the view needs the others. */
+const IN_FLIGHT_MAX = 2;
+
+/** In slow motion, a server waits up to half a minute for a leader. */
+const TIMEOUT_MS = 90_000;
+
+const VALUE_CHARACTERS_MAX = 200;
+
+/** @typedef {{server: string, key: string, value?: string, isStale: boolean}} Operation */
+
+/** @param {AbortSignal} signal */
+export function createClient(signal) {
+  const server = el("select");
+  const showServers = keyedList(server, (/** @type {string} */ id) => id, (id) => {
+    return { element: el("option", {}, id) };
+  });
+  const text = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
+  const key = el("input", { ...text, value: "x", required: true });
+  const value = el("input", { ...text, value: "1" });
+  const write = el("button", { class: "primary" }, "Write");
+  const read = el("button", {}, "Read");
+  const help = "Read from the server's memory, without confirming with a majority";
+  const staleRead = el("button", { title: help }, "Stale read");
+  const results = el("ol", { class: "results", "aria-label": "Results", "aria-live": "polite" });
+  const send = createSender(results, signal);
+  /** @param {SubmitEvent} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    const isRead = event.submitter === read || event.submitter === staleRead;
+    const target = { server: server.value, key: key.value, isStale: event.submitter === staleRead };
+    void send(isRead ? target : { ...target, value: value.value });
+  };
+  const fields = Object.entries({ Server: server, Key: key, Value: value })
+    .map(([name, input]) => el("label", { class: "field" }, el("span", {}, name), input));
+  const form = el(
+    "form",
+    { class: "card-body stack", onsubmit },
+    el("div", { class: "client-fields" }, ...fields),
+    el("div", { class: "row" }, write, read, staleRead),
+    results,
+  );
+  const title = el("h2", { id: "client-title" }, "Send a request");
+  const header = el("div", { class: "card-head" }, title);
+  return {
+    element: el("section", { class: "card client", "aria-labelledby": title.id }, header, form),
+    /** @param {Cluster} cluster */
+    update: ({ members }) => showServers(members.map(({ id }) => id)),
+  };
+}
+
+/**
+ * Returns a function that sends a request, and adds its result to the top of the list.
+ * @param {HTMLElement} results
+ * @param {AbortSignal} signal
+ */
+function createSender(results, signal) {
+  let inFlight = 0;
+  return async (/** @type {Operation} */ operation) => {
+    const { server, key, value, isStale } = operation;
+    const command = value === undefined ? `get ${key}` : `set ${key} ${value}`;
+    const outcome = el("span", {}, "waiting…");
+    const asked = el("code", {}, `${server}: ${command}${isStale ? " --stale" : ""}`);
+    const item = el("li", { class: "notice", "aria-busy": "true" }, asked, " ", outcome);
+    results.prepend(item);
+    inFlight += 1;
+    const [tone, text] = inFlight > IN_FLIGHT_MAX
+      ? ["warn", "Not sent: wait for an earlier request to finish."]
+      : await perform(operation, signal);
+    inFlight -= 1;
+    item.classList.add(tone);
+    item.removeAttribute("aria-busy");
+    setText(outcome, text);
+    // A late result is the newest one. A request stays in the list while it is in flight.
+    results.prepend(item);
+    const finished = results.querySelectorAll("li:not([aria-busy])");
+    for (const old of [...finished].slice(RESULTS_MAX)) old.remove();
+  };
+}
+
+/**
+ * Returns the tone and the text of the result.
+ * @param {Operation} operation
+ * @param {AbortSignal} signal
+ * @returns {Promise<[string, string]>}
+ */
+async function perform({ server, key, value, isStale }, signal) {
+  if (key === "." || key === "..") return ["warn", "A browser cannot send this key in a URL."];
+  const options = { headers: { "Kvctl-Server": server }, signal, timeoutMs: TIMEOUT_MS };
+  try {
+    const path = `v1/kv/${encodeURIComponent(key)}${isStale ? "?stale" : ""}`;
+    if (value !== undefined) {
+      await request(path, { ...options, method: "PUT", body: value });
+      return ["ok", "Committed."];
+    }
+    const text = new TextDecoder().decode((await request(path, options)).body);
+    const rest = text.length > VALUE_CHARACTERS_MAX ? "…" : "";
+    return ["ok", `The value is “${text.slice(0, VALUE_CHARACTERS_MAX)}${rest}”.`];
+  } catch (error) {
+    const { message } = /** @type {Error} */ (error);
+    const kind = error instanceof ApiError ? error.kind : "";
+    if (kind === "not_found") return ["ok", "The key does not exist."];
+    if (kind === "unknown" || (kind === "unreachable" && value !== undefined)) {
+      return ["warn", "Outcome unknown: the write may still be committed, or be discarded."];
+    }
+    return ["danger", `Failed: ${message}`];
+  }
+}

@@ -1,0 +1,158 @@
+// Shows the Raft messages of the demo's servers as they travel across the diagram.
+
+import { sleep, streamEvents } from "../api.js";
+import { el } from "../dom.js";
+
+/** @import { Diagram } from "./diagram.js" */
+/** @import { Geometry, Point } from "./geometry.js" */
+
+/**
+ * @typedef {object} Message
+ * @property {string} from
+ * @property {string} to
+ * @property {string} type
+ * @property {number} delay_ms The time until it arrives, which is 0 except in slow motion.
+ * @property {boolean} lost Whether the partition drops it.
+ * @property {number} [first]
+ * @property {number} [last]
+ */
+
+/** @typedef {{kind: string, label: (message: Message) => string, isResponse?: boolean}} Look */
+
+/** At normal speed a message arrives at once, so the page shows it for this long instead. */
+const FLIGHT_MS_MIN = 300;
+const LOST_MS = 450;
+const SHOWN_MAX = 80;
+const RECONNECT_MS = 1000;
+
+/** Messages keep to the right by this many pixels, so that opposite ones do not overlap. */
+const LANE = 10;
+
+/** @type {Map<string, Look>} */
+const LOOKS = new Map([
+  ["pre-vote-request", { kind: "pre-vote", label: () => "pre-vote?" }],
+  ["pre-vote-granted", { kind: "pre-vote", label: () => "pre-vote ✓", isResponse: true }],
+  ["pre-vote-refused", { kind: "pre-vote", label: () => "pre-vote ✗", isResponse: true }],
+  ["vote-request", { kind: "vote", label: () => "vote?" }],
+  ["vote-granted", { kind: "vote", label: () => "vote ✓", isResponse: true }],
+  ["vote-refused", { kind: "vote", label: () => "vote ✗", isResponse: true }],
+  ["timeout-now", { kind: "vote", label: () => "take over" }],
+  ["append", { kind: "append", label: appendLabel }],
+  ["append-accepted", { kind: "ack", label: storedLabel, isResponse: true }],
+  ["append-rejected", { kind: "ack", label: () => "mismatch", isResponse: true }],
+  ["snapshot-offer", { kind: "append", label: () => "snapshot" }],
+  ["stale-term", { kind: "other", label: () => "newer term", isResponse: true }],
+  ["read-request", { kind: "other", label: () => "read index?" }],
+  ["read-response", { kind: "other", label: () => "read index", isResponse: true }],
+  ["heartbeat", { kind: "heartbeat", label: () => "" }],
+  ["heartbeat-ack", { kind: "heartbeat reply", label: () => "", isResponse: true }],
+]);
+
+/** @param {Message} message */
+function appendLabel({ first = 0, last = 0 }) {
+  if (first > last) return "append";
+  return first === last ? `entry ${last}` : `entries ${first}–${last}`;
+}
+
+/** @param {Message} message */
+function storedLabel({ last }) {
+  return `stored ${last}`;
+}
+
+export function createLegend() {
+  const items = [
+    ["pre-vote", "pre-vote", "could I win?"],
+    ["vote", "vote", "binding, one per term"],
+    ["append", "entry", "replication"],
+    ["heartbeat", "", "heartbeat"],
+    ["dropped", "✗", "lost"],
+  ].map(([kind, label, text]) => el("li", {}, el("span", { class: `pill ${kind}` }, label), text));
+  return el("ul", { class: "legend", "aria-hidden": "true" }, ...items);
+}
+
+/**
+ * @param {Diagram} diagram
+ * @param {AbortSignal} signal
+ */
+export async function showMessages(diagram, signal) {
+  while (!signal.aborted) {
+    try {
+      for await (const batch of streamEvents("demo/messages", signal)) {
+        for (const { data } of batch) {
+          if (data) launch(diagram, JSON.parse(data));
+        }
+      }
+    } catch {
+      // The header reports a lost connection, and missed messages need no replay.
+    }
+    await sleep(RECONNECT_MS, signal);
+  }
+}
+
+/**
+ * @param {Diagram} diagram
+ * @param {Message} message
+ */
+function launch({ messageLayer, geometry }, message) {
+  const look = LOOKS.get(message.type);
+  const path = look && route(geometry(), message);
+  if (!look || !path) return;
+  // Heartbeats leave room for the messages that matter more.
+  const limit = look.kind.startsWith("heartbeat") ? SHOWN_MAX / 2 : SHOWN_MAX;
+  if (messageLayer.childElementCount >= limit) return;
+  const duration = Math.max(message.delay_ms, FLIGHT_MS_MIN);
+  // A response waits until its request has visibly arrived.
+  const delay = look.isResponse ? duration - message.delay_ms : 0;
+  const attributes = { class: `message pill ${look.kind}`, "data-type": message.type };
+  const element = el("span", attributes, look.label(message));
+  messageLayer.append(element);
+  const isStill = matchMedia("(prefers-reduced-motion: reduce)").matches;
+  const resting = between(path.start, path.end, message.lost ? 1 : 0.6);
+  const [start, end] = isStill ? [resting, resting] : [path.start, path.end];
+  const remove = () => element.remove();
+  const flight = element.animate([frame(start, 1), frame(end, 1)], { duration, delay });
+  flight.oncancel = remove;
+  flight.onfinish = () => {
+    if (!message.lost) return remove();
+    element.className = "message pill dropped";
+    element.textContent = `${element.textContent.replace(/[?✓✗]$/, "")} ✗`.trim();
+    const fading = element.animate([frame(end, 1), frame(end, 1), frame(end, 0)], LOST_MS);
+    fading.onfinish = fading.oncancel = remove;
+  };
+}
+
+/**
+ * Returns where a message starts and ends. A lost one ends at the partition.
+ * @param {Geometry | undefined} geometry
+ * @param {Message} message
+ */
+function route(geometry, message) {
+  const [from, to] = [geometry?.points.get(message.from), geometry?.points.get(message.to)];
+  if (!geometry || !from || !to) return undefined;
+  const length = Math.hypot(to.x - from.x, to.y - from.y) || 1;
+  const lane = { x: (LANE * (from.y - to.y)) / length, y: (LANE * (to.x - from.x)) / length };
+  const start = { x: from.x + lane.x, y: from.y + lane.y };
+  const end = { x: to.x + lane.x, y: to.y + lane.y };
+  if (!message.lost) return { start, end };
+  const { axis, wall } = geometry;
+  const fraction = (wall - start[axis]) / (end[axis] - start[axis]);
+  // The diagram may not show a new partition yet.
+  return { start, end: between(start, end, fraction > 0 && fraction < 1 ? fraction : 0.5) };
+}
+
+/**
+ * @param {Point} from
+ * @param {Point} to
+ * @param {number} fraction
+ */
+function between(from, to, fraction) {
+  return { x: from.x + (to.x - from.x) * fraction, y: from.y + (to.y - from.y) * fraction };
+}
+
+/**
+ * @param {Point} point
+ * @param {number} opacity
+ */
+function frame({ x, y }, opacity) {
+  return { translate: `${x}px ${y}px`, opacity };
+}

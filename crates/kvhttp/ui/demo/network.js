@@ -1,0 +1,44 @@
+// The card with the diagram of the demo's network, and the experiments on the network as a whole.
+
+import { el, setAttributes } from "../dom.js";
+import { commandButton } from "./commands.js";
+import { createDiagram } from "./diagram.js";
+import { createLegend, showMessages } from "./messages.js";
+import { openPartitionDialog } from "./partition.js";
+
+/** @import { Cluster } from "../cluster/types.js" */
+/** @import { Commands } from "./commands.js" */
+
+/**
+ * @param {Commands} commands
+ * @param {AbortSignal} signal
+ */
+export function createNetwork(commands, signal) {
+  /** @type {Cluster | undefined} */
+  let latest;
+  const diagram = createDiagram();
+  const [slow, heal] = [commandButton(commands), commandButton(commands)];
+  const onclick = () => latest && openPartitionDialog(element, latest, commands);
+  const cut = el("button", { type: "button", class: "small", onclick }, "Partition…");
+  const title = el("h2", { id: "network-title" }, "Network");
+  const buttons = el("div", { class: "row" }, slow.element, cut, heal.element);
+  const element = el(
+    "section",
+    { class: "card network", "aria-labelledby": title.id },
+    el("div", { class: "card-head" }, title, commands.status, buttons),
+    diagram.element,
+    createLegend(),
+  );
+  void showMessages(diagram, signal);
+
+  /** @param {Cluster} cluster */
+  const update = (cluster) => {
+    latest = cluster;
+    const isSlow = cluster.demo?.slow ?? false;
+    slow.set("Slow motion", `.slow ${isSlow ? "off" : "on"}`, { "aria-pressed": String(isSlow) });
+    heal.set("Heal", Boolean(cluster.demo?.partition) && ".heal");
+    setAttributes(cut, { disabled: cluster.members.length < 2 });
+    diagram.update(cluster);
+  };
+  return { element, update };
+}
