@@ -153,6 +153,15 @@ impl<M: StateMachine> Driver<M> {
         Self::new(replica, tick, Arc::new(move || begun.elapsed()))
     }
 
+    /// Changes the length of a tick from now on, which slows down or speeds up the heartbeats and
+    /// all timeouts. Disk latency is still measured in the original ticks.
+    #[doc(hidden)]
+    pub fn set_tick(&mut self, tick: Duration) {
+        if tick != self.tick {
+            (self.tick, self.ticked) = (tick, (self.clock)());
+        }
+    }
+
     /// Takes everything in `inbox`, carries out what follows from it, and lets the time pass that
     /// had passed when it was called. Returns when to call again at the latest.
     ///

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::error::ServeError;
 use super::events::Event;
 use super::loop_timer::LoopTimer;
+use super::options::TurnRunner;
 use super::snapshot_jobs;
 use super::state::{Phase, Server, SharedServer};
 use crate::frontend::{ReplyTo, Submission, WorkerPool};
@@ -35,6 +36,7 @@ pub(super) struct EventLoop {
     timer: LoopTimer,
     /// Empty between turns. It is kept for its capacity.
     submissions: Vec<Submission>,
+    pub(super) turn_runner: Option<Box<dyn TurnRunner>>,
 }
 
 impl EventLoop {
@@ -44,7 +46,7 @@ impl EventLoop {
         workers: Rc<WorkerPool>,
         timer: LoopTimer,
     ) -> EventLoop {
-        EventLoop { server, service, workers, timer, submissions: Vec::new() }
+        EventLoop { server, service, workers, timer, submissions: Vec::new(), turn_runner: None }
     }
 
     /// Takes turns until an error ends the server.
@@ -164,7 +166,11 @@ impl EventLoop {
         let Phase::Running(running) = &mut server.phase else { return Ok((*now, false)) };
         let lacked_space = running.node().lacks_space();
         let driver = running.driver_mut();
-        let deadline = driver.turn(server.inbox.drain(), &mut server.peers.transport())?;
+        let transport = &mut server.peers.transport();
+        let deadline = match &mut self.turn_runner {
+            None => driver.turn(server.inbox.drain(), transport)?,
+            Some(runner) => runner.turn(driver, server.inbox.drain().collect(), transport, *now)?,
+        };
         let mut completions = driver.take_completions();
         let events = driver.take_events();
         let snapshot_events = driver.take_snapshot_events();

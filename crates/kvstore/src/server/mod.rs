@@ -81,7 +81,7 @@ pub use events::{EVENT_NAMES, Event, Field};
 pub use events::{Level, LogSubscription, Logger, Record};
 pub use options::{Exposure, ServeOptions};
 #[doc(hidden)]
-pub use options::{HttpLaunch, Launch, MetricsLaunch};
+pub use options::{HttpLaunch, Launch, MetricsLaunch, TurnRunner};
 #[doc(hidden)]
 pub use quorum_loss::{
     FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,
@@ -276,7 +276,7 @@ async fn run_server(
     sinks: (EventSink, Logger),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let (io_threads, Launch { options, on_start, http, metrics, reload, .. }) =
+    let (io_threads, Launch { options, on_start, http, metrics, reload, turn_runner, .. }) =
         (launch.io_threads(), launch);
     let metrics_limit = metrics.as_ref().map(|_| ClientLimit::of_metrics());
     let limit =
@@ -305,6 +305,7 @@ async fn run_server(
     let front_end = http.as_ref().map(|http| Arc::clone(&http.launch.front_end));
     let front_end = front_end.or(metrics.as_ref().map(|it| Arc::clone(&it.launch.front_end)));
     let (workers, mut event_loop) = start_workers(&server, io_threads, wake, front_end)?;
+    event_loop.turn_runner = turn_runner;
     if let Some(on_start) = on_start {
         on_start(workers.handle());
     }

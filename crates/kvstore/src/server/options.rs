@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
+use raft::driver::{Driver, Input};
 use raft::node::{Config as NodeConfig, Incarnation, InvalidNodeId, NodeId};
+use raft::replica::{Fatal, Transport};
 use raft::storage::{DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions, Waker};
 use tokio::sync::Notify;
 
@@ -18,6 +20,7 @@ use crate::config::{
     check_directory,
 };
 use crate::frontend::{Handle, HttpFrontEnd};
+use crate::service::Machine;
 use crate::store::command::CommandLimits;
 use crate::wire::handshake::Timing;
 
@@ -60,6 +63,25 @@ pub struct Launch {
     pub logger: Option<Logger>,
     /// Notify it to make the server reload the files of `[tls]` at once.
     pub reload: Arc<Notify>,
+    /// Only the servers of `kvctl demo` have one.
+    pub turn_runner: Option<Box<dyn TurnRunner>>,
+}
+
+/// Runs each turn of the replica in place of the event loop, so that it can observe the replica and
+/// control its clock.
+#[doc(hidden)]
+pub trait TurnRunner: Send {
+    /// Calls [`Driver::turn`] once, at the time `now`, and returns when the next turn is due.
+    ///
+    /// # Errors
+    /// The error of the driver.
+    fn turn(
+        &mut self,
+        driver: &mut Driver<Machine>,
+        inputs: Vec<Input>,
+        transport: &mut dyn Transport,
+        now: Duration,
+    ) -> Result<Duration, Fatal>;
 }
 
 /// How a server serves its HTTP address.
@@ -93,6 +115,7 @@ impl From<ServeOptions> for Launch {
             metrics: None,
             logger,
             reload,
+            turn_runner: None,
         }
     }
 }
