@@ -51,8 +51,8 @@ pub(super) fn vote_request_answered(
     let (label, answer) = match (kind, &refusal) {
         (VoteKind::Vote, None) => ("vote", "for"),
         (VoteKind::Vote, Some(_)) => ("vote", "denied to"),
-        (VoteKind::PreVote, None) => ("pre-vote", "granted to"),
-        (VoteKind::PreVote, Some(_)) => ("pre-vote", "denied to"),
+        (VoteKind::PreVote, None) => ("pre-vote", "would vote for"),
+        (VoteKind::PreVote, Some(_)) => ("pre-vote", "would not vote for"),
     };
     let because = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     event("vote")
@@ -80,11 +80,10 @@ pub(super) fn vote_received(voter: NodeId, term: Term, kind: VoteKind, granted: 
             described.line("vote", format!("denied by {voter} in term {term}"))
         }
         (VoteKind::PreVote, true) => {
-            described.line("pre-vote", format!("received from {voter} in term {term}"))
+            described.line("pre-vote", format!("{voter} would vote for this server in term {term}"))
         }
-        (VoteKind::PreVote, false) => {
-            described.line("pre-vote", format!("denied by {voter} in term {term}"))
-        }
+        (VoteKind::PreVote, false) => described
+            .line("pre-vote", format!("{voter} would not vote for this server in term {term}")),
     }
 }
 

@@ -308,7 +308,7 @@ mod tests {
             "listening   on 127.0.0.1:10000, data directory ./data/s1",
             "follower    in term 6, without a leader; election timeout 730 ms",
             "pre-vote    no leader for 735 ms; requesting pre-votes for term 7 from s2 s3 s4",
-            "pre-vote    granted to s1 in term 7",
+            "pre-vote    would vote for s1 in term 7",
             "candidate   in term 7: requesting votes from s2 s3 s4",
             "vote        denied to s1 in term 7: already voted for s2",
             "vote        received from s2 in term 7",
