@@ -174,6 +174,13 @@ impl CommandContext {
         self
     }
 
+    /// The same session, whose requests go to this server and to no other.
+    pub(crate) fn pinned_to(&self, server: ServerAddress) -> Result<CommandContext, Failure> {
+        let (servers, redirect) = (vec![server], Redirect::Never);
+        let client = self.another_client(&servers, redirect)?;
+        Ok(CommandContext { client, servers, redirect, ..self.clone() })
+    }
+
     /// The same session, whose writes happen only while these fences hold.
     pub(crate) fn fenced(&self, fences: Vec<Fence>) -> CommandContext {
         let client =

@@ -115,7 +115,7 @@ fn exit_code(result: Result<(), Failure>, format: Format, invocation: &Invocatio
 fn run(cli: Cli) -> Result<(), Failure> {
     let Cli { global, command } = cli;
     match command {
-        Command::Serve(args) => commands::serve::run(&global, args),
+        Command::Serve(args) => commands::serve::run(&global, args, demo::turn_runner()),
         // `main` has passed etcd's flags on if no option stood before them.
         Command::Etcd(_) => Err(Failure::usage("kvctl's options do not apply to `kvctl etcd`")
             .hint("start the line with `kvctl etcd`; to list its flags, run: kvctl etcd --help")),

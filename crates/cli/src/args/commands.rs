@@ -357,14 +357,20 @@ pub(crate) enum LogFormat {
 Examples:
   kvctl demo
   kvctl demo --nodes 5
+  kvctl demo --http 127.0.0.1:8080   # a fixed address, such as for ssh -L
   printf 'set ana 4\\nget ana\\n' | kvctl demo
 
 Each server runs as a separate process and stores its data in a temporary directory. The prompt
-accepts every `kvctl shell` command. Type `.help` to list the commands that control the servers.")]
+accepts every `kvctl shell` command. Type `.help` to list the experiments: crashes, pauses, network
+partitions and slow motion. The demo also prints the address of a web page, which shows the cluster
+and offers the same experiments. TUTORIAL.md in the manual uses the demo to teach Raft.")]
 pub(crate) struct DemoArgs {
     /// Number of servers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub(crate) nodes: u8,
+    /// Loopback address of the demo's web page [default: port 8080 of the servers' address]
+    #[arg(long, value_name = "HOST:PORT", value_parser = values::address)]
+    pub(crate) http: Option<String>,
 }
 
 /// What a bench does.

@@ -23,6 +23,22 @@ struct LogAnswer {
     /// An index that is at least as wide as any that is shown.
     widest: u64,
     entries: Vec<LogEntry>,
+    uncommitted: Uncommitted,
+}
+
+/// How the text shows the entries after the server's commit index.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Uncommitted {
+    /// Like all others, as scripts expect.
+    Plain,
+    Marked,
+}
+
+impl LogAnswer {
+    fn line(&self, entry: &LogEntry) -> String {
+        let is_marked = self.uncommitted == Uncommitted::Marked && entry.index > self.commit;
+        in_words(entry) + if is_marked { "   [uncommitted]" } else { "" }
+    }
 }
 
 impl Answer for LogAnswer {
@@ -32,7 +48,7 @@ impl Answer for LogAnswer {
         let term_width = width(self.entries.last().map_or(0, |entry| entry.term));
         for entry in &self.entries {
             let LogEntry { index, term, .. } = entry;
-            writeln!(out, "{index:>index_width$}  {term:>term_width$}  {}", in_words(entry))?;
+            writeln!(out, "{index:>index_width$}  {term:>term_width$}  {}", self.line(entry))?;
         }
         Ok(())
     }
@@ -41,7 +57,7 @@ impl Answer for LogAnswer {
         let mut table =
             Table::new(&["index", "term", "command"]).data(&["command"]).first_to_go(&["term"]);
         for entry in &self.entries {
-            table.row(vec![entry.index.to_string(), entry.term.to_string(), in_words(entry)]);
+            table.row(vec![entry.index.to_string(), entry.term.to_string(), self.line(entry)]);
         }
         writeln!(out, "{table}")
     }
@@ -88,7 +104,11 @@ fn in_words(entry: &LogEntry) -> String {
 }
 
 /// `kvctl log`: page by page where the format allows it, so that memory holds one page.
-pub(crate) async fn run(context: &CommandContext, args: LogArgs) -> Result<(), Failure> {
+pub(crate) async fn run(
+    context: &CommandContext,
+    args: LogArgs,
+    uncommitted: Uncommitted,
+) -> Result<(), Failure> {
     let server = find(context, args.id.as_deref()).await?;
     let mut from = args.from.max(1);
     let mut wanted = args.limit.unwrap_or(u64::MAX);
@@ -104,6 +124,7 @@ pub(crate) async fn run(context: &CommandContext, args: LogArgs) -> Result<(), F
             commit: page.commit,
             widest: page.last.min(from.saturating_add(wanted - 1)),
             entries: Vec::new(),
+            uncommitted,
         });
         page.entries.retain(|entry| entry.index <= part.last);
         let reached = page.entries.last().map_or(part.last, |entry| entry.index);

@@ -122,7 +122,7 @@ async fn run(
         Command::Lease(args) => lease::run(context, args.command).await,
         Command::Status => status::run(context).await,
         Command::Health(args) => health::run(context, args).await,
-        Command::Log(args) => log::run(context, args).await,
+        Command::Log(args) => log::run(context, args, log::Uncommitted::Plain).await,
         Command::Member(args) => member::run(context, args).await,
         Command::Leader(args) => leader::run(context, args).await,
         Command::User(args) => auth::user(context, args.command).await,

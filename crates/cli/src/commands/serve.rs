@@ -10,7 +10,7 @@ use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, HttpUrl, Sour
 use kvstore::frontend::Handle;
 use kvstore::server::{
     self, EtcdData, Event, Exposure, HttpLaunch, Launch, Level, Logger, MetricsLaunch, Record,
-    ServeError, ServeOptions,
+    ServeError, ServeOptions, TurnRunner,
 };
 use raft::node::RestoreError;
 use raft::storage::DataDirError;
@@ -45,10 +45,18 @@ pub(crate) struct Server {
     /// Warnings about the command line.
     pub(crate) warnings: Vec<Record>,
     pub(crate) started_when: StartedWhen,
+    pub(crate) turn_runner: Option<NewTurnRunner>,
 }
 
+/// Creates what runs the turns of a server in a demo.
+pub(crate) type NewTurnRunner = fn(Logger, &Config) -> Box<dyn TurnRunner>;
+
 /// `kvctl serve`.
-pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
+pub(crate) fn run(
+    global: &Global,
+    args: ServeArgs,
+    turn_runner: Option<NewTurnRunner>,
+) -> Result<(), Failure> {
     let early = EarlySignals::hold();
     if let Some(parent) = args.exit_with {
         end_with_parent(parent)?;
@@ -66,6 +74,7 @@ pub(crate) fn run(global: &Global, args: ServeArgs) -> Result<(), Failure> {
         reword: Box::new(move |record| record.message = of_log.typed(&record.message)),
         warnings: Vec::new(),
         started_when: StartedWhen::Listening,
+        turn_runner,
         args,
     };
     serve(server, early, |error| explain(error, &data, &id).typed_as(&invocation))
@@ -78,7 +87,8 @@ pub(crate) fn serve(
     explain: impl FnOnce(ServeError) -> Failure,
 ) -> Result<(), Failure> {
     abort_on_panic();
-    let Server { args, config, join, log_output, reword, warnings, started_when } = server;
+    let Server { args, config, join, log_output, reword, warnings, started_when, turn_runner } =
+        server;
     let (logger, event_writer) = EventWriter::for_server(&args, log_output, reword);
     warnings.into_iter().for_each(|warning| logger.log(warning));
     let observer = Arc::new(Observer::new(&logger, started_when));
@@ -87,6 +97,7 @@ pub(crate) fn serve(
     let on_reload = reload_handler(&launch, &logger, &observer);
     let shutdown = shutdown(early, on_reload, &has_hung_up);
     launch.logger = Some(logger.clone());
+    launch.turn_runner = turn_runner.map(|new| new(logger.clone(), &launch.options.config));
     if started_when == StartedWhen::Ready {
         let announce = Arc::clone(&observer).announcing_readiness(logger.clone());
         launch.on_start = Some(Box::new(announce));

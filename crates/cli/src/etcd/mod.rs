@@ -107,6 +107,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
         reword: Box::new(move |record| hints.reword(record)),
         warnings: warnings.iter().map(|text| Record::warning("etcd-flags", text)).collect(),
         started_when: StartedWhen::Ready,
+        turn_runner: None,
         args,
     };
     serve::serve(server, early, |error| hints::failure(error, &translation))

@@ -7,6 +7,8 @@ mod table;
 mod time;
 mod wrap;
 
+pub(crate) use wrap::wrap;
+
 use std::io::{self, Write};
 
 use clap::ValueEnum;

@@ -14,7 +14,7 @@ pub(super) fn longest_word(text: &str) -> usize {
 
 /// Breaks a text into lines of at most this width: at a space where there is one, and else inside a
 /// word that is longer than a line. There is always one line.
-pub(super) fn wrap(text: &str, width: usize) -> Vec<&str> {
+pub(crate) fn wrap(text: &str, width: usize) -> Vec<&str> {
     let mut lines = Vec::new();
     let mut rest = text;
     while let Some(end) = end_of_line(rest, width) {

@@ -36,7 +36,10 @@ impl Completer {
             ["help"] => matching(crate::help::names(), begun),
             ["txn"] => matching(["if", "get", "set", "del"], begun),
             ["compact"] => Vec::new(),
-            [command] if *command == "log" || command.starts_with('.') => {
+            [".slow"] => matching(["on", "off"], begun),
+            [".clock"] => matching(["stop", "start"], begun),
+            [".on", _, command @ ..] => self.candidates(command, begun),
+            [command, ..] if before == ["log"] || command.starts_with('.') => {
                 let mut servers = self.context.server_ids();
                 if command.starts_with('.') {
                     servers.push("leader".to_owned());

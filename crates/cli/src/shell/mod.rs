@@ -191,10 +191,22 @@ async fn carry_out(
             () = given_up => Err(Failure::interrupted()),
         };
     }
-    let line = match args::parse_line(&words) {
+    run_command(context, &words, dot_commands.names(), given_up).await?;
+    Ok(Flow::GoOn)
+}
+
+/// Runs a command that does not begin with a dot. `dot_commands` are suggested for an unknown one.
+pub(crate) async fn run_command(
+    context: &CommandContext,
+    words: &[String],
+    dot_commands: &[&str],
+    given_up: impl Future<Output = ()>,
+) -> Result<(), Failure> {
+    let first = words.first().map(String::as_str).unwrap_or_default();
+    let line = match args::parse_line(words) {
         Ok(line) => line,
         Err(mut error) if error.use_stderr() => {
-            let dotted = dot_commands.names().iter().find(|name| name.get(1..) == Some(first));
+            let dotted = dot_commands.iter().find(|name| name.get(1..) == Some(first));
             return Err(match (error.kind(), dotted) {
                 (ErrorKind::InvalidSubcommand, Some(dotted)) => {
                     Failure::usage(format!("unknown command `{first}`"))
@@ -209,15 +221,13 @@ async fn carry_out(
             });
         }
         Err(help) => {
-            context.print(&context.invocation().typed(&help.render().to_string()))?;
-            return Ok(Flow::GoOn);
+            return context.print(&context.invocation().typed(&help.render().to_string()));
         }
     };
     let context = match line.output {
         Some(format) => context.clone().printing(format),
         None => context.clone(),
     };
-    let typed = commands::TypedCommand::of_shell(context.invocation(), &words);
-    commands::run_until(given_up, &context, line.command, &typed).await?;
-    Ok(Flow::GoOn)
+    let typed = commands::TypedCommand::of_shell(context.invocation(), words);
+    commands::run_until(given_up, &context, line.command, &typed).await
 }

@@ -232,6 +232,18 @@ pub enum LogBody<'a> {
     Extension(Box<Extension>),
 }
 
+impl LogBody<'_> {
+    /// Whether a leader proposes it on its own, and no client may.
+    #[must_use]
+    pub fn is_maintenance(&self) -> bool {
+        match self {
+            LogBody::Operation(_) => false,
+            LogBody::Action(action) => action.is_maintenance(),
+            LogBody::Extension(extension) => extension.is_maintenance(),
+        }
+    }
+}
+
 /// A command of version 1 or 2.
 #[derive(Clone, Debug)]
 #[non_exhaustive]

@@ -82,7 +82,7 @@ fn enforce(
     need: Need<'_>,
 ) -> Result<Principal, AuthError> {
     let is_open = match need {
-        Need::Command(command, _) => is_maintenance(command),
+        Need::Command(command, _) => command.is_maintenance(),
         other => matches!(other, Need::Nothing),
     };
     if is_open || *caller == Caller::Server {
@@ -95,14 +95,6 @@ fn enforce(
 
 /// Whether only a leader can have proposed this command, because validation rejects it in every
 /// request. Such commands have no caller.
-fn is_maintenance(command: &LogBody<'_>) -> bool {
-    match command {
-        LogBody::Operation(_) => false,
-        LogBody::Action(action) => action.is_maintenance(),
-        LogBody::Extension(extension) => extension.is_maintenance(),
-    }
-}
-
 /// The keys that a role may read, or those that it may write.
 type Direction = fn(&Role) -> &Spans;
 const READ: Direction = |role| &role.readable;

@@ -1,0 +1,92 @@
+//! Describes the Raft messages on one connection for the page, which animates them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kvstore::wire::Frame;
+use kvstore::wire::peer::{self, PeerMessage};
+use raft::node::Message;
+use serde_json::{Value, json};
+
+use crate::demo::rate_limit::RateLimit;
+
+/// The most messages of one type that are described in a second.
+const MESSAGES_MAX: u32 = 10;
+
+/// At normal speed, at most one heartbeat and one response are described in this time.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(450);
+
+/// What the network does to a message.
+#[derive(Clone, Copy)]
+pub(super) struct Fate {
+    pub(super) delay: Duration,
+    pub(super) is_lost: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Describer {
+    limits: BTreeMap<&'static str, RateLimit>,
+}
+
+impl Describer {
+    /// Returns `None` for a frame that is no Raft message, or that exceeds the rate limit.
+    pub(super) fn describe(
+        &mut self,
+        frame: &Frame,
+        (from, to): (&str, &str),
+        fate: Fate,
+    ) -> Option<Value> {
+        let Ok(PeerMessage::Raft { term, message, .. }) = peer::decode(frame) else { return None };
+        let kind = kind_of(&message);
+        let is_sampled = kind.starts_with("heartbeat") && fate.delay.is_zero();
+        let (name, limit) = match is_sampled {
+            true => ("sampled", RateLimit::new(1, HEARTBEAT_INTERVAL)),
+            false => (kind, RateLimit::new(MESSAGES_MAX, Duration::from_secs(1))),
+        };
+        if !self.limits.entry(name).or_insert(limit).admit() {
+            return None;
+        }
+        let (first, last) = match &message {
+            Message::Append { entries, .. } => {
+                (entries.first().map(|it| it.index.0), entries.last().map(|it| it.index.0))
+            }
+            Message::AppendAccepted { matched } => (None, Some(matched.0)),
+            _ => (None, None),
+        };
+        Some(json!({
+            "from": from,
+            "to": to,
+            "type": kind,
+            "term": term.0,
+            "delay_ms": fate.delay.as_millis(),
+            "lost": fate.is_lost,
+            "first": first,
+            "last": last,
+        }))
+    }
+}
+
+fn kind_of(message: &Message) -> &'static str {
+    match message {
+        Message::PreVoteRequest { .. } => "pre-vote-request",
+        Message::PreVoteGranted { .. } => "pre-vote-granted",
+        Message::PreVoteRefused { .. } => "pre-vote-refused",
+        Message::VoteRequest { .. } => "vote-request",
+        Message::VoteGranted => "vote-granted",
+        Message::VoteRefused => "vote-refused",
+        Message::Append { entries, .. } if entries.is_empty() => "heartbeat",
+        Message::Append { .. } => "append",
+        Message::AppendAccepted { .. } => "append-accepted",
+        Message::AppendRejected { .. } => "append-rejected",
+        Message::HeartbeatAck { .. } => "heartbeat-ack",
+        Message::StaleTerm => "stale-term",
+        Message::ReadIndexRequest { .. } => "read-request",
+        Message::ReadIndexResponse { .. } => "read-response",
+        Message::SnapshotOffer { .. } => "snapshot-offer",
+        Message::TimeoutNow { .. } => "timeout-now",
+        Message::AppendAcceptedInPart { .. }
+        | Message::RepairRequest { .. }
+        | Message::RepairResponse { .. }
+        | Message::SnapshotRequest { .. } => "other",
+    }
+}

@@ -1,0 +1,32 @@
+//! The network between the servers of a demo. Every connection to a server's advertised address
+//! passes through a proxy, which drops and delays the messages of other servers, and reports them.
+//! Clients always reach every running server.
+
+mod faults;
+mod messages;
+mod proxy;
+
+use std::sync::Arc;
+
+use tokio::sync::{broadcast, watch};
+
+pub(super) use self::faults::{Faults, State};
+pub(super) use self::proxy::Proxy;
+
+/// The most reports of messages that wait for a page.
+const BACKLOG_MAX: usize = 256;
+
+/// What the demo shares with the threads of its proxies and of its timeline.
+#[derive(Clone)]
+pub(super) struct Network {
+    pub(super) faults: watch::Sender<Faults>,
+    /// One JSON object for each Raft message.
+    pub(super) messages: broadcast::Sender<Arc<str>>,
+}
+
+impl Network {
+    pub(super) fn new() -> Network {
+        let messages = broadcast::Sender::new(BACKLOG_MAX);
+        Network { faults: watch::Sender::default(), messages }
+    }
+}

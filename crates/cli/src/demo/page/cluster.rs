@@ -1,0 +1,80 @@
+//! The demo's `/v1/cluster`. The demo requests each server's report itself, so the page shows both
+//! sides of a partition.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout};
+
+use super::upstream::get_json;
+use crate::demo::lab::Lab;
+use crate::demo::layout::Place;
+use crate::demo::network::State;
+use crate::demo::timeline::now_ms;
+
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What each server has last said about itself, and when. It remains after the server has stopped.
+#[derive(Default)]
+pub(super) struct Reports(RefCell<BTreeMap<String, (Instant, Value)>>);
+
+impl Reports {
+    pub(super) async fn gather(&self, lab: &Lab) -> Value {
+        let faults = lab.faults();
+        let member = async |place: &Place| {
+            let state = match faults.state(&place.id) {
+                State::Running if self.refresh(place).await.is_some() => "up",
+                State::Running => "unreachable",
+                State::Paused => "paused",
+                State::Stopped => "stopped",
+            };
+            self.member(place, state)
+        };
+        let members = join_all(lab.layout.servers.iter().map(member)).await;
+        json!({
+            "cluster": "demo",
+            "server": null,
+            "time_ms": now_ms(),
+            "members": members,
+            "events": lab.timeline.events(),
+            "demo": {
+                "slow": faults.is_slow,
+                "partition": Some(&faults.sides).filter(|sides| !sides.is_empty()),
+                "stopped_clocks": faults.stopped_clocks,
+            },
+        })
+    }
+
+    /// The term that a server led according to its last report.
+    pub(super) fn led(&self, id: &str) -> Option<u64> {
+        let reports = self.0.borrow();
+        let report = reports.get(id)?.1.get("report")?;
+        report.get("role").filter(|role| *role == "leader").and(report.get("term")?.as_u64())
+    }
+
+    async fn refresh(&self, place: &Place) -> Option<()> {
+        let cluster = timeout(REPORT_TIMEOUT, get_json(place.http, "/v1/cluster?local"));
+        let cluster = cluster.await.ok()??;
+        let mut members = cluster.get("members")?.as_array()?.iter();
+        let own = members.find(|it| it.get("report").is_some_and(Value::is_object))?;
+        self.0.borrow_mut().insert(place.id.clone(), (Instant::now(), own.clone()));
+        Some(())
+    }
+
+    fn member(&self, place: &Place, state: &str) -> Value {
+        let reports = self.0.borrow();
+        let last = reports.get(&place.id);
+        json!({
+            "id": place.id,
+            "kind": last.and_then(|(_, own)| own.get("kind")?.as_str()).unwrap_or("voter"),
+            "address": place.address.to_string(),
+            "http": format!("http://{}", place.http),
+            "state": state,
+            "age_ms": last.map(|(time, _)| time.elapsed().as_millis()),
+            "report": last.and_then(|(_, own)| own.get("report")),
+        })
+    }
+}

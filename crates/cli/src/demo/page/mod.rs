@@ -1,0 +1,195 @@
+//! The demo's web server. It belongs to the demo's own process, so the page outlives every server.
+//!
+//! | request | response |
+//! |---|---|
+//! | `GET /`, `/ui/*` | the files of the web UI |
+//! | `GET /v1/cluster` | every server's own report, the faults and the timeline (`cluster.rs`) |
+//! | `POST /demo/command` | runs the experiment in the body |
+//! | `GET /demo/messages` | the Raft messages, as server-sent events |
+//! | anything else | is passed to the leader, or to the server in `Kvctl-Server` (`upstream.rs`) |
+//!
+//! The timeline shows keys and values, and the demo knows no users. Once auth has been enabled, the
+//! page is therefore only a proxy for the servers' own page.
+
+mod cluster;
+mod upstream;
+
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use serde_json::{Value, json};
+use tokio::net::{TcpListener, lookup_host};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::task::spawn_local;
+use tokio::time::{sleep, timeout};
+
+use self::cluster::Reports;
+use super::experiment::Experiment;
+use super::lab::Lab;
+use super::layout::free_port;
+use crate::exit::Exit;
+use crate::failure::Failure;
+
+const USUAL_PORT: u16 = 8080;
+const COMMAND_BYTES_MAX: usize = 1024;
+const COMMAND_READ_TIMEOUT: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The pause after `accept` has failed, as it does without free file descriptors.
+const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+type Response = hyper::Response<UnsyncBoxBody<Bytes, hyper::Error>>;
+
+pub(super) struct Page {
+    listener: TcpListener,
+    url: String,
+}
+
+impl Page {
+    /// Listens on `address`, or else on `host`.
+    pub(super) async fn bind(address: Option<&str>, host: Ipv4Addr) -> Result<Page, Failure> {
+        let address =
+            address.map_or_else(|| free_port(host, USUAL_PORT).to_string(), str::to_owned);
+        let failed = |error| {
+            Failure::new(Exit::Unexpected, format!("cannot listen on {address}: {error}"))
+                .hint("choose another address for the page with --http")
+        };
+        let resolved: Vec<_> = lookup_host(&address).await.map_err(failed)?.collect();
+        if !resolved.iter().all(|it| it.ip().is_loopback()) {
+            return Err(Failure::usage(format!("{address} is not a loopback address"))
+                .detail("the page has no login, and controls processes on this machine")
+                .hint("use --http 127.0.0.1:8080, and reach it with: ssh -L 8080:127.0.0.1:8080"));
+        }
+        let listener = TcpListener::bind(resolved.as_slice()).await.map_err(failed)?;
+        let url = format!("http://{}/", listener.local_addr().map_err(failed)?);
+        Ok(Page { listener, url })
+    }
+
+    pub(super) fn url(&self) -> &str {
+        &self.url
+    }
+
+    pub(super) async fn serve(self, lab: Rc<Lab>) {
+        let site = Rc::new(Site { lab, reports: Reports::default() });
+        loop {
+            let Ok((stream, _)) = self.listener.accept().await else {
+                sleep(ACCEPT_RETRY_INTERVAL).await;
+                continue;
+            };
+            let site = Rc::clone(&site);
+            let service = service_fn(move |request| {
+                let site = Rc::clone(&site);
+                async move { Ok::<_, Infallible>(site.respond(request).await) }
+            });
+            // Without this, the animation would lag behind the messages.
+            let _ = stream.set_nodelay(true);
+            let mut builder = http1::Builder::new();
+            builder.timer(TokioTimer::new());
+            spawn_local(builder.serve_connection(TokioIo::new(stream), service));
+        }
+    }
+}
+
+struct Site {
+    lab: Rc<Lab>,
+    reports: Reports,
+}
+
+impl Site {
+    async fn respond(&self, request: Request<Incoming>) -> Response {
+        let (head, body) = request.into_parts();
+        if let Err((status, reason)) = kvhttp::check_loopback_request(&head) {
+            return error(status, &Failure::from_text(Exit::Refused, &reason));
+        }
+        let (method, path) = (&head.method, head.uri.path());
+        if let Some(file) = kvhttp::ui_file(path).filter(|_| method == Method::GET) {
+            return file.map(whole);
+        }
+        let has_auth = self.lab.timeline.has_seen_auth();
+        match (method, path) {
+            (_, "/demo/command" | "/demo/messages") if has_auth => {
+                let failure = Failure::new(Exit::Refused, "auth has been enabled in this demo");
+                error(StatusCode::FORBIDDEN, &failure.hint("run experiments in the demo's shell"))
+            }
+            (&Method::POST, "/demo/command") => match self.run_command(body).await {
+                Ok(output) => json(StatusCode::OK, &json!({ "output": output })),
+                Err(it) if it.exit() == Exit::Usage => error(StatusCode::BAD_REQUEST, &it),
+                Err(it) => error(StatusCode::CONFLICT, &it),
+            },
+            (&Method::GET, "/demo/messages") => self.messages(),
+            (&Method::GET, "/v1/cluster") if !has_auth => {
+                json(StatusCode::OK, &self.reports.gather(&self.lab).await)
+            }
+            _ => upstream::pass(&self.lab, &self.reports, Request::from_parts(head, body)).await,
+        }
+    }
+
+    async fn run_command(&self, body: Incoming) -> Result<String, Failure> {
+        let body = timeout(COMMAND_READ_TIMEOUT, Limited::new(body, COMMAND_BYTES_MAX).collect());
+        let line = body.await.ok().and_then(Result::ok).ok_or_else(|| {
+            Failure::usage(format!("the body must be a line of at most {COMMAND_BYTES_MAX} bytes"))
+        })?;
+        let line = String::from_utf8_lossy(&line.to_bytes()).into_owned();
+        let experiment = Experiment::parse(&line.split_whitespace().collect::<Vec<_>>())?;
+        let output = self.lab.run(experiment).await?;
+        self.lab.timeline.announce("page", &output);
+        Ok(output)
+    }
+
+    fn messages(&self) -> Response {
+        let greeting = Some(": subscribed\n\n".to_owned());
+        let state = (greeting, self.lab.network.messages.subscribe());
+        let events = stream::unfold(state, async |(greeting, mut messages)| {
+            let text = match greeting {
+                Some(greeting) => greeting,
+                None => match timeout(KEEP_ALIVE_INTERVAL, messages.recv()).await {
+                    Ok(Ok(message)) => format!("data: {message}\n\n"),
+                    Ok(Err(RecvError::Closed)) => return None,
+                    Ok(Err(RecvError::Lagged(_))) | Err(_) => ": keep-alive\n\n".to_owned(),
+                },
+            };
+            Some((Ok(Frame::data(Bytes::from(text))), (None, messages)))
+        });
+        typed(StatusCode::OK, "text/event-stream", StreamBody::new(events).boxed_unsync())
+    }
+}
+
+fn whole(bytes: Bytes) -> UnsyncBoxBody<Bytes, hyper::Error> {
+    Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
+}
+
+fn json(status: StatusCode, value: &Value) -> Response {
+    typed(status, "application/json", whole(format!("{value}\n").into()))
+}
+
+/// An error in the format of the REST API.
+fn error(status: StatusCode, failure: &Failure) -> Response {
+    let (kind, message) = (failure.exit().name(), failure.to_string().replace("\n  ", "\n"));
+    json(status, &json!({ "error": { "kind": kind, "message": message } }))
+}
+
+fn typed(
+    status: StatusCode,
+    content_type: &'static str,
+    body: UnsyncBoxBody<Bytes, hyper::Error>,
+) -> Response {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}

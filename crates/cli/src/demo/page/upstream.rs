@@ -1,0 +1,84 @@
+//! The page's requests to the HTTP addresses of the demo's servers.
+
+use std::error::Error;
+use std::net::SocketAddrV4;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Empty};
+use hyper::body::{Body, Incoming};
+use hyper::client::conn::http1::handshake;
+use hyper::header::HOST;
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use tokio::net::TcpStream;
+use tokio::task::spawn_local;
+
+use super::cluster::Reports;
+use super::{Response, error};
+use crate::demo::lab::Lab;
+use crate::demo::layout::Place;
+use crate::demo::network::State;
+use crate::exit::Exit;
+use crate::failure::Failure;
+
+/// The header that names the server for a request.
+const SERVER_HEADER: &str = "kvctl-server";
+
+/// Passes a request to a server, and returns its response as a stream.
+pub(super) async fn pass(lab: &Lab, reports: &Reports, request: Request<Incoming>) -> Response {
+    let named = request.headers().get(SERVER_HEADER).map(|id| id.to_str().unwrap_or_default());
+    let place = match choose(lab, reports, named) {
+        Ok(place) => place,
+        Err(it) if it.exit() == Exit::Usage => return error(StatusCode::BAD_REQUEST, &it),
+        Err(it) => return error(StatusCode::SERVICE_UNAVAILABLE, &it),
+    };
+    let id = &place.id;
+    let Ok(stream) = TcpStream::connect(place.http).await else {
+        let failure = Failure::new(Exit::Unreachable, format!("cannot connect to {id}"));
+        return error(StatusCode::SERVICE_UNAVAILABLE, &failure);
+    };
+    match send(stream, request).await {
+        Ok(response) => response.map(BodyExt::boxed_unsync),
+        Err(_) => {
+            let text = format!("{id} closed the connection; a write may have been applied");
+            error(StatusCode::GATEWAY_TIMEOUT, &Failure::new(Exit::Unknown, text))
+        }
+    }
+}
+
+/// Any server handles any request, but only one with a majority succeeds.
+fn choose<'a>(lab: &'a Lab, reports: &Reports, named: Option<&str>) -> Result<&'a Place, Failure> {
+    let faults = lab.faults();
+    let unreachable = |text: String| Failure::new(Exit::Unreachable, text);
+    if let Some(id) = named {
+        let place = lab.layout.find(id)?;
+        return match faults.state(id) {
+            State::Running => Ok(place),
+            State::Paused => Err(unreachable(format!("{id} is paused"))),
+            State::Stopped => Err(unreachable(format!("{id} is not running"))),
+        };
+    }
+    let running = lab.layout.servers.iter().filter(|it| faults.state(&it.id) == State::Running);
+    let best = running.max_by_key(|it| (lab.has_majority(&faults, &it.id), reports.led(&it.id)));
+    best.ok_or_else(|| unreachable("no server is running".to_owned()))
+}
+
+/// Returns the JSON document at `path`, or `None` after any error.
+pub(super) async fn get_json(address: SocketAddrV4, path: &str) -> Option<Value> {
+    let request = Request::get(path).header(HOST, address.to_string());
+    let request = request.body(Empty::<Bytes>::new()).ok()?;
+    let response = send(TcpStream::connect(address).await.ok()?, request).await.ok()?;
+    serde_json::from_slice(&response.into_body().collect().await.ok()?.to_bytes()).ok()
+}
+
+async fn send<B>(stream: TcpStream, request: Request<B>) -> hyper::Result<hyper::Response<Incoming>>
+where
+    B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + 'static,
+{
+    // Without this, a body could wait for the acknowledgement of its header.
+    let _ = stream.set_nodelay(true);
+    let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
+    spawn_local(connection);
+    sender.send_request(request).await
+}
