@@ -76,6 +76,7 @@ impl Host for Server {
             }
             Inspection::Details => Report::Details(Box::new(self.detail_report())),
             Inspection::Metrics => Report::Metrics(Box::new(self.metrics())),
+            Inspection::Overview(reports) => Report::Overview(self.overview(reports)),
             Inspection::Log { from, limit } => Report::Log(self.log_entries(from, limit)?),
         })
     }

@@ -104,7 +104,7 @@ impl Server {
         members
     }
 
-    fn seen(&self, member: node::Member, address: &str, kind: MemberKind) -> Member {
+    pub(super) fn seen(&self, member: node::Member, address: &str, kind: MemberKind) -> Member {
         let last_contact = self.peers.last_contact(member.id).map(|at| at.elapsed());
         Member {
             id: member.id.to_string(),

@@ -48,7 +48,8 @@ impl Operation {
                     Inspection::Status
                     | Inspection::Features
                     | Inspection::Certificates
-                    | Inspection::Details,
+                    | Inspection::Details
+                    | Inspection::Overview(_),
                 )
                 | Admin::Cluster(_) => Need::AnyUser,
                 Admin::Inspect(Inspection::Log { .. } | Inspection::Metrics)

@@ -54,10 +54,13 @@ pub use host::{Host, SendError};
 pub use members::member_number;
 pub use raft::node::{Reservation, ReservedRole};
 pub use request::{
-    Admin, Inspection, NumberedChange, Operation, Proposal, REQUEST_OVERHEAD_BYTES, Request,
-    Requester, Routing, Scope,
+    Admin, Inspection, NumberedChange, Operation, PeerReports, Proposal, REQUEST_OVERHEAD_BYTES,
+    Request, Requester, Routing, Scope,
 };
-pub use response::{ClusterReport, MemberReport, Report, Response, ResponseBody, TxnResults};
+pub use response::{
+    ClusterReport, MemberOverview, MemberReport, MemberState, Overview, Report, Response,
+    ResponseBody, TxnResults,
+};
 pub use state::{Service, ServiceOptions};
 pub(crate) use {
     admin::parse_id, refusal::awaited_members, refusal::role_of, request::TIMEOUT_MAX,

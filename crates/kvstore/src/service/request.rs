@@ -149,6 +149,8 @@ pub enum Inspection {
     Details,
     /// Its metrics.
     Metrics,
+    /// The members of its cluster, each with its own report.
+    Overview(PeerReports),
     /// Entries of its own log, committed or not.
     Log {
         /// The first index.
@@ -156,6 +158,17 @@ pub enum Inspection {
         /// The maximum number of entries.
         limit: u32,
     },
+}
+
+/// Which reports of other members an overview has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerReports {
+    /// None.
+    Omit,
+    /// The last ones that have arrived.
+    Cached,
+    /// The same. The server also requests new ones, unless it has just done so.
+    Request,
 }
 
 /// A command that has been validated. Only such a command can be proposed.

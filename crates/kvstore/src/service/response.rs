@@ -1,6 +1,7 @@
 //! What the service returns.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft::node::{Index, Member, NodeId, Reservation, SnapshotPoint, Term};
@@ -14,7 +15,8 @@ use crate::store::{Action, Applied, FeatureLevel, PageBudget, Rejection, Revisio
 use crate::wire::details::DetailReport;
 use crate::wire::lease::LeasePage;
 use crate::wire::query::FeatureReport;
-use crate::wire::response::{LogEntries, StatusReport};
+use crate::wire::response::{self, LogEntries, StatusReport};
+use crate::wire::server_report::ServerReport;
 use crate::wire::tls::CertificateReport;
 
 /// The result of a request.
@@ -67,6 +69,47 @@ pub enum Report {
     Log(LogEntries),
     /// The metrics of the server.
     Metrics(Box<ServerMetrics>),
+    /// The members with their own reports.
+    Overview(Overview),
+}
+
+/// The members of a cluster with their own reports.
+#[derive(Debug)]
+pub struct Overview {
+    /// The report of this server.
+    pub own: Arc<ServerReport>,
+    /// The members and the servers that wait to join, by ID. This server is always among them. An
+    /// ID occurs twice while a server with a new data directory replaces its predecessor.
+    pub members: Vec<MemberOverview>,
+}
+
+impl Overview {
+    /// How long a requested report is worth waiting for.
+    pub const WAIT_MAX: Duration = Duration::from_millis(300);
+}
+
+/// One member in an [`Overview`].
+#[derive(Debug)]
+pub struct MemberOverview {
+    /// The member as this server lists it.
+    pub listed: response::Member,
+    /// Whether this server reaches it.
+    pub state: MemberState,
+    /// Whether a new report was requested and should arrive soon.
+    pub is_awaited: bool,
+    /// The age of its last report, and that report.
+    pub report: Option<(Duration, Arc<ServerReport>)>,
+}
+
+/// Whether a server reaches a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberState {
+    /// It is connected, and responds to requests for reports.
+    Up,
+    /// It is not connected, or does not respond.
+    Unreachable,
+    /// It is connected, but its protocol version has no reports.
+    Unsupported,
 }
 
 /// What a server knows of its cluster.

@@ -32,6 +32,9 @@ pub mod query;
 pub mod read_txn;
 pub mod request;
 pub mod response;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod server_report;
 pub mod snapshot;
 #[cfg(test)]
 #[cfg(feature = "server")]

@@ -224,7 +224,7 @@ impl Native {
                 Report::Details(report) => return clients.respond(client, id, &*report),
                 Report::Log(entries) => return clients.respond(client, id, &entries),
                 // No frame requests them.
-                Report::Metrics(_) => return,
+                Report::Metrics(_) | Report::Overview(_) => return,
             },
             ResponseBody::Snapshot(snapshot) => return self.send_snapshot(client, id, *snapshot),
             ResponseBody::MembersChanged(commit) => {

@@ -37,7 +37,7 @@ impl Record {
         format!("{{{}}}", members.join(","))
     }
 
-    fn unix_time(&self) -> Duration {
+    pub(super) fn unix_time(&self) -> Duration {
         self.time.duration_since(UNIX_EPOCH).unwrap_or_default()
     }
 

@@ -7,8 +7,10 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::sleep;
 
+use super::recent::RecentEvents;
 use super::record::Record;
 use super::repeats::Repeats;
+use crate::wire::server_report::RecentEvent;
 
 /// The most records that wait for a subscriber.
 const BACKLOG_MAX: usize = 256;
@@ -27,6 +29,7 @@ struct State {
     server: String,
     sink: Box<dyn Fn(&Record) + Send>,
     repeats: Repeats,
+    recent: RecentEvents,
     /// `None` once the server has stopped.
     subscribers: Option<broadcast::Sender<Arc<Record>>>,
 }
@@ -39,6 +42,7 @@ impl Logger {
             server: server.to_owned(),
             sink: Box::new(sink),
             repeats: Repeats::default(),
+            recent: RecentEvents::default(),
             subscribers: Some(broadcast::Sender::new(BACKLOG_MAX)),
         })))
     }
@@ -79,16 +83,22 @@ impl Logger {
         LogFeed { server: state.server.clone(), subscribers }
     }
 
+    /// The recent Raft events, oldest first.
+    pub(in crate::server) fn recent_events(&self) -> Vec<RecentEvent> {
+        self.state().recent.to_vec()
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
-    fn publish(&self, records: impl IntoIterator<Item = Record>) {
+    fn publish(&mut self, records: impl IntoIterator<Item = Record>) {
         for mut record in records {
             (record.time, record.server) = (SystemTime::now(), self.server.clone());
             (self.sink)(&record);
+            self.recent.add(&record);
             if let Some(sender) = self.subscribers.as_ref().filter(|it| it.receiver_count() > 0) {
                 // The last subscriber may have left since the check.
                 let _ = sender.send(Arc::new(record));

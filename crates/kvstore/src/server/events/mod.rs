@@ -15,6 +15,7 @@ mod logger;
 pub(super) mod members;
 mod node;
 pub(super) mod process;
+mod recent;
 mod record;
 mod repeats;
 mod replication;

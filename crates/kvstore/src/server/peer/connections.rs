@@ -20,6 +20,7 @@ use super::other_program::OtherProgram;
 use super::snapshot_channel::SnapshotChannel;
 use crate::metrics::PeerTraffic;
 use crate::service::{ForwardMessage, SendError};
+use crate::wire::server_report::{self, ReportMessage};
 use crate::wire::{forward, peer};
 
 /// How long a connection is kept that is needed no more.
@@ -235,6 +236,26 @@ impl PeerConnections {
         let bytes = open.queue(|out| forward::encode(out, open.session.recipient(), message));
         connection.sent_bytes.update(|sent| sent + bytes);
         Ok(())
+    }
+
+    /// Whether a member's protocol version has reports. `None` without a connection to it.
+    pub(super) fn accepts_reports(&self, member: Member) -> Option<bool> {
+        // Reports and forwarding began with the same version.
+        Some(self.to_member(member)?.open.borrow().as_ref()?.session.accepts_forwarding())
+    }
+
+    /// Sends a report or a request for one, unless the member cannot receive it now.
+    pub(super) fn send_report_message(&self, to: Member, message: &ReportMessage) {
+        if self.accepts_reports(to) == Some(true)
+            && let Some(connection) = self.to_member(to)
+            && let Some(open) = connection.open.borrow().as_ref()
+            && open.socket.queued_bytes() <= QUEUED_BYTES_MAX
+        {
+            let recipient = open.session.recipient();
+            let bytes = open.queue(|out| server_report::encode(out, recipient, message));
+            connection.sent_bytes.update(|sent| sent + bytes);
+            open.flush();
+        }
     }
 
     /// Queues a message about a snapshot on the connection that is for them.

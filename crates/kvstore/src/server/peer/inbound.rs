@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use raft::bootstrap::{BootstrapStatus, ClusterInfo};
 use raft::driver::Input;
-use raft::node::{self, Envelope, Message, NodeId, Term};
+use raft::node::{self, Envelope, Member, Message, NodeId, Term};
 use raft::replica::SnapshotEnvelope;
 use tokio::time::Instant;
 
@@ -19,13 +19,12 @@ use crate::peer_identity::{Decision, HandshakeError, PeerSession};
 use crate::server::error::ServeError;
 use crate::server::state::{Phase, Server, SharedServer};
 use crate::server::warnings::PeerWarning;
-use crate::service::ForwardMessage;
 use crate::store::FeatureLevel;
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::handshake::{PeerHello, Refused, RefusedReason};
 use crate::wire::peer::{self, PeerMessage, Recipient};
-use crate::wire::{DecodeError, forward};
+use crate::wire::{DecodeError, forward, server_report};
 
 /// Reads the messages of a server that has connected, until it hangs up. If it led, it may have
 /// crashed.
@@ -110,7 +109,12 @@ async fn read_each(
             let unreadable = |error| unreadable(server, &connection.session, error);
             let stays_open = if frame.kind == forward::FORWARD {
                 let (to, message) = forward::decode(&frame, keep).map_err(unreadable)?;
-                accept_forwarded(server, connection, to, message).await
+                let handle = |it: &mut Server, from| it.inbox.push_forwarded(from, message);
+                accept_addressed(server, connection, to, handle).await
+            } else if frame.kind == server_report::SERVER_REPORT {
+                let (to, message) = server_report::decode(&frame).map_err(unreadable)?;
+                let handle = |it: &mut Server, from| it.on_report_message(from, message);
+                accept_addressed(server, connection, to, handle).await
             } else {
                 let message = peer::decode_keeping(&frame, &mut { keep }).map_err(unreadable)?;
                 check(&message)?;
@@ -171,13 +175,13 @@ async fn decide_verified(
     }
 }
 
-/// Passes a forwarded message to the service if its sender is verified. False if the connection is
-/// to be closed.
-async fn accept_forwarded(
+/// Calls `handle` with the sender of a forwarded message or a report message, if that sender is
+/// verified. False if the connection is to be closed.
+async fn accept_addressed(
     server: &SharedServer,
     connection: &OpenConnection,
     to: Recipient,
-    message: ForwardMessage,
+    handle: impl FnOnce(&mut Server, Member),
 ) -> bool {
     match server.borrow().permission(connection) {
         Permission::Member => {}
@@ -190,7 +194,7 @@ async fn accept_forwarded(
         None => Decision::Ignore,
     };
     match decide_verified(server, session, decide).await {
-        Verdict::Accept => server.borrow_mut().inbox.push_forwarded(session.member, message),
+        Verdict::Accept => handle(&mut server.borrow_mut(), session.member),
         Verdict::Ignore => {}
         Verdict::Close => return false,
     }

@@ -13,6 +13,7 @@
 //! - `rollback.rs` is what happens when others report that this server's directory is an older
 //!   copy.
 //! - `relocate.rs` lets a server come back whose address has changed.
+//! - `overview.rs` exchanges the reports of the cluster overview (`report_cache.rs`).
 //! - `snapshots.rs` has the connections for snapshots (`snapshot_channel.rs`).
 
 mod authorize;
@@ -29,8 +30,10 @@ mod member_reports;
 mod open_connection;
 mod other_program;
 pub(super) mod outbound;
+mod overview;
 pub(super) mod relocate;
 mod relocation;
+mod report_cache;
 mod rollback;
 mod snapshot_channel;
 pub(super) mod snapshots;
@@ -52,6 +55,7 @@ use self::connections::PeerConnections;
 pub(super) use self::credential::PeerCredential;
 use self::join_requests::{JoinRequest, JoinRequests};
 use self::relocation::Relocation;
+use self::report_cache::ReportCache;
 use self::trusted_addresses::TrustedAddresses;
 use crate::metrics::PeerTraffic;
 use crate::peer_identity::{KnownPeers, SILENCE_MAX};
@@ -75,6 +79,7 @@ pub(super) struct Peers {
     snapshot_connection_count: u32,
     /// Whether this server and its cluster find each other.
     relocation: Relocation,
+    reports: ReportCache,
     /// The sockets that are read, whichever side has connected.
     sockets: Vec<Weak<BufferedSocket>>,
     /// Forwarded messages are queued and have not been written.
