@@ -2,6 +2,8 @@
 //! the examples of its manual page.
 
 mod bad_input;
+mod cluster;
+mod delimiter;
 mod faults;
 mod keys;
 mod pages;

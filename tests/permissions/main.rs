@@ -41,6 +41,8 @@ fn main() -> ExitCode {
         rest_matrix::every_route_and_parameter_has_a_case,
         rest_matrix::rest_allows_exactly_the_permitted_callers,
         rest_matrix::passwords_tokens_and_certificates_identify_the_same_users,
+        rest_matrix::only_root_sees_commands_in_the_cluster_overview,
+        rest_matrix::a_user_sees_its_own_permissions,
         rest_matrix::basic_auth_writes_nothing_to_the_log,
         rest_matrix::a_revocation_ends_streams_and_cursors,
         binary_matrix::every_frame_kind_and_variant_has_a_case,

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use h2::RecvStream;
 use serde_json::{Value, json};
+use verify::cluster::eventually;
 
-use crate::fixture::{Fixture, base64, key};
+use crate::fixture::{Fixture, LIMIT, base64, key, range, with};
 use crate::http_client::{Client, next_text};
 use crate::rules::Need::{Read, ReadWrite, Root, User, Write};
 use crate::rules::Span::{Narrow, Wide};
@@ -40,6 +41,13 @@ fn cases() -> Vec<Case> {
         ("GET", "/v1/kv", None, Root.after(keys)),
         ("GET", "/v1/kv?prefix=k/a&limit=1", None, Read(Narrow).into()),
         ("GET", "/v1/kv?prefix=k/&keys_only&stale&rev={rev}", None, Read(Wide).into()),
+        ("GET", "/v1/kv?delimiter=/", None, Root.into()),
+        ("GET", "/v1/kv?prefix=k/&delimiter=a", None, Read(Wide).into()),
+        ("GET", "/v1/kv?key=k/a", None, Read(Narrow).into()),
+        ("GET", "/v1/kv?start=k/a&end=k/b", None, Read(Narrow).into()),
+        ("GET", "/v1/kv?prefix=k/&end=k/b", None, Read(Narrow).into()),
+        ("GET", "/v1/kv?prefix=k/&start=a&end=z", None, Read(Wide).into()),
+        ("GET", "/v1/kv?start=k/a", None, Root.into()),
         ("GET", "/v1/kv?cursor={cursor}", None, Read(Wide).into()),
         ("GET", "/v1/history", None, Root.into()),
         ("GET", "/v1/history?key=k/a&limit=1", None, Read(Narrow).into()),
@@ -51,6 +59,9 @@ fn cases() -> Vec<Case> {
         ("GET", "/v1/watch?key=k/b&rev=99999999999", None, Read(Wide).failing("future")),
         ("GET", "/v1/watch?prefix=k/&after={rev}.1", None, Read(Wide).into()),
         ("GET", "/v1/status", None, User.into()),
+        ("GET", "/v1/cluster", None, User.into()),
+        ("GET", "/v1/cluster?local", None, User.into()),
+        ("GET", "/v1/user", None, User.into()),
         ("GET", "/v1/events", None, Root.into()),
     ]
 }
@@ -147,6 +158,48 @@ pub(crate) fn passwords_tokens_and_certificates_identify_the_same_users(fixture:
     }
     let twice = with(&token).with_header("authorization", &token);
     assert_eq!(twice.get(fixture, "/v1/status").0, 400);
+}
+
+pub(crate) fn only_root_sees_commands_in_the_cluster_overview(fixture: &mut Fixture) {
+    fixture.put_keys();
+    let (_, follower) = fixture.leader_and_follower();
+    // The request of `root` comes first, and fills the server's cache of commands.
+    for (who, sees_commands) in [(Who::Root, true), (Who::Reader, false)] {
+        let client = Client::of(fixture, follower, who);
+        let text = eventually("the reports of all members", LIMIT, || {
+            let overview = get_json(fixture, &client, "/v1/cluster");
+            let mut members = overview["members"].as_array()?.iter();
+            let text = overview.to_string();
+            let has_reports = members.all(|it| it["report"]["log"].is_array());
+            (has_reports && (text.contains("k/a") || !sees_commands)).then_some(text)
+        });
+        assert_eq!(text.contains("\"command\""), sees_commands, "{text}");
+    }
+    assert_eq!(Client::connect(fixture, follower, None).get(fixture, "/").0, 200);
+}
+
+pub(crate) fn a_user_sees_its_own_permissions(fixture: &mut Fixture) {
+    for (permission, kind) in [
+        (range("\0", "\0"), "READ"),
+        (key("a"), "WRITE"),
+        (range("b/", "b0"), "READWRITE"),
+        (with(key("c"), "range_end", base64(b"\xfe")), "READ"),
+        (range("d", "\0"), "READ"),
+    ] {
+        fixture.add_user("varied", Some(with(permission, "permType", kind)));
+    }
+    let client = basic(Client::connect(fixture, "s2", None), "varied", "varied");
+    let permissions = json!([
+        { "access": "read", "key": "", "range_end": null, "prefix": true },
+        { "access": "write", "key": "a", "prefix": false },
+        { "access": "readwrite", "key": "b/", "range_end": "b0", "prefix": true },
+        { "access": "read", "key": "c", "range_end_hex": "fe", "prefix": false },
+        { "access": "read", "key": "d", "range_end": null, "prefix": false },
+    ]);
+    let expected =
+        json!({ "auth": true, "name": "varied", "root": false, "permissions": permissions });
+    assert_eq!(get_json(fixture, &client, "/v1/user"), expected);
+    assert_eq!(get_json(fixture, &Client::of(fixture, "s2", Who::Root), "/v1/user")["root"], true);
 }
 
 pub(crate) fn basic_auth_writes_nothing_to_the_log(fixture: &mut Fixture) {

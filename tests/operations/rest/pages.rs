@@ -7,7 +7,12 @@ use crate::harness::Gateway;
 
 /// Follows the cursors of a request, and calls `between` after each page. Returns the items of
 /// each page.
-fn pages(server: Gateway, url: &str, items: &str, between: impl Fn()) -> Vec<Vec<Value>> {
+pub(super) fn pages(
+    server: Gateway,
+    url: &str,
+    items: &str,
+    between: impl Fn(),
+) -> Vec<Vec<Value>> {
     let (mut pages, mut cursor) = (Vec::new(), String::new());
     loop {
         let page = get(server, &format!("{url}&cursor={cursor}"));

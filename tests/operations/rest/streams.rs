@@ -57,6 +57,8 @@ fn streams_end_when_their_token_expires() {
     cluster.kvctl(&["auth", "enable"]).expect_code(0);
     let mut anonymous = server.send("GET", "/v1/watch", "", "");
     assert!(anonymous.header("www-authenticate").unwrap().starts_with("Basic "));
+    let mut script = server.send("GET", "/v1/user", "X-Requested-With: fetch\r\n", "");
+    assert_eq!(script.header("www-authenticate").unwrap(), "Bearer realm=\"kvctl\"");
     let login = json!({ "name": "root", "password": "secret" });
     let token = server.call("/v3/auth/authenticate", &login)["token"].clone();
     let header = format!("Authorization: Bearer {}\r\n", token.as_str().unwrap());

@@ -7,7 +7,7 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use kvstore::frontend::token_caller;
-use kvstore::service::{Caller, Scope};
+use kvstore::service::{Admin, Caller, Inspection, Report, ResponseBody, Scope};
 use kvstore::store::{FeatureLevel, Keys, View};
 use kvstore::wire::request::Consistency;
 
@@ -63,6 +63,16 @@ impl Context {
     ) -> Result<Arc<View>, Error> {
         let Context { call, .. } = self;
         Ok(call.handle().read(call.caller(), needs, keys.clone().into(), call.timeout()).await?)
+    }
+
+    /// Returns a report on this server, if the caller may see it.
+    pub(super) async fn inspect(&self, inspection: Inspection) -> Result<Report, Error> {
+        let Context { call, .. } = self;
+        let inspect = Admin::Inspect(inspection);
+        match call.handle().admin(call.caller(), inspect, call.timeout()).await?.body {
+            ResponseBody::Report(report) => Ok(*report),
+            _ => Err(Error::unexpected("the server returned no report")),
+        }
     }
 
     /// Fails if the token of a stream has expired since the stream began. The store knows only the

@@ -12,6 +12,7 @@ use kvstore::store::command::CommandLimits;
 use kvstore::store::{HistoryPosition, Keys};
 use serde::{Deserialize, Serialize};
 
+use super::delimiter::Delimiter;
 use super::error::{Error, quoted};
 use super::url::decimal;
 
@@ -35,6 +36,8 @@ pub(super) enum Position {
     AfterKey(Bytes),
     /// In a history, after the first `skip` selected changes that follow `from`.
     Change { from: HistoryPosition, skip: usize },
+    /// In a list with a delimiter, at this key.
+    AtKey { key: Bytes, delimiter: Delimiter },
 }
 
 impl Cursor {
@@ -45,11 +48,14 @@ impl Cursor {
     pub(super) fn decode(text: &[u8]) -> Result<Cursor, Error> {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|_| Cursor::invalid())?;
         match postcard::take_from_bytes::<Cursor>(&bytes) {
-            Ok((cursor, [])) if cursor.keys.validate(&CommandLimits::default()).is_ok() => {
-                Ok(cursor)
-            }
+            Ok((cursor, [])) if cursor.is_valid() => Ok(cursor),
             _ => Err(Cursor::invalid()),
         }
+    }
+
+    fn is_valid(&self) -> bool {
+        self.keys.validate(&CommandLimits::default()).is_ok()
+            && !matches!(&self.position, Position::AtKey { delimiter, .. } if !delimiter.is_valid())
     }
 
     pub(super) fn invalid() -> Error {

@@ -7,14 +7,18 @@
 //! | file | contents |
 //! |---|---|
 //! | `routes.rs` | the methods, paths and parameters |
-//! | `url.rs`, `headers.rs`, `preconditions.rs`, `cursor.rs` | the parsers |
+//! | `url.rs`, `headers.rs`, `preconditions.rs`, `cursor.rs`, `delimiter.rs` | the parsers |
 //! | `context.rs` | a parsed request, and its caller |
-//! | `get.rs`, `write.rs`, `pages.rs`, `status.rs` | the handlers with one response |
+//! | `get.rs`, `write.rs`, `pages.rs` | the handlers for keys |
+//! | `status.rs`, `cluster.rs`, `commands.rs`, `user.rs` | reports on the cluster and the caller |
 //! | `watch.rs`, `events.rs`, `sse.rs` | the handlers with server-sent events |
 //! | `response.rs`, `error.rs` | response bodies, and errors with their status codes |
 
+mod cluster;
+mod commands;
 mod context;
 mod cursor;
+mod delimiter;
 mod error;
 mod events;
 mod get;
@@ -27,13 +31,14 @@ mod routes;
 mod sse;
 mod status;
 mod url;
+mod user;
 mod watch;
 mod write;
 
 use std::rc::Rc;
 
 use bytes::Bytes;
-use http::header::{ALLOW, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
+use http::header::{ALLOW, CACHE_CONTROL, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode};
 use tokio::task::spawn_local;
@@ -58,6 +63,7 @@ pub(crate) async fn serve(
     head: Parts,
     mut body: RequestBody,
 ) -> Response<ResponseBody> {
+    let is_from_script = head.headers.contains_key("x-requested-with");
     let result = match admitted {
         Ok(()) => route(worker, head, &mut body).await,
         Err((status, reason)) => Err(Error::foreign(status, &reason)),
@@ -65,6 +71,13 @@ pub(crate) async fn serve(
     discard_in_background(worker, body);
     let mut response = result.unwrap_or_else(Error::into_response);
     let headers = response.headers_mut();
+    // A page with its own login form must not make the browser show a password dialog.
+    if let Some(challenge) = headers.get_mut(WWW_AUTHENTICATE)
+        && is_from_script
+        && challenge.as_bytes().starts_with(b"Basic")
+    {
+        *challenge = HeaderValue::from_static(r#"Bearer realm="kvctl""#);
+    }
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     // A browser sends no `Origin` for an image or a script, but does present its certificate.
@@ -93,6 +106,8 @@ async fn route(
         Endpoint::History => pages::history(&context).await,
         Endpoint::Watch => watch::watch(context).await,
         Endpoint::Status => status::status(&context).await,
+        Endpoint::Cluster => cluster::cluster(&context).await,
+        Endpoint::User => user::user(&context).await,
         Endpoint::Events => events::events(context).await,
     }
 }

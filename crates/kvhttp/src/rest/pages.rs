@@ -14,9 +14,11 @@ use serde_json::{Map, Value};
 
 use super::context::Context;
 use super::cursor::{Cursor, Position};
+use super::delimiter::Delimiter;
 use super::error::Error;
 use super::get::view_at;
 use super::response::{self, JSON, Output, borrowed, reserve_versions};
+use super::url::Query;
 use crate::etcd::DropOffThread;
 use crate::json;
 use crate::transport::ResponseBody;
@@ -38,28 +40,62 @@ pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Er
     let content = if is_keys_only { Content::KeysOnly } else { Content::KeysAndValues };
     let (mut page, view, position) =
         Page::open(context, context.query.revision()?, FeatureLevel::BASE).await?;
-    let range = match position {
+    let delimiter = delimiter_of(&context.query, position.as_ref())?;
+    let mut unread = Some(match position {
         None => page.keys.to_range(),
         Some(Position::AfterKey(key)) => page.keys.to_range().above(key),
+        Some(Position::AtKey { key, .. }) => page.keys.to_range().starting_at(key),
         Some(Position::Change { .. }) => return Err(Cursor::invalid()),
-    };
+    });
     let view = view.get().ok_or_else(Error::stopping)?;
     page.output.text("\"entries\":[");
-    let (mut previous, mut next) = (None, None);
-    for step in view.scan(&range, Order::Ascending) {
-        if let Some(key) = previous
-            && (step.entry.is_some() && page.is_full() || page.is_overdue())
-        {
-            next = Some(Position::AfterKey(Bytes::copy_from_slice(key)));
-            break;
-        }
-        page.output.work(STEP_COST_BYTES * (1 + step.later_versions as usize)).await?;
-        if let Some(entry) = step.entry {
+    let mut previous = None;
+    while let Some(range) = unread.take() {
+        for step in view.scan(&range, Order::Ascending) {
+            if let Some(key) = previous
+                && (step.entry.is_some() && page.is_full() || page.is_overdue())
+            {
+                return page.finish(Some(match delimiter {
+                    Some(delimiter) => {
+                        Position::AtKey { key: Bytes::copy_from_slice(step.key), delimiter }
+                    }
+                    None => Position::AfterKey(Bytes::copy_from_slice(key)),
+                }));
+            }
+            previous = Some(step.key);
+            page.output.work(STEP_COST_BYTES * (1 + step.later_versions as usize)).await?;
+            let Some(entry) = step.entry else { continue };
+            if let Some(prefix) = delimiter.as_ref().and_then(|it| it.fold(entry.key)) {
+                let mut item = Map::new();
+                json::json_bytes(&mut item, "prefix", prefix);
+                page.push(item).await?;
+                // A new scan seeks past the prefix, so its other keys cost nothing.
+                unread = range.above_prefix(prefix);
+                break;
+            }
             page.push(json::entry(entry, content)).await?;
         }
-        previous = Some(step.key);
     }
-    page.finish(next)
+    page.finish(None)
+}
+
+/// The delimiter of a list: that of its cursor, or else that of its parameters.
+fn delimiter_of(query: &Query, position: Option<&Position>) -> Result<Option<Delimiter>, Error> {
+    let given = Delimiter::parse(query)?;
+    let continued = match position {
+        None => return Ok(given),
+        Some(Position::AtKey { delimiter, .. }) => Some(delimiter.clone()),
+        Some(_) => None,
+    };
+    let is_repeated =
+        given.as_ref().map(Delimiter::bytes) == continued.as_ref().map(Delimiter::bytes);
+    if query.get("delimiter").is_some() && !is_repeated {
+        return Err(Error::usage(
+            "the cursor is for another delimiter; repeat the parameters of the first page, or \
+             send only the cursor",
+        ));
+    }
+    Ok(continued)
 }
 
 pub(super) async fn history(context: &Context) -> Result<Response<ResponseBody>, Error> {
@@ -69,7 +105,7 @@ pub(super) async fn history(context: &Context) -> Result<Response<ResponseBody>,
     let (from, mut skip) = match position {
         None => (since, 0),
         Some(Position::Change { from, skip }) => (Some(from), skip),
-        Some(Position::AfterKey(_)) => return Err(Cursor::invalid()),
+        Some(Position::AfterKey(_) | Position::AtKey { .. }) => return Err(Cursor::invalid()),
     };
     let view = view.get().ok_or_else(Error::stopping)?;
     let oldest = view.changes(&page.keys, from, NONE)?.oldest;

@@ -11,7 +11,7 @@ use kvstore::store::txn::{Comparison, Operand, Relation, TXN_LIST_MAX};
 use kvstore::wire::auth::Secret;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
-use super::cursor::{Cursor, EventId};
+use super::cursor::{Cursor, EventId, Position};
 use super::headers::{Credentials, prefers_json};
 use super::preconditions::{Preconditions, Verdict};
 use super::routes::{self, ROUTES};
@@ -26,6 +26,9 @@ pub(crate) fn check_parsers(data: &[u8]) {
     }
     let encoded = base64::prelude::BASE64_URL_SAFE_NO_PAD.encode(data);
     for cursor in [data, encoded.as_bytes()].into_iter().flat_map(Cursor::decode) {
+        if let Position::AtKey { key, delimiter } = &cursor.position {
+            assert!(delimiter.fold(key).is_none_or(|prefix| key.starts_with(prefix)));
+        }
         let text = cursor.encode();
         assert_eq!(Cursor::decode(text.as_bytes()).ok(), Some(cursor));
         let mut truncated = (0..text.len().min(64)).filter_map(|end| text.as_bytes().get(..end));
@@ -93,7 +96,7 @@ mod tests {
     use proptest::test_runner::RngSeed;
 
     use super::*;
-    use crate::rest::cursor::Position;
+    use crate::rest::delimiter::Delimiter;
 
     const PIECES: [&str; 32] = [
         "\"3\"",
@@ -148,12 +151,17 @@ mod tests {
 
         #[test]
         fn a_corrupted_cursor_is_rejected_or_decodes(
-            at: Index, byte: u8, number: u64, is_list: bool,
+            at: Index, byte: u8, number: u64, kind in 0..3,
         ) {
             let (revision, keys) = (Revision(number), Keys::Prefix("app/".into()));
-            let position = match is_list {
-                true => Position::AfterKey("app/port".into()),
-                false => Position::Change { from: HistoryPosition::start_of(revision), skip: 2 },
+            let position = match kind {
+                0 => Position::AfterKey("app/port".into()),
+                1 => {
+                    let query = Query::parse("delimiter=/", &["delimiter"]).unwrap();
+                    let delimiter = Delimiter::parse(&query).unwrap().unwrap();
+                    Position::AtKey { key: "app/port".into(), delimiter }
+                }
+                _ => Position::Change { from: HistoryPosition::start_of(revision), skip: 2 },
             };
             let cursor = Cursor { cluster: number, revision, rev: revision, keys, position };
             prop_assert_eq!(&Cursor::decode(cursor.encode().as_bytes()).unwrap(), &cursor);

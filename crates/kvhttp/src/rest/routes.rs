@@ -29,10 +29,12 @@ pub(super) enum Endpoint {
     History,
     Watch,
     Status,
+    Cluster,
+    User,
     Events,
 }
 
-pub(crate) static ROUTES: [RestRoute; 8] = [
+pub(crate) static ROUTES: [RestRoute; 10] = [
     route("GET", "/v1/kv/", Endpoint::Get, &["rev", "stale"]),
     route("PUT", "/v1/kv/", Endpoint::Put, &["ttl", "fence"]),
     route("DELETE", "/v1/kv/", Endpoint::Delete, &["fence"]),
@@ -40,7 +42,18 @@ pub(crate) static ROUTES: [RestRoute; 8] = [
         "GET",
         "/v1/kv",
         Endpoint::List,
-        &["prefix", "limit", "cursor", "rev", "keys_only", "stale"],
+        &[
+            "key",
+            "prefix",
+            "start",
+            "end",
+            "delimiter",
+            "limit",
+            "cursor",
+            "rev",
+            "keys_only",
+            "stale",
+        ],
     ),
     route(
         "GET",
@@ -50,6 +63,8 @@ pub(crate) static ROUTES: [RestRoute; 8] = [
     ),
     route("GET", "/v1/watch", Endpoint::Watch, &["key", "prefix", "rev", "after", "prev"]),
     route("GET", "/v1/status", Endpoint::Status, &[]),
+    route("GET", "/v1/cluster", Endpoint::Cluster, &["local"]),
+    route("GET", "/v1/user", Endpoint::User, &[]),
     route("GET", "/v1/events", Endpoint::Events, &[]),
 ];
 
@@ -94,7 +109,8 @@ pub(super) fn allowed(path: &str) -> Result<HeaderValue, Error> {
     let methods = methods.collect::<Vec<_>>().join(", ");
     // The kind is not `not_found`, so that a script cannot take a typo for a missing key.
     HeaderValue::try_from(methods).ok().filter(|it| !it.is_empty()).ok_or_else(|| {
-        let known = "/v1/kv/KEY, /v1/kv, /v1/history, /v1/watch, /v1/status or /v1/events";
+        let known = "/v1/kv/KEY, /v1/kv, /v1/history, /v1/watch, /v1/status, /v1/cluster, \
+                     /v1/user or /v1/events";
         let error = Error::usage(format!("unknown path {}; use {known}", quoted(path)));
         error.with_status(StatusCode::NOT_FOUND)
     })

@@ -2,7 +2,7 @@
 //! server.
 
 use http::{Response, StatusCode};
-use kvstore::service::{Admin, ClusterReport, Inspection, Report, ResponseBody as ServiceBody};
+use kvstore::service::{ClusterReport, Inspection, Report};
 use kvstore::wire::request::Consistency;
 use kvstore::wire::response::{Member, MemberKind, StatusReport};
 use serde_json::{Value, json};
@@ -17,11 +17,7 @@ pub(super) async fn status(context: &Context) -> Result<Response<ResponseBody>, 
     // A server that is not a member has no such report, and its status explains why. This request
     // comes first because it also waits for a token that another member has just issued.
     let cluster = call.handle().cluster(call.caller(), Consistency::Stale, call.timeout()).await;
-    let inspect = Admin::Inspect(Inspection::Status);
-    if let ServiceBody::Report(report) =
-        call.handle().admin(call.caller(), inspect, call.timeout()).await?.body
-        && let Report::Status(status) = *report
-    {
+    if let Report::Status(status) = context.inspect(Inspection::Status).await? {
         return Ok(response::json(StatusCode::OK, &status_json(&status, cluster.ok().as_ref())));
     }
     Err(Error::unexpected("the server did not report its status"))
@@ -54,21 +50,27 @@ fn status_json(status: &StatusReport, cluster: Option<&ClusterReport>) -> Value 
 }
 
 fn member_json(member: &Member, cluster: Option<&ClusterReport>) -> Value {
-    let kind = match member.kind {
-        MemberKind::Voter | MemberKind::Outgoing => "voter",
-        MemberKind::Learner | MemberKind::Promoting { .. } => "learner",
-        MemberKind::Joining => "joining",
-    };
-    let mut reports = cluster.iter().flat_map(|cluster| &cluster.members);
-    let report = reports.find(|it| {
-        it.member.id.as_str() == member.id && it.member.incarnation.0 == member.incarnation
-    });
     json!({
         "id": member.id,
-        "kind": kind,
+        "kind": kind_name(member),
         "address": member.address,
-        "http": report.and_then(|report| report.client_urls.first()),
+        "http": http_url(member, cluster),
         "matched": member.matched,
         "heard_ms_ago": member.heard_ms_ago,
     })
+}
+
+pub(super) fn kind_name(member: &Member) -> &'static str {
+    match member.kind {
+        MemberKind::Voter | MemberKind::Outgoing => "voter",
+        MemberKind::Learner | MemberKind::Promoting { .. } => "learner",
+        MemberKind::Joining => "joining",
+    }
+}
+
+pub(super) fn http_url<'a>(member: &Member, cluster: Option<&'a ClusterReport>) -> Option<&'a str> {
+    let report = cluster?.members.iter().find(|it| {
+        it.member.id.as_str() == member.id && it.member.incarnation.0 == member.incarnation
+    })?;
+    report.client_urls.first().map(String::as_str)
 }

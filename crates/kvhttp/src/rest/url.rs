@@ -103,8 +103,21 @@ impl Query {
         Ok(if self.flag("stale")? { Consistency::Stale } else { Consistency::Linearizable })
     }
 
-    /// The keys that `key` or `prefix` selects.
+    /// The keys that `key` selects, or `prefix` narrowed by `start` and `end`.
     pub(super) fn keys(&self) -> Result<Option<Keys>, Error> {
+        let bound = |name| self.get(name).filter(|key| !key.is_empty()).cloned();
+        let (start, end) = (bound("start").unwrap_or_default(), bound("end"));
+        let prefix = match self.key_or_prefix()? {
+            keys if start.is_empty() && end.is_none() => return Ok(keys),
+            Some(Keys::Prefix(prefix)) => prefix,
+            Some(_) => return Err(Error::usage("use `start` and `end` with `prefix`, not `key`")),
+            None => Bytes::new(),
+        };
+        Keys::Range(start.clone(), end.clone()).validate(&CommandLimits::default())?;
+        Ok(Some(Keys::prefix_between(prefix, start, end)))
+    }
+
+    fn key_or_prefix(&self) -> Result<Option<Keys>, Error> {
         let keys = match (self.get("key").cloned(), self.get("prefix").cloned()) {
             (Some(_), Some(_)) => return Err(Error::usage("use `key` or `prefix`, not both")),
             (Some(key), None) => Keys::Key(key),

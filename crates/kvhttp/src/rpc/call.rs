@@ -11,6 +11,7 @@ use kvstore::frontend::{Handle, Term};
 use kvstore::service::{
     Caller, ErrorKind, Operation, Proposal, Response, ResponseBody, Scope, ServiceError,
 };
+use kvstore::store::auth::Auth;
 use kvstore::store::{FeatureLevel, Keys, View};
 use kvstore::wire::request::Consistency;
 use tonic::Status;
@@ -138,27 +139,31 @@ impl Call {
     /// Checks the caller of a call that must also work without a leader. While auth is enabled and
     /// a leader responds, the check includes every acknowledged change of permissions.
     pub(crate) async fn check_access(&self, scope: Scope) -> Result<(), ServiceError> {
-        let is_enforced = async |consistency, timeout| {
+        self.checked_auth(scope).await.map(drop)
+    }
+
+    /// Like [`check_access`](Self::check_access), and returns the users and roles that it has used.
+    pub(crate) async fn checked_auth(&self, scope: Scope) -> Result<Arc<Auth>, ServiceError> {
+        let auth_of = async |consistency, timeout| {
             let needs = (consistency, FeatureLevel::BASE);
             let view = self.handle().read(self.caller(), needs, scope.clone(), timeout).await;
-            view.map(|view| view.auth().is_enabled())
+            view.map(|view| Arc::clone(view.auth()))
         };
-        let is_decided = |result: &Result<bool, ServiceError>| {
+        let is_decided = |result: &Result<Arc<Auth>, ServiceError>| {
             result.as_ref().err().is_none_or(|error| matches!(error.kind, ErrorKind::Auth(_)))
         };
-        let local = is_enforced(Consistency::Stale, self.timeout).await;
-        let result = match local {
-            Ok(false) => local,
+        let local = auth_of(Consistency::Stale, self.timeout).await;
+        match &local {
+            Ok(auth) if !auth.is_enabled() => local,
             // A server that has just restarted cannot decide alone.
-            _ if !is_decided(&local) => is_enforced(Consistency::Linearizable, self.timeout).await,
+            _ if !is_decided(&local) => auth_of(Consistency::Linearizable, self.timeout).await,
             _ if self.handle().state().has_leader => {
                 let timeout = self.handle().election_timeout().min(self.timeout / 2);
-                let current = is_enforced(Consistency::Linearizable, timeout).await;
+                let current = auth_of(Consistency::Linearizable, timeout).await;
                 if is_decided(&current) { current } else { local }
             }
             _ => local,
-        };
-        result.map(drop)
+        }
     }
 
     /// Like [`check_access`](Self::check_access), with etcd's errors.

@@ -65,6 +65,14 @@ impl Keys {
         self.lowest().len() + if let Keys::Range(_, Some(to)) = self { to.len() } else { 0 }
     }
 
+    /// The keys with `prefix` that lie from `start` up to but without `end`.
+    #[doc(hidden)]
+    pub fn prefix_between(prefix: Bytes, start: Bytes, end: Option<Bytes>) -> Keys {
+        let end = [end, prefix_end(&prefix)].into_iter().flatten().min();
+        let start = start.max(prefix);
+        Keys::Range(start.clone(), end.map(|end| end.max(start)))
+    }
+
     /// The same keys as a range.
     #[doc(hidden)]
     pub fn to_range(&self) -> KeyRange {
@@ -152,6 +160,23 @@ impl KeyRange {
         };
         let from = if raise { Bound::Excluded(key) } else { self.from };
         KeyRange { from, to: self.to }
+    }
+
+    /// The part of the range from `key` on.
+    #[doc(hidden)]
+    pub fn starting_at(self, key: Bytes) -> KeyRange {
+        let raise = match &self.from {
+            Bound::Unbounded => true,
+            Bound::Included(from) | Bound::Excluded(from) => *from < key,
+        };
+        let from = if raise { Bound::Included(key) } else { self.from };
+        KeyRange { from, to: self.to }
+    }
+
+    /// The part of the range above all keys with `prefix`. `None` if no key can follow those.
+    #[doc(hidden)]
+    pub fn above_prefix(self, prefix: &[u8]) -> Option<KeyRange> {
+        Some(self.starting_at(prefix_end(prefix)?))
     }
 
     /// The part of the range below `key`.
