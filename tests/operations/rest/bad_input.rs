@@ -49,7 +49,8 @@ fn invalid_requests_get_a_clear_error_and_write_nothing() {
     {
         assert_eq!(write(&format!("/v1/kv/k?{query}"), ""), "400 usage", "{query}");
     }
-    for query in ["limit=0", "limit=-1", "rev=%2B2", "stale=maybe", "prefix=%", "cursor=x", "key=k"]
+    for query in
+        ["limit=0", "limit=-1", "rev=%2B2", "stale=maybe", "prefix=%", "cursor=x", "key=k&prefix=k"]
     {
         assert_eq!(get_failure(server, &format!("/v1/kv?{query}")), "400 usage", "{query}");
     }
