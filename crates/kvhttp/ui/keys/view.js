@@ -1,15 +1,202 @@
-// The Keys view.
+// The Keys view. It follows the URL's hash, and connects the list, the selected key and the watch.
+// Each of the three is restarted only when its own part of the location changes.
 
-import { requestJson } from "../api.js";
-import { el } from "../dom.js";
+import { apiEvents, requestJson } from "../api.js";
+import { el, icon, setAttributes } from "../dom.js";
+import { Access, keyRange, prefixRange } from "./access.js";
+import { InputError, parse, percentEncode, showKey } from "./bytes.js";
+import { RecentChanges } from "./changes.js";
+import { KeyDetail, newKeyPanel } from "./detail.js";
+import { VERBATIM } from "./editor.js";
+import { KeyList } from "./list.js";
+import { Follower } from "./live.js";
+import { showReadError, startRefreshing } from "./refresh.js";
+import { currentRoute, href, keyHref, scopeOf } from "./route.js";
+
+/** @typedef {import("./route.js").Route} Route */
+
+/** The list follows the prefix field after this pause in typing. */
+const TYPING_PAUSE_MS = 200;
 
 /**
  * @param {HTMLElement} root
  * @param {AbortSignal} signal
  */
-export async function mount(root, signal) {
-  const page = await requestJson("v1/kv?keys_only&limit=100", { signal });
-  /** @param {{key?: string, key_hex?: string}} entry */
-  const row = (entry) => el("li", { class: "mono" }, entry.key ?? entry.key_hex);
-  root.replaceChildren(el("h1", {}, "Keys"), el("ul", {}, ...page.entries.map(row)));
+export function mount(root, signal) {
+  const problem = el("p", { class: "notice warn", hidden: true });
+  root.replaceChildren(problem);
+  const permissions = new Part(signal);
+  const read = async () => {
+    const user = await requestJson("v1/user", { signal });
+    permissions.restartFor(JSON.stringify(user), (signal) => {
+      const view = new KeysView(new Access(user), signal);
+      root.replaceChildren(problem, view.element);
+      view.follow();
+    });
+  };
+  const refresh = startRefreshing(read, (error) => showReadError(problem, error), signal);
+  apiEvents.addEventListener("login", refresh, { signal });
+}
+
+class KeysView {
+  #list = new KeyList();
+  #changes = new RecentChanges();
+  /** @type {import("./detail.js").Panel | null} */
+  #panel = null;
+  #panelSlot = el("div", { class: "panel" });
+  #prefix = el("input", {
+    type: "search", class: "mono", placeholder: "Prefix", "aria-label": "Prefix",
+    "aria-keyshortcuts": "/", ...VERBATIM,
+  });
+  #typingTimer = 0;
+  #newKey = el("button", { class: "primary", onclick: openNewKey },
+    icon("M8 3v10M3 8h10"), "New key");
+  element = el("div", { class: "keys" },
+    el("div", { class: "keys-bar" },
+      el("h1", {}, "Keys"), this.#changes.badge, this.#prefix, this.#newKey),
+    this.#list.element,
+    el("div", { class: "keys-side stack" }, this.#panelSlot, this.#changes.element));
+
+  /**
+   * @param {Access} access
+   * @param {AbortSignal} signal
+   */
+  constructor(access, signal) {
+    this.access = access;
+    this.signal = signal;
+    this.parts = { list: new Part(signal), panel: new Part(signal), watch: new Part(signal) };
+  }
+
+  follow() {
+    const { signal } = this;
+    addEventListener("hashchange", () => this.#navigate(true), { signal });
+    addEventListener("keydown", (event) => this.#onKeyDown(event), { signal });
+    this.#prefix.addEventListener("input", () => {
+      clearTimeout(this.#typingTimer);
+      this.#prefix.setCustomValidity("");
+      this.#typingTimer = setTimeout(() => this.#applyPrefix(), TYPING_PAUSE_MS);
+    });
+    this.#navigate(false);
+  }
+
+  /** @param {boolean} movesFocus */
+  #navigate(movesFocus) {
+    if (this.signal.aborted || !location.hash.startsWith("#/keys")) return;
+    const [route, { access, parts }] = [currentRoute(), this];
+    if (movesFocus || document.activeElement !== this.#prefix) {
+      this.#prefix.value = showKey(route.prefix);
+      this.#prefix.setCustomValidity("");
+    }
+    const canCreate = access.canEditPartOf(scopeOf(route));
+    const isNew = route.action === "new" && canCreate;
+    setAttributes(this.#newKey, { hidden: !canCreate });
+    this.element.classList.toggle("has-panel", isNew || route.key !== "");
+
+    const keepsList = !parts.list.restartFor(href({ ...route, key: "", action: "" }), (signal) =>
+      this.#list.open(route, access, signal));
+    parts.panel.restartFor(isNew ? "new" : href({ key: route.key }), (signal) => {
+      const onWrite = () => this.#refresh();
+      this.#panel = isNew ? newKeyPanel(route.prefix, onWrite, signal)
+        : route.key === "" ? null : new KeyDetail(route.key, access, onWrite, signal);
+      this.#panelSlot.replaceChildren(...(this.#panel ? [this.#panel.element] : []));
+      if (movesFocus && this.#panel) this.#panel.focus();
+      else if (movesFocus && keepsList) this.#list.focus();
+    });
+    this.#list.select(route.key);
+    this.#watch(route);
+  }
+
+  /** @param {Route} route */
+  #watch(route) {
+    const { access } = this;
+    const isListed = access.canRead(scopeOf(route));
+    const isKeyShown = route.key !== "" && access.canRead(keyRange(route.key));
+    let query = null;
+    if (access.canRead(prefixRange(route.prefix))) {
+      const coversKey = !isKeyShown || route.key.startsWith(route.prefix);
+      if (coversKey) query = `prefix=${percentEncode(route.prefix)}`;
+    } else if (isKeyShown && !isListed) {
+      query = `key=${percentEncode(route.key)}`;
+    }
+    const isIdle = !isListed && !isKeyShown;
+    this.parts.watch.restartFor(`${isIdle} ${query}`, (signal) => {
+      this.#changes.reset(isIdle);
+      if (isIdle) return;
+      new Follower({
+        refresh: () => this.#refresh(),
+        revision: () => this.#list.revision,
+        onChanges: (changes) => this.#changes.add(changes),
+        onGap: () => this.#changes.add([null]),
+        onState: (state) => this.#changes.showState(state),
+      }, signal).follow(query);
+    });
+  }
+
+  #refresh() {
+    this.#list.refresh();
+    this.#panel?.refresh();
+  }
+
+  #applyPrefix() {
+    clearTimeout(this.#typingTimer);
+    if (this.signal.aborted) return;
+    try {
+      const prefix = parse(this.#prefix.value);
+      if (prefix === currentRoute().prefix) return;
+      // Typing must not add an entry to the browser's history for each character.
+      history.replaceState(null, "", href({ prefix }));
+      this.#navigate(false);
+    } catch (error) {
+      if (!(error instanceof InputError)) throw error;
+      this.#prefix.setCustomValidity(error.message);
+    }
+  }
+
+  /** @param {KeyboardEvent} event */
+  #onKeyDown(event) {
+    const { key, target } = event;
+    if (event.ctrlKey || event.metaKey || event.altKey || event.isComposing) return;
+    if (!(target instanceof Element) || this.element.offsetParent === null) return;
+    if (target === this.#prefix && key === "Enter") {
+      this.#applyPrefix();
+      this.#prefix.reportValidity();
+    } else if (target === this.#prefix && key === "ArrowDown") {
+      event.preventDefault();
+      this.#list.focus();
+    } else if (key === "/" && !target.matches("input, textarea, select")) {
+      event.preventDefault();
+      this.#prefix.focus();
+    } else if (key === "Escape" && this.#panelSlot.contains(target)) {
+      location.hash = keyHref("");
+    }
+  }
+}
+
+function openNewKey() {
+  location.hash = href({ ...currentRoute(), key: "", action: "new" });
+}
+
+/** An activity that runs until its input changes or its parent ends. */
+class Part {
+  /** @type {string | null} */
+  #input = null;
+  #running = new AbortController();
+
+  /** @param {AbortSignal} parent */
+  constructor(parent) {
+    parent.addEventListener("abort", () => this.#running.abort());
+  }
+
+  /**
+   * Returns false, and does nothing, if the activity already runs for `input`.
+   * @param {string} input
+   * @param {(signal: AbortSignal) => void} start
+   */
+  restartFor(input, start) {
+    if (input === this.#input) return false;
+    this.#running.abort();
+    [this.#input, this.#running] = [input, new AbortController()];
+    start(this.#running.signal);
+    return true;
+  }
 }

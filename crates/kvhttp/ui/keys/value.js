@@ -1,0 +1,95 @@
+// Shows a value as text, as indented JSON or in hexadecimal. Laying out a megabyte of text would
+// freeze the page, so only the beginning of a large value is shown, and the whole is a download.
+
+import { el, setAttributes, setText } from "../dom.js";
+import { showEscaped, toArray } from "./bytes.js";
+import { hexDump, indentJson, isJsonDocument, plainText, showSize } from "./format.js";
+
+/** @typedef {import("./bytes.js").Bytes} Bytes */
+/** @typedef {"Text" | "JSON" | "Hex"} Format */
+
+const TEXT_LENGTH_MAX = 32 << 10;
+const BINARY_BYTES_MAX = 8 << 10;
+
+/** @type {Format[]} */
+const FORMATS = ["Text", "JSON", "Hex"];
+
+export class ValueView {
+  /** @type {Bytes} */
+  #value = "";
+  /** @type {Format | null} The user's choice, which lasts while the value changes. */
+  #chosen = null;
+  #size = el("span", { class: "muted" });
+  #content = el("pre", { class: "value", tabindex: 0, role: "group" });
+  #note = el("p", { class: "muted" });
+  #buttons = FORMATS.map((format) =>
+    el("button", { type: "button", class: "small", onclick: () => this.#choose(format) }, format));
+
+  /** @param {string} title */
+  constructor(title) {
+    const onclick = () => download(this.#value);
+    this.#content.ariaLabel = title;
+    this.element = el("div", { class: "value-view" },
+      el("div", { class: "row" },
+        el("h3", {}, title),
+        this.#size,
+        el("div", { class: "formats", role: "group", "aria-label": "Format" }, ...this.#buttons),
+        el("button", { type: "button", class: "small quiet", onclick }, "Download")),
+      this.#content,
+      this.#note);
+  }
+
+  /** @param {Bytes} value */
+  show(value) {
+    this.#value = value;
+    const text = plainText(value);
+    const isJson = text !== null && isJsonDocument(text);
+    const chosen = this.#chosen === "JSON" && !isJson ? null : this.#chosen;
+    const format = chosen ?? (text === null ? "Hex" : "Text");
+    for (const button of this.#buttons) {
+      const hidden = button.textContent === "JSON" && !isJson;
+      setAttributes(button, { hidden, "aria-pressed": String(button.textContent === format) });
+    }
+    const { shown, isPartial } = render(value, text, format);
+    setText(this.#size, showSize(value.length));
+    setText(this.#content, shown);
+    setAttributes(this.#content, { "data-format": format });
+    const notes = [
+      format === "Text" && text === null && "Bytes that are not plain text are shown as \\xNN.",
+      isPartial && "Only the beginning is shown. Download the value to see all of it.",
+    ];
+    setText(this.#note, notes.filter(Boolean).join(" "));
+    return this;
+  }
+
+  /** @param {Format} format */
+  #choose(format) {
+    this.#chosen = format;
+    this.show(this.#value);
+  }
+}
+
+/**
+ * @param {Bytes} value
+ * @param {string | null} text
+ * @param {Format} format
+ */
+function render(value, text, format) {
+  if (text === null || format === "Hex") {
+    const start = value.slice(0, BINARY_BYTES_MAX);
+    const width = matchMedia("(width < 640px)").matches ? 8 : 16;
+    const shown = format === "Hex" ? hexDump(start, width) : showEscaped(start);
+    return { shown, isPartial: start.length < value.length };
+  }
+  const whole = format === "JSON" ? indentJson(text, TEXT_LENGTH_MAX) : text;
+  return { shown: whole.slice(0, TEXT_LENGTH_MAX), isPartial: whole.length > TEXT_LENGTH_MAX };
+}
+
+/** @param {Bytes} value */
+function download(value) {
+  const blob = new Blob([toArray(value)], { type: "application/octet-stream" });
+  const href = URL.createObjectURL(blob);
+  el("a", { href, download: "value.bin" }).click();
+  // Some browsers read the URL only after the click has returned.
+  setTimeout(() => URL.revokeObjectURL(href), 10_000);
+}
