@@ -1,0 +1,60 @@
+// The parts of the Keys view that its tests use, and direct access to the keys behind it.
+
+import assert from "node:assert/strict";
+
+import { eventually, openPage } from "./harness.js";
+
+/** Opens the Keys view at `query`. */
+export async function openKeys(t, cluster, query = "", options = {}) {
+  const page = await openPage(t, `${cluster.url}#/keys?${query}`, options);
+  const region = (name) => page.getByRole("region", { name, exact: true });
+  const rows = page.locator(".key-list .name");
+  return {
+    page,
+    rows,
+    history: region("History").getByRole("listitem"),
+    changes: region("Recent changes").getByRole("listitem"),
+    value: region("Key").getByRole("group", { name: "Value", exact: true }),
+    field: (name) => page.getByLabel(name, { exact: true }).and(page.locator("input, textarea")),
+    button: (name) => page.getByRole("button", { name, exact: true }),
+    open: (name) => rows.getByText(name, { exact: true }).click(),
+    sees: (text) => page.getByText(text).filter({ visible: true }).first().waitFor(),
+    seesState: (state) => hasTexts(page.locator(".keys-bar .badge:visible"), [state]),
+  };
+}
+
+/** Waits until the elements of `locator` have exactly these texts. */
+export function hasTexts(locator, expected) {
+  return eventually(async () => {
+    assert.deepEqual(await locator.allTextContents(), expected);
+    return true;
+  }, `the texts of ${locator}`);
+}
+
+/** Sets keys, which are strings or buffers, in one transaction. */
+export async function putAll(cluster, pairs) {
+  const put = ([key, value]) => ({ request_put: { key: base64(key), value: base64(value) } });
+  await callGateway(cluster, "kv/txn", { success: pairs.map(put) });
+}
+
+export function put(cluster, key, value) {
+  return putAll(cluster, [[key, value]]);
+}
+
+/** Returns the gateway's object for a key, with its value as a buffer, or null. */
+export async function get(cluster, key) {
+  const { kvs } = await callGateway(cluster, "kv/range", { key: base64(key) });
+  return kvs ? { ...kvs[0], value: Buffer.from(kvs[0].value ?? "", "base64") } : null;
+}
+
+export async function callGateway(cluster, path, message) {
+  const body = JSON.stringify(message);
+  const response = await fetch(`${cluster.url}v3/${path}`, { method: "POST", body });
+  const text = await response.text();
+  assert.ok(response.ok, text);
+  return JSON.parse(text);
+}
+
+function base64(bytes) {
+  return Buffer.from(bytes).toString("base64");
+}

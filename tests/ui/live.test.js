@@ -1,0 +1,69 @@
+// The Keys view follows changes: through lost connections and compactions, and under load.
+
+import assert from "node:assert/strict";
+import test from "node:test";
+
+import { eventually, startCluster } from "./harness.js";
+import { callGateway, hasTexts, openKeys, put, putAll } from "./keys-page.js";
+
+test("changes appear live, also after a restart or a compaction", async (t) => {
+  const cluster = await startCluster(t);
+  const { page, rows, value, changes, sees, seesState } = await openKeys(t, cluster, "key=a");
+  const values = changes.locator(".preview");
+  await seesState("Live");
+  await put(cluster, "a", "1");
+  await hasTexts(rows, ["a"]);
+  await hasTexts(value, ["1"]);
+
+  /** Restarts the server, and keeps the watch from reconnecting until `write` has finished. */
+  async function whileDisconnected(write) {
+    await page.route("**/v1/watch?*", (route) => route.abort());
+    await cluster.kill("s1");
+    await seesState("Reconnecting");
+    await cluster.start();
+    await write();
+    await page.unroute("**/v1/watch?*");
+    await seesState("Live");
+  }
+
+  await whileDisconnected(() => put(cluster, "a", "2"));
+  await hasTexts(values, ["2", "1"]);
+
+  await whileDisconnected(async () => {
+    for (const next of ["3", "4"]) await put(cluster, "a", next);
+    await callGateway(cluster, "kv/compaction", { revision: 5 });
+  });
+  await hasTexts(value, ["4"]);
+  await sees("Some changes were skipped");
+  await put(cluster, "a", "5");
+  await hasTexts(values, ["5", "2", "1"]);
+});
+
+test("a busy prefix is polled, and is watched again when it is calm", async (t) => {
+  const cluster = await startCluster(t);
+  const { page, value, changes, seesState } = await openKeys(t, cluster, "key=k0");
+  await seesState("Live");
+  const watchEnded = page.waitForEvent("requestfailed", (it) => it.url().includes("v1/watch"));
+  let [round, isLoading] = [0, true];
+  const load = (async () => {
+    while (isLoading) {
+      round += 1;
+      await putAll(cluster, Array.from({ length: 100 }, (_, index) => [`k${index}`, `${round}`]));
+    }
+  })();
+  try {
+    await seesState("Refreshing every second");
+    await watchEnded;
+    const roundAtSwitch = round;
+    await eventually(async () => Number(await value.textContent()) > roundAtSwitch);
+  } finally {
+    isLoading = false;
+    await load;
+  }
+
+  await seesState("Live");
+  await hasTexts(value, [`${round}`]);
+  for (let count = 1; count <= 20; count += 1) await put(cluster, "k0", `calm ${count}`);
+  await hasTexts(changes.first().locator(".preview"), ["calm 20"]);
+  assert.equal(await changes.count(), 12);
+});

@@ -1,0 +1,119 @@
+// The login, and what a restricted user can see and do.
+
+import assert from "node:assert/strict";
+import test from "node:test";
+
+import { startCluster } from "./harness.js";
+import { hasTexts, openKeys, putAll } from "./keys-page.js";
+
+const PASSWORD = "correct-horse";
+const AS_ROOT = ["--user", `root:${PASSWORD}`];
+
+/** Starts a cluster with auth enabled, in which `ana` has these permissions. */
+async function startWithAuth(t, permissions) {
+  const cluster = await startCluster(t);
+  await putAll(cluster, [
+    ["app/port", "8080"], ["motd", "hello"], ["r1", "1"], ["r2/a", "2"],
+    ["r3-secret", "secret"], ["apple-secret", "secret"], ["secret/key", "secret"],
+  ]);
+  const input = `${PASSWORD}\n`;
+  await Promise.all(["root", "ana"].map((name) => cluster.kvctl("user", "add", name, { input })));
+  const commands = [
+    "role add root", "user grant-role root root", "role add team", "user grant-role ana team",
+    ...permissions.map((permission) => `role grant-permission team ${permission}`), "auth enable",
+  ];
+  for (const command of commands) await cluster.kvctl(...command.split(" "));
+  return cluster;
+}
+
+async function logIn({ field, button }, name, password = PASSWORD) {
+  await field("User name").fill(name);
+  await field("Password").fill(password);
+  await button("Log in").click();
+}
+
+test("a read-only user can neither edit nor see other keys", async (t) => {
+  const permissions = ["read --prefix app/", "read motd", "read --range r1 r3"];
+  const cluster = await startWithAuth(t, permissions);
+  const keys = await openKeys(t, cluster);
+  const { page, rows, value, changes, open, sees, seesState } = keys;
+  const bodies = [];
+  page.on("requestfinished", (request) => {
+    if (!/\/v[13]\//.test(request.url())) return;
+    bodies.push(request.response().then((it) => it.text()).catch(() => ""));
+  });
+  const assertSeesNoMore = async () => {
+    assert.equal(await page.getByRole("button", { name: /Edit|Delete|New key/ }).count(), 0);
+    assert.doesNotMatch(await page.content(), /secret/);
+  };
+  await logIn(keys, "ana", "wrong");
+  await sees("The user name or the password is wrong.");
+  await logIn(keys, "ana");
+  await hasTexts(rows, ["app/", "motd", "r1 … r3"]);
+  await open("motd");
+  await hasTexts(value, ["hello"]);
+  await assertSeesNoMore();
+  await open("r1 … r3");
+  await hasTexts(rows, ["r1", "r2/"]);
+  await page.getByRole("link", { name: "All keys" }).click();
+  await open("app/");
+  await open("port");
+  await seesState("Live");
+  await cluster.kvctl(...AS_ROOT, "set", "secret/new", "secret");
+  await cluster.kvctl(...AS_ROOT, "set", "app/port", "8081");
+  await hasTexts(value, ["8081"]);
+  await hasTexts(changes.getByRole("link"), ["app/port"]);
+  await assertSeesNoMore();
+
+  const clusterRead = page.waitForResponse(/v1\/cluster$/);
+  await page.getByRole("link", { name: "Cluster" }).click();
+  await (await clusterRead).finished();
+  await assertSeesNoMore();
+  const received = (await Promise.all(bodies)).join("\n");
+  assert.match(received, /8081/);
+  assert.doesNotMatch(received, /secret/);
+
+  await page.goto(`${cluster.url}#/keys?prefix=secret/&key=secret/key`);
+  await sees("You do not have permission to read any keys with this prefix.");
+  await sees("You do not have permission to read this key.");
+
+  const stored = await page.evaluate(() => [sessionStorage, localStorage].flatMap(Object.values));
+  assert.equal(stored.length, 1);
+  assert.ok(!stored[0].includes(PASSWORD));
+  const headers = { Authorization: `Bearer ${stored[0]}` };
+  const statusOf = async (method, key) =>
+    (await fetch(`${cluster.url}v1/kv/${key}`, { method, headers })).status;
+  assert.equal(await statusOf("GET", "app/port"), 200);
+  assert.equal(await statusOf("PUT", "app/port"), 403);
+  assert.equal(await statusOf("GET", "secret/key"), 403);
+});
+
+test("an ended login keeps an unsaved edit, but only for the same user", async (t) => {
+  const cluster = await startWithAuth(t, ["readwrite --prefix app/"]);
+  const keys = await openKeys(t, cluster, "prefix=app/&key=app/port");
+  const { page, value, field, button, sees } = keys;
+  const endLogin = async () => {
+    await cluster.kvctl(...AS_ROOT, "user", "passwd", "ana", { input: `${PASSWORD}\n` });
+    await sees("Your login has ended");
+  };
+  await logIn(keys, "ana");
+  await button("Edit").click();
+  await field("Value").fill("unsaved");
+  await endLogin();
+  assert.equal(await field("Value").isVisible(), false);
+  await logIn(keys, "ana");
+  await button("Save").click();
+  await hasTexts(value, ["unsaved"]);
+
+  await button("Edit").click();
+  await field("Value").fill("private");
+  await endLogin();
+  await Promise.all([page.waitForEvent("load"), logIn(keys, "root")]);
+  await button("Edit").click();
+  assert.equal(await field("Value").inputValue(), "unsaved");
+
+  await button("Log out").click();
+  await sees("This cluster requires a login.");
+  assert.doesNotMatch(page.url() + (await page.content()), /app\/|unsaved/);
+  assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+});
