@@ -7,6 +7,7 @@ mod page;
 mod reference;
 mod session;
 mod transcript;
+mod tutorial;
 
 use page::Page;
 

@@ -80,7 +80,7 @@ impl Transcript {
 }
 
 /// Whether `output` equals `shown`, in which `...` matches any text.
-fn matches(shown: &str, output: &str) -> bool {
+pub(crate) fn matches(shown: &str, output: &str) -> bool {
     let squeeze = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let (shown, output) = (squeeze(shown), squeeze(output));
     let parts: Vec<&str> = shown.split("...").collect();

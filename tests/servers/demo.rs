@@ -2,17 +2,16 @@
 //! behind whichever way it ends.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tempfile::TempDir;
-use verify::cluster::{Run, clean_command, eventually, run, terminal};
+use verify::cluster::{DemoAtTerminal, Run, clean_command, eventually, run};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(30);
@@ -71,6 +70,8 @@ fn a_killed_server_starts_again_and_catches_up() {
     let run = run.expect_code(0);
     assert!(run.stderr.contains("s2 recovered"), "{}", run.stderr);
     let (_, log) = run.stdout.split_once("c set to 3\n").unwrap();
+    // A follower learns of the last commit a moment after the client.
+    let log = log.replace("   [uncommitted]", "");
     let commands: Vec<&str> =
         log.lines().filter_map(|line| Some(&line[line.find("set ")?..])).collect();
     assert_eq!(commands, ["set a 1", "set b 2", "set c 3"], "{log}");
@@ -218,84 +219,34 @@ fn a_signal_while_the_servers_start_leaves_nothing_behind() {
     }
 }
 
-/// A demo at a terminal, and all that has appeared on it.
-struct AtTerminal {
-    child: Child,
-    ours: File,
-    seen: Arc<Mutex<Vec<u8>>>,
-    temporary: TempDir,
+fn at_terminal() -> DemoAtTerminal {
+    let mut command = clean_command(KVCTL);
+    command.arg("demo");
+    DemoAtTerminal::start(command)
 }
 
-impl AtTerminal {
-    fn start() -> AtTerminal {
-        let temporary = TempDir::with_prefix("kvctl-suite-").unwrap();
-        let (ours, theirs) = terminal();
-        let mut command = demo_command(temporary.path());
-        // The history of whoever runs the suite is not touched.
-        let state = temporary.path().join("state");
-        command.arg("demo").env("TERM", "xterm").env("XDG_STATE_HOME", state);
-        command.stdin(theirs.try_clone().unwrap());
-        command.stdout(theirs.try_clone().unwrap()).stderr(theirs);
-        let child = command.spawn().unwrap();
-        let seen = Arc::new(Mutex::new(Vec::new()));
-        let (mut screen, all) = (ours.try_clone().unwrap(), Arc::clone(&seen));
-        std::thread::spawn(move || {
-            let mut chunk = [0; 1024];
-            // The end of the program that has the other end is an error here.
-            while let Ok(count) = screen.read(&mut chunk) {
-                all.lock().unwrap().extend_from_slice(&chunk[..count]);
-            }
-        });
-        let mut demo = AtTerminal { child, ours, seen, temporary };
-        demo.wait_for("demo> ");
-        demo
-    }
-
-    /// Waits for a text, and forgets everything up to its end.
-    fn wait_for(&mut self, text: &str) {
-        eventually(text, LIMIT, || {
-            let mut seen = self.seen.lock().unwrap();
-            let at = seen.windows(text.len()).position(|window| window == text.as_bytes())?;
-            seen.drain(..at + text.len());
-            Some(())
-        });
-    }
-
-    fn type_line(&mut self, line: &str) {
-        self.ours.write_all(format!("{line}\r").as_bytes()).unwrap();
-    }
-}
-
-impl Drop for AtTerminal {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// Types a line, and waits for a text in the output.
+fn expect(demo: &mut DemoAtTerminal, line: &str, text: &str) {
+    demo.enter(line);
+    demo.wait_for(text, |printed| printed.contains(text));
 }
 
 #[test]
 fn only_a_second_empty_line_ends_the_demo() {
-    let mut demo = AtTerminal::start();
+    let mut demo = at_terminal();
     for _ in 0..2 {
-        demo.type_line("");
-        demo.wait_for("press Enter again to exit");
-        demo.wait_for("demo> ");
-        demo.type_line("set a 1");
-        demo.wait_for("a set to 1");
-        demo.wait_for("demo> ");
+        expect(&mut demo, "", "press Enter again to exit");
+        expect(&mut demo, "set a 1", "a set to 1");
     }
-    demo.type_line("");
-    demo.wait_for("press Enter again to exit");
-    demo.type_line("");
-    let status = eventually("the demo's end", LIMIT, || demo.child.try_wait().unwrap());
-    assert_eq!(status.code(), Some(0));
-    let left: Vec<_> = std::fs::read_dir(demo.temporary.path()).unwrap().collect();
+    expect(&mut demo, "", "press Enter again to exit");
+    assert_eq!(demo.exit_by("").code(), Some(0));
+    let left: Vec<_> = std::fs::read_dir(demo.temporary()).unwrap().collect();
     assert!(left.iter().all(|it| it.as_ref().unwrap().file_name() == "state"), "{left:?}");
 }
 
 #[test]
 fn at_the_prompt_hints_name_what_works_there() {
-    let mut demo = AtTerminal::start();
+    let mut demo = at_terminal();
     for (line, hint) in [
         ("set a -h", "put -- before it: set a -- -h"),
         ("set a -- -h", "a set to -h"),
@@ -306,13 +257,60 @@ fn at_the_prompt_hints_name_what_works_there() {
         ("set a @daily", "printf %s @daily | kvctl -e 127."),
         ("help set", "  set leader me --if-absent"),
         (".status x", "list the commands: .help"),
+        (".cut s1 | s9", "use one of: s1 s2 s3 leader"),
+        (".on s1", "for example: .on s1 get ana"),
     ] {
-        demo.type_line(line);
-        demo.wait_for(hint);
-        demo.wait_for("demo> ");
+        expect(&mut demo, line, hint);
     }
-    demo.type_line("quit");
-    eventually("the demo's end", LIMIT, || demo.child.try_wait().unwrap());
+    assert!(demo.exit_by("quit").success());
+}
+
+#[test]
+fn a_minority_is_explained_once() {
+    let mut demo = at_terminal();
+    expect(&mut demo, ".cut s1", "s1 reaches 1 of 3 servers");
+    expect(&mut demo, ".heal", "all servers have caught up");
+    expect(&mut demo, ".cut s2", "s2 pre-vote    no leader");
+    assert!(!demo.lines().concat().contains("reaches 1 of 3"));
+}
+
+#[test]
+fn a_partition_also_stops_forwarded_writes_and_auth_closes_the_demos_own_api() {
+    let mut demo = at_terminal();
+    let banner = demo.lines().join("\n");
+    let page = banner.split_once("in a browser: http://").unwrap().1.split_once('/').unwrap().0;
+    let send = |line: &str, headers: &str, body: &str| {
+        let mut stream = TcpStream::connect(page).unwrap();
+        let head = format!("{line} HTTP/1.1\r\nHost: {page}\r\nConnection: close\r\n{headers}");
+        write!(stream, "{head}Content-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        (response[9..12].parse::<u16>().unwrap(), response)
+    };
+    let foreign = "Origin: http://example.com\r\n";
+    assert_eq!(send("POST /demo/command", foreign, ".kill s1").0, 403);
+    assert_eq!(send("POST /demo/command", "", "set a 1").0, 400);
+    demo.enter(".lead s1");
+    assert_eq!(send("PUT /v1/kv/secret", "Kvctl-Server: s3\r\n", "before").0, 200);
+    assert_eq!(send("POST /demo/command", "", ".cut s3").0, 200);
+    let (status, _) = send("PUT /v1/kv/secret", "Kvctl-Server: s3\r\n", "during");
+    assert!([503, 504].contains(&status), "{status}");
+    expect(&mut demo, "get secret", "before");
+    assert!(send("GET /v1/cluster", "", "").1.contains("set secret before"));
+    for line in [".heal", "user add root --no-password", "user grant-role root root"] {
+        demo.enter(line);
+    }
+    demo.enter("auth enable");
+    eventually("the page's refusal", LIMIT, || {
+        (send("POST /demo/command", "", ".slow off").0 == 403).then_some(())
+    });
+    assert!(!send("GET /v1/cluster", "", "").1.contains("secret"));
+}
+
+#[test]
+fn the_page_listens_only_on_loopback() {
+    let run = run(clean_command(KVCTL), &["demo", "--http", "0.0.0.0:0"], b"").expect_code(2);
+    assert!(run.stderr.contains("not a loopback address"), "{}", run.stderr);
 }
 
 #[test]

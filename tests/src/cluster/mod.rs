@@ -5,6 +5,7 @@
 //! line that a user has.
 
 mod address;
+mod demo;
 mod event_stream;
 mod proxy;
 mod raw;
@@ -25,6 +26,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 pub use address::{Reserved, free_addresses};
+pub use demo::DemoAtTerminal;
 pub use event_stream::EventStream;
 pub use proxy::Proxy;
 pub use raw::Raw;
