@@ -1,9 +1,9 @@
 //! Types the experiments of `docs/TUTORIAL.md` into real demos.
 //!
-//! `$ kvctl demo` starts a demo, and `demo> ` precedes a line for it. Every other line of a `console`
-//! block must appear after that command, in any order, apart from what differs between runs: times,
-//! terms, indexes, and which of s2 and s3 is first. An error that the page does not show fails the
-//! test. A block after `<!-- from: FILE -->` has lines of that golden script, in their order.
+//! `$ kvctl demo` starts a demo, and `demo> ` precedes a line for it. Every other line of a
+//! `console` block must appear after that command, in any order, apart from what differs between
+//! runs: times, terms, indexes, and which of s2 and s3 is first. An error that the page does not
+//! show fails the test. A block after `<!-- from: FILE -->` has lines of that golden script.
 
 use verify::cluster::{DemoAtTerminal, clean_command};
 

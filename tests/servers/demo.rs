@@ -309,7 +309,7 @@ fn a_partition_also_stops_forwarded_writes_and_auth_closes_the_demos_own_api() {
 
 #[test]
 fn the_page_listens_only_on_loopback() {
-    let run = run(clean_command(KVCTL), &["demo", "--http", "0.0.0.0:0"], b"").expect_code(2);
+    let run = run(clean_command(KVCTL), &["demo", "--http", "0.0.0.0:8080"], b"").expect_code(2);
     assert!(run.stderr.contains("not a loopback address"), "{}", run.stderr);
 }
 

@@ -4,9 +4,9 @@ use serde_json::Value;
 
 use super::network::Faults;
 
-const PRE_VOTE: &str = "A pre-vote only asks \"would you vote for me?\". It starts no term and binds \
-    no server. Only after a majority has said yes does the server start a new term and request \
-    votes. A vote is binding: each server gives one per term, and writes it to disk first.";
+const PRE_VOTE: &str = "A pre-vote only asks \"would you vote for me?\". It starts no term and \
+    binds no server. Only after a majority has said yes does the server start a new term and \
+    request votes. A vote is binding: each server gives one per term, and writes it to disk first.";
 
 #[derive(Default)]
 pub(super) struct Lessons {

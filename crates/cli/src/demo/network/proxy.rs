@@ -154,7 +154,9 @@ impl Link<'_> {
                 biased;
                 () = self.restored(), if has_gap => break,
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
-                    sink.write_all(&in_flight.pop_front().map(|it| it.1).unwrap_or_default()).await?;
+                    if let Some((_, frames)) = in_flight.pop_front() {
+                        sink.write_all(&frames).await?;
+                    }
                 }
                 count = source.read_buf(&mut input), if is_open && bytes < IN_FLIGHT_BYTES_MAX => {
                     is_open = count? > 0;
