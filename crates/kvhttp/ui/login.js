@@ -7,6 +7,12 @@ import {
 } from "./api.js";
 import { el } from "./dom.js";
 
+const RETRY_MS = 2000;
+
+const REQUIRED = "This cluster requires a login.";
+const ENDED = "Your login has ended. Log in again to continue where you were.";
+const SWITCH = "A login takes precedence over your client certificate.";
+
 /**
  * Shows the user in `slot`, and the login form in place of `content` whenever a login is needed.
  * @param {HTMLElement} slot
@@ -21,9 +27,9 @@ export function mountAccount(slot, content) {
   let form = null;
 
   async function showUser() {
-    // After a failure, the view reports the cause, and the next connection event retries.
+    // The view reports the cause of a failure, such as a missing leader.
     const user = await requestJson("v1/user").catch(() => null);
-    if (!user) return;
+    if (!user) return void setTimeout(showUser, RETRY_MS);
     userName = user.name;
     const name = el("bdi", { class: "account-name", title: user.name }, user.name);
     const button = hasToken()
@@ -45,7 +51,7 @@ export function mountAccount(slot, content) {
     };
     /** @param {string} name */
     const onLogin = (name) => {
-      if (userName !== null && name !== userName) return location.reload();
+      if (userName !== null && name !== userName) return startOver();
       userName = name;
       close();
       resumeRequests();
@@ -62,17 +68,16 @@ export function mountAccount(slot, content) {
     const hadToken = event instanceof CustomEvent && event.detail;
     showForm(hadToken ? ENDED : REQUIRED, false);
   });
-  apiEvents.addEventListener("connection", () => userName === null && showUser());
   showUser();
 }
 
-const REQUIRED = "This cluster requires a login.";
-const ENDED = "Your login has ended. Log in again to continue where you were.";
-const SWITCH = "A login takes precedence over your client certificate.";
-
 function logOut() {
   forgetToken();
-  // The hash can name the user's keys.
+  startOver();
+}
+
+function startOver() {
+  // The hash can name the previous user's keys.
   history.replaceState(null, "", location.hash.split("?")[0] || location.pathname);
   document.body.replaceChildren();
   location.reload();

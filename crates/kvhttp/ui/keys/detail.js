@@ -4,8 +4,8 @@ import { ApiError, sleep } from "../api.js";
 import { el, icon, setAttributes, setText } from "../dom.js";
 import { keyRange } from "./access.js";
 import { showKey } from "./bytes.js";
-import { EDITABLE_BYTES_MAX, Editor, drafts, failureNotice } from "./editor.js";
-import { showDuration, showSize } from "./format.js";
+import { Editor, drafts, failureNotice, isSmallEnoughToEdit } from "./editor.js";
+import { showDuration } from "./format.js";
 import { HistoryView } from "./history.js";
 import { showReadError, startRefreshing } from "./refresh.js";
 import { currentRoute, folderOf, href, keyHref, scopeOf } from "./route.js";
@@ -126,9 +126,8 @@ export class KeyDetail {
 
   #openEditor() {
     const base = this.#entry ?? null;
-    if (base && base.value.length > EDITABLE_BYTES_MAX) {
-      const limit = showSize(EDITABLE_BYTES_MAX);
-      this.#report("warn", `The page edits values of up to ${limit}. Use kvctl set for this one.`);
+    if (base && !isSmallEnoughToEdit(base.value)) {
+      this.#report("warn", "This value is too large to edit here. Download it, and use kvctl set.");
       return null;
     }
     /** @param {Bytes | null} saved */

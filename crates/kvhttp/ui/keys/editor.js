@@ -26,8 +26,9 @@ import { ValueView } from "./value.js";
  * @property {Encoding} encoding
  */
 
-/** A text area with more than this responds too slowly to typing. */
-export const EDITABLE_BYTES_MAX = 256 << 10;
+/** A larger text area responds too slowly to typing. An escape has four characters per byte. */
+const TEXT_BYTES_MAX = 256 << 10;
+const BINARY_BYTES_MAX = TEXT_BYTES_MAX / 4;
 
 /**
  * The unsaved edits by key, and under the empty key the unsaved new key. They outlive their form,
@@ -50,7 +51,7 @@ const HINTS = {
 export class Editor {
   #isSaving = false;
   #name = el("input", { class: "mono", required: true, ...VERBATIM });
-  #ttl = el("input", { placeholder: "none, or such as 30s or 1h", ...VERBATIM });
+  #ttl = el("input", { placeholder: "Optional, such as 30s or 1h", ...VERBATIM });
   #text = el("textarea", { rows: 10, ...VERBATIM });
   #escapes = el("input", { type: "checkbox", onchange: () => this.#toggleEscapes() });
   #hint = el("p", { class: "muted" });
@@ -114,11 +115,15 @@ export class Editor {
   }
 
   #showText() {
-    const { text, encoding, base } = this.draft;
-    this.#text.value = text;
-    this.#escapes.checked = encoding === "escaped";
+    this.#text.value = this.draft.text;
+    this.#escapes.checked = this.draft.encoding === "escaped";
+    this.#showHint(this.draft.base);
+  }
+
+  /** @param {Entry | null} base */
+  #showHint(base) {
     const lease = base?.lease ? "The key keeps its TTL." : "";
-    this.#hint.textContent = `${HINTS[encoding]} ${lease}`.trim();
+    this.#hint.textContent = `${HINTS[this.draft.encoding]} ${lease}`.trim();
   }
 
   #toggleEscapes() {
@@ -174,6 +179,7 @@ export class Editor {
       this.#outcome.append(view.show(other.value).element);
     }
     if (this.key === "") return;
+    this.#showHint(other);
     if (!other) notice.append("It is deleted. You can create it again, without a TTL.");
     const label = other ? `Overwrite revision ${other.modRevision}` : "Create again";
     const onclick = () => {
@@ -190,6 +196,11 @@ export class Editor {
     drafts.delete(this.key);
     if (!this.signal.aborted) this.onClose(saved);
   }
+}
+
+/** @param {Bytes} value */
+export function isSmallEnoughToEdit(value) {
+  return value.length <= (plainText(value) === null ? BINARY_BYTES_MAX : TEXT_BYTES_MAX);
 }
 
 /**

@@ -188,7 +188,7 @@ function rowView({ kind, start, end = NO_END }, getRoute) {
   const link = el("a", { "data-kind": kind },
     icon(ICONS[kind]),
     name === ""
-      ? el("i", { class: "name muted" }, "the key with this folder's name")
+      ? el("i", { class: "name muted" }, "(the prefix itself)")
       : el("bdi", { class: "name mono", dir: "ltr" }, name),
     lease, revision);
   /** @param {Row} row */

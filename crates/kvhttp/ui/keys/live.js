@@ -29,6 +29,7 @@ const PROBATION_MS = 1000;
  * @property {() => number} revision The store's revision at the latest read.
  * @property {(events: string[]) => void} onChanges Gets the JSON of changes, oldest first.
  * @property {() => void} onGap Some changes will not be reported.
+ * @property {() => void} onDenied The user's permissions have changed.
  * @property {(state: State) => void} onState
  */
 
@@ -110,6 +111,7 @@ export class Follower {
     // A revision in the future means that the cluster was restored from a backup.
     const cannotResume = error.kind === "compacted" || error.status === 400;
     if (cannotResume && this.#after !== null) return this.#skipToPresent();
+    if (error.kind === "permission_denied") this.listener.onDenied();
     this.listener.onState("reconnecting");
     this.listener.refresh();
     await sleep(POLL_MS, this.signal);

@@ -1,7 +1,7 @@
 // Shows a value as text, as indented JSON or in hexadecimal. Laying out a megabyte of text would
 // freeze the page, so only the beginning of a large value is shown, and the whole is a download.
 
-import { el, setAttributes, setText } from "../dom.js";
+import { el, icon, setAttributes, setText } from "../dom.js";
 import { showEscaped, toArray } from "./bytes.js";
 import { hexDump, indentJson, isJsonDocument, plainText, showSize } from "./format.js";
 
@@ -27,14 +27,17 @@ export class ValueView {
 
   /** @param {string} title */
   constructor(title) {
-    const onclick = () => download(this.#value);
+    const save = el("button", {
+      type: "button", class: "small quiet", title: "Download", "aria-label": "Download",
+      onclick: () => download(this.#value),
+    }, icon("M8 2.5v8M4.5 7L8 10.5 11.5 7M3 13.5h10"));
     this.#content.ariaLabel = title;
     this.element = el("div", { class: "value-view" },
       el("div", { class: "row" },
         el("h3", {}, title),
         this.#size,
         el("div", { class: "formats", role: "group", "aria-label": "Format" }, ...this.#buttons),
-        el("button", { type: "button", class: "small quiet", onclick }, "Download")),
+        save),
       this.#content,
       this.#note);
   }

@@ -24,12 +24,12 @@ const TYPING_PAUSE_MS = 200;
  */
 export function mount(root, signal) {
   const problem = el("p", { class: "notice warn", hidden: true });
-  root.replaceChildren(problem);
+  root.replaceChildren(problem, el("p", { class: "empty" }, "Loading…"));
   const permissions = new Part(signal);
   const read = async () => {
     const user = await requestJson("v1/user", { signal });
     permissions.restartFor(JSON.stringify(user), (signal) => {
-      const view = new KeysView(new Access(user), signal);
+      const view = new KeysView(new Access(user), refresh, signal);
       root.replaceChildren(problem, view.element);
       view.follow();
     });
@@ -44,25 +44,25 @@ class KeysView {
   /** @type {import("./detail.js").Panel | null} */
   #panel = null;
   #panelSlot = el("div", { class: "panel" });
-  #prefix = el("input", {
-    type: "search", class: "mono", placeholder: "Prefix", "aria-label": "Prefix",
-    "aria-keyshortcuts": "/", ...VERBATIM,
-  });
+  #prefix = el("input", { type: "search", class: "mono", "aria-keyshortcuts": "/", ...VERBATIM });
   #typingTimer = 0;
   #newKey = el("button", { class: "primary", onclick: openNewKey },
     icon("M8 3v10M3 8h10"), "New key");
   element = el("div", { class: "keys" },
     el("div", { class: "keys-bar" },
-      el("h1", {}, "Keys"), this.#changes.badge, this.#prefix, this.#newKey),
+      el("h1", {}, "Keys"), this.#changes.badge,
+      el("label", {}, el("span", { class: "muted" }, "Prefix"), this.#prefix), this.#newKey),
     this.#list.element,
     el("div", { class: "keys-side stack" }, this.#panelSlot, this.#changes.element));
 
   /**
    * @param {Access} access
+   * @param {() => void} refreshAccess Replaces this view if the permissions have changed.
    * @param {AbortSignal} signal
    */
-  constructor(access, signal) {
+  constructor(access, refreshAccess, signal) {
     this.access = access;
+    this.refreshAccess = refreshAccess;
     this.signal = signal;
     this.parts = { list: new Part(signal), panel: new Part(signal), watch: new Part(signal) };
   }
@@ -127,6 +127,7 @@ class KeysView {
         revision: () => this.#list.revision,
         onChanges: (changes) => this.#changes.add(changes),
         onGap: () => this.#changes.add([null]),
+        onDenied: this.refreshAccess,
         onState: (state) => this.#changes.showState(state),
       }, signal).follow(query);
     });
