@@ -1,6 +1,7 @@
 // Browsing and editing in the Keys view.
 
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 import test from "node:test";
 
 import { eventually, startCluster } from "./harness.js";
@@ -171,7 +172,7 @@ test("values are shown as JSON or hex, and large ones only in part", async (t) =
     ["binary", Buffer.from([0x41, 0xff])],
     ["large", "x".repeat(1 << 20)],
   ]);
-  const { value, open, button, sees } = await openKeys(t, cluster, "key=json");
+  const { page, value, open, button, sees } = await openKeys(t, cluster, "key=json");
   await button("JSON").click();
   await hasTexts(value, ['{\n  "id": 12345678901234567890,\n  "a": [],\n  "s": "{,\\"}"\n}']);
   await open("binary");
@@ -179,6 +180,8 @@ test("values are shown as JSON or hex, and large ones only in part", async (t) =
   await open("large");
   await sees("Only the beginning is shown");
   assert.ok((await value.textContent()).length < 50_000);
+  const [download] = await Promise.all([page.waitForEvent("download"), button("Download").click()]);
+  assert.equal(await readFile(await download.path(), "utf8"), "x".repeat(1 << 20));
 });
 
 test("the history is paged from the newest change, and says what is compacted", async (t) => {

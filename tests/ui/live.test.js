@@ -6,6 +6,10 @@ import test from "node:test";
 import { eventually, startCluster } from "./harness.js";
 import { callGateway, hasTexts, openKeys, put, putAll } from "./keys-page.js";
 
+function watchEnd(page) {
+  return page.waitForEvent("requestfailed", (request) => request.url().includes("v1/watch"));
+}
+
 test("changes appear live, also after a restart or a compaction", async (t) => {
   const cluster = await startCluster(t);
   const { page, rows, value, changes, sees, seesState } = await openKeys(t, cluster, "key=a");
@@ -39,11 +43,26 @@ test("changes appear live, also after a restart or a compaction", async (t) => {
   await hasTexts(values, ["5", "2", "1"]);
 });
 
+test("a hidden tab closes its watch, and catches up when it is shown", async (t) => {
+  const cluster = await startCluster(t);
+  const { page, changes, seesState } = await openKeys(t, cluster);
+  // Headless Chromium never hides a page.
+  const setHidden = (hidden) => page.evaluate((value) => {
+    Object.defineProperty(document, "hidden", { value, configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+  }, hidden);
+  await seesState("Live");
+  await Promise.all([watchEnd(page), setHidden(true)]);
+  await put(cluster, "a", "1");
+  await setHidden(false);
+  await hasTexts(changes.locator(".preview"), ["1"]);
+});
+
 test("a busy prefix is polled, and is watched again when it is calm", async (t) => {
   const cluster = await startCluster(t);
   const { page, value, changes, seesState } = await openKeys(t, cluster, "key=k0");
   await seesState("Live");
-  const watchEnded = page.waitForEvent("requestfailed", (it) => it.url().includes("v1/watch"));
+  const watchEnded = watchEnd(page);
   let [round, isLoading] = [0, true];
   const load = (async () => {
     while (isLoading) {

@@ -86,6 +86,12 @@ test("a read-only user can neither edit nor see other keys", async (t) => {
   assert.equal(await statusOf("GET", "app/port"), 200);
   assert.equal(await statusOf("PUT", "app/port"), 403);
   assert.equal(await statusOf("GET", "secret/key"), 403);
+
+  await page.goto(`${cluster.url}#/keys?key=motd`);
+  await seesState("Live");
+  await cluster.kvctl(...AS_ROOT, "role", "revoke-permission", "team", "motd");
+  await hasTexts(rows, ["app/", "r1 … r3"]);
+  assert.doesNotMatch(await page.content(), /hello/);
 });
 
 test("an ended login keeps an unsaved edit, but only for the same user", async (t) => {
@@ -109,6 +115,8 @@ test("an ended login keeps an unsaved edit, but only for the same user", async (
   await field("Value").fill("private");
   await endLogin();
   await Promise.all([page.waitForEvent("load"), logIn(keys, "root")]);
+  await keys.open("app/");
+  await keys.open("port");
   await button("Edit").click();
   assert.equal(await field("Value").inputValue(), "unsaved");
 

@@ -1,12 +1,16 @@
-// Browsing a million keys takes as few elements and bytes as browsing a hundred.
+// Browsing a million keys takes as few elements and bytes as browsing a hundred. Loading them
+// takes longer than any other test, so the name of this file makes it start first.
 
 import assert from "node:assert/strict";
+import { connect } from "node:http2";
 import test from "node:test";
 
 import { startCluster } from "./harness.js";
 import { hasTexts, openKeys, put } from "./keys-page.js";
 
 const KEYS = 1_000_000;
+const TRANSACTION_PUTS = 125;
+const TRANSACTIONS_IN_FLIGHT = 16;
 const PAGE_ROWS = 50;
 
 const number = (value, digits) => String(value).padStart(digits, "0");
@@ -17,14 +21,35 @@ function keyOf(index) {
   return index < KEYS / 2 ? `f/${number(index, 6)}` : `n/${folder}/${number(index % 1000, 3)}`;
 }
 
+/** Uses gRPC, which costs a debug build half the CPU time of the gateway or `kvctl import`. */
+async function load(cluster) {
+  // Every field here is shorter than 128 bytes, so its length has one byte.
+  const field = (tag, bytes) => String.fromCharCode((tag << 3) | 2, bytes.length) + bytes;
+  const successPut = (index) => field(2, field(2, field(1, keyOf(index))));
+  const session = connect(cluster.url);
+  const headers = {
+    ":method": "POST", ":path": "/etcdserverpb.KV/Txn", "content-type": "application/grpc",
+  };
+  let next = 0;
+  const send = async () => {
+    while (next < KEYS) {
+      const puts = Array.from({ length: TRANSACTION_PUTS }, () => successPut(next++));
+      const frame = Buffer.from(`\0\0\0\0\0${puts.join("")}`, "latin1");
+      frame.writeUInt32BE(frame.length - 5, 1);
+      await session.request(headers).end(frame).toArray();
+    }
+  };
+  await Promise.all(Array.from({ length: TRANSACTIONS_IN_FLIGHT }, send));
+  session.close();
+}
+
 function pageOf(nameOf) {
   return Array.from({ length: PAGE_ROWS }, (_, row) => nameOf(row));
 }
 
 test("a million keys can be browsed", async (t) => {
   const cluster = await startCluster(t);
-  const lines = Array.from({ length: KEYS }, (_, index) => `{"key":"${keyOf(index)}","value":""}`);
-  await cluster.kvctl("import", "-", { input: lines.join("\n") });
+  await load(cluster);
   assert.equal((await (await fetch(`${cluster.url}v1/status`)).json()).keys, KEYS);
 
   const { page, rows, value, history, open, field, button } = await openKeys(t, cluster);
