@@ -122,7 +122,7 @@ fn requests() -> Vec<(&'static str, BytesMut)> {
     ]
 }
 
-fn status_report() -> StatusReport {
+pub(super) fn status_report() -> StatusReport {
     let address = "127.0.0.1:10000".to_owned();
     let leader = LeaderHint { id: "s1".to_owned(), address: address.clone(), term: 6 };
     let member = response::Member {

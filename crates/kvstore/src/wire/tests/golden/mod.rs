@@ -14,6 +14,7 @@ mod nested;
 mod peers;
 mod requests;
 mod responses;
+mod server_reports;
 mod state;
 
 use super::*;
@@ -121,5 +122,6 @@ fn every_message_has_the_bytes_that_were_released() {
     forwarding::add(&mut golden);
     auth::add(&mut golden);
     details::add(&mut golden);
+    server_reports::add(&mut golden);
     golden.check();
 }
