@@ -1,6 +1,6 @@
 // The selected key: its value, revisions, TTL and history, and the controls that change it.
 
-import { ApiError, sleep } from "../api.js";
+import { ApiError, apiEvents, sleep } from "../api.js";
 import { el, icon, setAttributes, setText } from "../dom.js";
 import { keyRange } from "./access.js";
 import { showKey } from "./bytes.js";
@@ -70,6 +70,9 @@ export class KeyDetail {
       this.#controls.append(el("span", { class: "badge" }, "Read-only"));
     }
     signal.addEventListener("abort", () => this.#lease.abort());
+    // A lease cannot be read with a client certificate alone.
+    const retryLease = () => this.#followLease(this.#entry?.lease ?? null);
+    apiEvents.addEventListener("login", retryLease, { signal });
     this.refresh =
       startRefreshing(() => this.#read(), (error) => showReadError(this.#problem, error), signal);
   }

@@ -7,8 +7,8 @@ import { ApiError, sleep, streamEvents } from "../api.js";
 const POLL_MS = 1000;
 
 /** The sustained rates that a watch may have, and the bursts that it may add to them. */
-const EVENTS_PER_SECOND_MAX = 50;
-const EVENTS_BURST_MAX = 300;
+const EVENTS_PER_SECOND_MAX = 20;
+const EVENTS_BURST_MAX = 200;
 const BYTES_PER_SECOND_MAX = 128 << 10;
 const BYTES_BURST_MAX = 3 << 20;
 
@@ -16,7 +16,7 @@ const BYTES_BURST_MAX = 3 << 20;
 const CALM_POLLS = 3;
 
 /** The writes may be to other keys by now, so a watch is also tried after this many polls. */
-const POLLS_MAX = 20;
+const POLLS_MAX = 30;
 
 /** A watch that follows polling is reported as live once it has lasted this long. */
 const PROBATION_MS = 1000;
