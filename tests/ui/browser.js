@@ -4,8 +4,21 @@ import { chromium } from "playwright-core";
 
 import { TIMEOUT_MS } from "./servers.js";
 
+/**
+ * Even when headless, Chromium renders the popups of its address bar for each new context, which
+ * takes more than a second of CPU time. The list replaces Playwright's, so it repeats the features
+ * that delay input or use the network.
+ */
+const DISABLED_FEATURES = [
+  "WebUIOmniboxPopup", "WebUIOmniboxAimPopup",
+  "AimEnabled", "AvoidUnnecessaryBeforeUnloadCheckSync", "DestroyProfileOnBrowserClose",
+  "HttpsUpgrades", "LensOverlay", "MediaRouter", "NetworkTimeServiceQuerying", "OptimizationHints",
+  "PaintHolding", "PreconnectToSearch",
+];
+
 export function launchBrowser() {
-  return chromium.launch({ executablePath: process.env.CHROMIUM_BIN ?? "/usr/bin/chromium" });
+  const executablePath = process.env.CHROMIUM_BIN ?? "/usr/bin/chromium";
+  return chromium.launch({ executablePath, args: [`--disable-features=${DISABLED_FEATURES}`] });
 }
 
 /**

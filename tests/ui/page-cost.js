@@ -22,6 +22,7 @@ serves. Then it keeps each view open under load, and samples its memory. Use a r
   --fsync MODE  \`[raft] fsync\` of the servers [default: always]`;
 
 const DEFAULTS = { rounds: 9, seconds: 5, soak: 120, clients: 64, pipeline: 1 };
+const SETTLE_SECONDS = 2;
 const SOAK_SAMPLES = 6;
 const TICKS_PER_SECOND = Number(execFileSync("getconf", ["CLK_TCK"]));
 
@@ -96,7 +97,7 @@ async function compare() {
 async function measure(name) {
   const view = name === "none" ? null : await openView(name);
   // Opening or closing a page keeps the browser busy for a moment.
-  await bench(1);
+  await bench(SETTLE_SECONDS);
   const [serversBefore, browserBefore] = [serverSeconds(), await browserSeconds()];
   const startMs = performance.now();
   const result = await bench(options.seconds);
