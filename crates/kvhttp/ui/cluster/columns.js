@@ -20,22 +20,23 @@ const GAP_WIDTH = 0.35;
 export function chooseColumns(reports, room) {
   const ends = reports.map(({ last }) => last).filter((index) => index > 0);
   const reported = new Set(reports.flatMap(({ log }) => log.map(({ index }) => index)));
-  const anchors = [...ends, ...reports.map(({ commit }) => commit)];
+  const anchors = [...ends, ...reports.map(({ commit }) => commit)].filter((index) => index > 0);
+  // If everything between the anchors fits, the columns need no gap except at the start.
+  const [low, high] = [Math.min(...anchors), Math.max(...anchors)];
+  const targets = high - low + 1 + GAP_WIDTH <= room ? [high] : anchors;
   /** @param {number} index */
   const distance = (index) =>
-    Math.min(...anchors.filter((anchor) => anchor >= index).map((anchor) => anchor - index));
+    Math.min(...targets.filter((target) => target >= index).map((target) => target - index));
   // Each commit index comes first, and then the entries just before an end or a commit index.
-  const candidates = [...new Set([...anchors.filter((index) => index > 0), ...reported])]
+  const candidates = [...new Set([...anchors, ...reported])]
     .map((index) => ({ index, distance: distance(index) }))
     .sort((a, b) => a.distance - b.distance || b.index - a.index);
   const chosen = new Set(ends);
   for (const { index } of candidates) {
     if (chosen.has(index)) continue;
+    if (width(withGaps(chosen)) + 1 - GAP_WIDTH > room) break;
     chosen.add(index);
-    if (width(withGaps(chosen)) > room) {
-      chosen.delete(index);
-      break;
-    }
+    if (width(withGaps(chosen)) > room) chosen.delete(index);
   }
   return withGaps(chosen);
 }

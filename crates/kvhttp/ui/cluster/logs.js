@@ -10,7 +10,7 @@ import { entries, number } from "./words.js";
 /** @import { Cluster, Entry, Member, Report } from "./types.js" */
 
 /** As in cluster.css. */
-const TERM_COLOURS = 6;
+const TERM_COLORS = 6;
 
 /**
  * @typedef {object} Cell
@@ -28,7 +28,7 @@ export function createLogs() {
   const corner = el("th", { scope: "col" }, "Index");
   const [head, body] = [el("tr", {}, corner), el("tbody")];
   const showHead = keyedList(head, columnKey, createHeading, [corner]);
-  const showRows = keyedList(body, (/** @type {Row} */ row) => row.member.id, createRow);
+  const showRows = keyedList(body, model.memberKey, createRow);
   // An empty box of an entry's size, which measures the room in the current font size.
   const ruler = el("div", { class: "log-ruler" });
   const scroller = el(
@@ -106,10 +106,10 @@ function createCell() {
   const element = el("td", {}, box);
   /** @param {Cell} cell */
   const update = (cell) => {
-    const colour = cell.term === undefined ? null : cell.term % TERM_COLOURS;
+    const color = cell.term === undefined ? null : cell.term % TERM_COLORS;
     const title = [cell.text, cell.spoken].filter(Boolean).join("\n") || null;
     setAttributes(element, { class: cell.isCommitIndex && "commit-index" });
-    setAttributes(box, { class: cell.kind, "data-colour": colour, title });
+    setAttributes(box, { class: cell.kind, "data-color": color, title });
     setText(term, cell.term === undefined ? "" : `${cell.term < 100 ? "term " : "t"}${cell.term}`);
     setText(text, cell.text ?? "");
     setText(spoken, cell.spoken ?? "");
@@ -137,14 +137,13 @@ function cellOf(column, report, reports, leader) {
     return { ...common, text: index <= report.snapshot ? "snapshot" : "…", spoken: state };
   }
   const command = commandOf(reports, entry);
-  const leaders = leader && leader.term >= report.term ? model.entryAt(leader, index) : undefined;
-  const conflicts = !isCommitted && leaders !== undefined && leaders.term !== entry.term;
+  const conflicts = !isCommitted && leader && index >= model.firstConflict(leader, report);
   return {
     ...common,
     kind: `${common.kind}${conflicts ? " conflict" : ""}${command === "" ? " no-op" : ""}`,
     term: entry.term,
     text: command === "" ? "no-op" : command,
-    spoken: conflicts ? `${state}, conflicts with the leader's entry` : state,
+    spoken: conflicts ? `${state}, conflicts with the leader's log` : state,
   };
 }
 

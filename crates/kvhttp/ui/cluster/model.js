@@ -13,6 +13,14 @@ export function isReporting(member) {
   return member.state === "up" && member.report !== null;
 }
 
+/**
+ * An ID occurs twice while a wiped server waits to replace its predecessor.
+ * @param {{member: Member}} item
+ */
+export function memberKey({ member }) {
+  return `${member.id} ${member.incarnation}`;
+}
+
 /** @param {Member} member */
 export function isReachable(member) {
   return member.state === "up" || member.state === "unsupported";
@@ -83,7 +91,8 @@ export function leaderOf(cluster) {
  * @param {Report} leader
  * @param {Member} member
  */
-export function lag(leader, { id, report }) {
+export function lag(leader, { id, kind, report }) {
+  if (kind === "joining") return undefined;
   // The leader's own two numbers are from the same moment. But `matched` is 0 until the member has
   // responded to this leader, which does not mean that its log is empty.
   const matched = Object.hasOwn(leader.matched, id) ? leader.matched[id] : 0;
@@ -103,6 +112,18 @@ function sharedPrefix(leader, other) {
 }
 
 /**
+ * Returns the index from which the leader will replace another server's entries, or infinity.
+ * @param {Report} leader
+ * @param {Report} other
+ */
+export function firstConflict(leader, other) {
+  const conflict = other.log.find(({ index, term }) => {
+    return (entryAt(leader, index)?.term ?? term) !== term;
+  });
+  return conflict && other.term <= leader.term ? conflict.index : Infinity;
+}
+
+/**
  * @param {Report} report
  * @param {number} index
  */
@@ -111,7 +132,7 @@ export function entryAt(report, index) {
 }
 
 /**
- * Returns the member's role for display, and the class that colours it.
+ * Returns the member's role for display, and the class that colors it.
  * @param {Cluster} cluster
  * @param {Member} member
  */
@@ -121,5 +142,5 @@ export function roleOf(cluster, member) {
   if (!isReporting(member)) return { name: `was ${report.role}`, tone: "" };
   if (isDeposed(cluster, member)) return { name: "deposed leader", tone: "danger" };
   if (report.role === "leader") return { name: report.role, tone: "accent" };
-  return { name: report.role, tone: report.role.endsWith("candidate") ? "warn" : "" };
+  return { name: report.role, tone: report.role.endsWith("candidate") ? "vote" : "" };
 }

@@ -37,7 +37,7 @@ const ELECTIONS = {
     return [it.binding ? "vote" : "pre-vote", text];
   },
   leader: (it) => {
-    const votes = it.votes.length > 1 ? `votes from ${list(it.votes)}` : "its own vote";
+    const votes = it.votes.length > 1 ? `votes from ${list(it.votes.toSorted())}` : "its own vote";
     return ["leader", `${it.server} won term ${it.term} with ${votes}`];
   },
   follower: (it) =>
@@ -68,17 +68,21 @@ const ELECTIONS = {
  */
 const REPLICATION = {
   appended: (it) => {
-    const command = it.command === "" ? ", a no-op," : it.command ? `, “${it.command}”,` : "";
-    return ["log", `${it.server} appended entry ${number(it.index)}${command} in term ${it.term}`];
+    const command = it.command ? `“${it.command}” as ` : "";
+    return ["log", `${it.server} appended ${command}entry ${index(it)}`];
   },
-  stored: (it) => ["log", `Entry ${number(it.index)} is stored on ${copies(it)}`],
+  stored: (it) => {
+    const copies = `${it.on.length} of ${it.voters} (${it.on.toSorted().join(", ")})`;
+    return ["log", `Entry ${index(it)} is stored on ${copies}`];
+  },
   committed: (it) => [
     "commit",
-    `${it.server} committed entry ${number(it.index)}, which is stored on ${copies(it)}`,
+    `${it.server} committed entry ${index(it)} with ${it.on.length} of ${it.voters}`,
   ],
+  skipping: (it) => ["log", `${it.server} receives writes too fast to list each one here`],
   truncated: (it) => [
     "conflict",
-    `${it.server} discarded uncommitted ${entries(it.after + 1, it.last)} in favour of the ` +
+    `${it.server} discarded uncommitted ${entries(it.after + 1, it.last)} in favor of the ` +
     "leader's log",
   ],
   lags: (it) => [
@@ -140,11 +144,6 @@ export function describe(event) {
 function unknownEvent({ server, severity, story }) {
   if (severity !== "warn" && severity !== "error") return undefined;
   return [severity === "warn" ? "warning" : "error", `${server}: ${story}`];
-}
-
-/** @param {RaftEvent} event */
-function copies({ on, voters }) {
-  return `${on.length} of ${voters} voters (${list(on)})`;
 }
 
 /** @param {RaftEvent} event */

@@ -46,7 +46,7 @@ export function createServers(controls) {
   const table = el("table", { class: "servers" });
   const showRows = keyedList(
     table,
-    (/** @type {Row} */ row) => row.member.id,
+    (/** @type {Row} */ row) => model.memberKey(row),
     (row) => createRow(row, columns, controls),
     [el("thead", {}, el("tr", {}, ...headings))],
   );

@@ -54,5 +54,5 @@ function createItem({ time, topic, text, event }) {
   );
   const label = el("span", { class: "topic" }, topic);
   const attributes = { "data-topic": topic, "data-event": event };
-  return { element: el("li", attributes, label, el("div", {}, clock, el("p", {}, text))) };
+  return { element: el("li", attributes, label, el("p", {}, text), clock) };
 }

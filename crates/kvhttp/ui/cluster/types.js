@@ -13,6 +13,7 @@
 /**
  * @typedef {object} Member
  * @property {string} id
+ * @property {string} [incarnation] Distinguishes a wiped server from the member that it replaces.
  * @property {"voter" | "learner" | "joining"} kind
  * @property {string} address
  * @property {"up" | "unreachable" | "unsupported" | "stopped" | "paused"} state

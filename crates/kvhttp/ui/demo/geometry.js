@@ -7,7 +7,7 @@
  * @typedef {object} Geometry
  * @property {number} height
  * @property {Box[]} boxes One for each side.
- * @property {Map<string, Point>} points The centre of each server.
+ * @property {Map<string, Point>} points The center of each server.
  * @property {"x" | "y"} axis The direction in which the sides are apart.
  * @property {number} wall The position of the partition on that axis.
  */
@@ -17,7 +17,7 @@ const SIDE_BY_SIDE_WIDTH_MIN = 560;
 const WALL_WIDTH = 36;
 const CAPTION_HEIGHT = 26;
 
-/** The distance from a server's centre to the edge of its side. */
+/** The distance from a server's center to the edge of its side. */
 const MARGIN = { x: 68, y: 40 };
 
 /**
@@ -82,18 +82,18 @@ function stacked(sides, width) {
 function ring(ids, box) {
   const height = box.height - 2 * MARGIN.y;
   const width = Math.min(box.width - 2 * MARGIN.x, Math.max(2.4 * height, 200));
-  const centre = { x: box.x + box.width / 2, y: box.y + box.height / 2 };
+  const center = { x: box.x + box.width / 2, y: box.y + box.height / 2 };
   // Two servers form a diagonal, and four a rectangle, which leaves more room for messages.
   const start = ids.length === 2 || ids.length === 4 ? -Math.PI / 4 : 0;
   const angles = ids.map((_, position) => start + (2 * Math.PI * position) / ids.length);
   // A large ring does not fit in a narrow box, so its servers form two columns.
   const isCrowded = ids.length > 5 && width < 36 * ids.length;
-  const xs = centred(angles.map((angle, position) => isCrowded ? position % 2 : Math.sin(angle)));
-  const ys = centred(angles.map((angle, position) => isCrowded ? position : -Math.cos(angle)));
+  const xs = centered(angles.map((angle, position) => isCrowded ? position % 2 : Math.sin(angle)));
+  const ys = centered(angles.map((angle, position) => isCrowded ? position : -Math.cos(angle)));
   const shrink = ids.length === 2 ? 0.9 : 1;
   return ids.map((id, position) => [id, {
-    x: Math.round(centre.x + (xs[position] ?? 0) * width * shrink),
-    y: Math.round(centre.y + (ys[position] ?? 0) * height * shrink),
+    x: Math.round(center.x + (xs[position] ?? 0) * width * shrink),
+    y: Math.round(center.y + (ys[position] ?? 0) * height * shrink),
   }]);
 }
 
@@ -101,7 +101,7 @@ function ring(ids, box) {
  * Scales the values so that they reach from -0.5 to 0.5.
  * @param {number[]} values
  */
-function centred(values) {
+function centered(values) {
   const [low, high] = [Math.min(...values), Math.max(...values)];
   return values.map((value) => (high === low ? 0 : (value - low) / (high - low) - 0.5));
 }

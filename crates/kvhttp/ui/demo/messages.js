@@ -28,6 +28,9 @@ const RECONNECT_MS = 1000;
 /** Messages keep to the right by this many pixels, so that opposite ones do not overlap. */
 const LANE = 10;
 
+/** A message starts and ends at the edge of a server's box, this far from its center. */
+const EDGE = { x: 52, y: 24 };
+
 /** @type {Map<string, Look>} */
 const LOOKS = new Map([
   ["pre-vote-request", { kind: "pre-vote", label: () => "pre-vote?" }],
@@ -50,7 +53,6 @@ const LOOKS = new Map([
 
 /** @param {Message} message */
 function appendLabel({ first = 0, last = 0 }) {
-  if (first > last) return "append";
   return first === last ? `entry ${last}` : `entries ${first}–${last}`;
 }
 
@@ -75,18 +77,40 @@ export function createLegend() {
  * @param {AbortSignal} signal
  */
 export async function showMessages(diagram, signal) {
+  const isNews = createAckFilter();
   while (!signal.aborted) {
     try {
       for await (const batch of streamEvents("demo/messages", signal)) {
-        for (const { data } of batch) {
-          if (data) launch(diagram, JSON.parse(data));
-        }
+        const messages = batch.filter(({ data }) => data).map(({ data }) => JSON.parse(data));
+        for (const message of messages.filter(isNews)) launch(diagram, message);
       }
     } catch {
       // The header reports a lost connection, and missed messages need no replay.
     }
     await sleep(RECONNECT_MS, signal);
   }
+}
+
+/**
+ * A follower also responds to each heartbeat with `append-accepted`. The filter passes only those
+ * that confirm entries which the user has seen on their way.
+ * @returns {(message: Message) => boolean}
+ */
+function createAckFilter() {
+  /** @type {Map<string, {first: number, last: number}>} */
+  const unconfirmed = new Map();
+  return ({ from, to, type, lost, first = 0, last = 0 }) => {
+    if (type === "append" && !lost) {
+      const earlier = unconfirmed.get(`${to} ${from}`)?.first ?? first;
+      unconfirmed.set(`${to} ${from}`, { first: Math.min(earlier, first), last });
+    }
+    if (type !== "append-accepted") return true;
+    const sent = unconfirmed.get(`${from} ${to}`);
+    if (!sent || last < sent.first) return false;
+    sent.first = last + 1;
+    if (last >= sent.last) unconfirmed.delete(`${from} ${to}`);
+    return true;
+  };
 }
 
 /**
@@ -105,6 +129,8 @@ function launch({ messageLayer, geometry }, message) {
   const delay = look.isResponse ? duration - message.delay_ms : 0;
   const attributes = { class: `message pill ${look.kind}`, "data-type": message.type };
   const element = el("span", attributes, look.label(message));
+  const direction = Math.atan2(path.end.y - path.start.y, path.end.x - path.start.x);
+  element.style.setProperty("--direction", `${direction}rad`);
   messageLayer.append(element);
   const isStill = matchMedia("(prefers-reduced-motion: reduce)").matches;
   const resting = between(path.start, path.end, message.lost ? 1 : 0.6);
@@ -131,8 +157,10 @@ function route(geometry, message) {
   if (!geometry || !from || !to) return undefined;
   const length = Math.hypot(to.x - from.x, to.y - from.y) || 1;
   const lane = { x: (LANE * (from.y - to.y)) / length, y: (LANE * (to.x - from.x)) / length };
-  const start = { x: from.x + lane.x, y: from.y + lane.y };
-  const end = { x: to.x + lane.x, y: to.y + lane.y };
+  const a = { x: from.x + lane.x, y: from.y + lane.y };
+  const b = { x: to.x + lane.x, y: to.y + lane.y };
+  const inside = Math.min(EDGE.x / Math.abs(b.x - a.x), EDGE.y / Math.abs(b.y - a.y), 0.35);
+  const [start, end] = [between(a, b, inside), between(b, a, inside)];
   if (!message.lost) return { start, end };
   const { axis, wall } = geometry;
   const fraction = (wall - start[axis]) / (end[axis] - start[axis]);

@@ -36,7 +36,8 @@ export function createNetwork(commands, signal) {
     latest = cluster;
     const isSlow = cluster.demo?.slow ?? false;
     slow.set("Slow motion", `.slow ${isSlow ? "off" : "on"}`, { "aria-pressed": String(isSlow) });
-    heal.set("Heal", Boolean(cluster.demo?.partition) && ".heal");
+    const isBroken = Boolean(cluster.demo?.partition || cluster.demo?.stopped_clocks.length);
+    heal.set("Heal", isBroken && ".heal", { title: "End the partition, and start all clocks" });
     setAttributes(cut, { disabled: cluster.members.length < 2 });
     diagram.update(cluster);
   };
