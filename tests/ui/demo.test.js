@@ -1,0 +1,138 @@
+// The experiments on the page of `kvctl demo`. They share one demo, and each leaves it healthy.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { ClusterView } from "./cluster-view.js";
+import { eventually, openPage, startDemo } from "./harness.js";
+
+const MARKUP = "<img src=x onerror=alert(1)>";
+
+test("the demo's page", async (t) => {
+  const demo = await startDemo(t);
+  const page = await openPage(t, demo.url);
+  const view = new ClusterView(page);
+  await recordMessages(page);
+
+  for (const [name, experiment] of [
+    ["narrates a write, whose markup stays text", narratesWrite],
+    ["kills the leader, and shows the new one", killsLeader],
+    ["shows both sides of a partition, and heals it", cutsAndHeals],
+    ["partitions by keyboard on a screen of 360 pixels", usesKeyboard],
+    ["survives the death of every server", survives],
+  ]) {
+    let hasPassed = false;
+    await t.test(name, async () => {
+      await experiment(view);
+      hasPassed = true;
+    });
+    // After a failure the demo is in an unknown state, and the others would only time out.
+    if (!hasPassed) break;
+  }
+});
+
+/** Messages are on the screen only briefly, so the page records the classes and types of all. */
+async function recordMessages(page) {
+  await page.locator(".diagram").evaluate((diagram) => {
+    globalThis.messages = new Set();
+    new MutationObserver(() => {
+      for (const { dataset, classList } of diagram.querySelectorAll(".message")) {
+        globalThis.messages.add(classList.contains("dropped") ? "lost" : dataset.type);
+      }
+    }).observe(diagram, { childList: true, subtree: true });
+  });
+}
+
+async function sawMessages({ page }, ...types) {
+  for (const type of types) {
+    await eventually(() => page.evaluate((it) => globalThis.messages.has(it), type), type);
+  }
+}
+
+async function narratesWrite(view) {
+  const { leader, followers } = await view.healthy();
+  await view.send("Write", followers[0], MARKUP, "<b>1</b>");
+  await view.result("Committed").waitFor();
+  for (const id of [leader, ...followers]) await view.entry(id, "<img src=x").waitFor();
+  const appended = await view.sentence(/appended .*<img src=x/).textContent();
+  const [entry] = appended.match(/entry \d+/);
+  await view.sentence(`${entry} is stored on 3 of 3`).waitFor();
+  await view.sentence(`${leader} committed ${entry} with`).waitFor();
+  await sawMessages(view, "append", "append-accepted", "heartbeat");
+  await view.send("Read", followers[1], MARKUP);
+  await view.result("The value is “<b>1</b>”").waitFor();
+  assert.equal(await view.page.getByRole("main").locator("img, li b, td b").count(), 0);
+}
+
+async function killsLeader(view) {
+  const old = await view.healthy();
+  await view.button(`Kill ${old.leader}`).click();
+  const pattern = `^(${old.followers.join("|")}) leads term (\\d+), but .* another failure`;
+  const [, leader, term] = await view.says(new RegExp(pattern));
+  assert.ok(Number(term) > old.term);
+  const voter = old.followers.find((id) => id !== leader);
+  const votes = old.followers.join(" and ");
+  await view.sentence(`${leader} won term ${term} with votes from ${votes}`).waitFor();
+  await view.sentence(`${voter} would vote for ${leader} in term ${term}`).waitFor();
+  await view.sentence(`${voter} voted for ${leader} in term ${term}`).waitFor();
+  await sawMessages(view, "pre-vote-request", "vote-request", "vote-granted");
+  await view.server(old.leader).getByText("was leader").waitFor();
+  await view.button(`Start ${old.leader}`).click();
+  await view.healthy();
+}
+
+async function cutsAndHeals(view) {
+  const { leader: old, term, followers } = await view.healthy();
+  await view.depose(old, followers);
+  await view.network.getByText(`${old}: No majority, 1 of 3 voters`).waitFor();
+  await view.network.getByText(`${followers.join(" and ")}: Majority, 2 of 3 voters`).waitFor();
+  await view.send("Write", old, "y", "1");
+  const doomed = view.entry(old, new RegExp(`^term ${term}\\s*set y 1\\s*uncommitted, conflicts`));
+  await doomed.first().waitFor();
+  await view.send("Write", followers[0], "x", "kept");
+  await view.result(/set x kept Committed/).waitFor();
+  await view.send("Stale read", old, "x");
+  await view.result("The key does not exist").waitFor();
+  await sawMessages(view, "lost");
+
+  await view.button("Heal").click();
+  await view.entry(old, /set x kept\s*committed/).first().waitFor();
+  assert.equal(await doomed.count(), 0);
+  await view.sentence(`${old} discarded uncommitted entr`).waitFor();
+  await view.network.getByText("No majority").waitFor({ state: "detached" });
+  await view.healthy();
+}
+
+async function usesKeyboard(view) {
+  const { keyboard } = view.page;
+  await view.page.setViewportSize({ width: 360, height: 740 });
+  await view.tabTo(view.button("Partition…"));
+  await keyboard.press("Enter");
+  await view.tabTo(view.page.getByRole("checkbox", { name: "s2" }));
+  await keyboard.press("Space");
+  await view.tabTo(view.button("Cut the network"));
+  await keyboard.press("Enter");
+  await view.network.getByText("s1 and s2: Majority").waitFor();
+  await view.network.getByText("s3: No majority").waitFor();
+  assert.equal(await view.overflow(), 0);
+  // The dialog has returned the focus to its button, and no update has moved it since.
+  await keyboard.press("Tab");
+  await keyboard.press("Enter");
+  await view.network.getByText("No majority").waitFor({ state: "detached" });
+  await view.healthy();
+}
+
+async function survives(view) {
+  const ids = ["s1", "s2", "s3"];
+  for (const id of ids) await view.button(`Kill ${id}`).click();
+  await view.says(/^No server is running/);
+  await view.page.reload();
+  await view.says(/^No server is running/);
+  await view.entry("s1", "committed").first().waitFor();
+  await view.button("Start s1").click();
+  await view.says(/cannot commit with only 1 of 3 voters running/);
+  await view.button("Start s2").click();
+  await view.says(/leads term/);
+  await view.send("Read", "s2", "x");
+  await view.result("The value is “kept”").waitFor();
+}
