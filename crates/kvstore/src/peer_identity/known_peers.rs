@@ -173,9 +173,10 @@ impl KnownPeers {
             .collect();
         if !local.knows_members() {
             let named: Vec<NodeId> = peers.iter().map(|peer| peer.id).collect();
-            let servers = local.initial_servers.iter().chain(local.join_targets);
-            let others = servers.filter(|server| server.id != me.id && !named.contains(&server.id));
-            peers.extend(others.cloned());
+            let configured = local.initial_servers.iter().filter(|it| !named.contains(&it.id));
+            // A learned address may be that of a replaced incarnation, so it hides no join target.
+            let servers = configured.chain(local.join_targets);
+            peers.extend(servers.filter(|server| server.id != me.id).cloned());
         }
         peers
     }

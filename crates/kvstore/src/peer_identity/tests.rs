@@ -247,3 +247,13 @@ fn an_older_start_that_no_dial_has_reached_is_made_to_connect_again() {
     s1.dial(&local, &PeerSession::new(s2, epoch(2, 1), CLUSTER));
     assert_eq!(s1.vote(&local, &copy), Decision::Reconnect);
 }
+
+#[test]
+fn a_replaced_incarnation_does_not_hide_its_successor_from_a_joiner() {
+    let replaced = member(2, 1);
+    let successor = ServerAddr { id: replaced.id, address: "elsewhere:1".into() };
+    let local = LocalServer { join_targets: std::slice::from_ref(&successor), ..local(None) };
+    let mut known_peers = KnownPeers::default();
+    known_peers.learn_address(replaced, &members(&[replaced]));
+    assert!(known_peers.peers(&local).contains(&successor));
+}

@@ -1,7 +1,7 @@
 //! What a server without a cluster does next, given the statuses that it received: wait, agree,
 //! create the cluster, or ask to join one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{BootstrapStatus, ClusterId, ClusterInfo, InitialCluster, ServerAddr};
 use crate::node::{Configuration, ConfigurationError, Member, NodeId, Voter};
@@ -243,6 +243,18 @@ impl Bootstrap {
         heard.max_by_key(|(_, existing_cluster)| self.known_as_in(&existing_cluster.members))
     }
 
+    /// The reported member lists of a cluster that may be current. A removed server can report an
+    /// outdated list forever. A list that is not known to be committed has no index to compare.
+    fn member_lists(&self, cluster: &InitialCluster) -> Vec<&Configuration> {
+        let reports = self.peer_statuses.values().filter_map(|(_, status)| match status {
+            BootstrapStatus::Member(report) if report.initial_cluster == *cluster => Some(report),
+            _ => None,
+        });
+        let latest = reports.clone().filter_map(|report| report.config_index).max();
+        let current = reports.filter(|it| it.config_index.is_none() || it.config_index == latest);
+        current.map(|report| &report.members).collect()
+    }
+
     fn known_as_in(&self, members: &Configuration) -> KnownAs {
         if members.contains(self.me) {
             KnownAs::Member
@@ -254,7 +266,7 @@ impl Bootstrap {
     }
 
     fn step_in_existing_cluster(&self, peer: NodeId, existing_cluster: &ClusterInfo) -> NextStep {
-        let ClusterInfo { initial_cluster, members, .. } = existing_cluster;
+        let initial_cluster = &existing_cluster.initial_cluster;
         if let Some(wanted) = self.name.as_ref().filter(|name| **name != initial_cluster.name) {
             let (found, wanted) = (initial_cluster.name.clone(), wanted.clone());
             return NextStep::Blocked(BootstrapError::ClusterNameDiffers { peer, found, wanted });
@@ -262,7 +274,9 @@ impl Bootstrap {
         if self.agreed.as_ref().is_some_and(|agreed| agreed != initial_cluster) {
             return NextStep::Blocked(BootstrapError::ServerListDiffers { peer });
         }
-        let known_as = self.known_as_in(members);
+        let lists = self.member_lists(initial_cluster);
+        let known_as = lists.iter().map(|members| self.known_as_in(members)).max();
+        let known_as = known_as.unwrap_or(KnownAs::NotListed);
         // That the cluster is founded with this very incarnation proves that it agreed. A directory
         // that does not know of it is older than that, and its server may have voted since.
         if initial_cluster.configuration.contains(self.me) && self.agreed.is_none() {
@@ -276,16 +290,15 @@ impl Bootstrap {
             id: member.id,
             address: address.to_string(),
         };
+        // Only the leader can add this server, and any one of the lists may lack the leader.
+        let listed = lists.into_iter().flat_map(Configuration::addresses).map(server);
+        let members: BTreeSet<ServerAddr> = listed.filter(|it| it.id != self.me.id).collect();
         NextStep::RequestJoin(ClusterToJoin {
             cluster: initial_cluster.cluster_id(),
             name: initial_cluster.name.clone(),
             me: ServerAddr { id: self.me.id, address: self.address.clone() },
             known_as,
-            members: members
-                .addresses()
-                .map(server)
-                .filter(|server| server.id != self.me.id)
-                .collect(),
+            members: members.into_iter().collect(),
         })
     }
 

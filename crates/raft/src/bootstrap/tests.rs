@@ -258,6 +258,33 @@ fn of_members_that_lag_behind_each_other_the_one_that_knows_the_server_is_believ
 }
 
 #[test]
+fn an_outdated_member_list_does_not_hide_the_leader_from_a_joiner() {
+    let initial_cluster = charter_of_two();
+    let report = |voters, index: Option<u64>| {
+        BootstrapStatus::Member(ClusterInfo {
+            initial_cluster: initial_cluster.clone(),
+            members: Configuration::new(voters).unwrap(),
+            config_index: index.map(Index),
+        })
+    };
+    // s2 does not know that it and the first incarnation of s3 were removed, and that s4 was added.
+    for (outdated_index, current_index, expected, place) in [
+        (Some(5), Some(9), vec![id(1), id(4)], KnownAs::NotListed),
+        (Some(5), None, vec![id(1), id(2), id(4)], KnownAs::OtherIncarnation),
+        (None, Some(9), vec![id(1), id(2), id(4)], KnownAs::OtherIncarnation),
+    ] {
+        let mut joiner = founding(3, 99, 3);
+        let outdated = report(vec![voter(1, 11), voter(2, 12), voter(3, 13)], outdated_index);
+        joiner
+            .record_status(member(1, 11), report(vec![voter(1, 11), voter(4, 14)], current_index));
+        joiner.record_status(member(2, 12), outdated);
+        let NextStep::RequestJoin(cluster) = joiner.step() else { panic!("{:?}", joiner.step()) };
+        let targets: Vec<NodeId> = cluster.members.iter().map(|server| server.id).collect();
+        assert_eq!((targets, cluster.known_as), (expected, place));
+    }
+}
+
+#[test]
 fn only_the_cluster_that_was_meant_admits_a_server() {
     let initial_cluster = charter_of_two();
     let cluster = initial_cluster.cluster_id();
