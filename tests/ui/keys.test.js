@@ -130,16 +130,37 @@ test("an edit keeps the TTL, line endings and binary bytes", async (t) => {
 test("a write without a response is reported as unknown, and is applied once", async (t) => {
   const cluster = await startCluster(t);
   await put(cluster, "a", "1");
-  const { page, field, button, sees } = await openKeys(t, cluster, "key=a");
+  const { page, value, field, button, sees } = await openKeys(t, cluster, "key=a");
   const loseResponse = (route) => route.fetch().then(() => route.abort());
   await page.route("**/v1/kv/a", loseResponse, { times: 1 });
   await button("Edit").click();
   await field("Value").fill("2");
   await button("Save").click();
   await sees("The outcome is unknown");
+
+  // A retry that is refused says nothing about the first attempt.
+  const respondOnce = (status, json) =>
+    page.route("**/v1/kv/a", (route) => route.fulfill({ status, json }), { times: 1 });
+  const noLeader = { error: { kind: "no_leader", message: "no leader" } };
+  await respondOnce(503, noLeader);
   await button("Save").click();
-  await sees("It already has your value");
+  await sees("The retry failed: no leader. The outcome is unknown");
+  await button("Save").click();
+  await sees("The key already has your value");
   assert.equal((await get(cluster, "a")).version, "2");
+
+  await button("Cancel").click();
+  await hasTexts(value, ["2"]);
+  for (const [status, json, text] of [
+    [503, noLeader, "Not deleted: no leader."],
+    [502, { error: "bad gateway" }, /^The outcome is unknown/],
+    [503, noLeader, "The retry failed: no leader. The outcome is unknown"],
+  ]) {
+    await respondOnce(status, json);
+    await button("Delete").click();
+    await button("Delete key").click();
+    await sees(text);
+  }
 });
 
 test("a delete needs confirmation, and spares a key that has changed", async (t) => {

@@ -9,7 +9,7 @@ import { showDuration } from "./format.js";
 import { HistoryView } from "./history.js";
 import { showReadError, startRefreshing } from "./refresh.js";
 import { currentRoute, folderOf, href, keyHref, scopeOf } from "./route.js";
-import { deleteKey, readKey, readLease } from "./store.js";
+import { deleteKey, isOutcomeUnknown, readKey, readLease } from "./store.js";
 import { ValueView } from "./value.js";
 
 /** @typedef {import("./bytes.js").Bytes} Bytes */
@@ -24,6 +24,8 @@ export class KeyDetail {
   #entry = undefined;
   /** @type {HistoryView | null} */
   #history = null;
+  /** The mod revision that a delete with an unknown outcome was for. */
+  #maybeDeleted = 0;
   #lease = new AbortController();
   #title = el("h2", { class: "key-title mono", tabindex: -1, dir: "ltr" });
   #edit = el("button", { onclick: () => this.#openEditor()?.focus() }, "Edit");
@@ -148,16 +150,10 @@ export class KeyDetail {
   #confirmDelete() {
     const base = this.#entry;
     if (!base) return;
-    const revision = `revision ${base.modRevision}`;
     const dismiss = () => this.#endTask(this.#delete);
     const onclick = async () => {
       confirm.disabled = cancel.disabled = true;
-      try {
-        if (await deleteKey(base)) this.#report("ok", "Deleted.");
-        else this.#report("warn", `Not deleted: the key has changed since ${revision}.`);
-      } catch (error) {
-        this.#outcome.replaceChildren(failureNotice(error, "deleted"));
-      }
+      await this.#deleteVersion(base);
       this.#endTask(this.#title);
       this.onWrite();
     };
@@ -168,11 +164,27 @@ export class KeyDetail {
     };
     const cancel = el("button", { onclick: dismiss }, "Cancel");
     const confirm = el("button", { class: "primary danger", onclick }, "Delete key");
-    const question = `Delete this key, which was last changed at ${revision}?`;
+    const question = `Delete this key, which was last changed at revision ${base.modRevision}?`;
     this.#startTask(
       el("div", { class: "confirm", role: "alertdialog", "aria-label": question, onkeydown },
         el("p", {}, question), el("div", { class: "actions" }, cancel, confirm)));
     cancel.focus();
+  }
+
+  /** @param {Entry} base */
+  async #deleteVersion(base) {
+    const isRetry = this.#maybeDeleted === base.modRevision;
+    try {
+      if (await deleteKey(base)) return this.#report("ok", "Deleted.");
+      const cause = `the key has changed since revision ${base.modRevision}`;
+      this.#report("warn", isRetry
+        ? `This attempt failed: ${cause}. Your earlier attempt may have deleted it.`
+        : `Not deleted: ${cause}.`);
+    } catch (error) {
+      if (isOutcomeUnknown(error)) this.#maybeDeleted = base.modRevision;
+      const outcome = this.#maybeDeleted === base.modRevision ? "unknown" : "not-applied";
+      this.#outcome.replaceChildren(failureNotice(error, "deleted", outcome));
+    }
   }
 
   /** @param {HTMLElement} element */

@@ -24,6 +24,7 @@ import { ValueView } from "./value.js";
  * @property {string} ttl
  * @property {string} text
  * @property {Encoding} encoding
+ * @property {boolean} [mayBeSaved] The outcome of an earlier save is unknown.
  */
 
 /** A larger text area responds too slowly to typing. An escape has four characters per byte. */
@@ -71,6 +72,7 @@ export class Editor {
     this.onClose = onClose;
     this.signal = signal;
     const original = { base, name: showKey(key || prefix), ttl: "", ...encode(base?.value ?? "") };
+    /** @type {Draft} */
     this.draft = drafts.get(key) ?? original;
     this.#name.value = this.draft.name;
     this.#ttl.value = this.draft.ttl;
@@ -136,7 +138,7 @@ export class Editor {
       Object.assign(this.draft, encoded);
       this.#outcome.replaceChildren();
     } catch (error) {
-      this.#outcome.replaceChildren(failureNotice(error, "saved"));
+      this.#outcome.replaceChildren(failureNotice(error, "saved", "not-applied"));
     }
     this.#showText();
   }
@@ -153,7 +155,9 @@ export class Editor {
       if (isSaved) this.#close(key);
       else await this.#showConflict(key, value);
     } catch (error) {
-      this.#outcome.replaceChildren(failureNotice(error, "saved"));
+      this.draft.mayBeSaved ||= isOutcomeUnknown(error);
+      const outcome = this.draft.mayBeSaved ? "unknown" : "not-applied";
+      this.#outcome.replaceChildren(failureNotice(error, "saved", outcome));
     } finally {
       this.#isSaving = false;
       this.#submit.ariaDisabled = null;
@@ -165,15 +169,18 @@ export class Editor {
    * @param {Bytes} value
    */
   async #showConflict(key, value) {
-    const notice = el("p", { class: "notice warn" }, this.draft.base
-      ? "Not saved: the key has changed since you began to edit it. "
-      : "Not saved: the key already exists. ");
+    const cause = this.draft.base
+      ? "the key has changed since you began to edit it"
+      : "the key already exists";
+    const notice = el("p", { class: "notice warn" }, this.draft.mayBeSaved
+      ? `This attempt failed: ${cause}. Your earlier attempt may have been saved. `
+      : `Not saved: ${cause}. `);
     this.#outcome.replaceChildren(notice);
     // If this read fails, the next save finds the same conflict and reads again.
     const other = await readKey(key, null, this.signal).catch(() => undefined);
     if (other === undefined) return;
     if (other?.value === value) {
-      notice.append("It already has your value, perhaps from an earlier attempt.");
+      notice.append("The key already has your value.");
     } else if (other) {
       const view = new ValueView(`Value at revision ${other.modRevision}`);
       this.#outcome.append(view.show(other.value).element);
@@ -207,16 +214,19 @@ export function isSmallEnoughToEdit(value) {
  * Explains why a write has failed.
  * @param {unknown} error
  * @param {"saved" | "deleted"} action
+ * @param {"unknown" | "not-applied"} outcome Of all attempts together: a retry that fails does not
+ *   stop an earlier attempt from being committed.
  */
-export function failureNotice(error, action) {
+export function failureNotice(error, action, outcome) {
   if (error instanceof InputError) return el("p", { class: "notice danger" }, error.message);
   if (!(error instanceof ApiError)) throw error;
-  if (isOutcomeUnknown(error)) {
+  const cause = error.status === 401 ? "your login had ended" : error.message;
+  if (outcome === "unknown") {
     return el("p", { class: "notice warn" },
+      !isOutcomeUnknown(error) && `The retry failed: ${cause}. `,
       `The outcome is unknown: the key may have been ${action}, or may be ${action} later. `,
       "It is safe to try again, because the write applies only if the key is unchanged.");
   }
-  const cause = error.status === 401 ? "your login had ended; try again" : error.message;
   return el("p", { class: "notice danger" }, `Not ${action}: ${cause}.`);
 }
 

@@ -33,7 +33,7 @@ const PROBATION_MS = 1000;
  * @property {(state: State) => void} onState
  */
 
-export class Follower {
+export class ChangeFeed {
   /** @type {string | null} The event ID from which the watch resumes. */
   #after = null;
   #wasBusy = false;

@@ -142,12 +142,15 @@ export function deleteKey({ key, modRevision }) {
 
 /**
  * Whether a write that has failed with `error` may have been applied.
- * @param {ApiError} error
+ * @param {unknown} error
  */
-export function isOutcomeUnknown({ status, kind, message }) {
-  if (kind === "gateway") return status === 504 || message === "request timed out";
+export function isOutcomeUnknown(error) {
+  if (!(error instanceof ApiError)) return false;
+  const { status, kind, message } = error;
+  if ([0, 502, 504].includes(status)) return true;
+  if (kind === "gateway") return message === "request timed out";
   // An error page of a proxy says nothing about the server behind it.
-  return status === 0 || status === 504 || (kind === "unexpected" && status > 500);
+  return kind === "unexpected" && status > 500;
 }
 
 /**

@@ -9,7 +9,7 @@ import { RecentChanges } from "./changes.js";
 import { KeyDetail, newKeyPanel } from "./detail.js";
 import { VERBATIM } from "./editor.js";
 import { KeyList } from "./list.js";
-import { Follower } from "./live.js";
+import { ChangeFeed } from "./live.js";
 import { showReadError, startRefreshing } from "./refresh.js";
 import { currentRoute, href, keyHref, scopeOf } from "./route.js";
 
@@ -122,7 +122,7 @@ class KeysView {
     this.parts.watch.restartFor(`${isIdle} ${query}`, (signal) => {
       this.#changes.reset(isIdle);
       if (isIdle) return;
-      new Follower({
+      new ChangeFeed({
         refresh: () => this.#refresh(),
         revision: () => this.#list.revision,
         onChanges: (changes) => this.#changes.add(changes),
