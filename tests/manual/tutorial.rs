@@ -13,15 +13,16 @@ use crate::transcript::matches;
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const PAGE: &str = "docs/TUTORIAL.md";
 
-/// Runs the part of the page that begins with the line `start`, up to its `.quit`.
-fn run(start: &str) {
+/// Runs the part of the page that begins with the line `start`, up to its `.quit`. Returns the
+/// output of each `.log`.
+fn run(start: &str) -> Vec<Vec<String>> {
     let blocks = Page::read(PAGE).blocks().into_iter().filter(|it| it.language == "console");
     let text: String = blocks.map(|block| block.text).collect();
     let (_, session) = text.split_once(&format!("$ {start}\n")).unwrap();
     let (session, _) = session.split_once("demo> .quit\n").unwrap();
     let mut command = clean_command(KVCTL);
     command.args(start.split(' ').skip(1));
-    let mut demo = DemoAtTerminal::start(command);
+    let (mut demo, mut logs) = (DemoAtTerminal::start(command), Vec::new());
     for step in session.split("demo> ").skip(1) {
         let (line, shown) = step.split_once('\n').unwrap();
         demo.enter(line);
@@ -31,8 +32,12 @@ fn run(start: &str) {
             let pattern = generalized(shown);
             demo.wait_for(shown, |printed| matches(&pattern, &generalized(printed)));
         }
+        if line.starts_with(".log") {
+            logs.push(demo.lines());
+        }
     }
     assert!(demo.exit_by(".quit").success());
+    logs
 }
 
 /// Replaces what differs between runs. Values, and counts such as `2 of 3`, remain.
@@ -55,7 +60,15 @@ fn generalized(line: &str) -> String {
 
 #[test]
 fn the_experiments_with_three_servers_work() {
-    run("kvctl demo");
+    let logs = run("kvctl demo");
+    let [.., old_leader, new_leader, healed] = logs.as_slice() else { panic!("{logs:?}") };
+    let lost = old_leader.iter().find(|line| line.ends_with("ajar   [uncommitted]")).unwrap();
+    let at_its_index = |log: &[String]| {
+        let index = lost.split_whitespace().next();
+        log.iter().find(|line| line.split_whitespace().next() == index).unwrap().clone()
+    };
+    assert_ne!(at_its_index(new_leader), *lost);
+    assert_eq!(at_its_index(healed), at_its_index(new_leader));
 }
 
 #[test]

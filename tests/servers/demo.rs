@@ -268,25 +268,47 @@ fn at_the_prompt_hints_name_what_works_there() {
 #[test]
 fn a_minority_is_explained_once() {
     let mut demo = at_terminal();
-    expect(&mut demo, ".cut s1", "s1 reaches 1 of 3 servers");
+    demo.enter(".lead s1");
+    expect(&mut demo, ".cut s2", "s2 reaches 1 of 3 servers");
     expect(&mut demo, ".heal", "all servers have caught up");
     expect(&mut demo, ".cut s2", "s2 pre-vote    no leader");
     assert!(!demo.lines().concat().contains("reaches 1 of 3"));
 }
 
+/// The address of the page, from the banner of a demo that has just started.
+fn page_of(demo: &DemoAtTerminal) -> String {
+    let banner = demo.lines().concat();
+    banner.split_once("in a browser: http://").unwrap().1.split_once('/').unwrap().0.to_owned()
+}
+
+/// Returns the status and the whole response.
+fn request(page: &str, line: &str, headers: &str, body: &str) -> (u16, String) {
+    let mut stream = TcpStream::connect(page).unwrap();
+    stream.set_read_timeout(Some(LIMIT)).unwrap();
+    let head = format!("{line} HTTP/1.1\r\nHost: {page}\r\nConnection: close\r\n{headers}");
+    write!(stream, "{head}Content-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    (response[9..12].parse().unwrap(), response)
+}
+
+#[test]
+fn the_page_works_while_the_prompt_searches_its_history() {
+    let mut demo = at_terminal();
+    let page = page_of(&demo);
+    demo.enter("set a 1");
+    demo.press("\x12");
+    demo.wait_for("the search", |line| line.contains("reverse-i-search"));
+    for _ in 0..4 {
+        assert_eq!(request(&page, "POST /demo/command", "", ".slow off").0, 200);
+    }
+}
+
 #[test]
 fn a_partition_also_stops_forwarded_writes_and_auth_closes_the_demos_own_api() {
     let mut demo = at_terminal();
-    let banner = demo.lines().join("\n");
-    let page = banner.split_once("in a browser: http://").unwrap().1.split_once('/').unwrap().0;
-    let send = |line: &str, headers: &str, body: &str| {
-        let mut stream = TcpStream::connect(page).unwrap();
-        let head = format!("{line} HTTP/1.1\r\nHost: {page}\r\nConnection: close\r\n{headers}");
-        write!(stream, "{head}Content-Length: {}\r\n\r\n{body}", body.len()).unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).unwrap();
-        (response[9..12].parse::<u16>().unwrap(), response)
-    };
+    let page = page_of(&demo);
+    let send = |line: &str, headers: &str, body: &str| request(&page, line, headers, body);
     let foreign = "Origin: http://example.com\r\n";
     assert_eq!(send("POST /demo/command", foreign, ".kill s1").0, 403);
     assert_eq!(send("POST /demo/command", "", "set a 1").0, 400);
@@ -304,7 +326,11 @@ fn a_partition_also_stops_forwarded_writes_and_auth_closes_the_demos_own_api() {
     eventually("the page's refusal", LIMIT, || {
         (send("POST /demo/command", "", ".slow off").0 == 403).then_some(())
     });
-    assert!(!send("GET /v1/cluster", "", "").1.contains("secret"));
+    // The server behind the page may apply the change a moment after the first one.
+    eventually("a request for a login", LIMIT, || {
+        (send("GET /v1/cluster", "", "").0 == 401).then_some(())
+    });
+    expect(&mut demo, ".kill leader", "the demo has no login");
 }
 
 #[test]

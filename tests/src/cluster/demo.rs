@@ -61,6 +61,14 @@ impl DemoAtTerminal {
         self.wait_for_prompt();
     }
 
+    /// Presses keys, without waiting for their effect.
+    ///
+    /// # Panics
+    /// If the terminal is closed.
+    pub fn press(&mut self, keys: &str) {
+        self.ours.write_all(keys.as_bytes()).unwrap();
+    }
+
     /// Types the line that ends the demo, and waits for its exit.
     pub fn exit_by(&mut self, line: &str) -> ExitStatus {
         self.type_line(line);
@@ -98,7 +106,7 @@ impl DemoAtTerminal {
 
     fn type_line(&mut self, line: &str) {
         self.seen.lock().unwrap().clear();
-        self.ours.write_all(format!("{line}\r").as_bytes()).unwrap();
+        self.press(&format!("{line}\r"));
     }
 
     fn wait_for_prompt(&self) {

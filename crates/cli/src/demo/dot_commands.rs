@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::rc::Rc;
 
+use super::cluster::DemoCluster;
 use super::experiment::{Experiment, needs_one_server};
-use super::lab::Lab;
 use crate::args::LogArgs;
 use crate::commands::log::{self, Uncommitted};
 use crate::commands::status;
@@ -39,13 +39,13 @@ Network and time:
                     5 to 10 s for its leader
   .clock stop|start [ID...]
                     a server with a stopped clock handles messages, but sends no
-                    heartbeats and never times out
+                    periodic heartbeats and never times out
   .quit             exit the demo (or press Enter twice)
 ID is s1, s2, ... or `leader` for the leader that has a majority.
 Any other line runs as in kvctl shell: set ana 4, get ana, show, help ...
 ";
 
-pub(super) struct DemoCommands(pub(super) Rc<Lab>);
+pub(super) struct DemoCommands(pub(super) Rc<DemoCluster>);
 
 impl DotCommands for DemoCommands {
     fn names(&self) -> &'static [&'static str] {
@@ -53,20 +53,20 @@ impl DotCommands for DemoCommands {
     }
 
     async fn run(&mut self, context: &CommandContext, line: &[String]) -> Result<Flow, Failure> {
-        let DemoCommands(lab) = self;
+        let DemoCommands(demo) = self;
         let words: Vec<&str> = line.iter().map(String::as_str).collect();
         match words.as_slice() {
             [".help"] => context.print(HELP)?,
             [".quit"] => return Ok(Flow::End),
             [".status"] => status::run(context).await?,
             [".log", name] => {
-                let id = Some(lab.resolve(name).await?.id.clone());
+                let id = Some(demo.resolve(name).await?.id.clone());
                 log::run(context, LogArgs { id, from: 1, limit: None }, Uncommitted::Marked)
                     .await?;
             }
             [".log", ..] => return Err(needs_one_server(".log")),
             [".on", name, _, ..] => {
-                let context = context.pinned_to(lab.resolve(name).await?.endpoint())?;
+                let context = context.pinned_to(demo.resolve(name).await?.endpoint())?;
                 let command = line.get(2..).unwrap_or_default();
                 shell::run_command(&context, command, &[], pending()).await?;
             }
@@ -74,7 +74,7 @@ impl DotCommands for DemoCommands {
                 return Err(Failure::usage(".on requires a server ID and a command")
                     .hint("for example: .on s1 get ana"));
             }
-            words => context.print(&(lab.run(Experiment::parse(words)?).await? + "\n"))?,
+            words => context.print(&(demo.run(Experiment::parse(words)?).await? + "\n"))?,
         }
         Ok(Flow::GoOn)
     }

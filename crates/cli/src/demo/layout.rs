@@ -25,7 +25,7 @@ const RAFT_SETTINGS: &str = "[raft]\nheartbeat = \"100ms\"\nelection = \"1s..2s\
 
 /// The addresses of one server.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct ServerLayout {
     pub(super) id: String,
     /// Where clients and peers connect. The proxy listens there.
     pub(super) address: SocketAddrV4,
@@ -36,7 +36,7 @@ pub(super) struct Place {
 
 /// Dropping it deletes the servers' data.
 pub(super) struct Layout {
-    pub(super) servers: Vec<Place>,
+    pub(super) servers: Vec<ServerLayout>,
     host: Ipv4Addr,
     directory: TempDir,
 }
@@ -48,12 +48,12 @@ impl Layout {
             Failure::new(Exit::Unexpected, format!("cannot create a temporary directory: {error}"))
         })?;
         let host = free_host(count.into())?;
-        let place = |at: u16| {
+        let server = |at: u16| {
             let [address, listen] = native_addresses(host, at);
             let http = free_port(host, FIRST_HTTP_PORT + at);
-            Place { id: format!("s{}", at + 1), address, listen, http }
+            ServerLayout { id: format!("s{}", at + 1), address, listen, http }
         };
-        let layout = Layout { servers: (0..count.into()).map(place).collect(), host, directory };
+        let layout = Layout { servers: (0..count.into()).map(server).collect(), host, directory };
         std::fs::write(layout.config_file(), layout.config_text())
             .map_err(|error| Failure::file("write", &layout.config_file(), &error))?;
         Ok(layout)
@@ -76,10 +76,10 @@ impl Layout {
     }
 
     pub(super) fn endpoints(&self) -> Vec<ServerAddress> {
-        self.servers.iter().map(Place::endpoint).collect()
+        self.servers.iter().map(ServerLayout::endpoint).collect()
     }
 
-    pub(super) fn find(&self, id: &str) -> Result<&Place, Failure> {
+    pub(super) fn find(&self, id: &str) -> Result<&ServerLayout, Failure> {
         self.servers.iter().find(|server| server.id == id).ok_or_else(|| {
             Failure::usage(format!("unknown server `{}`", id.escape_debug()))
                 .hint(format!("use one of: {} leader", self.ids().collect::<Vec<_>>().join(" ")))
@@ -88,7 +88,7 @@ impl Layout {
 
     fn config_text(&self) -> String {
         let mut text = "cluster = \"demo\"\n".to_owned();
-        for Place { id, address, listen, http } in &self.servers {
+        for ServerLayout { id, address, listen, http } in &self.servers {
             // Writing to a String cannot fail.
             let _ = write!(text, "\n[[server]]\nid = \"{id}\"\naddr = \"{address}\"\n");
             let _ = write!(text, "listen = \"{listen}\"\nhttp = \"{http}\"\n");
@@ -98,7 +98,7 @@ impl Layout {
     }
 }
 
-impl Place {
+impl ServerLayout {
     pub(super) fn endpoint(&self) -> ServerAddress {
         ServerAddress { id: Some(self.id.clone()), address: self.address.to_string() }
     }

@@ -8,13 +8,13 @@
 //! | `servers.rs`, `layout.rs` | the server processes, their addresses and their configuration |
 //! | `network/` | the proxies, and the faults that are in effect |
 //! | `process/` | what runs inside a server: its clock, and the narration of writes |
-//! | `experiment.rs`, `lab.rs` | the grammar of the experiments, and their execution |
+//! | `experiment.rs`, `cluster/` | the grammar of the experiments, and their execution |
 //! | `timeline.rs`, `lessons.rs` | the servers' events, and the explanations between them |
 //! | `dot_commands.rs`, `page/` | the shell and the web page |
 
+mod cluster;
 mod dot_commands;
 mod experiment;
-mod lab;
 mod layout;
 mod lessons;
 mod network;
@@ -29,8 +29,8 @@ use std::rc::Rc;
 
 use tokio::task::{LocalSet, spawn_local};
 
+use self::cluster::DemoCluster;
 use self::dot_commands::{DemoCommands, NAMES};
-use self::lab::Lab;
 use self::layout::Layout;
 use self::page::Page;
 pub(crate) use self::process::turn_runner;
@@ -53,21 +53,23 @@ async fn run_local(global: &Global, args: DemoArgs) -> Result<(), Failure> {
     let interaction = Interaction::of_stdin();
     let context =
         CommandContext::with_servers(global, layout.endpoints())?.for_shell(interaction.typed_at());
-    let lab = Rc::new(Lab::new(layout, context.clone()));
+    let demo = Rc::new(DemoCluster::new(layout, context.clone()));
     tokio::select! {
-        begun = lab.begin() => begun?,
+        begun = demo.begin() => begun?,
         _ = signals.next() => return Err(Failure::interrupted()),
     }
     let greeting = match interaction {
-        Interaction::Terminal => banner(&lab.layout, page.url()),
+        Interaction::Terminal => banner(&demo.layout, page.url()),
         Interaction::Script => format!("page: {}\n", page.url()),
     };
     // If stderr is gone, the user cannot be told.
     let _ = anstream::stderr().write_all(greeting.as_bytes());
-    spawn_local(page.serve(Rc::clone(&lab)));
+    spawn_local(page.serve(Rc::clone(&demo)));
     let opened = shell::open(&context, interaction, "demo> ", &NAMES);
-    lab.timeline.print_above(opened.above);
-    shell::run(&context, interaction, opened.lines, &mut DemoCommands(lab), &mut signals).await
+    if let Some(above) = opened.above {
+        demo.timeline.print_above(above);
+    }
+    shell::run(&context, interaction, opened.lines, &mut DemoCommands(demo), &mut signals).await
 }
 
 fn banner(layout: &Layout, page: &str) -> String {

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::layout::Place;
+use super::layout::ServerLayout;
 use super::network::{Network, Proxy};
 use super::process::{Clock, PROGRAM_NAME};
 use super::timeline::Timeline;
@@ -19,22 +19,20 @@ use crate::failure::Failure;
 pub(super) struct Server {
     id: String,
     child: Child,
-    /// The clock that the process was last told to use.
-    clock: Clock,
     /// It closes after the process has ended, so that connections are refused as after a crash.
     _proxy: Proxy,
 }
 
 impl Server {
     pub(super) fn start(
-        place: &Place,
+        layout: &ServerLayout,
         config: &Path,
         network: &Network,
         timeline: &Timeline,
     ) -> Result<Server, Failure> {
-        let id = place.id.clone();
+        let id = layout.id.clone();
         let failed = |error| Failure::new(Exit::Unexpected, format!("cannot start {id}: {error}"));
-        let _proxy = Proxy::start(place, network).map_err(failed)?;
+        let _proxy = Proxy::start(layout, network).map_err(failed)?;
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         command.arg0(PROGRAM_NAME).args(["serve", "--id", &id, "--config"]).arg(config);
         command.arg("--exit-with").arg(std::process::id().to_string());
@@ -48,7 +46,7 @@ impl Server {
         if let Some(stderr) = child.stderr.take() {
             timeline.follow(&id, stderr);
         }
-        Ok(Server { id, child, clock: Clock::Normal, _proxy })
+        Ok(Server { id, child, _proxy })
     }
 
     pub(super) fn pid(&self) -> Pid {
@@ -65,12 +63,12 @@ impl Server {
         })
     }
 
-    /// The process must not be paused, or its pipe could fill up.
-    pub(super) fn set_clock(&mut self, clock: Clock) {
-        if let Some(stdin) = self.child.stdin.as_mut().filter(|_| clock != self.clock) {
+    /// Tells the process that an experiment has begun, and which clock to use from now on. It must
+    /// not be paused, or its pipe could fill up.
+    pub(super) fn notify(&mut self, clock: Clock) {
+        if let Some(stdin) = &mut self.child.stdin {
             // This fails only if the process has exited.
             let _ = stdin.write_all(&[clock as u8]);
-            self.clock = clock;
         }
     }
 }

@@ -4,7 +4,8 @@
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::UNIX_EPOCH;
 
@@ -19,6 +20,9 @@ use crate::shell::PrintAbove;
 
 /// The most events that are kept.
 const EVENTS_MAX: usize = 200;
+
+/// The most events that wait for the terminal. Further ones are not printed.
+const UNPRINTED_MAX: usize = 1000;
 
 /// The width of an explanation, which is indented like the text of an event.
 const EXPLANATION_COLUMNS: usize = 68;
@@ -42,7 +46,8 @@ struct Shared {
     /// When the demo began, in milliseconds of Unix time.
     begun_ms: u64,
     faults: watch::Receiver<Faults>,
-    above: Mutex<Option<PrintAbove>>,
+    /// The queue of the thread that prints above the prompt.
+    above: OnceLock<SyncSender<String>>,
     events: Mutex<VecDeque<Value>>,
     /// `None` during the first election, which is over before the user looks.
     lessons: Mutex<Option<Lessons>>,
@@ -54,15 +59,18 @@ impl Timeline {
         Timeline(Arc::new(Shared {
             begun_ms: now_ms(),
             faults,
-            above: Mutex::default(),
+            above: OnceLock::new(),
             events: Mutex::default(),
             lessons: Mutex::default(),
             has_seen_auth: AtomicBool::new(false),
         }))
     }
 
-    pub(super) fn print_above(&self, above: Option<PrintAbove>) {
-        *lock(&self.0.above) = above;
+    /// The line editor blocks its printer during a completion or a search, so a thread calls it.
+    pub(super) fn print_above(&self, above: PrintAbove) {
+        let (queue, texts) = sync_channel(UNPRINTED_MAX);
+        thread::spawn(move || texts.into_iter().for_each(above));
+        self.0.above.get_or_init(|| queue);
     }
 
     pub(super) fn begin_lessons(&self) {
@@ -142,8 +150,8 @@ impl Timeline {
     }
 
     fn print(&self, text: &str) {
-        match lock(&self.0.above).as_mut() {
-            Some(print) => print(text.to_owned()),
+        match self.0.above.get() {
+            Some(queue) => drop(queue.try_send(text.to_owned())),
             // If stderr is gone, the user cannot be told.
             None => drop(anstream::stderr().write_all(text.as_bytes())),
         }

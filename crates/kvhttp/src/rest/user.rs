@@ -3,7 +3,7 @@
 use http::{Response, StatusCode};
 use kvstore::service::{Scope, ServiceError};
 use kvstore::store::Keys;
-use kvstore::store::auth::{Permission, ROOT};
+use kvstore::store::auth::Permission;
 use serde_json::{Map, Value, json};
 
 use super::context::Context;
@@ -19,7 +19,7 @@ pub(super) async fn user(context: &Context) -> Result<Response<ResponseBody>, Er
         return Ok(response::json(StatusCode::OK, &body));
     }
     let user = auth.user_of(&context.call.caller()).map_err(ServiceError::from)?;
-    let (name, is_root) = (json!(user.name()), user.roles().any(|role| role == ROOT));
+    let (name, is_root) = (json!(user.name()), user.is_root());
     let mut output = Output::new(&context.worker);
     output.text(&format!("{{\"auth\":true,\"name\":{name},\"root\":{is_root},\"permissions\":["));
     let permissions = user.roles().filter_map(|role| auth.permissions(role)).flatten();

@@ -233,7 +233,8 @@ pub enum LogBody<'a> {
 }
 
 impl LogBody<'_> {
-    /// Whether a leader proposes it on its own, and no client may.
+    /// Whether only a leader can have proposed this command, because validation rejects it in every
+    /// request. Such commands have no caller.
     #[must_use]
     pub fn is_maintenance(&self) -> bool {
         match self {

@@ -18,7 +18,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(450);
 
 /// What the network does to a message.
 #[derive(Clone, Copy)]
-pub(super) struct Fate {
+pub(super) struct Delivery {
     pub(super) delay: Duration,
     pub(super) is_lost: bool,
 }
@@ -34,11 +34,11 @@ impl Describer {
         &mut self,
         frame: &Frame,
         (from, to): (&str, &str),
-        fate: Fate,
+        delivery: Delivery,
     ) -> Option<Value> {
         let Ok(PeerMessage::Raft { term, message, .. }) = peer::decode(frame) else { return None };
         let kind = kind_of(&message);
-        let is_sampled = kind.starts_with("heartbeat") && fate.delay.is_zero();
+        let is_sampled = kind.starts_with("heartbeat") && delivery.delay.is_zero();
         let (name, limit) = match is_sampled {
             true => ("sampled", RateLimit::new(1, HEARTBEAT_INTERVAL)),
             false => (kind, RateLimit::new(MESSAGES_MAX, Duration::from_secs(1))),
@@ -58,8 +58,8 @@ impl Describer {
             "to": to,
             "type": kind,
             "term": term.0,
-            "delay_ms": fate.delay.as_millis(),
-            "lost": fate.is_lost,
+            "delay_ms": delivery.delay.as_millis(),
+            "lost": delivery.is_lost,
             "first": first,
             "last": last,
         }))

@@ -7,7 +7,9 @@ mod messages;
 mod proxy;
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{broadcast, watch};
 
 pub(super) use self::faults::{Faults, State};
@@ -15,6 +17,9 @@ pub(super) use self::proxy::Proxy;
 
 /// The most reports of messages that wait for a page.
 const BACKLOG_MAX: usize = 256;
+
+/// The pause after `accept` has failed, as it does without free file descriptors.
+const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the demo shares with the threads of its proxies and of its timeline.
 #[derive(Clone)]
@@ -28,5 +33,15 @@ impl Network {
     pub(super) fn new() -> Network {
         let messages = broadcast::Sender::new(BACKLOG_MAX);
         Network { faults: watch::Sender::default(), messages }
+    }
+}
+
+/// Waits for the next connection.
+pub(super) async fn accept(listener: &TcpListener) -> TcpStream {
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) if stream.set_nodelay(true).is_ok() => return stream,
+            _ => tokio::time::sleep(ACCEPT_RETRY_INTERVAL).await,
+        }
     }
 }

@@ -1,8 +1,9 @@
 //! The proxy in front of one server. The first frame of a connection says who has made it.
 //!
-//! A partition is silent, like a real one: frames disappear, and neither side learns that the other
-//! has closed the connection. TCP never delivers a stream with a gap, so a connection that has lost
-//! a frame is closed when the partition ends, and the servers connect again.
+//! A partition is silent, like a real one: frames disappear, and a server does not learn that the
+//! sender on the other side has closed its connection. TCP never delivers a stream with a gap, so a
+//! connection that has lost a frame is closed when the partition ends, and the servers connect
+//! again. A proxy ends with its server, so connections to a dead server are refused on both sides.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,19 +17,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
-use tokio::time::{Duration, Instant, sleep, sleep_until};
+use tokio::time::{Duration, Instant, sleep_until};
 
-use super::Network;
-use super::messages::{Describer, Fate};
-use crate::demo::layout::Place;
+use super::messages::{Delivery, Describer};
+use super::{Network, accept};
+use crate::demo::layout::ServerLayout;
 
 /// A sender must wait while this many of its bytes are in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 
 const READ_BYTES: usize = 64 << 10;
-
-/// The pause after `accept` has failed, as it does without free file descriptors.
-const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// It has a thread of its own, so that a blocked terminal delays no heartbeat. Dropping it closes
 /// the port and all connections.
@@ -38,8 +36,8 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    pub(in crate::demo) fn start(place: &Place, network: &Network) -> io::Result<Proxy> {
-        let listener = std::net::TcpListener::bind(place.address)?;
+    pub(in crate::demo) fn start(layout: &ServerLayout, network: &Network) -> io::Result<Proxy> {
+        let listener = std::net::TcpListener::bind(layout.address)?;
         listener.set_nonblocking(true)?;
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build()?;
@@ -47,7 +45,7 @@ impl Proxy {
             let _context = runtime.enter();
             TcpListener::from_std(listener)?
         };
-        runtime.spawn(accept(listener, place.clone(), network.clone()));
+        runtime.spawn(relay_all(listener, layout.clone(), network.clone()));
         let (stop, stopped) = oneshot::channel();
         let thread = thread::Builder::new().spawn(move || drop(runtime.block_on(stopped)))?;
         Ok(Proxy { stop: Some(stop), thread: Some(thread) })
@@ -62,23 +60,19 @@ impl Drop for Proxy {
     }
 }
 
-async fn accept(listener: TcpListener, place: Place, network: Network) {
+async fn relay_all(listener: TcpListener, layout: ServerLayout, network: Network) {
     loop {
-        match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(relay(stream, place.clone(), network.clone()))),
-            Err(_) => sleep(ACCEPT_RETRY_INTERVAL).await,
-        }
+        tokio::spawn(relay(accept(&listener).await, layout.clone(), network.clone()));
     }
 }
 
-async fn relay(mut incoming: TcpStream, place: Place, network: Network) -> io::Result<()> {
-    incoming.set_nodelay(true)?;
+async fn relay(mut incoming: TcpStream, layout: ServerLayout, network: Network) -> io::Result<()> {
     let (hello, peer) = read_hello(&mut incoming).await?;
     let Some(peer) = peer else {
-        let mut server = connect(place.listen, &hello).await?;
+        let mut server = connect(layout.listen, &hello).await?;
         return copy_bidirectional(&mut incoming, &mut server).await.map(drop);
     };
-    let link = Link { from: &peer, to: &place.id, network: &network };
+    let link = Link { from: &peer, to: &layout.id, network: &network };
     if link.is_cut() {
         // The peer gives up and dials again, so this connection must not outlive its end.
         tokio::select! {
@@ -87,9 +81,9 @@ async fn relay(mut incoming: TcpStream, place: Place, network: Network) -> io::R
         }
         return Ok(());
     }
-    let mut server = connect(place.listen, &hello).await?;
+    let mut server = connect(layout.listen, &hello).await?;
     let ((from_peer, to_peer), (from_server, to_server)) = (incoming.split(), server.split());
-    let back = Link { from: &place.id, to: &peer, network: &network };
+    let back = Link { from: &layout.id, to: &peer, network: &network };
     let result = tokio::select! {
         result = link.carry(from_peer, to_server) => result,
         result = back.carry(from_server, to_peer) => result,
@@ -169,7 +163,7 @@ impl Link<'_> {
                     delay = self.network.faults.borrow().delay();
                 }
                 has_gap |= self.is_cut();
-                self.report(&mut describer, &frame, Fate { delay, is_lost: has_gap });
+                self.report(&mut describer, &frame, Delivery { delay, is_lost: has_gap });
                 if !has_gap {
                     encode(&frame, &mut frames)?;
                 }
@@ -183,10 +177,10 @@ impl Link<'_> {
         Ok(())
     }
 
-    fn report(&self, describer: &mut Describer, frame: &Frame, fate: Fate) {
+    fn report(&self, describer: &mut Describer, frame: &Frame, delivery: Delivery) {
         let messages = &self.network.messages;
         if messages.receiver_count() > 0
-            && let Some(message) = describer.describe(frame, (self.from, self.to), fate)
+            && let Some(message) = describer.describe(frame, (self.from, self.to), delivery)
         {
             // The last page may have closed since the check.
             let _ = messages.send(message.to_string().into());

@@ -3,7 +3,7 @@
 //! | request | response |
 //! |---|---|
 //! | `GET /`, `/ui/*` | the files of the web UI |
-//! | `GET /v1/cluster` | every server's own report, the faults and the timeline (`cluster.rs`) |
+//! | `GET /v1/cluster` | every server's own report, the faults and the timeline (`reports.rs`) |
 //! | `POST /demo/command` | runs the experiment in the body |
 //! | `GET /demo/messages` | the Raft messages, as server-sent events |
 //! | anything else | is passed to the leader, or to the server in `Kvctl-Server` (`upstream.rs`) |
@@ -11,7 +11,7 @@
 //! The timeline shows keys and values, and the demo knows no users. Once auth has been enabled, the
 //! page is therefore only a proxy for the servers' own page.
 
-mod cluster;
+mod reports;
 mod upstream;
 
 use std::convert::Infallible;
@@ -33,12 +33,13 @@ use serde_json::{Value, json};
 use tokio::net::{TcpListener, lookup_host};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::task::spawn_local;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use self::cluster::Reports;
+use self::reports::Reports;
+use super::cluster::DemoCluster;
 use super::experiment::Experiment;
-use super::lab::Lab;
 use super::layout::free_port;
+use super::network::accept;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -46,9 +47,6 @@ const USUAL_PORT: u16 = 8080;
 const COMMAND_BYTES_MAX: usize = 1024;
 const COMMAND_READ_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The pause after `accept` has failed, as it does without free file descriptors.
-const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 type Response = hyper::Response<UnsyncBoxBody<Bytes, hyper::Error>>;
 
@@ -81,20 +79,15 @@ impl Page {
         &self.url
     }
 
-    pub(super) async fn serve(self, lab: Rc<Lab>) {
-        let site = Rc::new(Site { lab, reports: Reports::default() });
+    pub(super) async fn serve(self, demo: Rc<DemoCluster>) {
+        let site = Rc::new(Site { demo, reports: Reports::default() });
         loop {
-            let Ok((stream, _)) = self.listener.accept().await else {
-                sleep(ACCEPT_RETRY_INTERVAL).await;
-                continue;
-            };
+            let stream = accept(&self.listener).await;
             let site = Rc::clone(&site);
             let service = service_fn(move |request| {
                 let site = Rc::clone(&site);
                 async move { Ok::<_, Infallible>(site.respond(request).await) }
             });
-            // Without this, the animation would lag behind the messages.
-            let _ = stream.set_nodelay(true);
             let mut builder = http1::Builder::new();
             builder.timer(TokioTimer::new());
             spawn_local(builder.serve_connection(TokioIo::new(stream), service));
@@ -103,7 +96,7 @@ impl Page {
 }
 
 struct Site {
-    lab: Rc<Lab>,
+    demo: Rc<DemoCluster>,
     reports: Reports,
 }
 
@@ -117,7 +110,7 @@ impl Site {
         if let Some(file) = kvhttp::ui_file(path).filter(|_| method == Method::GET) {
             return file.map(whole);
         }
-        let has_auth = self.lab.timeline.has_seen_auth();
+        let has_auth = self.demo.timeline.has_seen_auth();
         match (method, path) {
             (_, "/demo/command" | "/demo/messages") if has_auth => {
                 let failure = Failure::new(Exit::Refused, "auth has been enabled in this demo");
@@ -130,9 +123,9 @@ impl Site {
             },
             (&Method::GET, "/demo/messages") => self.messages(),
             (&Method::GET, "/v1/cluster") if !has_auth => {
-                json(StatusCode::OK, &self.reports.gather(&self.lab).await)
+                json(StatusCode::OK, &self.reports.gather(&self.demo).await)
             }
-            _ => upstream::pass(&self.lab, &self.reports, Request::from_parts(head, body)).await,
+            _ => upstream::pass(&self.demo, &self.reports, Request::from_parts(head, body)).await,
         }
     }
 
@@ -143,14 +136,14 @@ impl Site {
         })?;
         let line = String::from_utf8_lossy(&line.to_bytes()).into_owned();
         let experiment = Experiment::parse(&line.split_whitespace().collect::<Vec<_>>())?;
-        let output = self.lab.run(experiment).await?;
-        self.lab.timeline.announce("page", &output);
+        let output = self.demo.run(experiment).await?;
+        self.demo.timeline.announce("page", &output);
         Ok(output)
     }
 
     fn messages(&self) -> Response {
         let greeting = Some(": subscribed\n\n".to_owned());
-        let state = (greeting, self.lab.network.messages.subscribe());
+        let state = (greeting, self.demo.network.messages.subscribe());
         let events = stream::unfold(state, async |(greeting, mut messages)| {
             let text = match greeting {
                 Some(greeting) => greeting,

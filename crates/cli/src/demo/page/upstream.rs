@@ -14,10 +14,10 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::task::spawn_local;
 
-use super::cluster::Reports;
+use super::reports::Reports;
 use super::{Response, error};
-use crate::demo::lab::Lab;
-use crate::demo::layout::Place;
+use crate::demo::cluster::DemoCluster;
+use crate::demo::layout::ServerLayout;
 use crate::demo::network::State;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -26,15 +26,19 @@ use crate::failure::Failure;
 const SERVER_HEADER: &str = "kvctl-server";
 
 /// Passes a request to a server, and returns its response as a stream.
-pub(super) async fn pass(lab: &Lab, reports: &Reports, request: Request<Incoming>) -> Response {
+pub(super) async fn pass(
+    demo: &DemoCluster,
+    reports: &Reports,
+    request: Request<Incoming>,
+) -> Response {
     let named = request.headers().get(SERVER_HEADER).map(|id| id.to_str().unwrap_or_default());
-    let place = match choose(lab, reports, named) {
-        Ok(place) => place,
+    let server = match choose(demo, reports, named) {
+        Ok(server) => server,
         Err(it) if it.exit() == Exit::Usage => return error(StatusCode::BAD_REQUEST, &it),
         Err(it) => return error(StatusCode::SERVICE_UNAVAILABLE, &it),
     };
-    let id = &place.id;
-    let Ok(stream) = TcpStream::connect(place.http).await else {
+    let id = &server.id;
+    let Ok(stream) = TcpStream::connect(server.http).await else {
         let failure = Failure::new(Exit::Unreachable, format!("cannot connect to {id}"));
         return error(StatusCode::SERVICE_UNAVAILABLE, &failure);
     };
@@ -48,19 +52,23 @@ pub(super) async fn pass(lab: &Lab, reports: &Reports, request: Request<Incoming
 }
 
 /// Any server handles any request, but only one with a majority succeeds.
-fn choose<'a>(lab: &'a Lab, reports: &Reports, named: Option<&str>) -> Result<&'a Place, Failure> {
-    let faults = lab.faults();
+fn choose<'a>(
+    demo: &'a DemoCluster,
+    reports: &Reports,
+    named: Option<&str>,
+) -> Result<&'a ServerLayout, Failure> {
+    let faults = demo.faults();
     let unreachable = |text: String| Failure::new(Exit::Unreachable, text);
     if let Some(id) = named {
-        let place = lab.layout.find(id)?;
+        let server = demo.layout.find(id)?;
         return match faults.state(id) {
-            State::Running => Ok(place),
+            State::Running => Ok(server),
             State::Paused => Err(unreachable(format!("{id} is paused"))),
             State::Stopped => Err(unreachable(format!("{id} is not running"))),
         };
     }
-    let running = lab.layout.servers.iter().filter(|it| faults.state(&it.id) == State::Running);
-    let best = running.max_by_key(|it| (lab.has_majority(&faults, &it.id), reports.led(&it.id)));
+    let running = demo.layout.servers.iter().filter(|it| faults.state(&it.id) == State::Running);
+    let best = running.max_by_key(|it| (demo.has_majority(&faults, &it.id), reports.led(&it.id)));
     best.ok_or_else(|| unreachable("no server is running".to_owned()))
 }
 

@@ -60,10 +60,13 @@ struct DemoTurns {
 impl DemoTurns {
     fn start(logger: Logger, config: &Config) -> Box<dyn TurnRunner> {
         let clock = Arc::new(AtomicU8::new(Clock::Normal as u8));
-        let shared = Arc::clone(&clock);
+        let (shared, log) = (Arc::clone(&clock), logger.clone());
         thread::spawn(move || {
-            let bytes = io::stdin().lock().bytes().map_while(Result::ok);
-            bytes.for_each(|byte| shared.store(byte, Ordering::Relaxed));
+            for byte in io::stdin().lock().bytes().map_while(Result::ok) {
+                shared.store(byte, Ordering::Relaxed);
+                // A repeated experiment must show its events again.
+                log.end_intervals();
+            }
         });
         let tick = config.raft.heartbeat / raft::node::Config::TICKS_PER_HEARTBEAT;
         Box::new(DemoTurns { clock, tick, narrator: Narrator::new(), logger, has_auth: false })

@@ -69,12 +69,17 @@ impl Logger {
         }
     }
 
-    /// Logs all remaining summaries, and ends the subscriptions.
-    pub(in crate::server) fn close(&self) {
+    /// Logs all pending summaries. The next record of each group is then logged at once.
+    pub fn end_intervals(&self) {
         let mut state = self.state();
         let summaries = state.repeats.take_all(Instant::now());
         state.publish(summaries);
-        state.subscribers = None;
+    }
+
+    /// Logs all remaining summaries, and ends the subscriptions.
+    pub(in crate::server) fn close(&self) {
+        self.end_intervals();
+        self.state().subscribers = None;
     }
 
     pub(in crate::server) fn feed(&self) -> LogFeed {

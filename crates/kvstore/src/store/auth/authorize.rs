@@ -93,8 +93,6 @@ fn enforce(
     rights.check(need).map(|()| Principal::User(user.id)).map_err(AuthError::PermissionDenied)
 }
 
-/// Whether only a leader can have proposed this command, because validation rejects it in every
-/// request. Such commands have no caller.
 /// The keys that a role may read, or those that it may write.
 type Direction = fn(&Role) -> &Spans;
 const READ: Direction = |role| &role.readable;

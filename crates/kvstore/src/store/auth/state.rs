@@ -99,7 +99,9 @@ impl User {
         self.roles.iter().map(String::as_str)
     }
 
-    pub(super) fn is_root(&self) -> bool {
+    /// Whether the user has the role `root`.
+    #[must_use]
+    pub fn is_root(&self) -> bool {
         self.roles.contains(ROOT)
     }
 

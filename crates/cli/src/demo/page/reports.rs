@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use super::upstream::get_json;
-use crate::demo::lab::Lab;
-use crate::demo::layout::Place;
+use crate::demo::cluster::DemoCluster;
+use crate::demo::layout::ServerLayout;
 use crate::demo::network::State;
 use crate::demo::timeline::now_ms;
 
@@ -22,24 +22,24 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Reports(RefCell<BTreeMap<String, (Instant, Value)>>);
 
 impl Reports {
-    pub(super) async fn gather(&self, lab: &Lab) -> Value {
-        let faults = lab.faults();
-        let member = async |place: &Place| {
-            let state = match faults.state(&place.id) {
-                State::Running if self.refresh(place).await.is_some() => "up",
+    pub(super) async fn gather(&self, demo: &DemoCluster) -> Value {
+        let faults = demo.faults();
+        let member = async |server: &ServerLayout| {
+            let state = match faults.state(&server.id) {
+                State::Running if self.refresh(server).await.is_some() => "up",
                 State::Running => "unreachable",
                 State::Paused => "paused",
                 State::Stopped => "stopped",
             };
-            self.member(place, state)
+            self.member(server, state)
         };
-        let members = join_all(lab.layout.servers.iter().map(member)).await;
+        let members = join_all(demo.layout.servers.iter().map(member)).await;
         json!({
             "cluster": "demo",
             "server": null,
             "time_ms": now_ms(),
             "members": members,
-            "events": lab.timeline.events(),
+            "events": demo.timeline.events(),
             "demo": {
                 "slow": faults.is_slow,
                 "partition": Some(&faults.sides).filter(|sides| !sides.is_empty()),
@@ -55,23 +55,23 @@ impl Reports {
         report.get("role").filter(|role| *role == "leader").and(report.get("term")?.as_u64())
     }
 
-    async fn refresh(&self, place: &Place) -> Option<()> {
-        let cluster = timeout(REPORT_TIMEOUT, get_json(place.http, "/v1/cluster?local"));
+    async fn refresh(&self, server: &ServerLayout) -> Option<()> {
+        let cluster = timeout(REPORT_TIMEOUT, get_json(server.http, "/v1/cluster?local"));
         let cluster = cluster.await.ok()??;
         let mut members = cluster.get("members")?.as_array()?.iter();
         let own = members.find(|it| it.get("report").is_some_and(Value::is_object))?;
-        self.0.borrow_mut().insert(place.id.clone(), (Instant::now(), own.clone()));
+        self.0.borrow_mut().insert(server.id.clone(), (Instant::now(), own.clone()));
         Some(())
     }
 
-    fn member(&self, place: &Place, state: &str) -> Value {
+    fn member(&self, server: &ServerLayout, state: &str) -> Value {
         let reports = self.0.borrow();
-        let last = reports.get(&place.id);
+        let last = reports.get(&server.id);
         json!({
-            "id": place.id,
+            "id": server.id,
             "kind": last.and_then(|(_, own)| own.get("kind")?.as_str()).unwrap_or("voter"),
-            "address": place.address.to_string(),
-            "http": format!("http://{}", place.http),
+            "address": server.address.to_string(),
+            "http": format!("http://{}", server.http),
             "state": state,
             "age_ms": last.map(|(time, _)| time.elapsed().as_millis()),
             "report": last.and_then(|(_, own)| own.get("report")),

@@ -1,30 +1,22 @@
 //! Runs the experiments. The shell and the page may each have some in progress, so nothing is
 //! borrowed across an await.
 
+mod waits;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use futures_util::future::join_all;
-use kvstore::wire::response::{ServerRole, StatusReport};
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep};
 
 use super::experiment::{Action, Experiment, Switch, complete_sides};
-use super::layout::{Layout, Place};
+use super::layout::{Layout, ServerLayout};
 use super::network::{Faults, Network, State};
-use super::process::SLOWDOWN;
 use super::servers::Server;
 use super::timeline::Timeline;
 use crate::context::CommandContext;
-use crate::exit::Exit;
 use crate::failure::Failure;
 
-/// How long an election, a start or a stop may take on a busy machine, at normal speed.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-pub(super) struct Lab {
+pub(super) struct DemoCluster {
     // Declared before the layout, so that the processes end before their data is deleted.
     servers: RefCell<BTreeMap<String, Server>>,
     pub(super) layout: Layout,
@@ -33,16 +25,16 @@ pub(super) struct Lab {
     context: CommandContext,
 }
 
-impl Lab {
-    pub(super) fn new(layout: Layout, context: CommandContext) -> Lab {
+impl DemoCluster {
+    pub(super) fn new(layout: Layout, context: CommandContext) -> DemoCluster {
         let network = Network::new();
         let timeline = Timeline::new(network.faults.subscribe());
-        Lab { servers: RefCell::default(), layout, network, timeline, context }
+        DemoCluster { servers: RefCell::default(), layout, network, timeline, context }
     }
 
     /// Starts all servers, and waits for their first leader.
     pub(super) async fn begin(&self) -> Result<(), Failure> {
-        self.layout.servers.iter().try_for_each(|place| self.spawn(place))?;
+        self.layout.servers.iter().try_for_each(|target| self.spawn(target))?;
         self.leader().await?;
         self.timeline.begin_lessons();
         Ok(())
@@ -76,7 +68,14 @@ impl Lab {
                 self.change(|faults| faults.sides = sides);
                 Ok(self.note(format!("network partitioned: {text}")))
             }
-            Experiment::Heal => self.heal().await,
+            Experiment::Heal => {
+                self.change(|faults| {
+                    faults.sides.clear();
+                    faults.stopped_clocks.clear();
+                });
+                let healed = self.note("network healed".to_owned());
+                Ok(format!("{healed}; {}", self.wait_for_catch_up().await?))
+            }
             Experiment::Slow(switch) => {
                 self.change(|faults| faults.is_slow = switch == Switch::On);
                 Ok(self.note(match switch {
@@ -100,7 +99,7 @@ impl Lab {
     }
 
     /// Returns the server that a name stands for.
-    pub(super) async fn resolve(&self, name: &str) -> Result<&Place, Failure> {
+    pub(super) async fn resolve(&self, name: &str) -> Result<&ServerLayout, Failure> {
         match name {
             "leader" => self.layout.find(&self.leader().await?),
             id => self.layout.find(id),
@@ -120,8 +119,8 @@ impl Lab {
         faults.reached_by(id, self.layout.ids()) > self.layout.servers.len() / 2
     }
 
-    async fn act(&self, action: Action, place: &Place) -> Result<String, Failure> {
-        let id = place.id.as_str();
+    async fn act(&self, action: Action, target: &ServerLayout) -> Result<String, Failure> {
+        let id = target.id.as_str();
         check_state(action, id, &self.faults())?;
         let done = match action {
             Action::Kill => {
@@ -134,10 +133,10 @@ impl Lab {
             }
             Action::Start | Action::Restart => {
                 self.remove(id);
-                self.spawn(place)?;
+                self.spawn(target)?;
                 let verb = if action == Action::Start { "started" } else { "restarted" };
                 let text = self.note(format!("{id} {verb}"));
-                return self.wait_for_recovery(place).await.map(|()| text);
+                return self.wait_for_recovery(target).await.map(|()| text);
             }
             Action::Pause => {
                 self.signal(id, Signal::STOP, State::Paused)?;
@@ -155,11 +154,11 @@ impl Lab {
         Ok(self.note(format!("{id} {done}")))
     }
 
-    fn spawn(&self, place: &Place) -> Result<(), Failure> {
+    fn spawn(&self, target: &ServerLayout) -> Result<(), Failure> {
         let config = self.layout.config_file();
-        let server = Server::start(place, &config, &self.network, &self.timeline)?;
-        self.servers.borrow_mut().insert(place.id.clone(), server);
-        self.set_state(&place.id, State::Running);
+        let server = Server::start(target, &config, &self.network, &self.timeline)?;
+        self.servers.borrow_mut().insert(target.id.clone(), server);
+        self.set_state(&target.id, State::Running);
         Ok(())
     }
 
@@ -198,7 +197,7 @@ impl Lab {
         let faults = self.network.faults.borrow().clone();
         for (id, server) in self.servers.borrow_mut().iter_mut() {
             if faults.state(id) == State::Running {
-                server.set_clock(faults.clock(id));
+                server.notify(faults.clock(id));
             }
         }
     }
@@ -207,121 +206,6 @@ impl Lab {
         self.timeline.add_experiment(&text);
         text
     }
-
-    async fn heal(&self) -> Result<String, Failure> {
-        self.change(|faults| {
-            faults.sides.clear();
-            faults.stopped_clocks.clear();
-        });
-        let healed = self.note("network healed".to_owned());
-        let faults = self.faults();
-        let (running, absent): (Vec<&str>, Vec<&str>) =
-            self.layout.ids().partition(|id| faults.state(id) == State::Running);
-        let absent = absent.join(" ");
-        if !running.iter().any(|id| self.has_majority(&faults, id)) {
-            return Ok(format!("{healed}, but there is no majority without {absent}"));
-        }
-        // Under a stream of writes, the followers are never at the leader's latest entry.
-        let mut goal = (0, 0);
-        let caught_up = self.wait_for(async || {
-            let reports = self.reports().await?;
-            let leader = latest_leader(&reports)?;
-            if goal.0 != leader.term {
-                goal = (leader.term, leader.last);
-            }
-            let is_member = |it: &&StatusReport| leader.members.iter().any(|of| of.id == it.node);
-            let mut members = reports.iter().filter(is_member);
-            members.all(|it| it.term == goal.0 && it.applied >= goal.1).then(|| leader.node.clone())
-        });
-        let leader = caught_up.await.ok_or_else(|| {
-            Failure::new(Exit::TimedOut, format!("{healed}, but the servers have not caught up"))
-                .hint("check the servers: .status")
-        })?;
-        let except = if absent.is_empty() { absent } else { format!(" except {absent}") };
-        Ok(format!("{healed}; all servers{except} have caught up with the leader {leader}"))
-    }
-
-    /// Waits for a leader that reaches a majority. One without a majority is about to be replaced.
-    async fn leader(&self) -> Result<String, Failure> {
-        let faults = self.faults();
-        let is_hopeless = !self.layout.ids().any(|id| self.has_majority(&faults, id));
-        let found = self.wait_for(async || {
-            let (reports, faults) = (self.reports().await.unwrap_or_default(), self.faults());
-            let leader = latest_leader(&reports).map(|leader| leader.node.clone());
-            let leader = leader.filter(|id| is_hopeless || self.has_majority(&faults, id));
-            (leader.is_some() || is_hopeless).then_some(leader)
-        });
-        found.await.flatten().ok_or_else(|| {
-            let failure = Failure::new(Exit::NoLeader, "the cluster has no leader");
-            match faults.stopped_clocks.is_empty() || is_hopeless {
-                true => failure.hint("check the servers: .status"),
-                false => failure.hint("an election needs running clocks: .clock start"),
-            }
-        })
-    }
-
-    async fn make_leader(&self, id: &str) -> Result<(), Failure> {
-        if !self.has_majority(&self.faults(), id) {
-            return Err(Failure::new(Exit::Refused, format!("{id} cannot reach a majority"))
-                .hint("end the partition with .heal, or start the other servers"));
-        }
-        let leader = self.leader().await?;
-        if leader != id {
-            let at_leader = self.context.pinned_to(self.layout.find(&leader)?.endpoint())?;
-            at_leader.client().cluster().transfer_leadership(Some(id)).await?;
-        }
-        // Once the new leader has committed its own entry, the transfer has nothing left to do.
-        let mut goal = None;
-        let leads = self.wait_for(async || {
-            let reports = self.reports().await?;
-            let leader = latest_leader(&reports).filter(|leader| leader.node == id)?;
-            (leader.commit >= *goal.get_or_insert(leader.last)).then_some(())
-        });
-        leads.await.ok_or_else(|| {
-            Failure::new(Exit::TimedOut, format!("{id} has not become the leader"))
-                .hint("check the servers: .status")
-        })
-    }
-
-    async fn wait_for_recovery(&self, place: &Place) -> Result<(), Failure> {
-        let has_ended = || self.faults().state(&place.id) != State::Running;
-        let responds = self.wait_for(async || {
-            let status = self.context.status_of(&place.endpoint()).await;
-            // With auth, the server rejects the demo's request.
-            let responds = status.is_ok() || self.timeline.has_seen_auth();
-            (responds || has_ended()).then_some(responds)
-        });
-        responds.await.filter(|responds| *responds).map(drop).ok_or_else(|| {
-            let text = format!("{} was started but does not respond", place.id);
-            Failure::new(Exit::Unreachable, text).hint("check the servers: .status")
-        })
-    }
-
-    /// The status of every running server, or `None` if one of them does not respond.
-    async fn reports(&self) -> Option<Vec<StatusReport>> {
-        let faults = self.faults();
-        let running =
-            self.layout.servers.iter().filter(|it| faults.state(&it.id) == State::Running);
-        let status = async |place: &Place| self.context.status_of(&place.endpoint()).await.ok();
-        join_all(running.map(status)).await.into_iter().collect()
-    }
-
-    async fn wait_for<T>(&self, mut poll: impl AsyncFnMut() -> Option<T>) -> Option<T> {
-        let slowdown = if self.faults().is_slow { SLOWDOWN } else { 1 };
-        let deadline = Instant::now() + WAIT_TIMEOUT * slowdown;
-        loop {
-            let found = poll().await;
-            if found.is_some() || Instant::now() >= deadline {
-                return found;
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-}
-
-fn latest_leader(reports: &[StatusReport]) -> Option<&StatusReport> {
-    let term = reports.iter().map(|report| report.term).max()?;
-    reports.iter().find(|report| report.role == ServerRole::Leader && report.term == term)
 }
 
 /// Rejects an action that makes no sense in the server's state.
