@@ -22,7 +22,7 @@ export class ClusterView {
   /** Waits for a leader of all servers. */
   async healthy() {
     const [, leader, term] = await this.says(/^(\w+) leads term (\d+), and .* \d failures?\.$/);
-    const ids = await this.servers.locator("tbody").evaluateAll((rows) =>
+    const ids = await this.servers.locator("tbody tr").evaluateAll((rows) =>
       rows.map((row) => row.dataset.server));
     return { leader, term: Number(term), followers: ids.filter((id) => id !== leader) };
   }

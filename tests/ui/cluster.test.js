@@ -110,6 +110,17 @@ test("a single server's page", async (t) => {
     assert.deepEqual(columns, ["gap", 4999, 5000, "gap", 899_999_999, 900_000_000]);
   });
 
+  await t.test("orders the steps of an election, although the clocks differ", async () => {
+    const texts = await page.evaluate(async () => {
+      const timeline = (await import("./ui/cluster/timeline.js")).createTimeline();
+      const follows = { time_ms: 1, event: "follower", server: "s1", term: 3, leader: "s2" };
+      const wins = { time_ms: 9, event: "leader", server: "s2", term: 3, votes: ["s2", "s1"] };
+      timeline.update({ events: [follows, wins] });
+      return [...timeline.element.querySelectorAll("li p")].map((text) => text.textContent);
+    });
+    assert.deepEqual(texts, ["s2 won term 3 with votes from s1 and s2", "s1 follows s2 in term 3"]);
+  });
+
   await t.test("keeps only the newest 200 events", async () => {
     const texts = await page.evaluate(async () => {
       const timeline = (await import("./ui/cluster/timeline.js")).createTimeline();

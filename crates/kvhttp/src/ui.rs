@@ -24,6 +24,7 @@ static FILES: &[(&str, &[u8])] = embed![
     "cluster/headline.js",
     "cluster/logs.js",
     "cluster/model.js",
+    "cluster/notes.js",
     "cluster/sentences.js",
     "cluster/servers.js",
     "cluster/timeline.js",

@@ -119,7 +119,7 @@ const OTHERS = {
   admitted: (it) => ["members", `${it.server} was added to the cluster`],
   removed: (it) => ["members", `${it.server} was removed from the cluster`],
   recovered: (it) =>
-    it.term > 0 ? ["start", `${it.server} started, and read term ${it.term} from disk`] : undefined,
+    it.term > 0 ? ["start", `${it.server} started with term ${it.term} on disk`] : undefined,
   stopping: (it) => ["stop", `${it.server} is shutting down`],
   warning: (it) => ["warning", `${it.server}: ${it.text}`],
   experiment: (it) => ["you", it.text],

@@ -2,6 +2,7 @@
 
 import { el, keyedList, setAttributes, setText } from "../dom.js";
 import * as model from "./model.js";
+import { createNotes } from "./notes.js";
 import { count, duration, number } from "./words.js";
 
 /** @import { Cluster, Member } from "./types.js" */
@@ -30,7 +31,6 @@ const COLUMNS = [
  */
 const OPERATOR_COLUMNS = [
   { title: "Applied", text: ({ member: { report } }) => report ? number(report.applied) : UNKNOWN },
-  { title: "Keys", text: ({ member: { report } }) => (report ? number(report.keys) : UNKNOWN) },
   {
     title: "Uptime",
     text: ({ member }) => (model.isReporting(member) ? uptime(member.report.uptime_ms) : UNKNOWN),
@@ -43,20 +43,21 @@ export function createServers(controls) {
   const titles = ["Server", "Role", ...columns.map(({ title }) => title)];
   if (controls) titles.push("Experiments");
   const headings = titles.map((title) => el("th", { scope: "col", "data-title": title }, title));
-  const table = el("table", { class: "servers" });
+  const [body, notes] = [el("tbody"), createNotes()];
+  const table = el("table", { class: "servers" }, el("thead", {}, el("tr", {}, ...headings)), body);
   const showRows = keyedList(
-    table,
+    body,
     (/** @type {Row} */ row) => model.memberKey(row),
     (row) => createRow(row, columns, controls),
-    [el("thead", {}, el("tr", {}, ...headings))],
   );
   const title = el("h2", { id: "servers-title", class: "visually-hidden" }, "Servers");
   const attributes = { class: "card servers-card", "aria-labelledby": title.id };
   return {
-    element: el("section", attributes, title, table),
+    element: el("section", attributes, title, table, notes.element),
     /** @param {Cluster} cluster */
     update(cluster) {
       showRows(cluster.members.map((member) => ({ cluster, member })));
+      notes.update(cluster);
     },
   };
 }
@@ -73,16 +74,14 @@ function createRow({ member: { id } }, columns, createControls) {
     return { column, cell: el("td", { "data-title": column.title }) };
   });
   const controls = createControls?.(id);
-  const main = el(
+  const element = el(
     "tr",
-    {},
+    { "data-server": id },
     el("th", { scope: "row" }, el("div", {}, id), !controls && address),
     el("td", { class: "role" }, role),
     ...cells.map(({ cell }) => cell),
     controls && el("td", { class: "controls" }, controls.element),
   );
-  const notes = createNotes(main.children.length);
-  const element = el("tbody", { "data-server": id }, main, notes.element);
   /** @param {Row} row */
   const update = (row) => {
     const { cluster, member } = row;
@@ -94,39 +93,6 @@ function createRow({ member: { id } }, columns, createControls) {
     setAttributes(address, { title: member.address });
     for (const { column, cell } of cells) setText(cell, column.text(row));
     controls?.update(row);
-    notes.update(row);
-  };
-  return { element, update };
-}
-
-/**
- * Creates the row below a server's, for its warnings and the progress of a snapshot.
- * @param {number} span
- */
-function createNotes(span) {
-  const warnings = el("div", { class: "stack" });
-  const showWarnings = keyedList(warnings, (/** @type {string} */ text) => text, (text) => {
-    return { element: el("p", { class: "notice warn" }, text) };
-  });
-  const [caption, bar] = [el("span"), el("progress")];
-  const snapshot = el("label", { class: "row" }, caption, bar);
-  const element = el("tr", { class: "notes" }, el("td", { colspan: span }, snapshot, warnings));
-  /** @param {Row} row */
-  const update = ({ member }) => {
-    const report = model.isReporting(member) ? member.report : null;
-    const texts = [...(report?.warnings ?? [])];
-    if (member.state === "unsupported") {
-      texts.push(`${member.id} runs an older version, which cannot report its role or its log.`);
-    }
-    showWarnings(texts);
-    if (report?.receiving) {
-      const { from, bytes, done_bytes } = report.receiving;
-      const progress = `${(done_bytes / 1e6).toFixed(1)} of ${(bytes / 1e6).toFixed(1)} MB`;
-      setText(caption, `Receiving a snapshot from ${from}: ${progress}`);
-      setAttributes(bar, { max: bytes, value: done_bytes });
-    }
-    setAttributes(snapshot, { hidden: !report?.receiving });
-    setAttributes(element, { hidden: !report?.receiving && texts.length === 0 });
   };
   return { element, update };
 }

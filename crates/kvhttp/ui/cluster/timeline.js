@@ -5,14 +5,19 @@ import { el, keyedList } from "../dom.js";
 import { describe } from "./sentences.js";
 
 /** @import { Sentence } from "./sentences.js" */
-/** @import { Cluster } from "./types.js" */
+/** @import { Cluster, RaftEvent } from "./types.js" */
 
 const ITEMS_MAX = 200;
 
 const CLOCK = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const DATE = new Intl.DateTimeFormat("en-GB", { month: "short", day: "numeric" });
 
-/** @typedef {Sentence & {key: string, time: number, event: string}} Item */
+const STEPS = ["asks", "pre-vote", "candidate", "vote", "leader", "follower"];
+
+/** A step that is logged up to this long before an earlier step is still shown after it. */
+const SKEW_MS_MAX = 250;
+
+/** @typedef {Sentence & {key: string, event: RaftEvent}} Item */
 
 export function createTimeline() {
   const list = el("ol", { class: "timeline" });
@@ -27,25 +32,56 @@ export function createTimeline() {
   );
   /** @type {Item[]} */
   let items = [];
+  // The time of the last event that was dropped. A response may still have it, and older ones.
+  let dropped = 0;
 
   /** @param {Cluster} cluster */
   const update = ({ events }) => {
     const merged = new Map(items.map((item) => [item.key, item]));
     for (const event of events) {
-      const sentence = describe(event);
+      const sentence = event.time_ms > dropped ? describe(event) : undefined;
       if (!sentence) continue;
       const key = `${event.time_ms} ${sentence.text}`;
-      merged.set(key, { ...sentence, key, time: event.time_ms, event: event.event });
+      if (!merged.has(key)) merged.set(key, { ...sentence, key, event });
     }
-    items = [...merged.values()].sort((a, b) => a.time - b.time).slice(-ITEMS_MAX);
+    if (merged.size === items.length) return;
+    items = inCausalOrder([...merged.values()]);
+    dropped = items.splice(0, items.length - ITEMS_MAX).at(-1)?.event.time_ms ?? dropped;
     showItems(items);
   };
   return { element, update };
 }
 
+/**
+ * Sorts by time, but keeps the steps of an election in their order. The servers' clocks differ, and
+ * a server may log an event only after its messages have had their effect.
+ * @param {Item[]} items
+ */
+function inCausalOrder(items) {
+  const timed = items.map((item) => ({ item, time: item.event.time_ms, ...stepOf(item.event) }));
+  const steps = timed.filter(({ step }) => step >= 0).sort((a, b) => a.step - b.step);
+  for (const effect of steps) {
+    for (const cause of steps) {
+      const delay = cause.time - effect.time;
+      const precedes = cause.step < effect.step && cause.election === effect.election;
+      if (precedes && delay >= 0 && delay <= SKEW_MS_MAX) effect.time = cause.time + 0.1;
+    }
+  }
+  return timed.sort((a, b) => a.time - b.time).map(({ item }) => item);
+}
+
+/**
+ * Returns the candidate and term that an event is about, and its position in `STEPS` or -1.
+ * @param {RaftEvent} event
+ */
+function stepOf({ event, server, binding, candidate, leader, term }) {
+  const name = event === "vote" && !binding ? "pre-vote" : event;
+  return { election: `${candidate ?? leader ?? server} ${term}`, step: STEPS.indexOf(name) };
+}
+
 /** @param {Item} item */
-function createItem({ time, topic, text, event }) {
-  const date = new Date(time);
+function createItem({ topic, text, event }) {
+  const date = new Date(event.time_ms);
   const isToday = date.toDateString() === new Date().toDateString();
   const clock = el(
     "time",
@@ -53,6 +89,6 @@ function createItem({ time, topic, text, event }) {
     isToday ? CLOCK.format(date) : `${DATE.format(date)} ${CLOCK.format(date)}`,
   );
   const label = el("span", { class: "topic" }, topic);
-  const attributes = { "data-topic": topic, "data-event": event };
+  const attributes = { "data-topic": topic, "data-event": event.event };
   return { element: el("li", attributes, label, el("p", {}, text), clock) };
 }

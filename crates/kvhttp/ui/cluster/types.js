@@ -30,7 +30,6 @@
  * @property {number} applied
  * @property {number} last
  * @property {number} snapshot
- * @property {number} keys
  * @property {number} uptime_ms
  * @property {string[]} warnings
  * @property {{from: string, bytes: number, done_bytes: number} | null} receiving
