@@ -31,9 +31,9 @@ export class ClusterView {
     return this.servers.locator(`[data-server="${id}"]`);
   }
 
-  /** The entries in a server's log that contain `text`. */
+  /** The first entry in a server's log that contains `text`. */
   entry(id, text) {
-    return this.logs.locator(`[data-server="${id}"] .entry`, { hasText: text });
+    return this.logs.locator(`[data-server="${id}"] .entry`, { hasText: text }).first();
   }
 
   sentence(text) {

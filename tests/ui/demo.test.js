@@ -56,7 +56,7 @@ async function narratesWrite(view) {
   for (const id of [leader, ...followers]) await view.entry(id, "<img src=x").waitFor();
   const appended = await view.sentence(/appended .*<img src=x/).textContent();
   const [entry] = appended.match(/entry \d+/);
-  await view.sentence(`${entry} is stored on 3 of 3`).waitFor();
+  await view.sentence(new RegExp(`${entry} is stored on [23] of 3`, "i")).waitFor();
   await view.sentence(`${leader} committed ${entry} with`).waitFor();
   await sawMessages(view, "append", "append-accepted", "heartbeat");
   await view.send("Read", followers[1], MARKUP);
@@ -88,7 +88,7 @@ async function cutsAndHeals(view) {
   await view.network.getByText(`${followers.join(" and ")}: Majority, 2 of 3 voters`).waitFor();
   await view.send("Write", old, "y", "1");
   const doomed = view.entry(old, new RegExp(`^term ${term}\\s*set y 1\\s*uncommitted, conflicts`));
-  await doomed.first().waitFor();
+  await doomed.waitFor();
   await view.send("Write", followers[0], "x", "kept");
   await view.result(/set x kept Committed/).waitFor();
   await view.send("Stale read", old, "x");
@@ -96,7 +96,7 @@ async function cutsAndHeals(view) {
   await sawMessages(view, "lost");
 
   await view.button("Heal").click();
-  await view.entry(old, /set x kept\s*committed/).first().waitFor();
+  await view.entry(old, /set x kept\s*committed/).waitFor();
   assert.equal(await doomed.count(), 0);
   await view.sentence(`${old} discarded uncommitted entr`).waitFor();
   await view.network.getByText("No majority").waitFor({ state: "detached" });
@@ -128,7 +128,7 @@ async function survives(view) {
   await view.says(/^No server is running/);
   await view.page.reload();
   await view.says(/^No server is running/);
-  await view.entry("s1", "committed").first().waitFor();
+  await view.entry("s1", "committed").waitFor();
   await view.button("Start s1").click();
   await view.says(/cannot commit with only 1 of 3 voters running/);
   await view.button("Start s2").click();

@@ -97,7 +97,7 @@ async function partition() {
   await view.depose(old, followers);
   await put("x", "2", { "Kvctl-Server": followers[0] });
   await view.send("Write", old, "x", "3");
-  await view.entry(old, "set x 3").first().waitFor();
+  await view.entry(old, "set x 3").waitFor();
   await saveInFlight("partition", "heartbeat");
   await page.emulateMedia({ colorScheme: "dark" });
   await saveInFlight("dark", "heartbeat");

@@ -132,7 +132,7 @@ function cellOf(column, report, reports, leader) {
   if (column.isGap) return { column, kind: "elided", isCommitIndex };
   const state = isCommitted ? "committed" : "uncommitted";
   const common = { column, kind: `entry ${state}`, isCommitIndex };
-  const entry = model.entryAt(report, index) ?? (isCommitted && committedEntry(reports, index));
+  const entry = model.entryAt(report, index) ?? earlierEntry(report, index, reports);
   if (!entry) {
     return { ...common, text: index <= report.snapshot ? "snapshot" : "…", spoken: state };
   }
@@ -148,13 +148,19 @@ function cellOf(column, report, reports, leader) {
 }
 
 /**
- * All servers commit the same entry at an index, so any report that has it will do.
- * @param {Report[]} reports
+ * Infers an entry that precedes those in a server's report from another report. All servers commit
+ * the same entry at an index, and a log that has an entry also has the earlier ones of that term.
+ * @param {Report} report
  * @param {number} index
+ * @param {Report[]} reports
  */
-function committedEntry(reports, index) {
-  const committed = reports.filter(({ commit }) => index <= commit);
-  return committed.map((report) => model.entryAt(report, index)).find(Boolean);
+function earlierEntry(report, index, reports) {
+  for (const other of reports) {
+    const entry = model.entryAt(other, index);
+    const isCommitted = index <= Math.min(report.commit, other.commit);
+    if (entry && (isCommitted || entry.term === report.log[0]?.term)) return entry;
+  }
+  return undefined;
 }
 
 /**
