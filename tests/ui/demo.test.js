@@ -110,7 +110,7 @@ async function usesKeyboard(view) {
   await keyboard.press("Enter");
   await view.tabTo(view.page.getByRole("checkbox", { name: "s2" }));
   await keyboard.press("Space");
-  await view.tabTo(view.button("Cut the network"));
+  await view.tabTo(view.button("Partition the network"));
   await keyboard.press("Enter");
   await view.network.getByText("s1 and s2: Majority").waitFor();
   await view.network.getByText("s3: No majority").waitFor();

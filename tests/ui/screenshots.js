@@ -26,6 +26,10 @@ const view = new ClusterView(page);
 try {
   for (const scene of [healthy, partition, election, catchingUp, keyBrowser]) await scene();
   assert.deepEqual(problems, []);
+} catch (error) {
+  console.error(demo.output);
+  await save("failure");
+  throw error;
 } finally {
   await browser.close();
   await demo.stop();
@@ -53,7 +57,7 @@ async function saveInFlight(name, type) {
       for (const lost of still.querySelectorAll(".message.dropped")) lost.style.opacity = 1;
       still.querySelector("select").value = main.querySelector("select").value;
       main.before(still);
-      main.style.cssText = "height: 0; padding-block: 0; overflow: hidden";
+      main.style.cssText = "height: 0; padding-block: 0; contain: strict";
     };
     const observer = new MutationObserver((records) => {
       const added = records.flatMap(({ addedNodes }) => [...addedNodes]);
@@ -149,5 +153,6 @@ async function keyBrowser() {
   await page.getByText("Live", { exact: true }).waitFor();
   await put("app/features/search", "on");
   await page.getByText("features/search").waitFor();
+  await page.setViewportSize({ ...WIDE, height: 600 });
   await save("keys");
 }

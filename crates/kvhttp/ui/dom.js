@@ -87,7 +87,7 @@ export function setText(element, text) {
  * @param {Element} parent
  * @param {Element[]} children
  */
-export function syncChildren(parent, children) {
+function syncChildren(parent, children) {
   const wanted = new Set(children);
   for (const child of [...parent.children]) {
     if (!wanted.has(child)) child.remove();

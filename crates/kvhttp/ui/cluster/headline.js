@@ -145,7 +145,7 @@ function withoutLeader(cluster) {
 /** @param {Cluster} cluster */
 function whyNoMajority(cluster) {
   if (cluster.demo?.partition) {
-    return "The cluster cannot commit: neither side of the partition has a majority.";
+    return "The cluster cannot commit: no side of the partition has a majority.";
   }
   const available = share(cluster, cluster.members);
   return cluster.demo

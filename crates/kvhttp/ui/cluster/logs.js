@@ -12,12 +12,23 @@ import { entries, number } from "./words.js";
 /** As in cluster.css. */
 const TERM_COLORS = 6;
 
+/** The entries that the servers append by themselves get a label and an explanation. */
+const BOOKKEEPING = [
+  { pattern: /^$/, label: "no-op", help: "A new leader appends it to commit the earlier entries." },
+  {
+    pattern: /^(time \d|feature level \d|client URLs of )/,
+    label: "internal",
+    help: "The servers' own bookkeeping, which changes no key.",
+  },
+];
+
 /**
  * @typedef {object} Cell
  * @property {Column} column
  * @property {string} kind The classes of the cell's box.
  * @property {number} [term]
  * @property {string} [text]
+ * @property {string} [help] The tooltip's text, if it is not `text`.
  * @property {string} [spoken] What the box's look means, for screen readers.
  * @property {boolean} [isCommitIndex]
  */
@@ -107,7 +118,7 @@ function createCell() {
   /** @param {Cell} cell */
   const update = (cell) => {
     const color = cell.term === undefined ? null : cell.term % TERM_COLORS;
-    const title = [cell.text, cell.spoken].filter(Boolean).join("\n") || null;
+    const title = [cell.help ?? cell.text, cell.spoken].filter(Boolean).join("\n") || null;
     setAttributes(element, { class: cell.isCommitIndex && "commit-index" });
     setAttributes(box, { class: cell.kind, "data-color": color, title });
     setText(term, cell.term === undefined ? "" : `${cell.term < 100 ? "term " : "t"}${cell.term}`);
@@ -138,11 +149,13 @@ function cellOf(column, report, reports, leader) {
   }
   const command = commandOf(reports, entry);
   const conflicts = !isCommitted && leader && index >= model.firstConflict(leader, report);
+  const own = BOOKKEEPING.find(({ pattern }) => command !== undefined && pattern.test(command));
   return {
     ...common,
-    kind: `${common.kind}${conflicts ? " conflict" : ""}${command === "" ? " no-op" : ""}`,
+    kind: `${common.kind}${conflicts ? " conflict" : ""}${own ? " bookkeeping" : ""}`,
     term: entry.term,
-    text: command === "" ? "no-op" : command,
+    text: own?.label ?? command,
+    help: own && `${command || own.label}\n${own.help}`,
     spoken: conflicts ? `${state}, conflicts with the leader's log` : state,
   };
 }

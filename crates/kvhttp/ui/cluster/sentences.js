@@ -1,4 +1,5 @@
-// Turns an event into one sentence. docs/LOGGING.md lists the events.
+// Turns an event into one sentence. docs/LOGGING.md lists the servers' events, and the demo adds
+// its own in crates/cli/src/demo.
 
 import { duration, entries, list, number } from "./words.js";
 
@@ -72,7 +73,8 @@ const REPLICATION = {
     return ["log", `${it.server} appended ${command}entry ${index(it)}`];
   },
   stored: (it) => {
-    const copies = `${it.on.length} of ${it.voters} (${it.on.toSorted().join(", ")})`;
+    const names = it.on.length < it.voters ? ` (${it.on.toSorted().join(", ")})` : "";
+    const copies = `${it.on.length} of ${it.voters}${names}`;
     return ["log", `Entry ${index(it)} is stored on ${copies}`];
   },
   committed: (it) => [

@@ -107,9 +107,9 @@ async function perform({ server, key, value, isStale }, signal) {
     return ["ok", `The value is “${text.slice(0, VALUE_CHARACTERS_MAX)}${rest}”.`];
   } catch (error) {
     const { message } = /** @type {Error} */ (error);
-    const kind = error instanceof ApiError ? error.kind : "";
+    const { kind, status } = error instanceof ApiError ? error : { kind: "", status: 0 };
     if (kind === "not_found") return ["ok", "The key does not exist."];
-    if (kind === "unknown" || (kind === "unreachable" && value !== undefined)) {
+    if (value !== undefined && (status === 0 || status === 504)) {
       return ["warn", "Outcome unknown: the write may still be committed, or be discarded."];
     }
     return ["danger", `Failed: ${message}`];

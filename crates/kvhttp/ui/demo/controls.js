@@ -11,9 +11,9 @@ const HELP = {
   Start: "Start the server with the data on its disk",
   Pause: "Freeze the process, as in a long garbage collection",
   Resume: "Let the frozen process continue",
-  Restart: "Stop the server and start it again",
+  Restart: "Kill the server, and start it again",
   Isolate: "Partition the server from all others",
-  "Stop clock": "The server still handles messages, but never times out or sends heartbeats",
+  "Stop clock": "The server handles messages, but has no timeouts and no periodic heartbeats",
   "Start clock": "Let the server time out and send heartbeats again",
 };
 

@@ -122,8 +122,8 @@ function launch({ messageLayer, geometry }, message) {
   const path = look && route(geometry(), message);
   if (!look || !path) return;
   // Heartbeats leave room for the messages that matter more.
-  const limit = look.kind.startsWith("heartbeat") ? SHOWN_MAX / 2 : SHOWN_MAX;
-  if (messageLayer.childElementCount >= limit) return;
+  const isHeartbeat = look.kind.startsWith("heartbeat");
+  if (messageLayer.childElementCount >= (isHeartbeat ? SHOWN_MAX / 2 : SHOWN_MAX)) return;
   const duration = Math.max(message.delay_ms, FLIGHT_MS_MIN);
   // A response waits until its request has visibly arrived.
   const delay = look.isResponse ? duration - message.delay_ms : 0;
@@ -140,7 +140,7 @@ function launch({ messageLayer, geometry }, message) {
   flight.oncancel = remove;
   flight.onfinish = () => {
     if (!message.lost) return remove();
-    element.className = "message pill dropped";
+    element.className = `message pill dropped${isHeartbeat ? " faint" : ""}`;
     element.textContent = `${element.textContent.replace(/[?✓✗]$/, "")} ✗`.trim();
     const fading = element.animate([frame(end, 1), frame(end, 1), frame(end, 0)], LOST_MS);
     fading.onfinish = fading.oncancel = remove;

@@ -21,7 +21,7 @@ export function openPartitionDialog(parent, cluster, commands) {
   const sides = () => [true, false].map((checked) =>
     choices.filter(({ box }) => box.checked === checked).map(({ member }) => member));
   const preview = el("p", { class: "notice", role: "status" });
-  const submit = el("button", { class: "primary" }, "Cut the network");
+  const submit = el("button", { class: "primary" }, "Partition the network");
   const refresh = () => {
     submit.disabled = sides().some((side) => side.length === 0);
     const outcome = () => sides().map((side) => prospect(cluster, side)).join(" ");
@@ -34,7 +34,7 @@ export function openPartitionDialog(parent, cluster, commands) {
     void commands.run(`.cut ${names.join(" | ")}`);
     dialog.close();
   };
-  const title = el("h2", { id: "partition-title" }, "Partition the network");
+  const title = el("h2", { id: "partition-title" }, "Choose the sides");
   const cancel = el("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
   const fieldset = el(
     "fieldset",
