@@ -308,14 +308,18 @@ fn the_page_works_while_the_prompt_searches_its_history() {
 fn a_partition_also_stops_forwarded_writes_and_auth_closes_the_demos_own_api() {
     let mut demo = at_terminal();
     let page = page_of(&demo);
+    let banner = demo.lines().concat();
+    let endpoints = banner.split_once("--endpoints ").unwrap().1.split_once(' ').unwrap().0;
+    let s3 = endpoints.rsplit(',').next().unwrap().to_owned();
     let send = |line: &str, headers: &str, body: &str| request(&page, line, headers, body);
     let foreign = "Origin: http://example.com\r\n";
     assert_eq!(send("POST /demo/command", foreign, ".kill s1").0, 403);
     assert_eq!(send("POST /demo/command", "", "set a 1").0, 400);
     demo.enter(".lead s1");
-    assert_eq!(send("PUT /v1/kv/secret", "Kvctl-Server: s3\r\n", "before").0, 200);
+    let at_s3 = |value| request(&s3, "PUT /v1/kv/secret", "", value).0;
+    assert_eq!(at_s3("before"), 200);
     assert_eq!(send("POST /demo/command", "", ".cut s3").0, 200);
-    let (status, _) = send("PUT /v1/kv/secret", "Kvctl-Server: s3\r\n", "during");
+    let status = at_s3("during");
     assert!([503, 504].contains(&status), "{status}");
     expect(&mut demo, "get secret", "before");
     assert!(send("GET /v1/cluster", "", "").1.contains("set secret before"));

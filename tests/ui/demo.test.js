@@ -52,6 +52,8 @@ async function sawMessages({ page }, ...types) {
 async function narratesWrite(view) {
   const { leader, followers } = await view.healthy();
   await view.send("Write", followers[0], MARKUP, "<b>1</b>");
+  await view.result("I am not the leader").waitFor();
+  await view.send("Write", "leader", MARKUP, "<b>1</b>");
   await view.result("Committed").waitFor();
   for (const id of [leader, ...followers]) await view.entry(id, "<img src=x").waitFor();
   const appended = await view.sentence(/appended .*<img src=x/).textContent();
@@ -59,7 +61,7 @@ async function narratesWrite(view) {
   await view.sentence(new RegExp(`${entry} is stored on [23] of 3`, "i")).waitFor();
   await view.sentence(`${leader} committed ${entry} with`).waitFor();
   await sawMessages(view, "append", "append-accepted", "heartbeat");
-  await view.send("Read", followers[1], MARKUP);
+  await view.send("Read", leader, MARKUP);
   await view.result("The value is “<b>1</b>”").waitFor();
   assert.equal(await view.page.getByRole("main").locator("img, li b, td b").count(), 0);
 }
@@ -89,7 +91,7 @@ async function cutsAndHeals(view) {
   await view.send("Write", old, "y", "1");
   const doomed = view.entry(old, new RegExp(`^term ${term}\\s*set y 1\\s*uncommitted, conflicts`));
   await doomed.waitFor();
-  await view.send("Write", followers[0], "x", "kept");
+  await view.send("Write", "leader", "x", "kept");
   await view.result(/set x kept Committed/).waitFor();
   await view.send("Stale read", old, "x");
   await view.result("The key does not exist").waitFor();
@@ -133,6 +135,6 @@ async function survives(view) {
   await view.says(/cannot commit with only 1 of 3 voters running/);
   await view.button("Start s2").click();
   await view.says(/leads term/);
-  await view.send("Read", "s2", "x");
+  await view.send("Read", "leader", "x");
   await view.result("The value is “kept”").waitFor();
 }

@@ -41,7 +41,8 @@ Network and time:
                     a server with a stopped clock handles messages, but sends no
                     periodic heartbeats and never times out
   .quit             exit the demo (or press Enter twice)
-ID is s1, s2, ... or `leader` for the leader that has a majority.
+ID is s1, s2, ... or `leader` for the leader that has a majority. Commands that
+kill, stop, start, pause or resume take several: .pause s2 s3
 Any other line runs as in kvctl shell: set ana 4, get ana, show, help ...
 ";
 
@@ -66,7 +67,7 @@ impl DotCommands for DemoCommands {
             }
             [".log", ..] => return Err(needs_one_server(".log")),
             [".on", name, _, ..] => {
-                let context = context.pinned_to(demo.resolve(name).await?.endpoint())?;
+                let context = demo.context_of(name).await?;
                 let command = line.get(2..).unwrap_or_default();
                 shell::run_command(&context, command, &[], pending()).await?;
             }

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 /// A server is named by its ID or as `leader`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Experiment {
-    Server(Action, String),
+    Servers(Action, Vec<String>),
     /// The sides of a partition. The servers that are not named form another side.
     Cut(Vec<Vec<String>>),
     Heal,
@@ -36,8 +36,10 @@ impl Experiment {
         let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let action = words.first().and_then(|command| Action::of(command));
         Ok(match (words, action) {
-            ([_, name], Some(action)) => Experiment::Server(action, (*name).to_owned()),
-            ([command, ..], Some(_)) => return Err(needs_one_server(command)),
+            ([command], Some(_)) | ([command, _, _, ..], Some(Action::Lead)) => {
+                return Err(needs_one_server(command));
+            }
+            ([_, names @ ..], Some(action)) => Experiment::Servers(action, owned(names)),
             ([".cut", sides @ ..], _) => Experiment::Cut(parse_sides(&sides.join(" "))?),
             ([".heal"], _) => Experiment::Heal,
             ([".slow"] | [".slow", "on"], _) => Experiment::Slow(Switch::On),
@@ -74,7 +76,7 @@ impl Action {
 }
 
 pub(super) fn needs_one_server(command: &str) -> Failure {
-    Failure::usage(format!("{command} requires one server ID"))
+    Failure::usage(format!("{command} requires a server ID"))
         .hint(format!("for example: {command} s1"))
 }
 

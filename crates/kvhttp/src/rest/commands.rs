@@ -1,7 +1,7 @@
 //! The commands in the last entries of this server's own log, as short texts for `GET /v1/cluster`.
 //!
-//! An index and a term identify an entry permanently, so each entry is read and described only once,
-//! however many clients poll. The service authorizes every request nonetheless.
+//! An index and a term identify an entry permanently, so each entry is read and described only
+//! once, however many clients poll. The service authorizes every request nonetheless.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

@@ -16,7 +16,7 @@ const TERM_COLORS = 6;
 const BOOKKEEPING = [
   { pattern: /^$/, label: "no-op", help: "A new leader appends it to commit the earlier entries." },
   {
-    pattern: /^(time \d|feature level \d|client URLs of )/,
+    pattern: /^(time \d|feature level \d|client URLs of |lease checkpoint )/,
     label: "internal",
     help: "The servers' own bookkeeping, which changes no key.",
   },

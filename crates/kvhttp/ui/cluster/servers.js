@@ -108,7 +108,8 @@ function lagText({ cluster, member }) {
 /** @param {Row} row */
 function stateText({ cluster, member: { id, state, age_ms } }) {
   if (state === "unsupported") return "connected";
-  if (state === "unreachable" && age_ms !== null) return `unreachable for ${uptime(age_ms)}`;
+  // Reports are requested only while a page is open, so their age does not date the failure.
+  if (state === "unreachable" && age_ms !== null) return `${state}; report ${uptime(age_ms)} old`;
   if (state !== "up") return state;
   return cluster.demo?.stopped_clocks.includes(id) ? "clock stopped" : "up";
 }

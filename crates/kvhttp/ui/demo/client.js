@@ -1,7 +1,7 @@
 // A form that writes or reads a key through a chosen server, so that the user can see what each
 // side of a partition does with a request.
 
-import { ApiError, request } from "../api.js";
+import { ApiError, requestJson } from "../api.js";
 import { el, keyedList, setText } from "../dom.js";
 
 /** @import { Cluster } from "../cluster/types.js" */
@@ -11,8 +11,8 @@ const RESULTS_MAX = 2;
 /** A browser opens six connections at most, and the view needs the others. */
 const IN_FLIGHT_MAX = 2;
 
-/** In slow motion, a server waits up to half a minute for a leader. */
-const TIMEOUT_MS = 90_000;
+/** In slow motion, finding the leader can take several election timeouts. */
+const TIMEOUT_MS = 120_000;
 
 const VALUE_CHARACTERS_MAX = 200;
 
@@ -54,7 +54,7 @@ export function createClient(signal) {
   return {
     element: el("section", { class: "card client", "aria-labelledby": title.id }, header, form),
     /** @param {Cluster} cluster */
-    update: ({ members }) => showServers(members.map(({ id }) => id)),
+    update: ({ members }) => showServers(["leader", ...members.map(({ id }) => id)]),
   };
 }
 
@@ -94,24 +94,20 @@ function createSender(results, signal) {
  * @returns {Promise<[string, string]>}
  */
 async function perform({ server, key, value, isStale }, signal) {
-  if (key === "." || key === "..") return ["warn", "A browser cannot send this key in a URL."];
-  const options = { headers: { "Kvctl-Server": server }, signal, timeoutMs: TIMEOUT_MS };
+  const body = JSON.stringify({ server, key, value, stale: isStale });
   try {
-    const path = `v1/kv/${encodeURIComponent(key)}${isStale ? "?stale" : ""}`;
-    if (value !== undefined) {
-      await request(path, { ...options, method: "PUT", body: value });
-      return ["ok", "Committed."];
-    }
-    const text = new TextDecoder().decode((await request(path, options)).body);
+    const options = { method: "POST", body, signal, timeoutMs: TIMEOUT_MS };
+    const { value: text } = await requestJson("demo/request", options);
+    if (value !== undefined) return ["ok", "Committed."];
+    if (text === null) return ["ok", "The key does not exist."];
     const rest = text.length > VALUE_CHARACTERS_MAX ? "…" : "";
     return ["ok", `The value is “${text.slice(0, VALUE_CHARACTERS_MAX)}${rest}”.`];
   } catch (error) {
-    const { message } = /** @type {Error} */ (error);
-    const { kind, status } = error instanceof ApiError ? error : { kind: "", status: 0 };
-    if (kind === "not_found") return ["ok", "The key does not exist."];
+    const status = error instanceof ApiError ? error.status : 0;
     if (value !== undefined && (status === 0 || status === 504)) {
       return ["warn", "Outcome unknown: the write may still be committed, or be discarded."];
     }
-    return ["danger", `Failed: ${message}`];
+    // The further lines are hints for the shell.
+    return ["danger", `Failed: ${/** @type {Error} */ (error).message.split("\n")[0]}`];
   }
 }

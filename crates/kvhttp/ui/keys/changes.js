@@ -19,6 +19,7 @@ const STATES = {
     "These keys change too fast to list each change. The list resumes when they slow down."],
   polling: ["", "Refreshing every second", "Single changes are listed only for a whole prefix."],
   reconnecting: ["warn", "Reconnecting", ""],
+  leaderless: ["warn", "No leader", "The keys may be out of date, and cannot be changed for now."],
 };
 
 export class RecentChanges {

@@ -220,7 +220,9 @@ export function isSmallEnoughToEdit(value) {
 export function failureNotice(error, action, outcome) {
   if (error instanceof InputError) return el("p", { class: "notice danger" }, error.message);
   if (!(error instanceof ApiError)) throw error;
-  const cause = error.status === 401 ? "your login had ended" : error.message;
+  let cause = error.status === 401 ? "your login had ended" : error.message;
+  // The server's message names the read permission that a conditional write needs.
+  if (error.kind === "permission_denied") cause = "you need read and write permission on this key";
   if (outcome === "unknown") {
     return el("p", { class: "notice warn" },
       !isOutcomeUnknown(error) && `The retry failed: ${cause}. `,

@@ -21,7 +21,7 @@ const POLLS_MAX = 30;
 /** A watch that follows polling is reported as live once it has lasted this long. */
 const PROBATION_MS = 1000;
 
-/** @typedef {"live" | "busy" | "polling" | "reconnecting"} State */
+/** @typedef {"live" | "busy" | "polling" | "reconnecting" | "leaderless"} State */
 
 /**
  * @typedef {object} Listener
@@ -112,7 +112,7 @@ export class ChangeFeed {
     const cannotResume = error.kind === "compacted" || error.status === 400;
     if (cannotResume && this.#after !== null) return this.#skipToPresent();
     if (error.kind === "permission_denied") this.listener.onDenied();
-    this.listener.onState("reconnecting");
+    this.listener.onState(error.kind === "no_leader" ? "leaderless" : "reconnecting");
     this.listener.refresh();
     await sleep(POLL_MS, this.signal);
   }

@@ -57,7 +57,15 @@ impl DemoCluster {
     /// Runs an experiment, and returns its result in one line.
     pub(super) async fn run(&self, experiment: Experiment) -> Result<String, Failure> {
         match experiment {
-            Experiment::Server(action, name) => self.act(action, self.resolve(&name).await?).await,
+            Experiment::Servers(action, names) => {
+                let (ids, faults) = (self.resolve_all(&names).await?, self.faults());
+                ids.iter().try_for_each(|id| check_state(action, id, &faults))?;
+                let mut lines = Vec::new();
+                for id in &ids {
+                    lines.push(self.act(action, self.layout.find(id)?).await?);
+                }
+                Ok(lines.join(", "))
+            }
             Experiment::Cut(names) => {
                 let mut sides = Vec::new();
                 for side in &names {
@@ -104,6 +112,11 @@ impl DemoCluster {
             "leader" => self.layout.find(&self.leader().await?),
             id => self.layout.find(id),
         }
+    }
+
+    /// Returns a context whose requests go to the named server and to no other.
+    pub(super) async fn context_of(&self, name: &str) -> Result<CommandContext, Failure> {
+        self.context.pinned_to(self.resolve(name).await?.endpoint())
     }
 
     async fn resolve_all(&self, names: &[String]) -> Result<Vec<String>, Failure> {

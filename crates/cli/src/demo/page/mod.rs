@@ -5,13 +5,15 @@
 //! | `GET /`, `/ui/*` | the files of the web UI |
 //! | `GET /v1/cluster` | every server's own report, the faults and the timeline (`reports.rs`) |
 //! | `POST /demo/command` | runs the experiment in the body |
+//! | `POST /demo/request` | reads or writes a key at one server (`request.rs`) |
 //! | `GET /demo/messages` | the Raft messages, as server-sent events |
-//! | anything else | is passed to the leader, or to the server in `Kvctl-Server` (`upstream.rs`) |
+//! | anything else | is passed to a running server (`upstream.rs`) |
 //!
 //! The timeline shows keys and values, and the demo knows no users. Once auth has been enabled, the
 //! page is therefore only a proxy for the servers' own page.
 
 mod reports;
+mod request;
 mod upstream;
 
 use std::convert::Infallible;
@@ -44,8 +46,8 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 
 const USUAL_PORT: u16 = 8080;
-const COMMAND_BYTES_MAX: usize = 1024;
-const COMMAND_READ_TIMEOUT: Duration = Duration::from_secs(10);
+const BODY_BYTES_MAX: usize = 4096;
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 type Response = hyper::Response<UnsyncBoxBody<Bytes, hyper::Error>>;
@@ -112,15 +114,14 @@ impl Site {
         }
         let has_auth = self.demo.timeline.has_seen_auth();
         match (method, path) {
-            (_, "/demo/command" | "/demo/messages") if has_auth => {
+            _ if has_auth && path.starts_with("/demo/") => {
                 let failure = Failure::new(Exit::Refused, "auth has been enabled in this demo");
                 error(StatusCode::FORBIDDEN, &failure.hint("run experiments in the demo's shell"))
             }
-            (&Method::POST, "/demo/command") => match self.run_command(body).await {
-                Ok(output) => json(StatusCode::OK, &json!({ "output": output })),
-                Err(it) if it.exit() == Exit::Usage => error(StatusCode::BAD_REQUEST, &it),
-                Err(it) => error(StatusCode::CONFLICT, &it),
-            },
+            (&Method::POST, "/demo/command") => respond_with(self.run_command(body).await),
+            (&Method::POST, "/demo/request") => {
+                respond_with(async { request::run(&self.demo, &read(body).await?).await }.await)
+            }
             (&Method::GET, "/demo/messages") => self.messages(),
             (&Method::GET, "/v1/cluster") if !has_auth => {
                 json(StatusCode::OK, &self.reports.gather(&self.demo).await)
@@ -129,16 +130,12 @@ impl Site {
         }
     }
 
-    async fn run_command(&self, body: Incoming) -> Result<String, Failure> {
-        let body = timeout(COMMAND_READ_TIMEOUT, Limited::new(body, COMMAND_BYTES_MAX).collect());
-        let line = body.await.ok().and_then(Result::ok).ok_or_else(|| {
-            Failure::usage(format!("the body must be a line of at most {COMMAND_BYTES_MAX} bytes"))
-        })?;
-        let line = String::from_utf8_lossy(&line.to_bytes()).into_owned();
+    async fn run_command(&self, body: Incoming) -> Result<Value, Failure> {
+        let line = read(body).await?;
         let experiment = Experiment::parse(&line.split_whitespace().collect::<Vec<_>>())?;
         let output = self.demo.run(experiment).await?;
         self.demo.timeline.announce("page", &output);
-        Ok(output)
+        Ok(json!({ "output": output }))
     }
 
     fn messages(&self) -> Response {
@@ -157,6 +154,23 @@ impl Site {
         });
         typed(StatusCode::OK, "text/event-stream", StreamBody::new(events).boxed_unsync())
     }
+}
+
+async fn read(body: Incoming) -> Result<String, Failure> {
+    let body = timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect());
+    let body = body.await.ok().and_then(Result::ok).ok_or_else(|| {
+        Failure::usage(format!("the request is incomplete, or exceeds {BODY_BYTES_MAX} bytes"))
+    })?;
+    Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
+}
+
+fn respond_with(result: Result<Value, Failure>) -> Response {
+    let status = |failure: &Failure| match failure.exit() {
+        Exit::Usage => StatusCode::BAD_REQUEST,
+        Exit::Unknown => StatusCode::GATEWAY_TIMEOUT,
+        _ => StatusCode::CONFLICT,
+    };
+    result.map_or_else(|it| error(status(&it), &it), |value| json(StatusCode::OK, &value))
 }
 
 fn whole(bytes: Bytes) -> UnsyncBoxBody<Bytes, hyper::Error> {

@@ -17,13 +17,9 @@ use tokio::task::spawn_local;
 use super::reports::Reports;
 use super::{Response, error};
 use crate::demo::cluster::DemoCluster;
-use crate::demo::layout::ServerLayout;
 use crate::demo::network::State;
 use crate::exit::Exit;
 use crate::failure::Failure;
-
-/// The header that names the server for a request.
-const SERVER_HEADER: &str = "kvctl-server";
 
 /// Passes a request to a server, and returns its response as a stream.
 pub(super) async fn pass(
@@ -31,11 +27,13 @@ pub(super) async fn pass(
     reports: &Reports,
     request: Request<Incoming>,
 ) -> Response {
-    let named = request.headers().get(SERVER_HEADER).map(|id| id.to_str().unwrap_or_default());
-    let server = match choose(demo, reports, named) {
-        Ok(server) => server,
-        Err(it) if it.exit() == Exit::Usage => return error(StatusCode::BAD_REQUEST, &it),
-        Err(it) => return error(StatusCode::SERVICE_UNAVAILABLE, &it),
+    let faults = demo.faults();
+    let running = demo.layout.servers.iter().filter(|it| faults.state(&it.id) == State::Running);
+    // Any server handles any request, but only one with a majority succeeds.
+    let best = running.max_by_key(|it| (demo.has_majority(&faults, &it.id), reports.led(&it.id)));
+    let Some(server) = best else {
+        let failure = Failure::new(Exit::Unreachable, "no server is running");
+        return error(StatusCode::SERVICE_UNAVAILABLE, &failure);
     };
     let id = &server.id;
     let Ok(stream) = TcpStream::connect(server.http).await else {
@@ -49,27 +47,6 @@ pub(super) async fn pass(
             error(StatusCode::GATEWAY_TIMEOUT, &Failure::new(Exit::Unknown, text))
         }
     }
-}
-
-/// Any server handles any request, but only one with a majority succeeds.
-fn choose<'a>(
-    demo: &'a DemoCluster,
-    reports: &Reports,
-    named: Option<&str>,
-) -> Result<&'a ServerLayout, Failure> {
-    let faults = demo.faults();
-    let unreachable = |text: String| Failure::new(Exit::Unreachable, text);
-    if let Some(id) = named {
-        let server = demo.layout.find(id)?;
-        return match faults.state(id) {
-            State::Running => Ok(server),
-            State::Paused => Err(unreachable(format!("{id} is paused"))),
-            State::Stopped => Err(unreachable(format!("{id} is not running"))),
-        };
-    }
-    let running = demo.layout.servers.iter().filter(|it| faults.state(&it.id) == State::Running);
-    let best = running.max_by_key(|it| (demo.has_majority(&faults, &it.id), reports.led(&it.id)));
-    best.ok_or_else(|| unreachable("no server is running".to_owned()))
 }
 
 /// Returns the JSON document at `path`, or `None` after any error.

@@ -87,7 +87,7 @@ impl TurnRunner for DemoTurns {
             _ => self.tick,
         };
         driver.set_tick(tick);
-        if tick != self.tick {
+        if tick == self.tick * SLOWDOWN {
             // The shortcut after a crash would hide the election timeout, which is what slow
             // motion is meant to show.
             inputs.retain(|input| !matches!(input, Input::LeaderCrashed(..)));
