@@ -71,7 +71,7 @@ test("a busy prefix is polled, and is watched again when it is calm", async (t) 
     }
   })();
   try {
-    await seesState("Refreshing every second");
+    await seesState("Refreshing periodically");
     await watchEnded;
     const roundAtSwitch = round;
     await eventually(async () => Number(await value.textContent()) > roundAtSwitch);

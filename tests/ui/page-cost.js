@@ -1,9 +1,9 @@
-// The measurement behind benches/page-cost. Each round runs the same put benchmark without a page
-// and with each view, in a rotating order, so that a drift of the machine affects all alike.
+// The measurement behind benches/page-cost. The throughput of a shared machine drifts by far more
+// than a page costs. So one benchmark runs throughout, and the browser is suspended and resumed in
+// short slices, whose order alternates.
 
-import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
+import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
 
 import { launchBrowser, openWatchedPage } from "./browser.js";
@@ -14,17 +14,19 @@ const USAGE = `Usage: benches/page-cost KVCTL [OPTION...]
 Compares the put throughput of three servers with and without an open page, which the leader
 serves. Then it keeps each view open under load, and samples its memory. Use a release build.
 
-  --rounds N    Rounds of the comparison [default: 9]
-  --seconds N   Length of each run [default: 5]
+  --pairs N     Pairs of one-second slices for each view, or 0 [default: 60]
   --soak N      Seconds that the views stay open for the memory samples, or 0 [default: 120]
   --clients N   Clients of \`kvctl bench\` [default: 64]
   --pipeline N  Requests that each client keeps in flight [default: 1]
   --fsync MODE  \`[raft] fsync\` of the servers [default: always]`;
 
-const DEFAULTS = { rounds: 9, seconds: 5, soak: 120, clients: 64, pipeline: 1 };
-const SETTLE_SECONDS = 2;
+const DEFAULTS = { pairs: 60, soak: 120, clients: 64, pipeline: 1 };
+const SETTLE_SECONDS = 3;
+
+/** Timers that expire during a suspension fire after it, so the result overstates the cost. */
+const SLICE_MS = 1000;
+
 const SOAK_SAMPLES = 6;
-const TICKS_PER_SECOND = Number(execFileSync("getconf", ["CLK_TCK"]));
 
 /** The hash of each view, and an element that shows that it has loaded. */
 const VIEWS = {
@@ -39,8 +41,8 @@ try {
   await cluster.start();
   await cluster.kvctl("leader", "transfer", "s1");
   // The first run creates the keys, and is slower than the others.
-  await bench(options.seconds);
-  if (options.rounds > 0) await compare();
+  await bench(SETTLE_SECONDS);
+  if (options.pairs > 0) for (const name of Object.keys(VIEWS)) await compare(name);
   if (options.soak > 0) await soak();
 } finally {
   await browser.close();
@@ -71,43 +73,42 @@ function parseOptions() {
   return values;
 }
 
-async function compare() {
-  const names = ["none", ...Object.keys(VIEWS)];
-  const runs = Object.fromEntries(names.map((name) => [name, []]));
-  for (let round = 0; round < options.rounds; round += 1) {
-    for (const turn of names.keys()) {
-      const name = names[(round + turn) % names.length];
-      runs[name].push(await measure(name));
+async function compare(name) {
+  const view = await openView(name);
+  const load = bench(2 * SETTLE_SECONDS + (2.1 * options.pairs * SLICE_MS) / 1000);
+  await sleep(1000 * SETTLE_SECONDS);
+  const before = await browserSeconds();
+  const signalBrowser = (signal) => before.forEach((_, pid) => process.kill(pid, signal));
+  const rates = { SIGSTOP: [], SIGCONT: [] };
+  try {
+    for (let pair = 0; pair < options.pairs; pair += 1) {
+      for (const signal of pair % 2 ? ["SIGSTOP", "SIGCONT"] : ["SIGCONT", "SIGSTOP"]) {
+        signalBrowser(signal);
+        rates[signal].push(await putsPerSecond());
+      }
     }
-    const rates = names.map((name) => `${name} ${runs[name][round].rate.toFixed(0)}`);
-    console.error(`round ${round + 1}, puts/s: ${rates.join(", ")}`);
+  } finally {
+    signalBrowser("SIGCONT");
   }
-  console.log("\nMean ± standard error (minimum to maximum) of the rounds");
-  for (const name of names) {
-    const row = (label, digits, valueOf) =>
-      console.log(`  ${label.padEnd(32)}${summarize(runs[name].map(valueOf), digits)}`);
-    console.log(name === "none" ? "No page" : `The ${name} view`);
-    row("puts/s", 0, (run) => run.rate);
-    if (name !== "none") row("ratio to no page", 3, (run, at) => run.rate / runs.none[at].rate);
-    row("servers' CPU time per put, µs", 2, (run) => run.serverMicros);
-    row(`browser, % of ${availableParallelism()} cores`, 2, (run) => run.browserPercent);
-  }
+  const used = [...await browserSeconds()].map(([pid, now]) => now - (before.get(pid) ?? 0));
+  const coreSeconds = (availableParallelism() * options.pairs * SLICE_MS) / 1000;
+  await load;
+  await view.close();
+  const baseline = sum(rates.SIGSTOP) / options.pairs;
+  const losses = rates.SIGSTOP.map((rate, at) => (100 * (rate - rates.SIGCONT[at])) / baseline);
+  console.log(`The ${name} view: mean ± standard error (minimum to maximum)`);
+  console.log(`  puts/s, browser suspended  ${summarize(rates.SIGSTOP, 0)}`);
+  console.log(`  puts/s, browser running    ${summarize(rates.SIGCONT, 0)}`);
+  console.log(`  throughput lost, %         ${summarize(losses, 1)}`);
+  console.log(`  browser, % of all cores    ${((100 * sum(used)) / coreSeconds).toFixed(1)}`);
 }
 
-async function measure(name) {
-  const view = name === "none" ? null : await openView(name);
-  // Opening or closing a page keeps the browser busy for a moment.
-  await bench(SETTLE_SECONDS);
-  const [serversBefore, browserBefore] = [serverSeconds(), await browserSeconds()];
-  const startMs = performance.now();
-  const result = await bench(options.seconds);
-  const coreSeconds = (availableParallelism() * (performance.now() - startMs)) / 1000;
-  const serverMicros = (1e6 * (serverSeconds() - serversBefore)) / result.ops;
-  // A process that has ended in between counts for nothing, and must not be subtracted.
-  const used = [...await browserSeconds()].map(([id, now]) => now - (browserBefore.get(id) ?? 0));
-  const browserPercent = (100 * sum(used)) / coreSeconds;
-  await view?.close();
-  return { rate: result.ops_per_sec, serverMicros, browserPercent };
+/** Measures one slice. Each put raises the revision by one. */
+async function putsPerSecond() {
+  const revision = async () => (await (await fetch(`${cluster.url}v1/status`)).json()).revision;
+  const [first, startMs] = [await revision(), performance.now()];
+  await sleep(SLICE_MS);
+  return (1000 * ((await revision()) - first)) / (performance.now() - startMs);
 }
 
 async function soak() {
@@ -147,13 +148,6 @@ async function bench(seconds) {
     `--pipeline=${options.pipeline}`));
   if (result.errors + result.unknown > 0) throw new Error(`puts failed: ${JSON.stringify(result)}`);
   return result;
-}
-
-/** The user and system time of all servers, from fields 14 and 15 of proc_pid_stat(5). */
-function serverSeconds() {
-  const ticks = [...cluster.processes.values()].flatMap(({ pid }) =>
-    readFileSync(`/proc/${pid}/stat`, "utf8").split(") ").at(-1).split(" ").slice(11, 13));
-  return sum(ticks.map(Number)) / TICKS_PER_SECOND;
 }
 
 /** The CPU time of each process of the browser. */

@@ -61,6 +61,7 @@ static FILES: &[(&str, &[u8])] = embed![
     "keys/view.js",
     "login.js",
     "main.js",
+    "pace.js",
     "theme.js",
 ];
 

@@ -3,6 +3,7 @@
 
 import { ApiError, requestJson, sleep } from "../api.js";
 import { el, setAttributes } from "../dom.js";
+import { createPace, POLL_MS } from "../pace.js";
 import { createHeadline, summarize } from "./headline.js";
 import { createLogs } from "./logs.js";
 import { createServers } from "./servers.js";
@@ -10,7 +11,6 @@ import { createTimeline } from "./timeline.js";
 
 /** @import { Cluster } from "./types.js" */
 
-const POLL_MS = 1000;
 const DEMO_POLL_MS = 250;
 
 /** The server waits less than this for the members' reports. */
@@ -29,7 +29,9 @@ export async function mount(root, signal) {
   /** @type {{isDemo: boolean, parts: Part[], shown: AbortController} | undefined} */
   let layout;
   signal.addEventListener("abort", () => layout?.shown.abort());
+  const pace = createPace();
   while (!signal.aborted) {
+    let pauseMs = POLL_MS;
     try {
       /** @type {Cluster} */
       const cluster = await requestJson("v1/cluster", { signal, timeoutMs: TIMEOUT_MS });
@@ -42,6 +44,7 @@ export async function mount(root, signal) {
         const shown = new AbortController();
         layout = { isDemo, parts: arrange(body, demo?.createParts(shown.signal)), shown };
       }
+      pauseMs = pace(Math.max(...cluster.members.map(({ report }) => report?.commit ?? 0)));
       headline.show(summarize(cluster));
       for (const part of layout.parts) part.update(cluster);
       setAttributes(body, { "data-outdated": false });
@@ -52,7 +55,7 @@ export async function mount(root, signal) {
       headline.show({ tone: "", title: "The state of the cluster is unknown.", detail });
       setAttributes(body, { "data-outdated": true });
     }
-    await sleep(layout?.isDemo ? DEMO_POLL_MS : POLL_MS, signal);
+    await sleep(layout?.isDemo ? DEMO_POLL_MS : pauseMs, signal);
   }
 }
 

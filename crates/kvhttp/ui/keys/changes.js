@@ -15,9 +15,9 @@ const DRAW_INTERVAL_MS = 500;
 /** The style, the label and the explanation of each state. */
 const STATES = {
   live: ["ok", "Live", ""],
-  busy: ["warn", "Refreshing every second",
+  busy: ["warn", "Refreshing periodically",
     "These keys change too fast to list each change. The list resumes when they slow down."],
-  polling: ["", "Refreshing every second", "Single changes are listed only for a whole prefix."],
+  polling: ["", "Refreshing periodically", "Single changes are listed only for a whole prefix."],
   reconnecting: ["warn", "Reconnecting", ""],
   leaderless: ["warn", "No leader", "The keys may be out of date, and cannot be changed for now."],
 };

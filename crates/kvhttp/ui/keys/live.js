@@ -1,10 +1,9 @@
 // Keeps the view current. While keys change slowly, a watch reports each change. A watch of busy
 // keys would cost the server and the browser CPU time for every write, so above a budget it is
-// closed, and the view refreshes once a second instead, at a cost that does not depend on the load.
+// closed, and the view refreshes periodically instead, at a cost that does not depend on the load.
 
 import { ApiError, sleep, streamEvents } from "../api.js";
-
-const POLL_MS = 1000;
+import { createPace, POLL_MS } from "../pace.js";
 
 /** The sustained rates that a watch may have, and the bursts that it may add to them. */
 const EVENTS_PER_SECOND_MAX = 20;
@@ -96,11 +95,12 @@ export class ChangeFeed {
   /** @param {State} state */
   async #poll(state) {
     const { listener, signal } = this;
+    const pace = createPace();
     listener.onState(state);
     for (let polls = 0, calm = 0; polls < POLLS_MAX && calm < CALM_POLLS; polls += 1) {
       const before = listener.revision();
       listener.refresh();
-      await sleep(POLL_MS, signal);
+      await sleep(pace(before), signal);
       if (signal.aborted) return;
       calm = listener.revision() - before < EVENTS_PER_SECOND_MAX ? calm + 1 : 0;
     }
