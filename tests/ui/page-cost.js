@@ -39,7 +39,9 @@ const cluster = new Cluster({ servers: 3, fsync: options.fsync });
 const browser = await launchBrowser();
 try {
   await cluster.start();
-  await cluster.kvctl("leader", "transfer", "s1");
+  await cluster.kvctl("leader", "transfer", "s1").catch((error) => {
+    if (!error.stderr?.includes("s1 is already the leader")) throw error;
+  });
   // The first run creates the keys, and is slower than the others.
   await bench(SETTLE_SECONDS);
   if (options.pairs > 0) for (const name of Object.keys(VIEWS)) await compare(name);
