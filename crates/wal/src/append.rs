@@ -143,13 +143,19 @@ impl Wal {
 
     /// Whether an append can be staged now without overfilling the batch behind a flush.
     pub(crate) fn fits_behind_flush(&self, append: &Append) -> bool {
-        if self.in_flight.is_none() || append.reset.is_some() {
-            return true;
-        }
-        let count = self.staged.count(self.last.index).saturating_add(append.entries.len() as u64);
-        let added: u64 = append.entries.iter().map(Entry::payload_bytes).sum();
-        let bytes = bytes_max(count, self.staged.payload_bytes.saturating_add(added));
-        bytes <= self.options.batch_bytes_max || self.staged.is_empty(self.last.index)
+        self.in_flight.is_none() || append.reset.is_some() || self.fits_in_batch(&append.entries)
+    }
+
+    /// Whether `entries` can be staged without committing the staged batch first.
+    pub(crate) fn fits_in_batch(&self, entries: &[Entry]) -> bool {
+        self.staged_bytes_with(entries) <= self.options.batch_bytes_max || !self.has_staged()
+    }
+
+    /// The largest size of the staged batch after adding `entries`.
+    pub(crate) fn staged_bytes_with(&self, entries: &[Entry]) -> u64 {
+        let count = self.staged.count(self.last.index).saturating_add(entries.len() as u64);
+        let added: u64 = entries.iter().map(Entry::payload_bytes).sum();
+        bytes_max(count, self.staged.payload_bytes.saturating_add(added))
     }
 
     fn stage_reset(&mut self, position: Position) {

@@ -158,8 +158,7 @@ impl Wal {
                 Err(AppendError::NoSpace { bytes, room })
             }
             Err(CreateSegmentError::Name(failure)) => {
-                let failure = self.poison.get_or_insert(failure).clone();
-                Err(AppendError::Poisoned(failure))
+                Err(AppendError::Poisoned(self.set_poison(failure)))
             }
             Err(CreateSegmentError::File(failure)) => Err(AppendError::Successor(failure)),
             Err(CreateSegmentError::Cancelled) => {
@@ -177,7 +176,7 @@ impl Wal {
                 self.take_spare(spare);
                 Ok(())
             }
-            Cancelled::Failed(failure) => Err(self.poison.get_or_insert(failure).clone()),
+            Cancelled::Failed(failure) => Err(self.set_poison(failure)),
         }
     }
 
@@ -229,6 +228,13 @@ impl Wal {
         }
         let sequences = std::mem::take(&mut self.garbage);
         Some(Job::remove(self.new_remove(sequences)))
+    }
+
+    /// Whether [`take_job`](Wal::take_job) may have work to hand out.
+    pub(crate) fn has_job(&self) -> bool {
+        let is_creating = self.reserved.as_ref().is_some_and(Reservation::is_shared);
+        let needs_spare = self.spare.is_none() && !is_creating && !self.is_creation_paused;
+        needs_spare || (!self.garbage.is_empty() && Arc::strong_count(&self.removals) == 1)
     }
 
     fn take_create_job(&mut self) -> Option<Job> {

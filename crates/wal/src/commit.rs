@@ -270,7 +270,7 @@ impl Wal {
         self.work = work;
         let in_flight = self.in_flight.take();
         if let Err(failure) = result {
-            return Err(self.poison.get_or_insert(failure).clone());
+            return Err(self.set_poison(failure));
         }
         let Some(in_flight) = in_flight else { return Ok(()) };
         self.durable = in_flight.durable;
@@ -302,6 +302,8 @@ impl Wal {
         if staged.prefix.is_some() {
             self.garbage.extend(self.segments.drop_below(log_state.boundary.first_sequence));
         }
+        self.committed_start = log_state.boundary.start.index;
+        self.publish(staged);
     }
 
     /// Lets go of the oldest recent entries beyond what the options grant; those above `written`
@@ -327,7 +329,7 @@ impl Wal {
     ///
     /// Fails with [`WalError::InFlight`] while a flush is out.
     pub fn close(mut self) -> Result<(), WalError> {
-        self.commit()?;
+        let _ = self.commit()?;
         // A log that was just opened and closed again shall not grow, and a full segment is not
         // worth a new one for this.
         if self.active.is_closed || self.active.left() < 64 {

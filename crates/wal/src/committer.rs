@@ -1,16 +1,22 @@
 //! A log shared by many threads: one thread commits, and takes along everything that was appended
 //! while its last fdatasync ran. There is no timer: an idle log commits at once, a busy one groups
 //! by itself.
+//!
+//! A blocking durable write that finds the committing thread idle runs the flush on its own thread.
+//! That saves a lone writer two thread switches for each sync.
 
+use std::collections::VecDeque;
 use std::io;
+use std::slice;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, Builder, JoinHandle};
 
+use crate::commit::Flush;
 use crate::entry::{Append, Entry, Position, Ticket};
-use crate::error::{AppendError, Failure, WalError};
+use crate::error::{AppendError, Failure, WalError, WriteError};
+use crate::inbox::{Inbox, Reply, Request};
 use crate::preallocate::Job;
-use crate::staged::bytes_max;
 use crate::sync::{locked, wait};
 use crate::wal::Wal;
 
@@ -21,19 +27,28 @@ const NEAR_END_BYTES: u64 = 64 * 1024;
 
 /// Owns a [`Wal`] together with a thread that commits it and one that makes segments ahead.
 ///
+/// [`open`](Committer::open), [`append_durable`](Committer::append_durable),
+/// [`reader`](Committer::reader) and [`drop_prefix_durable`](Committer::drop_prefix_durable) are
+/// enough for most programs. [`append`](Committer::append) and [`wait`](Committer::wait) give
+/// control over terms, metadata and truncation.
+///
 /// A ticket completes only when a sync that *started* after its bytes were written has returned.
 /// After a failure every waiter, present and future, is told the same cause.
 #[derive(Debug)]
 pub struct Committer {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
-struct Shared {
+pub(crate) struct Shared {
     state: Mutex<State>,
+    /// The directory of the log, for errors.
+    pub(crate) path: String,
     /// The committing thread waits here for something to commit.
-    work: Condvar,
+    pub(crate) inbox: Arc<Inbox>,
+    /// An observer is told of commits on the committing thread, so callers must not commit.
+    is_observed: bool,
     /// Callers wait here for their batch, those of even and of odd ones apart, so that a batch
     /// that completes does not wake those of the next.
     done: [Condvar; 2],
@@ -41,9 +56,9 @@ struct Shared {
     made: Condvar,
 }
 
-#[derive(Debug)]
-struct State {
-    wal: Option<Wal>,
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    pub(crate) wal: Option<Wal>,
     /// The number of the batch that is being staged.
     batch: u64,
     /// The newest ticket in the batch that is being written.
@@ -51,13 +66,19 @@ struct State {
     /// The committing thread sleeps, and nobody has called it yet.
     is_idle: bool,
     is_stopping: bool,
+    /// Asynchronous appends that are staged: their tickets, which ascend, and their indexes.
+    staged: VecDeque<(Ticket, u64, Reply)>,
+    /// Asynchronous appends that failed, until the mutex is released to complete their futures.
+    rejected: Vec<(AppendError, Reply)>,
+    /// Asynchronous appends wait in the inbox for the next batch or the next segment.
+    has_backlog: bool,
 }
 
 /// What the committing thread tells its observer.
 pub type CommitOutcome = Result<Ticket, WalError>;
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         locked(&self.state)
     }
 
@@ -70,7 +91,7 @@ impl Shared {
     ///
     /// Not only the committing thread makes tickets durable: staging commits in place when a batch
     /// is full, and what cuts away everything staged leaves nothing to be written.
-    fn act<T>(&self, state: &mut State, act: impl FnOnce(&mut Wal) -> T) -> Option<T> {
+    pub(crate) fn act<T>(&self, state: &mut State, act: impl FnOnce(&mut Wal) -> T) -> Option<T> {
         let wal = state.wal.as_mut()?;
         let before = (wal.durable_ticket(), wal.poison.is_some());
         let result = act(wal);
@@ -83,18 +104,160 @@ impl Shared {
 
     /// Lets go of the state and calls the committing thread, in this order: called while the
     /// mutex is taken, it would wake only to sleep again. One caller calls for all.
-    fn release(&self, mut state: MutexGuard<'_, State>) {
+    pub(crate) fn release(&self, mut state: MutexGuard<'_, State>) {
         let is_idle = std::mem::take(&mut state.is_idle);
         drop(state);
         if is_idle {
-            self.work.notify_one();
+            self.inbox.call();
         }
     }
 
     fn wake_everyone(&self) {
-        self.work.notify_all();
+        self.inbox.call();
         self.done.iter().for_each(Condvar::notify_all);
         self.made.notify_all();
+    }
+
+    /// Stages what `build` returns, after waiting for space in a batch and a segment. Returns the
+    /// ticket and the new last position. The caller must pass the guard to `release` or `commit`.
+    pub(crate) fn stage(
+        &self,
+        mut build: impl FnMut(Position) -> Append,
+    ) -> (MutexGuard<'_, State>, Result<(Ticket, Position), AppendError>) {
+        let mut state = self.lock();
+        loop {
+            let Some(wal) = &state.wal else {
+                return (state, Err(AppendError::Stopped));
+            };
+            let append = build(wal.last());
+            // A poisoned log refuses at once; what it waits for may never come back.
+            let is_poisoned = wal.poison.is_some();
+            if !is_poisoned && wal.awaits_successor(&append.entries, append.reset) {
+                state = wait(&self.made, state);
+                continue;
+            }
+            if is_poisoned || wal.fits_behind_flush(&append) {
+                let staged = self.act(&mut state, |wal| Ok((wal.stage(append)?, wal.last())));
+                return (state, staged.unwrap_or(Err(AppendError::Stopped)));
+            }
+            // The batch that is being staged is full, so the one before it must complete first.
+            let before = state.batch.saturating_sub(1);
+            state = wait(self.done(before), state);
+        }
+    }
+
+    /// Makes a ticket durable that the caller has just staged.
+    pub(crate) fn commit<'s>(
+        &'s self,
+        mut state: MutexGuard<'s, State>,
+        ticket: Ticket,
+    ) -> Result<(), WalError> {
+        if !state.is_idle {
+            return self.wait(state, ticket);
+        }
+        let begun = if self.is_observed { None } else { self.act(&mut state, Wal::begin_commit) };
+        let Some(Ok(Some(flush))) = begun else {
+            self.release(state);
+            return self.wait(self.lock(), ticket);
+        };
+        // Other callers need not wake the committing thread during the flush. This one does so
+        // afterwards if there is work.
+        state.is_idle = false;
+        let panic_guard = PanicGuard { shared: self };
+        let (mut state, batch, outcome) = self.flush(state, flush);
+        // The guard must not mistake an earlier panic of the caller for one in the flush.
+        std::mem::forget(panic_guard);
+        let has_work = state.has_work();
+        state.is_idle = !has_work;
+        drop(state);
+        if has_work {
+            self.inbox.call();
+        }
+        self.done(batch).notify_all();
+        outcome.map(drop).inspect_err(|_| self.wake_everyone())
+    }
+
+    fn wait<'s>(
+        &'s self,
+        mut state: MutexGuard<'s, State>,
+        ticket: Ticket,
+    ) -> Result<(), WalError> {
+        loop {
+            let Some(wal) = &state.wal else { return Err(WalError::Stopped) };
+            if wal.durable_ticket() >= ticket {
+                return Ok(());
+            }
+            wal.check_poison()?;
+            let is_writing = state.writing.is_some_and(|writing| ticket <= writing);
+            let batch = if is_writing { state.batch.saturating_sub(1) } else { state.batch };
+            state = wait(self.done(batch), state);
+        }
+    }
+
+    /// Runs a flush without the mutex and finishes the commit. Returns the number of the batch,
+    /// whose waiters the caller must wake.
+    fn flush<'s>(
+        &'s self,
+        mut state: MutexGuard<'s, State>,
+        flush: Flush,
+    ) -> (MutexGuard<'s, State>, u64, CommitOutcome) {
+        let batch = state.batch;
+        state.batch = batch.saturating_add(1);
+        state.writing = state.wal.as_ref().map(Wal::newest_ticket);
+        // Blocking appends fill the next batch during the flush. They must not starve the inbox.
+        if state.has_backlog {
+            self.admit(&mut state, 1);
+        }
+        drop(state);
+        let done = flush.run();
+        let mut state = self.lock();
+        state.writing = None;
+        let wal = state.wal.as_mut().ok_or(WalError::Stopped);
+        let outcome = wal.and_then(|wal| wal.finish_commit(done));
+        (state, batch, outcome)
+    }
+
+    /// Stages up to `count_max` asynchronous appends, as far as they fit without waiting.
+    fn admit(&self, state: &mut State, count_max: usize) {
+        let mut left = self.inbox.len();
+        for _ in 0..left.min(count_max) {
+            let Some(wal) = &state.wal else { break };
+            let fits = |entry: &Entry| {
+                let entries = slice::from_ref(entry);
+                wal.fits_in_batch(entries) && !wal.awaits_successor(entries, None)
+            };
+            let Some(Request { entry, reply }) = self.inbox.pop_if(fits) else { break };
+            left = left.saturating_sub(1);
+            let append = entry.into_append_after(wal.last());
+            let staged = self.act(state, |wal| Ok((wal.stage(append)?, wal.last())));
+            match staged.unwrap_or(Err(AppendError::Stopped)) {
+                Ok((ticket, last)) => state.staged.push_back((ticket, last.index, reply)),
+                Err(error) => state.rejected.push((error, reply)),
+            }
+        }
+        state.has_backlog = left > 0 && self.inbox.len() > 0;
+    }
+
+    /// Releases the mutex and completes the futures whose results are known.
+    fn reply(&self, mut state: MutexGuard<'_, State>) {
+        let durable = state.wal.as_ref().map(Wal::durable_ticket);
+        let count = state.staged.partition_point(|(ticket, ..)| Some(*ticket) <= durable);
+        let committed: Vec<_> = state.staged.drain(..count).collect();
+        let rejected = std::mem::take(&mut state.rejected);
+        drop(state);
+        committed.into_iter().for_each(|(_, index, reply)| reply.send(Ok(index)));
+        for (error, reply) in rejected {
+            reply.send(Err(WriteError::rejected(&self.path, error)));
+        }
+    }
+}
+
+impl State {
+    /// Whether the committing thread has something to do.
+    fn has_work(&self) -> bool {
+        let needs_thread = |wal: &Wal| wal.durable_ticket() < wal.newest_ticket() || wal.has_job();
+        let has_futures = self.has_backlog || !self.staged.is_empty() || !self.rejected.is_empty();
+        has_futures || self.wal.as_ref().is_some_and(needs_thread)
     }
 }
 
@@ -105,7 +268,7 @@ impl Wal {
     /// Without waiting the log would take the reservation from the job and make the segment itself:
     /// all that the job has written would be written again, and everyone would stand still
     /// meanwhile.
-    fn awaits_successor(&self, append: &Append) -> bool {
+    fn awaits_successor(&self, entries: &[Entry], reset: Option<Position>) -> bool {
         let is_coming = match &self.reserved {
             Some(reservation) => reservation.is_shared(),
             None => self.in_flight.is_some() && !self.is_creation_paused,
@@ -113,27 +276,39 @@ impl Wal {
         if self.spare.is_some() || !is_coming {
             return false;
         }
-        let count = self.staged.count(self.last.index).saturating_add(append.entries.len() as u64);
-        let added: u64 = append.entries.iter().map(Entry::payload_bytes).sum();
-        let bytes = bytes_max(count, self.staged.payload_bytes.saturating_add(added));
+        let bytes = self.staged_bytes_with(entries);
         let near = NEAR_END_BYTES.min(self.active.capacity / 16);
-        let kept = if append.entries.is_empty() { 0 } else { near };
-        append.reset.is_some() || bytes.saturating_add(kept) > self.active.left()
+        let kept = if entries.is_empty() { 0 } else { near };
+        reset.is_some() || bytes.saturating_add(kept) > self.active.left()
     }
 }
 
 impl Committer {
+    /// Takes over a log and starts its two threads.
+    pub fn new(wal: Wal) -> io::Result<Committer> {
+        Committer::spawn(wal, None::<fn(CommitOutcome)>)
+    }
+
     /// Takes over a log. `observer` is called on the committing thread after every commit, for
     /// callers that do not wait but want to be told; it must not call back into the committer.
     pub fn start(
         wal: Wal,
         observer: impl FnMut(CommitOutcome) + Send + 'static,
     ) -> io::Result<Committer> {
-        let state =
-            State { wal: Some(wal), batch: 0, writing: None, is_idle: false, is_stopping: false };
+        Committer::spawn(wal, Some(observer))
+    }
+
+    fn spawn(
+        wal: Wal,
+        observer: Option<impl FnMut(CommitOutcome) + Send + 'static>,
+    ) -> io::Result<Committer> {
+        let path = wal.path();
+        let state = State { wal: Some(wal), ..State::default() };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
-            work: Condvar::new(),
+            path,
+            inbox: Arc::default(),
+            is_observed: observer.is_some(),
             done: [Condvar::new(), Condvar::new()],
             made: Condvar::new(),
         });
@@ -146,6 +321,7 @@ impl Committer {
         });
         committer.threads.push(create?);
         let commit = Builder::new().name("wal-commit".into()).spawn(move || {
+            let _reply_guard = ReplyGuard { shared: &shared };
             let _panic_guard = PanicGuard { shared: &shared };
             commit_all(&shared, observer, &jobs);
         });
@@ -156,48 +332,23 @@ impl Committer {
     /// Stages what `build` makes of the last position in the log, which no other caller can move
     /// meanwhile. If it has to wait, for the disk to catch up or for the next segment, `build` is
     /// called again.
-    pub fn append(&self, mut build: impl FnMut(Position) -> Append) -> Result<Ticket, AppendError> {
-        let mut state = self.shared.lock();
-        loop {
-            let Some(wal) = &state.wal else {
-                return Err(AppendError::Stopped);
-            };
-            let append = build(wal.last());
-            // A poisoned log refuses at once; what it waits for may never come back.
-            let is_poisoned = wal.poison.is_some();
-            if !is_poisoned && wal.awaits_successor(&append) {
-                state = wait(&self.shared.made, state);
-                continue;
-            }
-            if is_poisoned || wal.fits_behind_flush(&append) {
-                let staged = self.shared.act(&mut state, |wal| wal.stage(append));
-                self.shared.release(state);
-                return staged.unwrap_or(Err(AppendError::Stopped));
-            }
-            // The batch that is being staged is full, so the one before it must complete first.
-            let before = state.batch.saturating_sub(1);
-            state = wait(self.shared.done(before), state);
-        }
+    ///
+    /// The append is **not durable** when this returns. Pass the ticket to
+    /// [`wait`](Committer::wait), or use [`append_durable`](Committer::append_durable).
+    pub fn append(&self, build: impl FnMut(Position) -> Append) -> Result<Ticket, AppendError> {
+        let (state, staged) = self.shared.stage(build);
+        self.shared.release(state);
+        staged.map(|(ticket, _)| ticket)
     }
 
     /// Waits until everything up to a ticket is durable.
     pub fn wait(&self, ticket: Ticket) -> Result<(), WalError> {
-        let mut state = self.shared.lock();
-        loop {
-            let Some(wal) = &state.wal else { return Err(WalError::Stopped) };
-            if wal.durable_ticket() >= ticket {
-                return Ok(());
-            }
-            wal.check_poison()?;
-            let is_writing = state.writing.is_some_and(|writing| ticket <= writing);
-            let batch = if is_writing { state.batch.saturating_sub(1) } else { state.batch };
-            state = wait(self.shared.done(batch), state);
-        }
+        self.shared.wait(self.shared.lock(), ticket)
     }
 
     /// Looks at the log, or stages more than [`append`](Committer::append) can: a prefix removal,
-    /// whose ticket can be [waited](Committer::wait) for. Everyone else waits meanwhile. `None` if
-    /// the committer was stopped.
+    /// whose ticket can be [waited](Committer::wait) for. All writers wait meanwhile, so read
+    /// entries with a [`reader`](Committer::reader) instead. `None` if the committer was stopped.
     pub fn with<T>(&self, look: impl FnOnce(&mut Wal) -> T) -> Option<T> {
         let mut state = self.shared.lock();
         let seen = self.shared.act(&mut state, look);
@@ -205,7 +356,8 @@ impl Committer {
         seen
     }
 
-    /// Commits what is staged, ends the threads, and gives the log back.
+    /// Commits what is staged or queued, ends the threads, and gives the log back. Its readers
+    /// continue to work until it is closed or dropped.
     pub fn stop(mut self) -> Result<Wal, WalError> {
         self.join();
         let wal = self.shared.lock().wal.take().ok_or(WalError::Stopped)?;
@@ -216,6 +368,11 @@ impl Committer {
     fn join(&mut self) {
         self.shared.lock().is_stopping = true;
         self.shared.wake_everyone();
+        // A waker that owns the committer can drop it on the committing thread, which cannot wait
+        // for itself. Both threads end when they find the log gone.
+        if self.threads.iter().any(|it| it.thread().id() == thread::current().id()) {
+            self.threads.clear();
+        }
         // The committing thread ends first: it holds the other one's orders.
         while let Some(thread) = self.threads.pop() {
             // A thread that panicked has printed why, and has left the log as after a crash.
@@ -246,58 +403,73 @@ impl Drop for PanicGuard<'_> {
         if let Some(wal) = &mut self.shared.lock().wal {
             let cause = io::Error::other("a log writer thread panicked");
             let failure = Failure::new("serve", wal.path(), cause);
-            wal.poison.get_or_insert(failure);
+            wal.set_poison(failure);
         }
         self.shared.wake_everyone();
     }
 }
 
+/// Completes all remaining futures when the committing thread ends, for whatever reason.
+struct ReplyGuard<'s> {
+    shared: &'s Shared,
+}
+
+impl Drop for ReplyGuard<'_> {
+    fn drop(&mut self) {
+        let Shared { path, inbox, .. } = self.shared;
+        self.shared.reply(self.shared.lock());
+        let mut state = self.shared.lock();
+        let poison = state.wal.as_ref().and_then(|wal| wal.poison.clone());
+        let staged = std::mem::take(&mut state.staged);
+        drop(state);
+        inbox.close(path, poison.clone());
+        let error =
+            WriteError::unconfirmed(path, poison.map_or(WalError::Stopped, WalError::Poisoned));
+        staged.into_iter().for_each(|(.., reply)| reply.send(Err(error.clone())));
+    }
+}
+
 /// The committing thread.
-fn commit_all(shared: &Shared, mut observer: impl FnMut(CommitOutcome), jobs: &Sender<Job>) {
-    let mut state = shared.lock();
+fn commit_all(
+    shared: &Shared,
+    mut observer: Option<impl FnMut(CommitOutcome)>,
+    jobs: &Sender<Job>,
+) {
+    let mut observe = |outcome| observer.as_mut().map(|observer| observer(outcome));
     loop {
-        let begun = shared.act(&mut state, |wal| {
-            if let Some(job) = wal.take_job() {
-                // Nobody receives only when everything is about to end.
-                let _ = jobs.send(job);
-            }
-            wal.begin_commit()
-        });
-        let Some(begun) = begun else { return };
-        let flush = match begun {
-            Ok(Some(flush)) => flush,
-            Ok(None) if state.is_stopping => return,
-            Ok(None) => {
+        let mut state = shared.lock();
+        state.is_idle = false;
+        if let Some(job) = shared.act(&mut state, Wal::take_job).flatten() {
+            // Nobody receives only when everything is about to end.
+            let _ = jobs.send(job);
+        }
+        shared.admit(&mut state, usize::MAX);
+        let flush = match shared.act(&mut state, Wal::begin_commit) {
+            None => return,
+            Some(Ok(Some(flush))) => flush,
+            Some(Ok(None)) if state.is_stopping && !state.has_backlog => return,
+            Some(Ok(None)) => {
                 state.is_idle = true;
-                state = wait(&shared.work, state);
-                state.is_idle = false;
+                shared.reply(state);
+                shared.inbox.sleep();
                 continue;
             }
-            Err(error) => {
+            Some(Err(error)) => {
                 drop(state);
-                observer(Err(error));
+                observe(Err(error));
                 shared.wake_everyone();
                 return;
             }
         };
-        let batch = state.batch;
-        state.batch = batch.saturating_add(1);
-        state.writing = state.wal.as_ref().map(Wal::newest_ticket);
-        drop(state);
-        let done = flush.run();
-        state = shared.lock();
-        state.writing = None;
-        let Some(wal) = &mut state.wal else { return };
-        let outcome = wal.finish_commit(done);
-        drop(state);
+        let (state, batch, outcome) = shared.flush(state, flush);
+        shared.reply(state);
         shared.done(batch).notify_all();
         let is_over = outcome.is_err();
-        observer(outcome);
+        observe(outcome);
         if is_over {
             shared.wake_everyone();
             return;
         }
-        state = shared.lock();
     }
 }
 

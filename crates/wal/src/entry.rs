@@ -95,6 +95,12 @@ impl Entry {
         Position { index: self.index, term: self.term }
     }
 
+    /// An append of this payload as the entry after `last`, in the same term.
+    pub(crate) fn into_append_after(self, last: Position) -> Append {
+        let entry = Entry { index: last.index.saturating_add(1), term: last.term, ..self };
+        Append { entries: vec![entry], ..Append::default() }
+    }
+
     /// The payload's length as the format counts it.
     pub(crate) fn payload_bytes(&self) -> u64 {
         self.payload.len() as u64
@@ -180,6 +186,19 @@ pub struct Append<E = Vec<Entry>> {
 
 /// The number of a staged append or prefix removal. A commit that returns a ticket at least as
 /// large covers it.
+///
+/// A ticket does not mean that the change is durable: pass it to
+/// [`Committer::wait`](crate::Committer::wait), or call [`Wal::commit`](crate::Wal::commit). The
+/// ticket that a commit returns is durable, and can be discarded with `let _ =`.
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// fn enqueue(log: &wal::Committer) -> Result<(), wal::AppendError> {
+///     log.append(|_| wal::Append::default())?;
+///     Ok(())
+/// }
+/// ```
+#[must_use = "a staged change is durable only after `Committer::wait` or `Wal::commit` returns"]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 

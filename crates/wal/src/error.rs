@@ -278,7 +278,7 @@ impl fmt::Display for LostRange {
 }
 
 /// Why an append was not taken. Nothing of it was staged.
-#[derive(Debug, Error)]
+#[derive(Clone, Debug, Error)]
 pub enum AppendError {
     /// An earlier write failed; the log takes nothing more. What was staged may be durable or not.
     #[error("the log is poisoned: {0}")]
@@ -308,7 +308,10 @@ pub enum AppendError {
         position: Position,
     },
     /// One payload is larger than `record_bytes_max`.
-    #[error("the payload of entry {index} is too large: {bytes} bytes (limit {max})")]
+    #[error(
+        "the payload of entry {index} is too large: {bytes} bytes (limit {max}, \
+         Options::record_bytes_max)"
+    )]
     RecordTooLarge {
         /// The entry.
         index: u64,
@@ -318,7 +321,10 @@ pub enum AppendError {
         max: u64,
     },
     /// All of it together is larger than `batch_bytes_max`; split it.
-    #[error("the append is too large for one batch: {bytes} bytes (limit {max})")]
+    #[error(
+        "the append is too large for one batch: {bytes} bytes (limit {max}, \
+         Options::batch_bytes_max)"
+    )]
     BatchTooLarge {
         /// Its size.
         bytes: u64,
@@ -326,7 +332,10 @@ pub enum AppendError {
         max: u64,
     },
     /// The medium is full. Not a byte was written; drop a prefix, or free space elsewhere.
-    #[error("no space: the append needs {bytes} bytes, but only {room} are available")]
+    #[error(
+        "no space: the append needs {bytes} bytes, but only {room} are available; drop a prefix, \
+         or free disk space for one more segment (Options::segment_bytes)"
+    )]
     NoSpace {
         /// What was asked for.
         bytes: u64,
@@ -383,8 +392,51 @@ pub enum WalError {
     Job(#[source] Failure),
 }
 
+/// Why a durable append or prefix removal of a [`Committer`](crate::Committer) failed.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum WriteError {
+    /// The entry was not appended.
+    #[error("cannot append to {path}: {source}")]
+    #[non_exhaustive]
+    Rejected {
+        /// The directory of the log.
+        path: String,
+        /// The reason.
+        source: AppendError,
+    },
+    /// No entry was removed.
+    #[error("cannot drop entries from {path}: {source}")]
+    #[non_exhaustive]
+    NotDropped {
+        /// The directory of the log.
+        path: String,
+        /// The reason.
+        source: WalError,
+    },
+    /// The commit failed, and the change may or may not be durable. The log accepts no more writes.
+    #[error("cannot commit to {path}: {source}; open the log again to see if the write is durable")]
+    #[non_exhaustive]
+    Unconfirmed {
+        /// The directory of the log.
+        path: String,
+        /// The reason.
+        source: WalError,
+    },
+}
+
+impl WriteError {
+    pub(crate) fn rejected(path: &str, source: AppendError) -> WriteError {
+        WriteError::Rejected { path: path.to_owned(), source }
+    }
+
+    pub(crate) fn unconfirmed(path: &str, source: WalError) -> WriteError {
+        WriteError::Unconfirmed { path: path.to_owned(), source }
+    }
+}
+
 /// Why entries could not be read.
-#[derive(Debug, Error)]
+#[derive(Clone, Debug, Error)]
 pub enum ReadError {
     /// The entry was dropped with a prefix, or lies before a reset.
     #[error("entry {index} is no longer in the log, which starts after {start}")]

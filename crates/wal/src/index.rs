@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::disk::File;
+use crate::error::{Damage, ReadError};
 use crate::scan::Source;
 use crate::segment::Seed;
 
@@ -59,6 +60,21 @@ impl Extents {
         let extent = self.extents.get(after.checked_sub(1)?)?;
         let last = self.extents.get(after).map_or(u64::MAX, |next| next.first.saturating_sub(1));
         Some((extent.offset, last))
+    }
+
+    /// The offset at which the stretch of entry `index` ends, unless it is the newest stretch.
+    fn end_of(&self, index: u64) -> Option<u64> {
+        let after = self.extents.partition_point(|extent| extent.first <= index);
+        self.extents.get(after).map(|next| next.offset)
+    }
+
+    /// Updates this copy of `original`. An offset is never used twice, so if both have the same
+    /// extent at one place, they also agree on all earlier ones.
+    fn follow(&mut self, original: &Extents) {
+        let differs = |at: &usize| self.extents.get(*at) != original.extents.get(*at);
+        let stale = (0..self.extents.len()).rev().take_while(differs).count();
+        self.extents.truncate(self.extents.len().saturating_sub(stale));
+        self.extents.extend(original.extents.get(self.extents.len()..).unwrap_or_default());
     }
 }
 
@@ -130,7 +146,42 @@ pub(crate) struct Segment {
     pub(crate) walked: Walked,
 }
 
+/// What a reader needs to read an entry without access to the index.
+#[derive(Debug)]
+pub(crate) struct Location {
+    /// A copy of the segment without its extents, which ends where the stretch ends.
+    pub(crate) segment: Segment,
+    /// The offset of the stretch that contains the entry, and its last index. `None` if the segment
+    /// must be scanned for its extents first.
+    pub(crate) stretch: Option<Result<(u64, u64), ReadError>>,
+}
+
 impl Segment {
+    /// A copy that shares the file, with no extents.
+    fn bare_copy(&self) -> Segment {
+        let Source { sequence, file, path, capacity, seed } = self.source();
+        let Segment { first, last, end, .. } = *self;
+        let (extents, walked) = Default::default();
+        Segment { sequence, file, path, capacity, seed, first, last, end, extents, walked }
+    }
+
+    /// Locates entry `index`, which this segment must contain.
+    pub(crate) fn locate(&self, index: u64) -> Location {
+        let extents = self.extents.get();
+        let end = extents.and_then(|extents| extents.end_of(index)).unwrap_or(self.end);
+        let stretch = extents.map(|extents| {
+            let (begin, last) = extents.find(index).ok_or_else(|| self.malformed())?;
+            Ok((begin, last.min(self.last)))
+        });
+        Location { segment: Segment { end, ..self.bare_copy() }, stretch }
+    }
+
+    /// The error for an entry that is missing from the batches of this segment.
+    pub(crate) fn malformed(&self) -> ReadError {
+        let (segment, sequence) = (self.path.to_string(), self.sequence);
+        ReadError::Corrupt { segment, sequence, offset: 0, damage: Damage::Malformed }
+    }
+
     /// The same segment, to be scanned.
     pub(crate) fn source(&self) -> Source {
         Source {
@@ -165,6 +216,32 @@ impl Segments {
         self.end_at(before);
         segment.last = segment.last.max(before);
         self.list.push_back(segment);
+    }
+
+    /// Updates this copy of `original`, in time proportional to what has changed. A commit removes
+    /// only the oldest segments, and changes or adds only the newest ones.
+    pub(crate) fn follow(&mut self, original: &Segments) {
+        self.drop_below(original.list.front().map_or(u64::MAX, |oldest| oldest.sequence));
+        for (copy, segment) in self.list.iter_mut().zip(&original.list).rev() {
+            let range = (segment.first, segment.last, segment.end);
+            if (copy.first, copy.last, copy.end) == range {
+                break;
+            }
+            (copy.first, copy.last, copy.end) = range;
+            copy.file = Arc::clone(&segment.file);
+            if let Some((copy, extents)) = copy.extents.get_mut().zip(segment.extents.get()) {
+                copy.follow(extents);
+            }
+        }
+        for segment in original.list.iter().skip(self.list.len()) {
+            self.list
+                .push_back(Segment { extents: segment.extents.clone(), ..segment.bare_copy() });
+        }
+    }
+
+    /// The last index that was written.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.list.back().map_or(0, |newest| newest.last)
     }
 
     /// How many segments end before entry `index`.

@@ -10,6 +10,39 @@
 //! [commit](Wal::commit) makes the batch durable with one write and one `fdatasync`, regardless of
 //! how many appends it contains.
 //!
+//! # Example
+//!
+//! A [`Committer`] shares a log between threads and commits for them.
+//!
+//! ```
+//! use wal::{Committer, Options};
+//!
+//! # let directory = tempfile::tempdir()?;
+//! let log = Committer::open(&directory, Options::with_segment_bytes(1 << 20))?;
+//! let index = log.append_durable("resize a.png")?;
+//! assert_eq!(index, 1);
+//!
+//! for entry in log.reader().entries() {
+//!     assert_eq!(entry?.payload(), "resize a.png");
+//! }
+//! log.drop_prefix_durable(index)?;
+//! log.stop()?.close()?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! [`Committer::append_durable_async`] returns a future instead of blocking, and [`Entries`] can
+//! wait for new entries. `examples/jobs.rs` is a complete job queue.
+//!
+//! # Disk use and size limits
+//!
+//! - The first entry of a new log has index 1.
+//! - A new log takes one segment of [`Options::segment_bytes`], and a second one as soon as a
+//!   [`Committer`] or a [`Job`] prepares the spare. That is 128 MiB with the default options, and
+//!   2 MiB in the example above.
+//! - A payload is limited to [`Options::record_bytes_max`] (8 MiB by default), and one [`Append`]
+//!   to [`Options::batch_bytes_max`] (16 MiB by default). [`Options::with_segment_bytes`] lowers
+//!   both for small segments. [`Metadata`] is limited to [`METADATA_MAX`] bytes.
+//!
 //! # Guarantees
 //!
 //! - **Committed writes are durable.** Once `commit` returns a ticket, everything staged up to that
@@ -25,8 +58,8 @@
 //!
 //! # Limitations
 //!
-//! - The log does not interpret entries, and it uses no network, clock or async executor. Only
-//!   [`Committer`] starts threads.
+//! - The log does not interpret entries, and it uses no network or async executor. Only
+//!   [`Committer`] starts threads, and only [`Entries`] reads the clock, while it waits.
 //! - It does not recycle segments, and it does not compress or encrypt data.
 //! - Corruption of the *last* batch cannot be distinguished from a torn write. No local file format
 //!   can do that. [`Wal::close`] writes a marker that removes this ambiguity after a clean
@@ -40,9 +73,9 @@
 //!    the records of a segment, and `terms` tracks their terms.
 //! 3. **Write path.** `staged`, `append`, `active` and `commit` write records. `capacity`
 //!    calculates how much fits, and `preallocate` creates new segments. [`Committer`] commits on
-//!    behalf of multiple threads.
+//!    behalf of multiple threads. `durable` is its simple interface, and `inbox` queues its futures.
 //! 4. **Read path.** `index` locates entries, `reader` reads them, and `file_cache` limits the
-//!    number of open files.
+//!    number of open files. Other threads read `entries` through the index that is `published`.
 //! 5. **Crash recovery.** `inventory` lists the files, `scan` finds the intact prefix of a segment,
 //!    and `search` looks for valid data after that prefix. In `open`, `read_segments` determines
 //!    which segments form the log, and `classify` distinguishes corruption from a torn tail. These
@@ -66,9 +99,12 @@ mod compat;
 mod copy_on_write;
 pub mod disk;
 mod dump;
+mod durable;
+mod entries;
 mod entry;
 mod error;
 mod file_cache;
+mod inbox;
 mod index;
 mod inspect;
 mod inventory;
@@ -78,6 +114,7 @@ mod open;
 mod options;
 mod platform;
 mod preallocate;
+mod published;
 mod read_only;
 mod reader;
 mod real_disk;
@@ -106,11 +143,13 @@ pub use committer::{CommitOutcome, Committer};
 pub use compat::{Check, Ending};
 pub use disk::{Disk, File, Lock};
 pub use dump::{Item, Payload, Record};
+pub use entries::{Entries, EntriesError, Reader};
 pub use entry::{Append, Entry, METADATA_MAX, Metadata, MetadataTooLong, Position, Ticket};
 pub use error::{
     AppendError, CreateError, Damage, Failure, LostRange, OpenError, ReadError, RepairError,
-    WalError,
+    WalError, WriteError,
 };
+pub use inbox::AppendFuture;
 pub use inspect::{Finding, Health, Inspector, Mended, Role, SegmentSummary, Summary};
 pub use open::{LogEnd, OpenChecks, Recovery, TornTail};
 pub use options::{Fsync, LogId, Options, OptionsError, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
@@ -121,3 +160,8 @@ pub use repair::LostPayload;
 pub use salvage::{Plan, Salvage};
 pub use scrub::{Scrub, Scrubbed};
 pub use wal::Wal;
+
+/// Runs the code in the README as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -14,11 +14,12 @@ pub(crate) const SEGMENT_OVERHEAD_BYTES: u64 = 1536;
 /// Sizes and guarantees of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The size of new segment files; existing ones keep theirs.
+    /// The size of new segment files; existing ones keep theirs. Segments are allocated in full
+    /// and one spare is kept, so an empty log takes twice this space. The default is 64 MiB.
     pub segment_bytes: u64,
-    /// The largest payload of one entry.
+    /// The largest payload of one entry. The default is 8 MiB.
     pub record_bytes_max: u64,
-    /// The most that one write covers, headers included.
+    /// The most that one write covers, headers included. The default is 16 MiB.
     pub batch_bytes_max: u64,
     /// How many bytes of memory recent entries may take, so that reads of them need no disk. A
     /// large cache costs appends: each entry that it lets go has left the processor's own caches.
@@ -63,6 +64,7 @@ impl Default for Options {
 
 impl Options {
     /// Limits in proportion to a segment size: records up to a quarter, batches up to a half.
+    /// They are at most 8 MiB and 16 MiB.
     pub fn with_segment_bytes(segment_bytes: u64) -> Options {
         let batch_bytes_max = (segment_bytes / 2).min(16 * 1024 * 1024);
         Options {

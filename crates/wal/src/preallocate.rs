@@ -180,7 +180,9 @@ impl CreateSegment {
     fn write(&self, temporary: &str) -> io::Result<PreparedSegment> {
         // Filling the disk to its last byte would hurt everyone else on it before it failed.
         if self.disk.room()? < self.header.capacity {
-            return Err(io::ErrorKind::StorageFull.into());
+            let bytes = self.header.capacity;
+            let text = format!("no space for a segment of {bytes} bytes (Options::segment_bytes)");
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
         let file = write_segment(&*self.disk, temporary, &self.header, &self.first)?;
         let SegmentHeader { sequence, capacity, .. } = self.header;

@@ -2,6 +2,8 @@
 //!
 //! Every payload that comes from the medium is compared with its checksum, each time.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader};
@@ -9,7 +11,7 @@ use crate::checked_reader::CheckedReader;
 use crate::disk::read_exact_at;
 use crate::entry::{Entry, Position};
 use crate::error::{Damage, Failure, ReadError};
-use crate::index::{Segment, Step};
+use crate::index::{Extents, Segment, Step};
 use crate::record::{Row, Rows};
 use crate::scan::{Begin, Broken, Depth, Scan, Source, Stop, scan};
 use crate::segment::SEGMENT_HEADER_BYTES;
@@ -32,6 +34,10 @@ struct Collected {
 }
 
 impl Collected {
+    fn new(from: u64, to: u64, bytes_max: u64) -> Collected {
+        Collected { entries: Vec::new(), bytes: 0, bytes_max, next: from, to, is_full: false }
+    }
+
     fn wants_more(&self) -> bool {
         !self.is_full && self.next <= self.to
     }
@@ -63,8 +69,7 @@ impl Wal {
         if newest > self.last.index {
             return Err(ReadError::BeyondEnd { index: newest, last: self.last.index });
         }
-        let mut collected =
-            Collected { entries: Vec::new(), bytes: 0, bytes_max, next: from, to, is_full: false };
+        let mut collected = Collected::new(from, to, bytes_max);
         let recent_first = self.recent.front().map_or(u64::MAX, |oldest| oldest.index);
         while collected.wants_more() && collected.next < recent_first {
             let through = to.min(recent_first.saturating_sub(1));
@@ -95,6 +100,58 @@ impl Wal {
         let Some(segment) = segment else { return Ok(()) };
         let (begin, last) = self.find_offset(segment, first)?;
         let through = through.min(segment.last).min(last);
+        SegmentReader { segment, lost: &self.lost }.collect(begin, collected, through)
+    }
+
+    /// Where to begin walking to find an entry, and how far that walk is the right one. Segments
+    /// that were opened by their seals are scanned for this once.
+    pub(crate) fn find_offset(
+        &self,
+        segment: &Segment,
+        index: u64,
+    ) -> Result<(u64, u64), ReadError> {
+        let extents = match segment.extents.get() {
+            Some(extents) => extents,
+            None => {
+                let scanned = scan_extents(segment)?;
+                segment.extents.get_or_init(|| scanned)
+            }
+        };
+        extents.find(index).ok_or_else(|| segment.malformed())
+    }
+}
+
+/// Reads entries from one stretch of a segment. It needs no access to the log.
+pub(crate) struct SegmentReader<'s> {
+    pub(crate) segment: &'s Segment,
+    /// Entries that are known to be damaged, and are not read.
+    pub(crate) lost: &'s BTreeMap<u64, Position>,
+}
+
+impl SegmentReader<'_> {
+    /// Reads the entries `from..=to` of the stretch at offset `begin`, with the same rules for
+    /// `bytes_max` and for damage as [`Wal::read`].
+    pub(crate) fn read(
+        &self,
+        begin: u64,
+        from: u64,
+        to: u64,
+        bytes_max: u64,
+    ) -> Result<Vec<Entry>, ReadError> {
+        let mut collected = Collected::new(from, to, bytes_max);
+        match self.collect(begin, &mut collected, to) {
+            Err(error) if collected.entries.is_empty() => Err(error),
+            _ => Ok(collected.entries),
+        }
+    }
+
+    fn collect(
+        &self,
+        begin: u64,
+        collected: &mut Collected,
+        through: u64,
+    ) -> Result<(), ReadError> {
+        let (segment, first) = (self.segment, collected.next);
         let mut chunk = Chunk::new(segment, collected.bytes_max);
         let mut cursor = Cursor::new(segment.walked.resume(begin, first));
         while collected.wants_more() && collected.next <= through {
@@ -143,25 +200,11 @@ impl Wal {
         }
         Ok(())
     }
+}
 
-    /// Where to begin walking to find an entry, and how far that walk is the right one. Segments
-    /// that were opened by their seals are scanned for this once.
-    pub(crate) fn find_offset(
-        &self,
-        segment: &Segment,
-        index: u64,
-    ) -> Result<(u64, u64), ReadError> {
-        let extents = match segment.extents.get() {
-            Some(extents) => extents,
-            None => {
-                let scanned = scan_to_end(&segment.source(), segment.end, Depth::Directories)?;
-                segment.extents.get_or_init(|| scanned.extents)
-            }
-        };
-        let damage = Damage::Malformed;
-        let (segment, sequence, offset) = (segment.path.to_string(), segment.sequence, 0);
-        extents.find(index).ok_or(ReadError::Corrupt { segment, sequence, offset, damage })
-    }
+/// Builds the extents of a segment that was opened by its seal.
+pub(crate) fn scan_extents(segment: &Segment) -> Result<Extents, ReadError> {
+    Ok(scan_to_end(&segment.source(), segment.end, Depth::Directories)?.extents)
 }
 
 /// Reads a segment whose last batch is known to end at `end`.

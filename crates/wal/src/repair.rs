@@ -142,7 +142,7 @@ impl Wal {
     }
 
     fn poisoned_by_repair(&mut self, failure: Failure) -> RepairError {
-        RepairError::Poisoned(self.poison.get_or_insert(failure).clone())
+        RepairError::Poisoned(self.set_poison(failure))
     }
 
     fn find_row(&self, position: Position) -> Result<Found<'_>, RepairError> {

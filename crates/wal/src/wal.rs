@@ -4,23 +4,26 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::active::{Active, PreparedSegment};
 use crate::batch::{BatchContext, Before, encode_control};
 use crate::commit::{FlushPlan, InFlight};
 use crate::disk::{Disk, File, Lock};
 use crate::entry::{Entry, Metadata, Position, Ticket};
-use crate::error::{CreateError, Failure, WalError};
+use crate::error::{CreateError, Failure, OpenError, WalError};
 use crate::file_cache::FileCache;
 use crate::index::{Extents, Segment, Segments};
 use crate::inventory::sequences;
+use crate::open::{OpenChecks, Recovery};
 use crate::options::{LogId, Options};
 use crate::preallocate::{CreateSegment, CreateSegmentError, Reservation};
+use crate::published::Published;
 use crate::record::{Boundary, Link, Row};
 use crate::salvage::exchange::is_under_way;
 use crate::segment::{
     SEGMENT_HEADER_BYTES, Seed, SegmentHeader, is_temporary_name, parse_segment_name, segment_name,
+    temporary_name,
 };
 use crate::segment_state::SegmentState;
 use crate::staged::Staged;
@@ -70,6 +73,10 @@ pub struct Wal {
     pub(crate) ticket: Ticket,
     pub(crate) durable: Position,
     pub(crate) durable_ticket: Ticket,
+    /// The index before the first entry, as of the last completed commit.
+    pub(crate) committed_start: u64,
+    /// Set while the log has a [`Reader`](crate::Reader).
+    pub(crate) published: OnceLock<Arc<Published>>,
     /// Entries whose payloads are damaged on the medium.
     pub(crate) lost: BTreeMap<u64, Position>,
 
@@ -85,7 +92,8 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Makes a new, empty log, durable before this returns.
+    /// Makes a new, empty log, durable before this returns. Its first entry will have index 1.
+    /// It takes [`Options::segment_bytes`] of disk space at once.
     ///
     /// Fails with [`CreateError::Exists`] if the directory holds any segment. What a crash leaves
     /// of an unfinished creation is not a log yet, and is removed by the next attempt.
@@ -152,6 +160,41 @@ impl Wal {
         Ok(Wal::assemble(disk, options, log_id, lock, segments, active))
     }
 
+    /// Opens the log in a directory and verifies all its payloads, or creates a log if the
+    /// directory is empty. The [`Recovery`] is `None` for a new log.
+    ///
+    /// After a crash during creation, the next call creates the log again. A damaged log, or one
+    /// that is not [`Options::log_id`], fails as in [`open`](Wal::open). A directory that contains
+    /// other files but no log fails with an [`OpenError::Io`] of the kind
+    /// [`DirectoryNotEmpty`](io::ErrorKind::DirectoryNotEmpty). Neither is modified.
+    ///
+    /// A log whose segments were all deleted looks like an empty directory. Use `open` if you know
+    /// that the log must exist.
+    pub fn open_or_create(
+        disk: Arc<dyn Disk>,
+        options: Options,
+    ) -> Result<(Wal, Option<Recovery>), OpenError> {
+        let unlisted = |error| Failure::new("list", disk.path(""), error);
+        // In this order, a segment that another process is creating is never taken for foreign.
+        let foreign = foreign_name(&*disk).map_err(unlisted)?;
+        if !Wal::exists(&*disk).map_err(unlisted)? {
+            if let Some(name) = foreign {
+                let text = format!("the directory contains {name:?} but no log; use an empty one");
+                let error = io::Error::new(io::ErrorKind::DirectoryNotEmpty, text);
+                return Err(Failure::new("create a log in", disk.path(""), error).into());
+            }
+            match Wal::create(Arc::clone(&disk), options.clone()) {
+                Ok(wal) => return Ok((wal, None)),
+                Err(CreateError::Exists { .. }) => {}
+                Err(CreateError::Locked { path }) => return Err(OpenError::Locked { path }),
+                Err(CreateError::Options(error)) => return Err(error.into()),
+                Err(CreateError::Io(failure)) => return Err(failure.into()),
+            }
+        }
+        let (wal, recovery) = Wal::open(disk, options, OpenChecks::default())?;
+        Ok((wal, Some(recovery)))
+    }
+
     /// Whether a directory holds a log, whole or not.
     pub fn exists(disk: &dyn Disk) -> io::Result<bool> {
         let names = disk.list()?;
@@ -193,6 +236,8 @@ impl Wal {
             ticket: Ticket::default(),
             durable: boundary.last,
             durable_ticket: Ticket::default(),
+            committed_start: boundary.start.index,
+            published: OnceLock::new(),
             lost: BTreeMap::new(),
             poison: None,
             in_flight: None,
@@ -285,8 +330,16 @@ impl Wal {
 
     /// Remembers a failed write for good.
     pub(crate) fn poisoned(&mut self, failure: Failure) -> WalError {
-        let failure = self.poison.get_or_insert(failure).clone();
-        WalError::Poisoned(failure)
+        WalError::Poisoned(self.set_poison(failure))
+    }
+
+    /// Poisons the log, tells its readers, and returns the first failure.
+    pub(crate) fn set_poison(&mut self, failure: Failure) -> Failure {
+        let failure = self.poison.get_or_insert(failure);
+        if let Some(published) = self.published.get() {
+            published.set_poison(failure);
+        }
+        failure.clone()
     }
 }
 
@@ -295,6 +348,9 @@ impl Drop for Wal {
     fn drop(&mut self) {
         if let Some(reservation) = self.reserved.take() {
             reservation.cancel();
+        }
+        if let Some(published) = self.published.get() {
+            published.close();
         }
     }
 }
@@ -331,6 +387,13 @@ pub(crate) fn remove_temporaries(disk: &dyn Disk) -> Result<(), Failure> {
         disk.remove(name).map_err(|error| Failure::new("remove", disk.path(name), error))?;
     }
     Ok(())
+}
+
+/// A name in the directory that neither an interrupted [`Wal::create`] nor `mkfs` leaves behind.
+fn foreign_name(disk: &dyn Disk) -> io::Result<Option<String>> {
+    let expected = [LOCK_NAME, &temporary_name(1, 0), "lost+found"];
+    let mut names = disk.list()?.into_iter().chain(disk.subdirectories()?);
+    Ok(names.find(|name| !expected.contains(&name.as_str())))
 }
 
 fn draw_log_id(disk: &dyn Disk) -> Result<LogId, Failure> {

@@ -12,7 +12,7 @@ use crate::hooked_disk::{DiskHook, hooked};
 
 /// Where syncs wait.
 #[derive(Debug, Default)]
-struct Gate {
+pub(crate) struct Gate {
     state: Mutex<GateState>,
     changed: Condvar,
 }
@@ -24,11 +24,11 @@ struct GateState {
 }
 
 impl Gate {
-    fn close(&self) {
+    pub(crate) fn close(&self) {
         self.state.lock().unwrap().is_closed = true;
     }
 
-    fn open(&self) {
+    pub(crate) fn open(&self) {
         self.state.lock().unwrap().is_closed = false;
         self.changed.notify_all();
     }
@@ -44,7 +44,7 @@ impl Gate {
     }
 
     /// Returns when a sync waits here.
-    fn is_reached(&self) {
+    pub(crate) fn is_reached(&self) {
         let state = self.state.lock().unwrap();
         let limit = Duration::from_secs(20);
         let waited = self.changed.wait_timeout_while(state, limit, |state| state.waiting == 0);
@@ -60,13 +60,18 @@ impl DiskHook for Gate {
 }
 
 /// A log whose syncs wait at a gate that is open, and for which no job is left to be done.
-fn gated() -> (SimDisk, Arc<Gate>, Committer) {
+pub(crate) fn gated_log() -> (SimDisk, Arc<Gate>, Wal) {
     let medium = SimDisk::new();
     let gate = Arc::new(Gate::default());
     let disk = hooked(medium.disk(), Arc::clone(&gate) as Arc<dyn DiskHook>);
     let mut wal = Wal::create(disk, options(64 * 1024)).unwrap();
     let job = wal.take_job().unwrap();
     wal.finish_job(job.run()).unwrap();
+    (medium, gate, wal)
+}
+
+fn gated() -> (SimDisk, Arc<Gate>, Committer) {
+    let (medium, gate, wal) = gated_log();
     (medium, gate, Committer::start(wal, |_| {}).unwrap())
 }
 
@@ -79,7 +84,7 @@ fn append_one(committer: &Committer) -> Ticket {
 }
 
 /// The log as it would be found if the power went now.
-fn after_a_power_cut(medium: &SimDisk) -> Wal {
+pub(crate) fn after_a_power_cut(medium: &SimDisk) -> Wal {
     let medium = medium.fork();
     medium.crash_with(|_| Fate::Lose);
     Wal::open(medium.disk(), options(64 * 1024), OpenChecks::default()).unwrap().0
@@ -90,7 +95,7 @@ fn what_is_appended_while_a_sync_runs_shares_the_next_one() {
     let (medium, gate, committer) = gated();
     let before = medium.count(Some(OperationKind::SyncData));
     gate.close();
-    append_one(&committer);
+    let _ = append_one(&committer);
     gate.is_reached();
     thread::scope(|scope| {
         for _ in 0..8 {
@@ -116,7 +121,7 @@ fn what_is_appended_while_a_sync_runs_shares_the_next_one() {
 fn the_ticket_of_a_dropped_prefix_completes_when_its_new_start_is_durable() {
     let (medium, gate, committer) = gated();
     for _ in 0..8 {
-        append_one(&committer);
+        let _ = append_one(&committer);
     }
     let last = append_one(&committer);
     committer.wait(last).unwrap();

@@ -161,7 +161,7 @@ impl Harness {
         }
     }
 
-    fn wal(&mut self) -> &mut Wal {
+    pub(crate) fn wal(&mut self) -> &mut Wal {
         self.wal.as_mut().unwrap()
     }
 
@@ -175,7 +175,7 @@ impl Harness {
             6 => {
                 let through = self.model.start.index + random.edge(self.model.entries.len() as u64);
                 // What was staged before may become durable on its own if space must be made.
-                self.wal().drop_prefix(through).map_err(|error| error.to_string())?;
+                let _ = self.wal().drop_prefix(through).map_err(|error| error.to_string())?;
                 self.model.drop_prefix(through);
                 Ok(())
             }
@@ -252,7 +252,7 @@ impl Harness {
             }
             Some((Out::Begun(flush), model)) => self.out = Some((Out::Run(flush.run()), model)),
             Some((Out::Run(done), model)) => {
-                self.wal().finish_commit(done).map_err(|error| error.to_string())?;
+                let _ = self.wal().finish_commit(done).map_err(|error| error.to_string())?;
                 self.acknowledge(model);
             }
         }
