@@ -7,7 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use wal::{Append, Committer, Entry, Fsync, Inspector, Job, JobDone, Options, RealDisk, Wal};
+use wal::{
+    Append, Committer, Entry, Fsync, Inspector, Job, JobDone, Options, Reader, RealDisk, Wal,
+};
 
 use crate::measure::{Side, Slice, alone, closed_loop, counted};
 use crate::{Error, Result};
@@ -21,7 +23,7 @@ const SEGMENTS_MAX: usize = 3;
 /// How long the log may take to come to rest.
 const SETTLE_MAX: Duration = Duration::from_secs(60);
 
-/// Synced appends by many writers, through a [`Committer`].
+/// Synced appends by many writers, through [`Committer::append_durable`].
 #[derive(Debug)]
 pub struct SyncedLog {
     committer: Committer,
@@ -38,35 +40,37 @@ impl SyncedLog {
     pub fn start(directory: &Path, writers: usize, payload: Bytes) -> Result<SyncedLog> {
         let options = Options::with_segment_bytes(SEGMENT_BYTES);
         let wal = Wal::create(RealDisk::open(directory)?, options)?;
-        let committer = Committer::start(wal, |_| {})?;
+        let committer = Committer::new(wal)?;
         let directory = directory.to_path_buf();
         Ok(SyncedLog { committer, directory, writers, payload })
     }
-}
 
-impl Side for SyncedLog {
-    /// The checksum of each payload is computed by its writer, and counts.
-    fn work(&mut self, length: Duration) -> Result<Slice> {
-        let SyncedLog { committer, writers, payload, .. } = self;
-        closed_loop(*writers, length, |_| {
-            let entry = Entry::new(0, 1, 0, payload.clone());
-            let ticket = committer.append(|last| {
-                let mut entry = entry.clone();
-                entry.index = last.index + 1;
-                let entries = vec![entry];
-                Append { entries, ..Append::default() }
-            })?;
-            committer.wait(ticket).map_err(Error::from)
+    /// A reader of the log.
+    pub fn reader(&self) -> Reader {
+        self.committer.reader()
+    }
+
+    /// Lets all writers append for about `length`. Each computes the checksums of its payloads.
+    ///
+    /// # Errors
+    /// An append fails.
+    pub fn append_for(&self, length: Duration) -> Result<Slice> {
+        closed_loop(self.writers, length, |_| {
+            self.committer.append_durable(self.payload.clone())?;
+            Ok(())
         })
     }
 
     /// Waits until the next segment is made and those that were dropped are gone.
-    fn settle(&mut self) -> Result<()> {
+    ///
+    /// # Errors
+    /// The log fails, or takes too long.
+    pub fn wait_for_segments(&self) -> Result<()> {
         let deadline = Instant::now() + SETTLE_MAX;
         loop {
             let segments = self.committer.with(|wal| {
                 if wal.segment_count() > SEGMENTS_MAX {
-                    wal.drop_prefix(wal.last().index)?;
+                    let _ = wal.drop_prefix(wal.last().index)?;
                 }
                 Ok::<_, Error>(wal.segment_count())
             });
@@ -79,6 +83,16 @@ impl Side for SyncedLog {
             }
             thread::sleep(Duration::from_millis(1));
         }
+    }
+}
+
+impl Side for SyncedLog {
+    fn work(&mut self, length: Duration) -> Result<Slice> {
+        self.append_for(length)
+    }
+
+    fn settle(&mut self) -> Result<()> {
+        self.wait_for_segments()
     }
 }
 
@@ -157,8 +171,13 @@ impl OwnedLog {
                 Entry::with_checksum(index, 1, 0, payload, self.payload.checksum())
             }
         });
-        self.wal.stage(Append { metadata: None, reset: None, truncate_after: None, entries })?;
-        self.wal.commit()?;
+        let _ = self.wal.stage(Append {
+            metadata: None,
+            reset: None,
+            truncate_after: None,
+            entries,
+        })?;
+        let _ = self.wal.commit()?;
         if self.syncs == Syncs::Always { self.helper.turn(&mut self.wal) } else { Ok(()) }
     }
 }
@@ -176,8 +195,8 @@ impl Side for OwnedLog {
     /// pages behind.
     fn settle(&mut self) -> Result<()> {
         if self.wal.segment_count() > SEGMENTS_MAX {
-            self.wal.drop_prefix(self.wal.last().index)?;
-            self.wal.commit()?;
+            let _ = self.wal.drop_prefix(self.wal.last().index)?;
+            let _ = self.wal.commit()?;
         }
         let deadline = Instant::now() + SETTLE_MAX;
         self.helper.turn(&mut self.wal)?;

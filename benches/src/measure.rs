@@ -68,6 +68,13 @@ impl Samples {
         median(&self.rates)
     }
 
+    /// The median over all rounds of this side's rate divided by the rate of `other` in the same
+    /// round. A slow change in the speed of the machine cancels out.
+    pub fn ratio_to(&self, other: &Samples) -> f64 {
+        let ratios = self.rates.iter().zip(&other.rates).map(|(own, other)| own / other);
+        median(&ratios.collect::<Vec<_>>())
+    }
+
     /// Operations per second of all turns together: nothing that is slow now and then is left out.
     pub fn whole_rate(&self) -> f64 {
         self.operations as f64 / self.elapsed.as_secs_f64()

@@ -56,6 +56,8 @@ impl Work {
         let (rounds, slice_ms) = match (care, self) {
             (Care::Quick, _) => (9, 100),
             (Care::Full, Work::Batches(_, Syncs::Never { .. })) => (101, 100),
+            // Short turns keep a drift in the speed of the machine out of the ratios.
+            (Care::Full, Work::Writers(_)) => (41, 200),
             // Long enough for the making of files to be part of what is timed.
             (Care::Full, _) => (11, 1000),
         };
@@ -146,6 +148,8 @@ fn print(
     };
     if let Work::Writers(_) = work {
         compare("p50", "us", Samples::p50_us)?;
+        // The median turn leaves out the creation of files, which `throughput` includes.
+        compare("median", "appends/s", Samples::rate)?;
     }
     match work {
         Work::Batches(_, Syncs::Never { .. }) => compare("throughput", "appends/s", Samples::rate),

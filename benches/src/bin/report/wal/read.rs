@@ -30,8 +30,8 @@ fn fill(directory: &Path) -> Result<u64> {
     for batch in 0..LOG_BYTES / PAYLOAD_BYTES / BATCH {
         let first = batch * BATCH + 1;
         let entries = (first..first + BATCH).map(|index| Entry::new(index, 1, 0, payload.clone()));
-        wal.stage(Append { metadata: None, reset: None, truncate_after: None, entries })?;
-        wal.commit()?;
+        let _ = wal.stage(Append { metadata: None, reset: None, truncate_after: None, entries })?;
+        let _ = wal.commit()?;
         if let Some(job) = wal.take_job() {
             wal.finish_job(job.run())?;
         }
