@@ -67,8 +67,8 @@ fn make(log: &Path, damage: Damage) {
     let count = if let Damage::OnlySegment = damage { 8 } else { 60 };
     for index in 1..=count {
         let entry = Entry::new(index, 1, 1, format!("entry {index} ").repeat(40).into_bytes());
-        wal.stage(Append { entries: vec![entry], ..Append::default() }).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(Append { entries: vec![entry], ..Append::default() }).unwrap();
+        let _ = wal.commit().unwrap();
     }
     assert_eq!(wal.segment_count() == 1, count == 8);
     wal.close().unwrap();

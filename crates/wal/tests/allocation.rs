@@ -103,8 +103,8 @@ fn an_entry_costs_no_allocation_once_the_log_runs() {
             let entries = (first..=index).map(|at| Entry::new(at, 1, 0, payload.clone()));
             let metadata = Some(Metadata::new(b"vote").unwrap());
             let append = Append { entries, metadata, reset: None, truncate_after: None };
-            wal.stage(append).unwrap();
-            wal.commit().unwrap();
+            let _ = wal.stage(append).unwrap();
+            let _ = wal.commit().unwrap();
         }
     };
     run(100, 256);
@@ -122,9 +122,10 @@ fn entries_without_payload_take_no_more_memory_than_others() {
     let (_, largest) = allocations(|| {
         for batch in 0..1_000 {
             let entries = (1..=100).map(|at| Entry::new(batch * 100 + at, 1, 0, Bytes::new()));
-            wal.stage(Append { entries, metadata: None, reset: None, truncate_after: None })
+            let _ = wal
+                .stage(Append { entries, metadata: None, reset: None, truncate_after: None })
                 .unwrap();
-            wal.commit().unwrap();
+            let _ = wal.commit().unwrap();
         }
     });
     assert!(largest <= 400_000, "{largest} bytes at once for a cache of 100,000");

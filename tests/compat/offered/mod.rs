@@ -11,6 +11,7 @@ mod client;
 mod config;
 mod counter;
 mod errors;
+#[allow(unused_must_use, reason = "the released program discards tickets, which now warns")]
 mod log;
 mod log_errors;
 mod reports;

@@ -30,13 +30,13 @@ impl LogStore {
             true => HardState { term: position.term, vote: None },
             false => hard_state,
         };
-        self.wal.stage(wal::Append::<[wal::Entry; 0]> {
+        let _ = self.wal.stage(wal::Append::<[wal::Entry; 0]> {
             metadata: Some(encode_hard_state(promise)?),
             reset: Some(to_position(position)),
             truncate_after: None,
             entries: [],
         })?;
-        self.wal.commit()?;
+        let _ = self.wal.commit()?;
         self.preallocate_next()
     }
 
@@ -50,7 +50,7 @@ impl LogStore {
             Err(wal::WalError::NoSpace { .. } | wal::WalError::Job(_)) => Ok(()),
             result => {
                 self.compacted = result.is_ok();
-                result?;
+                let _ = result?;
                 Ok(())
             }
         }

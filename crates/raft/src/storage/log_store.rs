@@ -232,13 +232,13 @@ impl LogStore {
         entry: Option<Entry>,
     ) -> Result<wal::LogId, LogError> {
         let mut wal = wal::Wal::create(disk, options.wal.clone())?;
-        wal.stage(wal::Append {
+        let _ = wal.stage(wal::Append {
             metadata: Some(encode_hard_state(HardState { term, vote: None })?),
             reset: None,
             truncate_after: None,
             entries: entry.iter().map(to_wal),
         })?;
-        wal.commit()?;
+        let _ = wal.commit()?;
         let log_id = wal.log_id();
         wal.close()?;
         Ok(log_id)
@@ -440,7 +440,7 @@ impl LogStore {
                 entries.next_if(fits)
             })
             .collect();
-            self.wal.stage(wal::Append {
+            let _ = self.wal.stage(wal::Append {
                 metadata: metadata.take(),
                 reset: reset.take(),
                 truncate_after: truncate_after.take(),
@@ -464,7 +464,7 @@ impl LogStore {
             return self.complete_elsewhere();
         }
         let begun = self.wal.has_staged().then(Instant::now);
-        self.wal.commit()?;
+        let _ = self.wal.commit()?;
         if let Some(begun) = begun {
             self.add_write_time(begun.elapsed());
         }
@@ -504,7 +504,7 @@ impl LogStore {
     /// batch, since the room that was given ends where a batch does.
     fn take_back(&mut self, (done, took): TimedFlush) -> Result<Vec<Ticket>, LogError> {
         self.add_write_time(took);
-        self.wal.finish_commit(done)?;
+        let _ = self.wal.finish_commit(done)?;
         self.preallocate_next()?;
         let complete = std::mem::take(&mut self.flushing);
         self.queued_bytes = 0;

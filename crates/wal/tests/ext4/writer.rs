@@ -56,12 +56,12 @@ fn write(directory: &Path) -> Result<(), Box<dyn std::error::Error>> {
         let count = 1 + last % 7;
         let metadata = Some(Metadata::new(&last.to_le_bytes())?);
         let entries = (last + 1..=last + count).map(entry);
-        wal.stage(Append { metadata, entries, reset: None, truncate_after: None })?;
+        let _ = wal.stage(Append { metadata, entries, reset: None, truncate_after: None })?;
         let is_filling = entries_wanted == u64::MAX;
         if last % 5 == 0 && last > KEPT && !is_filling {
-            wal.drop_prefix(last - KEPT)?;
+            let _ = wal.drop_prefix(last - KEPT)?;
         }
-        wal.commit()?;
+        let _ = wal.commit()?;
         println!("acknowledged {}", wal.durable().index);
         std::io::stdout().flush()?;
         while let Some(job) = wal.take_job() {

@@ -75,7 +75,7 @@ pub fn open(medium: &SimDisk, verify_from: u64, mutated: Option<&Mutated>) -> Se
     if wal.stage(append).is_err() {
         return seen;
     }
-    wal.commit().expect("the disk works");
+    let _ = wal.commit().expect("the disk works");
     drop(wal);
     let (wal, _) = Wal::open(medium.disk(), options(), check).expect("what was opened opens again");
     assert_eq!(wal.read(next.index, next.index, 1).expect("it was acknowledged"), [next]);

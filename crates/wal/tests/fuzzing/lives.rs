@@ -62,8 +62,8 @@ impl Story {
         let vote = format!("{word} {}", first % 5).into_bytes();
         let metadata = first.is_multiple_of(3).then(|| Metadata::new(&vote).unwrap());
         self.votes.insert(vote);
-        self.wal.stage(Append { metadata, reset: None, truncate_after, entries }).unwrap();
-        self.wal.commit().unwrap();
+        let _ = self.wal.stage(Append { metadata, reset: None, truncate_after, entries }).unwrap();
+        let _ = self.wal.commit().unwrap();
     }
 
     /// From the point where the lives part to the end.
@@ -72,7 +72,7 @@ impl Story {
         for count in [4, 1, 5, 2, 3, 4, 1, 6, 2, 3, 4, 5] {
             self.put(count, 3, word, None);
         }
-        self.wal.drop_prefix(9).unwrap();
+        let _ = self.wal.drop_prefix(9).unwrap();
         self.put(2, 4, word, None);
         let before = held(&self.wal);
         self.put(3, 4, word, None);

@@ -133,7 +133,7 @@ fn appends_beyond_a_batch_wait_and_are_not_refused() {
         for _ in 0..4 {
             scope.spawn(|| {
                 for _ in 0..60 {
-                    committer.append(|last| one(last, &payload)).unwrap();
+                    let _ = committer.append(|last| one(last, &payload)).unwrap();
                 }
             });
         }
@@ -173,7 +173,7 @@ fn a_waiter_wakes_when_staging_has_made_its_ticket_durable() {
     let is_durable = told_in_time(committer, Ticket(1), |committer| {
         let durable = committer.with(|wal| {
             let payload = "x".repeat(1000);
-            wal.stage(one(wal.last(), &payload)).unwrap();
+            let _ = wal.stage(one(wal.last(), &payload)).unwrap();
             // Fills the batch, which is committed in place, and is then refused itself.
             while wal.stage(one(wal.last(), &payload)).is_ok() {}
             wal.durable_ticket()
@@ -190,8 +190,9 @@ fn a_waiter_wakes_when_what_it_waits_for_was_cut_before_it_was_written() {
     let committer = Committer::start(wal, |_| {}).unwrap();
     let is_durable = told_in_time(committer, Ticket(2), |committer| {
         committer.with(|wal| {
-            wal.stage(one(wal.last(), "cut again")).unwrap();
-            wal.stage(Append::<Vec<Entry>> { truncate_after: Some(0), ..Append::default() })
+            let _ = wal.stage(one(wal.last(), "cut again")).unwrap();
+            let _ = wal
+                .stage(Append::<Vec<Entry>> { truncate_after: Some(0), ..Append::default() })
                 .unwrap();
         });
     });
@@ -206,7 +207,7 @@ fn after_a_panic_of_the_observer_everyone_is_refused_and_nobody_sleeps() {
     let committer = Committer::start(wal, observer).unwrap();
     // The first ticket is durable before the observer hears of it; the second never will be.
     let is_durable = told_in_time(committer, Ticket(99), |committer| {
-        committer.append(|last| one(last, "first")).unwrap();
+        let _ = committer.append(|last| one(last, "first")).unwrap();
     });
     assert!(!is_durable, "told that the log is poisoned");
 }

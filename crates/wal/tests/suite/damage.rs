@@ -212,8 +212,8 @@ fn without_its_only_segment_a_log_is_gone_and_its_spare_is_no_log() {
     let mut wal = Wal::create(medium.disk(), options.clone()).unwrap();
     let job = wal.take_job().unwrap();
     wal.finish_job(job.run()).unwrap();
-    wal.stage(append(vec![entry(1, 1, 50)])).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(append(vec![entry(1, 1, 50)])).unwrap();
+    let _ = wal.commit().unwrap();
     drop(wal);
     assert!(medium.destroy("0000000000000001.wal"));
     match Wal::open(medium.disk(), options.clone(), OpenChecks::default()) {
@@ -281,17 +281,18 @@ fn truncating_or_dropping_damaged_entries_ends_their_damage() {
         assert_eq!(recovery.lost, lost);
         match cut {
             "truncate" => {
-                wal.stage(Append { truncate_after: Some(4), ..append(Vec::new()) }).unwrap();
+                let _ =
+                    wal.stage(Append { truncate_after: Some(4), ..append(Vec::new()) }).unwrap();
             }
             "drop" => {
-                wal.drop_prefix(5).unwrap();
+                let _ = wal.drop_prefix(5).unwrap();
             }
             _ => {
                 let reset = Some(Position::new(50, 7));
-                wal.stage(Append { reset, ..append(Vec::new()) }).unwrap();
+                let _ = wal.stage(Append { reset, ..append(Vec::new()) }).unwrap();
             }
         }
-        wal.commit().unwrap();
+        let _ = wal.commit().unwrap();
         assert!(wal.lost().is_empty(), "{cut}");
         let model = observe(&wal);
         drop(wal);

@@ -20,9 +20,10 @@ fn append(wal: &mut Wal, count: u64, truncate_after: Option<u64>) -> Result<(), 
         .map(|index| Entry::new(index, 1 + index / 9, index as u8, vec![b'e'; 150]))
         .collect();
     let metadata = Some(Metadata::new(&first.to_le_bytes()).unwrap());
-    wal.stage(Append { metadata, reset: None, truncate_after, entries })
+    let _ = wal
+        .stage(Append { metadata, reset: None, truncate_after, entries })
         .map_err(|error| error.to_string())?;
-    wal.commit().map_err(|error| error.to_string())?;
+    let _ = wal.commit().map_err(|error| error.to_string())?;
     Ok(())
 }
 
@@ -47,8 +48,8 @@ fn live(medium: &SimDisk, acknowledged: &mut Vec<Model>) -> Result<(), String> {
         acknowledged.push(observe(&wal));
         if round == 9 {
             let through = wal.last().index - 4;
-            wal.drop_prefix(through).map_err(|error| error.to_string())?;
-            wal.commit().map_err(|error| error.to_string())?;
+            let _ = wal.drop_prefix(through).map_err(|error| error.to_string())?;
+            let _ = wal.commit().map_err(|error| error.to_string())?;
             acknowledged.push(observe(&wal));
         }
         run_jobs(&mut wal)?;
@@ -59,9 +60,10 @@ fn live(medium: &SimDisk, acknowledged: &mut Vec<Model>) -> Result<(), String> {
         }
     }
     let reset = Some(Position::new(100, 20));
-    wal.stage(Append { reset, ..Append::<Vec<Entry>>::default() })
+    let _ = wal
+        .stage(Append { reset, ..Append::<Vec<Entry>>::default() })
         .map_err(|error| error.to_string())?;
-    wal.commit().map_err(|error| error.to_string())?;
+    let _ = wal.commit().map_err(|error| error.to_string())?;
     acknowledged.push(observe(&wal));
     wal.close().map_err(|error| error.to_string())
 }

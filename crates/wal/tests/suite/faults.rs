@@ -15,8 +15,8 @@ pub(crate) fn entries(range: std::ops::RangeInclusive<u64>) -> Append {
 
 pub(crate) fn log_with(medium: &SimDisk, options: &Options, last: u64) -> Wal {
     let mut wal = Wal::create(medium.disk(), options.clone()).unwrap();
-    wal.stage(entries(1..=last)).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(entries(1..=last)).unwrap();
+    let _ = wal.commit().unwrap();
     wal
 }
 
@@ -24,7 +24,7 @@ fn fail_a_commit(fault: Fault, kind: OperationKind) -> (SimDisk, Options) {
     let medium = SimDisk::new();
     let options = options(16 * 1024);
     let mut wal = log_with(&medium, &options, 3);
-    wal.stage(entries(4..=6)).unwrap();
+    let _ = wal.stage(entries(4..=6)).unwrap();
     medium.inject(0, Some(kind), fault);
     let error = wal.commit().unwrap_err();
     assert!(matches!(error, WalError::Poisoned(_)), "{error}");
@@ -49,8 +49,8 @@ fn a_failed_sync_poisons_the_log_for_good() {
     // medium has nothing. What is opened must be what the medium has.
     let (mut wal, _) = Wal::open(medium.disk(), options.clone(), OpenChecks::default()).unwrap();
     assert_eq!(wal.last(), Position::new(3, 1));
-    wal.stage(entries(4..=4)).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(entries(4..=4)).unwrap();
+    let _ = wal.commit().unwrap();
     let model = observe(&wal);
     drop(wal);
     medium.crash_with(|_| Fate::Lose);
@@ -124,10 +124,10 @@ fn a_write_that_was_silently_lost_is_damage_once_a_later_one_proves_it() {
         let options = options(16 * 1024);
         let mut wal = log_with(&medium, &options, 3);
         medium.inject(0, Some(OperationKind::Write), fault);
-        wal.stage(entries(4..=4)).unwrap();
-        wal.commit().unwrap();
-        wal.stage(entries(5..=6)).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(entries(4..=4)).unwrap();
+        let _ = wal.commit().unwrap();
+        let _ = wal.stage(entries(5..=6)).unwrap();
+        let _ = wal.commit().unwrap();
         drop(wal);
         match Wal::open(medium.disk(), options, OpenChecks::default()) {
             Err(OpenError::Corrupt { damage: Damage::BatchHeader, lost, .. }) => {
@@ -147,8 +147,8 @@ fn an_unreadable_sector_is_damage_where_it_was_durable_and_an_error_at_the_end()
     for index in 1..=4 {
         let payload = vec![index as u8; 1024];
         let entries = vec![Entry::new(index, 1, 0, payload)];
-        wal.stage(Append { entries, ..Append::default() }).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(Append { entries, ..Append::default() }).unwrap();
+        let _ = wal.commit().unwrap();
     }
     drop(wal);
     let file = "0000000000000001.wal";
@@ -235,8 +235,8 @@ fn an_unused_segment_that_cannot_be_read_is_made_again() {
             let job = wal.take_job().unwrap();
             wal.finish_job(job.run()).unwrap();
             for index in 4..=60 {
-                wal.stage(entries(index..=index)).unwrap();
-                wal.commit().unwrap();
+                let _ = wal.stage(entries(index..=index)).unwrap();
+                let _ = wal.commit().unwrap();
             }
             assert!(wal.segment_count() > 1, "the log has gone on in it");
         }
@@ -249,8 +249,8 @@ fn a_repair_whose_sync_failed_leaves_the_payload_lost() {
     let options = options(4096);
     let mut wal = log_with(&medium, &options, 3);
     for index in 4..=80 {
-        wal.stage(entries(index..=index)).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(entries(index..=index)).unwrap();
+        let _ = wal.commit().unwrap();
     }
     assert!(wal.segment_count() > 2, "the damaged segment is an old one");
     drop(wal);

@@ -23,17 +23,17 @@ fn write(medium: &SimDisk, options: &Options) -> Wal {
     let mut wal = Wal::create(medium.disk(), options.clone()).unwrap();
     let vote = Some(Metadata::new(b"vote").unwrap());
     let entries = vec![Entry::new(1, 1, 7, b"one".to_vec()), Entry::new(2, 1, 7, b"two".to_vec())];
-    wal.stage(Append { metadata: vote, ..append(entries) }).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(Append { metadata: vote, ..append(entries) }).unwrap();
+    let _ = wal.commit().unwrap();
     let entries = vec![Entry::new(2, 2, 8, b"zwei".to_vec())];
-    wal.stage(Append { truncate_after: Some(1), ..append(entries) }).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(Append { truncate_after: Some(1), ..append(entries) }).unwrap();
+    let _ = wal.commit().unwrap();
     for index in 3..=7 {
-        wal.stage(append(vec![Entry::new(index, 3, 0, vec![index as u8; 700])])).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(vec![Entry::new(index, 3, 0, vec![index as u8; 700])])).unwrap();
+        let _ = wal.commit().unwrap();
     }
-    wal.drop_prefix(3).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.drop_prefix(3).unwrap();
+    let _ = wal.commit().unwrap();
     wal
 }
 

@@ -21,13 +21,14 @@ fn grown(segments: usize) -> (SimDisk, Options, Wal) {
     let mut wal = Wal::create(medium.disk(), options.clone()).unwrap();
     while wal.segment_count() < segments {
         let next = wal.last().index + 1;
-        wal.stage(Append {
-            metadata: Some(Metadata::new(format!("vote {next}").as_bytes()).unwrap()),
-            entries: vec![Entry::new(next, 1, 0, vec![7; 900])],
-            ..Append::default()
-        })
-        .unwrap();
-        wal.commit().unwrap();
+        let _ = wal
+            .stage(Append {
+                metadata: Some(Metadata::new(format!("vote {next}").as_bytes()).unwrap()),
+                entries: vec![Entry::new(next, 1, 0, vec![7; 900])],
+                ..Append::default()
+            })
+            .unwrap();
+        let _ = wal.commit().unwrap();
     }
     (medium, options, wal)
 }
@@ -72,13 +73,14 @@ fn files_that_cannot_be_opened_for_a_while_cost_nothing_and_are_no_damage() {
 #[test]
 fn a_reset_whose_file_cannot_be_opened_for_a_while_stays() {
     let (medium, options, mut wal) = grown(40);
-    wal.stage(Append::<Vec<Entry>> {
-        reset: Some(Position::new(wal.last().index + 100, 7)),
-        metadata: Some(Metadata::new(b"vote of the reset").unwrap()),
-        ..Append::default()
-    })
-    .unwrap();
-    wal.commit().unwrap();
+    let _ = wal
+        .stage(Append::<Vec<Entry>> {
+            reset: Some(Position::new(wal.last().index + 100, 7)),
+            metadata: Some(Metadata::new(b"vote of the reset").unwrap()),
+            ..Append::default()
+        })
+        .unwrap();
+    let _ = wal.commit().unwrap();
     let acknowledged = observe(&wal);
     drop(wal);
     for run in [2, 4] {
@@ -152,8 +154,8 @@ fn let_the_first_go_and_cut(
     let mut through = 0;
     while medium.contents("0000000000000001.wal").is_some() {
         through += 1;
-        wal.drop_prefix(through).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.drop_prefix(through).unwrap();
+        let _ = wal.commit().unwrap();
         while let Some(job) = wal.take_job() {
             wal.finish_job(job.run()).unwrap();
         }

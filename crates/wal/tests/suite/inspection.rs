@@ -122,12 +122,12 @@ fn a_payload_that_a_later_segment_has_cut_is_missed_by_nobody() {
     let options = options(4096);
     let mut wal = Wal::create(medium.disk(), options.clone()).unwrap();
     while wal.segment_count() < 2 {
-        wal.stage(append(vec![entry(wal.last().index + 1, 1, 200)])).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(vec![entry(wal.last().index + 1, 1, 200)])).unwrap();
+        let _ = wal.commit().unwrap();
     }
     let cut = Append { truncate_after: Some(4), ..append(vec![entry(5, 2, 200)]) };
-    wal.stage(cut).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(cut).unwrap();
+    let _ = wal.commit().unwrap();
     drop(wal);
     let rot = |index: u64| {
         medium.corrupt("0000000000000001.wal", |contents| {

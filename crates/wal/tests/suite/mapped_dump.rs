@@ -20,8 +20,8 @@ fn log() -> TempDir {
     let mut wal = Wal::create(RealDisk::open(directory.path()).unwrap(), options(16384)).unwrap();
     while wal.segment_count() < 5 {
         let entry = Entry::new(wal.last().index + 1, 1, 0, vec![7; 1500]);
-        wal.stage(Append { entries: vec![entry], ..Append::default() }).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(Append { entries: vec![entry], ..Append::default() }).unwrap();
+        let _ = wal.commit().unwrap();
     }
     wal.close().unwrap();
     directory

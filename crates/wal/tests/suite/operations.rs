@@ -32,10 +32,10 @@ fn a_batch_costs_one_write_and_one_sync_however_much_is_in_it() {
         for _ in 0..round {
             index += 1;
             let metadata = Some(Metadata::new(b"vote").unwrap());
-            wal.stage(Append { metadata, ..append(vec![entry(index, 1)]) }).unwrap();
+            let _ = wal.stage(Append { metadata, ..append(vec![entry(index, 1)]) }).unwrap();
         }
-        wal.stage(append(Vec::new())).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(Vec::new())).unwrap();
+        let _ = wal.commit().unwrap();
     }
     assert_eq!(medium.count(None) - before, 2 * 19, "the empty first batch costs nothing");
     assert_eq!(medium.count(Some(OperationKind::SyncData)) - synced, 19);
@@ -59,9 +59,9 @@ fn tickets_count_appends_and_an_empty_one_rides_along() {
 #[test]
 fn staged_entries_are_read_before_they_are_durable() {
     let (_, mut wal) = new_log();
-    wal.stage(append(vec![entry(1, 1), entry(2, 1)])).unwrap();
+    let _ = wal.stage(append(vec![entry(1, 1), entry(2, 1)])).unwrap();
     assert_eq!(wal.read(1, 2, u64::MAX).unwrap(), [entry(1, 1), entry(2, 1)]);
-    wal.stage(Append { truncate_after: Some(1), ..append(vec![entry(2, 3)]) }).unwrap();
+    let _ = wal.stage(Append { truncate_after: Some(1), ..append(vec![entry(2, 3)]) }).unwrap();
     assert_eq!(wal.read(1, 2, u64::MAX).unwrap(), [entry(1, 1), entry(2, 3)]);
     assert_eq!(wal.terms(), [Position::new(1, 1), Position::new(2, 3)]);
 }
@@ -69,18 +69,18 @@ fn staged_entries_are_read_before_they_are_durable() {
 #[test]
 fn the_durable_mark_falls_when_a_truncation_is_staged() {
     let (_, mut wal) = new_log();
-    wal.stage(append((1..=5).map(|index| entry(index, 1)).collect())).unwrap();
-    wal.commit().unwrap();
-    wal.stage(Append { truncate_after: Some(2), ..append(vec![entry(3, 2)]) }).unwrap();
+    let _ = wal.stage(append((1..=5).map(|index| entry(index, 1)).collect())).unwrap();
+    let _ = wal.commit().unwrap();
+    let _ = wal.stage(Append { truncate_after: Some(2), ..append(vec![entry(3, 2)]) }).unwrap();
     assert_eq!(wal.durable(), Position::new(2, 1));
-    wal.commit().unwrap();
+    let _ = wal.commit().unwrap();
     assert_eq!(wal.durable(), Position::new(3, 2));
 }
 
 #[test]
 fn what_does_not_continue_the_log_is_refused_and_leaves_no_trace() {
     let (medium, mut wal) = new_log();
-    wal.stage(append(vec![entry(1, 5), entry(2, 5)])).unwrap();
+    let _ = wal.stage(append(vec![entry(1, 5), entry(2, 5)])).unwrap();
     let before = observe(&wal);
     let asked = medium.count(None);
     let refused = [
@@ -109,9 +109,9 @@ fn what_does_not_continue_the_log_is_refused_and_leaves_no_trace() {
 #[test]
 fn reads_outside_of_the_log_say_why() {
     let (_, mut wal) = new_log();
-    wal.stage(append((1..=9).map(|index| entry(index, 1)).collect())).unwrap();
-    wal.drop_prefix(4).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(append((1..=9).map(|index| entry(index, 1)).collect())).unwrap();
+    let _ = wal.drop_prefix(4).unwrap();
+    let _ = wal.commit().unwrap();
     assert!(matches!(wal.read(4, 9, 1), Err(ReadError::Dropped { index: 4, start: 4 })));
     assert!(matches!(wal.read(0, 0, 1), Err(ReadError::Dropped { .. })));
     assert!(matches!(wal.read(9, 10, 1), Err(ReadError::BeyondEnd { index: 10, last: 9 })));
@@ -129,12 +129,12 @@ fn metadata_outlives_the_segment_that_it_was_written_to() {
     let medium = SimDisk::new();
     let mut wal = Wal::create(medium.disk(), options(4096)).unwrap();
     let vote = Some(Metadata::new(b"term 7, for s2").unwrap());
-    wal.stage(Append { metadata: vote, ..append(Vec::new()) }).unwrap();
+    let _ = wal.stage(Append { metadata: vote, ..append(Vec::new()) }).unwrap();
     for index in 1..=60 {
-        wal.stage(append(vec![Entry::new(index, 7, 0, vec![b'x'; 300])])).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(vec![Entry::new(index, 7, 0, vec![b'x'; 300])])).unwrap();
+        let _ = wal.commit().unwrap();
         if index % 10 == 0 {
-            wal.drop_prefix(index - 1).unwrap();
+            let _ = wal.drop_prefix(index - 1).unwrap();
         }
         while let Some(job) = wal.take_job() {
             wal.finish_job(job.run()).unwrap();
@@ -150,8 +150,8 @@ fn metadata_outlives_the_segment_that_it_was_written_to() {
     let (mut wal, _) = Wal::open(medium.disk(), options(4096), check).unwrap();
     assert_eq!(wal.metadata(), vote);
 
-    wal.stage(Append { reset: Some(Position::new(500, 9)), ..append(Vec::new()) }).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(Append { reset: Some(Position::new(500, 9)), ..append(Vec::new()) }).unwrap();
+    let _ = wal.commit().unwrap();
     assert_eq!(wal.metadata(), vote, "a reset empties the log and forgets no vote");
     drop(wal);
     let (wal, _) = Wal::open(medium.disk(), options(4096), OpenChecks::default()).unwrap();
@@ -163,8 +163,8 @@ fn empty_metadata_is_not_the_same_as_none() {
     let (medium, mut wal) = new_log();
     assert_eq!(wal.metadata(), None);
     let empty = Some(Metadata::new(b"").unwrap());
-    wal.stage(Append { metadata: empty, ..append(Vec::new()) }).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(Append { metadata: empty, ..append(Vec::new()) }).unwrap();
+    let _ = wal.commit().unwrap();
     drop(wal);
     let (wal, _) = Wal::open(medium.disk(), options(16 * 1024), OpenChecks::default()).unwrap();
     assert_eq!(wal.metadata(), empty);
@@ -173,7 +173,7 @@ fn empty_metadata_is_not_the_same_as_none() {
 #[test]
 fn a_closed_log_is_known_as_closed_and_closing_again_writes_nothing() {
     let (medium, mut wal) = new_log();
-    wal.stage(append(vec![entry(1, 1)])).unwrap();
+    let _ = wal.stage(append(vec![entry(1, 1)])).unwrap();
     wal.close().unwrap();
     let contents = medium.contents("0000000000000001.wal");
     for _ in 0..3 {
@@ -232,8 +232,8 @@ fn rotation_does_not_depend_on_jobs_being_run() {
             if habit != "never" {
                 held.extend(wal.take_job());
             }
-            wal.stage(append(vec![Entry::new(index, 1, 0, vec![b'x'; 200])])).unwrap();
-            wal.commit().unwrap();
+            let _ = wal.stage(append(vec![Entry::new(index, 1, 0, vec![b'x'; 200])])).unwrap();
+            let _ = wal.commit().unwrap();
             if habit == "run after the log made its own" && index % 7 == 0 {
                 for job in held.drain(..) {
                     wal.finish_job(job.run()).unwrap();
@@ -273,7 +273,7 @@ fn while_a_flush_is_out_the_owner_goes_on() {
 fn a_flush_that_is_not_the_one_which_is_out_makes_nothing_durable() {
     let begun = || {
         let (medium, mut wal) = new_log();
-        wal.stage(append((1..=5).map(|index| entry(index, 1)).collect())).unwrap();
+        let _ = wal.stage(append((1..=5).map(|index| entry(index, 1)).collect())).unwrap();
         let flush = wal.begin_commit().unwrap().unwrap();
         (medium, wal, flush)
     };
@@ -287,12 +287,12 @@ fn a_flush_that_is_not_the_one_which_is_out_makes_nothing_durable() {
     drop(wal);
 
     let (mut wal, _) = Wal::open(medium.disk(), options(16 * 1024), OpenChecks::default()).unwrap();
-    wal.stage(append(vec![entry(6, 1)])).unwrap();
+    let _ = wal.stage(append(vec![entry(6, 1)])).unwrap();
     let flush = wal.begin_commit().unwrap().unwrap();
     let refused = wal.finish_commit(done);
     assert!(matches!(refused, Err(WalError::ForeignFlush)), "of an earlier life: {refused:?}");
     assert_eq!(wal.durable(), Position::new(5, 1));
-    wal.finish_commit(flush.run()).unwrap();
+    let _ = wal.finish_commit(flush.run()).unwrap();
     assert_eq!(wal.durable(), Position::new(6, 1));
 
     let (_, _third, foreign) = begun();
@@ -303,12 +303,12 @@ fn a_flush_that_is_not_the_one_which_is_out_makes_nothing_durable() {
 #[test]
 fn a_cut_that_is_staged_while_a_flush_is_out_lowers_what_it_makes_durable() {
     let (_, mut wal) = new_log();
-    wal.stage(append((1..=5).map(|index| entry(index, 1)).collect())).unwrap();
+    let _ = wal.stage(append((1..=5).map(|index| entry(index, 1)).collect())).unwrap();
     let flush = wal.begin_commit().unwrap().unwrap();
-    wal.stage(Append { truncate_after: Some(2), ..append(vec![entry(3, 2)]) }).unwrap();
-    wal.finish_commit(flush.run()).unwrap();
+    let _ = wal.stage(Append { truncate_after: Some(2), ..append(vec![entry(3, 2)]) }).unwrap();
+    let _ = wal.finish_commit(flush.run()).unwrap();
     assert_eq!(wal.durable(), Position::new(2, 1));
-    wal.commit().unwrap();
+    let _ = wal.commit().unwrap();
     assert_eq!(wal.durable(), Position::new(3, 2));
     assert_eq!(wal.read(1, 3, u64::MAX).unwrap(), [entry(1, 1), entry(2, 1), entry(3, 2)]);
 }
@@ -316,7 +316,7 @@ fn a_cut_that_is_staged_while_a_flush_is_out_lowers_what_it_makes_durable() {
 #[test]
 fn a_batch_behind_a_flush_is_not_overfilled() {
     let (_, mut wal) = new_log();
-    wal.stage(append(vec![entry(1, 1)])).unwrap();
+    let _ = wal.stage(append(vec![entry(1, 1)])).unwrap();
     let flush = wal.begin_commit().unwrap().unwrap();
     let mut index = 1;
     loop {
@@ -332,9 +332,9 @@ fn a_batch_behind_a_flush_is_not_overfilled() {
         }
     }
     assert!(index > 4);
-    wal.finish_commit(flush.run()).unwrap();
-    wal.stage(append(vec![entry(index + 1, 1)])).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.finish_commit(flush.run()).unwrap();
+    let _ = wal.stage(append(vec![entry(index + 1, 1)])).unwrap();
+    let _ = wal.commit().unwrap();
     assert_eq!(wal.durable(), Position::new(index + 1, 1));
 }
 
@@ -346,11 +346,11 @@ fn a_job_that_was_run_and_not_yet_brought_back_is_not_handed_out_again() {
     // The log needs the segment before that, and finds it made.
     let files = medium.files();
     for index in 1..=3 {
-        wal.stage(append(vec![Entry::new(index, 1, 0, vec![b'x'; 3900])])).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(vec![Entry::new(index, 1, 0, vec![b'x'; 3900])])).unwrap();
+        let _ = wal.commit().unwrap();
     }
-    wal.stage(append(vec![Entry::new(4, 1, 0, vec![b'x'; 3900])])).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(append(vec![Entry::new(4, 1, 0, vec![b'x'; 3900])])).unwrap();
+    let _ = wal.commit().unwrap();
     assert_eq!((wal.segment_count(), medium.files()), (2, files));
     wal.finish_job(done).unwrap();
     let model = observe(&wal);
@@ -381,8 +381,8 @@ fn reading_on_where_a_read_ended_does_not_walk_the_same_way_again() {
     let mut wal = Wal::create(medium.disk(), options).unwrap();
     let count = 1000;
     for index in 1..=count {
-        wal.stage(append(vec![entry(index, 1)])).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(vec![entry(index, 1)])).unwrap();
+        let _ = wal.commit().unwrap();
     }
     let reads = || medium.count(Some(OperationKind::Read));
     let before = reads();
@@ -409,16 +409,16 @@ fn reading_on_after_a_cut_finds_what_counts() {
     options.cache_bytes = 0;
     let mut wal = Wal::create(SimDisk::new().disk(), options).unwrap();
     for index in 1..=40 {
-        wal.stage(append(vec![entry(index, 1)])).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(vec![entry(index, 1)])).unwrap();
+        let _ = wal.commit().unwrap();
     }
     for (term, cut) in [(2, 30), (3, 10), (4, 20)] {
         (1..=wal.last().index).for_each(|index| {
             wal.read(index, index, u64::MAX).unwrap();
         });
         let again = (cut..=cut + 20).map(|index| entry(index, term)).collect();
-        wal.stage(Append { truncate_after: Some(cut - 1), ..append(again) }).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(Append { truncate_after: Some(cut - 1), ..append(again) }).unwrap();
+        let _ = wal.commit().unwrap();
         for index in (cut..=cut + 20).chain((cut..=cut + 20).rev()) {
             assert_eq!(wal.read(index, index, u64::MAX).unwrap(), [entry(index, term)]);
         }

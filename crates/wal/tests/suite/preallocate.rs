@@ -14,8 +14,8 @@ fn entry(index: u64) -> Append {
 }
 
 fn put(wal: &mut Wal, index: u64) {
-    wal.stage(entry(index)).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(entry(index)).unwrap();
+    let _ = wal.commit().unwrap();
 }
 
 fn new_log() -> (SimDisk, Wal) {
@@ -59,7 +59,7 @@ fn a_cancelled_job_that_comes_back_late_does_not_end_another() {
     medium.set_room(Some(4096));
     let mut index = 0;
     while wal.stage(entry(index + 1)).is_ok() {
-        wal.commit().unwrap();
+        let _ = wal.commit().unwrap();
         index += 1;
     }
     medium.set_room(None);
@@ -111,7 +111,7 @@ fn nobody_opens_a_log_while_a_job_of_its_last_owner_may_still_run() {
 #[test]
 fn nobody_opens_a_log_while_a_flush_of_its_last_owner_may_still_run() {
     let (medium, mut wal) = new_log();
-    wal.stage(entry(1)).unwrap();
+    let _ = wal.stage(entry(1)).unwrap();
     let flush = wal.begin_commit().unwrap().unwrap();
     drop(wal);
     let opened = Wal::open(medium.disk(), options(4096), OpenChecks::default());
@@ -128,7 +128,7 @@ fn a_job_that_could_not_give_its_name_poisons_the_log_whoever_hears_of_it_first(
     let done = job.run();
     let mut index = 0;
     while wal.stage(entry(index + 1)).is_ok() {
-        wal.commit().unwrap();
+        let _ = wal.commit().unwrap();
         index += 1;
     }
     assert_eq!(wal.free_bytes(), 0, "the log needed its successor, and heard that it failed");

@@ -26,8 +26,8 @@ fn log() -> (tempfile::TempDir, Wal) {
     let disk = RealDisk::open(directory.path()).unwrap();
     let mut wal = Wal::create(disk, options(4096)).unwrap();
     let entries = vec![Entry::new(1, 1, 0, b"one".to_vec()), Entry::new(2, 1, 0, b"two".to_vec())];
-    wal.stage(Append { entries, ..Append::default() }).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(Append { entries, ..Append::default() }).unwrap();
+    let _ = wal.commit().unwrap();
     (directory, wal)
 }
 

@@ -13,7 +13,7 @@ fn bytes_of_a_torn_batch_never_come_back() {
     let mut wal = log_with(&medium, &options, 3);
     // A long batch of which all but its first sector reaches the medium.
     medium.inject(0, Some(OperationKind::SyncData), Fault::PowerOff);
-    wal.stage(entries(4..=60)).unwrap();
+    let _ = wal.stage(entries(4..=60)).unwrap();
     assert!(wal.commit().is_err());
     drop(wal);
     let mut sectors = 0;
@@ -28,7 +28,7 @@ fn bytes_of_a_torn_batch_never_come_back() {
     assert_eq!(torn.after, Position::new(3, 1));
     // A shorter one over it, torn as well.
     medium.inject(0, Some(OperationKind::SyncData), Fault::PowerOff);
-    wal.stage(entries(4..=10)).unwrap();
+    let _ = wal.stage(entries(4..=10)).unwrap();
     assert!(wal.commit().is_err());
     drop(wal);
     medium.crash_with(|_| Fate::Lose);
@@ -51,13 +51,13 @@ fn bytes_of_a_torn_first_batch_of_a_segment_never_come_back() {
         entries: vec![Entry::new(index, 1, 0, vec![b'x'; 1000])],
         ..Append::default()
     };
-    wal.stage(large(4)).unwrap();
-    wal.commit().unwrap();
-    wal.stage(large(5)).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(large(4)).unwrap();
+    let _ = wal.commit().unwrap();
+    let _ = wal.stage(large(5)).unwrap();
+    let _ = wal.commit().unwrap();
     // The seal is synced, the batch behind it is not: all but its first sector arrives.
     medium.inject(1, Some(OperationKind::SyncData), Fault::PowerOff);
-    wal.stage(large(6)).unwrap();
+    let _ = wal.stage(large(6)).unwrap();
     assert!(wal.commit().is_err());
     drop(wal);
     let mut sectors = 0;
@@ -80,12 +80,12 @@ fn a_torn_directory_does_not_take_along_what_its_header_proves() {
     let options = options(16 * 1024);
     let mut wal = log_with(&base, &options, 3);
     base.record_operations();
-    wal.stage(entries(4..=6)).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(entries(4..=6)).unwrap();
+    let _ = wal.commit().unwrap();
     let acknowledged = base.operations()[0].clone();
     base.inject(0, Some(OperationKind::SyncData), Fault::PowerOff);
     // A directory of more than two sectors.
-    wal.stage(entries(7..=83)).unwrap();
+    let _ = wal.stage(entries(7..=83)).unwrap();
     assert!(wal.commit().is_err());
     drop(wal);
     let torn_at = acknowledged.offset + acknowledged.bytes;
@@ -124,8 +124,8 @@ fn a_seal_is_not_believed_if_nothing_says_that_its_segment_was_synced() {
     while wal.segment_count() < 3 {
         let index = wal.last().index + 1;
         let entries = vec![Entry::new(index, 1, 0, vec![b'x'; 300])];
-        wal.stage(Append { entries, ..Append::default() }).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(Append { entries, ..Append::default() }).unwrap();
+        let _ = wal.commit().unwrap();
     }
     let last = wal.last().index;
     drop(wal);
@@ -154,8 +154,8 @@ fn a_seal_that_the_next_link_does_not_confirm_is_not_believed() {
         for index in 4..=12 {
             let metadata = Some(Metadata::new(vote).unwrap());
             let entries = vec![Entry::new(index, 1, 0, vec![b'x'; 400])];
-            wal.stage(Append { metadata, entries, ..Append::default() }).unwrap();
-            wal.commit().unwrap();
+            let _ = wal.stage(Append { metadata, entries, ..Append::default() }).unwrap();
+            let _ = wal.commit().unwrap();
         }
         assert!(wal.segment_count() > 1);
         observe(&wal)
@@ -184,11 +184,11 @@ fn a_batch_whose_last_sector_never_arrived_is_torn_even_if_it_ends_in_zeros() {
         let options = options(16 * 1024);
         let mut wal = Wal::create(medium.disk(), options.clone()).unwrap();
         let entries = vec![Entry::new(1, 1, 0, vec![b'x'; 240 + 4 * filler])];
-        wal.stage(Append { entries, ..Append::default() }).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(Append { entries, ..Append::default() }).unwrap();
+        let _ = wal.commit().unwrap();
         medium.inject(0, Some(OperationKind::SyncData), Fault::PowerOff);
         let metadata = Some(zeros(64));
-        wal.stage(Append::<Vec<Entry>> { metadata, ..Append::default() }).unwrap();
+        let _ = wal.stage(Append::<Vec<Entry>> { metadata, ..Append::default() }).unwrap();
         assert!(wal.commit().is_err());
         drop(wal);
         let sectors = medium.pending().len();
@@ -215,11 +215,11 @@ fn a_batch_that_was_exchanged_for_another_whole_one_is_noticed() {
         let (mut wal, _) = opened.unwrap();
         medium.record_operations();
         let fourth = vec![Entry::new(4, 1, 0, payload.as_bytes().to_vec())];
-        wal.stage(Append { entries: fourth, ..Append::default() }).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(Append { entries: fourth, ..Append::default() }).unwrap();
+        let _ = wal.commit().unwrap();
         for index in 5..5 + more {
-            wal.stage(entries(index..=index)).unwrap();
-            wal.commit().unwrap();
+            let _ = wal.stage(entries(index..=index)).unwrap();
+            let _ = wal.commit().unwrap();
         }
         let first = medium.operations()[0].clone();
         first.offset as usize..(first.offset + first.bytes) as usize

@@ -33,8 +33,8 @@ fn check_what_is_left(sample: &Sample, medium: &SimDisk, found: &Salvage, story:
         assert!(is_held || sample.dead.contains(&entry), "{story}: entry {index}");
     }
     let next = Entry::new(found.last.index + 1, found.last.term, 0, b"after".to_vec());
-    wal.stage(Append { entries: vec![next], ..Append::default() }).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(Append { entries: vec![next], ..Append::default() }).unwrap();
+    let _ = wal.commit().unwrap();
 }
 
 #[test]
@@ -79,13 +79,13 @@ fn what_stands_before_a_cut_is_left_although_older_segments_went_with_the_prefix
     let (medium, options) = (SimDisk::new(), options(SEGMENT_BYTES));
     let mut wal = Wal::create(medium.disk(), options.clone()).unwrap();
     while wal.segment_count() < 3 {
-        wal.stage(append(vec![entry(wal.last().index + 1, 1, 900)])).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(vec![entry(wal.last().index + 1, 1, 900)])).unwrap();
+        let _ = wal.commit().unwrap();
     }
     // Only the newest segment tells that the first one is not needed any more.
     while medium.files()[0] == "0000000000000001.wal" {
-        wal.drop_prefix(wal.log_start().index + 1).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.drop_prefix(wal.log_start().index + 1).unwrap();
+        let _ = wal.commit().unwrap();
         while let Some(job) = wal.take_job() {
             wal.finish_job(job.run()).unwrap();
         }
@@ -138,8 +138,8 @@ fn damage_that_hides_a_dropped_prefix_leaves_the_newest_segments() {
     let sample = Sample::new();
     let (mut wal, _) = sample.open(&sample.medium, OpenChecks::default()).unwrap();
     let last = wal.last();
-    wal.drop_prefix(last.index - 1).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.drop_prefix(last.index - 1).unwrap();
+    let _ = wal.commit().unwrap();
     while let Some(job) = wal.take_job() {
         wal.finish_job(job.run()).unwrap();
     }
@@ -252,8 +252,8 @@ fn a_log_whose_only_segment_was_cut_short_keeps_what_stands_before_the_cut() {
     let medium = SimDisk::new();
     let mut wal = Wal::create(medium.disk(), options(SEGMENT_BYTES)).unwrap();
     for index in 1..=10 {
-        wal.stage(append(vec![entry(index, 1, 100)])).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(vec![entry(index, 1, 100)])).unwrap();
+        let _ = wal.commit().unwrap();
     }
     drop(wal);
     medium.corrupt("0000000000000001.wal", |contents| contents.truncate(1_000));

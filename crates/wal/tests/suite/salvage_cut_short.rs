@@ -388,8 +388,8 @@ fn between_old_and_new() -> (SimDisk, OpenError) {
     let medium = SimDisk::new();
     let mut wal = Wal::create(medium.disk(), options(SEGMENT_BYTES)).unwrap();
     for index in 1..=3 {
-        wal.stage(append(vec![entry(index, 1, 50)])).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(vec![entry(index, 1, 50)])).unwrap();
+        let _ = wal.commit().unwrap();
     }
     drop(wal);
     medium.corrupt("0000000000000001.wal", |contents| contents[170] ^= 1);

@@ -23,14 +23,14 @@ impl Story {
 
     fn commit(&mut self) {
         self.medium.record_operations();
-        self.wal.commit().unwrap();
+        let _ = self.wal.commit().unwrap();
         self.offsets.push(self.medium.operations()[0].offset);
     }
 
     /// Cuts what stands above `keep`, if that is asked for, and writes entries of one term.
     fn write(&mut self, keep: Option<u64>, indexes: std::ops::RangeInclusive<u64>, term: u64) {
         let entries = indexes.map(|index| entry(index, term, 60)).collect();
-        self.wal.stage(Append { truncate_after: keep, ..append(entries) }).unwrap();
+        let _ = self.wal.stage(Append { truncate_after: keep, ..append(entries) }).unwrap();
         self.commit();
     }
 
@@ -81,9 +81,12 @@ fn entries_that_were_cut_and_not_written_again_are_named_nowhere() {
     let mut story = Story::new();
     story.write(None, 1..=2, 1);
     story.write(None, 3..=9, 1);
-    story.wal.stage(Append { truncate_after: Some(5), ..append(Vec::new()) }).unwrap();
+    let _ = story.wal.stage(Append { truncate_after: Some(5), ..append(Vec::new()) }).unwrap();
     story.commit();
-    story.wal.stage(Append { metadata: crate::sample::metadata(7), ..append(Vec::new()) }).unwrap();
+    let _ = story
+        .wal
+        .stage(Append { metadata: crate::sample::metadata(7), ..append(Vec::new()) })
+        .unwrap();
     story.commit();
     assert_eq!(story.given_up(&[(0, HEADER)]), [row((3, 1), (5, 1))]);
     // The record of the cut is gone, and what stands behind goes on where it left the log.
@@ -107,7 +110,7 @@ fn what_a_dropped_prefix_took_away_is_not_given_up_again() {
     let mut story = Story::new();
     story.write(None, 1..=2, 1);
     story.write(None, 3..=9, 1);
-    story.wal.drop_prefix(5).unwrap();
+    let _ = story.wal.drop_prefix(5).unwrap();
     story.commit();
     story.write(None, 10..=11, 2);
     assert_eq!(story.given_up(&[(0, HEADER)]), [row((6, 1), (11, 2))]);
@@ -128,8 +131,11 @@ fn entries_that_are_left_are_not_named() {
 fn what_stood_before_a_reset_is_not_given_up_again() {
     let mut story = Story::new();
     story.write(None, 1..=9, 1);
-    story.wal.stage(Append { reset: Some(Position::new(20, 3)), ..append(Vec::new()) }).unwrap();
-    story.wal.commit().unwrap();
+    let _ = story
+        .wal
+        .stage(Append { reset: Some(Position::new(20, 3)), ..append(Vec::new()) })
+        .unwrap();
+    let _ = story.wal.commit().unwrap();
     story.write(None, 21..=22, 3);
     story.write(None, 23..=24, 3);
     let file = story.medium.files().pop().unwrap();

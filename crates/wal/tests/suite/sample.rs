@@ -53,26 +53,26 @@ impl Sample {
             }
             written.extend(entries.iter().cloned());
             let vote = metadata(index);
-            wal.stage(Append { metadata: vote, ..append(entries) }).unwrap();
-            wal.commit().unwrap();
+            let _ = wal.stage(Append { metadata: vote, ..append(entries) }).unwrap();
+            let _ = wal.commit().unwrap();
             if index == 9 {
                 term = 2;
                 let entries = vec![entry(8, term, 100)];
-                wal.stage(Append { truncate_after: Some(7), ..append(entries) }).unwrap();
-                wal.commit().unwrap();
+                let _ = wal.stage(Append { truncate_after: Some(7), ..append(entries) }).unwrap();
+                let _ = wal.commit().unwrap();
                 index = 8;
             }
             if index == 17 {
-                wal.drop_prefix(3).unwrap();
-                wal.commit().unwrap();
+                let _ = wal.drop_prefix(3).unwrap();
+                let _ = wal.commit().unwrap();
             }
         }
-        wal.stage(append(vec![entry(index + 1, term + 1, 200)])).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(vec![entry(index + 1, term + 1, 200)])).unwrap();
+        let _ = wal.commit().unwrap();
         let before_last = observe(&wal);
         medium.record_operations();
-        wal.stage(append(vec![entry(index + 2, term + 1, 77)])).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(append(vec![entry(index + 2, term + 1, 77)])).unwrap();
+        let _ = wal.commit().unwrap();
         let last_batch = medium.operations()[0].offset;
         let model = observe(&wal);
         drop(wal);

@@ -39,15 +39,15 @@ fn a_scrub_leaves_a_segment_alone_whose_seal_is_on_its_way() {
     let flush = loop {
         index += 1;
         let entries = vec![Entry::new(index, 1, 0, vec![b'x'; 400])];
-        wal.stage(Append { entries, ..Append::default() }).unwrap();
+        let _ = wal.stage(Append { entries, ..Append::default() }).unwrap();
         let flush = wal.begin_commit().unwrap().unwrap();
         if wal.segment_count() > 1 {
             break flush;
         }
-        wal.finish_commit(flush.run()).unwrap();
+        let _ = wal.finish_commit(flush.run()).unwrap();
     };
     assert!(wal.scrub(0).is_none(), "the first segment is not sealed yet");
-    wal.finish_commit(flush.run()).unwrap();
+    let _ = wal.finish_commit(flush.run()).unwrap();
     let scrub = wal.scrub(0).unwrap();
     assert_eq!(scrub.sequence(), 1);
     assert_eq!(wal.finish_scrub(scrub.run()).unwrap(), [], "it is whole");
@@ -63,8 +63,8 @@ fn a_scrub_reports_a_rotten_structure_and_forgets_what_was_dropped_meanwhile() {
     }
     let (first, second) = (first.run(), second.run());
     assert!(matches!(wal.finish_scrub(second), Err(ReadError::Corrupt { .. })));
-    wal.drop_prefix(wal.last().index).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.drop_prefix(wal.last().index).unwrap();
+    let _ = wal.commit().unwrap();
     assert_eq!(wal.finish_scrub(first).unwrap(), [], "nothing needs that segment any more");
 }
 

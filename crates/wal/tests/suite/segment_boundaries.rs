@@ -8,8 +8,8 @@ use crate::harness::{observe, options};
 
 fn put(wal: &mut Wal, bytes: usize) {
     let next = Entry::new(wal.last().index + 1, 1, 0, vec![b'x'; bytes]);
-    wal.stage(Append { entries: vec![next], ..Append::default() }).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(Append { entries: vec![next], ..Append::default() }).unwrap();
+    let _ = wal.commit().unwrap();
 }
 
 #[test]
@@ -20,8 +20,8 @@ fn a_rotten_link_of_the_only_segment_is_named_and_not_the_segment_before() {
         put(&mut wal, 300);
     }
     put(&mut wal, 300);
-    wal.drop_prefix(wal.last().index - 1).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.drop_prefix(wal.last().index - 1).unwrap();
+    let _ = wal.commit().unwrap();
     while let Some(job) = wal.take_job() {
         wal.finish_job(job.run()).unwrap();
     }
@@ -53,7 +53,7 @@ fn link_beside_seal() -> SimDisk {
     // The power goes when the first segment is sealed and the second one is still empty.
     medium.inject(1, Some(OperationKind::SyncData), Fault::PowerOff);
     let next = Entry::new(7, 1, 0, vec![b'x'; 900]);
-    wal.stage(Append { entries: vec![next], ..Append::default() }).unwrap();
+    let _ = wal.stage(Append { entries: vec![next], ..Append::default() }).unwrap();
     assert!(wal.commit().is_err());
     drop(wal);
     medium.crash_with(|_| Fate::Lose);

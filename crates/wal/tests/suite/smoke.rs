@@ -18,10 +18,10 @@ fn write_and_reopen(disk: &dyn Fn() -> Arc<dyn Disk>) {
     let mut wal = Wal::create(disk(), options.clone()).unwrap();
     for round in 0..50 {
         let first = round * 20 + 1;
-        wal.stage(append(entries(first..=first + 19, round / 10 + 1))).unwrap();
+        let _ = wal.stage(append(entries(first..=first + 19, round / 10 + 1))).unwrap();
         let metadata = Some(Metadata::new(&round.to_le_bytes()).unwrap());
-        wal.stage(Append::<Vec<Entry>> { metadata, ..Append::default() }).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(Append::<Vec<Entry>> { metadata, ..Append::default() }).unwrap();
+        let _ = wal.commit().unwrap();
         if let Some(job) = wal.take_job() {
             wal.finish_job(job.run()).unwrap();
         }
@@ -37,14 +37,15 @@ fn write_and_reopen(disk: &dyn Fn() -> Arc<dyn Disk>) {
     assert_eq!(wal.read(1, 1000, u64::MAX).unwrap().len(), 1000);
     assert_eq!(wal.read(401, 402, u64::MAX).unwrap(), entries(401..=402, 3));
 
-    wal.stage(Append {
-        truncate_after: Some(500),
-        entries: entries(501..=510, 9),
-        ..Append::default()
-    })
-    .unwrap();
-    wal.drop_prefix(300).unwrap();
-    wal.commit().unwrap();
+    let _ = wal
+        .stage(Append {
+            truncate_after: Some(500),
+            entries: entries(501..=510, 9),
+            ..Append::default()
+        })
+        .unwrap();
+    let _ = wal.drop_prefix(300).unwrap();
+    let _ = wal.commit().unwrap();
     while let Some(job) = wal.take_job() {
         wal.finish_job(job.run()).unwrap();
     }

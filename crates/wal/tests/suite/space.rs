@@ -32,7 +32,7 @@ fn fill() -> (SimDisk, Options, Wal, u64) {
             }
             Err(error) => panic!("{error}"),
         }
-        wal.commit().unwrap();
+        let _ = wal.commit().unwrap();
         if let Some(job) = wal.take_job() {
             wal.finish_job(job.run()).unwrap();
         }
@@ -47,8 +47,8 @@ fn on_a_full_disk_entries_are_refused_and_votes_are_not() {
     let model = observe(&wal);
     assert_eq!(model.last().index, index);
     for number in 0..3 {
-        wal.stage(vote(number)).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(vote(number)).unwrap();
+        let _ = wal.commit().unwrap();
     }
     assert!(medium.used() <= 2 * 4096 + 100);
 }
@@ -56,14 +56,14 @@ fn on_a_full_disk_entries_are_refused_and_votes_are_not() {
 #[test]
 fn dropping_a_prefix_makes_room_on_a_full_disk() {
     let (_, _, mut wal, index) = fill();
-    wal.drop_prefix(index).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.drop_prefix(index).unwrap();
+    let _ = wal.commit().unwrap();
     let job = wal.take_job().unwrap();
     wal.finish_job(job.run()).unwrap();
     for more in 1..=20 {
-        wal.stage(entry(index + more)).unwrap();
-        wal.commit().unwrap();
-        wal.drop_prefix(index + more).unwrap();
+        let _ = wal.stage(entry(index + more)).unwrap();
+        let _ = wal.commit().unwrap();
+        let _ = wal.drop_prefix(index + more).unwrap();
     }
 }
 
@@ -76,8 +76,8 @@ fn a_log_opens_on_a_disk_without_a_free_byte() {
     medium.crash(3);
     let (mut wal, _) = Wal::open(medium.disk(), options, OpenChecks::default()).unwrap();
     assert!(observe(&wal) == model);
-    wal.stage(vote(9)).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(vote(9)).unwrap();
+    let _ = wal.commit().unwrap();
 }
 
 #[test]
@@ -89,8 +89,8 @@ fn a_job_without_space_is_no_error_and_is_offered_again() {
     wal.finish_job(job.run()).unwrap();
     assert!(wal.take_job().is_none(), "not again at once");
     assert_eq!(medium.files(), ["0000000000000001.wal"]);
-    wal.stage(entry(1)).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(entry(1)).unwrap();
+    let _ = wal.commit().unwrap();
     medium.set_room(None);
     let job = wal.take_job().unwrap();
     wal.finish_job(job.run()).unwrap();
@@ -101,8 +101,8 @@ fn a_job_without_space_is_no_error_and_is_offered_again() {
 fn grown() -> (SimDisk, Options) {
     let medium = SimDisk::new();
     let mut wal = Wal::create(medium.disk(), options(4096)).unwrap();
-    wal.stage(entry(1)).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(entry(1)).unwrap();
+    let _ = wal.commit().unwrap();
     let job = wal.take_job().unwrap();
     wal.finish_job(job.run()).unwrap();
     wal.close().unwrap();
@@ -116,8 +116,8 @@ fn after_the_segment_size_was_raised_the_largest_records_find_a_place() {
     let payload = vec![b'x'; options.record_bytes_max as usize];
     let entries = vec![Entry::new(2, 1, 0, payload)];
     assert!(wal.free_bytes() > options.record_bytes_max);
-    wal.stage(Append { entries, ..Append::default() }).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(Append { entries, ..Append::default() }).unwrap();
+    let _ = wal.commit().unwrap();
     let model = observe(&wal);
     drop(wal);
     medium.crash(7);
@@ -134,7 +134,7 @@ fn a_small_spare_is_kept_while_the_disk_has_no_room_for_a_larger_one() {
     assert_eq!(medium.files(), files);
     let mut index = 2;
     while wal.stage(entry(index)).is_ok() {
-        wal.commit().unwrap();
+        let _ = wal.commit().unwrap();
         index += 1;
     }
     assert_eq!(wal.segment_count(), 2, "the log has gone on in the small one");
@@ -149,7 +149,7 @@ fn however_small_entries_are_they_leave_room_for_votes() {
     for payload in [8000, 100, 0] {
         loop {
             let next = Entry::new(wal.last().index + 1, 1, 0, vec![b'x'; payload]);
-            match wal.stage(Append { entries: vec![next], ..Append::default() }) {
+            let _ = match wal.stage(Append { entries: vec![next], ..Append::default() }) {
                 Ok(_) => wal.commit().unwrap(),
                 Err(AppendError::NoSpace { .. }) => break,
                 Err(error) => panic!("{error}"),
@@ -157,9 +157,9 @@ fn however_small_entries_are_they_leave_room_for_votes() {
         }
     }
     for number in 0..30 {
-        wal.stage(vote(number)).unwrap();
-        wal.commit().unwrap();
+        let _ = wal.stage(vote(number)).unwrap();
+        let _ = wal.commit().unwrap();
     }
-    wal.drop_prefix(wal.last().index).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.drop_prefix(wal.last().index).unwrap();
+    let _ = wal.commit().unwrap();
 }

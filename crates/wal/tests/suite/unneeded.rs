@@ -21,14 +21,14 @@ fn between_two_segments() -> (SimDisk, Model) {
     wal.finish_job(job.run()).unwrap();
     let mut model = observe(&wal);
     for index in 1.. {
-        wal.stage(append(vec![entry(index, 1, 400)])).unwrap();
+        let _ = wal.stage(append(vec![entry(index, 1, 400)])).unwrap();
         let flush = wal.begin_commit().unwrap().unwrap();
         if let Some(job) = wal.take_job() {
             // It goes on in the next one, and nothing of that is on the medium.
             let _ = job.run();
             break;
         }
-        wal.finish_commit(flush.run()).unwrap();
+        let _ = wal.finish_commit(flush.run()).unwrap();
         model = observe(&wal);
     }
     drop(wal);
@@ -67,8 +67,8 @@ fn a_segment_of_another_log_is_named_and_takes_nothing_along() {
     let another = Options { log_id: Some(LogId(7)), ..options(SEGMENT_BYTES) };
     let mut wal = Wal::create(stranger.disk(), another).unwrap();
     let reset = Some(Position::new(70, 9));
-    wal.stage(Append { reset, ..append(vec![entry(71, 9, 50)]) }).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(Append { reset, ..append(vec![entry(71, 9, 50)]) }).unwrap();
+    let _ = wal.commit().unwrap();
     drop(wal);
     for (own, place) in [("first", 1), ("newest", 9)] {
         let medium = sample.medium.fork();

@@ -13,11 +13,11 @@ const SECTOR_BYTES: u64 = 512;
 fn two_batches(first: Entry) -> (SimDisk, u64) {
     let medium = SimDisk::new();
     let mut wal = Wal::create(medium.disk(), options(SEGMENT_BYTES)).unwrap();
-    wal.stage(append(vec![first])).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(append(vec![first])).unwrap();
+    let _ = wal.commit().unwrap();
     medium.record_operations();
-    wal.stage(append(vec![entry(2, 1, 40)])).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(append(vec![entry(2, 1, 40)])).unwrap();
+    let _ = wal.commit().unwrap();
     let second = medium.operations()[0].offset;
     (medium, second)
 }

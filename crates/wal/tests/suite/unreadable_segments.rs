@@ -17,8 +17,10 @@ fn three_segments(medium: &SimDisk, options: &Options) -> u64 {
     let mut last = 0;
     while wal.segment_count() < 3 {
         let entries = (1..=20).map(|more| Entry::new(last + more, 1, 0, payload(last + more)));
-        wal.stage(Append { entries: entries.collect::<Vec<_>>(), ..Append::default() }).unwrap();
-        wal.commit().unwrap();
+        let _ = wal
+            .stage(Append { entries: entries.collect::<Vec<_>>(), ..Append::default() })
+            .unwrap();
+        let _ = wal.commit().unwrap();
         last += 20;
     }
     last
@@ -95,7 +97,8 @@ fn an_unreadable_sector_under_the_end_is_named_with_its_place_and_never_written_
     let mut wal = log_with(&medium, &options, 3);
     // The sector that holds the end of the last batch and the beginning of the next.
     medium.spoil_sector("0000000000000001.wal", 0);
-    wal.stage(Append { entries: vec![Entry::new(4, 1, 0, b"four".to_vec())], ..Append::default() })
+    let _ = wal
+        .stage(Append { entries: vec![Entry::new(4, 1, 0, b"four".to_vec())], ..Append::default() })
         .unwrap();
     let failed = wal.commit().unwrap_err();
     assert!(failed.to_string().contains("0000000000000001.wal"), "{failed}");
@@ -105,8 +108,8 @@ fn an_unreadable_sector_under_the_end_is_named_with_its_place_and_never_written_
     let medium = SimDisk::new();
     let mut wal = log_with(&medium, &options, 3);
     let entries = vec![Entry::new(4, 1, 0, vec![4; 900])];
-    wal.stage(Append { entries, ..Append::default() }).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.stage(Append { entries, ..Append::default() }).unwrap();
+    let _ = wal.commit().unwrap();
     drop(wal);
     for start in 0..3 {
         medium.spoil_sector("0000000000000001.wal", 2);
@@ -148,8 +151,8 @@ fn a_log_of_hundreds_of_segments_keeps_few_files_open() {
         for _ in 0..150 {
             let next = wal.last().index + 1;
             let entries = vec![Entry::new(next, 1, 0, vec![next as u8; 1000])];
-            wal.stage(Append { entries, ..Append::default() }).unwrap();
-            wal.commit().unwrap();
+            let _ = wal.stage(Append { entries, ..Append::default() }).unwrap();
+            let _ = wal.commit().unwrap();
             most = most.max(open_files(directory.path()));
         }
         wal.close().unwrap();
@@ -176,8 +179,8 @@ fn a_segment_that_is_removed_while_it_is_read_again_is_no_damage() {
     let last = three_segments(&medium, &options);
     let (mut wal, _) = Wal::open(medium.disk(), options, OpenChecks::default()).unwrap();
     let scrub = wal.scrub(0).expect("the first is full");
-    wal.drop_prefix(last - 1).unwrap();
-    wal.commit().unwrap();
+    let _ = wal.drop_prefix(last - 1).unwrap();
+    let _ = wal.commit().unwrap();
     while let Some(job) = wal.take_job() {
         wal.finish_job(job.run()).unwrap();
     }
