@@ -36,14 +36,15 @@ pub enum Health {
     Torn(TornTail),
     /// Payloads are lost, or links, seals and padding can be made again; no history is lost.
     Damaged(Vec<Finding>),
-    /// History is lost; opening refuses with this error.
+    /// History is lost; opening refuses with this error. [`Inspector::extract`] reads the entries
+    /// that remain.
     Lost(OpenError),
 }
 
 /// Damage that takes no history along.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// The payload of an entry is gone; another replica may have it.
+    /// The payload of an entry is gone. If the log is replicated, another copy may have it.
     LostPayload {
         /// The sequence of the segment.
         segment: u64,

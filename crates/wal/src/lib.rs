@@ -103,6 +103,7 @@ mod durable;
 mod entries;
 mod entry;
 mod error;
+pub mod extract;
 mod file_cache;
 mod inbox;
 mod index;

@@ -208,7 +208,7 @@ impl Broken {
         Broken { damage, unreadable: None, beyond: None }
     }
 
-    fn unreadable(failure: Failure) -> Broken {
+    pub(crate) fn unreadable(failure: Failure) -> Broken {
         Broken { damage: Damage::Unreadable, unreadable: Some(failure), beyond: None }
     }
 }

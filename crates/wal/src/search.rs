@@ -16,6 +16,8 @@ pub(crate) struct Found {
     /// One past the last byte that is not zero; complete only if there is no proof.
     pub(crate) dirty_end: u64,
     pub(crate) unreadable: Option<Failure>,
+    /// The end of the last sector that could not be read.
+    pub(crate) unreadable_end: Option<u64>,
 }
 
 const SEARCH_BLOCK_BYTES: u64 = 4096;
@@ -26,9 +28,23 @@ const SECTOR_BYTES: u64 = 512;
 /// Searches a segment from `from` on for whole batch headers and for anything but zeros. A header
 /// at `from` itself proves nothing about the bytes at `from`, and is passed over.
 pub(crate) fn search(source: &Source, reader: &mut CheckedReader, from: u64) -> Found {
+    search_until(source, reader, from, |found| found.proof.is_some())
+}
+
+/// Like [`search`], but stops at the first intact header, whether or not it is a proof.
+pub(crate) fn next_header(source: &Source, reader: &mut CheckedReader, from: u64) -> Found {
+    search_until(source, reader, from, |found| found.beyond.is_some())
+}
+
+fn search_until(
+    source: &Source,
+    reader: &mut CheckedReader,
+    from: u64,
+    is_done: impl Fn(&Found) -> bool,
+) -> Found {
     let mut found = Found::default();
     let mut block = from;
-    while block < source.capacity && found.proof.is_none() {
+    while block < source.capacity && !is_done(&found) {
         let left = source.capacity.saturating_sub(block);
         let own = SEARCH_BLOCK_BYTES.min(left);
         // The overlap lets a header be seen that begins in this block and ends in the next.
@@ -64,7 +80,12 @@ fn search_sectors(
                     search_block(source, bytes, at, sector, from, found);
                     break;
                 }
-                Err(failure) => found.unreadable = Some(failure),
+                Err(failure) => {
+                    found.unreadable = Some(failure);
+                    if length == sector {
+                        found.unreadable_end = Some(next);
+                    }
+                }
             }
         }
         at = next;

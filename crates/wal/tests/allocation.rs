@@ -149,3 +149,23 @@ fn bytes_that_are_not_trusted_make_nobody_allocate() {
     });
     assert!(largest <= 1024 * 1024, "{largest} bytes at once");
 }
+
+#[test]
+fn extraction_keeps_nothing_for_each_entry_or_batch() {
+    let medium = SimDisk::new();
+    let options = Options::with_segment_bytes(4 * 1024 * 1024);
+    let mut wal = Wal::create(medium.disk(), options).unwrap();
+    for batch in 0..20_000 {
+        let entries = (1..=5).map(|at| Entry::new(batch * 5 + at, 1, 0, "job"));
+        let _ = wal
+            .stage(Append { entries, metadata: None, reset: None, truncate_after: None })
+            .unwrap();
+        let _ = wal.commit().unwrap();
+    }
+    wal.close().unwrap();
+    let inspector = wal::Inspector::open(medium.disk()).unwrap();
+    let (_, largest) = allocations(|| {
+        assert_eq!(inspector.extract().unwrap().flatten().count(), 100_000);
+    });
+    assert!(largest <= 512 * 1024, "{largest} bytes at once, more than the read buffer");
+}

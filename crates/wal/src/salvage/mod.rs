@@ -1,7 +1,8 @@
 //! Making a log with lost history open again, without the part that cannot be accounted for.
 //!
-//! What comes out is a log that has forgotten things: whoever keeps promises by it has broken
-//! them. A replica must not go on as itself afterwards.
+//! A salvaged log lacks acknowledged entries, including readable ones after the damage. A program
+//! without another copy of the data should [extract](crate::extract) them first. If the log belongs
+//! to a Raft server, that server must not vote under its old identity afterwards.
 //!
 //! Nothing is thrown away, and no segment is written to. What is to come out is worked out on an
 //! overlay. Each segment that would change is made anew under a temporary name; then all of them
@@ -14,6 +15,7 @@ mod overlay;
 mod report;
 mod truncate;
 
+use std::fmt;
 use std::sync::Arc;
 
 use crate::backup::copy;
@@ -21,6 +23,7 @@ use crate::checked_reader::CheckedReader;
 use crate::disk::{Disk, uninterrupted};
 use crate::entry::Position;
 use crate::error::{Damage, Failure, OpenError};
+use crate::extract::Entries;
 use crate::inspect::Inspector;
 use crate::inventory::settle_medium;
 use crate::open::read_segments::OpenChecks;
@@ -42,7 +45,7 @@ pub struct Salvage {
     pub aside: Vec<String>,
 }
 
-/// What salvaging a log would come to.
+/// What salvaging a log would come to. The `Display` text is a summary for an operator.
 #[derive(Debug)]
 pub struct Plan {
     /// Why the log does not open: where history was lost, and which entries with it.
@@ -53,10 +56,29 @@ pub struct Plan {
     pub last: Position,
     /// Entries that can still be read and would be given up all the same, since they stand behind
     /// something that is lost: the first and the last of each row of them. Those that the log
-    /// itself has cut or dropped are not among them.
+    /// itself has cut or dropped are not among them. [`Inspector::extract`] reads them, but only
+    /// before the salvage.
     pub given_up: Vec<(Position, Position)>,
     /// A salvage was interrupted when it could not go back any more, and is to be finished.
     pub is_begun: bool,
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kept = self.start.index.saturating_add(1)..=self.last.index;
+        match kept.is_empty() {
+            true => write!(formatter, "a salvage keeps no entries")?,
+            false => write!(formatter, "a salvage keeps {}", Entries(&kept))?,
+        }
+        for (number, (first, last)) in self.given_up.iter().enumerate() {
+            let lead = if number == 0 { " and discards readable" } else { "," };
+            write!(formatter, "{lead} {}", Entries(&(first.index..=last.index)))?;
+        }
+        write!(
+            formatter,
+            "\nhint: if this log is the only copy, save its entries with `Inspector::extract` first"
+        )
+    }
 }
 
 /// A salvage that was worked out, and nothing of it done.
@@ -70,6 +92,10 @@ impl Inspector {
     /// Gives up what has to be given up so that the log opens: from the first damaged place on, or,
     /// where the beginning is missing, up to the first segment that is whole.
     ///
+    /// **This also discards intact entries**: one corrupt batch header costs all entries after it.
+    /// [`plan_salvage`](Inspector::plan_salvage) lists them. If the log is the only copy of its
+    /// data, save them with [`extract`](Inspector::extract) first.
+    ///
     /// A log that opens anyway is left alone. Fails with the error of opening if nothing can be
     /// saved. If it fails or is interrupted, in whatever way, nothing is lost: the log is as it
     /// was, or does not open before it was salvaged again, which comes to the same result.
@@ -79,6 +105,9 @@ impl Inspector {
 
     /// Does what a plan says. Fails before anything is done if something else would come out,
     /// because the medium does not read as it did.
+    ///
+    /// This discards the readable entries in [`Plan::given_up`]. To keep them, call
+    /// [`extract`](Inspector::extract) first.
     pub fn carry_out(&self, plan: &Plan) -> Result<Salvage, OpenError> {
         self.salvage_if(|left| {
             if left == (plan.start, plan.last) {

@@ -248,6 +248,9 @@ proptest! {
         };
         inspector.dump(count).unwrap();
         prop_assert!(seen > 0);
+        let extraction = inspector.extract().unwrap();
+        let announced = extraction.report().entry_count();
+        prop_assert_eq!(extraction.map(Result::unwrap).count() as u64, announced);
         drop(inspector);
         if let Ok((mut wal, _)) = Wal::open(medium.disk(), options.clone(), check) {
             question(&mut wal);

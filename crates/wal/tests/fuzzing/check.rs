@@ -145,6 +145,14 @@ pub fn inspect(medium: &SimDisk) -> Seen {
         items += 1;
         ControlFlow::Continue(())
     });
+    if let Ok(extraction) = inspector.extract() {
+        let announced = extraction.report().entry_count();
+        assert_eq!(
+            extraction.flatten().count() as u64,
+            announced,
+            "the report matches the entries"
+        );
+    }
     let plan = inspector.plan_salvage();
     assert_eq!(changes(medium), before, "a tool that only looks has changed something");
     drop(inspector);

@@ -9,6 +9,8 @@ mod crash_points;
 mod damage;
 mod durable;
 mod every_call;
+mod extraction;
+mod extraction_model;
 mod faults;
 mod golden;
 mod grouping;
