@@ -1,9 +1,11 @@
-//! Runs a replica in real time. The loop around it is its caller's: it gathers what came, hands it
-//! to [`Driver::turn`] and sleeps until the deadline that comes back or until more comes. The
-//! loop can be a thread of its own or a server's one event loop.
+//! Runs a replica in real time. The caller owns the loop: it passes its inputs to [`Driver::poll`],
+//! and then waits for more input until the returned timeout expires. The loop can have its own
+//! thread or be part of a server's event loop.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use bytes::Bytes;
 
 use crate::node::{Change, Envelope, Event, Member, NodeId, Payload, ReadId, Term};
 use crate::replica::{
@@ -38,10 +40,21 @@ pub enum Input {
     Restarted(Member),
 }
 
+impl Input {
+    /// Proposes a command. Unlike [`Payload::new`] this computes no checksum, which the replica
+    /// would compute again.
+    pub fn propose(token: Token, command: impl Into<Bytes>) -> Self {
+        Input::Propose(token, Payload { bytes: command.into(), checksum: 0 })
+    }
+}
+
 /// The time that has passed since any fixed moment; it never goes back.
 pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// A replica and the time it lives in. All times are those of one clock.
+///
+/// Dropping a driver waits for the log's background writes. The directory can be opened again once
+/// the driver, its [`DataDir`](crate::storage::DataDir) and every job taken from it are dropped.
 ///
 /// # Example
 ///
@@ -53,7 +66,7 @@ pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 /// use std::time::Duration;
 ///
 /// use raft::bootstrap::InitialCluster;
-/// use raft::node::{Config, Configuration, Incarnation, NodeId, Payload, Voter};
+/// use raft::node::{Config, Configuration, Incarnation, NodeId, Voter};
 /// use raft::replica::{Completion, Replica, Token};
 /// use raft::storage::{DataDir, LogOptions, RealDisk};
 /// use raft::{Driver, Input};
@@ -107,14 +120,14 @@ pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 /// let tick = Duration::from_millis(1);
 /// let mut driver = Driver::in_real_time(replica, tick);
 ///
-/// let mut inbox = vec![Input::Propose(Token(7), Payload::new("four"))];
+/// let mut inbox = vec![Input::propose(Token(7), "four")];
 /// let length = loop {
 ///     // `Nowhere` is a transport without anybody to talk to.
-///     driver.turn(inbox.drain(..), &mut Nowhere)?;
+///     driver.poll(inbox.drain(..), &mut Nowhere)?;
 ///     match driver.take_completions().pop() {
 ///         Some(Completion::Applied(Token(7), _, length)) => break length,
 ///         // It has not elected itself yet.
-///         Some(_) => inbox.push(Input::Propose(Token(7), Payload::new("four"))),
+///         Some(_) => inbox.push(Input::propose(Token(7), "four")),
 ///         None => {}
 ///     }
 /// };
@@ -162,8 +175,23 @@ impl<M: StateMachine> Driver<M> {
         }
     }
 
-    /// Takes everything in `inbox`, carries out what follows from it, and lets the time pass that
-    /// had passed when it was called. Returns when to call again at the latest.
+    /// Runs one [`turn`](Self::turn), and returns how long the caller may wait for more input
+    /// before it must call again. Zero means that more work is ready.
+    ///
+    /// # Errors
+    /// The replica has stopped, in this call or earlier; see [`Fatal`].
+    pub fn poll(
+        &mut self,
+        inbox: impl IntoIterator<Item = Input>,
+        transport: &mut dyn Transport,
+    ) -> Result<Duration, Fatal> {
+        let deadline = self.turn(inbox, transport)?;
+        Ok(deadline.saturating_sub((self.clock)()))
+    }
+
+    /// Handles everything in `inbox` and the timers that are due. Returns the deadline for the next
+    /// call as a **reading of the driver's [`Clock`]**, not as a time to wait. Use
+    /// [`poll`](Self::poll) unless you have passed your own clock to [`new`](Self::new).
     ///
     /// What came counts before the time that passed: after a pause (a stopped process, a slow
     /// disk) the heartbeats that waited in the sockets are seen first, and of the time that was
@@ -171,12 +199,13 @@ impl<M: StateMachine> Driver<M> {
     /// disk takes within a turn is left to the next, before which the sockets are read again.
     ///
     /// # Errors
-    /// The replica must stop; see [`Fatal`].
+    /// The replica has stopped, in this call or earlier; see [`Fatal`].
     pub fn turn(
         &mut self,
         inbox: impl IntoIterator<Item = Input>,
         transport: &mut dyn Transport,
     ) -> Result<Duration, Fatal> {
+        self.replica.check_running()?;
         let now = (self.clock)();
         for input in inbox {
             match input {

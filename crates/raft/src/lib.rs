@@ -182,8 +182,9 @@
 //! # Usage
 //!
 //! Implement [`StateMachine`] and [`Transport`], open a [`DataDir`](storage::DataDir), and pass
-//! incoming messages and requests to a [`Driver`]. `examples/counter.rs` is a complete program that
-//! runs three servers, one of which fails.
+//! incoming messages and requests to a [`Driver`]. [`wire`] encodes the messages. The crate's
+//! `README.md` lists the duties of a program that embeds it. `examples/counter.rs` runs three
+//! servers in one process, and `examples/ledger.rs` runs them as processes that use TCP.
 //!
 //! # Reading order
 //!
@@ -215,6 +216,7 @@ pub mod node;
 pub mod replica;
 mod state_machine;
 pub mod storage;
+pub mod wire;
 
 pub use bootstrap::{BootstrapRunner, ClusterId};
 #[doc(hidden)]

@@ -8,6 +8,7 @@
 //! shrunk, and `job` holds the work for other threads.
 
 mod apply;
+mod fatal;
 mod job;
 mod membership;
 mod proposals;
@@ -15,83 +16,30 @@ mod reclaim;
 mod snapshot_transfer;
 mod snapshots;
 mod space;
+mod transport;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::node::{
     Actions, ChangeOutcome, Config, Configuration, DeleteReserve, Entries, Entry, Envelope, Event,
-    Fetch, FetchId, Incarnation, Index, LeadershipChanged, Member, Node, NodeId, Payload,
+    Fetch, FetchId, Incarnation, Index, LeadershipChanged, Member, Message, Node, NodeId, Payload,
     ProposeError, ReadError, ReadId, RestoreError, Status, Term, TransferEnded, TransferError,
 };
-use crate::state_machine::{StateMachine, Undecodable};
+use crate::state_machine::StateMachine;
 use crate::storage::{LogError, LogStore, ReadBack, StartupState};
 
+pub use fatal::Fatal;
 pub use job::{Job, JobDone};
 #[doc(hidden)]
 pub use reclaim::ReclaimOptions;
 pub use snapshot_transfer::{SendingStatus, SnapshotEnvelope, SnapshotMessage};
 pub use snapshots::SnapshotEvent;
 pub use space::{DiskSpace, SpaceShortage};
+pub use transport::{Carried, Transport};
 
 use apply::Unapplied;
 use snapshots::Snapshots;
 use space::gives_space_back;
-
-/// Takes messages to other servers. May lose them, and may not wait.
-///
-/// # Example
-///
-/// Between threads of one process, a channel to each server is enough.
-///
-/// ```
-/// use std::collections::BTreeMap;
-/// use std::sync::mpsc::Sender;
-///
-/// use raft::node::{Envelope, NodeId};
-/// use raft::replica::{Carried, SnapshotEnvelope};
-/// use raft::{Input, Transport};
-///
-/// struct Channels(BTreeMap<NodeId, Sender<Input>>);
-///
-/// impl Transport for Channels {
-///     fn send(&mut self, envelope: Envelope) {
-///         if let Some(inbox) = self.0.get(&envelope.to.id) {
-///             // A server that is gone gets nothing, as over any network.
-///             let _ = inbox.send(Input::Message(envelope));
-///         }
-///     }
-///
-///     fn send_snapshot(&mut self, envelope: &SnapshotEnvelope) -> Carried {
-///         match self.0.get(&envelope.to.id) {
-///             Some(inbox) if inbox.send(Input::Snapshot(envelope.clone())).is_ok() => {
-///                 Carried::Taken
-///             }
-///             _ => Carried::NotNow,
-///         }
-///     }
-/// }
-/// ```
-pub trait Transport {
-    /// Queues a message for its receiver.
-    fn send(&mut self, envelope: Envelope);
-
-    /// Queues a message about a snapshot for its receiver, beside the others: no heartbeat may
-    /// wait behind it. One that is not taken comes again later.
-    fn send_snapshot(&mut self, envelope: &SnapshotEnvelope) -> Carried;
-
-    /// Nothing more comes for now: what is queued should leave before the disk is waited for. There
-    /// is nothing to do where [`send`](Self::send) does not gather.
-    fn flush(&mut self) {}
-}
-
-/// Whether a message about a snapshot is on its way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Carried {
-    /// It is, or is lost.
-    Taken,
-    /// The way is congested, or there is none at the moment.
-    NotNow,
-}
 
 /// Drains in one call. An ordinary turn takes four: send and write, acknowledge, apply, no more.
 const DRAINS_MAX: u32 = 8;
@@ -125,17 +73,6 @@ pub enum Completion<R> {
     TransferRefused(Token, TransferError),
 }
 
-/// Why a replica must stop. There is no way on from any of these.
-#[derive(Debug, thiserror::Error)]
-pub enum Fatal {
-    /// The disk cannot be trusted any more.
-    #[error("{0}")]
-    Log(#[from] LogError),
-    /// A committed command cannot be understood.
-    #[error("{0}")]
-    Undecodable(#[from] Undecodable),
-}
-
 /// Why entries cannot be shown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogEntriesError {
@@ -151,7 +88,9 @@ pub enum LogEntriesError {
 ///
 /// Invariants:
 /// - entries are applied in order, each once, and only when committed and on the own disk;
-/// - every proposal, read, change and transfer completes exactly once.
+/// - every proposal, read, change and transfer completes exactly once, unless the replica fails;
+/// - every payload in the node's log matches its checksum;
+/// - after a [`Fatal`] error nothing is sent, written or applied.
 pub struct Replica<M: StateMachine> {
     node: Node,
     log: LogStore,
@@ -178,6 +117,8 @@ pub struct Replica<M: StateMachine> {
     /// Ticks that went by while the disk was waited for, which the node was not told of yet.
     blocked_ticks: u64,
     announced_commit: Index,
+    /// The error that has stopped this replica.
+    failure: Option<Fatal>,
 }
 
 /// A proposal that entered the log: under which term, where, and what its maker calls it.
@@ -228,6 +169,7 @@ impl<M: StateMachine> Replica<M> {
             disk_timer: Box::new(|| 0),
             blocked_ticks: 0,
             announced_commit: Index(0),
+            failure: None,
         })
     }
 
@@ -251,10 +193,17 @@ impl<M: StateMachine> Replica<M> {
         self.announced_commit
     }
 
-    /// A message came.
+    /// Handles a message. An invalid one is reported as [`Event::Ignored`].
     pub fn step(&mut self, mut envelope: Envelope) {
-        if let crate::node::Message::Append { commit, .. } = envelope.message {
-            self.announced_commit = self.announced_commit.max(commit);
+        if let Message::Append { commit, entries, .. } = &envelope.message {
+            // The log stores the checksum as it is. With a wrong one, the entry would be
+            // acknowledged now and unreadable after a restart.
+            if !entries.iter().all(|entry| entry.payload.is_intact()) {
+                let reason = "the payload of an entry does not match its checksum";
+                self.events.push(Event::Ignored { from: envelope.from, reason });
+                return;
+            }
+            self.announced_commit = self.announced_commit.max(*commit);
         }
         let (is_nearly_full, room) =
             (self.node.is_nearly_full(), self.node.free_bytes_as_follower());
@@ -291,9 +240,10 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Asks for a command to be replicated. All that come before the next
-    /// [`run_once`](Self::run_once) share one batch.
+    /// [`run_once`](Self::run_once) share one batch. The command's checksum is computed here; the
+    /// given one is ignored.
     pub fn propose(&mut self, token: Token, command: Payload) {
-        self.queued.push_back((token, command));
+        self.queued.push_back((token, Payload::new(command.bytes)));
     }
 
     /// Asks for leadership to be handed to a voter.
@@ -330,8 +280,24 @@ impl<M: StateMachine> Replica<M> {
     /// at once.
     ///
     /// # Errors
-    /// The replica must stop.
+    /// The replica has stopped, in this call or earlier.
     pub fn run_once(&mut self, transport: &mut dyn Transport) -> Result<bool, Fatal> {
+        self.check_running()?;
+        self.run(transport).inspect_err(|error| self.fail(error))
+    }
+
+    pub(crate) fn check_running(&self) -> Result<(), Fatal> {
+        self.failure.as_ref().map_or(Ok(()), |failure| Err(failure.repeated()))
+    }
+
+    /// Actions that the node has handed out are lost with an error, so the replica cannot continue.
+    #[cold]
+    fn fail(&mut self, error: &Fatal) {
+        self.failure.get_or_insert_with(|| error.repeated());
+        self.snapshots.stop();
+    }
+
+    fn run(&mut self, transport: &mut dyn Transport) -> Result<bool, Fatal> {
         // The disk may have filled, or been cleared, since the last append.
         self.update_free_bytes();
         if !self.log.is_pending() {
@@ -414,7 +380,7 @@ impl<M: StateMachine> Replica<M> {
             self.on_disk(|log| log.compact(index))?;
         }
         if let Some(append) = append {
-            self.on_disk(|log| log.submit(append))?;
+            self.on_disk(|log| log.submit_verified(append))?;
         }
         // What a write has taken is told with it, from when it was handed in.
         if !self.log.is_pending() {
@@ -574,7 +540,9 @@ impl<M: StateMachine> Replica<M> {
     /// # Errors
     /// More than payloads is damaged, or the segment could not be read: the replica must stop.
     pub fn on_scrubbed(&mut self, scrubbed: wal::Scrubbed) -> Result<(), Fatal> {
-        let lost = self.log.finish_scrub(scrubbed)?;
+        self.check_running()?;
+        let lost = self.log.finish_scrub(scrubbed).map_err(Fatal::from);
+        let lost = lost.inspect_err(|error| self.fail(error))?;
         self.node.on_corrupt_entries(&lost);
         Ok(())
     }

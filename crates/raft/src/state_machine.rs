@@ -85,6 +85,15 @@ pub trait StateMachine: Sized + Send + 'static {
     /// The highest [`state_version`](Self::state_version) that [`restore`](Self::restore) reads.
     const STATE_VERSION_MAX: u16 = 0;
 
+    /// Whether the replica tests each snapshot with [`restore`](Self::restore) before it compacts
+    /// the log. If the test fails, it keeps the log and reports
+    /// [`SnapshotEvent::NotWritten`](crate::replica::SnapshotEvent::NotWritten).
+    ///
+    /// The test briefly needs memory for a second copy of the state. Turn it off only if that is
+    /// too much, and your own tests cover `write` and `restore`: no server can restart from an
+    /// unusable snapshot once the log is compacted.
+    const TEST_SNAPSHOTS: bool = true;
+
     /// Applies a committed command. A command that the machine does not like is a reply; an error
     /// says that this program cannot know what the command means.
     ///
@@ -130,7 +139,7 @@ pub trait StateMachine: Sized + Send + 'static {
     fn advance(&mut self, index: Index);
 
     /// The last entry that was applied, or noted by [`advance`](Self::advance). It is part of the
-    /// state.
+    /// state: [`write`](Self::write) must save it, and [`restore`](Self::restore) must restore it.
     fn applied(&self) -> Index;
 
     /// The state as it is now. It should take no time in proportion to its size: commands wait.

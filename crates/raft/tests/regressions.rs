@@ -30,6 +30,7 @@ struct Count(u64);
 impl StateMachine for Count {
     type Reply = u64;
     type Image = u64;
+    const TEST_SNAPSHOTS: bool = false;
 
     fn apply(&mut self, _: Index, _: &Bytes) -> Result<u64, Undecodable> {
         self.0 += 1;

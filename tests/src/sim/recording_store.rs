@@ -79,6 +79,7 @@ impl StateMachine for RecordingStore {
     type Image = Store;
 
     const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
+    const TEST_SNAPSHOTS: bool = Store::TEST_SNAPSHOTS;
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<Verdict, Undecodable> {
         let reply = StateMachine::apply(&mut self.machine, index, command)?;

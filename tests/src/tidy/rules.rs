@@ -269,7 +269,9 @@ pub fn no_program_name(source: &Source) -> Vec<Violation> {
     }
     source.check_product(|line| {
         let mut literals = code(line).split('"').skip(1).step_by(2);
-        let named = literals.any(|literal| literal.contains("kvctl"));
+        // A line within a long literal has no quotes.
+        let named =
+            code(line).contains("`kvctl") || literals.any(|literal| literal.contains("kvctl"));
         named.then(|| "`kvctl` in the words of a library".to_owned())
     })
 }

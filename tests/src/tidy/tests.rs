@@ -135,8 +135,8 @@ fn what_cannot_be_is_said_with_an_error_outside_the_log() {
 
 #[test]
 fn a_library_does_not_name_the_program_to_its_callers() {
-    let code = "// kvctl\nlet kvctl = \"a\";\nlet text = \"run kvctl help\";\n";
-    assert_eq!(lines(&no_program_name(&product(code))), [3]);
+    let code = "// kvctl\nlet kvctl = \"a\";\nlet text = \"run kvctl help\";\nor `kvctl`\n";
+    assert_eq!(lines(&no_program_name(&product(code))), [3, 4]);
     assert!(no_program_name(&Source::new("crates/cli/src/x.rs", code)).is_empty());
 }
 

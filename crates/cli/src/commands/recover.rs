@@ -369,6 +369,9 @@ fn failure(error: ServeError, data: &Path) -> Failure {
         ServeError::QuorumLoss(QuorumLossError::NoServer { .. }) => {
             failure.hint("set --data to the server's data directory")
         }
+        ServeError::QuorumLoss(QuorumLossError::Unknown { option, .. }) => {
+            failure.hint(format!("add {option}"))
+        }
         ServeError::QuorumLoss(QuorumLossError::Nothing { .. }) => failure
             .hint(format!("inspect the remaining records: kvctl wal dump --data {}", quoted(data))),
         _ => failure,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::Path;
 
+use kvstore::server::blocked_reason;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
@@ -128,7 +129,7 @@ fn the_advice_of_a_blocked_bootstrap_names_etcds_flags() {
         BootstrapError::ClusterNameDiffers { peer, found: "a".into(), wanted: "b".into() },
         BootstrapError::OutdatedDataDir { peer, me },
     ] {
-        let text = Hints::new(&translation.cluster).reworded(&error.to_string());
+        let text = Hints::new(&translation.cluster).reworded(&blocked_reason(&error));
         let has_our_terms = ["configuration", "kvctl", "--join"].iter().any(|it| text.contains(it));
         assert!(text.contains("--initial-cluster") && !has_our_terms, "{text}");
     }

@@ -5,10 +5,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use bytes::Bytes;
 use raft::driver::Input;
-use raft::node::{
-    FollowerStatus, Index, Node, Payload, ProgressState, ProposeError, RoleName, Term,
-};
+use raft::node::{FollowerStatus, Index, Node, ProgressState, ProposeError, RoleName, Term};
 use raft::replica::{Completion, Token};
 
 use crate::config::{Compaction, HistoryConfig};
@@ -96,10 +95,10 @@ pub(crate) fn size_after_compaction(limit_bytes: u64) -> u64 {
 
 /// Clients can request a compaction too, so the leader's own needs a caller. If auth is enabled
 /// before an anonymous one is applied, it is denied and proposed again.
-fn as_server(store: &Store, action: &Action) -> Payload {
+fn as_server(store: &Store, action: &Action) -> Bytes {
     let command = action.to_bytes(None);
     let envelope = Envelope { caller: Caller::Server, ..Envelope::default() };
-    Payload::new(if store.auth().is_enabled() { envelope.wrap(&command) } else { command })
+    if store.auth().is_enabled() { envelope.wrap(&command) } else { command }
 }
 
 impl Maintenance {
@@ -152,7 +151,7 @@ impl Maintenance {
         }
         self.lease_timers.observe_applied(state.store.applied(), state.node.commit(), state.now);
         let mut propose = |token, action: Action| {
-            proposals.push(Input::Propose(token, Payload::new(action.to_bytes(None))));
+            proposals.push(Input::propose(token, action.to_bytes(None)));
         };
         let is_ready = state.now >= self.retry_at && has_applied_own_term(state.node);
         let raised =
@@ -179,7 +178,7 @@ impl Maintenance {
             && let Some(action) = self.compaction(state).or_else(|| self.discard_oldest(state))
         {
             self.is_compacting = true;
-            proposals.push(Input::Propose(COMPACTION, as_server(state.store, &action)));
+            proposals.push(Input::propose(COMPACTION, as_server(state.store, &action)));
         }
         if is_ready {
             proposals.extend(self.lease_checkpoint(state));
@@ -237,7 +236,7 @@ impl Maintenance {
             false => self.lease_timers.take_checkpoint(state.store.leases()),
         };
         let command = Extension::CheckpointLeases(checkpoint?).to_bytes(None);
-        Some(Input::Propose(CHECKPOINT, Payload::new(command)))
+        Some(Input::propose(CHECKPOINT, command))
     }
 
     fn on_checkpoint_ended(&mut self, completion: &Completion<Verdict>) {

@@ -28,6 +28,8 @@ impl StateMachine for Store {
     type Image = Store;
 
     const STATE_VERSION_MAX: u16 = FeatureLevel::SUPPORTED.0;
+    // A second copy would double the memory of a large store. The simulator restores snapshots.
+    const TEST_SNAPSHOTS: bool = false;
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<Applied, Undecodable> {
         Store::apply(self, index.0, command).map_err(|error| undecodable(index, &error))

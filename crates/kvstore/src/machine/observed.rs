@@ -176,6 +176,7 @@ impl StateMachine for Machine {
     type Image = Store;
 
     const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
+    const TEST_SNAPSHOTS: bool = Store::TEST_SNAPSHOTS;
 
     fn apply(&mut self, index: Index, command: &Bytes) -> Result<Verdict, Undecodable> {
         let decoded = LogCommand::from_bytes(command);

@@ -72,6 +72,8 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 #[doc(hidden)]
+pub use bootstrap::blocked_reason;
+#[doc(hidden)]
 pub use check::check_config;
 pub use error::ServeError;
 #[doc(hidden)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft::driver::Input;
-use raft::node::{Payload, ReadId, RoleName};
+use raft::node::{ReadId, RoleName};
 use raft::replica::Token;
 
 use super::error::{ErrorKind, ServiceError};
@@ -331,7 +331,7 @@ fn input_for<R>(host: &impl Host, pending: &Pending<R>, key: usize) -> Result<In
         Operation::Propose(proposal) => {
             let is_forwarded = matches!(pending.origin, Origin::Forwarded(_));
             let entry = authorize::entry_for(host, caller, proposal, is_forwarded)?;
-            Input::Propose(token, Payload::new(entry))
+            Input::propose(token, entry)
         }
         Operation::Read { .. } | Operation::WaitForRevision(_) | Operation::Lease(_) => read,
         Operation::Admin(admin) => match &**admin {

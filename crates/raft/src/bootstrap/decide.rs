@@ -81,8 +81,8 @@ pub enum BootstrapError {
     #[error(
         "the data directory of {me} is an older copy: the cluster of {peer} was bootstrapped with \
          it, but it has no record of that, so the votes and entries that {me} has stored since \
-         are lost. Restore the latest directory, or move this one away, start {me} with --join \
-         and run `kvctl member replace {me}`"
+         are lost. Restore the latest directory, or move this one away and replace {me} as a \
+         member"
     )]
     OutdatedDataDir {
         /// The other server.

@@ -217,7 +217,10 @@ pub enum EntryKind {
     Configuration,
 }
 
-/// Bytes to be replicated, and their checksum, computed once.
+/// Bytes to be replicated, and their checksum.
+///
+/// A [`Replica`](crate::Replica) never trusts the checksum. It computes the checksum of a proposal,
+/// and ignores a message with an entry that does not match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Payload {
     /// The bytes; shared, never copied, by the log, every follower and the state machine.
@@ -233,6 +236,12 @@ impl Payload {
         let bytes = bytes.into();
         let checksum = crc32fast::hash(&bytes);
         Self { bytes, checksum }
+    }
+
+    /// Whether the bytes match the checksum.
+    #[must_use]
+    pub fn is_intact(&self) -> bool {
+        crc32fast::hash(&self.bytes) == self.checksum
     }
 }
 

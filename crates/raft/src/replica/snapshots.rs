@@ -203,7 +203,7 @@ impl<M: StateMachine> Drop for Snapshots<M> {
 impl<M: StateMachine> Replica<M> {
     /// Work that takes long, to be run anywhere and brought back. Several may be out at once.
     pub fn take_job(&mut self) -> Option<Job<M>> {
-        self.snapshots.take_job()
+        self.failure.is_none().then(|| self.snapshots.take_job())?
     }
 
     /// A message about a snapshot came.

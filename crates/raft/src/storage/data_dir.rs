@@ -10,7 +10,6 @@ use wal::{Disk, File};
 use super::atomic_file::{lock_data_dir, replace_file};
 use super::data_loss_marker::{read_data_loss_marker, write_data_loss_marker};
 use super::identity::{Identity, IdentityError, IdentityFile, Stage};
-use super::log_store::{LogOptions, LogStore};
 use super::peer_epochs::{self, PeerEpochs};
 use super::rollback_reports::{self, RollbackReports};
 use super::unreadable_segments::{
@@ -20,6 +19,7 @@ use crate::bootstrap::InitialCluster;
 use crate::node::{Incarnation, Member, NodeId, Term};
 
 mod error;
+mod initialize;
 
 pub use error::DataDirError;
 pub(super) use error::other_log;
@@ -200,110 +200,6 @@ impl DataDir {
     #[must_use]
     pub fn initial_cluster(&self) -> Option<&InitialCluster> {
         self.initial_cluster.as_ref()
-    }
-
-    /// Makes durable that this server agrees to `initial_cluster`, and to no other, ever.
-    ///
-    /// # Errors
-    /// The disk failed.
-    ///
-    /// # Panics
-    /// It has agreed to one, or belongs to a cluster.
-    pub fn agree(&mut self, initial_cluster: InitialCluster) -> Result<(), DataDirError> {
-        assert!(
-            self.identity().stage == Stage::New,
-            "a server agrees to one charter in the life of its directory"
-        );
-        write_initial_cluster(self.active_dir.as_ref(), &initial_cluster)?;
-        self.identity.set_stage(Stage::Agreed(initial_cluster.cluster_id()))?;
-        self.initial_cluster = Some(initial_cluster);
-        Ok(())
-    }
-
-    /// Writes the first entry of the log and then, durably, that there is a log.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub fn create_cluster(
-        &mut self,
-        initial_cluster: InitialCluster,
-        options: &LogOptions,
-    ) -> Result<(), DataDirError> {
-        let cluster = initial_cluster.cluster_id();
-        if self.initial_cluster.as_ref() != Some(&initial_cluster) {
-            write_initial_cluster(self.active_dir.as_ref(), &initial_cluster)?;
-        }
-        let log = self.clear_log(options)?;
-        self.clear_snapshots()?;
-        let log = LogStore::create_with_members(log, options, &initial_cluster.configuration)?;
-        self.identity.set_stage(Stage::Member { cluster, log })?;
-        self.initial_cluster = Some(initial_cluster);
-        Ok(())
-    }
-
-    /// Makes durable that this server belongs to the cluster of `initial_cluster`, whose
-    /// configuration lists it, and then that it has a log, an empty one. Wherever this is
-    /// interrupted, it is begun again: nothing was promised before the log is there.
-    ///
-    /// # Errors
-    /// The disk failed.
-    ///
-    /// # Panics
-    /// It has agreed to found another cluster, or belongs to one.
-    pub fn join(
-        &mut self,
-        initial_cluster: InitialCluster,
-        options: &LogOptions,
-    ) -> Result<(), DataDirError> {
-        let cluster = initial_cluster.cluster_id();
-        let is_free = match self.identity().stage {
-            Stage::New => true,
-            Stage::Agreed(agreed) | Stage::Joined(agreed) => agreed == cluster,
-            Stage::Member { .. } => false,
-        };
-        assert!(is_free, "a directory belongs to one cluster for its whole life");
-        if self.identity().stage != Stage::Joined(cluster) {
-            if self.initial_cluster.as_ref() != Some(&initial_cluster) {
-                write_initial_cluster(self.active_dir.as_ref(), &initial_cluster)?;
-            }
-            self.identity.set_stage(Stage::Joined(cluster))?;
-            self.initial_cluster = Some(initial_cluster);
-        }
-        let log = self.clear_log(options)?;
-        self.clear_snapshots()?;
-        let log = LogStore::create(log, options)?;
-        self.identity.set_stage(Stage::Member { cluster, log })?;
-        Ok(())
-    }
-
-    /// The identity says that there is no log yet. What a crash left of making one goes; a log
-    /// that was used says that the identity is wrong.
-    fn clear_log(&self, options: &LogOptions) -> Result<Arc<dyn Disk>, DataDirError> {
-        let log = self.log_disk()?;
-        let path = self.active_dir.path(LOG);
-        let io = |source| DataDirError::Io { path: path.clone(), source };
-        if wal::Wal::exists(log.as_ref()).map_err(io)? && LogStore::was_used(&log, options)? {
-            let what =
-                "a log exists, but the identity file records that none was created".to_string();
-            return Err(DataDirError::LostHistory { path, what });
-        }
-        for leftover in log.list().map_err(io)? {
-            log.remove(&leftover).map_err(io)?;
-        }
-        log.sync().map_err(io)?;
-        Ok(log)
-    }
-
-    /// Before there is a log nothing rests on a snapshot: one that is there belongs to another life
-    /// of this server, or to another server, and the next start would take it for this one's.
-    fn clear_snapshots(&self) -> Result<(), DataDirError> {
-        let snapshots = self.snapshot_disk()?;
-        let clear = || -> io::Result<()> {
-            let names = snapshots.list()?;
-            names.iter().try_for_each(|name| snapshots.remove(name))?;
-            if names.is_empty() { Ok(()) } else { snapshots.sync() }
-        };
-        clear().map_err(|source| DataDirError::Io { path: self.active_dir.path(SNAPSHOTS), source })
     }
 
     pub(super) fn log_disk(&self) -> Result<Arc<dyn Disk>, DataDirError> {

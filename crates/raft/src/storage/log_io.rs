@@ -169,6 +169,15 @@ impl Flusher {
     }
 }
 
+impl Drop for Flusher {
+    /// Waits for the write in flight, which holds the lock of the log's directory.
+    fn drop(&mut self) {
+        if matches!(self.backend, Backend::Thread { .. }) {
+            self.wait();
+        }
+    }
+}
+
 fn start_thread(waker: Waker) -> Option<Backend> {
     let (sender, taken) = mpsc::channel::<Flush>();
     let done = Arc::new(Slot::default());

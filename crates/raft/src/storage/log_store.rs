@@ -245,11 +245,9 @@ impl LogStore {
     }
 
     /// Whether a log holds more than its making put there.
-    pub(super) fn was_used(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<bool, LogError> {
-        let check = wal::OpenChecks::default();
-        let (wal, _) = wal::Wal::open(Arc::clone(disk), options.wal.clone(), check)?;
-        let grown = wal.last().index > 1 || wal.last().term > 1;
-        let promised = match wal.metadata() {
+    pub(super) fn was_used(log: &wal::Summary) -> Result<bool, LogError> {
+        let grown = log.last.index > 1 || log.last.term > 1;
+        let promised = match log.metadata {
             None => false,
             Some(metadata) => {
                 let promise = decode_hard_state(metadata.as_bytes())?;
@@ -402,8 +400,19 @@ impl LogStore {
     /// Takes an append. It is on the disk once [`complete`](Self::complete) returns its ticket.
     ///
     /// # Errors
-    /// There is no room, or an earlier write failed; nothing of it was written.
+    /// There is no room, an earlier write failed, or a payload does not match its checksum. Nothing
+    /// of the append was written.
     pub fn submit(&mut self, append: Append) -> Result<(), LogError> {
+        match append.entries.iter().find(|entry| !entry.payload.is_intact()) {
+            Some(Entry { index, .. }) => Err(LogError::InvalidContent(format!(
+                "the payload of new entry {index} does not match its checksum; use Payload::new"
+            ))),
+            None => self.submit_verified(append),
+        }
+    }
+
+    /// Like [`submit`](Self::submit), for payloads whose checksums the replica has verified.
+    pub(crate) fn submit_verified(&mut self, append: Append) -> Result<(), LogError> {
         if self.is_flushing() {
             self.queued_bytes += append.entries.iter().map(Entry::bytes).sum::<u64>();
             self.queue.push_back(append);

@@ -194,6 +194,13 @@ impl JobThread {
     }
 }
 
+impl Drop for JobThread {
+    /// Waits for the job, which holds the lock of the log's directory.
+    fn drop(&mut self) {
+        drop(self.done.recv());
+    }
+}
+
 /// Kept free for the empty entries of new leaders and what stands before them.
 const ELECTION_RESERVE_BYTES: u64 = 1 << 20;
 

@@ -83,6 +83,23 @@ fn part_index(name: &str) -> Option<Index> {
     u64::from_str_radix(index, 16).ok().map(Index)
 }
 
+/// Whether a file with this name could be a snapshot, or a part of one.
+pub(super) fn is_snapshot_name(name: &str) -> bool {
+    [".own", ".received", ".part", ".writing"].iter().any(|extension| name.ends_with(extension))
+}
+
+/// Checks that a restored state machine is at the last entry of its snapshot.
+fn check_applied(machine: &impl StateMachine, expected: Index) -> io::Result<()> {
+    let applied = machine.applied();
+    if applied == expected {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "the restored state machine reports applied index {applied}, expected {expected}; \
+         StateMachine::write and restore must preserve the value of applied()"
+    )))
+}
+
 /// How snapshots are written and sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotOptions {
@@ -166,7 +183,23 @@ impl SnapshotStore {
         point: &SnapshotPoint,
         image: M::Image,
     ) -> Result<SnapshotId, SnapshotError> {
-        self.write_with(point, M::state_version(&image), |out| M::write(image, out))
+        let id = self.write_with(point, M::state_version(&image), |out| M::write(image, out))?;
+        if !M::TEST_SNAPSHOTS {
+            return Ok(id);
+        }
+        let stored = Stored { position: point.position, origin: Origin::Own };
+        let what = match self.restore::<M>(stored) {
+            Ok(_) => return Ok(id),
+            Err(SnapshotError::Damaged { what, .. }) => what,
+            Err(SnapshotError::Version { version, .. }) => {
+                format!("its state version {version} exceeds StateMachine::STATE_VERSION_MAX")
+            }
+            Err(error) => return Err(error),
+        };
+        // If the file stays, the next start skips it in the same way.
+        let _ = self.remove_if_there(&stored.name());
+        let cause = format!("the new snapshot cannot be restored, so the log is kept: {what}");
+        Err(self.write_error(&stored.name(), io::Error::other(cause)))
     }
 
     /// Like [`write`](Self::write), for a state of this version that `state` writes.
@@ -268,9 +301,11 @@ impl SnapshotStore {
                 return Ok(Err(SnapshotError::Version { path, version }));
             }
             let machine = M::restore(&mut reader)?;
-            Ok(Ok((reader.finish()?, machine)))
+            let header = reader.finish()?;
+            check_applied(&machine, header.id.position.index)?;
+            Ok(Ok((header, machine)))
         })??;
-        if header.id.position != stored.position || machine.applied() != stored.position.index {
+        if header.id.position != stored.position {
             let what =
                 format!("it ends at entry {}, expected {}", header.id.position, stored.position);
             return Err(self.damaged(stored, what));
@@ -441,9 +476,10 @@ impl SnapshotStore {
         let mut reader = StateReader::open(file.as_ref(), &path, &self.stop)?;
         let machine = M::restore(&mut reader).map_err(unreadable)?;
         let header = reader.finish().map_err(unreadable)?;
-        if header.id != id || machine.applied() != id.position.index {
+        if header.id != id {
             return Err(damaged("it is not the snapshot that was offered".into()));
         }
+        check_applied(&machine, id.position.index).map_err(unreadable)?;
         Ok((header.configuration, machine))
     }
 

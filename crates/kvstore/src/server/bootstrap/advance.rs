@@ -8,6 +8,7 @@ use raft::node::StateMachineStatus;
 use raft::storage::{DataDir, TornTail};
 use tokio::time::Instant;
 
+use super::blocked_reason;
 use crate::peer_identity::RETRY_AFTER;
 use crate::server::error::ServeError;
 use crate::server::events::Event;
@@ -118,7 +119,9 @@ impl Server {
             NextStep::WaitForPeers(missing) => {
                 self.emit(&Event::Waiting { missing: missing.clone() });
             }
-            NextStep::Blocked(reason) => self.emit(&Event::Stuck { reason: reason.to_string() }),
+            NextStep::Blocked(reason) => {
+                self.emit(&Event::Stuck { reason: blocked_reason(reason) })
+            }
             NextStep::RequestJoin(cluster) => {
                 self.emit(&Event::Joining { cluster: cluster.clone() });
                 // Servers that the configuration names have connections already.

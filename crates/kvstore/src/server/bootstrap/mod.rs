@@ -6,7 +6,7 @@ pub(super) mod advance;
 
 use std::rc::Rc;
 
-use raft::bootstrap::{NextStep, ServerAddr};
+use raft::bootstrap::{BootstrapError, NextStep, ServerAddr};
 use tokio::sync::Notify;
 
 /// What a server remembers of its bootstrap.
@@ -57,5 +57,15 @@ impl BootstrapState {
     /// When this server created its cluster, in seconds since 1970.
     pub(super) fn cluster_created_at(&self) -> Option<u64> {
         self.cluster_created_at
+    }
+}
+
+/// Why the bootstrap is blocked, with the commands that resolve it.
+pub fn blocked_reason(error: &BootstrapError) -> String {
+    match error {
+        BootstrapError::OutdatedDataDir { me, .. } => {
+            format!("{error}: start {me} with --join and run `kvctl member replace {me}`")
+        }
+        _ => error.to_string(),
     }
 }

@@ -116,7 +116,8 @@ async fn read_each(
                 let handle = |it: &mut Server, from| it.on_report_message(from, message);
                 accept_addressed(server, connection, to, handle).await
             } else {
-                let message = peer::decode_keeping(&frame, &mut { keep }).map_err(unreadable)?;
+                let message =
+                    peer::decode_for_replica(&frame, &mut { keep }).map_err(unreadable)?;
                 check(&message)?;
                 accept(server, connection, message).await
             };

@@ -6,6 +6,7 @@ use raft::node::{CampaignBlocker, Member, NodeId, RoleName, StateMachineStatus, 
 use super::{FINDINGS_MAX, Observation, PeerWarning};
 use crate::config::{Compaction, HistoryConfig, Outdated};
 use crate::leader::maintenance::size_after_compaction;
+use crate::server::bootstrap::blocked_reason;
 use crate::server::state::{Phase, Server};
 use crate::server::text::shell_word;
 use crate::wire::response::oversized_revision_prefix;
@@ -135,7 +136,7 @@ impl Server {
             Phase::Running(running) => running,
             Phase::Bootstrapping(runner) => {
                 if let NextStep::Blocked(reason) = runner.step() {
-                    texts.push(reason.to_string());
+                    texts.push(blocked_reason(&reason));
                 }
                 texts.extend(self.missing_data_warning());
                 return texts;

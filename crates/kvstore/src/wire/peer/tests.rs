@@ -2,7 +2,7 @@
 
 use super::*;
 use raft::bootstrap::{ClusterInfo, InitialCluster};
-use raft::node::{Configuration, Member, NodeId, Voter};
+use raft::node::{CampaignReason, EntryKind, Index, Member, NodeId, Payload, Position, Voter};
 
 const TO: Recipient = Recipient { incarnation: Incarnation(300), boot: Boot(2) };
 

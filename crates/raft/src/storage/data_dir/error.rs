@@ -145,7 +145,37 @@ pub(in super::super) fn other_log(found: LogId, expected: LogId) -> String {
 )]
 pub(super) struct UnfinishedRestore;
 
+/// The cause in a [`DataDirError::Io`], like [`UnfinishedRestore`].
+#[derive(Debug, thiserror::Error)]
+enum AlreadyInitialized {
+    #[error(
+        "the data directory already belongs to cluster {0:?}; load it instead, or use an empty \
+         directory"
+    )]
+    Member(String),
+    #[error(
+        "the data directory has already started to bootstrap or join cluster {0:?}; finish that \
+         with the same members, or use an empty directory"
+    )]
+    Unfinished(String),
+}
+
 impl DataDirError {
+    pub(super) fn already_initialized(path: String, cluster: String, is_member: bool) -> Self {
+        let cause = match is_member {
+            true => AlreadyInitialized::Member(cluster),
+            false => AlreadyInitialized::Unfinished(cluster),
+        };
+        DataDirError::Io { path, source: io::Error::new(io::ErrorKind::AlreadyExists, cause) }
+    }
+
+    /// Whether a bootstrap or join was refused because the directory already has a cluster.
+    #[must_use]
+    pub fn is_already_initialized(&self) -> bool {
+        let DataDirError::Io { source, .. } = self else { return false };
+        source.get_ref().is_some_and(|cause| cause.is::<AlreadyInitialized>())
+    }
+
     /// Whether the directory is what an interrupted or failed restore has left.
     #[must_use]
     pub fn is_unfinished_restore(&self) -> bool {

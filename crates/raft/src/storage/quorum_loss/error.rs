@@ -29,13 +29,13 @@ pub enum QuorumLossError {
         given: String,
     },
     /// Something that the new cluster needs cannot be read in it.
-    #[error("{path}: cannot read {what} from this directory; specify it with {option}")]
+    #[error("{path}: cannot read {what} from this directory, so it must be specified")]
     Unknown {
         /// The directory.
         path: String,
         /// What it is.
         what: &'static str,
-        /// How it is said.
+        /// The usual command-line option for it. The message does not include it.
         option: &'static str,
     },
     /// It never had anything to serve.
