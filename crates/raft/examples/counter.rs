@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::bootstrap::InitialCluster;
-use raft::node::{Config, Configuration, Envelope, Incarnation, Index, NodeId, Voter};
-use raft::node::{Payload, ReadId};
+use raft::node::{Config, Configuration, Envelope, Incarnation, Index, NodeId, ReadId, Voter};
 use raft::replica::{Carried, Completion, Replica, SnapshotEnvelope, Token, Transport};
 use raft::storage::{DataDir, Identity, LogOptions, RealDisk};
 use raft::{Driver, Input, StateMachine, Undecodable};
@@ -84,7 +83,7 @@ impl Transport for Network {
 type Servers = BTreeMap<NodeId, Driver<Counter>>;
 
 /// Founds a cluster in three directories that are all at hand and empty: each draws its own
-/// incarnation, so that one that is lost never comes back as the same member. `raft::founding` is
+/// incarnation, so that one that is lost never comes back as the same member. `raft::bootstrap` is
 /// for servers that must find each other first.
 fn found(directory: &Path, options: &LogOptions) -> Result<Vec<DataDir>> {
     let open = |n: u64| -> Result<DataDir> {
@@ -120,7 +119,7 @@ fn ask(servers: &mut Servers, request: impl Fn() -> Input) -> Result<(NodeId, u6
             let mut arriving = std::mem::take(&mut network.0);
             for (id, server) in servers.iter_mut() {
                 let inbox = arriving.extract_if(.., |(to, _)| to == id).map(|(_, input)| input);
-                server.turn(inbox, &mut network)?;
+                server.poll(inbox, &mut network)?;
                 server.run_jobs();
                 done = server.take_completions().pop().or(done);
             }
@@ -144,7 +143,7 @@ pub(crate) fn main() -> Result<()> {
     let data_dirs = found(directory.path(), &options)?;
     let mut servers =
         data_dirs.iter().map(|data_dir| start(data_dir, &options)).collect::<Result<Servers>>()?;
-    let add = |command: [u8; 2]| move || Input::Propose(Token(0), Payload::new(command.to_vec()));
+    let add = |command: [u8; 2]| move || Input::propose(Token(0), command.to_vec());
     let (leader, value) = ask(&mut servers, add([1, 40]))?;
     println!("{leader} leads, and the counter stands at {value}");
 
