@@ -90,6 +90,24 @@ fn entries_that_a_salvage_discards_after_one_flipped_header_bit_are_extracted() 
 }
 
 #[test]
+fn an_interrupted_salvage_does_not_hide_entries_from_an_extraction() {
+    let medium = closed_log(4096, 25);
+    flip(&medium, FIRST, batch_of(&medium, 5).bytes.start, 0);
+    let mut interrupted = 0;
+    for operation in 0.. {
+        let medium = medium.fork();
+        medium.inject(operation, Some(OperationKind::Rename), Fault::PowerOff);
+        if Inspector::open(medium.disk()).unwrap().salvage().is_ok() {
+            break;
+        }
+        medium.crash(operation);
+        interrupted += u64::from(medium.contents("SALVAGE").is_some());
+        assert_eq!(readable(&extract(&medium)), [(1..=50, Certain)], "rename {operation}");
+    }
+    assert!(interrupted > 0);
+}
+
+#[test]
 fn a_corrupt_payload_costs_only_its_entry() {
     let medium = closed_log(4096, 5);
     let payload = batch_of(&medium, 5).payloads[0].1.clone();
