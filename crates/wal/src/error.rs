@@ -105,7 +105,8 @@ pub enum OpenError {
     #[error(
         "{failure}, at offset {offset}: the end of the log is unreadable and may contain \
          acknowledged writes, so the log cannot be opened. If the disk does not recover, copy the \
-         readable data to another disk, or discard this log and rebuild from another replica"
+         readable data to another disk and extract its entries, or, if the log is replicated, \
+         rebuild it from another replica"
     )]
     UnreadableEnd {
         /// The first offset that cannot be trusted.
@@ -152,7 +153,8 @@ pub enum OpenError {
     /// Bytes that were durable are gone, and with them history: nothing was touched.
     #[error(
         "{segment} is damaged at offset {offset}: {damage}; lost: {lost}; restore the file from a \
-         backup, or discard this log and rebuild from another replica"
+         backup or, if the log is replicated, rebuild it from another replica; otherwise extract \
+         the readable entries before a salvage"
     )]
     Corrupt {
         /// The segment's path.
