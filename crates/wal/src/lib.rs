@@ -73,7 +73,8 @@
 //!    the records of a segment, and `terms` tracks their terms.
 //! 3. **Write path.** `staged`, `append`, `active` and `commit` write records. `capacity`
 //!    calculates how much fits, and `preallocate` creates new segments. [`Committer`] commits on
-//!    behalf of multiple threads. `durable` is its simple interface, and `inbox` queues its futures.
+//!    behalf of multiple threads. `durable` is its simple interface, and `inbox` queues its
+//!    futures.
 //! 4. **Read path.** `index` locates entries, `reader` reads them, and `file_cache` limits the
 //!    number of open files. Other threads read `entries` through the index that is `published`.
 //! 5. **Crash recovery.** `inventory` lists the files, `scan` finds the intact prefix of a segment,
@@ -83,7 +84,7 @@
 //! 6. **Repair.** `repair` and `scrub` handle corruption while the log is open. [`Inspector`]
 //!    inspects, repairs and backs up a log that is not in use. `salvage` makes a corrupt log usable
 //!    again: it tests on an `overlay` what to `truncate`, and then replaces whole files in one
-//!    `exchange`.
+//!    `exchange`. [`extract`] reads the entries that remain in a corrupt log.
 //! 7. **Disk access.** All I/O goes through [`disk`]. Tests use `sim_disk`. Tools that must not
 //!    modify the log use [`ReadOnlyDisk`], which reads sealed segments through a `mapped_file`.
 

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use wal::sim_disk::{Fault, OperationKind, SimDisk};
-use wal::{AppendError, AppendFuture, Committer, Wal, WriteError};
+use wal::{Append, AppendError, AppendFuture, Committer, Entry, Position, Wal, WriteError};
 
 use crate::grouping::{after_a_power_cut, gated_log};
 use crate::harness::options;
@@ -66,6 +66,36 @@ fn each_returned_index_names_its_payload_after_a_power_cut() {
         for (index, payload) in acknowledged.lock().unwrap().iter() {
             assert_eq!(wal.read(*index, *index, 0).unwrap()[0].payload(), payload);
         }
+    }
+}
+
+/// The first append usually finds the committing thread idle, and then syncs on its own thread.
+#[test]
+fn what_arrives_during_the_sync_of_a_blocking_append_is_committed_next() {
+    let (_, gate, wal) = gated_log();
+    let log = Committer::new(wal).unwrap();
+    let mut entries = log.reader().entries();
+    for round in 0..40 {
+        gate.close();
+        thread::scope(|scope| {
+            scope.spawn(|| log.append_durable("first").unwrap());
+            gate.is_reached();
+            let future = (round % 2 == 0).then(|| log.append_durable_async("second"));
+            if future.is_none() {
+                let second = |last: Position| vec![Entry::new(last.index + 1, 0, 0, "second")];
+                let _ =
+                    log.append(|it| Append { entries: second(it), ..Append::default() }).unwrap();
+            }
+            assert!(entries.next().is_none(), "an entry is visible before its sync");
+            gate.open();
+            for payload in ["first", "second"] {
+                assert_eq!(
+                    entries.wait_next_timeout(PATIENCE).unwrap().unwrap().payload(),
+                    payload
+                );
+            }
+            assert!(future.is_none_or(|future| block_on(future).unwrap() == 2 * round + 2));
+        });
     }
 }
 
