@@ -258,13 +258,24 @@ fn a_snapshot_without_the_applied_index_is_reported_and_the_log_is_kept() {
 
 #[test]
 fn every_turn_after_a_fatal_error_fails_and_does_nothing() {
-    for command in ["undecodable", "not synced"] {
+    let finish = |driver: &mut Driver<Count>, mut input: Option<Input>| {
+        (0..10).try_for_each(|_| {
+            driver.replica_mut().run_flush();
+            run(driver, input.take()).map(drop)
+        })
+    };
+    for (command, log_io) in [
+        ("undecodable", LogIo::Inline),
+        ("not synced", LogIo::Inline),
+        ("not synced", LogIo::Manual),
+    ] {
         let disk = SimDisk::new();
-        let mut driver = leader::<Count>(&disk);
+        let mut driver = start(disk.disk(), 1, &LogOptions { log_io, ..options() });
+        finish(&mut driver, None).unwrap();
         if command == "not synced" {
             disk.inject(0, Some(OperationKind::SyncData), Fault::Error(5));
         }
-        let first = run(&mut driver, Some(Input::propose(Token(1), command))).err().unwrap();
+        let first = finish(&mut driver, Some(Input::propose(Token(1), command))).unwrap_err();
         let operations = disk.count(None);
         for input in [None, Some(Input::propose(Token(2), "command")), None] {
             let later = driver.turn(input, &mut Sent::default()).unwrap_err();
