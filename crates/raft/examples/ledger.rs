@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Then type `deposit t1 ana 100`, `transfer t2 ana bo 30` or `balance bo`. `t1` and `t2` are
-//! transaction IDs, which make a retry safe. Any process may be killed and restarted at any time.
-//! The connections are not authenticated, so use this only on a trusted network.
+//! transaction IDs: a repeated ID gets the first result, so a retry is safe. Any process may be
+//! killed and restarted. The README lists what a production server does in addition.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -274,9 +274,10 @@ pub(crate) fn serve(arguments: &[String]) -> Result<()> {
     let data_dir = bootstrap(data_dir, servers, &options, &network, &events)?;
 
     let &Identity { member, boot, .. } = data_dir.identity();
-    // These limits are tiny, so that a few hundred transactions cause a snapshot.
-    let config =
-        Config { snapshot_every_bytes: 16 << 10, tail_bytes: 4 << 10, ..Config::new(member, boot) };
+    let mut config = Config::new(member, boot);
+    // These limits are tiny, so that a few hundred transactions compact the log.
+    config.snapshot_every_bytes = 16 << 10;
+    (config.tail_bytes, config.pinned_bytes_max) = (4 << 10, 16 << 10);
     let replica = Replica::new(config, data_dir.load(&options, Ledger::default)?, random())?;
     let driver = Driver::in_real_time(replica, TICK);
     let server = Server { data_dir, driver, network, requests: BTreeMap::new(), request_count: 0 };

@@ -90,7 +90,7 @@ pub enum LogEntriesError {
 /// - entries are applied in order, each once, and only when committed and on the own disk;
 /// - every proposal, read, change and transfer completes exactly once, unless the replica fails;
 /// - every payload in the node's log matches its checksum;
-/// - after a [`Fatal`] error nothing is sent, written or applied.
+/// - after a [`Fatal`] error no turn sends, writes or applies anything.
 pub struct Replica<M: StateMachine> {
     node: Node,
     log: LogStore,

@@ -174,7 +174,8 @@ pub trait StateMachine: Sized + Send + 'static {
         false
     }
 
-    /// Reads back what [`write`](Self::write) wrote, up to its end.
+    /// Reads back what [`write`](Self::write) wrote, up to its end. It must have no side effects:
+    /// it runs while another instance is in use, and its result may be discarded.
     ///
     /// # Errors
     /// Those of `input`, or what is read is no state; [`io::ErrorKind::InvalidData`] then.

@@ -140,7 +140,7 @@ fn snapshots_of_another_life_are_no_part_of_a_new_one() {
         let mut data_dir = DataDir::open(disk.disk(), member().id, "demo", || member().incarnation)
             .expect("an empty disk");
         let old = disk.disk().subdirectory("snapshots").expect("a disk that works");
-        let file = old.create("of-another-life.own").expect("a disk that works");
+        let file = old.create("0000000000000009-0000000000000002.own").expect("a disk that works");
         wal::disk::write_all_at(file.as_ref(), b"x", 0).expect("a disk that works");
         if joins {
             data_dir.join(initial_cluster(), &options()).expect("a disk that works");

@@ -498,7 +498,7 @@ impl ReadError {
 }
 
 /// Why a damaged entry was not repaired.
-#[derive(Debug, Error)]
+#[derive(Clone, Debug, Error)]
 pub enum RepairError {
     /// An earlier write failed; the log takes nothing more.
     #[error("the log is poisoned: {0}")]

@@ -15,15 +15,25 @@ pub enum Fatal {
 }
 
 impl Fatal {
-    /// The error of every later turn: a copy of this one, if its cause can be cloned.
+    /// A copy of this error, for a later turn.
     pub(super) fn repeated(&self) -> Fatal {
         match self {
             Fatal::Undecodable(error) => error.clone().into(),
-            Fatal::Log(LogError::Write(error)) => LogError::Write(error.clone()).into(),
-            Fatal::Log(LogError::InvalidContent(what)) => {
-                LogError::InvalidContent(what.clone()).into()
-            }
-            Fatal::Log(_) => LogError::Write(wal::WalError::Stopped).into(),
+            Fatal::Log(error) => repeated(error).into(),
         }
+    }
+}
+
+/// Keeps the cause, and whether it is damage. An `io::Error` cannot be cloned.
+fn repeated(error: &LogError) -> LogError {
+    match error {
+        LogError::Append(error) => error.clone().into(),
+        LogError::Write(error) => error.clone().into(),
+        LogError::Read(error) => error.clone().into(),
+        LogError::Repair(error) => error.clone().into(),
+        LogError::NotNoted { cause, .. } => repeated(cause),
+        LogError::InvalidContent(what) => LogError::InvalidContent(what.clone()),
+        // These occur only before a replica exists.
+        LogError::Create(_) | LogError::Open(_) => wal::WalError::Stopped.into(),
     }
 }

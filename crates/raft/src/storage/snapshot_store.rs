@@ -83,9 +83,9 @@ fn part_index(name: &str) -> Option<Index> {
     u64::from_str_radix(index, 16).ok().map(Index)
 }
 
-/// Whether a file with this name could be a snapshot, or a part of one.
+/// Whether this is the name of a snapshot, or of one that is being written or received.
 pub(super) fn is_snapshot_name(name: &str) -> bool {
-    [".own", ".received", ".part", ".writing"].iter().any(|extension| name.ends_with(extension))
+    Stored::parse(name).is_some() || part_index(name).is_some() || name == NEXT
 }
 
 /// Checks that a restored state machine is at the last entry of its snapshot.
@@ -183,23 +183,30 @@ impl SnapshotStore {
         point: &SnapshotPoint,
         image: M::Image,
     ) -> Result<SnapshotId, SnapshotError> {
-        let id = self.write_with(point, M::state_version(&image), |out| M::write(image, out))?;
+        let version = M::state_version(&image);
+        self.write_tested(point, version, |out| M::write(image, out), || self.test_next::<M>())
+    }
+
+    /// Restores the new snapshot before it gets its name, so that no start finds an unusable one.
+    fn test_next<M: StateMachine>(&self) -> io::Result<()> {
         if !M::TEST_SNAPSHOTS {
-            return Ok(id);
+            return Ok(());
         }
-        let stored = Stored { position: point.position, origin: Origin::Own };
-        let what = match self.restore::<M>(stored) {
-            Ok(_) => return Ok(id),
-            Err(SnapshotError::Damaged { what, .. }) => what,
-            Err(SnapshotError::Version { version, .. }) => {
-                format!("its state version {version} exceeds StateMachine::STATE_VERSION_MAX")
+        let restore = || -> io::Result<()> {
+            let file = self.disk.open(NEXT)?;
+            let mut reader =
+                StateReader::open(file.as_ref(), NEXT, &self.stop).map_err(io::Error::other)?;
+            if reader.state_version() > M::STATE_VERSION_MAX {
+                return Err(io::Error::other("its state version exceeds STATE_VERSION_MAX"));
             }
-            Err(error) => return Err(error),
+            let machine = M::restore(&mut reader)?;
+            check_applied(&machine, reader.finish()?.id.position.index)
         };
-        // If the file stays, the next start skips it in the same way.
-        let _ = self.remove_if_there(&stored.name());
-        let cause = format!("the new snapshot cannot be restored, so the log is kept: {what}");
-        Err(self.write_error(&stored.name(), io::Error::other(cause)))
+        restore().map_err(|error| {
+            io::Error::other(format!(
+                "cannot restore the new snapshot, so the log is kept: {error}"
+            ))
+        })
     }
 
     /// Like [`write`](Self::write), for a state of this version that `state` writes.
@@ -209,8 +216,18 @@ impl SnapshotStore {
         version: u16,
         state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<SnapshotId, SnapshotError> {
+        self.write_tested(point, version, state, || Ok(()))
+    }
+
+    fn write_tested(
+        &self,
+        point: &SnapshotPoint,
+        version: u16,
+        state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+        test: impl FnOnce() -> io::Result<()>,
+    ) -> Result<SnapshotId, SnapshotError> {
         let stored = Stored { position: point.position, origin: Origin::Own };
-        let id = self.write_next(point, version, state, stored);
+        let id = self.write_next(point, version, state, test, stored);
         let id = id.map_err(|source| self.write_error(NEXT, source))?;
         let found = self.verify(stored)?;
         match found == id {
@@ -228,11 +245,13 @@ impl SnapshotStore {
         point: &SnapshotPoint,
         version: u16,
         state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+        test: impl FnOnce() -> io::Result<()>,
         stored: Stored,
     ) -> io::Result<SnapshotId> {
         let _turn = self.reserved.lock();
         let (file, reserved) = self.open_reserved()?;
         let written = self.write_file(file, point, version, state).and_then(|id| {
+            test()?;
             self.publish(NEXT, stored)?;
             Ok(id)
         });

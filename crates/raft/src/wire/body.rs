@@ -1,6 +1,6 @@
 //! The serialized form of Raft's messages, for [`Packet`](super::Packet) and for transports with
 //! their own framing. The types borrow payloads, so that encoding and decoding copy them at most
-//! once. Decoding does not verify payload checksums: the replica does.
+//! once. Decoding verifies no checksums: the replica verifies entries, and whole snapshots.
 
 #![allow(missing_docs, reason = "the variants and fields mirror those of the messages")]
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::ops::Range;
+use std::os::unix::process::parent_id;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -30,7 +31,7 @@ fn lines(output: impl Read + Send + 'static) -> Receiver<String> {
 impl Process {
     fn start(directory: &Path, number: usize) -> Process {
         let [_, x, y, z] = std::process::id().to_be_bytes();
-        let servers = (0..3).map(|n| format!("s{n}=127.{}.{y}.{z}:{}", x | 128, 7000 + n));
+        let servers = (0..3).map(|n| format!("s{n}=127.{}.{y}.{z}:{}", x | 128, 17_000 + n));
         let data = directory.join(number.to_string()).display().to_string();
         let arguments: Vec<_> = [format!("s{number}"), data].into_iter().chain(servers).collect();
         let mut child = Command::new(std::env::current_exe().unwrap())
@@ -110,6 +111,20 @@ fn commit(cluster: &mut [Option<Process>], mut requests: BTreeSet<String>) -> us
     }
 }
 
+/// A child must not outlive a test that is killed.
+fn exit_with_parent() {
+    let parent = parent_id();
+    while parent_id() == parent {
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    std::process::exit(1);
+}
+
+/// The first entry of the log, if this event reports a snapshot.
+fn log_start(event: String) -> Option<u64> {
+    event.split_once("log_from: Index(")?.1.split_once(')')?.0.parse().ok()
+}
+
 fn transfers(ids: Range<u32>) -> BTreeSet<String> {
     ids.map(|id| format!("transfer t{id} ana bo 1")).collect()
 }
@@ -118,38 +133,43 @@ fn transfers(ids: Range<u32>) -> BTreeSet<String> {
 fn the_ledger_keeps_acknowledged_transactions_after_kill_9() {
     if let Ok(arguments) = std::env::var(ARGUMENTS) {
         let arguments: Vec<String> = arguments.lines().map(str::to_owned).collect();
+        std::thread::spawn(exit_with_parent);
         return crate::ledger::serve(&arguments).unwrap();
     }
     let directory = tempfile::tempdir().unwrap();
     let start = |number| Some(Process::start(directory.path(), number));
     let mut cluster = [0, 1, 2].map(start);
-    let leader = commit(&mut cluster, ["deposit d ana 10000".to_owned()].into());
+    let leader = commit(&mut cluster, ["deposit d ana 1000000000".to_owned()].into());
 
     // The leader is killed with transfers in flight. Their retries must count once.
     let mut process = cluster[leader].take().unwrap();
     transfers(0..200).iter().for_each(|request| process.send(request));
     process.receive(&transfers(0..200));
     drop(process);
-    let mut acknowledged = 0;
-    let mut has_compacted = [false; 3];
-    while has_compacted.iter().filter(|it| **it).count() < 2 {
+
+    // The other two continue until both have compacted the entries that it lacks.
+    let (mut acknowledged, mut log_starts) = (0, [0; 3]);
+    let deadline = Instant::now() + TIMEOUT;
+    while log_starts.iter().filter(|start| **start > 1000).count() < 2 {
         commit(&mut cluster, transfers(acknowledged..acknowledged + 200));
         acknowledged += 200;
+        assert!(Instant::now() < deadline, "the logs start at {log_starts:?}");
         for (number, process) in cluster.iter().enumerate() {
-            let mut events = process.iter().flat_map(|process| process.events.try_iter());
-            let is_compaction = |event: &String| event.starts_with("Written");
-            has_compacted[number] |= acknowledged > 600 && events.any(|it| is_compaction(&it));
+            let events = process.iter().flat_map(|process| process.events.try_iter());
+            log_starts[number] = events.filter_map(log_start).last().unwrap_or(log_starts[number]);
         }
     }
 
     let mut process = start(leader).unwrap();
     assert_eq!(process.balance("bo"), acknowledged);
+    let mut events = std::iter::from_fn(|| process.events.recv_timeout(TIMEOUT).ok());
+    assert!(events.any(|event| event.starts_with("Received")), "it needs a snapshot");
     cluster[leader] = Some(process);
 
     cluster.fill_with(|| None);
     let mut cluster = [0, 1, 2].map(start);
     for process in cluster.iter_mut().flatten() {
         assert_eq!(process.balance("bo"), acknowledged);
-        assert_eq!(process.balance("ana"), 10_000 - acknowledged);
+        assert_eq!(process.balance("ana"), 1_000_000_000 - acknowledged);
     }
 }

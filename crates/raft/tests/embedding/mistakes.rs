@@ -172,6 +172,7 @@ fn a_used_log_with_an_outdated_identity_is_left_unchanged() {
     let before = contents(&disk);
     assert!(data_dir.create_cluster(cluster(3), &options()).unwrap_err().is_damage());
     assert!(data_dir.join(cluster(3), &options()).unwrap_err().is_damage());
+    assert!(data_dir.agree(cluster(3)).unwrap_err().is_damage());
     assert!(contents(&disk) == before);
 }
 
@@ -180,10 +181,10 @@ fn a_bootstrap_keeps_files_that_it_did_not_create() {
     let disk = SimDisk::new();
     let mut data_dir = open(disk.disk());
     for directory in ["log", "snapshots"] {
-        disk.disk().subdirectory(directory).unwrap().create("notes.txt").unwrap();
+        disk.disk().subdirectory(directory).unwrap().create("notes.part").unwrap();
     }
     data_dir.create_cluster(cluster(1), &options()).unwrap();
-    assert_eq!(disk.files().iter().filter(|file| file.ends_with("notes.txt")).count(), 2);
+    assert_eq!(disk.files().iter().filter(|file| file.ends_with("notes.part")).count(), 2);
 }
 
 #[test]

@@ -16,12 +16,12 @@ impl DataDir {
     /// Records durably that this server agrees to bootstrap `initial_cluster` and no other cluster.
     ///
     /// # Errors
-    /// The disk failed, or the server has already agreed to a cluster or belongs to one; see
-    /// [`DataDirError::is_already_initialized`].
+    /// As for [`create_cluster`](Self::create_cluster), and if the server has already agreed.
     pub fn agree(&mut self, initial_cluster: InitialCluster) -> Result<(), DataDirError> {
         if self.identity().stage != Stage::New {
             return Err(self.already_initialized());
         }
+        self.find_unused_log()?;
         write_initial_cluster(self.active_dir.as_ref(), &initial_cluster)?;
         self.identity.set_stage(Stage::Agreed(initial_cluster.cluster_id()))?;
         self.initial_cluster = Some(initial_cluster);
@@ -85,19 +85,30 @@ impl DataDir {
         DataDirError::already_initialized(self.path(""), cluster, self.is_founded())
     }
 
+    /// The log that a crash left during its creation, if any. The identity has no log yet, so a log
+    /// that was used shows that the identity is an old copy.
+    fn find_unused_log(&self) -> Result<Option<wal::Summary>, DataDirError> {
+        let (log, path) = (self.log_disk()?, self.path(LOG));
+        let io = |source| DataDirError::Io { path: path.clone(), source };
+        if !wal::Wal::exists(log.as_ref()).map_err(io)? {
+            return Ok(None);
+        }
+        let summary = wal::Inspector::open(log).and_then(|inspector| inspector.summarize());
+        let summary = summary.map_err(LogError::from)?;
+        if LogStore::was_used(&summary)? {
+            let what = "a log exists, but the identity file records that none was created".into();
+            return Err(DataDirError::LostHistory { path, what });
+        }
+        Ok(Some(summary))
+    }
+
     /// Prepares a directory whose identity has no log yet, and returns the log's directory. Removes
     /// an unused log that a crash left, and snapshots, which the next start would load. Files with
     /// other names belong to the user and stay.
     fn clear_leftovers(&self) -> Result<Arc<dyn Disk>, DataDirError> {
         let (log, snapshots) = (self.log_disk()?, self.snapshot_disk()?);
         let io = |name| move |source| DataDirError::Io { path: self.path(name), source };
-        if wal::Wal::exists(log.as_ref()).map_err(io(LOG))? {
-            let inspector = wal::Inspector::open(Arc::clone(&log)).map_err(LogError::from)?;
-            let summary = inspector.summarize().map_err(LogError::from)?;
-            if LogStore::was_used(&summary)? {
-                let what = "a log exists, but the identity file records that none was created";
-                return Err(DataDirError::LostHistory { path: self.path(LOG), what: what.into() });
-            }
+        if let Some(summary) = self.find_unused_log()? {
             let is_segment =
                 |name: &str| summary.segments.iter().any(|segment| segment.path == log.path(name));
             remove_matching(log.as_ref(), is_segment).map_err(io(LOG))?;
