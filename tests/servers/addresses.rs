@@ -1,11 +1,11 @@
 //! Where servers listen and where others reach them: behind relays, under a name with several
 //! addresses, and what is said of an address that is none.
 
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use verify::cluster::{Cluster, EventStream, Settings, clean_command, run};
+use verify::cluster::{Cluster, EventStream, Listener, Settings, clean_command, run};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(30);
@@ -50,19 +50,14 @@ fn localhost() -> Vec<SocketAddr> {
     let first = 20_000 + u16::try_from(std::process::id() % 10_000).unwrap();
     let is_free = |port: &u16| {
         let addresses: Vec<SocketAddr> = ("localhost", *port).to_socket_addrs().unwrap().collect();
-        addresses.iter().all(|it| match TcpListener::bind(it) {
+        addresses.iter().all(|it| match Listener::bind(it) {
             Ok(_) => true,
             Err(error) => error.kind() != std::io::ErrorKind::AddrInUse,
         })
     };
     let port = (first..first + 100).find(is_free).expect("a free port");
     let addresses = ("localhost", port).to_socket_addrs().unwrap();
-    let is_own = |it: &SocketAddr| match TcpListener::bind(it) {
-        Ok(_) => true,
-        // What `is_free` had opened, a process inherits that another test starts at this moment.
-        Err(error) => error.kind() == std::io::ErrorKind::AddrInUse,
-    };
-    addresses.filter(is_own).collect()
+    addresses.filter(|it| Listener::bind(it).is_ok()).collect()
 }
 
 #[test]

@@ -2,11 +2,12 @@
 //! do, nothing is lost, and no server falls over.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use verify::cluster::{Cluster, Run, clean_command, config_text, eventually, free_addresses, run};
+use verify::cluster::{
+    Cluster, Listener, Run, clean_command, config_text, eventually, free_addresses, run,
+};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 
@@ -89,7 +90,7 @@ fn without_any_configuration_only_s1_can_be_served() {
 fn a_port_in_use_is_named_and_costs_nothing() {
     let mut cluster = stopped_cluster();
     let address = cluster.server("s1").address();
-    let taken = TcpListener::bind(address).unwrap();
+    let taken = Listener::bind(address).unwrap();
     let run = serve("s1", cluster.config(), &[]).expect_code(1);
     assert!(run.stderr.contains(&address.to_string()), "{}", run.stderr);
     assert!(run.stderr.to_lowercase().contains("in use"), "{}", run.stderr);

@@ -12,6 +12,7 @@ use kvstore::server::{self, Event, Exposure, ServeOptions};
 use kvstore::testing::Cluster;
 use kvstore::{Client, Error, ErrorKind, Fence, Op, RequestId, Revision};
 use tokio::runtime::{Builder, Runtime};
+use verify::cluster::{Listener, eventually};
 
 const LIMIT: Duration = Duration::from_secs(30);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -95,7 +96,7 @@ fn what_makes_no_sense_is_refused_at_once() {
 
 #[tokio::test]
 async fn without_a_server_a_client_may_fail_fast() {
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let nobody = Listener::bind("127.0.0.1:0").unwrap().address();
     let kv = Client::builder().endpoints([nobody.to_string()]).timeout(LIMIT).fail_fast();
     let kv = kv.build().unwrap();
     let begun = Instant::now();
@@ -385,6 +386,26 @@ async fn a_test_kills_the_leader_and_starts_it_again() {
         assert_eq!(cluster.running().count(), 3);
     }
     assert_eq!(kind(cluster.kill("s4").map(drop)), ErrorKind::Usage);
+}
+
+/// A child process has a copy of the server's socket in the same way, until its `exec`.
+#[test]
+fn a_restart_waits_for_a_port_that_is_still_open() {
+    let mut cluster = Cluster::start(2).unwrap();
+    cluster.client().set("a", "1").wait().unwrap();
+    ["s1", "s2"].into_iter().for_each(|id| cluster.kill(id).unwrap());
+    let listen = |address| eventually("a free port", LIMIT, || Listener::bind(address).ok());
+    let endpoints = cluster.endpoints();
+    let open: Vec<Listener> = endpoints.split(',').map(listen).collect();
+    let closing = std::thread::spawn(move || {
+        for listener in open {
+            std::thread::sleep(Duration::from_millis(200));
+            drop(listener);
+        }
+    });
+    cluster.restart().unwrap();
+    closing.join().unwrap();
+    assert!(cluster.client().get("a").wait().unwrap().is_some());
 }
 
 #[test]

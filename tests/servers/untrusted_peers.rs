@@ -3,7 +3,7 @@
 //! program, or of a copy of a server, for as long as it runs.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddrV4, TcpListener, TcpStream};
+use std::net::{SocketAddrV4, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,7 +17,7 @@ use kvstore::wire::handshake::{Epoch, PeerHello, Refused, Timing, VersionRange, 
 use kvstore::wire::peer::Recipient;
 use kvstore::wire::{Answer, ClusterClaim, Hello, RefusedReason, Role, forward};
 use raft::node::{Boot, Incarnation};
-use verify::cluster::{Cluster, Raw, Settings, eventually};
+use verify::cluster::{Cluster, Listener, Raw, Settings, eventually};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(20);
@@ -163,54 +163,17 @@ fn a_name_that_no_server_can_have_is_told_to_nobody() {
     assert!(!told.iter().any(|line| line.contains("another cluster")), "{told:?}");
 }
 
-/// Another program that listens at an address, until dropped.
-struct OtherProgram {
-    address: SocketAddrV4,
-    stop: Arc<AtomicBool>,
-    thread: Option<std::thread::JoinHandle<()>>,
-}
-
-impl OtherProgram {
-    /// One that answers everybody that its directory is an older copy.
-    fn liar(address: SocketAddrV4) -> OtherProgram {
-        let mut answer = BytesMut::new();
-        let seen = Epoch { boot: 99, nonce: 1, term: 1 };
-        let refused = Refused::new(RefusedReason::RolledBack { seen }, "start 99 of you was seen");
-        frame::encode(&mut answer, 0, &refused, HANDSHAKE_FRAME_BYTES_MAX).unwrap();
-        OtherProgram::start(address, move |socket| {
-            let _ = socket.read(&mut [0; 256]);
-            let _ = socket.write_all(&answer);
-        })
-    }
-
-    fn start(
-        address: SocketAddrV4,
-        serve: impl Fn(&mut TcpStream) + Send + 'static,
-    ) -> OtherProgram {
-        let listener = TcpListener::bind(address).unwrap();
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
-        let thread = std::thread::spawn(move || {
-            for mut socket in listener.incoming().map_while(Result::ok) {
-                if stopped.load(Ordering::Relaxed) {
-                    break;
-                }
-                serve(&mut socket);
-            }
-        });
-        OtherProgram { address, stop, thread: Some(thread) }
-    }
-}
-
-impl Drop for OtherProgram {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        // It waits for somebody to come.
-        drop(TcpStream::connect(self.address));
-        if let Some(thread) = self.thread.take() {
-            thread.join().unwrap();
-        }
-    }
+/// Another program that tells every server that its directory is an older copy, until dropped.
+fn start_liar(address: SocketAddrV4) -> Listener {
+    let mut answer = BytesMut::new();
+    let seen = Epoch { boot: 99, nonce: 1, term: 1 };
+    let refused = Refused::new(RefusedReason::RolledBack { seen }, "start 99 of you was seen");
+    frame::encode(&mut answer, 0, &refused, HANDSHAKE_FRAME_BYTES_MAX).unwrap();
+    let lie = move |mut socket: TcpStream| {
+        let _ = socket.read(&mut [0; 256]);
+        let _ = socket.write_all(&answer);
+    };
+    Listener::serve(address, lie).unwrap()
 }
 
 fn note(data: &Path, name: &str) -> bool {
@@ -224,7 +187,7 @@ fn one_voice_stops_a_server_and_does_not_cost_its_life() {
     cluster.wait_until_level(LIMIT);
     let [accused, liar] = ["s1", "s2"];
     cluster.server_mut(liar).stop();
-    let lying = OtherProgram::liar(cluster.server(liar).address());
+    let lying = start_liar(cluster.server(liar).address());
     assert_eq!(cluster.server_mut(accused).wait().code(), Some(10), "it does not go on");
     let data = cluster.server(accused).data().to_owned();
     assert!(note(&data, "accused") && !note(&data, "lost-history"));
@@ -302,21 +265,21 @@ fn another_program_in_the_place_of_a_server_is_named_until_that_server_runs() {
     let address = cluster.server("s3").address();
     let first = cluster.server("s1").address();
     let warnings = |cluster: &Cluster| cluster.kvctl_at(first, &["status"]).stderr;
-    let speaks_first = |socket: &mut TcpStream| {
+    let speaks_first = |mut socket: TcpStream| {
         let _ = socket.write_all(b"SSH-2.0-OpenSSH_9.2\r\n");
         let _ = socket.read(&mut [0; 256]);
     };
     // It waits for the end of a line, and a handshake has none.
-    let reads_lines = |socket: &mut TcpStream| {
+    let reads_lines = |mut socket: TcpStream| {
         let _ = socket.read_to_end(&mut Vec::new());
         let _ = socket.write_all(b"HTTP/1.0 400 Bad Request\r\n\r\n");
     };
     cluster.start("s1");
     cluster.start("s2");
     let mut named = Vec::new();
-    let programs: [fn(&mut TcpStream); 2] = [speaks_first, reads_lines];
+    let programs: [fn(TcpStream); 2] = [speaks_first, reads_lines];
     for (serve, name) in programs.into_iter().zip(["an SSH server", "an HTTP server"]) {
-        let program = OtherProgram::start(address, serve);
+        let program = Listener::serve(address, serve).unwrap();
         let text = format!("{name} responds at {address}, where s3 should listen");
         cluster.server("s1").events().wait_for(&text, LIMIT, |event| {
             event["event"] == "warning" && event["text"].to_string().contains(&text)

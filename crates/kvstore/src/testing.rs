@@ -21,7 +21,7 @@ use std::io;
 use std::net::TcpListener;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raft::node;
 use tempfile::TempDir;
@@ -34,6 +34,13 @@ use crate::{Client, Error};
 
 /// How often other ports are tried, should a program take one before its server does.
 const STARTS_MAX: u32 = 5;
+
+/// How long a restart waits for the port of a killed server. A child process that another thread is
+/// starting has a copy of the server's socket until its `exec`.
+const PORT_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The pause between two attempts to take that port.
+const PORT_RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// The longest wait for a server to listen, for a leader, and for the answer to a call.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -89,8 +96,8 @@ struct ClusterState {
     handles: BTreeMap<String, Handle>,
     /// Who leads, and in which term.
     leader: Option<(u64, String)>,
-    /// A server that did not start, and why.
-    failed: Option<(String, ServeError)>,
+    /// The servers that did not start, and why.
+    failed: BTreeMap<String, ServeError>,
 }
 
 impl ClusterState {
@@ -259,6 +266,7 @@ impl Cluster {
         let running = running.ok_or_else(|| Error::usage(format!("server {id} is not running")))?;
         drop(running);
         let mut state = self.events.state();
+        state.failed.remove(id);
         state.listening.retain(|listening| listening != id);
         state.forget_leader(id);
         Ok(())
@@ -269,10 +277,19 @@ impl Cluster {
     /// # Errors
     /// One does not start.
     pub fn restart(&mut self) -> Result<(), Error> {
-        self.start_all().map_err(|error| match error {
-            StartError::PortTaken => Error::unexpected("another program has taken the port"),
-            StartError::Other(error) => error,
-        })
+        let deadline = Instant::now() + PORT_WAIT_MAX;
+        loop {
+            match self.start_all() {
+                Err(StartError::PortTaken) if Instant::now() < deadline => {
+                    thread::sleep(PORT_RETRY_PAUSE);
+                }
+                Err(StartError::PortTaken) => {
+                    return Err(Error::unexpected("another program has taken the port"));
+                }
+                Err(StartError::Other(error)) => return Err(error),
+                Ok(()) => return Ok(()),
+            }
+        }
     }
 
     /// The ids of the servers that run.
@@ -296,18 +313,18 @@ impl Cluster {
             let launch = Launch { io_threads: self.io_threads, ..options.into() };
             server.running = Some(run(launch, &self.events)?);
         }
-        let count = self.servers.len();
         let failed = self.events.wait_for("a server to start listening", |state| {
-            let failed = state.failed.take();
-            (failed.is_some() || state.listening.len() == count).then_some(failed)
+            let is_settled = |it: &TestServer| {
+                state.listening.contains(&it.id) || state.failed.contains_key(&it.id)
+            };
+            self.servers.iter().all(is_settled).then(|| std::mem::take(&mut state.failed))
         });
+        let mut failed = failed.map_err(StartError::Other)?;
         // One that did not start can be started again.
-        for server in &mut self.servers {
-            let has_ended =
-                |it: &mut Running| it.thread.as_ref().is_none_or(JoinHandle::is_finished);
-            server.running.take_if(has_ended);
+        for id in failed.keys() {
+            self.kill(id).map_err(StartError::Other)?;
         }
-        match failed.map_err(StartError::Other)? {
+        match failed.pop_first() {
             None => Ok(()),
             Some((_, ServeError::Listen { source, .. }))
                 if source.kind() == io::ErrorKind::AddrInUse =>
@@ -342,7 +359,7 @@ fn run(mut launch: Launch, events: &Arc<ServerEvents>) -> Result<Running, StartE
         let (noted, server) = (Arc::clone(&events), id.clone());
         let sink = Arc::new(move |event: &Event| noted.note_event(&server, event));
         if let Err(error) = server::serve_until_killed(launch, sink, killed) {
-            events.note(|state| state.failed = Some((id, error)));
+            events.note(|state| drop(state.failed.insert(id, error)));
         }
     };
     let thread = thread::Builder::new().name("kvstore-test".to_owned()).spawn(serve);

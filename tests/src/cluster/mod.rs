@@ -7,6 +7,7 @@
 mod address;
 mod demo;
 mod event_stream;
+mod listener;
 mod proxy;
 mod raw;
 mod run;
@@ -28,6 +29,7 @@ use tempfile::TempDir;
 pub use address::{Reserved, free_addresses};
 pub use demo::DemoAtTerminal;
 pub use event_stream::EventStream;
+pub use listener::Listener;
 pub use proxy::Proxy;
 pub use raw::Raw;
 pub use run::{Run, clean_command, run};

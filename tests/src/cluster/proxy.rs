@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, SocketAddrV4, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::net::{Shutdown, SocketAddrV4, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
@@ -13,16 +13,18 @@ use bytes::BytesMut;
 use kvstore::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX, Message};
 use kvstore::wire::{Hello, Role};
 
+use super::listener::Listener;
+
 /// A relay from one address to another, for as long as it is kept.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddrV4,
     shared: Arc<Shared>,
+    _listener: Listener,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
-    ended: AtomicBool,
     state: Mutex<State>,
     snapshot_bytes: AtomicU64,
 }
@@ -81,20 +83,14 @@ impl Proxy {
     /// # Panics
     /// If the address is taken.
     pub(super) fn start(address: SocketAddrV4, server: SocketAddrV4) -> Proxy {
-        let listener = TcpListener::bind(address).expect("an address of the cluster's own");
         let shared = Arc::new(Shared::default());
         let accepting = Arc::clone(&shared);
-        thread::spawn(move || {
-            for client in listener.incoming().map_while(Result::ok) {
-                if accepting.ended.load(Ordering::Relaxed) {
-                    return;
-                }
-                let relayed = Arc::clone(&accepting);
-                // However a connection ends, both sides see its end.
-                thread::spawn(move || relay(client, server, &relayed));
-            }
+        let listener = Listener::serve(address, move |client| {
+            let relayed = Arc::clone(&accepting);
+            // However a connection ends, both sides see its end.
+            thread::spawn(move || relay(client, server, &relayed));
         });
-        Proxy { address, shared }
+        Proxy { address, shared, _listener: listener.expect("an address of the cluster's own") }
     }
 
     /// Where others reach the server.
@@ -122,10 +118,7 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.shared.ended.store(true, Ordering::Relaxed);
         self.shared.state().cut(|_| true);
-        // Wakes the thread that accepts, so that it sees the end.
-        let _ = TcpStream::connect(self.address);
     }
 }
 
