@@ -39,7 +39,8 @@ struct Sample {
 /// The bursts of the last grace period.
 #[derive(Debug, Default)]
 pub(super) struct BurstAllowance {
-    revision: Option<Revision>,
+    /// The revision and the recorded bytes of the store when it was last observed.
+    observed: Option<(Revision, u64)>,
     /// The latest sample, and the one since which the store has shrunk.
     samples: Option<(Sample, Sample)>,
     bursts: VecDeque<Bursts>,
@@ -49,9 +50,15 @@ impl BurstAllowance {
     /// Call this before each turn.
     #[inline]
     pub(super) fn observe(&mut self, store: &Store, config: &HistoryConfig, now: Duration) {
-        if self.revision.replace(store.revision()) != Some(store.revision()) {
-            self.observe_change(store, config, now);
+        let present = (store.revision(), store.history_bytes_recorded().unwrap_or(0));
+        match self.observed.replace(present) {
+            Some(last) if last == present => return,
+            // A store loaded from a snapshot counts its bytes anew, and may have the same revision.
+            // Earlier samples cannot be compared with it, as after a restart.
+            Some((_, last_bytes)) if last_bytes > present.1 => self.samples = None,
+            _ => {}
         }
+        self.observe_change(store, config, now);
     }
 
     fn observe_change(&mut self, store: &Store, config: &HistoryConfig, now: Duration) {
@@ -111,6 +118,8 @@ impl BurstAllowance {
 
 #[cfg(test)]
 mod tests {
+    use raft::StateMachine;
+
     use super::*;
     use crate::store::command::Command;
     use crate::store::{Action, Condition, FeatureLevel, Operation, StoreLimits};
@@ -133,6 +142,10 @@ mod tests {
         fn apply(&mut self, operation: Operation<'_>) {
             let command = Command { session: None, operation }.to_bytes();
             self.store.apply(self.store.applied() + 1, &command).unwrap();
+            self.observe();
+        }
+
+        fn observe(&mut self) {
             self.now += Duration::from_micros(100);
             let config = HistoryConfig { bytes_max: LIMIT, ..HistoryConfig::default() };
             self.allowance.observe(&self.store, &config, self.now);
@@ -154,6 +167,16 @@ mod tests {
                 self.apply(Operation::DeletePrefix { prefix: prefix.as_bytes() });
             }
             self.store.history_bytes_recorded().unwrap() - before
+        }
+
+        /// Compacts the history, and replaces the store by its own snapshot.
+        fn install_snapshot(&mut self) {
+            let compact = Action::CompactThrough(self.store.revision()).to_bytes(None);
+            self.store.apply(self.store.applied() + 1, &compact).unwrap();
+            let mut bytes = Vec::new();
+            <Store as StateMachine>::write(self.store.clone(), &mut bytes).unwrap();
+            self.store = <Store as StateMachine>::restore(&mut &bytes[..]).unwrap();
+            self.observe();
         }
 
         fn bytes_after(&mut self, seconds: u64) -> u64 {
@@ -179,6 +202,21 @@ mod tests {
         it.fill();
         let deleted = it.delete((0..100).map(|number| format!("b/{number:02}")));
         assert!((deleted - LIMIT / 2..=deleted).contains(&it.bytes_after(0)));
+    }
+
+    #[test]
+    fn deletes_count_in_full_after_a_snapshot_of_the_same_revision() {
+        let many = (0..100).map(|number| format!("b/{number:02}")).collect();
+        for prefixes in [vec!["b/".to_owned()], many] {
+            let mut it = Observed::new();
+            it.fill();
+            it.fill();
+            it.install_snapshot();
+            assert_eq!(it.bytes_after(0), 0);
+            let deleted = it.delete(prefixes);
+            let allowed = it.bytes_after(0);
+            assert!((deleted - LIMIT / 2..=deleted).contains(&allowed), "{allowed} of {deleted}");
+        }
     }
 
     #[test]
