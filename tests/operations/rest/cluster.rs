@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use verify::cluster::eventually;
 use verify::tidy::repository;
 
-use super::{get, get_failure, put, single};
-use crate::harness::{Gateway, LIMIT, configured, started};
+use super::{get, get_failure, put, request, single};
+use crate::harness::{Gateway, LIMIT, base64, configured, started};
 
 /// Polls `/v1/cluster` until it satisfies `holds`.
 fn overview(server: Gateway, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
@@ -81,6 +81,37 @@ fn a_server_that_waits_for_its_cluster_shows_itself() {
     let report = &member(&seen, "s1")["report"];
     assert_eq!((&report["role"], &report["log"]), (&json!("joining"), &json!([])));
     assert_eq!(get_failure(server, "/v1/cluster?local=maybe"), "400 usage");
+}
+
+#[test]
+fn a_server_that_has_not_applied_auth_enable_withholds_the_reports_of_others() {
+    let mut cluster = started(4, "");
+    let [ahead, behind] = ["s3", "s4"].map(|id| Gateway::of(cluster.server(id)));
+    cluster.server_mut("s4").stop();
+    cluster.kvctl_with_input(&["user", "add", "root"], b"secret\n").expect_code(0);
+    cluster.kvctl(&["user", "grant-role", "root", "root"]).expect_code(0);
+    cluster.kvctl(&["auth", "enable"]).expect_code(0);
+    eventually("s3 to require a login", LIMIT, || {
+        (ahead.get("/v1/cluster").0 == 401).then_some(())
+    });
+
+    // Two of four servers cannot elect a leader, so s4 never receives the entry that enables auth.
+    ["s1", "s2"].into_iter().for_each(|id| cluster.server_mut(id).kill());
+    let login = format!("Authorization: Basic {}\r\n", base64("root:secret"));
+    eventually("s3 to step down if it leads", LIMIT, || {
+        let (status, seen) = request(ahead, "GET", "/v1/cluster?local", &login, "");
+        (status == 200 && member(&seen, "s3")["report"]["role"] != "leader").then_some(())
+    });
+    cluster.start("s4");
+    eventually("the HTTP address", LIMIT, || std::net::TcpStream::connect(behind.address).ok());
+
+    // A member is `up` only if a recent report of it has arrived.
+    let seen = overview(behind, "a report of s3", |it| {
+        members(it).any(|it| it["id"] == "s3" && it["state"] == "up")
+    });
+    assert!(member(&seen, "s3")["report"].is_null(), "{seen}");
+    assert!(member(&seen, "s4")["report"].is_object(), "{seen}");
+    assert!(seen["events"].as_array().unwrap().iter().all(|it| it["server"] == "s4"), "{seen}");
 }
 
 fn files_under(directory: &Path) -> Vec<std::path::PathBuf> {
