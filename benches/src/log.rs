@@ -45,9 +45,10 @@ impl SyncedLog {
         Ok(SyncedLog { committer, directory, writers, payload })
     }
 
-    /// A reader of the log.
-    pub fn reader(&self) -> Reader {
-        self.committer.reader()
+    /// A reader of the log. Unlike [`Committer::reader`], it leaves no cost behind when it is
+    /// dropped, which would slow down the baseline.
+    pub fn reader(&self) -> Option<Reader> {
+        self.committer.with(|wal| wal.reader())
     }
 
     /// Lets all writers append for about `length`. Each computes the checksums of its payloads.

@@ -45,7 +45,7 @@ enum Load {
 
 const LOADS: [(Load, &str); 5] = [
     (Load::Nothing, "no reader"),
-    (Load::Rescan, "rescans the whole log"),
+    (Load::Rescan, "rescans from the start"),
     (Load::PollTail, "polls the tail"),
     (Load::WaitAtTail, "waits at the tail"),
     (Load::Spin, "busy loop without the log"),
@@ -69,7 +69,7 @@ impl Writers<'_> {
                 }
                 return Ok(0);
             }
-            _ => self.log.reader(),
+            _ => self.log.reader().ok_or("the committer has stopped")?,
         };
         let mut entries = reader.entries_from(reader.last_index() + 1);
         let mut count = 0;

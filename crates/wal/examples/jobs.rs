@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
-use wal::{Committer, Options};
+use wal::{Committer, LogEnd, Options};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -42,6 +42,14 @@ pub(crate) fn execute(command: &str, directory: &str) -> Result<()> {
     };
     // Small segments keep the queue at 2 MiB of disk space, and limit a job to 256 KiB.
     let queue = Committer::open(directory, Options::with_segment_bytes(1 << 20))?;
+    if let Some(recovery) = queue.recovery() {
+        if let LogEnd::Torn(tail) = &recovery.ending {
+            eprintln!("jobs: removed an incomplete write after job {}", tail.after.index);
+        }
+        for job in &recovery.lost {
+            eprintln!("jobs: job {} is corrupt", job.index);
+        }
+    }
     command(&queue)?;
     Ok(queue.stop()?.close()?)
 }

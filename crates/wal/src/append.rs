@@ -225,8 +225,9 @@ impl Wal {
 
     /// Drops the entries up to and including `through`.
     ///
-    /// Readers lose them at once. The files go after the next commit has made the new start
-    /// durable, by a job. With nothing to drop it takes the ticket of whatever was staged before.
+    /// [`read`](Wal::read) loses them at once, and a [`Reader`](crate::Reader) after the commit.
+    /// The files go after the next commit has made the new start durable, by a job. With nothing
+    /// to drop it takes the ticket of whatever was staged before.
     pub fn drop_prefix(&mut self, through: u64) -> Result<Ticket, WalError> {
         self.check_poison()?;
         if through <= self.start.index {

@@ -9,13 +9,15 @@ use std::collections::VecDeque;
 use std::io;
 use std::slice;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::thread::{self, Builder, JoinHandle};
 
 use crate::commit::Flush;
+use crate::entries::Reader;
 use crate::entry::{Append, Entry, Position, Ticket};
 use crate::error::{AppendError, Failure, WalError, WriteError};
 use crate::inbox::{Inbox, Reply, Request};
+use crate::open::Recovery;
 use crate::preallocate::Job;
 use crate::sync::{locked, wait};
 use crate::wal::Wal;
@@ -38,6 +40,9 @@ const NEAR_END_BYTES: u64 = 64 * 1024;
 pub struct Committer {
     pub(crate) shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
+    /// Kept so that short-lived readers do not copy the segment index again and again.
+    pub(crate) reader: OnceLock<Reader>,
+    pub(crate) recovery: Option<Recovery>,
 }
 
 #[derive(Debug)]
@@ -90,12 +95,14 @@ impl Shared {
     /// Lets `act` do something to the log, and wakes whoever waits for what came of it.
     ///
     /// Not only the committing thread makes tickets durable: staging commits in place when a batch
-    /// is full, and what cuts away everything staged leaves nothing to be written.
+    /// is full, and what cuts away everything staged leaves nothing to be written. Staging can also
+    /// create the next segment in place, and then no job reports it.
     pub(crate) fn act<T>(&self, state: &mut State, act: impl FnOnce(&mut Wal) -> T) -> Option<T> {
         let wal = state.wal.as_mut()?;
-        let before = (wal.durable_ticket(), wal.poison.is_some());
+        let awaited = |wal: &Wal| (wal.durable_ticket(), wal.poison.is_some(), wal.spare.is_some());
+        let before = awaited(wal);
         let result = act(wal);
-        if before != (wal.durable_ticket(), wal.poison.is_some()) {
+        if before != awaited(wal) {
             self.done.iter().for_each(Condvar::notify_all);
             self.made.notify_all();
         }
@@ -204,8 +211,9 @@ impl Shared {
         let batch = state.batch;
         state.batch = batch.saturating_add(1);
         state.writing = state.wal.as_ref().map(Wal::newest_ticket);
-        // Blocking appends fill the next batch during the flush. They must not starve the inbox.
-        if state.has_backlog {
+        // Blocking appends fill the next batch during the flush. The inbox goes first in every
+        // second batch, so neither can starve the other.
+        if state.has_backlog && batch.is_multiple_of(2) {
             self.admit(&mut state, 1);
         }
         drop(state);
@@ -238,13 +246,17 @@ impl Shared {
         state.has_backlog = left > 0 && self.inbox.len() > 0;
     }
 
-    /// Releases the mutex and completes the futures whose results are known.
-    fn reply(&self, mut state: MutexGuard<'_, State>) {
+    /// Releases the mutex, wakes the threads that wait for the `finished` batch, and completes the
+    /// futures whose results are known.
+    fn reply(&self, mut state: MutexGuard<'_, State>, finished: Option<u64>) {
         let durable = state.wal.as_ref().map(Wal::durable_ticket);
         let count = state.staged.partition_point(|(ticket, ..)| Some(*ticket) <= durable);
         let committed: Vec<_> = state.staged.drain(..count).collect();
         let rejected = std::mem::take(&mut state.rejected);
         drop(state);
+        if let Some(batch) = finished {
+            self.done(batch).notify_all();
+        }
         committed.into_iter().for_each(|(_, index, reply)| reply.send(Ok(index)));
         for (error, reply) in rejected {
             reply.send(Err(WriteError::rejected(&self.path, error)));
@@ -313,7 +325,12 @@ impl Committer {
             made: Condvar::new(),
         });
         let (jobs, orders) = channel();
-        let mut committer = Committer { shared: Arc::clone(&shared), threads: Vec::new() };
+        let mut committer = Committer {
+            shared: Arc::clone(&shared),
+            threads: Vec::new(),
+            reader: OnceLock::new(),
+            recovery: None,
+        };
         let maker = Arc::clone(&shared);
         let create = Builder::new().name("wal-segments".into()).spawn(move || {
             let _panic_guard = PanicGuard { shared: &maker };
@@ -417,7 +434,7 @@ struct ReplyGuard<'s> {
 impl Drop for ReplyGuard<'_> {
     fn drop(&mut self) {
         let Shared { path, inbox, .. } = self.shared;
-        self.shared.reply(self.shared.lock());
+        self.shared.reply(self.shared.lock(), None);
         let mut state = self.shared.lock();
         let poison = state.wal.as_ref().and_then(|wal| wal.poison.clone());
         let staged = std::mem::take(&mut state.staged);
@@ -450,7 +467,7 @@ fn commit_all(
             Some(Ok(None)) if state.is_stopping && !state.has_backlog => return,
             Some(Ok(None)) => {
                 state.is_idle = true;
-                shared.reply(state);
+                shared.reply(state, None);
                 shared.inbox.sleep();
                 continue;
             }
@@ -462,8 +479,7 @@ fn commit_all(
             }
         };
         let (state, batch, outcome) = shared.flush(state, flush);
-        shared.reply(state);
-        shared.done(batch).notify_all();
+        shared.reply(state, Some(batch));
         let is_over = outcome.is_err();
         observe(outcome);
         if is_over {

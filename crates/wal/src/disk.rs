@@ -24,6 +24,12 @@ pub trait Disk: Send + Sync + fmt::Debug {
         Ok(Vec::new())
     }
 
+    /// The names that neither [`list`](Disk::list) nor [`subdirectories`](Disk::subdirectories)
+    /// returns, such as symbolic links. Invalid UTF-8 is replaced, so they serve only for messages.
+    fn other_names(&self) -> io::Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Box<dyn File>>;
 

@@ -11,6 +11,7 @@ use crate::entries::Reader;
 use crate::entry::Entry;
 use crate::error::{Failure, OpenError, WalError, WriteError};
 use crate::inbox::AppendFuture;
+use crate::open::Recovery;
 use crate::options::Options;
 use crate::published::Published;
 use crate::real_disk::RealDisk;
@@ -18,14 +19,24 @@ use crate::wal::Wal;
 
 impl Committer {
     /// Opens the log in `directory` with [`Wal::open_or_create`], and starts a committer for it.
-    /// The directory and its parents are created if they are missing.
+    /// The directory and its parents are created if they are missing. A log with corrupt payloads
+    /// or a torn last batch opens: check [`recovery`](Committer::recovery).
     pub fn open(directory: impl AsRef<Path>, options: Options) -> Result<Committer, OpenError> {
         let path = directory.as_ref().display().to_string();
         options.validate()?;
         let disk = RealDisk::open(directory)
             .map_err(|error| Failure::new("open the log directory", &path, error))?;
-        let (wal, _) = Wal::open_or_create(disk, options)?;
-        Ok(Committer::new(wal).map_err(|error| Failure::new("start threads for", &path, error))?)
+        let (wal, recovery) = Wal::open_or_create(disk, options)?;
+        let mut committer =
+            Committer::new(wal).map_err(|error| Failure::new("start threads for", &path, error))?;
+        committer.recovery = recovery;
+        Ok(committer)
+    }
+
+    /// What [`open`](Committer::open) found in an existing log: corrupt payloads, and whether it
+    /// removed a torn last batch. `None` for a new log, or if the caller opened the [`Wal`].
+    pub fn recovery(&self) -> Option<&Recovery> {
+        self.recovery.as_ref()
     }
 
     /// Appends one entry, blocks until it is durable, and returns its index.
@@ -60,7 +71,7 @@ impl Committer {
     /// Removes the entries up to and including index `through`, and blocks until that is durable.
     ///
     /// The other entries keep their indexes, and no index is used again. A segment file is deleted
-    /// in the background after all its entries were removed.
+    /// in the background once it is full and a call has removed all its entries.
     pub fn drop_prefix_durable(&self, through: u64) -> Result<(), WriteError> {
         let path = &self.shared.path;
         let mut state = self.shared.lock();
@@ -77,9 +88,10 @@ impl Committer {
 
     /// Returns a handle that reads durable entries without blocking writers.
     ///
-    /// This call takes the writers' lock once. Keep the handle, and clone it for other threads.
+    /// Only the first call takes the writers' lock.
     pub fn reader(&self) -> Reader {
         let closed = || Reader { published: Arc::new(Published::closed(self.shared.path.clone())) };
-        self.shared.lock().wal.as_ref().map_or_else(closed, Wal::reader)
+        let first = || self.shared.lock().wal.as_ref().map_or_else(closed, Wal::reader);
+        self.reader.get_or_init(first).clone()
     }
 }

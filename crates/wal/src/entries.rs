@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::entry::Entry;
 use crate::error::{Failure, ReadError};
-use crate::index::{Location, Segment};
+use crate::index::{Location, Walked};
 use crate::published::{Published, RESET, Replaced};
 use crate::reader::{SegmentReader, scan_extents};
 use crate::wal::Wal;
@@ -89,8 +89,9 @@ pub struct Entries {
     next: u64,
     /// The entries from `next` on that were read ahead.
     buffer: std::vec::IntoIter<Entry>,
-    /// The segment that was read last. It remembers the batch at which reading continues.
-    segment: Option<Segment>,
+    /// The segment that was read last, and the batch at which reading continues. An idle iterator
+    /// keeps no file open.
+    walked: Option<(u64, Walked)>,
     error: Option<EntriesError>,
 }
 
@@ -143,7 +144,7 @@ pub enum EntriesError {
 impl Entries {
     fn new(reader: &Reader, replaced: Arc<Replaced>, next: u64) -> Entries {
         let (published, buffer) = (Arc::clone(&reader.published), Default::default());
-        Entries { published, replaced, next, buffer, segment: None, error: None }
+        Entries { published, replaced, next, buffer, walked: None, error: None }
     }
 
     /// The index of the entry that is returned next.
@@ -181,7 +182,7 @@ impl Entries {
         }
         self.advance().inspect_err(|error| {
             self.error = Some(error.clone());
-            (self.buffer, self.segment) = Default::default();
+            self.buffer = Default::default();
         })
     }
 
@@ -244,13 +245,13 @@ impl Entries {
             return Ok(());
         };
         let (begin, last) = stretch?;
-        if let Some(previous) = self.segment.take_if(|it| it.sequence == segment.sequence) {
-            segment.walked = previous.walked;
+        if let Some((_, walked)) = self.walked.take_if(|(last, _)| *last == segment.sequence) {
+            segment.walked = walked;
         }
         let through = last.min(self.next.saturating_add(BUFFER_ENTRIES_MAX - 1));
-        let reader =
-            SegmentReader { segment: self.segment.insert(segment), lost: &BTreeMap::new() };
+        let reader = SegmentReader { segment: &segment, lost: &BTreeMap::new() };
         self.buffer = reader.read(begin, self.next, through, BUFFER_BYTES_MAX)?.into_iter();
+        self.walked = Some((segment.sequence, segment.walked));
         Ok(())
     }
 }

@@ -5,6 +5,7 @@
 //! committing thread sleeps on this queue, stages the requests and completes the futures.
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Context, Poll, Waker};
@@ -56,7 +57,8 @@ impl Reply {
         let waker = state.waker.take();
         drop(state);
         if let Some(waker) = waker {
-            waker.wake();
+            // A panic in one task's waker must not leave the other futures pending forever.
+            let _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
         }
     }
 }
@@ -124,7 +126,8 @@ impl Inbox {
 /// index of the entry, once the entry is durable.
 ///
 /// It works with any executor and does not borrow the committer. Polling never waits for the disk
-/// or for space in a batch.
+/// or for space in a batch. The waker runs on the committing thread, so it must not block. As with
+/// the blocking append, another caller's truncation or reset can remove the entry at any time.
 ///
 /// # Cancellation
 ///

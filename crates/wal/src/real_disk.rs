@@ -128,6 +128,18 @@ impl Disk for RealDisk {
         directory_names(&self.path)
     }
 
+    fn other_names(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for item in fs::read_dir(&self.path)? {
+            let item = item?;
+            let (kind, name) = (item.file_type()?, item.file_name());
+            if !(kind.is_file() || kind.is_dir()) || name.to_str().is_none() {
+                names.push(name.to_string_lossy().into_owned());
+            }
+        }
+        Ok(names)
+    }
+
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
         let file = fs::OpenOptions::new().read(true).write(true).open(self.path.join(name))?;
         Ok(Box::new(RealFile::new(file)))

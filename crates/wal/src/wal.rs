@@ -163,10 +163,11 @@ impl Wal {
     /// Opens the log in a directory and verifies all its payloads, or creates a log if the
     /// directory is empty. The [`Recovery`] is `None` for a new log.
     ///
-    /// After a crash during creation, the next call creates the log again. A damaged log, or one
-    /// that is not [`Options::log_id`], fails as in [`open`](Wal::open). A directory that contains
+    /// After a crash during creation, the next call creates the log again. Damage is handled as in
+    /// [`open`](Wal::open): corrupt payloads and a torn last batch are reported in the `Recovery`,
+    /// and lost history is an error, as is another [`Options::log_id`]. A directory that contains
     /// other files but no log fails with an [`OpenError::Io`] of the kind
-    /// [`DirectoryNotEmpty`](io::ErrorKind::DirectoryNotEmpty). Neither is modified.
+    /// [`DirectoryNotEmpty`](io::ErrorKind::DirectoryNotEmpty). These errors modify no file.
     ///
     /// A log whose segments were all deleted looks like an empty directory. Use `open` if you know
     /// that the log must exist.
@@ -392,7 +393,8 @@ pub(crate) fn remove_temporaries(disk: &dyn Disk) -> Result<(), Failure> {
 /// A name in the directory that neither an interrupted [`Wal::create`] nor `mkfs` leaves behind.
 fn foreign_name(disk: &dyn Disk) -> io::Result<Option<String>> {
     let expected = [LOCK_NAME, &temporary_name(1, 0), "lost+found"];
-    let mut names = disk.list()?.into_iter().chain(disk.subdirectories()?);
+    let mut names =
+        disk.list()?.into_iter().chain(disk.subdirectories()?).chain(disk.other_names()?);
     Ok(names.find(|name| !expected.contains(&name.as_str())))
 }
 

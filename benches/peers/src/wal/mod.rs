@@ -148,7 +148,8 @@ fn print(
     };
     if let Work::Writers(_) = work {
         compare("p50", "us", Samples::p50_us)?;
-        // The median turn leaves out the creation of files, which `throughput` includes.
+        // The median turn leaves out the creation of files. `throughput` includes the part of it
+        // that falls into a turn.
         compare("median", "appends/s", Samples::rate)?;
     }
     match work {

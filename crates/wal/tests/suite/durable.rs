@@ -184,6 +184,24 @@ fn a_failed_sync_fails_the_append_in_flight_and_rejects_all_later_ones() {
 }
 
 #[test]
+fn a_waker_that_panics_does_not_affect_other_futures() {
+    struct Broken;
+    impl Wake for Broken {
+        fn wake(self: Arc<Self>) {
+            panic!("the executor has ended");
+        }
+    }
+    let (_, gate, wal) = gated_log();
+    let log = Committer::new(wal).unwrap();
+    gate.close();
+    let (mut first, second) = (log.append_durable_async("1"), log.append_durable_async("2"));
+    let waker = Waker::from(Arc::new(Broken));
+    assert!(pin!(&mut first).poll(&mut Context::from_waker(&waker)).is_pending());
+    gate.open();
+    assert_eq!((block_on(second).unwrap(), log.append_durable("3").unwrap()), (2, 3));
+}
+
+#[test]
 fn a_waker_may_drop_the_committer() {
     struct Task {
         _log: Committer,

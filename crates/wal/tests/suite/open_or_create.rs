@@ -63,6 +63,29 @@ fn a_directory_with_other_files_is_refused_and_not_modified() {
 }
 
 #[test]
+fn a_directory_of_symbolic_links_is_not_taken_for_empty() {
+    let directory = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink("elsewhere", directory.path().join("0000000000000007.wal")).unwrap();
+    let text = Committer::open(&directory, options(4096)).unwrap_err().to_string();
+    assert!(text.contains("0000000000000007.wal"), "{text}");
+}
+
+#[test]
+fn a_committer_reports_the_corrupt_payloads_of_the_log_that_it_opened() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = Committer::open(&directory, options(4096)).unwrap();
+    assert_eq!((log.recovery(), log.append_durable("payload").unwrap()), (None, 1));
+    log.stop().unwrap().close().unwrap();
+    let path = directory.path().join("0000000000000001.wal");
+    let mut bytes = fs::read(&path).unwrap();
+    let at = bytes.windows(7).position(|it| it == b"payload").unwrap();
+    bytes[at] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    let log = Committer::open(&directory, options(4096)).unwrap();
+    assert_eq!(log.recovery().unwrap().lost, [wal::Position::new(1, 0)]);
+}
+
+#[test]
 fn errors_name_the_path_and_the_option() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
