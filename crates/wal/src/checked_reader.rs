@@ -31,6 +31,9 @@ pub(crate) struct CheckedReader {
     buffer: Vec<u8>,
     begin: u64,
     filled: usize,
+    /// The reduced read-ahead after a failed one. It doubles with each successful read, so a bad
+    /// sector fails a logarithmic number of reads before the reader arrives there.
+    window: Option<u64>,
     /// Pieces that could not be read, by file and beginning; of those that begin alike the
     /// shortest, which is the first that can be found readable.
     refused: BTreeMap<(usize, u64), Refused>,
@@ -69,6 +72,31 @@ impl CheckedReader {
     /// read later, or a file could not be opened again.
     pub(crate) fn take_inconsistency(&mut self) -> Option<io::Error> {
         self.inconsistency.take()
+    }
+
+    /// Reads the pieces of a file that failed once more, so that a transient error shows as an
+    /// inconsistency.
+    pub(crate) fn retry_refused(&mut self, file: &Arc<dyn File>) {
+        let key = address(&**file);
+        let pieces = self.refused.range((key, 0)..=(key, u64::MAX));
+        let pieces: Vec<_> = pieces.map(|((_, begin), refused)| (*begin, refused.end)).collect();
+        for (begin, end) in pieces {
+            self.file = Some(Arc::clone(file));
+            if self.read(&**file, begin, end.saturating_sub(begin)).is_ok() {
+                self.note_read(&**file);
+            }
+        }
+    }
+
+    /// Fills `bytes` without read-ahead, and leaves the buffer as it is.
+    pub(crate) fn read_unbuffered(
+        &mut self,
+        file: &dyn File,
+        bytes: &mut [u8],
+        offset: u64,
+    ) -> io::Result<()> {
+        read_exact_at(file, bytes, offset)
+            .inspect_err(|error| self.note_refused(file, offset, bytes.len() as u64, error))
     }
 
     fn note_refused(&mut self, file: &dyn File, offset: u64, length: u64, error: &io::Error) {
@@ -135,11 +163,16 @@ impl CheckedReader {
     }
 
     fn fill(&mut self, file: &dyn File, end: u64, offset: u64, length: u64) -> io::Result<()> {
-        let ahead = length.max(READ_AHEAD_BYTES).min(end.saturating_sub(offset));
-        match self.read(file, offset, ahead) {
-            Err(_) if ahead > length => self.read(file, offset, length),
-            result => result,
-        }
+        let full = length.max(READ_AHEAD_BYTES).min(end.saturating_sub(offset));
+        // After an error the window is full again, so that the next read covers the failed piece.
+        let window = self.window.take();
+        let ahead = window.map_or(full, |window| window.max(length).min(full));
+        let window = match self.read(file, offset, ahead) {
+            Err(_) if full > length => self.read(file, offset, length).map(|()| Some(length)),
+            result => result.map(|()| window.map(|window| window.max(length))),
+        }?;
+        self.window = window.map(|it| it.saturating_mul(2)).filter(|it| *it < READ_AHEAD_BYTES);
+        Ok(())
     }
 
     fn read(&mut self, file: &dyn File, offset: u64, length: u64) -> io::Result<()> {

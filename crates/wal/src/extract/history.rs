@@ -10,7 +10,7 @@ use crate::batch::{ALIGNMENT, BatchHeader, Before};
 use crate::disk::Disk;
 use crate::entry::Metadata;
 use crate::error::Damage;
-use crate::extract::batches::Batch;
+use crate::extract::batches::{Batch, Slot};
 use crate::extract::holes::{Hole, OpenHole, Region};
 use crate::extract::report::{Cause, Certainty, Gap, Missing, Readable, Report};
 use crate::open::read_segments::Location;
@@ -51,7 +51,10 @@ struct Tail {
 /// Invariant: spans ascend in both index and location, and all their indexes are above `start`.
 #[derive(Debug)]
 pub(super) struct History {
-    floor: Option<u64>,
+    floor: u64,
+    /// Whether the log ended below the floor before the current batch. The batch's own truncation
+    /// or reset does not count, because it may be torn.
+    is_below_floor: bool,
     spans: VecDeque<Span>,
     /// Whether the next entry directly follows the last span on the disk.
     is_span_open: bool,
@@ -63,7 +66,7 @@ pub(super) struct History {
     hidden_prefix: Option<Location>,
     open_hole: OpenHole,
     holes: Vec<Hole>,
-    /// Damage that hides no record.
+    /// Gaps that hide no record.
     harmless: Vec<Gap>,
     /// Whether the batch that is being replayed was reconstructed.
     is_rebuilt: bool,
@@ -78,8 +81,10 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn new(floor: Option<u64>, torn: Option<Location>) -> History {
+        let floor = floor.unwrap_or(0);
         History {
             floor,
+            is_below_floor: floor > 0,
             spans: VecDeque::new(),
             is_span_open: false,
             start: 0,
@@ -142,14 +147,14 @@ impl History {
     }
 
     /// Adds an entry. `lost` is set if its payload is corrupt or unreadable.
-    pub(super) fn entry(&mut self, sequence: u64, batch: &Batch, index: u64, lost: Option<Gap>) {
+    pub(super) fn entry(&mut self, source: &Source, batch: &Batch, slot: &Slot, lost: Option<Gap>) {
+        let (sequence, index) = (source.sequence, slot.index);
         let cause = lost.as_ref().map(|gap| gap.cause);
         if cause == Some(Cause::Payload) {
             self.suspect_tear((sequence, batch.offset));
         }
         if self.tail.as_ref().is_some_and(|tail| index <= tail.after) {
-            self.harmless.extend(lost);
-            return;
+            return self.withhold(source, slot);
         }
         let open = self.spans.back_mut().filter(|span| {
             let is_alike = span.lost.as_ref().map(|gap| gap.cause) == cause;
@@ -167,6 +172,21 @@ impl History {
         self.is_span_open = true;
     }
 
+    /// Reports an entry of the torn tail that would replace an earlier entry.
+    fn withhold(&mut self, source: &Source, slot: &Slot) {
+        let end = slot.offset.saturating_add(u64::from(slot.row.length));
+        if let Some(Gap { segments, bytes, missing: Missing::Withheld(indexes), .. }) =
+            self.harmless.last_mut()
+            && *segments.start() == source.sequence
+            && indexes.end().checked_add(1) == Some(slot.index)
+        {
+            (bytes.end, *indexes) = (end, *indexes.start()..=slot.index);
+            return;
+        }
+        let gap = Gap::new(&source.path, source.sequence, slot.offset..end, Cause::TornTail);
+        self.note(Gap { missing: Missing::Withheld(slot.index..=slot.index), ..gap });
+    }
+
     /// Replays the remaining records of a batch. `is_complete` is false if its padding is corrupt.
     pub(super) fn end_batch(
         &mut self,
@@ -182,9 +202,9 @@ impl History {
         if (is_rebuilt || !is_complete) && !is_border {
             self.suspect_tear(location);
         }
-        if !is_complete && self.torn == Some(location) {
+        if !is_complete {
             let bytes = batch.end().saturating_sub(ALIGNMENT)..batch.end();
-            self.note(Gap::new(&source.path, source.sequence, bytes, Cause::TornTail));
+            self.note(Gap::new(&source.path, source.sequence, bytes, Cause::Padding));
         }
         self.last = next.saturating_sub(1);
         for row in batch.rows() {
@@ -203,11 +223,12 @@ impl History {
                 Row::Entry(_) | Row::Truncate(_) | Row::Close => {}
             }
         }
+        self.is_below_floor = self.last.max(self.start) < self.floor;
     }
 
     /// Records that no further batch exists.
     pub(super) fn end(&mut self) {
-        let hole = self.open_hole.end(self.is_below_floor(), &mut self.harmless);
+        let hole = self.open_hole.end(self.is_proven_by_floor(), &mut self.harmless);
         self.add_hole(hole);
     }
 
@@ -217,6 +238,8 @@ impl History {
         if header.before == Before::Synced {
             self.unproven_damage = None;
         }
+        // A hole before this header can have advanced the log to the floor.
+        self.is_below_floor &= header.first_index <= self.floor;
         self.reach((place.1, place.2));
         self.truncate_after(header.first_index.saturating_sub(1));
     }
@@ -244,12 +267,14 @@ impl History {
         self.holes.push(hole);
     }
 
-    fn is_below_floor(&self) -> bool {
-        self.floor.is_some_and(|floor| self.last < floor && self.start < floor)
+    /// Whether the floor proves that the current position was durable. After unproven damage it
+    /// does not: the log had reached the floor there, and may end there.
+    fn is_proven_by_floor(&self) -> bool {
+        self.is_below_floor && self.unproven_damage.is_none()
     }
 
     fn suspect_tear(&mut self, location: Location) {
-        if !self.is_below_floor() {
+        if !self.is_proven_by_floor() {
             self.unproven_damage.get_or_insert(location);
             self.unproven_sequence = location.0;
         }
@@ -360,9 +385,11 @@ impl History {
                 first = span.last.saturating_add(1);
             }
             let last = spans.peek().map_or(self.last, |span| span.first.saturating_sub(1));
+            let is_torn = hole.gaps.iter().any(|gap| gap.cause == Cause::TornTail);
             let missing = match hole.is_last {
                 true => Missing::From(first),
                 false if first <= last => Missing::Range(first..=last),
+                false if is_torn || hole.kept_through.max(self.start) < last => Missing::Unknown,
                 false => Missing::Nothing,
             };
             hole.gaps.iter_mut().for_each(|gap| gap.missing = missing.clone());
@@ -384,8 +411,10 @@ impl History {
                 gap.segments = oldest..=*gap.segments.end();
                 gap.path = disk.path(&segment_name(oldest));
             }
-            let is_tearable =
-                matches!(gap.cause, Cause::Payload | Cause::Damage(Damage::BatchHeader));
+            let is_tearable = matches!(
+                gap.cause,
+                Cause::Payload | Cause::Padding | Cause::Damage(Damage::BatchHeader)
+            );
             if is_tearable && self.torn.is_some_and(|torn| torn <= gap.location()) {
                 gap.cause = Cause::TornTail;
             }

@@ -7,13 +7,10 @@ use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, Before};
 use crate::error::Damage;
 use crate::extract::report::{Cause, Gap};
 use crate::open::read_segments::Location;
-use crate::record::{ENTRY_ROW_BYTES, Link};
+use crate::record::{
+    ENTRY_ROW_BYTES, Link, METADATA_ROW_BYTES_MIN, PREFIX_ROW_BYTES, TRUNCATE_ROW_BYTES,
+};
 use crate::segment::SEGMENT_HEADER_BYTES;
-
-const METADATA_ROW_BYTES_MIN: u64 = 4;
-const TRUNCATE_ROW_BYTES: u64 = 20;
-/// A reset row, which also drops entries, is larger.
-const PREFIX_ROW_BYTES: u64 = 28;
 
 /// A part of one segment, or a range of missing segments, without a usable batch.
 #[derive(Debug)]
@@ -79,6 +76,7 @@ impl Hole {
     }
 
     pub(super) fn may_hide_prefix(&self) -> bool {
+        // A reset row, which also drops entries, is larger than a prefix row.
         self.control_bytes_max >= PREFIX_ROW_BYTES
     }
 }

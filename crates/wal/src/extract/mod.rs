@@ -23,7 +23,7 @@ use bytes::Bytes;
 
 use crate::checked_reader::CheckedReader;
 use crate::entry::{Entry, Position};
-use crate::error::{OpenError, ReadError};
+use crate::error::{Failure, OpenError, ReadError};
 use crate::extract::batches::{Slot, read_batch, read_header};
 use crate::extract::history::{History, Span};
 use crate::extract::walk::walk;
@@ -31,7 +31,7 @@ use crate::inspect::Inspector;
 use crate::inventory::{Head, take_inventory};
 use crate::scan::{Broken, Source};
 
-pub(crate) use report::Entries;
+pub(crate) use report::IndexRange;
 pub use report::{Cause, Certainty, Gap, Missing, Readable, Report};
 
 /// An entry whose index, term, tag and payload match their checksums.
@@ -103,21 +103,25 @@ impl Inspector {
     ///
     /// # Errors
     ///
-    /// Fails if a file cannot be opened or has an unsupported format. Fails with
+    /// Fails with [`OpenError::Io`] if a file cannot be opened, or if a read fails and later
+    /// succeeds: try again. Fails if a file has an unsupported format. Fails with
     /// [`OpenError::OtherLog`] if the directory contains segments of two logs: move the foreign
     /// segments out of the directory and try again.
     pub fn extract(&self) -> Result<Extraction<'_>, OpenError> {
         let disk = self.original()?;
         let mut reader = CheckedReader::default();
         let inventory = take_inventory(&*disk, &mut reader)?;
-        let mut inventory = inventory.ok_or_else(|| OpenError::NoLog { path: disk.path("") })?;
-        rebuild::recover_seeds(&mut inventory, &mut reader);
-        let heads = inventory.heads;
+        let heads = inventory.ok_or_else(|| OpenError::NoLog { path: disk.path("") })?.heads;
         let floor = self.check().floor;
         let mut history = walk(&*disk, &heads, &mut reader, History::new(floor, None));
         // A torn tail is recognized only at the end, and its truncations must not take effect.
         if let Some(torn) = history.unproven_damage() {
             history = walk(&*disk, &heads, &mut reader, History::new(floor, Some(torn)));
+        }
+        // Only a read that fails again is reported as a gap.
+        heads.iter().for_each(|head| reader.retry_refused(&head.source.file));
+        if let Some(inconsistency) = reader.take_inconsistency() {
+            return Err(OpenError::Io(Failure::new("read", disk.path(""), inconsistency)));
         }
         let (spans, report) = history.finish(&*disk);
         Ok(Extraction { report, heads, reader, spans, batch: None, inspector: PhantomData })

@@ -1,4 +1,4 @@
-//! Reconstructs a corrupt batch header, link or log id from the redundancy in the format.
+//! Reconstructs a corrupt batch header or link from the redundancy in the format.
 //!
 //! A reconstruction is used only if a stored CRC confirms it, and only if that CRC depends on the
 //! log id and the location. A directory CRC alone is not enough: it also matches in a batch that
@@ -8,14 +8,12 @@ use std::ops::Range;
 
 use crate::batch::{BATCH_HEADER_BYTES, BatchHeader, Before, batch_bytes};
 use crate::checked_reader::CheckedReader;
-use crate::disk::read_exact_at;
 use crate::error::Damage;
 use crate::extract::batches::{Batch, Predecessor, Shape};
-use crate::inventory::{Inventory, encode_link};
-use crate::options::LogId;
+use crate::inventory::encode_link;
 use crate::record::{Fields, Row, Rows, put_u32, put_u64};
-use crate::scan::{Source, read_control};
-use crate::segment::{SEGMENT_HEADER_BYTES, Seed};
+use crate::scan::Source;
+use crate::segment::SEGMENT_HEADER_BYTES;
 
 /// More than the largest directory row, which is a seal.
 const ROW_BYTES_MAX: u64 = 1024;
@@ -42,7 +40,7 @@ impl<'a> Rebuilder<'a> {
         damage: Damage,
         previous: Option<Predecessor>,
     ) -> Option<(Batch, Range<u64>)> {
-        if let Some(batch) = previous.and_then(|previous| self.link(previous)) {
+        if let Some(batch) = previous.and_then(|previous| self.link(reader, previous)) {
             let bytes = offset..batch.end();
             return Some((batch, bytes));
         }
@@ -54,9 +52,10 @@ impl<'a> Rebuilder<'a> {
     }
 
     /// Encodes the link that follows a seal. A reset in its place does not match the CRC.
-    fn link(&self, previous: Predecessor) -> Option<Batch> {
+    fn link(&self, reader: &mut CheckedReader, previous: Predecessor) -> Option<Batch> {
         let (link, offset) = (previous.link?, SEGMENT_HEADER_BYTES);
-        let stored_crc = probe(self.source, offset).and_then(|bytes| Fields::new(&bytes).u32());
+        let stored_crc =
+            probe(self.source, reader, offset).and_then(|bytes| Fields::new(&bytes).u32());
         [Before::Synced, Before::Unsynced].into_iter().find_map(|before| {
             let mut bytes = Vec::new();
             let crc = encode_link(&self.source.seed, link, previous.crc, before, &mut bytes);
@@ -64,7 +63,8 @@ impl<'a> Rebuilder<'a> {
             let mut directory = Vec::new();
             Row::Link(link).encode(&mut directory);
             let batch = Batch { offset, header, directory };
-            (stored_crc == Some(crc) || self.crc_before(batch.end()) == Some(crc)).then_some(batch)
+            (stored_crc == Some(crc) || self.crc_before(reader, batch.end()) == Some(crc))
+                .then_some(batch)
         })
     }
 
@@ -107,7 +107,7 @@ impl<'a> Rebuilder<'a> {
                 first_index,
             };
             let previous_crc = previous.map(|previous| previous.crc);
-            if let Some(header) = self.confirm(candidate, offset, &stored, previous_crc) {
+            if let Some(header) = self.confirm(reader, candidate, offset, &stored, previous_crc) {
                 return Some(Batch { offset, header, directory });
             }
         }
@@ -116,6 +116,7 @@ impl<'a> Rebuilder<'a> {
     /// Completes the CRC fields and the flag of a header, if the stored bytes confirm the result.
     fn confirm(
         &self,
+        reader: &mut CheckedReader,
         candidate: BatchHeader,
         offset: u64,
         stored: &HeaderBytes,
@@ -124,7 +125,8 @@ impl<'a> Rebuilder<'a> {
         let mut fields = Fields::new(stored);
         let (stored_crc, stored_directory_crc) = (fields.u32()?, fields.u32()?);
         let previous_crc = known_previous_crc.or(fields.u32())?;
-        let repeated_crc = self.crc_before(offset.saturating_add(candidate.total_bytes.into()));
+        let repeated_crc =
+            self.crc_before(reader, offset.saturating_add(candidate.total_bytes.into()));
         for before in [Before::Synced, Before::Unsynced] {
             let header = BatchHeader { previous_crc, before, ..candidate };
             let covered = covered_bytes(&header);
@@ -145,8 +147,8 @@ impl<'a> Rebuilder<'a> {
     }
 
     /// The CRC that an intact header at `offset` stores for the batch before it.
-    fn crc_before(&self, offset: u64) -> Option<u32> {
-        Some(self.decode(&probe(self.source, offset)?, offset)?.previous_crc)
+    fn crc_before(&self, reader: &mut CheckedReader, offset: u64) -> Option<u32> {
+        Some(self.decode(&probe(self.source, reader, offset)?, offset)?.previous_crc)
     }
 
     fn decode(&self, bytes: &[u8], offset: u64) -> Option<BatchHeader> {
@@ -156,9 +158,9 @@ impl<'a> Rebuilder<'a> {
 }
 
 /// Reads a header without read-ahead, so that a wrong guess costs 32 bytes.
-fn probe(source: &Source, offset: u64) -> Option<HeaderBytes> {
+fn probe(source: &Source, reader: &mut CheckedReader, offset: u64) -> Option<HeaderBytes> {
     let mut bytes = HeaderBytes::default();
-    read_exact_at(&*source.file, &mut bytes, offset).ok().map(|()| bytes)
+    reader.read_unbuffered(&*source.file, &mut bytes, offset).ok().map(|()| bytes)
 }
 
 /// The bytes of a header that its CRC covers.
@@ -171,42 +173,4 @@ fn covered_bytes(header: &BatchHeader) -> Vec<u8> {
     put_u32(&mut bytes, u32::from(header.before == Before::Synced));
     put_u64(&mut bytes, header.first_index);
     bytes
-}
-
-/// Makes batches verifiable if no segment header is intact, as in a log of a single segment.
-///
-/// The log id enters each batch header through a 32-bit CRC, so the first batch of a segment
-/// determines an equivalent id. If segments disagree, one of them is foreign and none is trusted.
-pub(super) fn recover_seeds(inventory: &mut Inventory, reader: &mut CheckedReader) {
-    if inventory.log_id != LogId::NONE || inventory.heads.iter().any(|it| it.problem.is_none()) {
-        return;
-    }
-    let mut ids = inventory.heads.iter().filter_map(|head| equivalent_id(&head.source, reader));
-    let Some(id) = ids.next() else { return };
-    if ids.all(|other| other == id) {
-        for head in &mut inventory.heads {
-            head.source.seed = Seed::new(id, head.source.sequence);
-        }
-    }
-}
-
-/// The id below 2^32 with which the first batch of a segment is valid. A CRC is linear over GF(2),
-/// so Gaussian elimination finds the bits of the id from their effects on the CRC.
-fn equivalent_id(source: &Source, reader: &mut CheckedReader) -> Option<LogId> {
-    let stored = probe(source, SEGMENT_HEADER_BYTES)?;
-    let (stored_crc, covered) = stored.split_first_chunk()?;
-    let crc = |id| Seed::new(LogId(id), source.sequence).checksum(SEGMENT_HEADER_BYTES, covered);
-    let reduce = |basis: &[(u32, u128)], start: (u32, u128)| {
-        basis.iter().fold(start, |(effect, id), (pivot, bits)| {
-            if effect ^ pivot < effect { (effect ^ pivot, id ^ bits) } else { (effect, id) }
-        })
-    };
-    let mut basis = Vec::new();
-    for id in (0..32).map(|bit| 1 << bit) {
-        basis.push(reduce(&basis, (crc(id) ^ crc(0), id)));
-    }
-    let id = LogId(reduce(&basis, (u32::from_le_bytes(*stored_crc) ^ crc(0), 0)).1);
-    let source = Source { seed: Seed::new(id, source.sequence), ..source.clone() };
-    let (_, row) = read_control(&source, reader, SEGMENT_HEADER_BYTES).ok()?;
-    matches!(row, Row::Link(_) | Row::Reset(_)).then_some(id)
 }

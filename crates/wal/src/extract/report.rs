@@ -73,6 +73,8 @@ pub enum Cause {
     Damage(Damage),
     /// Payloads do not match their checksums.
     Payload,
+    /// The padding or the end marker of a batch is corrupt. Its records are intact.
+    Padding,
     /// Nothing proves that the region was durable, so it may be a write that a crash interrupted.
     TornTail,
 }
@@ -83,10 +85,15 @@ pub enum Cause {
 pub enum Missing {
     /// The region had no current entries, or they were recovered.
     Nothing,
-    /// The entries with these indexes.
+    /// The entries with these indexes, and any replacements of earlier entries that are
+    /// [`MaybeReplaced`](Certainty::MaybeReplaced).
     Range(RangeInclusive<u64>),
     /// Any entries from this index onward. No later data shows where the log ended.
     From(u64),
+    /// No index is absent, but the region may have contained replacements of earlier entries.
+    Unknown,
+    /// The torn tail has replacements for these indexes. The earlier entries are returned instead.
+    Withheld(RangeInclusive<u64>),
 }
 
 impl Report {
@@ -118,9 +125,9 @@ impl Gap {
 }
 
 /// Formats indexes as `entry 7` or `entries 7..=9`.
-pub(crate) struct Entries<'a>(pub(crate) &'a RangeInclusive<u64>);
+pub(crate) struct IndexRange<'a>(pub(crate) &'a RangeInclusive<u64>);
 
-impl fmt::Display for Entries<'_> {
+impl fmt::Display for IndexRange<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.0.start(), self.0.end()) {
             (first, last) if first == last => write!(formatter, "entry {first}"),
@@ -133,7 +140,7 @@ impl fmt::Display for Report {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(formatter, "readable entries: {}", self.entry_count())?;
         for Readable { indexes, certainty } in &self.readable {
-            writeln!(formatter, "  {}: {certainty}", Entries(indexes))?;
+            writeln!(formatter, "  {}: {certainty}", IndexRange(indexes))?;
         }
         writeln!(formatter, "gaps: {}", self.gaps.len())?;
         for gap in &self.gaps {
@@ -183,6 +190,7 @@ impl fmt::Display for Cause {
         match self {
             Cause::Damage(damage) => damage.fmt(formatter),
             Cause::Payload => formatter.write_str("a payload is corrupt"),
+            Cause::Padding => formatter.write_str("the padding of a batch is corrupt"),
             Cause::TornTail => formatter.write_str("torn tail (an interrupted or corrupt write)"),
         }
     }
@@ -192,8 +200,14 @@ impl fmt::Display for Missing {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Missing::Nothing => formatter.write_str("no entries lost"),
-            Missing::Range(indexes) => write!(formatter, "lost {}", Entries(indexes)),
+            Missing::Range(indexes) => write!(formatter, "lost {}", IndexRange(indexes)),
             Missing::From(first) => write!(formatter, "lost any entries from {first} onward"),
+            Missing::Unknown => {
+                formatter.write_str("may have lost replacements of earlier entries")
+            }
+            Missing::Withheld(indexes) => {
+                write!(formatter, "withheld the unconfirmed replacement of {}", IndexRange(indexes))
+            }
         }
     }
 }

@@ -141,9 +141,10 @@ impl Walk<'_> {
             };
             let bytes = slot.offset..padding;
             let lost = cause.map(|cause| Gap::new(&source.path, source.sequence, bytes, cause));
-            self.history.entry(source.sequence, batch, slot.index, lost);
+            self.history.entry(source, batch, &slot, lost);
         }
         let padding = source.view(self.reader, padding, batch.end().saturating_sub(padding));
+        // An unreadable sector here also contains the next header, which reports it.
         let is_complete = padding.map_or(true, is_padding);
         self.history.end_batch(source, batch, next_index, is_complete);
         let link = match batch.rows().next() {

@@ -23,7 +23,7 @@ use crate::checked_reader::CheckedReader;
 use crate::disk::{Disk, uninterrupted};
 use crate::entry::Position;
 use crate::error::{Damage, Failure, OpenError};
-use crate::extract::Entries;
+use crate::extract::IndexRange;
 use crate::inspect::Inspector;
 use crate::inventory::settle_medium;
 use crate::open::read_segments::OpenChecks;
@@ -68,11 +68,14 @@ impl fmt::Display for Plan {
         let kept = self.start.index.saturating_add(1)..=self.last.index;
         match kept.is_empty() {
             true => write!(formatter, "a salvage keeps no entries")?,
-            false => write!(formatter, "a salvage keeps {}", Entries(&kept))?,
+            false => write!(formatter, "a salvage keeps {}", IndexRange(&kept))?,
         }
         for (number, (first, last)) in self.given_up.iter().enumerate() {
             let lead = if number == 0 { " and discards readable" } else { "," };
-            write!(formatter, "{lead} {}", Entries(&(first.index..=last.index)))?;
+            write!(formatter, "{lead} {}", IndexRange(&(first.index..=last.index)))?;
+        }
+        if self.given_up.is_empty() {
+            return Ok(());
         }
         write!(
             formatter,

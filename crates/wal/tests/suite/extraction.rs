@@ -4,13 +4,13 @@ use std::ops::RangeInclusive;
 
 use wal::extract::Certainty::{Certain, MaybeDropped, MaybeReplaced, Unconfirmed};
 use wal::extract::{Cause, Certainty, Missing};
-use wal::sim_disk::{Fault, OperationKind, SimDisk};
+use wal::sim_disk::{Fault, OperationKind, SECTOR_BYTES, SimDisk};
 use wal::{
-    Append, Damage, Entry, Fsync, Inspector, LogId, OpenError, Options, ReadError, ReadOnlyDisk,
-    RealDisk, Wal,
+    Append, Damage, Entry, Fsync, Inspector, LogId, OpenError, Options, Position, ReadError,
+    ReadOnlyDisk, RealDisk, Wal,
 };
 
-use crate::extraction_model::{Batch, FIRST, Outcome, batches, extract, flip};
+use crate::extraction_model::{Batch, FIRST, Outcome, batches, extract, extract_with_floor, flip};
 use crate::harness::{Random, options};
 use crate::sample::{append, entry, metadata};
 
@@ -181,14 +181,14 @@ fn a_missing_segment_is_named_with_its_entries() {
 }
 
 #[test]
-fn the_only_segment_is_extracted_without_its_header() {
-    let (medium, wal) = log(Options { log_id: Some(LogId(u128::MAX / 7)), ..options(4096) }, 5);
-    wal.close().unwrap();
-    assert_eq!(medium.files(), [FIRST]);
+fn a_foreign_segment_without_its_header_is_not_taken_for_the_log() {
+    let medium = closed_log(4096, 5);
+    let (other, _wal) = log(Options { log_id: Some(LogId(5)), ..options(4096) }, 5);
+    medium.corrupt(FIRST, |contents| *contents = other.contents(FIRST).unwrap());
     medium.corrupt(FIRST, |contents| contents[..64].fill(0));
     let outcome = extract(&medium);
-    assert_eq!(readable(&outcome), [(1..=10, Certain)]);
-    assert_eq!(gaps(&outcome), [(Cause::Damage(Damage::SegmentHeader), Missing::Nothing)]);
+    assert_eq!(readable(&outcome), []);
+    assert_eq!(gaps(&outcome), [(Cause::Damage(Damage::SegmentHeader), Missing::From(1))]);
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn segments_of_two_versions_of_a_log_make_nothing_certain() {
     medium.corrupt(SECOND, |contents| *contents = other.contents(SECOND).unwrap());
     let outcome = extract(&medium);
     assert_eq!(readable(&outcome), [(1..=30, MaybeReplaced)]);
-    assert_eq!(gaps(&outcome), [(Cause::Damage(Damage::Chain), Missing::Nothing)]);
+    assert_eq!(gaps(&outcome), [(Cause::Damage(Damage::Chain), Missing::Unknown)]);
 }
 
 #[test]
@@ -279,7 +279,8 @@ fn a_torn_tail_is_unconfirmed_and_removes_nothing() {
         readable(&outcome),
         [(1..=5, Certain), (6..=6, MaybeReplaced), (7..=7, Unconfirmed)]
     );
-    assert_eq!(gaps(&outcome), [(Cause::TornTail, Missing::Range(8..=8))]);
+    let missing = [Missing::Withheld(6..=6), Missing::Range(8..=8)];
+    assert_eq!(gaps(&outcome), missing.map(|missing| (Cause::TornTail, missing)));
     assert_eq!(outcome.report.metadata_certainty, Unconfirmed);
 }
 
@@ -289,10 +290,109 @@ fn a_floor_turns_a_short_log_into_a_gap() {
     drop(wal);
     erase(&medium, &batch_of(&medium, 6));
     assert_eq!(gaps(&extract(&medium)), []);
-    let inspector = Inspector::open(medium.disk()).unwrap().with_floor(Some(6));
-    let report = inspector.extract().unwrap().report().clone();
     let expected = [(Cause::Damage(Damage::BelowFloor), Missing::From(5))];
-    assert_eq!(gaps(&Outcome { entries: [].into(), report }), expected);
+    assert_eq!(gaps(&extract_with_floor(&medium, Some(6))), expected);
+}
+
+#[test]
+fn a_floor_does_not_prove_a_torn_reset_or_truncation() {
+    let reset = Append { reset: Some(Position::new(100, 1)), ..entries(101..=102) };
+    let truncation = Append { truncate_after: Some(2), ..entries(3..=3) };
+    for (index, append) in [(101, reset), (3, truncation)] {
+        let (medium, mut wal) = log(options(4096), 5);
+        commit(&mut wal, append);
+        drop(wal);
+        let Batch { file, bytes, payloads } = batch_of(&medium, index);
+        // The header, the directory, a payload and the end marker.
+        for offset in [bytes.start + 17, bytes.start + 40, payloads[0].1.start, bytes.end - 1] {
+            let medium = medium.fork();
+            flip(&medium, &file, offset, 0);
+            let outcome = extract_with_floor(&medium, Some(5));
+            assert_eq!(outcome.report, extract(&medium).report, "entry {index}, byte {offset}");
+            let before = outcome.entries.into_values().take(10).map(|it| it.entry);
+            assert!(before.eq(entries(1..=10).entries), "entry {index}, byte {offset}");
+        }
+    }
+}
+
+#[test]
+fn replacements_in_a_torn_tail_are_reported_as_withheld() {
+    let (medium, mut wal) = log(options(4096), 3);
+    let replacements = append(vec![entry(5, 1, 20), entry(6, 1, 20)]);
+    commit(&mut wal, Append { truncate_after: Some(4), ..replacements });
+    drop(wal);
+    flip(&medium, FIRST, batch_of(&medium, 6).bytes.start + 17, 0);
+    let outcome = extract(&medium);
+    assert_eq!(readable(&outcome), [(1..=4, Certain), (5..=6, MaybeReplaced)]);
+    let missing = [Missing::Nothing, Missing::Withheld(5..=6)];
+    assert_eq!(gaps(&outcome), missing.map(|missing| (Cause::TornTail, missing)));
+}
+
+#[test]
+fn a_gap_with_room_for_replacements_reports_an_unknown_loss() {
+    let (medium, mut wal) = log(options(16384), 20);
+    let replacements = append(vec![entry(39, 1, 20), entry(40, 1, 20)]);
+    commit(&mut wal, Append { truncate_after: Some(38), ..replacements });
+    wal.close().unwrap();
+    erase(&medium, &batch_of(&medium, 40));
+    assert_eq!(gaps(&extract(&medium)), [(Cause::Damage(Damage::BatchHeader), Missing::Unknown)]);
+}
+
+#[test]
+fn corrupt_padding_is_reported_and_costs_nothing() {
+    let medium = closed_log(4096, 5);
+    flip(&medium, FIRST, batch_of(&medium, 5).bytes.end - 1, 0);
+    let outcome = extract(&medium);
+    assert_eq!(readable(&outcome), [(1..=10, Certain)]);
+    assert_eq!(gaps(&outcome), [(Cause::Padding, Missing::Nothing)]);
+}
+
+#[test]
+fn a_salvage_that_discards_nothing_readable_does_not_suggest_an_extraction() {
+    let medium = closed_log(4096, 5);
+    erase(&medium, &batch_of(&medium, 10));
+    let plan = Inspector::open(medium.disk()).unwrap().plan_salvage().unwrap().unwrap();
+    assert_eq!(plan.to_string(), "a salvage keeps entries 1..=8");
+}
+
+#[test]
+fn a_transient_io_error_is_never_reported_as_a_gap() {
+    // The log has more segments than the file cache keeps open. Its torn tail needs a second pass.
+    let (medium, wal) = log(options(4096), 310);
+    drop(wal);
+    let last = batch_of(&medium, 620);
+    flip(&medium, &last.file, last.bytes.start + 17, 0);
+    let probe = medium.fork();
+    let expected = extract(&probe).report;
+    for (kind, fault) in
+        [(OperationKind::Open, Fault::Error(24)), (OperationKind::Read, Fault::EIO)]
+    {
+        let mut errors = 0;
+        for (at, run) in (0..probe.count(Some(kind))).flat_map(|at| [(at, 1), (at, 2)]) {
+            let medium = medium.fork();
+            let inspector = Inspector::open(medium.disk()).unwrap();
+            (at..at + run).for_each(|after| medium.inject(after, Some(kind), fault));
+            match inspector.extract() {
+                Ok(it) => assert_eq!(*it.report(), expected, "{run} x {kind:?} from {at}"),
+                Err(OpenError::Io(_)) => errors += 1,
+                Err(error) => panic!("{run} x {kind:?} from {at}: {error}"),
+            }
+        }
+        assert!(errors > 0);
+    }
+}
+
+#[test]
+fn a_bad_sector_is_not_read_again_for_every_entry_before_it() {
+    const BAD: u64 = 1000 * SECTOR_BYTES;
+    let medium = closed_log(1 << 20, 2500);
+    assert!(medium.spoil_sector(FIRST, BAD / SECTOR_BYTES));
+    medium.record_operations();
+    assert!(extract(&medium).report.entry_count() >= 4990);
+    let reads = medium.operations().into_iter().filter(|it| it.kind == OperationKind::Read);
+    let failed = reads.filter(|it| it.offset < BAD + SECTOR_BYTES && BAD < it.offset + it.bytes);
+    let failed = failed.count();
+    assert!(failed <= 60, "{failed} reads failed");
 }
 
 #[test]

@@ -21,7 +21,11 @@ pub(crate) struct Outcome {
 
 /// Extracts a log, and checks that the entries ascend and agree with the report.
 pub(crate) fn extract(medium: &SimDisk) -> Outcome {
-    let inspector = Inspector::open(medium.disk()).unwrap();
+    extract_with_floor(medium, None)
+}
+
+pub(crate) fn extract_with_floor(medium: &SimDisk, floor: Option<u64>) -> Outcome {
+    let inspector = Inspector::open(medium.disk()).unwrap().with_floor(floor);
     let extraction = inspector.extract().unwrap();
     let report = extraction.report().clone();
     let entries: Vec<Extracted> = extraction.map(Result::unwrap).collect();
@@ -48,10 +52,18 @@ impl Outcome {
             };
             assert!(is_right, "{story}: entry {index} is wrong\n{report}");
         }
-        for index in model.entries.keys().filter(|index| !self.entries.contains_key(index)) {
+        for (index, entry) in &model.entries {
+            let found = self.entries.get(index).map(|it| &it.entry);
+            if found == Some(entry) {
+                continue;
+            }
+            // A gap that lost later entries can also have lost the replacement of this one.
+            let is_stale = found.is_some();
             let is_reported = report.gaps.iter().any(|gap| match &gap.missing {
-                Missing::Range(indexes) => indexes.contains(index),
-                Missing::From(first) => first <= index,
+                Missing::Range(indexes) if is_stale => index < indexes.start(),
+                Missing::Range(indexes) | Missing::Withheld(indexes) => indexes.contains(index),
+                Missing::From(first) => is_stale || first <= index,
+                Missing::Unknown => is_stale,
                 _ => false,
             });
             assert!(is_reported, "{story}: entry {index} is silently missing\n{report}");
@@ -296,7 +308,7 @@ fn random_damage_to_random_logs_is_reported_truthfully() {
             if count == 1 || !(hits(64) && hits(close.bytes.start)) {
                 outcome.assert_truthful(&model, &story);
             }
-            // Without any intact segment header or link, the log id is unknown.
+            // Without any intact segment header, the log id is unknown.
             if places.iter().all(|(_, bytes)| bytes.start >= 64) {
                 outcome.assert_only_lost(&model, &batches, &places, &story);
             }
@@ -315,13 +327,16 @@ fn after_a_power_failure_extraction_returns_at_least_what_opening_returns() {
         while harness.step(&mut random).is_ok() {}
         harness.wal = None;
         harness.medium.crash(random.draw());
-        let outcome = extract(&harness.medium);
+        let crashed = harness.medium.fork();
         let (wal, _) = Wal::open(harness.medium.disk(), options, OpenChecks::default()).unwrap();
         let opened = observe(&wal);
-        outcome.assert_truthful(&opened, "after the crash");
-        for (index, entry) in &opened.entries {
-            let found = outcome.entries.get(index).map(|it| &it.entry);
-            assert_eq!(found, Some(entry), "{}", outcome.report);
+        for floor in [None, Some(opened.last().index)] {
+            let outcome = extract_with_floor(&crashed, floor);
+            outcome.assert_truthful(&opened, &format!("floor {floor:?}"));
+            for (index, entry) in &opened.entries {
+                let found = outcome.entries.get(index).map(|it| &it.entry);
+                assert_eq!(found, Some(entry), "floor {floor:?}\n{}", outcome.report);
+            }
         }
     });
 }
