@@ -74,7 +74,8 @@ impl Reader {
 /// | Entries before `next_index` are replaced or truncated | [`EntriesError::Truncated`] |
 /// | The next entry is removed with a prefix | [`EntriesError::Dropped`] |
 /// | The log is reset | [`EntriesError::Reset`] |
-/// | An entry is corrupt or unreadable | The entries before it, then [`EntriesError::Read`] |
+/// | A payload is corrupt | The entries before it, then [`EntriesError::CorruptPayload`] |
+/// | A batch is corrupt or unreadable | The entries before it, then [`EntriesError::Read`] |
 /// | A write fails | The remaining durable entries, then [`EntriesError::Poisoned`] |
 /// | [`Committer::stop`](crate::Committer::stop) returns the log | No change |
 /// | The log is closed or dropped | [`EntriesError::Closed`] |
@@ -136,9 +137,33 @@ pub enum EntriesError {
         /// The directory of the log.
         path: String,
     },
-    /// The next entry is corrupt, or the operating system failed to read it.
+    /// The payload of the next entry is corrupt. The entries after it are not affected.
+    #[error(
+        "{segment}: the payload of entry {index} is corrupt; skip it with \
+         Reader::entries_from({})",
+        index.saturating_add(1)
+    )]
+    #[non_exhaustive]
+    CorruptPayload {
+        /// The path of the segment file.
+        segment: String,
+        /// The index of the entry.
+        index: u64,
+    },
+    /// The batch of the next entry is corrupt, or the operating system failed to read it.
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(ReadError),
+}
+
+impl From<ReadError> for EntriesError {
+    fn from(error: ReadError) -> EntriesError {
+        match error {
+            ReadError::Lost { position, segment, .. } => {
+                EntriesError::CorruptPayload { segment, index: position.index }
+            }
+            error => EntriesError::Read(error),
+        }
+    }
 }
 
 impl Entries {

@@ -153,8 +153,8 @@ pub enum OpenError {
     /// Bytes that were durable are gone, and with them history: nothing was touched.
     #[error(
         "{segment} is damaged at offset {offset}: {damage}; lost: {lost}; restore the file from a \
-         backup or, if the log is replicated, rebuild it from another replica; otherwise extract \
-         the readable entries before a salvage"
+         backup or another replica; without one, extract the readable entries \
+         (Inspector::extract) before a salvage"
     )]
     Corrupt {
         /// The segment's path.
@@ -273,6 +273,8 @@ impl fmt::Display for LostRange {
             None => write!(formatter, "entries from {first} onward")?,
         }
         match self.term_max {
+            // Programs that do not use terms leave them at 0.
+            Some(0) | None if after.term == 0 => Ok(()),
             Some(term_max) => write!(formatter, " of terms {}..={term_max}", after.term),
             None => write!(formatter, " of term {} or later", after.term),
         }

@@ -28,7 +28,13 @@ pub struct ReadOnlyDisk {
 impl ReadOnlyDisk {
     /// Opens a directory; one that does not exist is not made.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Arc<ReadOnlyDisk>> {
-        ReadOnlyDisk::counting(path.as_ref(), Arc::default())
+        let path = path.as_ref();
+        ReadOnlyDisk::counting(path, Arc::default()).map_err(|error| match error.kind() {
+            kind @ (io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                io::Error::new(kind, format!("{}: {error}", path.display()))
+            }
+            _ => error,
+        })
     }
 
     fn counting(path: &Path, bytes_read: Arc<AtomicU64>) -> io::Result<Arc<ReadOnlyDisk>> {

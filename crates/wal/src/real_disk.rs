@@ -59,6 +59,10 @@ fn create_directories(path: &Path) -> io::Result<()> {
     match create_private_directory(path) {
         Ok(()) => write_in_place(&fs::File::open(path)?),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {}
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            let text = format!("{} is not a directory", path.display());
+            return Err(io::Error::new(error.kind(), text));
+        }
         Err(error) => return Err(error),
     }
     fs::File::open(parent)?.sync_all()

@@ -65,7 +65,7 @@ fn queue(command: &str, directory: &Path, kill_after: Option<usize>) -> Output {
 #[test]
 fn every_acknowledged_job_survives_kill_9() {
     if let (Ok(command), Ok(directory)) = (env::var("JOBS_COMMAND"), env::var("JOBS_DIRECTORY")) {
-        return example::execute(&command, &directory).unwrap();
+        return example::execute(&command, Path::new(&directory)).unwrap();
     }
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("queue");

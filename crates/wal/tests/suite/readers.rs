@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use wal::sim_disk::{Fault, OperationKind, SimDisk};
 use wal::{
-    Append, AppendFuture, Committer, Entries, EntriesError, Entry, OpenChecks, Position, ReadError,
-    Reader, Wal,
+    Append, AppendFuture, Committer, Entries, EntriesError, Entry, OpenChecks, Position, Reader,
+    Wal,
 };
 
 use crate::durable::PATIENCE;
@@ -153,10 +153,9 @@ fn a_corrupt_payload_is_an_error_and_the_entries_around_it_are_readable() {
     });
     let mut entries = wal.reader().entries();
     assert_eq!(positions(entries.by_ref().take(2)), ["1@1", "2@1"]);
-    let EntriesError::Read(ReadError::Lost { position, .. }) = error_of(&mut entries) else {
-        panic!("entry 3 is corrupt")
-    };
-    assert_eq!((position.index, entries.next_index()), (3, 3));
+    let error = error_of(&mut entries);
+    assert!(matches!(error, EntriesError::CorruptPayload { index: 3, .. }));
+    assert!(error.to_string().ends_with("entries_from(4)"), "{error}");
     assert_eq!(positions(wal.reader().entries_from(4)), ["4@1"]);
 }
 
@@ -239,7 +238,9 @@ fn a_reader_always_sees_a_committed_state_and_never_mixes_two() {
             match entries.by_ref().take(random.below(4) as usize + 1).collect::<Result<Vec<_>, _>>()
             {
                 Ok(more) => seen.extend(more),
-                Err(EntriesError::Read(error)) => panic!("{error}"),
+                Err(error @ (EntriesError::Read(_) | EntriesError::CorruptPayload { .. })) => {
+                    panic!("{error}")
+                }
                 Err(_) => (entries, seen) = (reader.entries(), Vec::new()),
             }
             seen.retain(|entry| entry.index >= first);
