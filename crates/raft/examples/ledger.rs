@@ -6,9 +6,9 @@
 //!     s1=127.0.0.1:7001 s2=127.0.0.1:7002 s3=127.0.0.1:7003
 //! ```
 //!
-//! Then type `deposit t1 ana 100`, `transfer t2 ana bo 30` or `balance bo`. `t1` and `t2` are
-//! transaction IDs: a repeated ID gets the first result, so a retry is safe. Any process may be
-//! killed and restarted. The README lists what a production server does in addition.
+//! Type `deposit t1 ana 100` or `transfer t2 ana bo 30` on the leader, and `balance bo` anywhere. A
+//! repeated transaction ID (`t1`) gets the first result, so a retry is safe. Any process may be
+//! killed and restarted, but not wiped. The README lists what a production server adds.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -19,17 +19,17 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use raft::bootstrap::{Bootstrap, BootstrapStatus, ClusterInfo, NextStep, Progress, ServerAddr};
-use raft::node::{Config, Envelope, Incarnation, Index, Member, NodeId, ReadId};
+use raft::node::{Config, Envelope, Incarnation, Index, Member, NodeId, ProposeError, ReadId};
 use raft::replica::{Carried, Completion, JobDone, SnapshotEnvelope, Token};
 use raft::storage::{DataDir, Identity, LogOptions, RealDisk};
 use raft::wire::Packet;
-use raft::{BootstrapRunner, Driver, Input, Replica, StateMachine, Transport, Undecodable};
+use raft::{BootstrapRunner, Bytes, Driver, Input, Replica, StateMachine, Transport, Undecodable};
 use serde::{Deserialize, Serialize};
 
 type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
+const USAGE: &str = "usage: ledger ID DIRECTORY ID=IP:PORT...";
 const CLUSTER: &str = "ledger";
 /// A heartbeat takes 10 ticks, and an election timeout 100 to 200.
 const TICK: Duration = Duration::from_millis(5);
@@ -141,12 +141,13 @@ fn bootstrap(
         BootstrapRunner::new(Bootstrap::new(me, CLUSTER.into(), servers, agreed), data_dir);
     // The membership never changes, so no unlisted server can know this one.
     runner.end_discovery();
+    eprintln!("starting; the first start waits for all servers");
     loop {
         match runner.advance(options)? {
             Progress::Ready => return Ok(runner.into_data_dir()),
             Progress::Waiting(NextStep::Blocked(error)) => return Err(error.into()),
             Progress::Waiting(NextStep::RequestJoin(_)) => {
-                return Err("the cluster exists without this directory; use the original".into());
+                return Err("not a member; use the original directory, or delete them all".into());
             }
             _ => {}
         }
@@ -219,7 +220,7 @@ impl Server {
 
     fn begin(&mut self, request: String) -> Option<Input> {
         self.request_count += 1;
-        let input = if request.starts_with("balance ") {
+        let input = if request.starts_with("balance ") && request.split_whitespace().count() == 2 {
             Input::Read(ReadId(self.request_count))
         } else if Transaction::parse(&request).is_some() {
             Input::propose(Token(self.request_count), request.clone())
@@ -235,6 +236,9 @@ impl Server {
         let (number, response) = match completion {
             Completion::Applied(token, _, true) => (token.0, "ok".to_owned()),
             Completion::Applied(token, _, false) => (token.0, "declined".to_owned()),
+            Completion::Refused(token, ProposeError::TooLarge { .. }) => {
+                (token.0, "too long".into())
+            }
             Completion::Refused(token, error) => (token.0, format!("retry: {error}")),
             Completion::Unknown(token) => (token.0, "retry: the outcome is unknown".to_owned()),
             Completion::ReadReady(id) => (id.0, self.balance(id).unwrap_or("retry".into())),
@@ -253,10 +257,10 @@ impl Server {
 }
 
 pub(crate) fn serve(arguments: &[String]) -> Result<()> {
-    let usage = "usage: ledger ID DIRECTORY ID=IP:PORT...";
-    let [id, directory, servers @ ..] = arguments else { return Err(usage.into()) };
+    let [id, directory, servers @ ..] = arguments else { return Err(USAGE.into()) };
     let parse = |server: &String| -> Result<ServerAddr> {
-        let (id, address) = server.split_once('=').ok_or(usage)?;
+        let pair = server.split_once('=').filter(|(_, it)| it.parse::<SocketAddr>().is_ok());
+        let (id, address) = pair.ok_or_else(|| format!("{server:?} is not ID=IP:PORT"))?;
         Ok(ServerAddr { id: NodeId::new(id)?, address: address.to_owned() })
     };
     let (id, servers) = (NodeId::new(id)?, servers.iter().map(parse).collect::<Result<Vec<_>>>()?);
@@ -268,8 +272,8 @@ pub(crate) fn serve(arguments: &[String]) -> Result<()> {
 
     // The incarnation must be random: it distinguishes a wiped directory from the original.
     let random = || RandomState::new().hash_one(());
-    let disk = RealDisk::open(directory)?;
-    let data_dir = DataDir::open(disk, id, CLUSTER, || Incarnation(random()))?;
+    let data_dir =
+        DataDir::open(RealDisk::open(directory)?, id, CLUSTER, || Incarnation(random()))?;
     let options = LogOptions::with_segment_bytes(1 << 20);
     let data_dir = bootstrap(data_dir, servers, &options, &network, &events)?;
 
@@ -285,8 +289,8 @@ pub(crate) fn serve(arguments: &[String]) -> Result<()> {
 }
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let Err(error) = serve(&arguments) else { return ExitCode::SUCCESS };
+    let arguments = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned());
+    let Err(error) = serve(&arguments.collect::<Vec<_>>()) else { return ExitCode::SUCCESS };
     eprintln!("error: {error}");
     ExitCode::FAILURE
 }

@@ -219,6 +219,7 @@ pub mod storage;
 pub mod wire;
 
 pub use bootstrap::{BootstrapRunner, ClusterId};
+pub use bytes::Bytes;
 #[doc(hidden)]
 pub use compat::founding;
 pub use driver::{Driver, Input};

@@ -15,8 +15,7 @@ use crate::quote::quoted;
 /// Phrases of the server's messages, and what replaces each. Earlier ones are replaced first.
 const PHRASES: [(&str, &str); 17] = [
     (
-        "a different server list or cluster name in its configuration file; start all servers \
-         with the same file",
+        "a different server list or cluster name; start all servers with the same configuration",
         "a different --initial-cluster or --initial-cluster-token; start all members with the same",
     ),
     ("this server's configuration names", "--initial-cluster-token is"),

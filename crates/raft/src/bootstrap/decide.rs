@@ -53,12 +53,12 @@ pub enum KnownAs {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
     /// The servers of the file cannot be the members of a cluster.
-    #[error("cannot bootstrap a cluster from the servers in the configuration file: {0}")]
+    #[error("cannot bootstrap a cluster from this server list: {0}")]
     InvalidMembers(ConfigurationError),
     /// The other server's file differs.
     #[error(
-        "{peer} has a different server list or cluster name in its configuration file; start all \
-         servers with the same file"
+        "{peer} has a different server list or cluster name; start all servers with the same \
+         configuration"
     )]
     ServerListDiffers {
         /// The other server.
@@ -94,8 +94,8 @@ pub enum BootstrapError {
     #[error(
         "{wiped} lost its data directory during bootstrap. {me} has stored no data yet: remove \
          its data directory and restart it. Do the same on every other server that reports this \
-         error. If a server reports that it has bootstrapped the cluster, keep its directory; the \
-         other servers then print how to join it"
+         error. If a server reports that it has bootstrapped the cluster, keep its directory and \
+         add the other servers to its cluster"
     )]
     PeerWiped {
         /// The server that did.
