@@ -60,8 +60,7 @@ fn create_directories(path: &Path) -> io::Result<()> {
         Ok(()) => write_in_place(&fs::File::open(path)?),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {}
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            let text = format!("{} is not a directory", path.display());
-            return Err(io::Error::new(error.kind(), text));
+            return Err(io::Error::new(error.kind(), "not a directory"));
         }
         Err(error) => return Err(error),
     }
