@@ -272,8 +272,8 @@ pub(crate) fn serve(arguments: &[String]) -> Result<()> {
 
     // The incarnation must be random: it distinguishes a wiped directory from the original.
     let random = || RandomState::new().hash_one(());
-    let data_dir =
-        DataDir::open(RealDisk::open(directory)?, id, CLUSTER, || Incarnation(random()))?;
+    let disk = RealDisk::open(directory).map_err(|error| format!("{directory}: {error}"))?;
+    let data_dir = DataDir::open(disk, id, CLUSTER, || Incarnation(random()))?;
     let options = LogOptions::with_segment_bytes(1 << 20);
     let data_dir = bootstrap(data_dir, servers, &options, &network, &events)?;
 

@@ -23,7 +23,9 @@ const TEMPORARY_SUFFIX: &str = ".wal.tmp";
 /// Zeros are written in pieces of this size, each synced on its own, so that no commit of the
 /// segment in use has to wait behind the flush of a whole new one.
 const FILL_BYTES: u64 = 2 * 1024 * 1024;
-static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
+/// Linux sizes the folios of the page cache by the write that creates them. A small append to a
+/// large folio takes longer to sync.
+static ZEROS: [u8; 8 * 1024] = [0; 8 * 1024];
 
 /// The file name of a segment.
 pub(crate) fn segment_name(sequence: u64) -> String {
