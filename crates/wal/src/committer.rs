@@ -457,7 +457,7 @@ fn commit_all(
         let mut state = shared.lock();
         state.is_idle = false;
         if let Some(job) = shared.act(&mut state, Wal::take_job).flatten() {
-            // Nobody receives only when everything is about to end.
+            // The send fails only if the segment thread has exited, and then the log is ending.
             let _ = jobs.send(job);
         }
         shared.admit(&mut state, usize::MAX);
