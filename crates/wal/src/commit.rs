@@ -7,11 +7,12 @@
 //! batch is durable when the batch is written, and its header may say so.
 
 use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use crate::active::Active;
 use crate::batch::Before;
-use crate::disk::{File, Lock, uninterrupted, write_all_at};
+use crate::batch_writer::{BatchWriter, Target};
+use crate::disk::{File, Lock, uninterrupted};
 use crate::entry::{Entry, Position, Ticket};
 use crate::error::{Failure, WalError};
 use crate::file_cache::OPEN_FILES_MAX;
@@ -20,6 +21,7 @@ use crate::options::Fsync;
 use crate::record::Row;
 use crate::segment::segment_name;
 use crate::staged::Staged;
+use crate::sync::locked;
 use crate::wal::{Wal, reading_view};
 
 /// Bytes on their way to the disk: run it, and bring it back with
@@ -28,6 +30,7 @@ use crate::wal::{Wal, reading_view};
 #[must_use = "what is staged becomes durable only by running the flush and finishing the commit"]
 pub struct Flush {
     work: FlushPlan,
+    writer: Arc<Mutex<BatchWriter>>,
     /// Nobody may open the log, and read where it ends, while something may still be written.
     lock: Arc<Lock>,
 }
@@ -47,11 +50,12 @@ pub struct FlushDone {
 pub(crate) struct FlushPlan {
     buffer: Vec<u8>,
     steps: Vec<FlushStep>,
+    needs_cache: bool,
 }
 
 #[derive(Debug)]
 enum FlushStep {
-    Write { file: Arc<dyn File>, path: Arc<str>, bytes: Range<usize>, offset: u64 },
+    Write { target: Target, path: Arc<str>, bytes: Range<usize> },
     Sync { file: Arc<dyn File>, path: Arc<str> },
 }
 
@@ -73,23 +77,24 @@ pub(crate) struct InFlight {
 impl Flush {
     /// Writes and syncs. It stops at the first failure: nothing is retried.
     pub fn run(self) -> FlushDone {
-        let result = self.work.run();
+        let result = self.work.run(&self.writer);
         FlushDone { work: self.work, result, lock: Arc::downgrade(&self.lock) }
     }
 }
 
 impl FlushPlan {
-    fn clear(&mut self) {
-        self.buffer.clear();
-        self.steps.clear();
-    }
-
     /// Plans to write what was encoded into the buffer since `begin`, and to sync it.
     fn plan(&mut self, active: &mut Active, begin: usize, fsync: Fsync) {
         let bytes = begin..self.buffer.len();
-        let (file, path) = (Arc::clone(&active.file), Arc::clone(&active.path));
-        let offset = active.end;
-        self.steps.push(FlushStep::Write { file, path, bytes: bytes.clone(), offset });
+        let target = Target {
+            file: Arc::clone(&active.file),
+            capacity: active.capacity,
+            offset: active.end,
+            fsync,
+            needs_cache: self.needs_cache,
+        };
+        let path = Arc::clone(&active.path);
+        self.steps.push(FlushStep::Write { target, path, bytes: bytes.clone() });
         match fsync {
             Fsync::Always => {
                 self.plan_sync(active);
@@ -104,12 +109,13 @@ impl FlushPlan {
         self.steps.push(FlushStep::Sync { file, path });
     }
 
-    fn run(&self) -> Result<(), Failure> {
+    fn run(&self, writer: &Mutex<BatchWriter>) -> Result<(), Failure> {
         for step in &self.steps {
             match step {
-                FlushStep::Write { file, path, bytes, offset } => {
+                FlushStep::Write { target, path, bytes } => {
                     let bytes = self.buffer.get(bytes.clone()).unwrap_or_default();
-                    write_all_at(&**file, bytes, *offset)
+                    locked(writer)
+                        .append(target, bytes)
                         .map_err(|error| Failure::new("write", path, error))?;
                 }
                 FlushStep::Sync { file, path } => {
@@ -184,8 +190,7 @@ impl Wal {
             self.durable_ticket = self.ticket;
             return None;
         }
-        let mut work = std::mem::take(&mut self.work);
-        work.clear();
+        let mut work = self.empty_plan();
         let fsync = self.options.fsync;
         let first_sequence = self.active.sequence;
         let needs_fresh = self.staged.reset.is_some() && self.active.unlinked.is_none();
@@ -211,7 +216,15 @@ impl Wal {
         let (ticket, durable) = (self.ticket, self.last);
         self.in_flight =
             Some(InFlight { staged, offset, count, ticket, durable, last, first_sequence });
-        Some(Flush { work, lock: Arc::clone(&self.lock) })
+        Some(Flush { work, writer: Arc::clone(&self.writer), lock: Arc::clone(&self.lock) })
+    }
+
+    fn empty_plan(&mut self) -> FlushPlan {
+        let mut work = std::mem::take(&mut self.work);
+        work.buffer.clear();
+        work.steps.clear();
+        work.needs_cache = self.published.get().is_some();
+        work
     }
 
     /// Before files may be removed, what makes them dispensable must be durable, whatever the
@@ -335,12 +348,11 @@ impl Wal {
         if self.active.is_closed || self.active.left() < 64 {
             return Ok(());
         }
-        let mut work = std::mem::take(&mut self.work);
-        work.clear();
+        let mut work = self.empty_plan();
         self.plan_sync_of_all(&mut work);
         self.active.encode_link(&mut work.buffer);
         self.active.encode_control(&Row::Close, &mut work.buffer, 0);
         work.plan(&mut self.active, 0, Fsync::Always);
-        work.run().map_err(|failure| self.poisoned(failure))
+        work.run(&self.writer).map_err(|failure| self.poisoned(failure))
     }
 }

@@ -79,6 +79,10 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn path(&self, name: &str) -> String;
 }
 
+/// The alignment of the offset, length and memory address of a write through
+/// [`File::open_direct`].
+pub const DIRECT_ALIGNMENT: usize = 512;
+
 /// An open file. Offsets are absolute; there is no cursor.
 pub trait File: Send + Sync + fmt::Debug {
     /// Reads up to `buffer.len()` bytes; fewer is legal, zero means the end of the file.
@@ -114,10 +118,25 @@ pub trait File: Send + Sync + fmt::Debug {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Gives the file blocks of its own where it shares them with a copy, durably: writing over
-    /// them takes no space then. Where there is no space for that, they stay shared.
+    /// Whether synced writes into space from [`allocate`](File::allocate) succeed even on a full
+    /// disk. If not, the log takes the space of a segment by writing zeros.
+    fn can_preallocate(&self) -> bool {
+        false
+    }
+
+    /// Gives the file blocks of its own where it has holes or shares them with a copy, durably:
+    /// writing over them takes no space then. Where there is no space for that, nothing changes.
     fn unshare(&self) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Opens a second handle of this file, whose writes bypass the page cache. A sync of either
+    /// handle makes them durable. A write that is not aligned to [`DIRECT_ALIGNMENT`] may fail with
+    /// [`io::ErrorKind::InvalidInput`].
+    ///
+    /// Fails with [`io::ErrorKind::Unsupported`] if the file system has no such writes.
+    fn open_direct(&self) -> io::Result<Box<dyn File>> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Forgets clean cached pages, so that the next read comes from the medium.

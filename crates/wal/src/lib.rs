@@ -53,7 +53,7 @@
 //! - **A failed write is fatal.** After a failed write or sync, the log is poisoned and accepts no
 //!   more writes. Nothing is retried, because a retried `fsync` can succeed without writing
 //!   anything.
-//! - **Disk space is allocated in advance.** Segments are filled with zeros before use. An append
+//! - **Disk space is allocated in advance.** Segments get their full size before use. An append
 //!   that does not fit is rejected before any of it is written.
 //!
 //! # Limitations
@@ -71,10 +71,10 @@
 //! 2. **File format.** `segment`, `record` and `batch` implement the format, which
 //!    `docs/WAL_FORMAT.md` specifies byte by byte. `segment_state` is the state that results from
 //!    the records of a segment, and `terms` tracks their terms.
-//! 3. **Write path.** `staged`, `append`, `active` and `commit` write records. `capacity`
-//!    calculates how much fits, and `preallocate` creates new segments. [`Committer`] commits on
-//!    behalf of multiple threads. `durable` is its simple interface, and `inbox` queues its
-//!    futures.
+//! 3. **Write path.** `staged`, `append`, `active`, `commit` and `batch_writer` write records.
+//!    `capacity` calculates how much fits, and `preallocate` creates new segments. [`Committer`]
+//!    commits on behalf of multiple threads. `durable` is its simple interface, and `inbox` queues
+//!    its futures.
 //! 4. **Read path.** `index` locates entries, `reader` reads them, and `file_cache` limits the
 //!    number of open files. Other threads read `entries` through the index that is `published`.
 //! 5. **Crash recovery.** `inventory` lists the files, `scan` finds the intact prefix of a segment,
@@ -92,6 +92,7 @@ mod active;
 mod append;
 mod backup;
 mod batch;
+mod batch_writer;
 mod capacity;
 mod checked_reader;
 mod commit;

@@ -16,6 +16,30 @@ pub(crate) fn drop_cache(_: &fs::File) -> io::Result<()> {
     Ok(())
 }
 
+/// Opens a file again with `O_DIRECT`, if its file system reports that it writes single sectors.
+/// A successful `open` is no evidence: btrfs, for example, passes such writes to the page cache.
+#[cfg(target_os = "linux")]
+pub(crate) fn open_direct(file: &fs::File) -> io::Result<fs::File> {
+    use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags};
+    use std::os::fd::AsRawFd;
+
+    let about = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN)?;
+    let is_enough = |needed: u32| crate::disk::DIRECT_ALIGNMENT.is_multiple_of(needed as usize);
+    if !is_enough(about.stx_dio_offset_align) || !is_enough(about.stx_dio_mem_align) {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    // Unlike the name of the file, this path cannot refer to another file by now.
+    let path = format!("/proc/thread-self/fd/{}", file.as_raw_fd());
+    let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
+}
+
+/// All writes go through the page cache.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn open_direct(_: &fs::File) -> io::Result<fs::File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Reads sealed segments through a memory map.
 #[cfg(target_os = "linux")]
 pub(crate) use crate::mapped_file::FileMap;

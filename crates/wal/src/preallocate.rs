@@ -146,7 +146,7 @@ pub(crate) enum Cancelled {
     Failed(Failure),
 }
 
-/// Makes one segment: create, fill, fsync, name, fsync of the directory.
+/// Makes one segment: create, allocate, fsync, name, fsync of the directory.
 #[derive(Debug)]
 pub(crate) struct CreateSegment {
     pub(crate) disk: Arc<dyn Disk>,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use rustix::fs::{FallocateFlags, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use crate::copy_on_write::{unshare, write_in_place};
+use crate::copy_on_write::{can_preallocate, unshare, write_in_place};
 use crate::disk::{Disk, File, Lock};
 use crate::platform;
 
@@ -273,8 +273,16 @@ impl File for RealFile {
         }
     }
 
+    fn can_preallocate(&self) -> bool {
+        can_preallocate(&self.file)
+    }
+
     fn unshare(&self) -> io::Result<()> {
         unshare(&self.file)
+    }
+
+    fn open_direct(&self) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(RealFile::new(platform::open_direct(&self.file)?)))
     }
 
     fn drop_cache(&self) -> io::Result<()> {

@@ -16,6 +16,7 @@ use crate::error::{Failure, RepairError, WalError};
 use crate::index::Segment;
 use crate::reader::{Chunk, Cursor};
 use crate::record::{EntryRow, Row, Rows};
+use crate::sync::locked;
 use crate::wal::Wal;
 
 /// What the directory still says of an entry whose payload is damaged.
@@ -129,6 +130,10 @@ impl Wal {
             });
             touched.payloads.insert(offset, PutBack { position, payload, padding });
         }
+        // A repair rewrites whole cached pages. It would undo a batch that bypasses the cache and
+        // is written to one of these pages at the same time.
+        let writer = Arc::clone(&self.writer);
+        let _no_batch = locked(&writer);
         for (sequence, touched) in touched {
             if let Err(error) = touched.write() {
                 let failure = Failure::new("repair", &touched.path, error).of_segment(sequence);

@@ -1,8 +1,7 @@
 //! A segment file: its name, its header, and how a new one comes to be.
 //!
-//! A segment is filled with zeros and durable, name included, before the log relies on it. Writing
-//! into it later changes no length and allocates nothing, so a commit is one write and one
-//! fdatasync that has only data to carry.
+//! A segment is allocated in full and durable, name included, before the log relies on it. It
+//! reads as zeros, and writing into it later changes no length and needs no free space.
 
 use std::io;
 
@@ -133,7 +132,7 @@ impl Seed {
     }
 }
 
-/// Writes a whole segment under a temporary name, makes its contents durable, and returns it.
+/// Creates a whole segment under a temporary name, makes its contents durable, and returns it.
 ///
 /// `first` are the bytes of batches that it shall hold from the start.
 pub(crate) fn write_segment(
@@ -146,22 +145,35 @@ pub(crate) fn write_segment(
     let mut head = header.encode();
     head.extend_from_slice(first);
     write_all_at(&*file, &head, 0)?;
-    let mut offset = head.len() as u64;
-    while offset < header.capacity {
-        let end = offset.saturating_add(FILL_BYTES).min(header.capacity);
-        write_zeros(&*file, offset, end)?;
-        uninterrupted(|| file.sync_data())?;
-        offset = end;
+    let allocate = || uninterrupted(|| file.allocate(header.capacity));
+    match file.can_preallocate().then(allocate) {
+        Some(Ok(())) => {}
+        Some(Err(error)) if error.kind() != io::ErrorKind::Unsupported => return Err(error),
+        _ => fill(&*file, head.len() as u64, header.capacity)?,
     }
     uninterrupted(|| file.sync_all())?;
     Ok(file)
+}
+
+/// Takes the space `from..to` on a file system that cannot allocate it without writing.
+fn fill(file: &dyn File, from: u64, to: u64) -> io::Result<()> {
+    let mut offset = from;
+    while offset < to {
+        let end = offset.saturating_add(FILL_BYTES).min(to);
+        write_zeros(file, offset, end)?;
+        uninterrupted(|| file.sync_data())?;
+        offset = end;
+    }
+    Ok(())
 }
 
 /// Writes zeros over `from..to`.
 pub(crate) fn write_zeros(file: &dyn File, from: u64, to: u64) -> io::Result<()> {
     let mut offset = from;
     while offset < to {
-        let piece = usize::try_from(to - offset).unwrap_or(usize::MAX).min(ZEROS.len());
+        // A write to a part of a page would have to read the page first.
+        let aligned = offset.saturating_add(1).next_multiple_of(ZEROS.len() as u64);
+        let piece = usize::try_from(aligned.min(to) - offset).unwrap_or(ZEROS.len());
         write_all_at(file, ZEROS.get(..piece).unwrap_or(&ZEROS), offset)?;
         offset = offset.saturating_add(piece as u64);
     }

@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::active::{Active, PreparedSegment};
 use crate::batch::{BatchContext, Before, encode_control};
+use crate::batch_writer::BatchWriter;
 use crate::commit::{FlushPlan, InFlight};
 use crate::disk::{Disk, File, Lock};
 use crate::entry::{Entry, Metadata, Position, Ticket};
@@ -85,6 +86,8 @@ pub struct Wal {
     pub(crate) in_flight: Option<InFlight>,
     /// Reused by every commit.
     pub(crate) work: FlushPlan,
+    /// Shared with the flush that is out.
+    pub(crate) writer: Arc<Mutex<BatchWriter>>,
     /// Reused by every append.
     pub(crate) scratch: Vec<Entry>,
     /// Shared with everything that is handed out and may still touch the directory.
@@ -243,6 +246,7 @@ impl Wal {
             poison: None,
             in_flight: None,
             work: FlushPlan::default(),
+            writer: Arc::default(),
             scratch: Vec::new(),
             lock,
         }

@@ -22,7 +22,7 @@ mod random;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::disk::{Disk, File, Lock};
+use crate::disk::{DIRECT_ALIGNMENT, Disk, File, Lock};
 use crate::sync::locked;
 
 pub use crash::{Crash, Fate, Pending};
@@ -192,7 +192,7 @@ impl SimDirectory {
 
     fn file(&self, inode: InodeId) -> Box<dyn File> {
         let shared = Arc::clone(&self.shared);
-        Box::new(SimFile { shared, inode, generation: self.generation })
+        Box::new(SimFile { shared, inode, generation: self.generation, is_direct: false })
     }
 }
 
@@ -276,6 +276,9 @@ struct SimFile {
     shared: Arc<Mutex<Medium>>,
     inode: InodeId,
     generation: u64,
+    /// Writes must be aligned. Like all others, they are pending until the next sync, because a
+    /// device has a volatile cache of its own.
+    is_direct: bool,
 }
 
 impl SimFile {
@@ -292,6 +295,10 @@ impl File for SimFile {
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
+        let mut parts = [buffer.as_ptr().addr() as u64, buffer.len() as u64, offset].into_iter();
+        if self.is_direct && !parts.all(|part| part.is_multiple_of(DIRECT_ALIGNMENT as u64)) {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
         self.medium()?.write(self.inode, buffer, offset)
     }
 
@@ -318,6 +325,14 @@ impl File for SimFile {
             true => medium.set_len(self.inode, bytes),
             false => Ok(()),
         }
+    }
+
+    fn can_preallocate(&self) -> bool {
+        true
+    }
+
+    fn open_direct(&self) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(SimFile { shared: Arc::clone(&self.shared), is_direct: true, ..*self }))
     }
 
     fn drop_cache(&self) -> io::Result<()> {

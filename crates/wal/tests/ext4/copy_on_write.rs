@@ -12,7 +12,7 @@ use super::writer::{PAUSE_AT, Writer, check, program};
 /// The log is begun there, then the disk is filled.
 pub(crate) fn btrfs() -> Result<(), Failed> {
     let volume = Volume::make_of("btrfs", 160)?;
-    fill_under_a_writer(&volume, &volume.path(), 1)
+    fill_under_a_writer(&volume, Command::new(program()), &volume.path(), 1)
 }
 
 /// After a btrfs snapshot, the next write to each block needs new space, even in a NOCOW file. On a
@@ -54,11 +54,33 @@ pub(crate) fn xfs() -> Result<(), Failed> {
     if !copying.status()?.success() {
         return Err("this XFS makes no copies that share blocks".into());
     }
-    fill_under_a_writer(&volume, &copy, first.acknowledged + 1)
+    fill_under_a_writer(&volume, Command::new(program()), &copy, first.acknowledged + 1)
 }
 
-fn fill_under_a_writer(volume: &Volume, log: &Path, from: u64) -> Result<(), Failed> {
-    let mut writer = Writer::start(Command::new(program()), log, u64::MAX)?;
+/// A copy has holes where the original has unwritten blocks. The log is opened there, then the disk
+/// is filled.
+pub(crate) fn sparse_ext4() -> Result<(), Failed> {
+    let volume = Volume::make(16)?;
+    let first = Writer::start(Command::new(program()), &volume.path(), 300)?.finish()?;
+    let copy = volume.root().join("copy");
+    let mut copying = Command::new("cp");
+    copying.args(["-a", "--sparse=always"]).arg(volume.path()).arg(&copy);
+    if !copying.status()?.success() {
+        return Err("the log could not be copied".into());
+    }
+    // The pause keeps the writer in the segments that were copied until the disk is full.
+    let mut pausing = Command::new(program());
+    pausing.env(PAUSE_AT, "0").stdin(Stdio::piped());
+    fill_under_a_writer(&volume, pausing, &copy, first.acknowledged + 1)
+}
+
+fn fill_under_a_writer(
+    volume: &Volume,
+    writer: Command,
+    log: &Path,
+    from: u64,
+) -> Result<(), Failed> {
+    let mut writer = Writer::start(writer, log, u64::MAX)?;
     writer.wait_for(from)?;
     volume.fill()?;
     let outcome = writer.finish()?;

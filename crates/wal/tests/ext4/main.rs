@@ -87,6 +87,7 @@ fn main() {
             copy_on_write::btrfs_snapshot,
         ),
         trial("a_full_xfs_poisons_no_log_that_was_copied", cannot_make("xfs"), copy_on_write::xfs),
+        trial("a_full_ext4_poisons_no_log_that_was_copied", mount, copy_on_write::sparse_ext4),
         trial("when_writing_back_fails_nothing_that_was_acknowledged_is_lost", mount, hollow),
         trial("a_dump_of_bad_sectors_is_no_signal", mount, bad_sectors::dump),
         trial("a_failed_fdatasync_ends_the_writer_and_loses_nothing", trace, failed_syncs),

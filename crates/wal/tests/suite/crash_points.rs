@@ -107,7 +107,7 @@ fn every_crash_point(seed: u64, steps: u64) -> Tried {
 #[test]
 fn acknowledged_is_recovered_for_every_crash_point_and_every_subset_of_sectors() {
     let mut all = Tried::default();
-    for seed in 0..3 {
+    for seed in 0..5 {
         let tried = every_crash_point(seed, 50);
         let points = tried.points;
         assert!(points > 30, "seed {seed} lived through {points} operations only");

@@ -25,9 +25,12 @@ fn new_log() -> (SimDisk, Wal) {
 #[test]
 fn a_batch_costs_one_write_and_one_sync_however_much_is_in_it() {
     let (medium, mut wal) = new_log();
+    // The first batch after opening goes through the page cache, and zeros follow separately.
+    let _ = wal.stage(append(vec![Entry::new(1, 1, 0, vec![1; 512])])).unwrap();
+    let _ = wal.commit().unwrap();
     let before = medium.count(None);
     let synced = medium.count(Some(OperationKind::SyncData));
-    let mut index = 0;
+    let mut index = 1;
     for round in 0..20 {
         for _ in 0..round {
             index += 1;

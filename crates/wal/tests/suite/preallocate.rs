@@ -161,7 +161,7 @@ fn a_successor_that_cannot_be_made_costs_nothing_and_may_be_tried_again() {
     let kinds = [
         (OperationKind::Create, EMFILE),
         (OperationKind::Write, Fault::EIO),
-        (OperationKind::SyncData, Fault::EIO),
+        (OperationKind::SetLen, Fault::EIO),
         (OperationKind::SyncAll, Fault::EIO),
     ];
     for (kind, fault) in kinds {

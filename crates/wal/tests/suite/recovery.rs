@@ -5,6 +5,7 @@ use wal::{Append, Damage, Entry, Fsync, LogEnd, Metadata, OpenChecks, OpenError,
 
 use crate::faults::{entries, log_with};
 use crate::harness::{observe, options};
+use crate::sample::log_end;
 
 #[test]
 fn bytes_of_a_torn_batch_never_come_back() {
@@ -79,21 +80,19 @@ fn a_torn_directory_does_not_take_along_what_its_header_proves() {
     let base = SimDisk::new();
     let options = options(16 * 1024);
     let mut wal = log_with(&base, &options, 3);
-    base.record_operations();
     let _ = wal.stage(entries(4..=6)).unwrap();
     let _ = wal.commit().unwrap();
-    let acknowledged = base.operations()[0].clone();
+    let torn_at = log_end(&base, file);
     base.inject(0, Some(OperationKind::SyncData), Fault::PowerOff);
     // A directory of more than two sectors.
     let _ = wal.stage(entries(7..=83)).unwrap();
     assert!(wal.commit().is_err());
     drop(wal);
-    let torn_at = acknowledged.offset + acknowledged.bytes;
     let contents = base.contents(file).unwrap();
     let needle = b"payload of 5";
     let payload = contents.windows(needle.len()).position(|window| window == needle).unwrap();
     let end = torn_at as usize - 1;
-    let sectors = base.pending().len();
+    let sectors = (log_end(&base, file).div_ceil(512) - torn_at / 512) as usize;
     assert!(sectors > 4);
     for lost_sector in 1..sectors {
         for (flipped, lost) in [(payload, vec![Position::new(5, 1)]), (end, Vec::new())] {

@@ -5,7 +5,7 @@ use wal::sim_disk::SimDisk;
 use wal::{Append, Inspector, Plan, Position, Wal};
 
 use crate::harness::options;
-use crate::sample::{append, entry};
+use crate::sample::{append, entry, log_end};
 
 /// A log in one segment, batch by batch, and where each batch begins.
 struct Story {
@@ -22,9 +22,8 @@ impl Story {
     }
 
     fn commit(&mut self) {
-        self.medium.record_operations();
+        self.offsets.push(log_end(&self.medium, self.medium.files().last().unwrap()));
         let _ = self.wal.commit().unwrap();
-        self.offsets.push(self.medium.operations()[0].offset);
     }
 
     /// Cuts what stands above `keep`, if that is asked for, and writes entries of one term.

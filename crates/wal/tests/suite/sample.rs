@@ -37,6 +37,11 @@ pub(crate) fn metadata(number: u64) -> Option<Metadata> {
     Some(Metadata::new(format!("vote {number}").as_bytes()).unwrap())
 }
 
+/// Where the next batch begins in a segment file. The last byte of a batch is never zero.
+pub(crate) fn log_end(medium: &SimDisk, file: &str) -> u64 {
+    medium.contents(file).unwrap().iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1
+}
+
 impl Sample {
     pub(crate) fn new() -> Sample {
         let medium = SimDisk::new();
@@ -70,10 +75,9 @@ impl Sample {
         let _ = wal.stage(append(vec![entry(index + 1, term + 1, 200)])).unwrap();
         let _ = wal.commit().unwrap();
         let before_last = observe(&wal);
-        medium.record_operations();
+        let last_batch = log_end(&medium, medium.files().last().unwrap());
         let _ = wal.stage(append(vec![entry(index + 2, term + 1, 77)])).unwrap();
         let _ = wal.commit().unwrap();
-        let last_batch = medium.operations()[0].offset;
         let model = observe(&wal);
         drop(wal);
         written.retain(|entry| model.entries.get(&entry.index) != Some(entry));

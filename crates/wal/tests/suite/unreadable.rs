@@ -4,7 +4,7 @@ use wal::sim_disk::{Fate, SimDisk};
 use wal::{Entry, Inspector, OpenChecks, Position, Wal};
 
 use crate::harness::{observe, options};
-use crate::sample::{append, entry};
+use crate::sample::{append, entry, log_end};
 
 const SEGMENT_BYTES: u64 = 16384;
 const SECTOR_BYTES: u64 = 512;
@@ -15,10 +15,9 @@ fn two_batches(first: Entry) -> (SimDisk, u64) {
     let mut wal = Wal::create(medium.disk(), options(SEGMENT_BYTES)).unwrap();
     let _ = wal.stage(append(vec![first])).unwrap();
     let _ = wal.commit().unwrap();
-    medium.record_operations();
+    let second = log_end(&medium, "0000000000000001.wal");
     let _ = wal.stage(append(vec![entry(2, 1, 40)])).unwrap();
     let _ = wal.commit().unwrap();
-    let second = medium.operations()[0].offset;
     (medium, second)
 }
 
