@@ -63,7 +63,7 @@ impl Extents {
     }
 
     /// The offset at which the stretch of entry `index` ends, unless it is the newest stretch.
-    fn end_of(&self, index: u64) -> Option<u64> {
+    pub(crate) fn end_of(&self, index: u64) -> Option<u64> {
         let after = self.extents.partition_point(|extent| extent.first <= index);
         self.extents.get(after).map(|next| next.offset)
     }

@@ -153,6 +153,9 @@ impl SegmentReader<'_> {
     ) -> Result<(), ReadError> {
         let (segment, first) = (self.segment, collected.next);
         let mut chunk = Chunk::new(segment, collected.bytes_max);
+        // The next stretch is read into a chunk of its own.
+        let stretch_end = segment.extents.get().and_then(|extents| extents.end_of(first));
+        chunk.ahead_end = stretch_end.unwrap_or(segment.end);
         let mut cursor = Cursor::new(segment.walked.resume(begin, first));
         while collected.wants_more() && collected.next <= through {
             let header = cursor.enter(&mut chunk)?;
@@ -269,12 +272,14 @@ pub(crate) struct Chunk<'s> {
     begin: u64,
     bytes: Bytes,
     ahead: u64,
+    /// Reading ahead stops here.
+    ahead_end: u64,
 }
 
 impl<'s> Chunk<'s> {
     pub(crate) fn new(segment: &'s Segment, bytes_max: u64) -> Chunk<'s> {
         let ahead = bytes_max.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX);
-        Chunk { segment, begin: 0, bytes: Bytes::new(), ahead }
+        Chunk { segment, begin: 0, bytes: Bytes::new(), ahead, ahead_end: segment.end }
     }
 
     fn get(&mut self, offset: u64, length: u64) -> Result<Bytes, ReadError> {
@@ -284,8 +289,7 @@ impl<'s> Chunk<'s> {
             return Err(self.corrupt(offset, Damage::BatchHeader));
         }
         if offset < self.begin || after > held {
-            let left = self.segment.end.saturating_sub(offset);
-            let wanted = self.ahead.max(length).min(left);
+            let wanted = self.ahead.min(self.ahead_end.saturating_sub(offset)).max(length);
             // A piece that cannot be read as a whole may hold what is wanted all the same.
             self.fill(offset, wanted).or_else(|_| self.fill(offset, length))?;
         }

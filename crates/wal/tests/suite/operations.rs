@@ -427,3 +427,17 @@ fn reading_on_after_a_cut_finds_what_counts() {
         }
     }
 }
+
+#[test]
+fn a_long_read_of_small_batches_reads_each_byte_once() {
+    let medium = SimDisk::new();
+    let mut wal = Wal::create(medium.disk(), options(2 << 20)).unwrap();
+    for index in 1..=256 {
+        let _ = wal.stage(append(vec![Entry::new(index, 1, 0, vec![7; 4096])])).unwrap();
+        let _ = wal.commit().unwrap();
+    }
+    medium.record_operations();
+    assert_eq!(wal.read(1, 256, u64::MAX).unwrap().len(), 256);
+    let read: u64 = medium.operations().iter().map(|operation| operation.bytes).sum();
+    assert!(read <= 256 * 4200, "{read} bytes");
+}
