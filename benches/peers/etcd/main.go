@@ -1,129 +1,208 @@
-// Command etcd-load loads etcd's API through the official Go client, in a closed loop with one
-// connection per endpoint. By default it uses the keys and values of ../src/load/keys.rs. It prints
-// the report of ../src/load/report.rs. The suite tests/interop/suites/speed also runs it.
+// Command peers compares kvctl with etcd; benches/peers/run etcd builds and starts it.
+//
+// plan.go lists the measurements. Only one cluster runs at a time, and each round starts a new
+// cluster of each system. The results go to a JSON file after every measurement, and report.py
+// turns that file into tables and a chart.
 package main
 
 import (
-	"crypto/tls"
-	"crypto/x509"
-	"encoding/json"
+	_ "embed"
+	"errors"
 	"flag"
 	"fmt"
 	"log"
 	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
-	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-const warmUp = 400 * time.Millisecond
+const usage = `Usage: benches/peers/run etcd --kvctl FILE [OPTION]...
 
-type report struct {
-	Ops            int     `json:"ops"`
-	Answered       int     `json:"answered"`
-	Failed         int     `json:"failed"`
-	FirstError     string  `json:"first_error,omitempty"`
-	Seconds        float64 `json:"seconds"`
-	LoadCPUSeconds float64 `json:"load_cpu_seconds"`
-	P50            int64   `json:"p50_us"`
-	P99            int64   `json:"p99_us"`
-	P999           int64   `json:"p999_us"`
-}
+Compares three kvctl servers with three etcd servers, and prints Markdown tables. A full run takes
+about 20 minutes and needs an idle machine with 16 GiB of memory, 25 GB of disk space and strace.
+Exits with code 1 if a measurement or a request failed.
 
-// measure runs the callers and reports the requests that complete after the warm-up.
-func measure(request func(caller int) error, callers int, seconds float64) report {
-	result := report{Seconds: seconds}
-	from := time.Now().Add(warmUp)
-	until := from.Add(time.Duration(seconds * float64(time.Second)))
-	var latencies []int64
-	var mutex sync.Mutex
-	var running sync.WaitGroup
-	for caller := range callers {
-		running.Go(func() {
-			for start := time.Now(); start.Before(until); start = time.Now() {
-				err := request(caller)
-				end := time.Now()
-				mutex.Lock()
-				if err == nil {
-					result.Answered++
-					if end.After(from) && end.Before(until) {
-						latencies = append(latencies, end.Sub(start).Microseconds())
-					}
-				} else if result.Failed++; result.Failed == 1 {
-					result.FirstError = err.Error()
-				}
-				mutex.Unlock()
-			}
-		})
-	}
-	running.Wait()
-	slices.Sort(latencies)
-	if result.Ops = len(latencies); result.Ops > 0 {
-		result.P50 = latencies[result.Ops/2]
-		result.P99 = latencies[result.Ops*99/100]
-		result.P999 = latencies[result.Ops*999/1000]
-	}
-	return result
-}
+Options:
+`
 
-func connect(endpoints []string, caFile, login string) (*clientv3.Client, error) {
-	config := clientv3.Config{Endpoints: endpoints}
-	config.Username, config.Password, _ = strings.Cut(login, ":")
-	if caFile != "" {
-		bundle, err := os.ReadFile(caFile)
-		if err != nil {
-			return nil, err
-		}
-		config.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
-		if !config.TLS.RootCAs.AppendCertsFromPEM(bundle) {
-			return nil, fmt.Errorf("%s has no certificate", caFile)
-		}
-	}
-	return clientv3.New(config)
-}
+var (
+	kvctlBinary  = flag.String("kvctl", "", "the kvctl `FILE` to measure")
+	beforeBinary = flag.String("before", "", "another kvctl `FILE`, measured in the same rounds")
+	etcdBinary   = flag.String("etcd", os.Getenv("ETCD_BIN"), "the etcd `FILE`")
+	only         = flag.String("only", "", "select rows by `PREFIXES`, such as api,own.get")
+	list         = flag.Bool("list", false, "list the rows and exit")
+	quick        = flag.Bool("quick", false, "use one round and small sizes, to check the setup")
+	rounds       = flag.Int("rounds", 0, "the number of rounds (default 3)")
+	seconds      = flag.Float64("seconds", 0, "the duration of a closed loop (default 2)")
+	output       = flag.String("output", sibling("../etcd.json"), "the JSON `FILE` to write")
+	parentDir    = flag.String("dir", sibling(".."), "the `DIRECTORY` for the servers' data")
+)
+
+//go:embed report.py
+var reportScript string
 
 func main() {
-	endpoint := flag.String("endpoint", "", "the address of the leader, or a comma-separated list")
-	operation := flag.String("operation", "put", "put, get or update")
-	connections := flag.Int("clients", 1, "the number of connections per endpoint; must be 1")
-	callers := flag.Int("pipeline", 1, "the number of requests in flight")
-	seconds := flag.Float64("seconds", 2, "how long to measure")
-	keys := flag.Int("keys", 100_000, "the number of keys; at least --pipeline")
-	valueBytes := flag.Int("value-bytes", 100, "the size of a value")
-	fill := flag.Bool("fill", false, "write every key once and exit")
-	caFile := flag.String("cacert", "", "use TLS, and verify the servers with this CA")
-	login := flag.String("user", "", "log in with NAME:PASSWORD")
-	flag.Parse()
-	load := newWorkload(*keys, *valueBytes, *callers)
-	requests := map[string]func(int) error{"put": load.put, "get": load.get, "update": load.update}
-	request := requests[*operation]
-	if *endpoint == "" || *connections != 1 || request == nil || *keys < *callers {
+	log.SetFlags(log.Ltime)
+	flag.Usage = func() {
+		fmt.Fprint(os.Stderr, usage)
+		flag.PrintDefaults()
+	}
+	if flag.Parse(); flag.NArg() > 0 || *rounds < 0 || *seconds < 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
-	client, err := connect(strings.Split(*endpoint, ","), *caFile, *login)
+	if err := run(); err != nil {
+		fmt.Fprintln(os.Stderr, "error:", err)
+		os.Exit(1)
+	}
+}
+
+func run() error {
+	sizes := chooseSizes()
+	sections, err := selectRows(plan(sizes), *only)
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
-	defer client.Close()
-	load.client = client
-	if *fill {
-		if err := load.fill(); err != nil {
-			log.Fatal(err)
+	if *list {
+		for _, r := range allRows(sections) {
+			fmt.Printf("%-26s %s\n", r.Name, r.Title)
 		}
-		return
+		return nil
 	}
-	result := measure(request, *callers, *seconds)
-	var usage syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
-		log.Fatal(err)
+	systems, err := findSystems()
+	if err != nil {
+		return err
 	}
-	result.LoadCPUSeconds = time.Duration(usage.Utime.Nano() + usage.Stime.Nano()).Seconds()
-	if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
-		log.Fatal(err)
+	dir, err := makeDataDir()
+	if err != nil {
+		return err
 	}
+	defer os.RemoveAll(dir)
+	all := newResults(systems, sizes, sections, dir)
+	if err := all.save(); err != nil {
+		return err
+	}
+	for _, s := range sections {
+		for _, g := range s.groups {
+			measureGroup(g, systems, all)
+		}
+	}
+	all.Complete = true
+	if err := all.save(); err != nil {
+		return err
+	}
+	log.Printf("the results are in %s", *output)
+	tables := exec.Command("python3", "-c", reportScript, "tables", *output)
+	tables.Stdout, tables.Stderr = os.Stdout, os.Stderr
+	return errors.Join(tables.Run(), all.failures())
+}
+
+// measureGroup rotates the order of the systems, so that none is always measured first.
+func measureGroup(g group, systems []system, all *results) {
+	visits, repeats := all.Sizes.Rounds, 1
+	if g.startsOnce {
+		visits, repeats = repeats, visits
+	}
+	for round := range visits {
+		first := round % len(systems)
+		for _, sys := range slices.Concat(systems[first:], systems[:first]) {
+			visit(g, sys, repeats, all)
+		}
+	}
+}
+
+// visit measures the rows of a group on a new cluster, and replaces the cluster after a failure.
+func visit(g group, sys system, repeats int, all *results) {
+	var running *servers
+	for _, r := range g.rows {
+		for n := 0; r.includes(sys) && (n == 0 || r.repeats && n < repeats); n++ {
+			var measured figures
+			var err error
+			if running == nil {
+				running, err = start(sys, g.setup)
+			}
+			if err == nil {
+				if measured, err = r.measure(running); err != nil {
+					err = errors.Join(err, running.exits())
+				}
+			}
+			all.add(r, sys, measured, err)
+			if err != nil {
+				running.stop()
+				running = nil
+				break
+			}
+		}
+	}
+	running.stop()
+}
+
+// selectRows keeps the rows whose names start with the words of one of the prefixes.
+func selectRows(sections []*section, prefixes string) ([]*section, error) {
+	selected := map[*row]bool{}
+	for prefix := range strings.SplitSeq(prefixes, ",") {
+		found := false
+		for _, r := range allRows(sections) {
+			if prefixes == "" || strings.HasPrefix(r.Name+".", prefix+".") {
+				selected[r], found = true, true
+			}
+		}
+		if !found {
+			return nil, fmt.Errorf("no row matches %q; --list shows the rows", prefix)
+		}
+	}
+	for _, s := range sections {
+		for i, g := range s.groups {
+			s.groups[i].rows = slices.DeleteFunc(g.rows, func(r *row) bool { return !selected[r] })
+			s.Rows = append(s.Rows, s.groups[i].rows...)
+		}
+	}
+	return slices.DeleteFunc(sections, func(s *section) bool { return len(s.Rows) == 0 }), nil
+}
+
+func allRows(sections []*section) (rows []*row) {
+	for _, s := range sections {
+		for _, g := range s.groups {
+			rows = append(rows, g.rows...)
+		}
+	}
+	return rows
+}
+
+// makeDataDir creates the directory of all clusters, and removes it if the run is interrupted.
+func makeDataDir() (string, error) {
+	parent, err := filepath.Abs(*parentDir)
+	if err != nil {
+		return "", err
+	}
+	const tmpfsMagic = 0x01021994
+	var stat syscall.Statfs_t
+	if syscall.Statfs(parent, &stat) == nil && stat.Type == tmpfsMagic {
+		return "", fmt.Errorf("%s is in memory; choose a directory on a disk with --dir", parent)
+	}
+	dir, err := os.MkdirTemp(parent, "data-")
+	if err != nil {
+		return "", err
+	}
+	interrupted := make(chan os.Signal, 1)
+	signal.Notify(interrupted, os.Interrupt, syscall.SIGTERM)
+	go func() {
+		<-interrupted
+		resultsLock.Lock() // The failures that the removal causes are not results.
+		// The servers create files until this process exits, so one attempt may not be enough.
+		for attempt := 0; attempt < 10 && os.RemoveAll(dir) != nil; attempt++ {
+		}
+		os.Exit(130)
+	}()
+	return dir, os.Setenv("TMPDIR", dir)
+}
+
+// sibling returns a path relative to this program, next to which the load generators are built.
+func sibling(name string) string {
+	program, _ := os.Executable()
+	return filepath.Join(filepath.Dir(program), name)
 }

@@ -24,7 +24,7 @@ use crate::print::Printer;
 
 /// Measures ours beside other systems, on the same work in the same run, and prints the ratios.
 #[derive(Debug, Parser)]
-#[command(name = "run")]
+#[command(name = "run", after_help = "For the full comparison with etcd, see `run etcd --help`.")]
 struct Arguments {
     /// What to measure.
     #[arg(required = true)]

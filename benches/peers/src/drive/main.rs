@@ -15,7 +15,7 @@ mod zookeeper;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use load::{KEYS, Load, Result, WatchLoad};
+use load::{Data, Load, Result, WatchLoad};
 use tokio::runtime::Builder;
 
 use crate::system::{System, Target};
@@ -55,11 +55,7 @@ enum Task {
     /// Say which servers would be asked.
     Find,
     /// Wait until the system works, and give every key a value.
-    Prepare {
-        /// How many keys there are to be.
-        #[arg(long, default_value_t = KEYS)]
-        keys: u64,
-    },
+    Prepare(Data),
     /// Wait until a read of the first key is answered, as it is by a server that has started.
     Await,
     /// Measure.
@@ -74,8 +70,8 @@ async fn carry_out<S: System>(arguments: &Arguments) -> Result<String> {
     let Arguments { endpoints, to, task, .. } = arguments;
     Ok(match task {
         Task::Find => serde_json::to_string(&to.find::<S>(endpoints).await?)?,
-        Task::Prepare { keys } => {
-            serde_json::to_string(&work::prepare::<S>(endpoints, *to, *keys).await?)?
+        Task::Prepare(data) => {
+            serde_json::to_string(&work::prepare::<S>(endpoints, *to, *data).await?)?
         }
         Task::Await => serde_json::to_string(&work::await_read::<S>(endpoints, *to).await?)?,
         Task::Run(load) => serde_json::to_string(&work::run::<S>(endpoints, *to, load).await?)?,

@@ -4,7 +4,8 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use load::{Checked, KEYS, Load, Pace, Report, Result, SplitMix, Tally, is_value_of, value};
+use load::{Checked, Data, KEYS, Load, Pace, Report, Result, SplitMix, Tally};
+use load::{is_sized_value_of, is_value_of, value, write_value};
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -86,7 +87,7 @@ pub(crate) async fn await_read<S: System>(endpoints: &[String], to: Target) -> R
 pub(crate) async fn prepare<S: System>(
     endpoints: &[String],
     to: Target,
-    keys: u64,
+    Data { keys, value_bytes }: Data,
 ) -> Result<Prepared> {
     let chosen = insist(async || {
         let chosen = to.find::<S>(endpoints).await?;
@@ -96,11 +97,11 @@ pub(crate) async fn prepare<S: System>(
     .await?;
     let connections = connect::<S>(&chosen, WIDTH.0).await?;
     let all: Vec<u64> = (0..keys).collect();
-    for_each(
-        &connections,
-        &all,
-        |system, key| async move { system.create(key, &value(key, 0)).await },
-    )
+    for_each(&connections, &all, move |system, key| async move {
+        let mut value = vec![0; value_bytes];
+        write_value(&mut value, key, 0);
+        system.create(key, &value).await
+    })
     .await?;
     Ok(Prepared { endpoints: chosen, keys })
 }
@@ -141,14 +142,15 @@ pub(crate) async fn run<S: System>(
     let pace = Pace::until(tally.until(), load.rate);
     let tally = Arc::new(Mutex::new(tally));
     let mut running = JoinSet::new();
-    for (connection, number) in connections.iter().zip(0..) {
-        for slot in 0..load.pipeline as u64 {
-            let seed = number * load.pipeline as u64 + slot;
+    // Consecutive runs against one cluster must not write the same sequence of keys and values.
+    let mut seeds = SplitMix(std::process::id().into());
+    for connection in &connections {
+        for _ in 0..load.pipeline {
             running.spawn(worker(
                 Arc::clone(connection),
                 *load,
                 pace.clone(),
-                SplitMix(seed),
+                SplitMix(seeds.next()),
                 Arc::clone(&tally),
             ));
         }
@@ -168,13 +170,15 @@ async fn worker<S: System>(
     mut random: SplitMix,
     tally: Arc<Mutex<Tally>>,
 ) {
+    let mut value = vec![0; load.data.value_bytes];
     while let Some(due) = pace.next().await {
-        let key = random.next() % KEYS;
+        let key = random.next() % load.data.keys;
         let answer = if load.operation.writes(&mut random) {
-            system.put(key, &value(key, random.0)).await
+            write_value(&mut value, key, random.0);
+            system.put(key, &value).await
         } else {
             match system.get(key).await {
-                Ok(Some(found)) if is_value_of(key, &found) => Ok(()),
+                Ok(Some(found)) if is_sized_value_of(key, &found, value.len()) => Ok(()),
                 Ok(Some(_)) => Err("a value that was never written to the key".into()),
                 Ok(None) => Err("the key is missing".into()),
                 Err(error) => Err(error),

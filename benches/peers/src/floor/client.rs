@@ -5,7 +5,7 @@ use std::io::Write;
 use std::net::{SocketAddrV4, TcpStream};
 use std::time::{Duration, Instant};
 
-use load::{KEYS, Load, Operation, Report, Result, SplitMix, Tally};
+use load::{Load, Operation, Report, Result, SplitMix, Tally, VALUE_BYTES};
 use rustix::event::{Timespec, epoll};
 use rustix::fd::OwnedFd;
 
@@ -28,6 +28,7 @@ struct Asking {
     epoll: OwnedFd,
     askers: Vec<Asker>,
     operation: Operation,
+    keys: u64,
     random: SplitMix,
     write: Template,
     get: Template,
@@ -38,6 +39,9 @@ struct Asking {
 pub(crate) fn run(endpoint: SocketAddrV4, load: &Load) -> Result<Report> {
     if load.rate.is_some() {
         return Err("this client knows no open loop".into());
+    }
+    if load.data.value_bytes != VALUE_BYTES {
+        return Err(format!("this client supports only values of {VALUE_BYTES} bytes").into());
     }
     let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     let mut askers = Vec::new();
@@ -57,6 +61,7 @@ pub(crate) fn run(endpoint: SocketAddrV4, load: &Load) -> Result<Report> {
         epoll,
         askers,
         operation: load.operation,
+        keys: load.data.keys,
         random: SplitMix(0),
         write: frames::write()?,
         get: frames::get()?,
@@ -104,7 +109,7 @@ impl Asking {
             true => &mut self.write,
             false => &mut self.get,
         };
-        template.append(&mut asker.connection.out, id, self.random.next() % KEYS);
+        template.append(&mut asker.connection.out, id, self.random.next() % self.keys);
         let slots = asker.started.len();
         asker.started[id as usize % slots] = now;
         asker.under_way += 1;

@@ -1,24 +1,46 @@
 //! The keys and values of every measurement.
 
-use std::io::Write;
-
-/// How many keys there are.
+/// The default number of keys.
 pub const KEYS: u64 = 100_000;
 
-/// The size of every value.
+/// The default size of a value.
 pub const VALUE_BYTES: usize = 100;
 
-/// The value that a key gets from a write with this stamp: its key, its stamp and filling.
+/// The ten digits of a key and a space, with which each of its values starts.
+fn header(key: u64) -> [u8; 11] {
+    let mut header = *b"0000000000 ";
+    let mut left = key;
+    for digit in header[..10].iter_mut().rev() {
+        *digit += (left % 10) as u8;
+        left /= 10;
+    }
+    header
+}
+
+/// Overwrites `value` with the key's header and incompressible bytes that depend on `stamp`.
+pub fn write_value(value: &mut [u8], key: u64, stamp: u64) {
+    let mut random = SplitMix(SplitMix(stamp).next() ^ key);
+    let (words, rest) = value.as_chunks_mut();
+    words.fill_with(|| random.next().to_le_bytes());
+    rest.fill_with(|| random.next() as u8);
+    value.iter_mut().zip(header(key)).for_each(|(byte, digit)| *byte = digit);
+}
+
+/// The result of [`write_value`] for the default size.
 pub fn value(key: u64, stamp: u64) -> [u8; VALUE_BYTES] {
-    let mut value = [b'x'; VALUE_BYTES];
-    // What is written is shorter than the value.
-    let _ = write!(&mut value[..], "{key:010} {stamp:016x} ");
+    let mut value = [0; VALUE_BYTES];
+    write_value(&mut value, key, stamp);
     value
 }
 
-/// Whether somebody has written this value to this key.
+/// Whether `found` is a value of this key and has this size.
+pub fn is_sized_value_of(key: u64, found: &[u8], bytes: usize) -> bool {
+    found.len() == bytes && found.starts_with(&header(key))
+}
+
+/// Whether `found` is a value of this key and has the default size.
 pub fn is_value_of(key: u64, found: &[u8]) -> bool {
-    found.len() == VALUE_BYTES && found.starts_with(format!("{key:010} ").as_bytes())
+    is_sized_value_of(key, found, VALUE_BYTES)
 }
 
 /// Numbers without a pattern, the same in every run: <https://prng.di.unimi.it/splitmix64.c>.

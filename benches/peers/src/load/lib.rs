@@ -9,7 +9,7 @@ mod report;
 mod watch;
 
 pub use cpu::{cpu_time, resident_bytes};
-pub use keys::{KEYS, SplitMix, VALUE_BYTES, is_value_of, value};
+pub use keys::{KEYS, SplitMix, VALUE_BYTES, is_sized_value_of, is_value_of, value, write_value};
 pub use pace::Pace;
 pub use report::{Checked, Report, Tally};
 pub use watch::{Latencies, WatchLoad, WatchReport};
@@ -68,6 +68,20 @@ pub struct Load {
     /// starts when the one before is answered.
     #[arg(long)]
     pub rate: Option<u64>,
+    /// The keys to choose from.
+    #[command(flatten)]
+    pub data: Data,
+}
+
+/// The keys and values of a measurement.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct Data {
+    /// The number of keys.
+    #[arg(long, default_value_t = KEYS, value_parser = clap::value_parser!(u64).range(1..))]
+    pub keys: u64,
+    /// The size of a value. The baseline supports only the default.
+    #[arg(long, default_value_t = VALUE_BYTES)]
+    pub value_bytes: usize,
 }
 
 impl Load {

@@ -54,6 +54,7 @@ pub struct Tally {
     from: Instant,
     until: Instant,
     latency_us: Histogram<u64>,
+    ops: u64,
     answered: u64,
     failed: u64,
     first_error: Option<String>,
@@ -71,6 +72,7 @@ impl Tally {
             until: from + duration,
             // A minute is longer than any request may take.
             latency_us: Histogram::new_with_max(60_000_000, 3)?,
+            ops: 0,
             answered: 0,
             failed: 0,
             first_error: None,
@@ -82,10 +84,13 @@ impl Tally {
         self.until
     }
 
-    /// Counts an answer that came at `now` to a request that was due at `due`.
+    /// Counts an answer that came at `now` to a request that was due at `due`. Its latency counts
+    /// even if the measurement has ended since then, or a stall at the end would be hidden.
     pub fn answered(&mut self, due: Instant, now: Instant) {
         self.answered += 1;
-        if now >= self.from && now < self.until {
+        let window = self.from..self.until;
+        self.ops += u64::from(window.contains(&now));
+        if window.contains(&due) {
             let latency_us = now.saturating_duration_since(due).as_micros();
             self.latency_us.saturating_record(u64::try_from(latency_us).unwrap_or(u64::MAX));
         }
@@ -101,7 +106,7 @@ impl Tally {
     pub fn report(&self) -> Report {
         let at = |quantile| self.latency_us.value_at_quantile(quantile);
         Report {
-            ops: self.latency_us.len(),
+            ops: self.ops,
             answered: self.answered,
             failed: self.failed,
             first_error: self.first_error.clone(),

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
@@ -35,6 +36,8 @@ type Options struct {
 	Members int
 	// Binary is the server program. The default is $ETCD_BIN or $KVCTL_BIN.
 	Binary string
+	// Wrapper is a command, such as strace -D, that executes each server in its own process.
+	Wrapper []string
 	// Localhost puts the first member on 127.0.0.1, for programs that have a fixed endpoint.
 	// Use it only in a private network namespace.
 	Localhost bool
@@ -84,8 +87,13 @@ func (o Options) withDefaults() (Options, error) {
 }
 
 func (c *Cluster) command(m *member) *exec.Cmd {
+	words := slices.Concat(c.options.Wrapper, []string{c.options.Binary}, c.arguments(m))
+	return exec.Command(words[0], words[1:]...)
+}
+
+func (c *Cluster) arguments(m *member) []string {
 	if c.options.System == Kvctl {
-		return exec.Command(c.options.Binary, "--config", c.ConfigFile(), "serve", "--id", m.name)
+		return []string{"--config", c.ConfigFile(), "serve", "--id", m.name}
 	}
 	var peers []string
 	for _, peer := range c.members {
@@ -110,7 +118,7 @@ func (c *Cluster) command(m *member) *exec.Cmd {
 	if interval := c.options.ProgressInterval; interval > 0 {
 		args = append(args, "--watch-progress-notify-interval="+interval.String())
 	}
-	return exec.Command(c.options.Binary, append(args, c.options.EtcdFlags...)...)
+	return append(args, c.options.EtcdFlags...)
 }
 
 func (c *Cluster) kvctlConfig() string {

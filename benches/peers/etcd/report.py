@@ -1,0 +1,439 @@
+#!/usr/bin/env python3
+"""Prints the JSON results of `benches/peers/run etcd` as Markdown tables or as an SVG chart."""
+
+import argparse
+import json
+import math
+import operator
+import statistics
+import sys
+import textwrap
+from collections.abc import Iterator, Sequence
+from html import escape
+from pathlib import Path
+from typing import Any, NamedTuple
+
+Json = dict[str, Any]
+
+LABELS = {
+    "ops_per_s": "ops/s",
+    "p50_ms": "p50, ms",
+    "p99_ms": "p99, ms",
+    "server_cpu_us": "server CPU, µs",
+    "client_cpu_us": "client CPU, µs",
+    "event_loop_cpu_us": "event loop CPU, µs",
+    "puts_per_s": "puts/s",
+    "put_p99_ms": "p99 of the puts, ms",
+    "delivered_percent": "events delivered, %",
+    "duration_s": "time, s",
+    "resident_mib": "resident memory, MiB",
+    "anonymous_mib": "anonymous memory, MiB",
+    "directory_mib": "data directory, MiB",
+    "directory_since_start_mib": "data directory since the start, MiB",
+    "disk_bytes_per_byte": "bytes written per byte of value",
+}
+SPEED = ("ops_per_s", "p99_ms")
+CPU = ("server_cpu_us", "client_cpu_us")
+# These sections have a line per row, and a table for each tuple of figures.
+WIDE = {
+    "own": (SPEED, CPU),
+    "slow": (SPEED,),
+    "api": (SPEED, CPU),
+    "cpu": (("ops_per_s", "server_cpu_us", "event_loop_cpu_us"),),
+    "cli": (SPEED,),
+}
+# These sections have a line per figure.
+LONG = {
+    "watch": ("delivered_percent", "puts_per_s", "p50_ms", "p99_ms", "put_p99_ms", *CPU),
+    "list": ("duration_s", *CPU),
+    "store": (
+        "p50_ms",
+        "p99_ms",
+        "resident_mib",
+        "anonymous_mib",
+        "directory_mib",
+        "directory_since_start_mib",
+        "disk_bytes_per_byte",
+        "duration_s",
+    ),
+}
+
+
+class Results:
+    """The results of one run."""
+
+    def __init__(self, document: Json) -> None:
+        self.document = document
+        self.sections: list[Json] = document["sections"]
+        self.rows: dict[str, Json] = {r["name"]: r for s in self.sections for r in s["rows"]}
+        self.versions: dict[str, str] = {s["name"]: s.get("version") for s in document["systems"]}
+
+    def rounds(self, row: str, system: str, figure: str) -> list[float]:
+        rounds = self.rows.get(row, {}).get("rounds", {}).get(system, [])
+        return [figures[figure] for figures in rounds if figure in figures]
+
+    def median(self, row: str, system: str, figure: str) -> float | None:
+        values = self.rounds(row, system, figure)
+        return statistics.median(values) if values else None
+
+    def ratio(self, row: str, figure: str, other: str = "etcd") -> float | None:
+        return divide(self.median(row, "kvctl", figure), self.median(row, other, figure))
+
+    def systems(self, rows: Sequence[str], figure: str) -> list[str]:
+        """Returns the systems that have this figure in one of the rows."""
+        names = [name for name in ("etcd", "before", "kvctl") if name in self.versions]
+        return [name for name in names if any(self.rounds(row, name, figure) for row in rows)]
+
+    def failed(self, row: str) -> bool:
+        return bool(self.rows.get(row, {}).get("errors", {}).keys() & {"kvctl", "etcd"})
+
+    def caveat(self) -> str:
+        if self.document["quick"]:
+            return "This is a quick run; do not quote it."
+        return "" if self.document["complete"] else "The run is incomplete."
+
+
+def divide(dividend: float | None, divisor: float | None) -> float | None:
+    return dividend / divisor if dividend is not None and divisor else None
+
+
+def number(value: float | None, digits: int = 3) -> str:
+    """Rounds to significant digits, because further digits are noise."""
+    if not value:
+        return "" if value is None else "0"
+    places = digits - 1 - math.floor(math.log10(value))
+    return f"{round(value, places):,.{max(0, min(places, 2))}f}"
+
+
+# Markdown tables
+
+
+def table(head: Sequence[str], lines: Sequence[Sequence[str]]) -> str:
+    head_line, *body = ("| " + " | ".join(cells) + " |" for cells in (head, *lines))
+    return "\n".join((head_line, "|---" * len(head) + "|", *body)) if body else ""
+
+
+def paragraph(text: str) -> str:
+    return textwrap.fill(text.strip(), 100, break_on_hyphens=False)
+
+
+def wide_table(results: Results, rows: Sequence[str], figures: Sequence[str]) -> str:
+    head = ["work"]
+    lines = [[results.rows[row]["title"]] for row in rows]
+    for figure in figures:
+        systems = results.systems(rows, figure)
+        has_ratio = "etcd" in systems and figure != "client_cpu_us"
+        head += [f"{system} {LABELS[figure]}" for system in systems] + ["ratio"] * has_ratio
+        for row, line in zip(rows, lines, strict=True):
+            line += [number(results.median(row, system, figure)) for system in systems]
+            line += [number(results.ratio(row, figure))] * has_ratio
+    return table(head, lines)
+
+
+def long_table(results: Results, rows: Sequence[str], figures: Sequence[str]) -> str:
+    systems = [name for name in ("etcd", "before", "kvctl") if name in results.versions]
+    lines = [
+        [results.rows[row]["title"], LABELS[figure]]
+        + [number(results.median(row, system, figure)) for system in systems]
+        + [number(results.ratio(row, figure))]
+        for row in rows
+        for figure in figures
+        if results.systems([row], figure)
+    ]
+    return table(["work", "figure", *systems, "ratio"], lines)
+
+
+def baseline_table(results: Results, rows: Sequence[str]) -> str:
+    systems = [system for system in results.systems(rows, "ops_per_s") if system != "etcd"]
+    lines = [
+        [results.rows[row]["title"], number(baseline)]
+        + [number(divide(results.median(row, s, "ops_per_s"), baseline)) for s in systems]
+        for row in rows
+        if (baseline := results.median(row, "baseline", "ops_per_s"))
+    ]
+    return table(["work", "baseline ops/s", *(f"{s} / baseline" for s in systems)], lines)
+
+
+def window_table(results: Results, rows: Sequence[str]) -> str:
+    figures = ("window_s", "ops_per_s", "snapshots", "compactions")
+    lines = []
+    for row in rows:
+        for system in results.systems([row], "window_s"):
+            values = (results.median(row, system, figure) for figure in figures)
+            cells = ("" if value is None else f"{value:,.0f}" for value in values)
+            lines.append([results.rows[row]["title"], system, *cells])
+    return table(["work", "system", "window, s", "puts/s", "snapshots", "compactions"], lines)
+
+
+def remarks(results: Results, rows: Sequence[str]) -> Iterator[str]:
+    """Yields what a median hides: failures, elections, and rounds that differ widely."""
+    for row in rows:
+        for system in results.versions:
+            where = f"- {results.rows[row]['title']}, {system}:"
+            for error in dict.fromkeys(results.rows[row].get("errors", {}).get(system, [])):
+                yield f"{where} **failed**: {error}"
+            if elections := sum(results.rounds(row, system, "elections")):
+                yield f"{where} elections during the load: {elections:.0f}."
+            for figure in ("ops_per_s", "duration_s"):
+                values = results.rounds(row, system, figure)
+                if values and max(values) > 1.5 * min(values):
+                    low, high = number(min(values)), number(max(values))
+                    yield f"{where} the rounds range from {low} to {high} ({LABELS[figure]})."
+
+
+def estimate(results: Results) -> str:
+    loop_us = results.median("cpu.put.io-threads-2", "kvctl", "event_loop_cpu_us")
+    if not loop_us:
+        return ""
+    return paragraph(
+        f"**Estimate, not measured:** with a core for each thread, as on 8 cores, the event loop "
+        f"limits puts on 256 connections to about {number(1e6 / loop_us, 2)} per second. The disk "
+        f"or the I/O threads may set a lower limit."
+    )
+
+
+def introduction(results: Results) -> str:
+    machine, sizes = results.document["machine"], results.document["sizes"]
+    return paragraph(
+        f"{results.versions['kvctl']} and {results.versions['etcd']}, three servers each, which "
+        f"share one machine with the load: {machine['cores']} cores of {machine['cpu']}, "
+        f"{machine['memory_gib']:.0f} GiB of memory, Linux {machine['kernel']}, "
+        f"{machine['file_system']}. Figures are medians (rounds: {sizes['rounds']}), except those "
+        f"of a store under load. A closed loop runs for {sizes['seconds']} s after a warm-up of "
+        f"{sizes['warm_up_seconds']} s. Values are random bytes. Ratios are kvctl divided by etcd. "
+        f"{results.caveat()}"
+    )
+
+
+def tables(results: Results) -> str:
+    blocks = [introduction(results)]
+    for section in results.sections:
+        name, rows = section["name"], [row["name"] for row in section["rows"]]
+        blocks += [f"### {section['title']}", paragraph(section["notes"])]
+        blocks += [wide_table(results, rows, figures) for figures in WIDE.get(name, ())]
+        blocks += [long_table(results, rows, LONG.get(name, ()))]
+        blocks += [baseline_table(results, rows), window_table(results, rows)]
+        blocks += [estimate(results) if name == "cpu" else "", "\n".join(remarks(results, rows))]
+    if goals := goals_table(results):
+        blocks += ["### Goals", goals]
+    return "\n\n".join(filter(None, blocks))
+
+
+# Goals
+
+
+class Goal(NamedTuple):
+    """A bound on a figure, divided by that of another system or of another row."""
+
+    row: str
+    figure: str
+    relation: str
+    bound: float
+    divisor: str = "etcd"
+
+
+RELATIONS = {">=": operator.ge, "<=": operator.le, "<": operator.lt}
+GOALS = (
+    Goal("own.put.1", "ops_per_s", ">=", 2.5),
+    Goal("own.put.64", "ops_per_s", ">=", 15),
+    Goal("own.put.256", "ops_per_s", ">=", 20),
+    Goal("own.get.64", "ops_per_s", ">=", 15),
+    Goal("own.put.64-connections", "ops_per_s", ">=", 0.75, "baseline"),
+    Goal("own.put.256-connections", "ops_per_s", ">=", 0.75, "baseline"),
+    Goal("own.get.64-connections", "ops_per_s", ">=", 8),
+    Goal("own.put.4KiB", "ops_per_s", ">=", 6),
+    Goal("own.put.64KiB", "ops_per_s", ">=", 4),
+    Goal("slow.put.1", "ops_per_s", ">=", 1.2),
+    Goal("slow.put.64", "ops_per_s", ">=", 3.5),
+    Goal("slow.put.4KiB", "ops_per_s", ">=", 3.3),
+    Goal("slow.get.64", "ops_per_s", ">=", 50),
+    *(
+        Goal(f"api.plain.{operation}", *goal)
+        for operation in ("put", "get", "update")
+        for goal in (("ops_per_s", ">=", 2.5), ("server_cpu_us", "<=", 0.2), ("p99_ms", "<", 1))
+    ),
+    *(
+        Goal(f"{client}.tls.{operation}", "ops_per_s", ">=", 0.8, f"{client}.plain.{operation}")
+        for client in ("api", "cli")
+        for operation in ("put", "get")
+    ),
+    Goal("watch", "p99_ms", "<", 1),
+    Goal("list", "duration_s", "<", 1),
+    Goal("cpu.put.io-threads-2", "event_loop_cpu_us", "<=", 0.4, "cpu.put.io-threads-0"),
+    *(
+        Goal(f"cpu.{operation}.{more}", "server_cpu_us", "<=", 1.5, f"cpu.{operation}.reference")
+        for more in ("keys", "connections")
+        for operation in ("put", "get")
+    ),
+    *(
+        Goal(f"store.{size}.load", figure, "<=", 1)
+        for figure in ("p99_ms", "resident_mib", "directory_mib", "directory_since_start_mib")
+        for size in ("small", "large")
+    ),
+    Goal("store.large.load", "p99_ms", "<=", 3, "store.small.load"),
+    Goal("store.small.restart", "duration_s", "<=", 0.7),
+    Goal("store.large.restart", "duration_s", "<=", 0.7),
+    Goal("store.small.writes", "disk_bytes_per_byte", "<", 1),
+)
+
+
+def goals_table(results: Results) -> str:
+    systems = [name for name in ("before", "kvctl") if name in results.versions]
+
+    def achieved(goal: Goal, system: str) -> float | None:
+        other = (goal.row, goal.divisor) if "." not in goal.divisor else (goal.divisor, system)
+        value = results.median(goal.row, system, goal.figure)
+        return divide(value, results.median(*other, goal.figure))
+
+    lines = []
+    for goal in (goal for goal in GOALS if goal.row in results.rows):
+        value = achieved(goal, "kvctl")
+        if value is None or "kvctl" in results.rows[goal.row].get("errors", {}):
+            verdict = "**no valid result**"
+        else:
+            verdict = "met" if RELATIONS[goal.relation](value, goal.bound) else "**missed**"
+        values = [number(achieved(goal, system)) for system in systems]
+        bound = f"{goal.relation} {goal.bound}"
+        lines.append([goal.row, LABELS[goal.figure], goal.divisor, *values, bound, verdict])
+    return table(["row", "figure", "divided by", *systems, "goal", "result"], lines)
+
+
+# The chart
+
+# Each group has a heading, a figure, its unit, and the prefixes of its rows.
+CHART = (
+    ("Throughput, each system through its own client", "ops_per_s", "/s", ("own.",)),
+    ("Throughput when every sync takes 5 ms longer", "ops_per_s", "/s", ("slow.",)),
+    ("Throughput through etcd's Go client", "ops_per_s", "/s", ("api.",)),
+    ("p99 latency at a fixed rate", "p99_ms", " ms", ("watch", "store.small.l", "store.large.l")),
+    ("Time", "duration_s", " s", ("list", "store.")),
+    ("Resident memory", "resident_mib", " MiB", ("store.",)),
+    ("Data directory, peak since the start", "directory_since_start_mib", " MiB", ("store.",)),
+    ("Bytes written to disk per byte of value", "disk_bytes_per_byte", "", ("store.",)),
+)
+WIDTH, LINE, MARGIN = 880, 20, 20
+KVCTL_X, ETCD_X, PLOT_LEFT, PLOT_RIGHT = 365, 450, 515, 815
+# The chart has its own background, so it is legible even if the page has the other color scheme.
+STYLE = """
+svg { --page: #fff; --text: #1f2328; --muted: #59636e; --grid: #d8dee4;
+  --kvctl: #0969da; --etcd: #bc4c00; font: 13px system-ui, sans-serif; }
+@media (prefers-color-scheme: dark) {
+  svg { --page: #0d1117; --text: #e6edf3; --muted: #9198a1; --grid: #30363d;
+    --kvctl: #4493f8; --etcd: #f0883e; }
+}
+text { fill: var(--text); } line { stroke: var(--grid); } .equal { stroke: var(--muted); }
+.page { fill: var(--page); stroke: var(--grid); } .title { font-size: 17px; }
+.bold { font-weight: 600; } .muted { fill: var(--muted); }
+.end { text-anchor: end; } .middle { text-anchor: middle; }
+.kvctl { fill: var(--kvctl); } .etcd { fill: var(--etcd); }
+"""
+
+
+class Bar(NamedTuple):
+    """One comparison. The advantage is above 1 if kvctl is better."""
+
+    title: str
+    kvctl: str
+    etcd: str
+    advantage: float
+
+
+def bars(results: Results, figure: str, unit: str, prefixes: tuple[str, ...]) -> Iterator[Bar]:
+    for name, row in results.rows.items():
+        if name.startswith(prefixes) and (ratio := results.ratio(name, figure)):
+            kvctl, etcd = (number(results.median(name, s, figure)) for s in ("kvctl", "etcd"))
+            title = row["title"] + " (with failures)" * results.failed(name)
+            advantage = ratio if figure == "ops_per_s" else 1 / ratio
+            yield Bar(title, kvctl + unit, etcd + unit, advantage)
+
+
+def text(x: float, y: float, content: str, classes: str = "") -> str:
+    return f'<text x="{x:.0f}" y="{y:.0f}" class="{classes}">{escape(content)}</text>'
+
+
+def chart(results: Results) -> str:
+    groups = [(title, found) for title, *spec in CHART if (found := list(bars(results, *spec)))]
+    if not groups:
+        sys.exit("error: no row has results of both kvctl and etcd")
+    advantages = [bar.advantage for _, group in groups for bar in group]
+    low, high = math.log(min(0.5, *advantages)), math.log(max(2, *advantages))
+
+    def x(advantage: float) -> float:
+        return PLOT_LEFT + (PLOT_RIGHT - PLOT_LEFT) * (math.log(advantage) - low) / (high - low)
+
+    top = y = 112
+    parts = []
+    for title, group in groups:
+        y += LINE + 6
+        parts.append(text(MARGIN, y, title, "bold"))
+        for bar in group:
+            y += LINE
+            left, right = sorted((x(1), x(bar.advantage)))
+            factor = number(max(bar.advantage, 1 / bar.advantage), 2) + "×"
+            ahead = bar.advantage >= 1
+            parts += [
+                text(MARGIN + 10, y, bar.title),
+                text(KVCTL_X, y, bar.kvctl, "end"),
+                text(ETCD_X, y, bar.etcd, "end"),
+                (
+                    f'<rect x="{left:.1f}" y="{y - 11}" width="{max(1, right - left):.1f}" '
+                    f'height="13" class="{"kvctl" if ahead else "etcd"}"/>'
+                ),
+                text(right + 5, y, factor) if ahead else text(left - 5, y, factor, "end"),
+            ]
+    grid = []
+    for tick in (0.01, 0.1, 0.5, 1, 2, 10, 100, 1000):
+        if low <= math.log(tick) <= high:
+            grid += [
+                (
+                    f'<line x1="{x(tick):.1f}" x2="{x(tick):.1f}" y1="{top + 8}" y2="{y + 8}" '
+                    f'class="{"equal" if tick == 1 else "grid"}"/>'
+                ),
+                text(x(tick), top, f"{max(tick, 1 / tick):g}×", "muted middle"),
+            ]
+    return frame(results, y + MARGIN + 4, x(1), top, grid + parts)
+
+
+def frame(results: Results, height: int, equal_x: float, top: int, parts: Sequence[str]) -> str:
+    title = f"{results.versions['kvctl']} compared with {results.versions['etcd']}"
+    subtitle = (
+        f"Three servers and the load share {results.document['machine']['cores']} cores. "
+        f"Bars show the factor between the systems, on a logarithmic scale. {results.caveat()}"
+    )
+    return "\n".join(
+        (
+            (
+                f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" '
+                f'viewBox="0 0 {WIDTH} {height}" role="img">'
+            ),
+            f"<title>{escape(title)}</title><style>{STYLE}</style>",
+            f'<rect x=".5" y=".5" width="{WIDTH - 1}" height="{height - 1}" rx="6" class="page"/>',
+            text(MARGIN, 34, title, "title bold"),
+            text(MARGIN, 56, subtitle.strip(), "muted"),
+            text(KVCTL_X, top, "kvctl", "bold end kvctl"),
+            text(ETCD_X, top, "etcd", "bold end etcd"),
+            text(equal_x - 8, top - LINE, "← etcd is better", "bold end etcd"),
+            text(equal_x + 8, top - LINE, "kvctl is better →", "bold kvctl"),
+            *parts,
+            "</svg>",
+        )
+    )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("format", choices=("tables", "chart"))
+    parser.add_argument("file", type=Path, help="the JSON results")
+    parser.add_argument("--without-before", action="store_true", help="omit the second kvctl")
+    arguments = parser.parse_args()
+    try:
+        results = Results(json.loads(arguments.file.read_text()))
+    except (OSError, ValueError, KeyError, TypeError) as error:
+        sys.exit(f"error: cannot read results from {arguments.file}: {error}")
+    if arguments.without_before:
+        results.versions.pop("before", None)
+    print(tables(results) if arguments.format == "tables" else chart(results))
+
+
+if __name__ == "__main__":
+    main()
