@@ -166,6 +166,13 @@ pub trait StateMachine: Sized + Send + 'static {
         None
     }
 
+    /// The bytes of the state that record recent commands, and that later commands will displace.
+    /// The replica lets the log grow by this much more between snapshots, so that they do not repeat
+    /// the same history. It is called at every tick, and must be quick.
+    fn history_bytes(&self) -> u64 {
+        0
+    }
+
     /// Whether this command can only make the state smaller. A server whose disk is nearly full
     /// still accepts such commands when it refuses others. [`apply`](Self::apply) must not depend
     /// on the answer.

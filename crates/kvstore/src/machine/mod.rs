@@ -5,7 +5,7 @@ pub(crate) mod background;
 pub(crate) mod observed;
 pub(crate) mod snapshot_keys;
 
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::ops::ControlFlow;
 
 use arrayvec::ArrayVec;
@@ -22,6 +22,12 @@ use crate::store::{
 
 /// Records are small, and what they are written to or read from is not fast with small pieces.
 const BUFFER_BYTES: usize = 64 << 10;
+
+/// A smaller history is cheap to write again, and does not postpone snapshots.
+const POSTPONING_BYTES_MIN: u64 = 16 << 20;
+
+/// Limits what the history adds to the log, which a restart has to replay.
+const POSTPONING_BYTES_MAX: u64 = 256 << 20;
 
 impl StateMachine for Store {
     type Reply = Applied;
@@ -70,6 +76,11 @@ impl StateMachine for Store {
 
     fn state_bytes_max(&self) -> Option<u64> {
         Some(self.records_bytes_max())
+    }
+
+    fn history_bytes(&self) -> u64 {
+        let bytes = self.history_size().map_or(0, |size| size.bytes);
+        if bytes < POSTPONING_BYTES_MIN { 0 } else { bytes.min(POSTPONING_BYTES_MAX) }
     }
 
     /// Deletes, whatever their condition. A set that makes a value smaller is none: it may as well
@@ -192,25 +203,27 @@ pub(crate) fn each_record<E: ToString>(
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
     let mut record = Vec::new();
     let mut length = [0; 4];
-    while !is_at_end(&mut input)? {
+    while !input.fill_buf()?.is_empty() {
         input.read_exact(&mut length)?;
         let bytes = u32::from_le_bytes(length);
         if bytes > RECORD_BYTES_MAX {
             return Err(malformed(format!("a record of {bytes} bytes")));
         }
-        record.resize(usize::try_from(bytes).unwrap_or_default(), 0);
-        input.read_exact(&mut record)?;
-        take(&record).map_err(malformed)?;
+        let bytes = usize::try_from(bytes).unwrap_or_default();
+        if let Some(buffered) = input.buffer().get(..bytes) {
+            take(buffered).map_err(malformed)?;
+            input.consume(bytes);
+        } else {
+            record.resize(bytes, 0);
+            input.read_exact(&mut record)?;
+            take(&record).map_err(malformed)?;
+        }
     }
     Ok(())
 }
 
 fn malformed(what: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.to_string())
-}
-
-fn is_at_end(input: &mut impl io::BufRead) -> io::Result<bool> {
-    Ok(input.fill_buf()?.is_empty())
 }
 
 #[cfg(test)]

@@ -225,6 +225,10 @@ impl StateMachine for Machine {
         self.store.state_bytes_max()
     }
 
+    fn history_bytes(&self) -> u64 {
+        StateMachine::history_bytes(&self.store)
+    }
+
     fn gives_space_back(command: &Bytes) -> bool {
         Store::gives_space_back(command)
     }

@@ -246,6 +246,7 @@ impl<M: StateMachine> Replica<M> {
         // A new leader may have sent the entries instead. The transfer would never finish, and
         // until it timed out this server would report that it is far behind.
         self.snapshots.receiver.abandon_unless(|snapshot| self.node.is_of_use(snapshot.position));
+        self.node.postpone_snapshot(self.machine.as_ref().map_or(0, M::history_bytes));
         self.monitor_space();
         self.tick_reclaim();
     }

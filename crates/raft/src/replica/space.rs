@@ -205,7 +205,7 @@ impl<M: StateMachine> Replica<M> {
         let segment = self.log.segment_bytes();
         // More than the next snapshot grows by before the next look.
         let ahead = segment / 16;
-        let ample = needed.saturating_add(needed / 4).max(ahead);
+        let ample = needed.saturating_add((needed / 4).min(2 * segment)).max(ahead);
         let all = free.saturating_add(reserved);
         let is_scarce = all < ample.saturating_add(needed).saturating_add(2 * segment);
         let wanted = if is_scarce { ample.min(needed.saturating_add(ahead)) } else { ample };

@@ -23,8 +23,8 @@ impl Node {
     pub(in crate::node) fn take_snapshot_point(&mut self) -> Option<SnapshotPoint> {
         let applied = self.applied;
         let snapshots = &mut self.snapshots;
-        let due =
-            snapshots.wanted || snapshots.byte_offsets.total_bytes() >= snapshots.due_at_bytes;
+        let due_at_bytes = snapshots.due_at_bytes.saturating_add(snapshots.postponed_bytes);
+        let due = snapshots.wanted || snapshots.byte_offsets.total_bytes() >= due_at_bytes;
         let idle = snapshots.writing.is_none() && snapshots.may_apply();
         if !due || !idle || self.applying != applied || !snapshots.is_news(applied) {
             return None;
@@ -47,6 +47,12 @@ impl Node {
     /// one, or runs out of disk space.
     pub fn want_snapshot(&mut self) {
         self.snapshots.wanted = true;
+    }
+
+    /// Lets the log grow by `bytes` more before the next snapshot. The largest value since the last
+    /// snapshot counts: if a shrinking value made the snapshot due, all servers would write at once.
+    pub(crate) fn postpone_snapshot(&mut self, bytes: u64) {
+        self.snapshots.postponed_bytes = self.snapshots.postponed_bytes.max(bytes);
     }
 
     /// The snapshot that was asked for is durable under its name, and was read back from the disk.
@@ -83,8 +89,8 @@ impl Node {
         self.snapshots.writing = None;
         self.snapshots.wanted = false;
         let more = self.config.snapshot_every_bytes / 4;
-        self.snapshots.due_at_bytes =
-            self.snapshots.byte_offsets.total_bytes().saturating_add(more);
+        let retry_at = self.snapshots.byte_offsets.total_bytes().saturating_add(more);
+        self.snapshots.due_at_bytes = retry_at.saturating_sub(self.snapshots.postponed_bytes);
     }
 
     /// The newest snapshot on the own disk turned out to be damaged. Another one is written, out
