@@ -40,6 +40,7 @@ mod rollback_reports;
 mod segment_prealloc;
 mod snapshot_export;
 mod snapshot_file;
+mod snapshot_reader;
 mod snapshot_store;
 mod snapshot_stream;
 mod startup;

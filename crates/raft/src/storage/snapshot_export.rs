@@ -8,9 +8,10 @@ use wal::disk::{read_exact_at, uninterrupted};
 use wal::{Disk, File};
 
 use super::snapshot_file::{
-    HeaderStatus, PieceSizes, SECTOR, SnapshotError, SnapshotHeader, StateHasher, StateReader,
-    StateWriter, StopFlag, check_block, to_size,
+    HeaderStatus, PieceSizes, SECTOR, SnapshotError, SnapshotHeader, StateHasher, StateWriter,
+    StopFlag, check_block, to_size,
 };
+use super::snapshot_reader::StateReader;
 use super::snapshot_store::SnapshotOptions;
 use super::snapshot_stream::{bytes_before_trailer, check_trailer};
 use crate::node::{Configuration, Position, SnapshotId, SnapshotPoint};
@@ -222,9 +223,8 @@ impl SnapshotFile {
         };
         // Nothing is lost if the cache stays.
         let _ = self.file.drop_cache();
-        let mut reader = StateReader::with_header(self.file.as_ref(), self.header.clone(), &stop);
-        let state = read(&mut reader).map_err(damaged)?;
-        reader.finish().map_err(damaged)?;
+        let reader = StateReader::with_header(self.file.as_ref(), self.header.clone(), &stop);
+        let (_, state) = reader.decode(read).map_err(damaged)?;
         self.check_trailer().map_err(|range| damaged(io::Error::other(range.what)))?;
         Ok(state)
     }

@@ -18,7 +18,7 @@
 //! and the state. Equal states make equal files. The header comes last, when all else is synced; a
 //! file is a snapshot once it has its name.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -433,99 +433,6 @@ impl Write for StateWriter {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// Gives the state of a snapshot as a stream, every byte of it checked.
-pub(super) struct StateReader<'a> {
-    file: &'a dyn File,
-    stop: &'a StopFlag,
-    header: SnapshotHeader,
-    hash: StateHasher,
-    offset: u64,
-    blocks: u64,
-    /// State bytes behind the present block.
-    left: u64,
-    block: Vec<u8>,
-    /// What was given of it, checksum included.
-    given: usize,
-}
-
-impl<'a> StateReader<'a> {
-    pub(super) fn state_version(&self) -> u16 {
-        self.header.state_version
-    }
-
-    /// Begins to read the file at `path`, from the medium and not from the cache.
-    pub(super) fn open(
-        file: &'a dyn File,
-        path: &str,
-        stop: &'a StopFlag,
-    ) -> Result<Self, SnapshotError> {
-        // Nothing is lost if the cache stays.
-        let _ = file.drop_cache();
-        Ok(Self::with_header(file, SnapshotHeader::read(file, path)?, stop))
-    }
-
-    /// Begins to read a file whose header was read before.
-    pub(super) fn with_header(
-        file: &'a dyn File,
-        header: SnapshotHeader,
-        stop: &'a StopFlag,
-    ) -> Self {
-        let hash = StateHasher::new(header.id.position, &header.configuration);
-        let (offset, left) = (header.state_offset(), header.state_bytes);
-        Self { file, stop, header, hash, offset, blocks: 0, left, block: Vec::new(), given: 0 }
-    }
-
-    /// What was read, if it was all of it and is what the header says.
-    pub(super) fn finish(mut self) -> io::Result<SnapshotHeader> {
-        let rest = io::copy(&mut self, &mut io::sink())?;
-        if rest > 0 {
-            return Err(damage(format!("{rest} unexpected bytes after the state")));
-        }
-        let hash = std::mem::take(&mut self.hash).finish();
-        match hash == self.header.id.hash {
-            true => Ok(self.header),
-            false => Err(damage("hash mismatch".into())),
-        }
-    }
-
-    fn next_block(&mut self) -> io::Result<()> {
-        self.stop.check()?;
-        let content = self.left.min(self.header.content_bytes());
-        self.block.resize(to_size(content) + 4, 0);
-        read_exact_at(self.file, &mut self.block, self.offset)?;
-        let intact = check_block(self.blocks, &self.block);
-        let content_bytes = self.block.get(4..).unwrap_or_default();
-        if !intact {
-            return Err(damage(format!("block {} is damaged", self.blocks)));
-        }
-        self.hash.update(content_bytes);
-        self.offset += self.block.len() as u64;
-        self.left -= content;
-        self.blocks += 1;
-        self.given = 4;
-        Ok(())
-    }
-}
-
-impl Read for StateReader<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.given >= self.block.len() {
-            if self.left == 0 {
-                return Ok(0);
-            }
-            self.next_block()?;
-        }
-        let mut rest = self.block.get(self.given..).unwrap_or_default();
-        let given = rest.read(buffer)?;
-        self.given += given;
-        Ok(given)
-    }
-}
-
-fn damage(what: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
 /// Whether a block, checksum first, is whole.

@@ -17,8 +17,9 @@ use wal::{Disk, File};
 
 use super::reserved_space::{NEXT, ReservedSpace};
 use super::snapshot_file::{
-    PieceSizes, SnapshotError, SnapshotHeader, StateReader, StateWriter, StopFlag, whole_prefix,
+    PieceSizes, SnapshotError, SnapshotHeader, StateWriter, StopFlag, whole_prefix,
 };
+use super::snapshot_reader::StateReader;
 use crate::node::{Configuration, Index, Position, SnapshotId, SnapshotPoint, Term};
 use crate::state_machine::StateMachine;
 
@@ -194,13 +195,13 @@ impl SnapshotStore {
         }
         let restore = || -> io::Result<()> {
             let file = self.disk.open(NEXT)?;
-            let mut reader =
+            let reader =
                 StateReader::open(file.as_ref(), NEXT, &self.stop).map_err(io::Error::other)?;
             if reader.state_version() > M::STATE_VERSION_MAX {
                 return Err(io::Error::other("its state version exceeds STATE_VERSION_MAX"));
             }
-            let machine = M::restore(&mut reader)?;
-            check_applied(&machine, reader.finish()?.id.position.index)
+            let (header, machine) = reader.decode(M::restore)?;
+            check_applied(&machine, header.id.position.index)
         };
         restore().map_err(|error| {
             io::Error::other(format!(
@@ -290,11 +291,7 @@ impl SnapshotStore {
 
     /// Reads a snapshot from the medium, all of it, and says which it is.
     pub(super) fn verify(&self, stored: Stored) -> Result<SnapshotId, SnapshotError> {
-        let header = self.read(stored, |mut reader| {
-            io::copy(&mut reader, &mut io::sink())?;
-            reader.finish()
-        })?;
-        Ok(header.id)
+        Ok(self.read(stored, |reader| reader.verify())?.id)
     }
 
     /// Whether the snapshot of this name is still what it was.
@@ -313,14 +310,13 @@ impl SnapshotStore {
         &self,
         stored: Stored,
     ) -> Result<(SnapshotHeader, M), SnapshotError> {
-        let (header, machine) = self.read(stored, |mut reader| {
+        let (header, machine) = self.read(stored, |reader| {
             let version = reader.state_version();
             if version > M::STATE_VERSION_MAX {
                 let path = self.disk.path(&stored.name());
                 return Ok(Err(SnapshotError::Version { path, version }));
             }
-            let machine = M::restore(&mut reader)?;
-            let header = reader.finish()?;
+            let (header, machine) = reader.decode(M::restore)?;
             check_applied(&machine, header.id.position.index)?;
             Ok(Ok((header, machine)))
         })??;
@@ -492,9 +488,8 @@ impl SnapshotStore {
         };
         let file = self.disk.open(name).map_err(unreadable)?;
         uninterrupted(|| file.sync_all()).map_err(|source| self.write_error(name, source))?;
-        let mut reader = StateReader::open(file.as_ref(), &path, &self.stop)?;
-        let machine = M::restore(&mut reader).map_err(unreadable)?;
-        let header = reader.finish().map_err(unreadable)?;
+        let reader = StateReader::open(file.as_ref(), &path, &self.stop)?;
+        let (header, machine) = reader.decode(M::restore).map_err(unreadable)?;
         if header.id != id {
             return Err(damaged("it is not the snapshot that was offered".into()));
         }

@@ -5,13 +5,18 @@
 //! entry. A received snapshot may be ahead of the log, or contradict it: the server stopped between
 //! taking the file in and telling its log. That install is finished here. A log that begins behind
 //! every snapshot that can be read has lost the state it stands on, and nothing else.
+//!
+//! While a large snapshot loads, another thread opens the log on the assumption that the snapshot
+//! is intact. If it is not, the log is opened again.
 
 use std::sync::Arc;
+use std::thread;
 
 use super::data_dir::{DataDir, DataDirError};
 use super::identity::{Identity, Stage};
-use super::log_store::{LogError, LogFindings, LogOptions, LogStore, SnapshotBasis};
+use super::log_store::{LogError, LogFindings, LogOptions, LogStore, Preallocation, SnapshotBasis};
 use super::snapshot_file::{SnapshotError, SnapshotHeader};
+use super::snapshot_reader::PARALLEL_BYTES_MIN;
 use super::snapshot_store::{Origin, SnapshotStore, Stored};
 use super::unreadable_segments::UnreadableSegments;
 use crate::node::{
@@ -56,6 +61,13 @@ struct ChosenSnapshot<M> {
     machine: M,
 }
 
+struct OpenedLog {
+    log: LogStore,
+    findings: LogFindings,
+    /// What the log holds after the chosen snapshot, if that has been read already.
+    state: Option<DurableState>,
+}
+
 impl DataDir {
     /// Reads what a founded server has on its disk, and finishes what a crash interrupted. `empty`
     /// makes the state machine that the log's first entry is applied to.
@@ -70,28 +82,27 @@ impl DataDir {
         let snapshots = self.snapshots(options)?;
         let mut snapshot_findings = SnapshotFindings::default();
         let mut listed = self.list_snapshots(&snapshots)?;
-        let (chosen, mut log, log_findings) = loop {
-            let chosen = choose::<M>(&snapshots, &listed, &mut snapshot_findings)?;
-            let basis =
-                chosen.as_ref().map_or(SnapshotBasis::Nothing, |chosen| chosen.stored.basis());
-            let (log, log_findings) = self.open_log(options, basis)?;
+        let (chosen, OpenedLog { mut log, findings: log_findings, state }) = loop {
+            let (chosen, opened) =
+                self.choose_and_open::<M>(options, &snapshots, &listed, &mut snapshot_findings)?;
             match &chosen {
                 // Its install takes a fresh segment. Without room for one this server goes on as
                 // what it was, and is offered a snapshot again.
                 Some(ChosenSnapshot { stored, .. })
                     if stored.origin == Origin::Received
-                        && !log.holds(stored.position)
-                        && !log.can_reset() =>
+                        && !opened.log.holds(stored.position)
+                        && !opened.log.can_reset() =>
                 {
                     listed.retain(|other| other < stored);
                 }
-                _ => break (chosen, log, log_findings),
+                _ => break (chosen, opened),
             }
         };
         let start = log.start();
         let usable = chosen.filter(|chosen| chosen.header.id.position.index >= start.index);
-        let mut state = match &usable {
-            Some(chosen) => {
+        let mut state = match (&usable, state) {
+            (Some(_), Some(state)) => state,
+            (Some(chosen), None) => {
                 let position = chosen.header.id.position;
                 if !log.holds(position) {
                     self.check_ahead(chosen, options)?;
@@ -100,7 +111,7 @@ impl DataDir {
                 }
                 log.durable_state(options.recent_bytes_max, position.index)?
             }
-            None => log.durable_state(options.recent_bytes_max, start.index)?,
+            (None, _) => log.durable_state(options.recent_bytes_max, start.index)?,
         };
         self.clear_unreadable_unless_damaged(&log)?;
         snapshot_findings.used = usable.as_ref().map(|chosen| chosen.header.id);
@@ -133,6 +144,74 @@ impl DataDir {
             log_findings,
             snapshot_findings,
         })
+    }
+
+    /// Restores the newest intact snapshot, and opens the log on that basis.
+    fn choose_and_open<M: StateMachine>(
+        &self,
+        options: &LogOptions,
+        snapshots: &SnapshotStore,
+        listed: &[Stored],
+        snapshot_findings: &mut SnapshotFindings,
+    ) -> Result<(Option<ChosenSnapshot<M>>, OpenedLog), DataDirError> {
+        let newest = listed.last().copied();
+        let expected = newest.filter(|it| self.may_open_early::<M>(options, snapshots, *it));
+        let (chosen, early) = thread::scope(|scope| {
+            let opening = expected.and_then(|stored| {
+                let builder = thread::Builder::new().name("log-open".into());
+                builder.spawn_scoped(scope, move || self.open_log_after(options, stored)).ok()
+            });
+            let chosen = choose::<M>(snapshots, listed, snapshot_findings);
+            let early = opening.map(|opening| {
+                opening.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            });
+            (chosen, early)
+        });
+        let chosen = chosen?;
+        let stored = chosen.as_ref().map(|chosen| chosen.stored);
+        let torn_tail = match early {
+            Some(opened) if stored == expected => return Ok((chosen, opened?)),
+            // The torn tail is gone, so the second attempt cannot report it.
+            Some(Ok(OpenedLog { log, findings, .. })) => {
+                drop(log);
+                findings.torn_tail
+            }
+            Some(Err(_)) | None => None,
+        };
+        let basis = stored.map_or(SnapshotBasis::Nothing, Stored::basis);
+        let (log, mut findings) = self.open_log(options, basis)?;
+        findings.torn_tail = findings.torn_tail.or(torn_tail);
+        Ok((chosen, OpenedLog { log, findings, state: None }))
+    }
+
+    /// Whether to open the log before this snapshot is known to be intact. With unreadable
+    /// segments that is unsafe, because opening may discard the entries that the snapshot covers.
+    fn may_open_early<M: StateMachine>(
+        &self,
+        options: &LogOptions,
+        snapshots: &SnapshotStore,
+        stored: Stored,
+    ) -> bool {
+        let is_suitable = |header: SnapshotHeader| {
+            header.state_bytes >= PARALLEL_BYTES_MIN && header.state_version <= M::STATE_VERSION_MAX
+        };
+        options.preallocation == Preallocation::Thread
+            && snapshots.header(stored).is_ok_and(is_suitable)
+            && self.unreadable_segments().is_ok_and(|noted| noted.is_empty())
+    }
+
+    /// Opens the log, and reads its entries after a snapshot if it continues that snapshot.
+    fn open_log_after(
+        &self,
+        options: &LogOptions,
+        stored: Stored,
+    ) -> Result<OpenedLog, DataDirError> {
+        let (mut log, findings) = self.open_log(options, stored.basis())?;
+        let state = match log.holds(stored.position) {
+            true => Some(log.durable_state(options.recent_bytes_max, stored.position.index)?),
+            false => None,
+        };
+        Ok(OpenedLog { log, findings, state })
     }
 
     /// Opens this server's own log. Segments that could not be read before are read in full. If
@@ -275,7 +354,6 @@ mod tests {
 
     use super::super::SnapshotOptions;
     use super::super::log_io::LogIo;
-    use super::super::log_store::Preallocation;
     use super::*;
     use crate::Undecodable;
     use crate::bootstrap::InitialCluster;

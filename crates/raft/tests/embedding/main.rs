@@ -9,6 +9,8 @@ mod counter;
 mod ledger;
 mod ledger_processes;
 mod mistakes;
+mod single;
+mod snapshots;
 
 #[test]
 fn a_counter_survives_the_death_of_its_leader() {

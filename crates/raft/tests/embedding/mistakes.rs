@@ -7,17 +7,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::bootstrap::InitialCluster;
 use raft::node::{
-    Append, Config, Configuration, Entry, EntryKind, Envelope, Event, Incarnation, Index, Member,
-    Message, NodeId, Payload, Position, Term, Ticket, Voter,
+    Append, Config, Entry, EntryKind, Envelope, Event, Index, Message, Payload, Position, Term,
+    Ticket,
 };
-use raft::replica::{Carried, Completion, Fatal, SnapshotEnvelope, SnapshotEvent, Token};
-use raft::storage::{DataDir, Disk, LogIo, LogOptions, Preallocation, RealDisk, Waker};
-use raft::{Driver, Input, Replica, StateMachine, Transport, Undecodable};
+use raft::replica::{Completion, SnapshotEvent, Token};
+use raft::storage::{LogIo, LogOptions, RealDisk, Waker};
+use raft::{Driver, Input, StateMachine, Undecodable};
 use wal::sim_disk::{Fault, OperationKind, SimDisk};
 
-const TICK: Duration = Duration::from_millis(1);
+use crate::single::{Sent, TICK, cluster, leader, member, open, options, run, start};
 
 /// Counts commands. Its snapshots include the applied index only if `SAVES_APPLIED` is true.
 #[derive(Clone, Default)]
@@ -58,72 +57,6 @@ impl<const SAVES_APPLIED: bool> StateMachine for Count<SAVES_APPLIED> {
         let [count, applied] = numbers.map(u64::from_le_bytes);
         Ok(Count(count, Index(applied)))
     }
-}
-
-#[derive(Default)]
-struct Sent(Vec<Message>);
-
-impl Transport for Sent {
-    fn send(&mut self, envelope: Envelope) {
-        self.0.push(envelope.message);
-    }
-
-    fn send_snapshot(&mut self, _: &SnapshotEnvelope) -> Carried {
-        Carried::Taken
-    }
-}
-
-fn member(n: u64) -> Member {
-    Member { id: NodeId::new(&format!("s{n}")).unwrap(), incarnation: Incarnation(n) }
-}
-
-fn cluster(size: u64) -> InitialCluster {
-    let voters = (1..=size).map(|n| Voter { member: member(n), address: "nowhere".into() });
-    InitialCluster {
-        name: "a".into(),
-        configuration: Configuration::new(voters.collect()).unwrap(),
-    }
-}
-
-fn options() -> LogOptions {
-    LogOptions { preallocation: Preallocation::Inline, ..LogOptions::with_segment_bytes(64 << 10) }
-}
-
-fn open(disk: Arc<dyn Disk>) -> DataDir {
-    DataDir::open(disk, member(1).id, None, || member(1).incarnation).unwrap()
-}
-
-/// Starts s1, in a cluster of `size` if its directory is new. Its clock stands still.
-fn start<M: StateMachine + Default>(
-    disk: Arc<dyn Disk>,
-    size: u64,
-    options: &LogOptions,
-) -> Driver<M> {
-    let mut data_dir = open(disk);
-    if !data_dir.is_founded() {
-        data_dir.create_cluster(cluster(size), options).unwrap();
-    }
-    let config = Config::new(member(1), data_dir.identity().boot);
-    let config = Config { snapshot_every_bytes: 1000, tail_bytes: 0, ..config };
-    let mut replica = Replica::new(config, data_dir.load(options, M::default).unwrap(), 1).unwrap();
-    // A sole voter elects itself at its first tick.
-    replica.tick();
-    Driver::new(replica, TICK, Arc::new(|| Duration::ZERO))
-}
-
-/// Handles `input` and all the work that follows from it.
-fn run<M: StateMachine>(driver: &mut Driver<M>, input: Option<Input>) -> Result<Sent, Fatal> {
-    let (mut input, mut sent) = (input, Sent::default());
-    while driver.poll(input.take(), &mut sent)?.is_zero() {}
-    driver.run_jobs();
-    while driver.poll([], &mut sent)?.is_zero() {}
-    Ok(sent)
-}
-
-fn leader<M: StateMachine + Default>(disk: &SimDisk) -> Driver<M> {
-    let mut driver = start(disk.disk(), 1, &options());
-    run(&mut driver, None).unwrap();
-    driver
 }
 
 fn contents(disk: &SimDisk) -> Vec<(String, Option<Vec<u8>>)> {
