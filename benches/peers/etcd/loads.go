@@ -157,6 +157,10 @@ func (l load) sample(s *servers) (report, figures, error) {
 		"client_cpu_us": result.CPUSeconds * perRequest,
 		"failed":        result.Failed, "elections": float64(until.term - from.term),
 	}
+	if l.rate > 0 {
+		due := float64(l.rate*max(1, l.watchers)) * l.seconds
+		measured["rate_percent"] = 100 * result.Ops / due
+	}
 	if s.Name != etcd && loop > 0 {
 		measured["event_loop_cpu_us"] = loop.Seconds() * perRequest
 	}

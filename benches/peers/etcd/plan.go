@@ -170,17 +170,23 @@ func etcdAPI(z sizes) *section {
 func watchers(z sizes) *section {
 	l := z.closed("watch", 256, 100)
 	l.client, l.connections, l.watchers = goClientToAll, 100, z.Watchers
-	l.rate, l.seconds = 1000, 2*z.Seconds
+	l.seconds = 2 * z.Seconds
+	at := func(rate int) *row {
+		l.rate = rate
+		return &row{
+			Name:    fmt.Sprint("watch.", rate),
+			Title:   thousands(l.watchers) + " watchers at " + thousands(rate) + " puts/s",
+			measure: l.measureWatchers,
+		}
+	}
+	// The lower rate compares latencies on a machine on which the higher one overloads a system.
 	return &section{
 		Name: "watch", Title: "Watchers",
 		Notes: fmt.Sprintf(`Each watcher is a gRPC stream that watches the same prefix. The streams
 			share %d connections, spread over the three servers, and decode only keys and revisions.
 			Puts of 100 bytes are due for %v s, and latency counts from that time. Every watcher
 			must receive every event in order. CPU time is per event.`, l.connections, l.seconds),
-		groups: []group{{rows: []*row{{
-			Name: "watch", Title: fmt.Sprintf("%s watchers at 1,000 puts/s", thousands(l.watchers)),
-			measure: l.measureWatchers,
-		}}}},
+		groups: []group{{rows: []*row{at(50), at(1000)}}},
 	}
 }
 

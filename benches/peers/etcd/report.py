@@ -84,8 +84,13 @@ class Results:
         names = [name for name in ("etcd", "before", "kvctl") if name in self.versions]
         return [name for name in names if any(self.rounds(row, name, figure) for row in rows)]
 
-    def failed(self, row: str) -> bool:
-        return bool(self.rows.get(row, {}).get("errors", {}).keys() & {"kvctl", "etcd"})
+    def errors(self, row: str, system: str) -> list[str]:
+        return list(dict.fromkeys(self.rows[row].get("errors", {}).get(system, [])))
+
+    def overloaded(self, row: str, system: str) -> bool:
+        """Returns whether the system fell behind a fixed rate."""
+        percent = self.median(row, system, "rate_percent")
+        return percent is not None and percent < 90
 
     def caveat(self) -> str:
         if self.document["quick"]:
@@ -166,12 +171,14 @@ def window_table(results: Results, rows: Sequence[str]) -> str:
 
 
 def remarks(results: Results, rows: Sequence[str]) -> Iterator[str]:
-    """Yields what a median hides: failures, elections, and rounds that differ widely."""
+    """Yields what a median hides: failures, overload, elections, and rounds that differ widely."""
     for row in rows:
         for system in results.versions:
             where = f"- {results.rows[row]['title']}, {system}:"
-            for error in dict.fromkeys(results.rows[row].get("errors", {}).get(system, [])):
+            for error in results.errors(row, system):
                 yield f"{where} **failed**: {error}"
+            if results.overloaded(row, system):
+                yield f"{where} fell behind the rate, so its latency grows with the duration."
             if elections := sum(results.rounds(row, system, "elections")):
                 yield f"{where} elections during the load: {elections:.0f}."
             for figure in ("ops_per_s", "duration_s"):
@@ -257,7 +264,7 @@ GOALS = (
         for client in ("api", "cli")
         for operation in ("put", "get")
     ),
-    Goal("watch", "p99_ms", "<", 1),
+    Goal("watch.1000", "p99_ms", "<", 1),
     Goal("list", "duration_s", "<", 1),
     Goal("cpu.put.io-threads-2", "event_loop_cpu_us", "<=", 0.4, "cpu.put.io-threads-0"),
     *(
@@ -288,7 +295,7 @@ def goals_table(results: Results) -> str:
     lines = []
     for goal in (goal for goal in GOALS if goal.row in results.rows):
         value = achieved(goal, "kvctl")
-        if value is None or "kvctl" in results.rows[goal.row].get("errors", {}):
+        if value is None or results.errors(goal.row, "kvctl"):
             verdict = "**no valid result**"
         else:
             verdict = "met" if RELATIONS[goal.relation](value, goal.bound) else "**missed**"
@@ -311,6 +318,7 @@ CHART = (
     ("Data directory, peak since the start", "directory_since_start_mib", " MiB", ("store.",)),
     ("Bytes written to disk per byte of value", "disk_bytes_per_byte", "", ("store.",)),
 )
+PAIR = ("kvctl", "etcd")
 WIDTH, LINE, MARGIN = 880, 20, 20
 KVCTL_X, ETCD_X, PLOT_LEFT, PLOT_RIGHT = 365, 450, 515, 815
 # The chart has its own background, so it is legible even if the page has the other color scheme.
@@ -336,15 +344,19 @@ class Bar(NamedTuple):
     kvctl: str
     etcd: str
     advantage: float
+    footnote: str
 
 
 def bars(results: Results, figure: str, unit: str, prefixes: tuple[str, ...]) -> Iterator[Bar]:
     for name, row in results.rows.items():
         if name.startswith(prefixes) and (ratio := results.ratio(name, figure)):
-            kvctl, etcd = (number(results.median(name, s, figure)) for s in ("kvctl", "etcd"))
-            title = row["title"] + " (with failures)" * results.failed(name)
+            kvctl, etcd = (number(results.median(name, s, figure)) for s in PAIR)
+            notes = [f"{s} fell behind the rate" for s in PAIR if results.overloaded(name, s)]
+            notes += [f"requests to {s} failed" for s in PAIR if results.errors(name, s)]
+            footnote = f"* {row['title']}: {'; '.join(notes)}." if notes else ""
+            title = row["title"] + " *" * bool(notes)
             advantage = ratio if figure == "ops_per_s" else 1 / ratio
-            yield Bar(title, kvctl + unit, etcd + unit, advantage)
+            yield Bar(title, kvctl + unit, etcd + unit, advantage, footnote)
 
 
 def text(x: float, y: float, content: str, classes: str = "") -> str:
@@ -391,6 +403,10 @@ def chart(results: Results) -> str:
                 ),
                 text(x(tick), top, f"{max(tick, 1 / tick):g}×", "muted middle"),
             ]
+    footnotes = [bar.footnote for _, group in groups for bar in group] + [results.caveat()]
+    for footnote in filter(None, dict.fromkeys(footnotes)):
+        y += LINE
+        parts.append(text(MARGIN, y + 8, footnote, "muted"))
     return frame(results, y + MARGIN + 4, x(1), top, grid + parts)
 
 
@@ -398,7 +414,7 @@ def frame(results: Results, height: int, equal_x: float, top: int, parts: Sequen
     title = f"{results.versions['kvctl']} compared with {results.versions['etcd']}"
     subtitle = (
         f"Three servers and the load share {results.document['machine']['cores']} cores. "
-        f"Bars show the factor between the systems, on a logarithmic scale. {results.caveat()}"
+        "Bars show the factor between the systems, on a logarithmic scale."
     )
     return "\n".join(
         (
@@ -409,7 +425,7 @@ def frame(results: Results, height: int, equal_x: float, top: int, parts: Sequen
             f"<title>{escape(title)}</title><style>{STYLE}</style>",
             f'<rect x=".5" y=".5" width="{WIDTH - 1}" height="{height - 1}" rx="6" class="page"/>',
             text(MARGIN, 34, title, "title bold"),
-            text(MARGIN, 56, subtitle.strip(), "muted"),
+            text(MARGIN, 56, subtitle, "muted"),
             text(KVCTL_X, top, "kvctl", "bold end kvctl"),
             text(ETCD_X, top, "etcd", "bold end etcd"),
             text(equal_x - 8, top - LINE, "← etcd is better", "bold end etcd"),
