@@ -236,15 +236,16 @@ fn a_read_index_commits_nothing_that_this_leader_has_not_verified() {
     assert_eq!(one.node.commit(), Index(1), "which the own entry 3 is not");
 }
 
-/// What a leader answers server `from`, once it has its quorum, after these questions of it.
+/// What a leader answers server `from`, once it has its quorum, after these questions of it. They
+/// arrive before the leader's first commit, so they have to wait.
 fn read_indexes(from: u64, counters: &[u64]) -> Vec<u64> {
     let mut one = SingleNode::with_log(&[1]);
     one.lead();
-    one.hear(2, 2, Message::AppendAccepted { matched: Index(2) });
     let boot = one.boot();
     for &counter in counters {
         one.hear(from, 2, Message::ReadIndexRequest { boot, counter });
     }
+    one.hear(2, 2, Message::AppendAccepted { matched: Index(2) });
     one.hear(2, 2, Message::HeartbeatAck { heartbeat_seq: 1_000 });
     one.ticks(10);
     one.hear(2, 2, Message::HeartbeatAck { heartbeat_seq: 1_000 });
@@ -263,6 +264,51 @@ fn a_follower_that_asks_again_is_answered_once() {
 #[test]
 fn whoever_is_no_member_is_told_no_read_index() {
     assert_eq!(read_indexes(4, &[1]), [0; 0]);
+}
+
+/// Whether the leader responds to a read index request without a heartbeat round.
+fn confirms_at_once(one: &mut SingleNode, from: Member, term: u64) -> bool {
+    let boot = one.boot();
+    one.hear_from(from, term, Message::ReadIndexRequest { boot, counter: 1 });
+    let mut sent = (2..=5).flat_map(|to| one.said(to));
+    sent.any(|message| matches!(message, Message::ReadIndexResponse { .. }))
+}
+
+#[test]
+fn a_request_confirms_its_own_reads_only_from_a_voter_of_the_term_after_the_first_commit() {
+    let mut one = SingleNode::with_log(&[1]);
+    one.lead();
+    assert!(!confirms_at_once(&mut one, member(3), 2), "nothing of this term is committed");
+    one.hear(2, 2, Message::AppendAccepted { matched: Index(2) });
+    assert!(!confirms_at_once(&mut one, member(2), 1), "it was sent to an earlier leader");
+    let other_disk = Member { incarnation: member(5).incarnation, ..member(2) };
+    assert!(!confirms_at_once(&mut one, other_disk, 2), "that is not the voter s2");
+    one.node.request_read(ReadId(1)).expect("it leads");
+    assert!(confirms_at_once(&mut one, member(2), 2));
+    assert_eq!(one.reads, [], "the request may be older than the leader's own read");
+}
+
+#[test]
+fn a_request_confirms_nothing_unless_its_sender_and_the_leader_are_a_quorum() {
+    let changed = |change: Change| {
+        let mut one = SingleNode::with_log(&[1]);
+        one.lead();
+        one.hear(2, 2, Message::AppendAccepted { matched: Index(2) });
+        one.node.change_membership(&change).expect("it leads");
+        one.carry_out();
+        one
+    };
+    let mut joint = changed(Change::Remove(member(3).id));
+    assert!(!confirms_at_once(&mut joint, member(3), 2), "s3 votes only in the old half");
+    assert!(confirms_at_once(&mut joint, member(2), 2));
+    let mut leaving = changed(Change::Remove(member(1).id));
+    assert!(
+        !confirms_at_once(&mut leaving, member(2), 2),
+        "the leader has no vote in the new half"
+    );
+    let address = "127.0.0.1:4".to_string();
+    let mut growing = changed(Change::AddVoter { member: member(4), address });
+    assert!(!confirms_at_once(&mut growing, member(4), 2), "s4 is still a learner");
 }
 
 // ------------------------------------------------------------------ members, snapshots

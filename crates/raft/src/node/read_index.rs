@@ -2,7 +2,8 @@
 //! sends a new heartbeat sequence number with its appends. When a quorum has acknowledged that
 //! number, or a later one, no later leader can have committed anything before it was sent. So a
 //! state machine that has applied the recorded index may answer. One number confirms all reads that
-//! were queued before it.
+//! were queued before it. A follower's request needs no new number if that follower and the leader
+//! are a quorum.
 //!
 //! The leader counts the numbers itself, and never uses one twice in its term. Systems that told
 //! requests apart by names of the caller have confirmed reads with old acknowledgements
@@ -254,7 +255,15 @@ impl Node {
     pub(super) fn on_read_index_request(&mut self, from: Member, boot: Boot, counter: u64) {
         let Role::Leader(leader) = &mut self.role else { return };
         // A server that is not sent the log cannot have learned from it who leads.
-        if leader.progress.contains_key(&from) {
+        if !leader.progress.contains_key(&from) {
+            return;
+        }
+        // The follower was in this term after its reads began, and so is this server. If the two
+        // are a quorum, no later leader was elected before the reads began.
+        let is_witness = |voter: &Voter| voter.member == from || voter.member == self.config.me;
+        if self.commit >= leader.term_start && self.membership.current().quorum().has(is_witness) {
+            self.send(from, Message::ReadIndexResponse { boot, counter, index: self.commit });
+        } else {
             leader.pending_reads.queue(ReadWaiter::Remote { member: from, boot, counter });
         }
     }
