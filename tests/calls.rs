@@ -46,8 +46,9 @@ struct Price {
 
 fn story() {
     // Heartbeats cost calls as well. Here there are few.
-    let extra =
-        "io_threads = 0\n[raft]\nheartbeat = \"500ms\"\nelection = \"5s..10s\"\n".to_owned();
+    let raft = "[raft]\nheartbeat = \"500ms\"\nelection = \"5s..10s\"\n";
+    // Tracing slows down the syncs, and the log must not move to its thread because of that.
+    let extra = format!("io_threads = 0\n{raft}[wal]\ndisk = \"inline\"\n");
     // The variable overrides the file. Waking an I/O thread and the event loop costs more calls.
     let has_threads = std::env::var("KVCTL_IO_THREADS").is_ok_and(|threads| threads != "0");
     let wakeups = if has_threads { 6.0 } else { 0.0 };

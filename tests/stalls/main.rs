@@ -36,6 +36,7 @@ fn main() {
         trial("a_stopped_follower_costs_bounded_memory_and_catches_up", None, stopped_follower),
         trial("a_leader_whose_disk_hangs_is_replaced", trace, || hung_disk("inline")),
         trial("a_leader_whose_disk_hangs_beside_it_hands_over", trace, || hung_disk("thread")),
+        trial("a_slow_disk_moves_the_log_to_its_thread_by_default", trace, slow_disk),
         trial("a_leader_whose_disk_fails_stops_loudly", trace, failed_disk),
         trial("a_leader_whose_disk_is_full_makes_way", mount, full_disk),
         trial("no_lease_ends_early_under_new_leaders", None, leases::new_leaders),
@@ -138,6 +139,20 @@ fn hung_disk(disk: &str) {
     assert_eq!(why["term"].as_u64(), Some(term), "it had not even heard of a later term");
     tracer.detach();
     register.wait_for_read(number_of(&cluster, &leader));
+    register.wait_for_write();
+    register.stop();
+    cluster.wait_until_level(LIMIT);
+}
+
+fn slow_disk() {
+    let cluster = Cluster::started(KVCTL, 3);
+    let register = register(&cluster);
+    let server = cluster.server(&cluster.leader());
+    let tracer = Tracer::attach(server.pid(), "fdatasync:delay_exit=10000");
+    let is_change = |it: &serde_json::Value| it["event"] == "disk-mode" && it["mode"] == "thread";
+    server.events().wait_for("the change of the mode", LIMIT, is_change);
+    register.wait_for_write();
+    tracer.detach();
     register.wait_for_write();
     register.stop();
     cluster.wait_until_level(LIMIT);

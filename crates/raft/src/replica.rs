@@ -26,7 +26,7 @@ use crate::node::{
     ProposeError, ReadError, ReadId, RestoreError, Status, Term, TransferEnded, TransferError,
 };
 use crate::state_machine::StateMachine;
-use crate::storage::{LogError, LogStore, ReadBack, StartupState};
+use crate::storage::{LogError, LogStore, ReadBack, StartupState, WriteMode};
 
 pub use fatal::Fatal;
 pub use job::{Job, JobDone};
@@ -446,6 +446,17 @@ impl<M: StateMachine> Replica<M> {
     /// [the owner's to run](crate::storage::LogIo::Manual).
     pub fn run_flush(&mut self) {
         self.log.run_flush();
+    }
+
+    /// Chooses where the log's later writes run; see [`LogStore::set_write_mode`].
+    pub fn set_write_mode(&mut self, mode: WriteMode) {
+        self.log.set_write_mode(mode);
+    }
+
+    /// Where the log's next write runs.
+    #[must_use]
+    pub fn write_mode(&self) -> WriteMode {
+        self.log.write_mode()
     }
 
     /// Whether a write waits for what has completed to be taken.

@@ -221,6 +221,7 @@ impl Shrinking<'_> {
             |it| it.plan.faults.drift_ppm_max = 0,
             |it| it.plan.faults.broken_starts_permille = 0,
             |it| it.plan.network.clients_lost_permille = 0,
+            |it| it.plan.disk.switch_permille = 0,
             |it| it.plan.disk.is_beside = false,
             |it| it.plan.network.delay_max = it.plan.network.delay_min.max(1000),
             |it| it.plan.disk.sync_max = it.plan.disk.sync_min,

@@ -159,6 +159,8 @@ pub(super) struct NetworkPlan {
 pub(super) struct DiskPlan {
     /// The disk has a thread of its own.
     pub(super) is_beside: bool,
+    /// The chance that a turn switches between that thread and inline writes.
+    pub(super) switch_permille: u64,
     pub(super) sync_min: u64,
     pub(super) sync_max: u64,
     pub(super) job_max: u64,
@@ -319,6 +321,13 @@ impl LimitPlan {
     }
 }
 
+impl DiskPlan {
+    /// Whether servers switch between inline writes and a disk thread.
+    pub(super) fn switches(&self) -> bool {
+        self.is_beside && self.switch_permille > 0
+    }
+}
+
 impl Plan {
     pub(super) fn draw(rng: &mut Random, allowed: &Allowed) -> Plan {
         let founders = rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 7]);
@@ -336,6 +345,7 @@ impl Plan {
             network: NetworkPlan::draw(rng),
             disk: DiskPlan {
                 is_beside: rng.permille(600),
+                switch_permille: 0,
                 sync_min: rng.pick(&[20, 80]),
                 sync_max: rng.pick(&[100, 500, 5000]),
                 job_max: rng.pick(&[100, 5000, 100_000]),
@@ -356,6 +366,7 @@ impl Plan {
         plan.reclaim = ReclaimPlan::draw(rng);
         plan_member_changes(&mut plan, rng);
         plan_restore(&mut plan, rng);
+        plan.disk.switch_permille = rng.pick(&[0, 0, 0, 0, 10, 300]);
         plan.turn_off(allowed);
         plan
     }

@@ -83,6 +83,7 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
         ("clients_lost_permille", Number(&mut network.clients_lost_permille)),
         ("clients_repeated_permille", Number(&mut network.clients_repeated_permille)),
         ("disk_beside", Flag(&mut disk.is_beside)),
+        ("disk_switch_permille", Number(&mut disk.switch_permille)),
         ("sync_min", Number(&mut disk.sync_min)),
         ("sync_max", Number(&mut disk.sync_max)),
         ("job_max", Number(&mut disk.job_max)),

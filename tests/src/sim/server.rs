@@ -21,7 +21,7 @@ use raft::bootstrap::{
 use raft::driver::{Driver, Input};
 use raft::node::{Config, Incarnation, Index, Member, Node, NodeId, ReadId, RoleName, Term};
 use raft::replica::{DiskTimer, Fatal, Job, Replica, Token};
-use raft::storage::{DataDir, DirEpoch, LogIo, LogOptions, PeerEpochs, Preallocation};
+use raft::storage::{DataDir, DirEpoch, LogIo, LogOptions, PeerEpochs, Preallocation, WriteMode};
 use wal::sim_disk::{OperationKind, SimDisk};
 
 use crate::check::retention::RevisionTimes;
@@ -436,7 +436,7 @@ impl Server {
             replica.enable_reclaim(options);
         }
         let mut driver = Driver::new(replica, TICK, self.clock.view());
-        if !plan.disk.is_beside {
+        if !plan.disk.is_beside || plan.disk.switches() {
             driver.replica_mut().set_disk_timer(self.disk_timer());
         }
         let heartbeat = TICK * Config::TICKS_PER_HEARTBEAT;
@@ -467,6 +467,14 @@ impl Server {
         let inbox = std::mem::take(&mut process.inbox);
         let deadline = process.driver.turn(inbox, outbox)?;
         Ok(self.clock.moment(deadline))
+    }
+
+    /// Moves its later writes to the disk's thread, or back to the loop.
+    pub(super) fn switch_write_mode(&mut self) {
+        let Some(process) = &mut self.process else { return };
+        let replica = process.driver.replica_mut();
+        let is_inline = replica.write_mode() == WriteMode::Inline;
+        replica.set_write_mode(if is_inline { WriteMode::Background } else { WriteMode::Inline });
     }
 
     pub(super) fn note_elected(&mut self, now: Moment) {

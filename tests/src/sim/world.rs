@@ -398,9 +398,12 @@ impl World {
     pub(super) fn take_turn(&mut self, server: usize) -> Result<(), Broken> {
         let now = self.now();
         self.trace.count_event();
-        let DiskPlan { sync_min, sync_max, .. } = self.plan.disk;
+        let DiskPlan { sync_min, sync_max, switch_permille, .. } = self.plan.disk;
         let micros = self.rng.disk(server).between(sync_min, sync_max);
         let it = &mut self.servers[server];
+        if self.plan.disk.switches() && self.rng.disk(server).permille(switch_permille) {
+            it.switch_write_mode();
+        }
         it.set_base_write_micros(micros, now);
         it.clock.show(now);
         self.propose_maintenance(server)?;

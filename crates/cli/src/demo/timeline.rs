@@ -28,7 +28,8 @@ const UNPRINTED_MAX: usize = 1000;
 const EXPLANATION_COLUMNS: usize = 68;
 
 /// Events for operators that say nothing about Raft, or that slow motion and stopped clocks cause.
-const HIDDEN: [&str; 7] = [
+const HIDDEN: [&str; 8] = [
+    "disk-mode",
     "feature-level",
     "follower-back",
     "follower-silent",

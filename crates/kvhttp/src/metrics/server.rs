@@ -91,6 +91,8 @@ fn storage(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
     gauges.into_iter().try_for_each(|(name, help, value)| out.one(name, help, Gauge(value)))?;
     let help = "Whether this server refuses writes that add data.";
     out.one("kvctl_writes_refused", help, Sample::flag(metrics.refuses_writes))?;
+    let help = "Whether the log is synced on a separate thread, and not on the event loop.";
+    out.one("kvctl_wal_sync_on_thread", help, Sample::flag(metrics.syncs_on_thread))?;
     let Some(disk) = metrics.disk else { return Ok(()) };
     let help = "The free space in the file system of the data directory.";
     out.one("kvctl_disk_free_bytes", help, Gauge(disk.free_bytes))?;

@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::units::{Age, Size, Time};
 use super::{
     AllowedNames, Compaction, Fsync, FullConfig, KeyPairPaths, PathTemplate, TlsConfig, TlsMode,
-    WalIo,
 };
 
 /// One setting.
@@ -80,7 +79,7 @@ impl Settings<'_> {
     }
 
     fn add_storage(&mut self) {
-        let FullConfig { base, io_threads, .. } = self.config;
+        let FullConfig { base, io_threads, wal_mode, .. } = self.config;
         let (raft, election) = (&base.raft, &base.raft.election);
         self.add("node.data", base.data.directory(self.id).display());
         self.add("node.cluster_exists", base.cluster_exists());
@@ -92,7 +91,7 @@ impl Settings<'_> {
         self.add("raft.snapshot_rate", Size(raft.snapshot_rate_bytes));
         self.add("raft.fsync", if raft.fsync == Fsync::Always { "always" } else { "unsafe-never" });
         self.add("wal.segment", Size(base.wal.segment_bytes));
-        self.add("wal.disk", if base.wal.disk == WalIo::Inline { "inline" } else { "thread" });
+        self.add("wal.disk", wal_mode.name());
     }
 
     fn add_limits(&mut self) {

@@ -25,7 +25,7 @@
 //!
 //! [wal]
 //! segment = "64MiB"
-//! disk = "inline"
+//! disk = "auto"
 //!
 //! [history]
 //! compaction = "auto"
@@ -139,6 +139,8 @@ pub struct FullConfig {
     pub base: Config,
     /// Threads that serve client connections; `None` follows the number of cores.
     pub io_threads: Option<u64>,
+    /// `[wal] disk`. In `base`, `"auto"` appears as [`WalIo::Inline`].
+    pub wal_mode: WalMode,
     /// The HTTP addresses of the servers, and `[http]`.
     pub http: HttpConfig,
     /// `[tls]`, if the file has that table.
@@ -206,6 +208,40 @@ pub enum WalIo {
     Inline,
     /// On a thread of its own, so that a slow disk does not keep heartbeats from leaving.
     Thread,
+}
+
+/// The values of `[wal] disk`: those of [`WalIo`], which cannot grow, and `"auto"`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub enum WalMode {
+    /// The server switches between the other two by the latency of its writes.
+    #[default]
+    Auto,
+    /// Always [`WalIo::Inline`].
+    Inline,
+    /// Always [`WalIo::Thread`].
+    Thread,
+}
+
+impl WalMode {
+    /// The value in the configuration file.
+    fn name(self) -> &'static str {
+        match self {
+            WalMode::Auto => "auto",
+            WalMode::Inline => "inline",
+            WalMode::Thread => "thread",
+        }
+    }
+}
+
+impl From<WalIo> for WalMode {
+    fn from(disk: WalIo) -> WalMode {
+        match disk {
+            WalIo::Inline => WalMode::Inline,
+            WalIo::Thread => WalMode::Thread,
+        }
+    }
 }
 
 /// What a server refuses at its door. A file can make these stricter than the defaults, which are
@@ -321,8 +357,8 @@ impl FullConfig {
 
 impl From<Config> for FullConfig {
     fn from(base: Config) -> FullConfig {
-        let tls = base.tls().cloned();
-        FullConfig { base, tls, ..FullConfig::default() }
+        let (tls, wal_mode) = (base.tls().cloned(), base.wal.disk.into());
+        FullConfig { base, tls, wal_mode, ..FullConfig::default() }
     }
 }
 

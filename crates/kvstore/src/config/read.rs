@@ -12,7 +12,7 @@ use super::encoding::find_copied;
 use super::units::{self, GIBIBYTE, KIBIBYTE, Size};
 use super::{
     Config, ConfigError, ConfigLocation, DataTemplate, ELECTION_HEARTBEATS_MIN, Fsync, FullConfig,
-    IO_THREADS_MAX, Limits, RaftConfig, Source, WalConfig, WalIo,
+    IO_THREADS_MAX, Limits, RaftConfig, Source, WalConfig, WalIo, WalMode,
 };
 use crate::wire::handshake::CLUSTER_NAME_BYTES_MAX;
 use std::collections::BTreeMap;
@@ -153,8 +153,8 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
         None => defaults.raft,
         Some(raft) => raft_config(&raft, defaults.raft)?,
     };
-    let wal = match root.table("wal", &WAL_KEYS)? {
-        None => defaults.wal,
+    let (wal, wal_mode) = match root.table("wal", &WAL_KEYS)? {
+        None => (defaults.wal, WalMode::default()),
         Some(wal) => wal_config(&wal, defaults.wal)?,
     };
     let limits = match root.table("limits", &LIMITS_KEYS)? {
@@ -167,6 +167,7 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
     let config = FullConfig {
         base: Config { source, cluster, servers, data, raft, wal, limits },
         io_threads,
+        wal_mode,
         http: http::read(&root, http)?,
         tls,
         lines: lines::of(file, document.get_ref()),
@@ -245,19 +246,19 @@ fn raft_config(raft: &Table<'_>, defaults: RaftConfig) -> Result<RaftConfig, Con
     })
 }
 
-fn wal_config(wal: &Table<'_>, defaults: WalConfig) -> Result<WalConfig, ConfigError> {
+fn wal_config(wal: &Table<'_>, defaults: WalConfig) -> Result<(WalConfig, WalMode), ConfigError> {
     let segment_bytes = wal.size("segment", SEGMENT_BYTES)?.unwrap_or(defaults.segment_bytes);
-    let disk = match wal.text("disk")? {
-        None => defaults.disk,
-        Some("inline") => WalIo::Inline,
-        Some("thread") => WalIo::Thread,
+    let (disk, mode) = match wal.text("disk")? {
+        None | Some("auto") => (defaults.disk, WalMode::Auto),
+        Some("inline") => (WalIo::Inline, WalMode::Inline),
+        Some("thread") => (WalIo::Thread, WalMode::Thread),
         Some(other) => {
             let problem = format!("disk cannot be \"{other}\"");
-            let remedy = "use \"inline\", or \"thread\" if the disk is sometimes slow";
+            let remedy = "use \"auto\", \"inline\" or \"thread\"";
             return Err(wal.error("disk", problem, remedy));
         }
     };
-    Ok(WalConfig { segment_bytes, disk })
+    Ok((WalConfig { segment_bytes, disk }, mode))
 }
 
 /// Limits can only be made stricter: what one server accepts, all must be able to carry.

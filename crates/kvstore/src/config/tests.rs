@@ -105,6 +105,21 @@ connections = 10_000
     assert_eq!(config.limits, Limits { command, connections_max: 10_000 });
 }
 
+#[test]
+fn the_disk_mode_is_automatic_unless_the_file_fixes_it() {
+    for (wal, mode, released) in [
+        ("", WalMode::Auto, WalIo::Inline),
+        ("[wal]\ndisk = \"auto\"", WalMode::Auto, WalIo::Inline),
+        ("[wal]\ndisk = \"inline\"", WalMode::Inline, WalIo::Inline),
+        ("[wal]\ndisk = \"thread\"", WalMode::Thread, WalIo::Thread),
+    ] {
+        let text = format!("cluster = \"a\"\n[[server]]\nid = \"s1\"\naddr = \"a:1\"\n{wal}");
+        let config = FullConfig::from_text("kv.toml", &text).unwrap();
+        assert_eq!((config.wal_mode, config.base.wal.disk), (mode, released));
+    }
+    assert_eq!(FullConfig::default().wal_mode, WalMode::Auto);
+}
+
 /// Each mistake, added to the demo's file, is answered with its line and the remedy.
 fn check_mistakes(mistakes: &[(&str, &str)]) {
     for (mistake, answer) in mistakes {
@@ -194,8 +209,7 @@ fn timing_that_cannot_work_is_refused() {
         ),
         (
             "[wal]\ndisk = \"beside\"",
-            "kv.toml:10: disk cannot be \"beside\"; use \"inline\", or \"thread\" if the disk is \
-             sometimes slow",
+            "kv.toml:10: disk cannot be \"beside\"; use \"auto\", \"inline\" or \"thread\"",
         ),
     ]);
 }

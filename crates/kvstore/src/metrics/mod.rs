@@ -30,6 +30,8 @@ pub struct ServerMetrics {
     pub peers: BTreeMap<NodeId, PeerTraffic>,
     /// The file system of its data directory, unless it cannot be queried.
     pub disk: Option<DiskMetrics>,
+    /// Whether it syncs its log on a separate thread, and not on the event loop.
+    pub syncs_on_thread: bool,
     /// Whether it refuses writes that add data.
     pub refuses_writes: bool,
     /// The number of open client connections.

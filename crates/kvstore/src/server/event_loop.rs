@@ -166,6 +166,7 @@ impl EventLoop {
         let Phase::Running(running) = &mut server.phase else { return Ok((*now, false)) };
         let lacked_space = running.node().lacks_space();
         let driver = running.driver_mut();
+        driver.replica_mut().set_write_mode(server.sync_policy.mode());
         let transport = &mut server.peers.transport();
         let deadline = match &mut self.turn_runner {
             None => driver.turn(server.inbox.drain(), transport)?,
@@ -180,7 +181,7 @@ impl EventLoop {
         let resumed = server.failover.observe(&events, server.settings.tick, running.node());
         *now = server.started.elapsed();
         server.meter.on_progress(*now);
-        write_time.into_iter().for_each(|took| server.meter.on_log_write(*now, took));
+        write_time.into_iter().for_each(|took| server.on_log_write(*now, took));
         completions.retain(|completion| !server.maintenance.on_completion(completion, *now));
         if self.service.after_turn(server, *now, &events, completions) {
             if let Some((term, leader)) = server.node().map(|node| (node.term(), node.leader())) {
@@ -223,6 +224,13 @@ impl EventLoop {
 }
 
 impl Server {
+    fn on_log_write(&mut self, now: Duration, took: Duration) {
+        self.meter.on_log_write(now, took);
+        if self.sync_policy.on_write(now, took) {
+            self.log(self.sync_policy.record());
+        }
+    }
+
     /// Puts the leader's own proposals in front of the requests of clients.
     fn propose_maintenance(&mut self, now: Duration) {
         let Phase::Running(running) = &self.phase else { return };

@@ -15,6 +15,7 @@
 //! | `phase` | `replica.rs` | the replica and its data directory, once there is a cluster |
 //! | `maintenance` | `../leader/` | what a leader proposes: level, minutes, compactions, expiries |
 //! | `meter` | `meter/` | latency, stalls and other metrics |
+//! | `sync_policy` | `sync_policy.rs` | whether the event loop or another thread syncs the log |
 //! | `tls` | `tls/` | certificates, handshakes and reloads |
 //! | `warnings` | `warnings/` | the warnings that `kvctl status` shows |
 //!
@@ -51,6 +52,7 @@ mod silent_followers;
 mod snapshot_jobs;
 mod state;
 mod status;
+mod sync_policy;
 mod text;
 mod tls;
 mod unapplied_auth;
@@ -105,6 +107,7 @@ use self::options::Settings;
 use self::rarely::rarely_ready;
 use self::state::{Server, SharedServer};
 use self::tls::ServerTls;
+use crate::config::WalMode;
 use crate::frontend::{HttpFrontEnd, PoolOptions, WorkerPool};
 use crate::service::{Service, ServiceOptions};
 
@@ -221,12 +224,13 @@ fn start_workers(
 /// Loads the certificates, takes the addresses and opens the data directory.
 async fn open(
     options: &ServeOptions,
+    wal_mode: WalMode,
     http: Option<HttpLaunch>,
     sinks: (EventSink, Logger),
     wake: &Arc<Notify>,
     failures: &Failures,
 ) -> Result<(Server, Vec<Bound>, Option<BoundHttp>), ServeError> {
-    let mut settings = Settings::new(options, wake)?;
+    let mut settings = Settings::new(options, wal_mode, wake)?;
     let tls = options.config.tls().map(|tls| ServerTls::load(tls, &options.id)).transpose()?;
     let exposure = options.allowed_exposure();
     let mut bound = Vec::new();
@@ -278,8 +282,8 @@ async fn run_server(
     sinks: (EventSink, Logger),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let (io_threads, Launch { options, on_start, http, metrics, reload, turn_runner, .. }) =
-        (launch.io_threads(), launch);
+    let (io_threads, mode) = (launch.io_threads(), launch.wal_mode);
+    let Launch { options, on_start, http, metrics, reload, turn_runner, .. } = launch;
     let metrics_limit = metrics.as_ref().map(|_| ClientLimit::of_metrics());
     let limit =
         ClientLimit::of_process(options.config.limits.connections_max, io_threads, metrics_limit);
@@ -289,7 +293,7 @@ async fn run_server(
     };
     let wake = Arc::new(Notify::new());
     let (failures, mut failed) = Failures::new();
-    let (mut server, bound, http) = open(&options, http, sinks, &wake, &failures).await?;
+    let (mut server, bound, http) = open(&options, mode, http, sinks, &wake, &failures).await?;
     let limited = [limit.warning(), process_limits::file_size_warning()].into_iter().flatten();
     limited.for_each(|text| server.warn_of_start("resource-limit", text));
     let server = Rc::new(RefCell::new(server));

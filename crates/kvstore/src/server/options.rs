@@ -16,7 +16,7 @@ use super::error::ServeError;
 use super::events::Logger;
 use super::warnings::insecure;
 use crate::config::{
-    Config, Fsync, HistoryConfig, HttpAddress, HttpUrl, RaftConfig, Source, TlsConfig, WalIo,
+    Config, Fsync, HistoryConfig, HttpAddress, HttpUrl, RaftConfig, Source, TlsConfig, WalMode,
     check_directory,
 };
 use crate::frontend::{Handle, HttpFrontEnd};
@@ -53,6 +53,8 @@ pub struct Launch {
     pub options: ServeOptions,
     /// `[node] io_threads`; `None` follows the number of cores.
     pub io_threads: Option<u64>,
+    /// `[wal] disk`. It takes the place of the value in `options`.
+    pub wal_mode: WalMode,
     /// Receives the server's handle before the server listens.
     pub on_start: Option<Box<dyn FnOnce(Handle) + Send>>,
     /// The HTTP address, if the server has one.
@@ -108,6 +110,7 @@ impl From<ServeOptions> for Launch {
     fn from(options: ServeOptions) -> Launch {
         let (logger, reload) = (None, Arc::default());
         Launch {
+            wal_mode: options.config.wal.disk.into(),
             options,
             io_threads: None,
             on_start: None,
@@ -185,6 +188,7 @@ pub(super) struct Settings {
     /// The keys and values that `kvctl status` compares between servers.
     pub(super) shared: Vec<(String, String)>,
     pub(super) log: LogOptions,
+    pub(super) wal_mode: WalMode,
     /// The cluster was founded before: with an empty directory this server founds none.
     pub(super) cluster_exists: bool,
     /// Its data directory is removed when it ends.
@@ -195,7 +199,11 @@ pub(super) struct Settings {
 
 impl Settings {
     /// Checks the options. `wake` wakes the event loop when the log has written.
-    pub(super) fn new(options: &ServeOptions, wake: &Arc<Notify>) -> Result<Self, ServeError> {
+    pub(super) fn new(
+        options: &ServeOptions,
+        wal_mode: WalMode,
+        wake: &Arc<Notify>,
+    ) -> Result<Self, ServeError> {
         let config = &options.config;
         let id = NodeId::new(&options.id)?;
         let server = |server: &crate::config::ServerEntry| -> Result<ServerAddr, InvalidNodeId> {
@@ -243,8 +251,9 @@ impl Settings {
                 recent_bytes_max: 16 << 20,
                 preallocation: Preallocation::Thread,
                 snapshots: snapshot_options(raft),
-                log_io: log_io(config.wal.disk, wake),
+                log_io: log_io(wal_mode, wake),
             },
+            wal_mode,
             cluster_exists: config.cluster_exists(),
             is_temporary: options.is_temporary,
             warnings: warnings(options, odd_name),
@@ -363,10 +372,10 @@ fn snapshot_options(raft: &RaftConfig) -> SnapshotOptions {
 }
 
 /// Where the log waits for its disk; from a thread of its own it wakes the loop.
-fn log_io(disk: WalIo, wake: &Arc<Notify>) -> LogIo {
-    match disk {
-        WalIo::Inline => LogIo::Inline,
-        WalIo::Thread => {
+fn log_io(mode: WalMode, wake: &Arc<Notify>) -> LogIo {
+    match mode {
+        WalMode::Inline => LogIo::Inline,
+        WalMode::Auto | WalMode::Thread => {
             let wake = Arc::clone(wake);
             LogIo::Thread(Waker::new(move || wake.notify_one()))
         }

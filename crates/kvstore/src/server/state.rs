@@ -27,6 +27,7 @@ use super::meter::Meter;
 use super::options::Settings;
 use super::peer::Peers;
 use super::replica::RunningReplica;
+use super::sync_policy::SyncPolicy;
 use super::tls::{Rejections, ServerTls};
 use super::warnings::Warnings;
 use crate::leader::maintenance::Maintenance;
@@ -69,6 +70,7 @@ pub(super) struct Server {
     pub(super) maintenance: Maintenance,
     pub(super) inbox: Inbox,
     pub(super) meter: Meter,
+    pub(super) sync_policy: SyncPolicy,
     /// Where the commands that peers send are kept.
     pub(super) command_buffer: CommandBuffer,
     pub(super) failures: Failures,
@@ -107,6 +109,7 @@ impl Server {
             maintenance: Maintenance::new(settings.history, heartbeat),
             inbox: Inbox::new(wake),
             meter: Meter::default(),
+            sync_policy: SyncPolicy::new(settings.wal_mode),
             command_buffer: CommandBuffer::default(),
             settings,
             failures,

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use wal::{Flush, FlushDone};
 
+use super::log_store::LogStore;
+
 /// Where a log waits for its disk.
 #[derive(Clone, Debug)]
 pub enum LogIo {
@@ -17,6 +19,32 @@ pub enum LogIo {
     Thread(Waker),
     /// Nowhere, until the owner runs them: a simulation decides how late a disk is.
     Manual,
+}
+
+/// Where a log with [`LogIo::Thread`] or [`LogIo::Manual`] runs its next write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WriteMode {
+    /// On the owner's thread, as with [`LogIo::Inline`].
+    Inline,
+    /// Where its [`LogIo`] says. Such a log starts in this mode.
+    Background,
+}
+
+impl LogStore {
+    /// Chooses where later writes run. It may be called at any time: a write in flight completes
+    /// first, so tickets keep their order. It has no effect on a log with [`LogIo::Inline`].
+    pub fn set_write_mode(&mut self, mode: WriteMode) {
+        if let Some(flusher) = &mut self.flusher {
+            flusher.mode = mode;
+        }
+    }
+
+    /// Where the next write runs.
+    #[must_use]
+    pub fn write_mode(&self) -> WriteMode {
+        self.flusher.as_ref().map_or(WriteMode::Inline, |flusher| flusher.mode)
+    }
 }
 
 /// Has the owner of a log look after it soon. May be called on any thread.
@@ -44,12 +72,13 @@ pub(super) struct Flusher {
     backend: Backend,
     /// A write was taken away and not brought back.
     is_busy: bool,
+    mode: WriteMode,
 }
 
 /// A write that is done, and the time that the disk took for it.
 pub(super) type TimedFlush = (FlushDone, Duration);
 
-/// Runs a write on this thread. Only metrics depend on the time.
+/// Runs a write on this thread. The log only reports the time to its owner.
 fn run_timed(flush: Flush) -> TimedFlush {
     let begun = Instant::now();
     (flush.run(), begun.elapsed())
@@ -104,7 +133,7 @@ impl Flusher {
             LogIo::Manual => Some(Backend::Manual { waiting: None, done: None }),
             LogIo::Thread(waker) => start_thread(waker.clone()),
         };
-        backend.map(|backend| Self { backend, is_busy: false })
+        backend.map(|backend| Self { backend, is_busy: false, mode: WriteMode::Background })
     }
 
     /// Whether a write is on its way, or done and not yet taken back.
@@ -193,4 +222,69 @@ fn start_thread(waker: Waker) -> Option<Backend> {
         }
     });
     thread.ok().map(|_| Backend::Thread { sender, done })
+}
+
+#[cfg(test)]
+mod tests {
+    use wal::sim_disk::SimDisk;
+
+    use super::super::log_store::{LogOptions, Preallocation, SnapshotBasis};
+    use super::super::unreadable_segments::UnreadableSegments;
+    use super::*;
+    use crate::node::{Append, Configuration, Entry, EntryKind, Index, Payload, Term, Ticket};
+
+    fn open(disk: &SimDisk, options: &LogOptions) -> LogStore {
+        let none = UnreadableSegments::Segments(Vec::new());
+        LogStore::open(disk.disk(), options, SnapshotBasis::Nothing, &none).unwrap().0
+    }
+
+    /// The append with ticket `n` holds entry `n + 1`, after the first configuration.
+    fn append(ticket: u64) -> Append {
+        let (index, payload) = (Index(ticket + 1), Payload::new("a"));
+        let entries = Entry { index, term: Term(1), kind: EntryKind::Command, payload }.into();
+        let (ticket, repairs) = (Ticket(ticket), Vec::new());
+        Append { ticket, hard_state: None, reset: None, truncate_after: None, entries, repairs }
+    }
+
+    /// Runs the steps that the digits of `steps` name. Then it completes all appends, if the next
+    /// digit is even, and closes the log.
+    fn run(mut steps: u32) {
+        let (preallocation, log_io) = (Preallocation::Inline, LogIo::Manual);
+        let options =
+            LogOptions { preallocation, log_io, ..LogOptions::with_segment_bytes(16 << 10) };
+        let disk = SimDisk::new();
+        LogStore::create_with_members(disk.disk(), &options, &Configuration::default()).unwrap();
+        let (mut log, mut submitted, mut completed) = (open(&disk, &options), 1, Vec::new());
+        log.submit(append(1)).unwrap();
+        for _ in 0..STEPS {
+            match (steps % KINDS, log.write_mode()) {
+                (0, WriteMode::Inline) => log.set_write_mode(WriteMode::Background),
+                (0, WriteMode::Background) => log.set_write_mode(WriteMode::Inline),
+                (1, _) => {
+                    submitted += 1;
+                    log.submit(append(submitted)).unwrap();
+                }
+                (2, _) => completed.extend(log.complete().unwrap()),
+                _ => log.compact(Index(1)).unwrap(),
+            }
+            steps /= KINDS;
+        }
+        while steps.is_multiple_of(2) && (log.is_pending() || log.is_flushing()) {
+            log.run_flush();
+            completed.extend(log.complete().unwrap());
+            assert!(log.write_mode() == WriteMode::Background || !log.is_flushing());
+        }
+        let count = if steps.is_multiple_of(2) { submitted } else { completed.len() as u64 };
+        assert_eq!(completed, (1..=count).map(Ticket).collect::<Vec<_>>());
+        log.close().unwrap();
+        assert_eq!(open(&disk, &options).last().index, Index(submitted + 1));
+    }
+
+    const KINDS: u32 = 4;
+    const STEPS: u32 = 5;
+
+    #[test]
+    fn the_mode_may_change_between_any_two_calls() {
+        (0..2 * KINDS.pow(STEPS)).for_each(run);
+    }
 }

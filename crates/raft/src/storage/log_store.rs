@@ -10,7 +10,7 @@ use wal::Disk;
 
 use super::entry::{from_position, from_wal, to_position, to_wal};
 use super::hard_state::{decode_hard_state, encode_hard_state};
-use super::log_io::{Flusher, LogIo, TimedFlush};
+use super::log_io::{Flusher, LogIo, TimedFlush, WriteMode};
 use super::segment_prealloc::{Backoff, JobThread};
 use super::snapshot_store::SnapshotOptions;
 use super::unreadable_segments::{UnreadableSegments, record_unreadable_segment};
@@ -179,7 +179,7 @@ pub struct LogStore {
     /// Appends that were staged and not yet committed.
     staged: Vec<Ticket>,
     /// Takes writes to the disk elsewhere; `None` where they are waited for in place.
-    flusher: Option<Flusher>,
+    pub(super) flusher: Option<Flusher>,
     /// The time of the writes that have ended since the replica's owner last took it.
     pub(crate) write_time: Option<Duration>,
     /// What the flusher is writing.
@@ -469,7 +469,7 @@ impl LogStore {
         if let Some(fatal_error) = self.fatal_error.take() {
             return Err(fatal_error);
         }
-        if self.flusher.is_some() {
+        if self.is_flushing() || self.write_mode() == WriteMode::Background {
             return self.complete_elsewhere();
         }
         let begun = self.wal.has_staged().then(Instant::now);
@@ -490,7 +490,9 @@ impl LogStore {
             let done = flusher.take_done().ok_or(wal::WalError::Stopped)?;
             complete = self.take_back(done)?;
         }
-        if !self.is_flushing() && (!self.staged.is_empty() || self.compacted) {
+        // In the other mode, what is staged stays pending, and the next call writes it.
+        let may_begin = !self.is_flushing() && self.write_mode() == WriteMode::Background;
+        if may_begin && (!self.staged.is_empty() || self.compacted) {
             self.compacted = false;
             match (self.wal.begin_commit()?, &mut self.flusher) {
                 (Some(flush), Some(flusher)) => {

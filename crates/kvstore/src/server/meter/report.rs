@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use raft::node::{Node, RoleName};
+use raft::storage::WriteMode;
 
 use super::SlowRequest;
 use crate::frontend::Permits;
@@ -34,6 +35,7 @@ impl Server {
             store: store.unwrap_or_default(),
             peers: self.peers.traffic(),
             disk,
+            syncs_on_thread: self.replica().is_some_and(|it| it.write_mode() != WriteMode::Inline),
             refuses_writes: self.write_refusal().is_some(),
             client_connections: self.meter.clients.as_ref().map_or(0, Permits::taken),
             client_connections_max: self.meter.clients.as_ref().map_or(0, Permits::count_max),
