@@ -158,10 +158,11 @@ pub(crate) fn apply_prefetched<'a>(
     loop {
         let portion = commands.by_ref().take(PREFETCHED_MAX);
         let portion = portion.map(|entry| (entry, LogCommand::from_bytes(entry.1)));
-        let portion: ArrayVec<_, PREFETCHED_MAX> = portion.collect();
+        let mut portion: ArrayVec<_, PREFETCHED_MAX> = portion.collect();
         if portion.is_empty() {
             return Ok(());
         }
+        LogCommand::digest_together(portion.iter_mut().filter_map(|(_, it)| it.as_mut().ok()));
         let paths = store.prefetch(portion.iter().map(|(_, decoded)| decoded.as_ref().ok()));
         for ((entry, decoded), path) in portion.iter().zip(&paths) {
             let decoded = decoded.as_ref().map_err(|error| undecodable(entry.0, error))?;

@@ -218,6 +218,9 @@ pub struct LogCommand<'a> {
     pub body: LogBody<'a>,
     #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "sessions compare it"))]
     pub(super) body_bytes: &'a [u8],
+    /// The digest of `body_bytes`, if it was computed ahead.
+    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "sessions compare it"))]
+    pub(super) body_digest: Option<u64>,
 }
 
 /// What a command of any version does.
@@ -321,7 +324,7 @@ impl<'a> LogCommand<'a> {
             ACTION_VERSION => LogBody::Action(decode_action(body_bytes)?),
             _ => LogBody::Extension(decode_extension(body_bytes)?),
         };
-        Ok(LogCommand { envelope, session, body, body_bytes })
+        Ok(LogCommand { envelope, session, body, body_bytes, body_digest: None })
     }
 
     /// Whether the command is in a session of a member.

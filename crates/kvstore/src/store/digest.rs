@@ -2,13 +2,21 @@
 //! guards against bugs and mix-ups, not against an adversary.
 
 use super::action::Applied;
+use super::command::LogCommand;
 use super::reply::{EntryRef, KeyState, Outcome, Reply};
 use crate::store::codec;
+use arrayvec::ArrayVec;
 use bytes::BytesMut;
 
 /// Numbers with well spread bits: the fractions of the golden ratio and of pi.
 const STATE_SEED: u64 = 0x9e37_79b9_7f4a_7c15;
 const WORD_KEY: u64 = 0x243f_6a88_85a3_08d3;
+
+/// The digest of a shorter command overlaps with the other work on that command anyway.
+const TOGETHER_BYTES_MIN: usize = 256;
+
+/// The number of byte strings that [`Digest::of_each`] digests at once.
+const LANES: usize = 4;
 
 /// A digest in the making. What is fed in is framed by its length, so that `ab`, `c` and `a`, `bc`
 /// differ.
@@ -29,6 +37,28 @@ impl Digest {
         digest.finish()
     }
 
+    /// Digests each byte string alone. A step of one digest must wait for the previous step, so the
+    /// processor can take the steps of several digests in little more than the time of one.
+    fn of_each(strings: [&[u8]; LANES]) -> [u64; LANES] {
+        let mut digests = strings.map(|bytes| {
+            let mut digest = Digest::new();
+            digest.word(bytes.len() as u64);
+            (digest, bytes)
+        });
+        let [first, second, third, fourth] = strings.map(|bytes| bytes.as_chunks::<8>().0);
+        let rows = first.iter().zip(second).zip(third).zip(fourth);
+        let fed_bytes = 8 * rows.len();
+        for (((first, second), third), fourth) in rows {
+            for ((digest, _), word) in digests.iter_mut().zip([first, second, third, fourth]) {
+                digest.word(u64::from_le_bytes(*word));
+            }
+        }
+        digests.map(|(mut digest, bytes)| {
+            digest.content(bytes.split_at(fed_bytes).1);
+            digest.finish()
+        })
+    }
+
     /// Feeds a number.
     pub(crate) fn word(&mut self, word: u64) {
         // A folded multiplication: every bit of the input reaches every bit of the state.
@@ -40,6 +70,11 @@ impl Digest {
     /// Feeds a byte string and its length.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.word(bytes.len() as u64);
+        self.content(bytes);
+    }
+
+    /// Feeds a byte string without its length.
+    fn content(&mut self, bytes: &[u8]) {
         let (words, tail) = bytes.as_chunks::<8>();
         for word in words {
             self.word(u64::from_le_bytes(*word));
@@ -62,6 +97,30 @@ impl Digest {
     pub(crate) fn finish(mut self) -> u64 {
         self.word(STATE_SEED);
         self.state
+    }
+}
+
+impl LogCommand<'_> {
+    /// The digest by which a session recognizes a retry of this command.
+    pub(super) fn body_digest(&self) -> u64 {
+        self.body_digest.unwrap_or_else(|| Digest::of(self.body_bytes))
+    }
+
+    /// Computes the digests of long commands ahead of their use, several at a time.
+    pub(crate) fn digest_together<'a>(commands: impl Iterator<Item = &'a mut Self>)
+    where
+        Self: 'a,
+    {
+        let mut long =
+            commands.filter(|it| it.session.is_some() && it.body_bytes.len() >= TOGETHER_BYTES_MIN);
+        loop {
+            let group: ArrayVec<_, LANES> = long.by_ref().take(LANES).collect();
+            let [first, _, ..] = group.as_slice() else { return };
+            let strings = std::array::from_fn(|lane| group.get(lane).unwrap_or(first).body_bytes);
+            for (command, digest) in group.into_iter().zip(Digest::of_each(strings)) {
+                command.body_digest = Some(digest);
+            }
+        }
     }
 }
 
@@ -129,7 +188,8 @@ impl KeyState {
 
 #[cfg(test)]
 mod tests {
-    use super::Digest;
+    use super::{Digest, LogCommand};
+    use crate::store::command::{Command, Condition, Operation, SessionId, SessionTag};
     use std::collections::BTreeSet;
 
     #[test]
@@ -138,6 +198,25 @@ mod tests {
             (Digest::of(b""), Digest::of(b"set ana 4")),
             (16_580_898_715_867_598_542, 15_057_489_505_074_403_892)
         );
+    }
+
+    #[test]
+    fn commands_have_the_same_digests_together_as_alone() {
+        let values: Vec<u8> = (0..5000_u32).map(|at| (at * at % 251) as u8).collect();
+        let session = SessionId { start: 0, nonce: 1 };
+        let session = Some(SessionTag { session, sequence: 1, lowest_unanswered: 1 });
+        let encoded = [300, 4096, 0, 301, 307, 4096, 4090, 20, 256, 1000, 999].map(|length| {
+            let value = &values[length / 7..][..length];
+            let operation = Operation::Set { key: b"a", value, condition: Condition::None };
+            Command { session, operation }.to_bytes()
+        });
+        for (count, together) in (0..).zip([0, 0, 2, 2, 3, 4, 4, 6, 6, 7, 8, 8]) {
+            let decode = |bytes| LogCommand::from_bytes(bytes).unwrap();
+            let mut commands: Vec<_> = encoded[..count].iter().map(|it| decode(it)).collect();
+            LogCommand::digest_together(commands.iter_mut());
+            assert_eq!(commands.iter().filter(|it| it.body_digest.is_some()).count(), together);
+            assert!(commands.iter().all(|it| it.body_digest() == Digest::of(it.body_bytes)));
+        }
     }
 
     #[test]

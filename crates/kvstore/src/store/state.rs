@@ -108,7 +108,7 @@ impl Store {
             Ok(admission) => admission,
             Err(verdict) => return verdict,
         };
-        let LogCommand { session, body, body_bytes, .. } = decoded;
+        let LogCommand { session, body, .. } = decoded;
         let seed = || LeaseSeed { index, nonce: session.map_or(0, |tag| tag.session.nonce) };
         let live_bytes_max = self.limits.live_bytes_max;
         let (keyspace, level) = (&mut self.keyspace, &mut self.level);
@@ -135,7 +135,7 @@ impl Store {
         };
         let Some(tag) = session else { return execute() };
         // The same bytes mean something else in another version.
-        let digest = Digest::of(body_bytes) ^ body.digest_salt();
+        let digest = decoded.body_digest() ^ body.digest_salt();
         let answer = self.sessions.answer(index, tag, digest, execute);
         if let Some(owner) = new_owner {
             self.sessions.set_owner(tag.session, owner);
