@@ -30,6 +30,14 @@ pub const FRAME_BYTES_MAX: u32 = 2 * 1024 * 1024 + 4096;
 #[cfg(feature = "client")]
 const READ_BYTES: usize = 64 << 10;
 
+/// The room after a long frame, so that the read that completes it shows the length of the next.
+#[cfg(feature = "client")]
+const LOOKAHEAD_BYTES: usize = 8 << 10;
+
+/// A sender cannot make a buffer grow to more than this multiple of what it has sent.
+#[cfg(feature = "client")]
+const GROWTH_MAX: usize = 16;
+
 /// What a frame is. Numbers are never given a second meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kind(pub u8);
@@ -218,8 +226,27 @@ pub fn encode_with(
 /// the piece of memory around it too; so a piece is used up before there is another.
 #[cfg(feature = "client")]
 pub(crate) fn make_room(input: &mut BytesMut) {
-    if !input.try_reclaim(READ_BYTES) && input.capacity() - input.len() < READ_BYTES / 4 {
+    let length = input.first_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize);
+    if length >= READ_BYTES && length >= input.len() {
+        make_room_for_long_frame(input, (length - input.len()).saturating_add(4));
+    } else if !input.try_reclaim(READ_BYTES) && input.capacity() - input.len() < READ_BYTES / 4 {
         input.reserve(READ_BYTES);
+    }
+}
+
+/// Moves the beginning of a long frame to memory that takes all of it, as early as the limit on
+/// growth allows. A buffer that doubles would copy the frame several times.
+#[cfg(feature = "client")]
+fn make_room_for_long_frame(input: &mut BytesMut, missing: usize) {
+    let (room, allowed) = (input.capacity() - input.len(), GROWTH_MAX * input.len());
+    if room >= missing || missing > allowed && room >= LOOKAHEAD_BYTES {
+        return;
+    }
+    let wanted = missing.min(allowed.max(READ_BYTES)) + LOOKAHEAD_BYTES;
+    if !input.try_reclaim(wanted) {
+        let mut larger = BytesMut::with_capacity(input.len() + wanted);
+        larger.extend_from_slice(input);
+        *input = larger;
     }
 }
 

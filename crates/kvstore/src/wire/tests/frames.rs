@@ -139,3 +139,43 @@ fn kinds_between_servers_have_numbers_of_their_own() {
     assert!(ours.windows(2).all(|pair| pair[0] < pair[1]), "no number twice");
     assert!(Kind(0x40).is_peer() && Kind(0x5f).is_peer() && !Kind(0x60).is_peer());
 }
+
+/// Reads a stream of frames in pieces of at most `read_max` bytes, and keeps every frame. Returns
+/// how many bytes were copied to make room.
+#[cfg(feature = "client")]
+fn copied_while_reading(body_lengths: &[usize], read_max: usize) -> usize {
+    let bodies: Vec<_> = (1..).zip(body_lengths).map(|(byte, bytes)| vec![byte; *bytes]).collect();
+    let mut stream = BytesMut::new();
+    for body in &bodies {
+        let fill = |out: &mut BytesMut| out.extend_from_slice(body);
+        frame::encode_with(&mut stream, Kind::WRITE, 1, FRAME_BYTES_MAX, fill).unwrap();
+    }
+    let (mut input, mut kept, mut copied, mut sent) = (BytesMut::new(), Vec::new(), 0, 0);
+    while !stream.is_empty() {
+        let before = input.as_ptr();
+        frame::make_room(&mut input);
+        copied += if input.as_ptr() == before { 0 } else { input.len() };
+        let room = input.capacity() - input.len();
+        assert!(room > 0 && room <= 16 * sent + (128 << 10), "{room} after {sent} bytes");
+        let piece = stream.split_to(room.min(read_max).min(stream.len()));
+        input.extend_from_slice(&piece);
+        sent += piece.len();
+        while let Some(frame) = frame::decode(&mut input, FRAME_BYTES_MAX).unwrap() {
+            kept.push(frame.body);
+        }
+    }
+    assert!(kept == bodies);
+    copied
+}
+
+#[test]
+#[cfg(feature = "client")]
+fn little_of_a_long_frame_is_copied_while_it_arrives() {
+    for read_max in [1000, 70_000, usize::MAX] {
+        for bytes in [66_000, 300_000, 1 << 20] {
+            let copied = copied_while_reading(&[bytes; 8], read_max);
+            assert!(copied <= 8 * bytes / 3, "{copied} bytes for 8 frames of {bytes}");
+        }
+        copied_while_reading(&[10, 2 << 20, 0, 65_523, 65_522, 20_000, 70_000, 5], read_max);
+    }
+}
