@@ -40,8 +40,9 @@ pub(in crate::node) struct Snapshots {
     pub(super) begun_bytes: u64,
     /// The next one is due when so much was applied.
     pub(super) due_at_bytes: u64,
-    /// The next one is postponed by so many bytes beyond `due_at_bytes`.
-    pub(super) postponed_bytes: u64,
+    /// The next one is postponed by so many bytes beyond `due_at_bytes`. `None` for the retry of a
+    /// failed one, which is never postponed.
+    pub(super) postponed_bytes: Option<u64>,
     /// Draws the distances between them.
     random: Random,
     /// One is wanted now, due or not.
@@ -73,7 +74,7 @@ impl Snapshots {
             }),
             begun_bytes: 0,
             due_at_bytes: 0,
-            postponed_bytes: 0,
+            postponed_bytes: None,
             random: Random::new(seed),
             wanted: false,
             installing: None,
@@ -127,7 +128,7 @@ impl Snapshots {
         let bytes = most - most / 200 * u64::from(self.random.between(0, 100));
         let rested = self.byte_offsets.total_bytes().saturating_add(most / 4);
         self.due_at_bytes = self.begun_bytes.saturating_add(bytes).max(rested);
-        self.postponed_bytes = 0;
+        self.postponed_bytes = Some(0);
         self.wanted = false;
     }
 

@@ -23,7 +23,8 @@ impl Node {
     pub(in crate::node) fn take_snapshot_point(&mut self) -> Option<SnapshotPoint> {
         let applied = self.applied;
         let snapshots = &mut self.snapshots;
-        let due_at_bytes = snapshots.due_at_bytes.saturating_add(snapshots.postponed_bytes);
+        let due_at_bytes =
+            snapshots.due_at_bytes.saturating_add(snapshots.postponed_bytes.unwrap_or(0));
         let due = snapshots.wanted || snapshots.byte_offsets.total_bytes() >= due_at_bytes;
         let idle = snapshots.writing.is_none() && snapshots.may_apply();
         if !due || !idle || self.applying != applied || !snapshots.is_news(applied) {
@@ -50,9 +51,9 @@ impl Node {
     }
 
     /// Lets the log grow by `bytes` more before the next snapshot. The largest value since the last
-    /// snapshot counts: if a shrinking value made the snapshot due, all servers would write at once.
+    /// one counts: if a shrinking value made a snapshot due, all servers would write at once.
     pub(crate) fn postpone_snapshot(&mut self, bytes: u64) {
-        self.snapshots.postponed_bytes = self.snapshots.postponed_bytes.max(bytes);
+        self.snapshots.postponed_bytes = self.snapshots.postponed_bytes.map(|it| it.max(bytes));
     }
 
     /// The snapshot that was asked for is durable under its name, and was read back from the disk.
@@ -89,8 +90,9 @@ impl Node {
         self.snapshots.writing = None;
         self.snapshots.wanted = false;
         let more = self.config.snapshot_every_bytes / 4;
-        let retry_at = self.snapshots.byte_offsets.total_bytes().saturating_add(more);
-        self.snapshots.due_at_bytes = retry_at.saturating_sub(self.snapshots.postponed_bytes);
+        self.snapshots.postponed_bytes = None;
+        self.snapshots.due_at_bytes =
+            self.snapshots.byte_offsets.total_bytes().saturating_add(more);
     }
 
     /// The newest snapshot on the own disk turned out to be damaged. Another one is written, out
