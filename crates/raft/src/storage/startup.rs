@@ -154,8 +154,7 @@ impl DataDir {
         listed: &[Stored],
         snapshot_findings: &mut SnapshotFindings,
     ) -> Result<(Option<ChosenSnapshot<M>>, OpenedLog), DataDirError> {
-        let newest = listed.last().copied();
-        let expected = newest.filter(|it| self.may_open_early::<M>(options, snapshots, *it));
+        let expected = self.early_basis::<M>(options, snapshots, listed);
         let (chosen, early) = thread::scope(|scope| {
             let opening = expected.and_then(|stored| {
                 let builder = thread::Builder::new().name("log-open".into());
@@ -184,20 +183,23 @@ impl DataDir {
         Ok((chosen, OpenedLog { log, findings, state: None }))
     }
 
-    /// Whether to open the log before this snapshot is known to be intact. With unreadable
-    /// segments that is unsafe, because opening may discard the entries that the snapshot covers.
-    fn may_open_early<M: StateMachine>(
+    /// The newest snapshot, if the log should be opened before that is known to be intact. Opening
+    /// must then discard nothing that the fallback to an older snapshot would need.
+    fn early_basis<M: StateMachine>(
         &self,
         options: &LogOptions,
         snapshots: &SnapshotStore,
-        stored: Stored,
-    ) -> bool {
-        let is_suitable = |header: SnapshotHeader| {
-            header.state_bytes >= PARALLEL_BYTES_MIN && header.state_version <= M::STATE_VERSION_MAX
-        };
-        options.preallocation == Preallocation::Thread
-            && snapshots.header(stored).is_ok_and(is_suitable)
-            && self.unreadable_segments().is_ok_and(|noted| noted.is_empty())
+        listed: &[Stored],
+    ) -> Option<Stored> {
+        let newest = *listed.last().filter(|_| options.preallocation == Preallocation::Thread)?;
+        let SnapshotHeader { state_bytes, state_version, .. } = snapshots.header(newest).ok()?;
+        let is_useful = state_bytes >= PARALLEL_BYTES_MIN && state_version <= M::STATE_VERSION_MAX;
+        // An older own snapshot can prove that a damaged last batch was durable, and is not torn.
+        let ignores_proof =
+            newest.origin == Origin::Received && listed.iter().any(|it| it.origin == Origin::Own);
+        // Unreadable segments are discarded if the snapshot covers them.
+        let may_discard = || !self.unreadable_segments().is_ok_and(|noted| noted.is_empty());
+        (is_useful && !ignores_proof && !may_discard()).then_some(newest)
     }
 
     /// Opens the log, and reads its entries after a snapshot if it continues that snapshot.

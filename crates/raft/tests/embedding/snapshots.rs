@@ -144,3 +144,29 @@ fn a_large_state_must_be_consumed_exactly() {
     assert!(short.damaged[0].contains(&format!("{LARGE} unexpected bytes")));
     assert!(load_both_ways::<Padded<{ LARGE + 1 }>>(&disk).machine.is_none());
 }
+
+#[test]
+fn a_damaged_received_snapshot_does_not_erase_what_an_own_one_proves_durable() {
+    let disk = SimDisk::new();
+    let mut driver = leader::<Padded<LARGE>>(&disk);
+    assert!((0..100).any(|_| propose(&mut driver, 0)));
+    let last = driver.replica().status().snapshot;
+    drop(driver);
+    let named = |end| disk.files().into_iter().find(|file| file.ends_with(end)).unwrap();
+    // Its name does not match its header, which is found only after it has been read.
+    let directory = disk.disk().subdirectory("snapshots").unwrap();
+    let received = directory.create("0000000000001000-0000000000000009.received").unwrap();
+    wal::disk::write_all_at(&*received, &disk.contents(&named(".own")).unwrap(), 0).unwrap();
+    received.sync_all().unwrap();
+    directory.sync().unwrap();
+    // The last entry is damaged, and the batch after it was never written.
+    let rot = |bytes: &mut Vec<u8>| {
+        let payload = bytes.windows(50).rposition(|it| it == [b' '; 50]).unwrap();
+        let end_marker = payload + bytes[payload..].iter().position(|it| *it == 0xbe).unwrap();
+        bytes[payload] = b'x';
+        bytes[end_marker + 1..].fill(0);
+    };
+    assert!(disk.corrupt(&named(".wal"), rot));
+    let loaded = load_both_ways::<Padded<LARGE>>(&disk);
+    assert_eq!((loaded.state.last.index, loaded.snapshot_findings.damaged.len()), (last, 1));
+}
