@@ -19,25 +19,14 @@ pub(crate) fn write_in_place(directory: &fs::File) {
     }
 }
 
-/// Whether the file is on ext4 or XFS, which keep a reserve for the metadata that the first write
-/// to an allocated block changes. On a full btrfs, that write fails.
-#[cfg(target_os = "linux")]
-pub(crate) fn can_preallocate(file: &fs::File) -> bool {
-    const EXT4: u32 = 0xef53;
-    const XFS: u32 = 0x5846_5342;
-    rustix::fs::fstatfs(file).is_ok_and(|about| matches!(about.f_type as u32, EXT4 | XFS))
-}
-
 /// Gives a file blocks of its own where it shares them with a copy (`cp` on XFS makes such copies),
-/// so that writing them takes no space. File systems without such copies refuse the first call. A
-/// copy also has holes where the original was allocated but not written, which either call fills.
+/// so that writing them takes no space. File systems without such copies refuse the call.
 #[cfg(target_os = "linux")]
 pub(crate) fn unshare(file: &fs::File) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
+    let flags = FallocateFlags::UNSHARE_RANGE | FallocateFlags::KEEP_SIZE;
     let len = file.metadata()?.len();
-    let allocate = |flags| fallocate(file, flags | FallocateFlags::KEEP_SIZE, 0, len).is_ok();
-    let fill_holes = || can_preallocate(file) && allocate(FallocateFlags::empty());
-    if len > 0 && (allocate(FallocateFlags::UNSHARE_RANGE) || fill_holes()) {
+    if len > 0 && fallocate(file, flags, 0, len).is_ok() {
         file.sync_all()?;
     }
     Ok(())
@@ -45,11 +34,6 @@ pub(crate) fn unshare(file: &fs::File) -> io::Result<()> {
 
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn write_in_place(_: &fs::File) {}
-
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn can_preallocate(_: &fs::File) -> bool {
-    false
-}
 
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn unshare(_: &fs::File) -> io::Result<()> {

@@ -118,8 +118,10 @@ pub trait File: Send + Sync + fmt::Debug {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Whether synced writes into space from [`allocate`](File::allocate) succeed even on a full
-    /// disk. If not, the log takes the space of a segment by writing zeros.
+    /// Whether synced writes into space from [`allocate`](File::allocate) are durable and succeed
+    /// even on a full disk. If not, the log takes the space of a segment by writing zeros.
+    ///
+    /// The first call may sync the file, and must be made while it has no unsynced writes.
     fn can_preallocate(&self) -> bool {
         false
     }

@@ -89,6 +89,8 @@
 //!    modify the log use [`ReadOnlyDisk`], which reads sealed segments through a `mapped_file`.
 
 mod active;
+#[cfg(target_os = "linux")]
+mod allocation;
 mod append;
 mod backup;
 mod batch;

@@ -40,6 +40,20 @@ pub(crate) fn open_direct(_: &fs::File) -> io::Result<fs::File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+#[cfg(target_os = "linux")]
+pub(crate) use crate::allocation::{can_preallocate, fill_holes};
+
+/// Segments are filled with zeros.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn can_preallocate(_: &fs::File) -> bool {
+    false
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn fill_holes(_: &crate::real_disk::RealFile) -> io::Result<()> {
+    Ok(())
+}
+
 /// Reads sealed segments through a memory map.
 #[cfg(target_os = "linux")]
 pub(crate) use crate::mapped_file::FileMap;

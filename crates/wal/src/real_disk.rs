@@ -7,12 +7,12 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use rustix::fs::{FallocateFlags, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use crate::copy_on_write::{can_preallocate, unshare, write_in_place};
+use crate::copy_on_write::{unshare, write_in_place};
 use crate::disk::{Disk, File, Lock};
 use crate::platform;
 
@@ -229,11 +229,12 @@ impl Drop for LockedFile {
 #[derive(Debug)]
 pub(crate) struct RealFile {
     file: fs::File,
+    can_preallocate: OnceLock<bool>,
 }
 
 impl RealFile {
     pub(crate) fn new(file: fs::File) -> RealFile {
-        RealFile { file }
+        RealFile { file, can_preallocate: OnceLock::new() }
     }
 
     pub(crate) fn as_file(&self) -> &fs::File {
@@ -274,11 +275,12 @@ impl File for RealFile {
     }
 
     fn can_preallocate(&self) -> bool {
-        can_preallocate(&self.file)
+        *self.can_preallocate.get_or_init(|| platform::can_preallocate(&self.file))
     }
 
     fn unshare(&self) -> io::Result<()> {
-        unshare(&self.file)
+        unshare(&self.file)?;
+        platform::fill_holes(self)
     }
 
     fn open_direct(&self) -> io::Result<Box<dyn File>> {

@@ -142,11 +142,12 @@ pub(crate) fn write_segment(
     first: &[u8],
 ) -> io::Result<Box<dyn File>> {
     let file = disk.create(temporary)?;
+    let can_preallocate = file.can_preallocate();
     let mut head = header.encode();
     head.extend_from_slice(first);
     write_all_at(&*file, &head, 0)?;
     let allocate = || uninterrupted(|| file.allocate(header.capacity));
-    match file.can_preallocate().then(allocate) {
+    match can_preallocate.then(allocate) {
         Some(Ok(())) => {}
         Some(Err(error)) if error.kind() != io::ErrorKind::Unsupported => return Err(error),
         _ => fill(&*file, head.len() as u64, header.capacity)?,

@@ -68,6 +68,8 @@ pub(super) struct Medium {
     generation: u64,
     room: Option<u64>,
     pub(super) faults: Faults,
+    pub(super) can_preallocate: bool,
+    pub(super) has_direct_writes: bool,
 }
 
 impl Default for Medium {
@@ -79,6 +81,8 @@ impl Default for Medium {
             generation: 0,
             room: None,
             faults: Faults::default(),
+            can_preallocate: true,
+            has_direct_writes: true,
         }
     }
 }

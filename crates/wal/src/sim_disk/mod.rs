@@ -130,6 +130,14 @@ impl SimDisk {
         self.medium().faults.recorded()
     }
 
+    /// Lets the two lowest bits of a seed turn off [`File::open_direct`] and
+    /// [`File::can_preallocate`]. A new medium has both.
+    pub fn vary_features(&self, seed: u64) {
+        let mut medium = self.medium();
+        medium.has_direct_writes = seed & 1 == 0;
+        medium.can_preallocate = seed & 2 == 0;
+    }
+
     /// Limits the bytes that all files together may take; `None` lifts the limit.
     pub fn set_room(&self, bytes: Option<u64>) {
         self.medium().set_room(bytes);
@@ -328,10 +336,13 @@ impl File for SimFile {
     }
 
     fn can_preallocate(&self) -> bool {
-        true
+        locked(&self.shared).can_preallocate
     }
 
     fn open_direct(&self) -> io::Result<Box<dyn File>> {
+        if !self.medium()?.has_direct_writes {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         Ok(Box::new(SimFile { shared: Arc::clone(&self.shared), is_direct: true, ..*self }))
     }
 

@@ -11,6 +11,7 @@
 
 mod bad_sectors;
 mod copy_on_write;
+mod fast_commit;
 mod volume;
 mod writer;
 
@@ -88,6 +89,7 @@ fn main() {
         ),
         trial("a_full_xfs_poisons_no_log_that_was_copied", cannot_make("xfs"), copy_on_write::xfs),
         trial("a_full_ext4_poisons_no_log_that_was_copied", mount, copy_on_write::sparse_ext4),
+        trial("ext4_with_fast_commit_gets_no_unwritten_blocks", mount, fast_commit::zeros),
         trial("when_writing_back_fails_nothing_that_was_acknowledged_is_lost", mount, hollow),
         trial("a_dump_of_bad_sectors_is_no_signal", mount, bad_sectors::dump),
         trial("a_failed_fdatasync_ends_the_writer_and_loses_nothing", trace, failed_syncs),

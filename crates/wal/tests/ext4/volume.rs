@@ -153,6 +153,13 @@ impl Volume {
         Ok(())
     }
 
+    /// Turns a feature of ext4 on, or off with a leading `^`.
+    pub(crate) fn set_feature(&mut self, feature: &str) -> Result<(), Failed> {
+        self.unmount()?;
+        run(Command::new("tune2fs").args(["-O", feature, &self.device]))?;
+        self.mount()
+    }
+
     /// The power is back: the journal is replayed.
     pub(crate) fn mount_again(&mut self) -> Result<(), Failed> {
         self.unmount()?;

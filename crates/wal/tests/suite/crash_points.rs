@@ -15,6 +15,7 @@ const MANGLED: u64 = 20;
 fn run_until(seed: u64, steps: u64, point: u64) -> Option<Harness> {
     let mut random = Random::new(seed);
     let mut harness = Harness::create(4096);
+    harness.medium.vary_features(seed);
     harness.medium.inject(point, None, Fault::PowerOff);
     for _ in 0..steps {
         if harness.step(&mut random).is_err() {

@@ -80,6 +80,7 @@ fn a_failed_write_or_sync_at_any_moment_loses_nothing_that_was_acknowledged() {
         ] {
             let mut random = Random::new(seed);
             let mut harness = Harness::create(4096);
+            harness.medium.vary_features(seed);
             let fault = if seed % 3 == 0 { Fault::ENOSPC } else { Fault::EIO };
             harness.medium.inject(random.below(12), Some(kind), fault);
             for _ in 0..40 {

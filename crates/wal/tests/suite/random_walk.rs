@@ -17,6 +17,7 @@ fn live(seed: u64, steps: u64, fsync: Fsync) -> u64 {
     let mut options = options(SEGMENT_SIZES[random.below(3) as usize]);
     options.fsync = fsync;
     let mut harness = Harness::with(options);
+    harness.medium.vary_features(seed);
     let mut stops = 0;
     let mut cuts = 0;
     let mut is_armed = false;

@@ -1,0 +1,79 @@
+//! Decides whether a segment may consist of blocks that are allocated but not written.
+//!
+//! That is safe on XFS, and on ext4 without the `fast_commit` feature. With that feature, `e2fsck`
+//! 1.47.0 replays the journal so that synced writes to such blocks read as zeros. On a full btrfs,
+//! a write to such a block fails. Every file system that is not known to be safe gets zeros.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+
+use rustix::fs::{SeekFrom, seek};
+use rustix::io::Errno;
+
+use crate::disk::{File, is_no_space};
+use crate::real_disk::RealFile;
+use crate::segment::write_zeros;
+
+/// Whether it is safe for this file. The file must have no unsynced writes, because the check may
+/// sync it and does not report a failure.
+pub(crate) fn can_preallocate(file: &fs::File) -> bool {
+    const EXT4: u32 = 0xef53;
+    const XFS: u32 = 0x5846_5342;
+    match rustix::fs::fstatfs(file).map(|about| about.f_type as u32) {
+        Ok(XFS) => true,
+        Ok(EXT4) => lacks_fast_commit(file).unwrap_or(false),
+        _ => false,
+    }
+}
+
+/// Only root can read the features of ext4, but everyone can read its statistics of fast commits.
+/// With the feature, the sync of a changed inode is counted there, as a commit or as ineligible.
+fn lacks_fast_commit(file: &fs::File) -> io::Result<bool> {
+    let about = file.metadata()?;
+    let (major, minor) = (rustix::fs::major(about.dev()), rustix::fs::minor(about.dev()));
+    let device = fs::read_link(format!("/sys/dev/block/{major}:{minor}"))?;
+    let name = device.file_name().ok_or(io::ErrorKind::NotFound)?.display();
+    // A sync is not counted if the journal happened to commit the change just before it.
+    for _ in 0..2 {
+        file.set_permissions(about.permissions())?;
+        file.sync_all()?;
+    }
+    let statistics = fs::read_to_string(format!("/proc/fs/ext4/{name}/fc_info"))?;
+    let is_counted = statistics.contains(|digit| ('1'..='9').contains(&digit));
+    Ok(statistics.contains("\n0 commits\n0 ineligible\n") && !is_counted)
+}
+
+/// Durably takes the space of all holes and unwritten blocks, as far as there is space. A segment
+/// has holes if it is a copy, and unwritten blocks if it was created when they were safe.
+pub(crate) fn fill_holes(file: &RealFile) -> io::Result<()> {
+    let filled = match file.can_preallocate() {
+        true => file.allocate(file.len()?).and_then(|()| file.sync_all()),
+        false => write_holes(file),
+    };
+    match filled {
+        Err(error) if is_no_space(&error) || error.kind() == io::ErrorKind::Unsupported => Ok(()),
+        result => result,
+    }
+}
+
+fn write_holes(file: &RealFile) -> io::Result<()> {
+    // An unwritten block counts as data while it is cached.
+    file.drop_cache()?;
+    let (len, mut end) = (file.len()?, 0);
+    while let Ok(begin) = seek(file.as_file(), SeekFrom::Hole(end))
+        && begin < len
+    {
+        end = match seek(file.as_file(), SeekFrom::Data(begin)) {
+            Err(Errno::NXIO) => len,
+            result => result?,
+        };
+        write_zeros(file, begin, end)?;
+    }
+    if end > 0 {
+        // Unlike `fsync`, this forces a full commit of the journal.
+        rustix::fs::syncfs(file.as_file())?;
+        file.sync_all()?;
+    }
+    Ok(())
+}
