@@ -211,7 +211,7 @@ impl Shrinking<'_> {
     /// Does without what goes wrong at all times, and with one client where that will do.
     fn calm(&mut self) {
         type Change = fn(&mut Script);
-        let changes: [Change; 12] = [
+        let changes: [Change; 13] = [
             |it| it.plan.store.holders = 0,
             |it| it.plan.store.forwards_every = super::plan::NEVER,
             |it| it.plan.store.quota_bytes = super::plan::NEVER,
