@@ -40,26 +40,29 @@ impl Digest {
     /// Digests each byte string alone. A step of one digest must wait for the previous step, so the
     /// processor can take the steps of several digests in little more than the time of one.
     fn of_each(strings: [&[u8]; LANES]) -> [u64; LANES] {
-        let mut digests = strings.map(|bytes| {
+        let [mut a, mut b, mut c, mut d] = strings.map(|bytes| {
             let mut digest = Digest::new();
             digest.word(bytes.len() as u64);
-            (digest, bytes)
+            digest
         });
         let [first, second, third, fourth] = strings.map(|bytes| bytes.as_chunks::<8>().0);
         let rows = first.iter().zip(second).zip(third).zip(fourth);
         let fed_bytes = 8 * rows.len();
         for (((first, second), third), fourth) in rows {
-            for ((digest, _), word) in digests.iter_mut().zip([first, second, third, fourth]) {
-                digest.word(u64::from_le_bytes(*word));
-            }
+            a.word(u64::from_le_bytes(*first));
+            b.word(u64::from_le_bytes(*second));
+            c.word(u64::from_le_bytes(*third));
+            d.word(u64::from_le_bytes(*fourth));
         }
-        digests.map(|(mut digest, bytes)| {
-            digest.content(bytes.split_at(fed_bytes).1);
+        let [first, second, third, fourth] = strings.map(|bytes| bytes.split_at(fed_bytes).1);
+        [(a, first), (b, second), (c, third), (d, fourth)].map(|(mut digest, rest)| {
+            digest.content(rest);
             digest.finish()
         })
     }
 
     /// Feeds a number.
+    #[inline]
     pub(crate) fn word(&mut self, word: u64) {
         // A folded multiplication: every bit of the input reaches every bit of the state.
         let product = u128::from(self.state ^ word) * u128::from(WORD_KEY ^ word.rotate_left(32));
