@@ -100,7 +100,6 @@ impl Worker {
 
     /// Runs an I/O thread until the event loop drops its sender.
     pub(super) async fn read_mail(self, mut mailbox: mpsc::UnboundedReceiver<Mail>) {
-        spawn_local(Rc::clone(&self.native).submit_batches());
         while let Some(mail) = mailbox.recv().await {
             match mail {
                 Mail::Responses(batch) => {

@@ -5,7 +5,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use slab::Slab;
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::Mutex;
 
 use super::clients::Clients;
 use super::connection::ClientConnection;
@@ -60,8 +60,6 @@ pub(in crate::frontend) struct Native {
     pub(super) handle: Handle,
     pub(super) hub: Rc<WatchHub>,
     pub(super) requests: RefCell<Requests>,
-    /// On an I/O thread, wakes the task that submits the batch.
-    batch_begun: Notify,
     pub(super) snapshot_downloads: Permits,
     /// The time that reads of the history have taken in the current batch.
     pub(super) history_time: Cell<Duration>,
@@ -85,7 +83,6 @@ impl Native {
             handle,
             hub,
             requests,
-            batch_begun: Notify::new(),
             snapshot_downloads,
             history_time,
             slow_txn_slot,
@@ -146,28 +143,13 @@ impl Native {
         Ok(())
     }
 
-    /// Has the batch submitted, and writes the errors of the requests that were rejected.
+    /// Submits the batch, and writes the errors of the requests that were rejected.
     pub(super) fn submit(&self) {
         let batch = &mut self.requests.borrow_mut().batch;
-        match self.handle.worker() {
-            _ if batch.is_empty() => {}
-            // The event loop runs on this thread, after all connections that are ready.
-            0 => self.handle.submit(batch),
-            _ => self.batch_begun.notify_one(),
+        if !batch.is_empty() {
+            self.handle.submit(batch);
         }
         self.clients.flush();
-    }
-
-    /// Submits the batches of an I/O thread. This task runs after all connections that were ready
-    /// when it was woken, so their requests cost the event loop one wake-up and one turn.
-    pub(in crate::frontend) async fn submit_batches(self: Rc<Self>) {
-        loop {
-            self.batch_begun.notified().await;
-            let batch = &mut self.requests.borrow_mut().batch;
-            if !batch.is_empty() {
-                self.handle.submit(batch);
-            }
-        }
     }
 
     /// Writes the responses of a batch.
