@@ -25,7 +25,7 @@
 //!
 //! [wal]
 //! segment = "64MiB"
-//! disk = "auto"
+//! # disk = "thread"
 //!
 //! [history]
 //! compaction = "auto"
@@ -197,7 +197,8 @@ pub enum Fsync {
 pub struct WalConfig {
     /// The size of one segment file.
     pub segment_bytes: u64,
-    /// Where the disk is waited for.
+    /// Where the disk is waited for. The file's default, `"auto"`, is read as [`WalIo::Inline`]:
+    /// only the `kvctl` program switches modes.
     pub disk: WalIo,
 }
 

@@ -272,7 +272,8 @@ mod tests {
         while steps.is_multiple_of(2) && (log.is_pending() || log.is_flushing()) {
             log.run_flush();
             completed.extend(log.complete().unwrap());
-            assert!(log.write_mode() == WriteMode::Background || !log.is_flushing());
+            let is_idle = !log.is_flushing() && !log.is_pending();
+            assert!(is_idle || log.write_mode() == WriteMode::Background);
         }
         let count = if steps.is_multiple_of(2) { submitted } else { completed.len() as u64 };
         assert_eq!(completed, (1..=count).map(Ticket).collect::<Vec<_>>());

@@ -469,8 +469,9 @@ impl LogStore {
         if let Some(fatal_error) = self.fatal_error.take() {
             return Err(fatal_error);
         }
+        let mut complete = self.complete_elsewhere()?;
         if self.is_flushing() || self.write_mode() == WriteMode::Background {
-            return self.complete_elsewhere();
+            return Ok(complete);
         }
         let begun = self.wal.has_staged().then(Instant::now);
         let _ = self.wal.commit()?;
@@ -479,7 +480,8 @@ impl LogStore {
         }
         self.compacted = false;
         self.preallocate_next()?;
-        Ok(std::mem::take(&mut self.staged))
+        complete.append(&mut self.staged);
+        Ok(complete)
     }
 
     fn complete_elsewhere(&mut self) -> Result<Vec<Ticket>, LogError> {
@@ -490,7 +492,6 @@ impl LogStore {
             let done = flusher.take_done().ok_or(wal::WalError::Stopped)?;
             complete = self.take_back(done)?;
         }
-        // In the other mode, what is staged stays pending, and the next call writes it.
         let may_begin = !self.is_flushing() && self.write_mode() == WriteMode::Background;
         if may_begin && (!self.staged.is_empty() || self.compacted) {
             self.compacted = false;
