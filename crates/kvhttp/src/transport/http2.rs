@@ -16,6 +16,7 @@ use tokio::task::spawn_local;
 use super::HEADER_BYTES_MAX;
 use super::body::{RequestBody, ResponseBody};
 use super::connection::{Connection, InFlight};
+use super::probe_delay::ProbeDelay;
 use super::sender::Responder;
 use super::socket::Socket;
 use crate::grpc;
@@ -52,7 +53,7 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEADER_BYTES_MAX)
         .data_frame_budget(FRAME_OVERHEAD_BYTES_MAX)
-        .handshake::<_, Bytes>(socket.share());
+        .handshake::<_, Bytes>(ProbeDelay::new(socket.share()));
     let mut protocol = None;
     let accept = async {
         let Ok(ready) = handshake.await else { return };

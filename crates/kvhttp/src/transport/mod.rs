@@ -4,6 +4,7 @@ mod body;
 mod connection;
 mod http1;
 mod http2;
+mod probe_delay;
 mod sender;
 mod socket;
 

@@ -1,6 +1,6 @@
 //! A socket that collects writes, so that one system call carries many responses.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
@@ -16,8 +16,10 @@ use super::SLOW_CLIENT_TIMEOUT;
 /// The most bytes that are collected for one write.
 const OUTPUT_BYTES_MAX: usize = 128 << 10;
 
-/// A larger buffer is freed when it is empty, because most connections are idle.
-const OUTPUT_BYTES_KEPT: usize = 4 << 10;
+thread_local! {
+    /// An empty buffer for the next socket that has output. Idle connections keep none.
+    static SPARE_OUTPUT: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// The HTTP libraries flush after every large frame. This socket ignores their flushes, and writes
 /// when its buffer is full or [`drive`](Self::drive) finds that they have nothing more to do.
@@ -46,6 +48,11 @@ impl<T: AsyncWrite + Unpin> Socket<T> {
         Socket(Rc::clone(&self.0))
     }
 
+    /// Adds a few bytes to the output, even if it is full.
+    pub(super) fn append(&self, bytes: &[u8]) {
+        self.0.borrow_mut().append(bytes);
+    }
+
     /// Runs the protocol of the connection, and writes its output whenever it waits and at its end.
     pub(super) async fn drive(&self, protocol: impl Future) {
         let mut protocol = pin!(protocol);
@@ -62,6 +69,13 @@ impl<T: AsyncWrite + Unpin> Socket<T> {
 }
 
 impl<T: AsyncWrite + Unpin> State<T> {
+    fn append(&mut self, bytes: &[u8]) {
+        if self.output.capacity() == 0 {
+            self.output = SPARE_OUTPUT.take();
+        }
+        self.output.extend_from_slice(bytes);
+    }
+
     /// Writes all collected output.
     fn poll_output(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(rest) = self.output.get(self.written..).filter(|rest| !rest.is_empty()) {
@@ -76,10 +90,9 @@ impl<T: AsyncWrite + Unpin> State<T> {
                 }
             }
         }
-        self.written = 0;
-        match self.output.capacity() > OUTPUT_BYTES_KEPT {
-            true => self.output = Vec::new(),
-            false => self.output.clear(),
+        if std::mem::take(&mut self.written) > 0 {
+            self.output.clear();
+            SPARE_OUTPUT.set(std::mem::take(&mut self.output));
         }
         Pin::new(&mut self.stream).poll_flush(context)
     }
@@ -109,10 +122,9 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Socket<T> {
         let state = &mut *self.0.borrow_mut();
         if state.output.len() >= OUTPUT_BYTES_MAX {
             ready!(state.poll_output(context))?;
-            state.output.reserve(OUTPUT_BYTES_MAX);
         }
         let accepted = data.get(..OUTPUT_BYTES_MAX - state.output.len()).unwrap_or(data);
-        state.output.extend_from_slice(accepted);
+        state.append(accepted);
         Poll::Ready(Ok(accepted.len()))
     }
 
