@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{Effect, Outage, ServiceError};
 use crate::store::auth::Caller;
-use crate::store::command::{self, COMMAND_VERSION, CommandLimits, Invalid, LogBody, LogCommand};
+use crate::store::command::{self, CommandLimits, Invalid, LogBody};
 use crate::store::growth::growth_max;
 use crate::store::nested::NESTED_ITEMS_MAX;
 use crate::store::{Extension, FeatureLevel, Keys, Revision};
@@ -199,24 +199,16 @@ impl Proposal {
     /// # Errors
     /// It is malformed, exceeds a limit, or is reserved for the leader.
     pub fn new(command: Bytes, limits: &CommandLimits) -> Result<Proposal, ServiceError> {
-        command::validate(&command, limits)?;
-        // A command of version 1 sets at most one key, and need not be decoded again.
-        if command.first() == Some(&COMMAND_VERSION) {
-            return Ok(Proposal {
-                command,
-                level: FeatureLevel::BASE,
-                set_count: 1,
-                kept_values: 0,
-                reads: None,
-            });
-        }
-        let body = LogCommand::from_bytes(&command).map_err(Invalid::from)?.body;
+        let body = command::decode_valid(&command, limits)?.body;
         let level = match &body {
             LogBody::Operation(_) => FeatureLevel::BASE,
             LogBody::Action(action) => action.level(),
             LogBody::Extension(extension) => extension.level(),
         };
-        let set_count = u32::try_from(body.set_count()).unwrap_or(u32::MAX);
+        let set_count = match body {
+            LogBody::Operation(_) => 1,
+            _ => u32::try_from(body.set_count()).unwrap_or(u32::MAX),
+        };
         let kept_values = u16::try_from(body.kept_value_count()).unwrap_or(u16::MAX);
         Ok(Proposal { command, level, set_count, kept_values, reads: None })
     }

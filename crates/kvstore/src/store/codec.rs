@@ -2,7 +2,7 @@
 //! borrows from the input, and the one error that the decoders of commands and messages share.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use postcard::ser_flavors::Flavor;
+use postcard::ser_flavors::{Flavor, Size};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
@@ -88,6 +88,11 @@ pub(crate) fn append<T: Serialize + ?Sized>(out: &mut BytesMut, value: &T) {
     let written = postcard::serialize_with_flavor(value, Appending(out));
     // Postcard fails only on sequences of unknown length, which none of our types has.
     assert!(written.is_ok(), "a message type must be encodable by postcard: {written:?}");
+}
+
+/// The number of bytes that [`append`] writes for `value`.
+pub(crate) fn encoded_bytes<T: Serialize + ?Sized>(value: &T) -> usize {
+    postcard::serialize_with_flavor(value, Size::default()).unwrap_or(0)
 }
 
 /// Reads a `T` from the start of `input` and returns it with the bytes that follow it.

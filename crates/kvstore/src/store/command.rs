@@ -417,6 +417,15 @@ pub(super) fn check_size(part: &'static str, bytes: &[u8], bytes_max: u32) -> Re
 
 /// Checks a client's command whole, before it is proposed. What passes can be applied.
 pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
+    decode_valid(input, limits).map(drop)
+}
+
+/// Like [`validate`], and returns the decoded command.
+#[inline]
+pub(crate) fn decode_valid<'a>(
+    input: &'a [u8],
+    limits: &CommandLimits,
+) -> Result<LogCommand<'a>, Invalid> {
     let check_key = |key: &[u8]| match key.is_empty() {
         true => Err(Invalid::KeyEmpty),
         false => check_size("key", key, limits.key_bytes_max),
@@ -430,27 +439,27 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
     if command.envelope.is_some() {
         return Err(Invalid::NotForClients);
     }
-    match command.body {
+    match &command.body {
         LogBody::Operation(Operation::Set { key, value, condition }) => {
             check_key(key)?;
             check_size("value", value, limits.value_bytes_max)?;
-            check_condition(condition)?;
+            check_condition(*condition)?;
         }
         LogBody::Operation(Operation::Delete { key, condition }) => {
             check_key(key)?;
-            check_condition(condition)?;
+            check_condition(*condition)?;
         }
         LogBody::Operation(Operation::DeletePrefix { prefix }) => {
             check_size("prefix", prefix, limits.key_bytes_max)?;
         }
         LogBody::Action(action) if action.is_maintenance() => return Err(Invalid::NotForClients),
         LogBody::Action(action) => {
-            if let Action::Txn(txn) = *action {
+            if let Action::Txn(txn) = &**action {
                 txn.validate(limits)?;
             }
         }
         LogBody::Extension(it) if it.is_maintenance() => return Err(Invalid::NotForClients),
-        LogBody::Extension(extension) => match *extension {
+        LogBody::Extension(extension) => match &**extension {
             Extension::Txn(txn) => txn.validate(limits)?,
             Extension::Auth(change) => change.validate()?,
             Extension::CheckpointLeases(_)
@@ -464,7 +473,7 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
         Some(SessionTag { sequence, lowest_unanswered, .. }) if sequence < lowest_unanswered => {
             Err(Invalid::AckAboveSequence { sequence, lowest_unanswered })
         }
-        _ => Ok(()),
+        _ => Ok(command),
     }
 }
 

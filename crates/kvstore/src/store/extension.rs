@@ -68,7 +68,7 @@ impl Extension {
 
     /// Encodes the command.
     pub fn to_bytes(&self, session: Option<SessionTag>) -> Bytes {
-        let mut out = BytesMut::new();
+        let mut out = BytesMut::with_capacity(1 + codec::encoded_bytes(&(session, self)));
         out.put_u8(EXTENSION_VERSION);
         codec::append(&mut out, &session);
         codec::append(&mut out, self);
