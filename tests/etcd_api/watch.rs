@@ -80,6 +80,32 @@ fn a_compaction_that_is_applied_together_with_the_writes_cancels_no_watch() {
 }
 
 #[test]
+fn many_watches_of_one_key_each_get_every_revision_in_order() {
+    const WATCHES: usize = 40;
+    let cluster = started(1, "");
+    let gateway = Gateway::of(cluster.server("s1"));
+    let create = json!({ "key": base64("a") });
+    let mut stream = watch(gateway, create.clone());
+    for _ in 1..WATCHES {
+        stream.write(&json!({ "create_request": create }).to_string());
+        assert_eq!(result(&mut stream)["created"], true);
+    }
+    let mut written: Vec<u64> = std::thread::scope(|scope| {
+        let writers = [(); 8].map(|()| scope.spawn(|| [(); 4].map(|()| put(gateway, "a", ""))));
+        writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
+    });
+    written.sort_unstable();
+    let mut received = vec![Vec::new(); WATCHES];
+    while received.iter().any(|revisions| revisions.len() < written.len()) {
+        let response = result(&mut stream);
+        let revisions = &mut received[usize::try_from(number(&response["watch_id"])).unwrap()];
+        revisions.extend(events(&response).iter().map(|it| number(&it["kv"]["mod_revision"])));
+        assert_eq!(revisions.last(), Some(&number(&response["header"]["revision"])));
+    }
+    assert_eq!(received, vec![written; WATCHES]);
+}
+
+#[test]
 fn a_large_revision_is_one_response_unless_the_watch_accepts_fragments() {
     const KEYS: usize = 24;
     let cluster = started(1, "");

@@ -23,7 +23,7 @@ pub(super) const NO_WATCH: WatchId = -1;
 const FRAGMENTED_BYTES_MIN: u64 = 2 << 20;
 
 /// Like etcd, a watch that has caught up gets one response for each revision. If more revisions
-/// than this have accumulated, they share a response.
+/// than this have accumulated, or many watches have events, the revisions share a response.
 const SEPARATE_REVISIONS_MAX: usize = 32;
 
 pub(super) struct Writer {
@@ -152,7 +152,7 @@ impl Writer {
 fn piece_at(events: &Events, offset: usize) -> Option<Piece> {
     let revisions = events.page.revisions();
     let (revision, bytes) = match events.catching_up_to {
-        None if revisions.len() <= SEPARATE_REVISIONS_MAX => {
+        None if !events.is_crowded && revisions.len() <= SEPARATE_REVISIONS_MAX => {
             revisions.iter().find(|(_, bytes)| offset < bytes.end)?.clone()
         }
         current => {

@@ -86,6 +86,8 @@ pub struct Events {
     pub page: Arc<Page>,
     /// The revision of the store, if the watch started in the past and has not caught up yet.
     pub catching_up_to: Option<Revision>,
+    /// Whether so many watches have events that the revisions should share one response.
+    pub is_crowded: bool,
     /// Set if the page is a part of one large revision.
     pub part: Option<Part>,
 }

@@ -51,6 +51,10 @@ pub(super) struct PageKey {
 #[derive(Debug)]
 pub(super) struct PageReader<'a> {
     pub(super) view: &'a View,
+    /// The number of watches that have got events in this round.
+    pub(super) served: u32,
+    /// Whether that number was large in the previous round.
+    pub(super) is_crowded: bool,
     /// The store before recent compactions, oldest first.
     earlier: &'a [Arc<View>],
     memory: PageMemory,
@@ -117,7 +121,15 @@ impl PageMemory {
 
 impl<'a> PageReader<'a> {
     pub(super) fn new(view: &'a View, earlier: &'a [Arc<View>], memory: PageMemory) -> Self {
-        PageReader { view, earlier, memory, cache: BTreeMap::new(), cache_bytes: 0 }
+        PageReader {
+            view,
+            served: 0,
+            is_crowded: false,
+            earlier,
+            memory,
+            cache: BTreeMap::new(),
+            cache_bytes: 0,
+        }
     }
 
     /// Whether there is memory for another page.

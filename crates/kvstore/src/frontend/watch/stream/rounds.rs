@@ -15,9 +15,13 @@ use crate::store::View;
 /// The hub yields to the other tasks of its thread after this time. It also limits a stream's turn.
 const SLICE_MAX: Duration = Duration::from_millis(2);
 
-/// The pause after a round: for each stream that had a turn, and at most. With many streams, each
-/// write to a socket then carries more events, and writes to the store keep their rate.
-const PAUSE_PER_TURN: Duration = Duration::from_micros(20);
+/// After a round in which more watches than this got events, revisions share their responses. A
+/// response costs the server and the client several times as much as one more event in it.
+const UNCROWDED_WATCHES_MAX: u32 = 32;
+
+/// The pause after a round: for each stream or watch that was served, and at most. With many
+/// watches, each response then carries more events, and writes to the store keep their rate.
+const PAUSE_PER_TURN: Duration = Duration::from_micros(60);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Timers have a resolution of one millisecond. Shorter pauses add up until they reach it.
@@ -29,7 +33,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Serves streams forever.
 pub(in crate::frontend) async fn run(handle: Handle) {
     let hub = handle.stream_hub();
-    let mut next_round = Instant::now();
+    let (mut next_round, mut served) = (Instant::now(), 0);
     loop {
         let has_work = hub.has_work.notified();
         if hub.update(|registry| registry.remove_ended(Instant::now() + SLICE_MAX)) {
@@ -53,7 +57,7 @@ pub(in crate::frontend) async fn run(handle: Handle) {
         let began = Instant::now();
         let pause = match view {
             Ok(view) => {
-                let pause = round(hub, &view).await;
+                let pause = round(hub, &view, &mut served).await;
                 release(view, began.elapsed());
                 pause
             }
@@ -70,11 +74,13 @@ pub(in crate::frontend) async fn run(handle: Handle) {
     }
 }
 
-/// Gives a turn to each stream that has work, and returns the pause to follow.
-async fn round(hub: &StreamHub, view: &View) -> Duration {
+/// Gives a turn to each stream that has work, and returns the pause to follow. `served` is the
+/// number of watches that got events in the latest round.
+async fn round(hub: &StreamHub, view: &View, served: &mut u32) -> Duration {
     let mut slice_end = Instant::now() + SLICE_MAX;
     let (turns, earlier, memory) = hub.update(|registry| registry.begin_round(view));
     let mut reader = PageReader::new(view, &earlier, memory);
+    reader.is_crowded = *served > UNCROWDED_WATCHES_MAX;
     for _ in 0..turns {
         if Instant::now() >= slice_end {
             yield_now().await;
@@ -82,8 +88,10 @@ async fn round(hub: &StreamHub, view: &View) -> Duration {
         }
         hub.update(|registry| registry.take_turn(&mut reader, Instant::now() + SLICE_MAX));
     }
+    *served = reader.served;
+    let work = reader.served.max(turns.try_into().unwrap_or(u32::MAX));
     match reader.can_read() {
-        true => PAUSE_PER_TURN.saturating_mul(turns.try_into().unwrap_or(u32::MAX)).min(PAUSE_MAX),
+        true => PAUSE_PER_TURN.saturating_mul(work).min(PAUSE_MAX),
         false => PAUSE_MAX,
     }
 }

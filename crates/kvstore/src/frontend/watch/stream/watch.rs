@@ -124,7 +124,9 @@ impl Watch {
             (self.phase, self.is_catching_up) = (Phase::Idle, false);
         }
         self.had_events_since_tick |= is_for_client;
-        let events = || Events { id, page: Arc::clone(&page), catching_up_to, part };
+        reader.served += u32::from(is_for_client);
+        let is_crowded = reader.is_crowded;
+        let events = || Events { id, page: Arc::clone(&page), catching_up_to, is_crowded, part };
         Ok(is_for_client.then(|| Notice::Events(events())))
     }
 
