@@ -242,6 +242,13 @@ pub(super) enum StartProgress {
     Entered,
 }
 
+/// An empty disk. The disks of a cluster differ in the kinds of writes that they support.
+fn new_disk(variant: u64) -> SimDisk {
+    let disk = SimDisk::new();
+    disk.vary_features(variant);
+    disk
+}
+
 impl Server {
     /// A server with an empty directory, which founds the cluster with the others or joins one.
     pub(super) fn new(number: usize, clock: ServerClock, joins: bool) -> Server {
@@ -255,7 +262,7 @@ impl Server {
             address: address(number),
             initial_servers: Vec::new(),
             join_targets: Vec::new(),
-            disk: SimDisk::new(),
+            disk: new_disk(number as u64),
             clock,
             process: None,
             entrance: None,
@@ -292,7 +299,7 @@ impl Server {
     /// A new disk takes the place of the old one; the server is to join its cluster again.
     pub(super) fn wipe(&mut self) {
         assert!(!self.is_up(), "a disk is not exchanged while its server runs");
-        self.disk = SimDisk::new();
+        self.disk = new_disk(self.number as u64 + 1);
         self.incarnation.0 += LIVES_APART;
         self.disk_number = self.incarnation.0.into();
         (self.joins, self.has_entered) = (true, false);
