@@ -167,8 +167,8 @@ pub trait StateMachine: Sized + Send + 'static {
     }
 
     /// The bytes of the state that record recent commands, and that later commands will displace.
-    /// The replica lets the log grow by this much more between snapshots, so that they do not repeat
-    /// the same history. It is called at every tick, and must be quick.
+    /// The replica lets the log grow by this much more between snapshots, so that they do not
+    /// repeat the same history. It is called at every tick, and must be quick.
     fn history_bytes(&self) -> u64 {
         0
     }

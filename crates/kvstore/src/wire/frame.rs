@@ -242,7 +242,9 @@ fn make_room_for_long_frame(input: &mut BytesMut, missing: usize) {
     if room >= missing || missing > allowed && room >= LOOKAHEAD_BYTES {
         return;
     }
-    let wanted = missing.min(allowed.max(READ_BYTES)) + LOOKAHEAD_BYTES;
+    // An intermediate buffer is copied again, so it holds only what allows the final one.
+    let step = if missing <= allowed { missing } else { allowed.min(missing / GROWTH_MAX) };
+    let wanted = missing.min(step.max(READ_BYTES)) + LOOKAHEAD_BYTES;
     if !input.try_reclaim(wanted) {
         let mut larger = BytesMut::with_capacity(input.len() + wanted);
         larger.extend_from_slice(input);
