@@ -6,23 +6,35 @@
 
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
-use crate::disk::{File, is_no_space};
+use crate::disk::{File, is_no_space, read_exact_at};
 use crate::real_disk::RealFile;
 use crate::segment::write_zeros;
+
+const BTRFS: u32 = 0x9123_683e;
+const EXT4: u32 = 0xef53;
+const XFS: u32 = 0x5846_5342;
+
+/// The type of the field differs between machines; the number has 32 bits on all.
+fn file_system(file: &fs::File) -> Option<u32> {
+    rustix::fs::fstatfs(file).ok().map(|about| about.f_type as u32)
+}
+
+pub(crate) fn is_on_btrfs(file: &fs::File) -> bool {
+    file_system(file) == Some(BTRFS)
+}
 
 /// Whether it is safe for this file. The file must have no unsynced writes, because the check may
 /// sync it and does not report a failure.
 pub(crate) fn can_preallocate(file: &fs::File) -> bool {
-    const EXT4: u32 = 0xef53;
-    const XFS: u32 = 0x5846_5342;
-    match rustix::fs::fstatfs(file).map(|about| about.f_type as u32) {
-        Ok(XFS) => true,
-        Ok(EXT4) => lacks_fast_commit(file).unwrap_or(false),
+    match file_system(file) {
+        Some(XFS) => true,
+        Some(EXT4) => lacks_fast_commit(file).unwrap_or(false),
         _ => false,
     }
 }
@@ -47,9 +59,11 @@ fn lacks_fast_commit(file: &fs::File) -> io::Result<bool> {
 /// Durably takes the space of all holes and unwritten blocks, as far as there is space. A segment
 /// has holes if it is a copy, and unwritten blocks if it was created when they were safe.
 pub(crate) fn fill_holes(file: &RealFile) -> io::Result<()> {
-    let filled = match file.can_preallocate() {
-        true => file.allocate(file.len()?).and_then(|()| file.sync_all()),
-        false => write_holes(file),
+    let filled = match file_system(file.as_file()) {
+        _ if file.can_preallocate() => file.allocate(file.len()?).and_then(|()| file.sync_all()),
+        Some(EXT4 | BTRFS) => write_holes(file),
+        // Others may store zeros as holes again, as ZFS does.
+        _ => Ok(()),
     };
     match filled {
         Err(error) if is_no_space(&error) || error.kind() == io::ErrorKind::Unsupported => Ok(()),
@@ -58,22 +72,49 @@ pub(crate) fn fill_holes(file: &RealFile) -> io::Result<()> {
 }
 
 fn write_holes(file: &RealFile) -> io::Result<()> {
+    let mut holes = find_holes(file)?;
+    // A file system that reports a hole by mistake must not make the log erase its entries.
+    holes.retain(|hole| reads_as_zeros(file, hole));
+    if holes.is_empty() {
+        return Ok(());
+    }
+    // Reading has cached large folios, which would slow down the syncs of small appends.
+    file.drop_cache()?;
+    for hole in holes {
+        write_zeros(file, hole.start, hole.end)?;
+    }
+    if file_system(file.as_file()) == Some(EXT4) {
+        // Unlike `fsync`, this forces a full commit of the journal.
+        rustix::fs::syncfs(file.as_file())?;
+    }
+    file.sync_all()
+}
+
+fn find_holes(file: &RealFile) -> io::Result<Vec<Range<u64>>> {
     // An unwritten block counts as data while it is cached.
     file.drop_cache()?;
-    let (len, mut end) = (file.len()?, 0);
+    let (len, mut end, mut holes) = (file.len()?, 0, Vec::new());
     while let Ok(begin) = seek(file.as_file(), SeekFrom::Hole(end))
-        && begin < len
+        && (end..len).contains(&begin)
     {
         end = match seek(file.as_file(), SeekFrom::Data(begin)) {
             Err(Errno::NXIO) => len,
             result => result?,
         };
-        write_zeros(file, begin, end)?;
+        if end <= begin {
+            break;
+        }
+        holes.push(begin..end);
     }
-    if end > 0 {
-        // Unlike `fsync`, this forces a full commit of the journal.
-        rustix::fs::syncfs(file.as_file())?;
-        file.sync_all()?;
-    }
-    Ok(())
+    Ok(holes)
+}
+
+fn reads_as_zeros(file: &RealFile, range: &Range<u64>) -> bool {
+    const PIECE_BYTES: usize = 64 << 10;
+    let zeros = vec![0; PIECE_BYTES];
+    let mut piece = zeros.clone();
+    range.clone().step_by(PIECE_BYTES).all(|offset| {
+        piece.truncate(usize::try_from(range.end.saturating_sub(offset)).unwrap_or(usize::MAX));
+        read_exact_at(file, &mut piece, offset).is_ok() && zeros.starts_with(&piece)
+    })
 }

@@ -9,10 +9,8 @@ use std::io;
 /// checksums with that; the log and the snapshots have their own. A refusal leaves all as it was.
 #[cfg(target_os = "linux")]
 pub(crate) fn write_in_place(directory: &fs::File) {
-    use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
-    const BTRFS: u32 = 0x9123_683e;
-    // The type of the field differs between machines; the number has 32 bits on all.
-    if fstatfs(directory).is_ok_and(|about| about.f_type as u32 == BTRFS)
+    use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+    if crate::allocation::is_on_btrfs(directory)
         && let Ok(flags) = ioctl_getflags(directory)
     {
         let _ = ioctl_setflags(directory, flags | IFlags::NOCOW);

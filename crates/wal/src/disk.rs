@@ -127,7 +127,7 @@ pub trait File: Send + Sync + fmt::Debug {
     }
 
     /// Gives the file blocks of its own where it has holes or shares them with a copy, durably:
-    /// writing over them takes no space then. Where there is no space for that, nothing changes.
+    /// writing over them takes no space then. If space runs out, the rest stays as it is.
     fn unshare(&self) -> io::Result<()> {
         Ok(())
     }
