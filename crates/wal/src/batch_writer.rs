@@ -4,8 +4,10 @@
 //! the time of a sync. While batches are small, the writer therefore fills some space after a
 //! batch with zeros, so that only one batch in many pays for that. Large batches get no zeros.
 //!
-//! The page cache writes whole pages. Where the disk allows it, the writer bypasses the cache and
-//! writes whole sectors. For that it keeps a copy of the sector in which the last batch ended.
+//! The page cache writes whole pages. While batches are small, the writer bypasses the cache where
+//! the disk allows it, and writes whole sectors. For that it keeps a copy of the sector in which
+//! the last batch ended. Large writes go through the cache: a direct write of unwritten blocks can
+//! take three times as long if it does not start and end at a block boundary.
 
 use std::io;
 use std::sync::Arc;
@@ -16,6 +18,10 @@ use crate::segment::write_zeros;
 
 /// How much space after a batch is filled with zeros. In small segments it is an eighth.
 const FILL_AHEAD_BYTES: u64 = 256 * 1024;
+
+/// Batches are small while their average is at most this size. Above it, zeros cost more time and
+/// more bytes than the metadata that they save.
+const SMALL_BYTES_MAX: u64 = 16 * 1024;
 
 /// Zeros are written only if they are expected to serve at least this many batches.
 const BATCHES_PER_FILL_MIN: u64 = 4;
@@ -76,8 +82,11 @@ impl BatchWriter {
             self.tail.clear();
         }
         let end = target.offset.saturating_add(bytes.len() as u64);
-        let zeros_end = self.plan_zeros(target, end);
-        if !self.write_direct(target, bytes, zeros_end)? {
+        let earlier = self.average_bytes.saturating_mul(AVERAGE_BATCHES - 1);
+        self.average_bytes = earlier.saturating_add(bytes.len() as u64) / AVERAGE_BATCHES;
+        let are_small = self.average_bytes <= SMALL_BYTES_MAX;
+        let zeros_end = if are_small { self.plan_zeros(target, end) } else { end };
+        if !(are_small && self.write_sectors(target, bytes, zeros_end)?) {
             write_all_at(&*target.file, bytes, target.offset)?;
             write_zeros(&*target.file, end, zeros_end)?;
         }
@@ -91,12 +100,8 @@ impl BatchWriter {
 
     /// Returns the end of the zeros that are written after a batch that ends at `end`.
     fn plan_zeros(&mut self, target: &Target, end: u64) -> u64 {
-        let earlier = self.average_bytes.saturating_mul(AVERAGE_BATCHES - 1);
-        let latest = end.saturating_sub(target.offset);
-        self.average_bytes = earlier.saturating_add(latest) / AVERAGE_BATCHES;
         let ahead = FILL_AHEAD_BYTES.min(target.capacity / 8);
-        let are_small = self.average_bytes <= ahead / BATCHES_PER_FILL_MIN;
-        if !are_small || end <= self.filled {
+        if self.average_bytes > ahead / BATCHES_PER_FILL_MIN || end <= self.filled {
             return end;
         }
         let unit = if ahead < BLOCK_BYTES { SECTOR_BYTES } else { BLOCK_BYTES };
@@ -105,7 +110,7 @@ impl BatchWriter {
     }
 
     /// Writes the tail, `bytes` and zeros as whole sectors. Returns false if that is not possible.
-    fn write_direct(&mut self, target: &Target, bytes: &[u8], zeros_end: u64) -> io::Result<bool> {
+    fn write_sectors(&mut self, target: &Target, bytes: &[u8], zeros_end: u64) -> io::Result<bool> {
         let Some(direct) = &self.direct else { return Ok(false) };
         let begin = target.offset.saturating_sub(self.tail.len() as u64);
         let end = zeros_end.next_multiple_of(SECTOR_BYTES);
@@ -121,7 +126,12 @@ impl BatchWriter {
         self.buffer.extend_from_slice(&self.tail);
         self.buffer.extend_from_slice(bytes);
         self.buffer.resize(skipped.saturating_add(length), 0);
-        match write_all_at(&**direct, self.buffer.get(skipped..).unwrap_or_default(), begin) {
+        let sectors = self.buffer.get(skipped..).unwrap_or_default();
+        if zeros_end > target.offset.saturating_add(bytes.len() as u64) {
+            // With its zeros, the write is a large one.
+            return write_all_at(&*target.file, sectors, begin).map(|()| true);
+        }
+        match write_all_at(&**direct, sectors, begin) {
             // The file system rejected the alignment, which says nothing about the device.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 self.direct = None;

@@ -47,8 +47,10 @@ fn zeros_are_written_only_while_batches_are_small() {
         writes(&medium, &mut wal, 6, 128 << 10);
         let large = writes(&medium, &mut wal, 8, 128 << 10);
         assert!(total_bytes(&large) <= 8 * (129 << 10), "{large:?}");
+        let are_adjacent = |pair: &[Operation]| pair[0].offset + pair[0].bytes == pair[1].offset;
+        assert!(large.windows(2).all(are_adjacent), "they go through the page cache: {large:?}");
 
-        writes(&medium, &mut wal, 10, 4096);
+        writes(&medium, &mut wal, 20, 4096);
         let small = writes(&medium, &mut wal, 256, 4096);
         assert_eq!(small.len(), 256);
         assert_eq!(small.iter().filter(|write| write.bytes > 5120).count(), 4);
@@ -166,6 +168,20 @@ fn write_and_read(disk: &Arc<dyn Disk>, segment_bytes: u64) {
 fn cached_reads_see_every_batch_on_a_real_disk() {
     let directory = tempfile::tempdir().unwrap();
     write_and_read(&RealDisk::open(directory.path()).unwrap(), 64 << 10);
+}
+
+#[test]
+fn cached_and_direct_writes_alternate_on_a_real_disk() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = RealDisk::open(directory.path()).unwrap();
+    let options = Options { cache_bytes: 0, ..options(LARGE_SEGMENT_BYTES) };
+    let mut wal = Wal::create(Arc::clone(&disk), options.clone()).unwrap();
+    let sizes = [&[200_001][..], &[301; 12]].concat().repeat(4);
+    let written: Vec<_> = sizes.into_iter().map(|bytes| put(&mut wal, bytes)).collect();
+    assert_eq!(wal.read(1, wal.last().index, u64::MAX).unwrap(), written);
+    drop(wal);
+    let (wal, _) = Wal::open(disk, options, OpenChecks::default()).unwrap();
+    assert_eq!(observe(&wal).entries.into_values().collect::<Vec<_>>(), written);
 }
 
 #[test]
