@@ -175,7 +175,8 @@ pub struct RaftConfig {
     pub heartbeat: Duration,
     /// Each election timeout is drawn from this range.
     pub election: RangeInclusive<Duration>,
-    /// A snapshot is written when the log has grown by so many bytes since the last one.
+    /// A snapshot is written when the log has grown by so many bytes since the last one. A large
+    /// store or history extends the interval.
     pub snapshot_every_bytes: u64,
     /// How many bytes of snapshots are sent in a second, to all servers together.
     pub snapshot_rate_bytes: u64,

@@ -31,7 +31,8 @@ pub struct Config {
     /// Entries handed to the state machine at once, in bytes.
     pub apply_bytes_max: u64,
     /// A snapshot is taken when entries of so many bytes were applied since the last one, or of
-    /// half as many: each server draws anew when the next one is due.
+    /// half as many: each server draws anew when the next one is due. The state machine's
+    /// [history](crate::StateMachine::history_bytes) can add up to four times as many.
     pub snapshot_every_bytes: u64,
     /// But not before entries were applied of this share of the newest snapshot's size: a large
     /// state is not written more often than its log grows by as much.

@@ -82,8 +82,10 @@ fn the_longest_history_since_a_snapshot_postpones_the_next_one() {
     commands_until_snapshot(|_| 0);
     let plain = commands_until_snapshot(|_| 0);
     assert!(plain <= 21, "{plain}");
-    let postponed = commands_until_snapshot(|n| if n == 1 { 10_000 } else { 0 });
-    assert!((70..=121).contains(&postponed), "{postponed}");
+    let postponed = commands_until_snapshot(|n| if n == 1 { 3000 } else { 0 });
+    assert!((22..=41).contains(&postponed), "{postponed}");
+    let limited = commands_until_snapshot(|_| u64::MAX);
+    assert!((postponed - 10..=51).contains(&limited), "{limited}");
     let afterwards = commands_until_snapshot(|_| 0);
     assert!(afterwards <= 21, "{afterwards}");
 }

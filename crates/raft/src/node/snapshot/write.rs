@@ -53,6 +53,8 @@ impl Node {
     /// Lets the log grow by `bytes` more before the next snapshot. The largest value since the last
     /// one counts: if a shrinking value made a snapshot due, all servers would write at once.
     pub(crate) fn postpone_snapshot(&mut self, bytes: u64) {
+        // A short interval is configured to bound the log, and must keep doing so.
+        let bytes = bytes.min(self.config.snapshot_every_bytes.saturating_mul(4));
         self.snapshots.postponed_bytes = self.snapshots.postponed_bytes.map(|it| it.max(bytes));
     }
 
