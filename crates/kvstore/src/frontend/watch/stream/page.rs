@@ -51,7 +51,7 @@ pub(super) struct PageKey {
 #[derive(Debug)]
 pub(super) struct PageReader<'a> {
     pub(super) view: &'a View,
-    /// The number of watches that have got events in this round.
+    /// The number of pages with events that watches have got in this round.
     pub(super) served: u32,
     /// Whether that number was large in the previous round.
     pub(super) is_crowded: bool,

@@ -15,7 +15,7 @@ use crate::store::View;
 /// The hub yields to the other tasks of its thread after this time. It also limits a stream's turn.
 const SLICE_MAX: Duration = Duration::from_millis(2);
 
-/// After a round in which more watches than this got events, revisions share their responses. A
+/// After a round in which watches got more pages than this, revisions share their responses. A
 /// response costs the server and the client several times as much as one more event in it.
 const UNCROWDED_WATCHES_MAX: u32 = 32;
 
@@ -75,7 +75,7 @@ pub(in crate::frontend) async fn run(handle: Handle) {
 }
 
 /// Gives a turn to each stream that has work, and returns the pause to follow. `served` is the
-/// number of watches that got events in the latest round.
+/// number of pages that watches got in the latest round.
 async fn round(hub: &StreamHub, view: &View, served: &mut u32) -> Duration {
     let mut slice_end = Instant::now() + SLICE_MAX;
     let (turns, earlier, memory) = hub.update(|registry| registry.begin_round(view));
