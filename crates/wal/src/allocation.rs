@@ -81,7 +81,11 @@ fn write_holes(file: &RealFile) -> io::Result<()> {
     // Reading has cached large folios, which would slow down the syncs of small appends.
     file.drop_cache()?;
     for hole in holes {
-        write_zeros(file, hole.start, hole.end)?;
+        match write_zeros(file, hole.start, hole.end) {
+            // A later range may be allocated already, and then needs no space.
+            Err(error) if is_no_space(&error) => {}
+            result => result?,
+        }
     }
     if file_system(file.as_file()) == Some(EXT4) {
         // Unlike `fsync`, this forces a full commit of the journal.
