@@ -88,9 +88,10 @@ class Results:
         return list(dict.fromkeys(self.rows[row].get("errors", {}).get(system, [])))
 
     def overloaded(self, row: str, system: str) -> bool:
-        """Returns whether the system fell behind a fixed rate."""
+        """Returns whether the system fell behind a fixed rate, or had a backlog for seconds."""
         percent = self.median(row, system, "rate_percent")
-        return percent is not None and percent < 90
+        p50_ms = self.median(row, system, "p50_ms") or 0
+        return percent is not None and (percent < 90 or p50_ms > 1000)
 
     def caveat(self) -> str:
         if self.document["quick"]:
@@ -106,6 +107,8 @@ def number(value: float | None, digits: int = 3) -> str:
     """Rounds to significant digits, because further digits are noise."""
     if not value:
         return "" if value is None else "0"
+    if value < 0.01:
+        return "under 0.01"
     places = digits - 1 - math.floor(math.log10(value))
     return f"{round(value, places):,.{max(0, min(places, 2))}f}"
 
@@ -315,6 +318,7 @@ CHART = (
     ("p99 latency at a fixed rate", "p99_ms", " ms", ("watch", "store.small.l", "store.large.l")),
     ("Time", "duration_s", " s", ("list", "store.")),
     ("Resident memory", "resident_mib", " MiB", ("store.",)),
+    ("Anonymous memory, which the kernel cannot evict", "anonymous_mib", " MiB", ("store.",)),
     ("Data directory, peak since the start", "directory_since_start_mib", " MiB", ("store.",)),
     ("Bytes written to disk per byte of value", "disk_bytes_per_byte", "", ("store.",)),
 )
