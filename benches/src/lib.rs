@@ -4,7 +4,7 @@
 //!
 //! `cargo bench -p benches` runs the benches that criterion times. The program `report` takes turns
 //! between ours and the floor in short slices, in one process and one directory, and prints the
-//! ratios; docs/BENCHMARKS.md says how to read them. A comparison with other systems, which needs
+//! ratios; docs/COMPONENT_BENCHMARKS.md explains them. A comparison with other systems, which needs
 //! them as dependencies, is a workspace of its own in `peers/`.
 //!
 //! [`floor`] holds the floors, [`log`] the log put to the same work, [`nodes`] the protocol
