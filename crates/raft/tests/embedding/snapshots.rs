@@ -84,7 +84,7 @@ fn the_longest_history_since_a_snapshot_postpones_the_next_one() {
     assert!(plain <= 21, "{plain}");
     let postponed = commands_until_snapshot(|n| if n == 1 { 3000 } else { 0 });
     assert!((22..=41).contains(&postponed), "{postponed}");
-    let limited = commands_until_snapshot(|_| u64::MAX);
+    let limited = commands_until_snapshot(|n| if n == 1 { u64::MAX } else { 0 });
     assert!((postponed - 10..=51).contains(&limited), "{limited}");
     let afterwards = commands_until_snapshot(|_| 0);
     assert!(afterwards <= 21, "{afterwards}");
