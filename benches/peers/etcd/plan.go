@@ -112,8 +112,9 @@ func ownClients(z sizes) *section {
 	return &section{
 		Name: "own", Title: "Each system through its own client",
 		Notes: `Closed loops against the leader, with 16 keys per caller. Unless stated, values have
-			100 bytes and all callers share one connection. etcd always has one connection, which
-			is its fastest setup. Gets are linearizable. CPU time is per request, for the three
+			100 bytes and all callers share one connection. etcd always has one connection, as
+			its Go client is normally used, so its figure is repeated for a connection each.
+			Gets are linearizable. CPU time is per request, for the three
 			servers together. The baseline only forwards and syncs the same frames.`,
 		groups: []group{{rows: []*row{
 			shared("get", 64), separate("get", 64), single, shared("put", 64),
@@ -285,8 +286,8 @@ func stores(z sizes) *section {
 		Name: "store", Title: "A store of 4 KiB values",
 		Notes: fmt.Sprintf(`One cluster of each system is filled, and overwritten until its history
 			is full. kvctl keeps %d MiB of history, or about %s versions. etcd is compacted after
-			every %s revisions and keeps as many, so it never has more history than kvctl; its quota
-			is raised to 8 GiB. Random keys are then written at a fixed rate, and latency counts
+			every %s revisions and keeps as many, so it has more history only if that lags; its
+			quota is raised to 8 GiB. Random keys are then written at a fixed rate. Latency counts
 			from the time at which a put was due. Memory and allocated disk space are the peaks of
 			the largest server. Resident memory includes etcd's mapped database; anonymous memory
 			does not. A window without a snapshot understates kvctl's p99 and disk space, so the
