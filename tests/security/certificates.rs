@@ -7,9 +7,9 @@ use rustls::version::{TLS12, TLS13};
 
 use crate::manual;
 use crate::network::Network;
-use crate::pki::{self, Ca, KeyFormat, Pair};
 use crate::probe::{Listener, Probe, Tls, peer_hello};
 use crate::site::{ADMIN, Site};
+use verify::pki::{self, Ca, KeyFormat, Pair};
 
 const TLS_TABLES: &str = "[tls]\ncert = 'own.crt'\nkey = 'own.key'\nca = 'ca.crt'\n\
     client_ca = 'ca.crt'\ncrl = 'crl.pem'\n[tls.client]\ncert = 'own.crt'\nkey = 'own.key'\n";

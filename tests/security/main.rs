@@ -1,23 +1,23 @@
 //! Tests TLS and auth with real servers, each on a host and in a directory of its own. The tests
-//! set up their clusters with the commands of `docs/SECURITY.md`.
+//! set up their clusters with the commands of `docs/SECURITY.md`. `permissions` tests
+//! authorization.
 
 mod certificates;
 mod load;
 mod manual;
 mod members;
 mod network;
-#[path = "../manual/page.rs"]
-mod page;
-mod pki;
+mod permissions;
 mod probe;
 mod rotation;
 mod secrets;
 mod setup;
 mod site;
 
-use std::process::Command;
+use std::process::ExitCode;
 
-use libtest_mimic::{Arguments, Trial};
+use libtest_mimic::Arguments;
+use verify::trials::{arguments, missing, trial};
 
 /// Makes trials of functions. They are ignored if `$obstacle` gives a reason.
 macro_rules! trials {
@@ -25,13 +25,13 @@ macro_rules! trials {
         let obstacle: Option<String> = $obstacle;
         vec![$(trial(
             concat!(stringify!($module), "::", stringify!($test)),
-            $module::$test,
             obstacle.as_deref(),
+            $module::$test,
         )),+]
     }};
 }
 
-fn main() {
+fn main() -> ExitCode {
     let in_namespaces = trials![network::obstacle().or_else(|| missing(&["curl", "openssl"])) =>
         setup::every_command_of_the_manual_works_across_network_namespaces,
         setup::off_loopback_a_server_needs_tls_or_the_insecure_option,
@@ -54,23 +54,9 @@ fn main() {
         setup::the_tables_for_existing_authorities_are_valid,
     ];
     let all = [in_namespaces, with_openssl, others].into_iter().flatten().collect();
-    let mut arguments = Arguments::from_args();
-    arguments.test_threads = arguments.test_threads.or(verify::test_threads());
-    libtest_mimic::run(&arguments, all).exit();
-}
-
-fn trial(name: &str, test: fn(), obstacle: Option<&str>) -> Trial {
-    let run = move || {
-        test();
-        Ok(())
-    };
-    match obstacle {
-        None => Trial::test(name, run),
-        Some(why) => Trial::test(format!("{name} ({why})"), run).with_ignored_flag(true),
-    }
-}
-
-fn missing(tools: &[&str]) -> Option<String> {
-    let tool = tools.iter().find(|tool| Command::new(tool).arg("--help").output().is_err())?;
-    Some(format!("needs {tool}"))
+    let arguments = arguments();
+    let tls = libtest_mimic::run(&arguments, all);
+    let one_at_a_time = Arguments { test_threads: Some(1), ..arguments };
+    let permissions = libtest_mimic::run(&one_at_a_time, permissions::trials());
+    if tls.has_failed() { tls.exit_code() } else { permissions.exit_code() }
 }

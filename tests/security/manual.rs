@@ -1,9 +1,9 @@
 //! Runs the examples of `docs/SECURITY.md` on a site. They are written as those of the other pages;
-//! see `tests/manual/session.rs`.
+//! see `tests/servers/manual/session.rs`.
 
 use crate::network::Network;
-use crate::page::{Block, Page};
 use crate::site::Site;
+use tidy::{Block, Page};
 
 /// Printed after each command that succeeds.
 const SEPARATOR: &str = "<<<end of command>>>";

@@ -33,7 +33,7 @@ pub(crate) fn members_join_move_and_are_replaced_with_tls_and_auth() {
     site.write(5, "kv.toml", &moved);
     site.ok("kvctl --config moved.toml cert issue --server s3 --force
              tar -c certs/ca.crt certs/s3.* | ssh 10.0.0.5 tar -x
-             mv ../machine3/data ../machine5/");
+             mv ../10.0.0.3/data ../10.0.0.5/");
     let s1 = site.events(1);
     site.serve(5, "--id s3");
     s1.expect("tls-rejected", &["update the configuration file of every server"]);

@@ -1,6 +1,6 @@
 //! One connection to a server, in any of its protocols and with any certificate.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;
 
@@ -12,8 +12,9 @@ use kvstore::wire::{Answer, ClusterClaim, Hello, Role};
 use rustls::{ClientConfig, ClientConnection, StreamOwned, SupportedProtocolVersion};
 use serde_json::Value;
 
-use crate::pki::Pair;
 use crate::site::{ADMIN, LIMIT, Site};
+use verify::http::{Request, Stream};
+use verify::pki::Pair;
 
 /// A kind of connection that a server accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,17 +147,11 @@ impl Probe {
         body: &str,
     ) -> Result<Value, String> {
         let token = token.map(|token| format!("authorization: {token}\r\n")).unwrap_or_default();
-        let head = format!("host: localhost\r\n{token}content-length: {}", body.len());
-        let request = format!("{method_and_path} HTTP/1.1\r\n{head}\r\n\r\n{body}");
-        self.exchange(request.as_bytes(), |input| {
-            let text = String::from_utf8_lossy(input);
-            let (head, body) = text.split_once("\r\n\r\n")?;
-            let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-            (body.len() == length.unwrap().parse::<usize>().unwrap()).then(|| {
-                let is_ok = head.starts_with("HTTP/1.1 200");
-                if is_ok { Ok(serde_json::from_str(body).unwrap()) } else { Err(body.to_owned()) }
-            })
-        })
+        let request = Request { line: method_and_path, host: "localhost", headers: &token, body };
+        match self.with_stream(|stream| request.fetch(stream))? {
+            (200, body) => Ok(serde_json::from_str(&body).unwrap()),
+            (_, body) => Err(body),
+        }
     }
 
     /// Makes one gRPC call whose message has these short strings as its first fields. It writes the
@@ -222,21 +217,28 @@ impl Probe {
         request: &[u8],
         parse: impl Fn(&[u8]) -> Option<Result<T, String>>,
     ) -> Result<T, String> {
+        self.with_stream(|stream| exchange(stream, request, parse))?
+    }
+
+    fn with_stream<T>(
+        &mut self,
+        work: impl FnOnce(&mut dyn Stream) -> io::Result<T>,
+    ) -> Result<T, String> {
         let result = match self.tls.take() {
-            None => exchange(&mut self.socket, request, parse),
+            None => work(&mut self.socket),
             Some(tls) => {
                 let mut stream = StreamOwned::new(tls, &self.socket);
-                let result = exchange(&mut stream, request, parse);
+                let result = work(&mut stream);
                 self.tls = Some(stream.conn);
                 result
             }
         };
-        result.map_err(|it| explain(&it, Remote::Server).unwrap_or_else(|| format!("{it:?}")))?
+        result.map_err(|it| explain(&it, Remote::Server).unwrap_or_else(|| format!("{it:?}")))
     }
 }
 
 fn exchange<T>(
-    stream: &mut (impl Read + Write),
+    stream: &mut dyn Stream,
     request: &[u8],
     parse: impl Fn(&[u8]) -> Option<T>,
 ) -> io::Result<T> {

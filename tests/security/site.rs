@@ -1,5 +1,5 @@
-//! The machines of the manual: a workstation and several hosts, each with its own directory. A
-//! script named `ssh` runs a command in the directory and the network namespace of a host.
+//! The machines of the manual: a workstation and several hosts, each with its own directory. The
+//! stand-in for `ssh` runs a command in the directory and the network namespace of a host.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,6 +13,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use verify::cluster::{Background, EventStream, Run, clean_command, eventually, run};
+use verify::runbook::stand_ins;
 
 use crate::network::{Anchor, HOSTS, MANUAL_PREFIX, Network};
 
@@ -35,21 +36,14 @@ impl Site {
     pub(crate) fn new(network: Network) -> Site {
         let root = TempDir::with_prefix("kvctl-security-").unwrap();
         let site = Site { servers: BTreeMap::new(), processes: Anchor::start(&[]), network, root };
-        let mut ssh = "#!/bin/sh\nhost=$1\nshift\ncase $host in\n".to_owned();
         for machine in ADMIN..=HOSTS {
-            let (directory, enter) = (site.path(machine, ""), site.network.enter(machine));
-            fs::create_dir(&directory).unwrap();
-            let (host, directory) = (site.host(machine), directory.display());
-            ssh += &format!("{host}) cd '{directory}' && exec {enter} sh -c \"$*\" ;;\n");
+            fs::create_dir(site.path(machine, "")).unwrap();
+            let enter = site.root().join(format!("{}.enter", site.host(machine)));
+            fs::write(enter, site.network.enter(machine)).unwrap();
         }
-        ssh += "esac\nexit 255\n";
         let bin = site.root().join("bin");
         fs::create_dir(&bin).unwrap();
         symlink(KVCTL, bin.join("kvctl")).unwrap();
-        // If this process wrote the script, a child of another test could inherit the open file,
-        // and the script could not be executed.
-        run(site.command("cat > ../bin/ssh && chmod +x ../bin/ssh"), &[""; 0], ssh.as_bytes())
-            .expect_code(0);
         site
     }
 
@@ -58,7 +52,7 @@ impl Site {
     }
 
     pub(crate) fn path(&self, machine: u8, file: &str) -> PathBuf {
-        self.root().join(format!("machine{machine}")).join(file)
+        self.root().join(self.host(machine)).join(file)
     }
 
     pub(crate) fn host(&self, machine: u8) -> String {
@@ -97,7 +91,9 @@ impl Site {
         let mut command = clean_command("env");
         command.args(self.network.enter(ADMIN).split_whitespace());
         command.args(["bash", "-o", "pipefail", "-c", &self.localize(script)]);
-        let path = format!("{}/bin:{}", self.root().display(), std::env::var("PATH").unwrap());
+        let (root, stand_ins) = (self.root().display(), stand_ins());
+        let path = format!("{root}/bin:{}:{}", stand_ins.display(), std::env::var("PATH").unwrap());
+        command.env("SITE", self.root());
         command.env("PATH", path).env("KVCTL_TIMEOUT", "30s").env("no_proxy", "*");
         command.process_group(self.processes.pid().try_into().unwrap());
         command.current_dir(self.path(ADMIN, ""));
@@ -185,7 +181,7 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("{}", self.sh("tail -n 40 ../machine*/*.log").stdout);
+            eprintln!("{}", self.sh("tail -n 40 ../*/*.log").stdout);
         }
     }
 }

@@ -38,6 +38,11 @@ fn help_and_version_need_no_server() {
         assert!(help.contains("Example"), "{command} has no example:\n{help}");
     }
     assert!(alone(&["help", "exit-codes"]).expect_code(0).stdout.contains("124"));
+    // Each of these topics is on another page that the binary must embed.
+    for topic in ["keys", "cluster", "config", "limits", "events"] {
+        let text = alone(&["help", topic]).expect_code(0).stdout;
+        assert!(text.lines().count() > 40, "{topic}: {text}");
+    }
     assert!(alone(&["version"]).expect_code(0).stdout.starts_with("kvctl "));
     assert!(alone(&["--version"]).expect_code(0).stdout.starts_with("kvctl "));
     assert!(alone(&["completions", "bash"]).expect_code(0).stdout.contains("kvctl"));

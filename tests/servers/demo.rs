@@ -2,8 +2,7 @@
 //! behind whichever way it ends.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
@@ -12,6 +11,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tempfile::TempDir;
 use verify::cluster::{DemoAtTerminal, Run, clean_command, eventually, run};
+use verify::http::{Gateway, Request};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(30);
@@ -281,15 +281,10 @@ fn page_of(demo: &DemoAtTerminal) -> String {
     banner.split_once("in a browser: http://").unwrap().1.split_once('/').unwrap().0.to_owned()
 }
 
-/// Returns the status and the whole response.
+/// Returns the status and the body of the response.
 fn request(page: &str, line: &str, headers: &str, body: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(page).unwrap();
-    stream.set_read_timeout(Some(LIMIT)).unwrap();
-    let head = format!("{line} HTTP/1.1\r\nHost: {page}\r\nConnection: close\r\n{headers}");
-    write!(stream, "{head}Content-Length: {}\r\n\r\n{body}", body.len()).unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    (response[9..12].parse().unwrap(), response)
+    let stream = Gateway { address: page.parse().unwrap() }.connect();
+    Request { line, host: page, headers, body }.fetch(stream).unwrap()
 }
 
 #[test]

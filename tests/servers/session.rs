@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use tidy::repository;
 use verify::cluster::{Cluster, Settings};
-use verify::tidy::repository;
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 

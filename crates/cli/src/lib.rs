@@ -1,8 +1,8 @@
 //! The `kvctl` command: the server, command-line client, interactive shell and benchmark tool of a
 //! linearizable key-value store.
 //!
-//! The crate is a library so that the integration tests can embed the program. Its only public
-//! function is [`main`]. To use the store from Rust, use the client in the `kvstore` crate.
+//! The crate is a library so that the integration tests can embed the program. Its entry point
+//! is [`main`]. To use the store from Rust, use the client in the `kvstore` crate.
 //!
 //! # Guarantees for scripts
 //!
@@ -74,6 +74,8 @@ use failure::Failure;
 use invocation::Invocation;
 use output::Format;
 use signals::Signals;
+
+pub use help::set_manual;
 
 /// Runs `kvctl` with the arguments of the process, and returns its exit code.
 pub fn main() -> ExitCode {

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use benches::Result;
 use benches::figure::Format;
 use clap::Args;
-use verify::calls;
+use verify::system_calls;
 
 use self::summary::Summary;
 use self::system::{SYSTEMS, System};
@@ -54,7 +54,7 @@ pub(crate) fn measure(session: &Session, options: &Options) -> Result<()> {
     let works = chosen_works(options)?;
     let systems = find_systems(session)?;
     let has_floor = systems.iter().any(|(system, _)| *system == System::Floor);
-    let can_count = calls::is_possible();
+    let can_count = system_calls::is_possible();
     if !can_count {
         eprintln!("system calls are not counted: strace is not installed");
     }

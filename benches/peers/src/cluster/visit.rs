@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use benches::Result;
 use load::{Checked, Report};
-use verify::calls::{self, Calls};
+use verify::system_calls::{self, Calls};
 
 use crate::cluster::process::{command, output};
 use crate::cluster::servers::{self, Servers};
@@ -161,7 +161,7 @@ impl Running {
         let ids = self.servers.ids();
         let ids: Vec<u32> =
             ids.iter().map(|id| id.parse()).collect::<std::result::Result<_, _>>()?;
-        let tracing = calls::count(&ids)?;
+        let tracing = system_calls::count(&ids)?;
         let row = *self.system.rows().first().ok_or("a system without a row")?;
         let report = self.ask(row, work, COUNTED_SECONDS, None)?;
         Ok(Counted { calls: tracing.end()?, writes: report.answered })

@@ -1,25 +1,30 @@
-//! The help topics. Each is a part of the manual in `docs/`, embedded at build time.
+//! The help topics. Each is a part of the manual in `docs/`, which the binary embeds.
+
+use std::sync::OnceLock;
 
 use super::markdown::{self, Renderer};
 use crate::exit::Exit;
 
+/// The name of each page in `docs/`, and its text.
+type Manual = &'static [(&'static str, &'static str)];
+
+static MANUAL: OnceLock<Manual> = OnceLock::new();
+
+/// Provides the pages that `kvctl help TOPIC` prints. Only the first call has an effect.
+pub fn set_manual(pages: Manual) {
+    MANUAL.get_or_init(|| pages);
+}
+
 /// A page of the manual.
 struct Page {
     file: &'static str,
-    text: &'static str,
 }
 
-macro_rules! page {
-    ($file:literal) => {
-        Page { file: $file, text: include_str!(concat!("../../../../docs/", $file)) }
-    };
-}
-
-static GUIDE: Page = page!("GUIDE.md");
-static OPERATIONS: Page = page!("OPERATIONS.md");
-static LOGGING: Page = page!("LOGGING.md");
-static CONFIGURATION: Page = page!("CONFIGURATION.md");
-static LIMITS: Page = page!("LIMITS.md");
+static GUIDE: Page = Page { file: "GUIDE.md" };
+static OPERATIONS: Page = Page { file: "OPERATIONS.md" };
+static LOGGING: Page = Page { file: "LOGGING.md" };
+static CONFIGURATION: Page = Page { file: "CONFIGURATION.md" };
+static LIMITS: Page = Page { file: "LIMITS.md" };
 
 /// What `kvctl help NAME` prints. A topic that is named after a command follows its help.
 pub(super) struct Topic {
@@ -31,6 +36,11 @@ pub(super) struct Topic {
 }
 
 impl Page {
+    fn text(&self) -> &'static str {
+        let mut pages = MANUAL.get().copied().unwrap_or_default().iter();
+        pages.find(|(file, _)| *file == self.file).map_or("", |(_, text)| text)
+    }
+
     const fn whole(&'static self, name: &'static str, about: &'static str) -> Topic {
         Topic { name, about, page: self, section: None }
     }
@@ -93,8 +103,8 @@ impl Topic {
 
     fn source(&self) -> &'static str {
         match self.section {
-            Some(title) => markdown::section(self.page.text, title).unwrap_or_default(),
-            None => self.page.text,
+            Some(title) => markdown::section(self.page.text(), title).unwrap_or_default(),
+            None => self.page.text(),
         }
     }
 
@@ -123,13 +133,23 @@ fn exit_code_table() -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{GUIDE, OPERATIONS, TOPICS, exit_code_table};
+pub(super) mod tests {
+    use super::{GUIDE, MANUAL, OPERATIONS, TOPICS, exit_code_table};
+
+    /// Reads the pages of all topics from the repository.
+    pub(in crate::help) fn read_manual() {
+        let read = |file| {
+            let path = format!("{}/../../docs/{file}", env!("CARGO_MANIFEST_DIR"));
+            (file, &*std::fs::read_to_string(path).unwrap().leak())
+        };
+        MANUAL.get_or_init(|| Vec::from_iter(TOPICS.iter().map(|it| read(it.page.file))).leak());
+    }
 
     #[test]
     fn every_section_of_the_guides_is_a_topic() {
+        read_manual();
         for page in [&GUIDE, &OPERATIONS] {
-            let sections = page.text.lines().filter_map(|line| line.strip_prefix("## "));
+            let sections = page.text().lines().filter_map(|line| line.strip_prefix("## "));
             let topics = TOPICS.iter().filter(|topic| topic.page.file == page.file);
             let topics: Vec<_> = topics.filter_map(|topic| topic.section).collect();
             assert_eq!(sections.collect::<Vec<_>>(), topics, "{}", page.file);
@@ -138,6 +158,7 @@ mod tests {
 
     #[test]
     fn topics_fit_a_terminal_and_have_no_markup() {
+        read_manual();
         for topic in TOPICS {
             for line in topic.render(80).lines() {
                 assert!(line.chars().count() <= 80, "{}: too long: {line}", topic.name);
@@ -149,6 +170,7 @@ mod tests {
 
     #[test]
     fn a_link_becomes_the_command_that_shows_its_target() {
+        read_manual();
         let topic = TOPICS.iter().find(|topic| topic.name == "history").unwrap();
         for (target, expected) in [
             ("#compaction", None),
@@ -164,7 +186,11 @@ mod tests {
 
     #[test]
     fn the_exit_code_table_in_the_guide_is_current() {
+        read_manual();
         let table = exit_code_table();
-        assert!(GUIDE.text.ends_with(&table), "replace the last table of docs/GUIDE.md:\n{table}");
+        assert!(
+            GUIDE.text().ends_with(&table),
+            "replace the last table of docs/GUIDE.md:\n{table}"
+        );
     }
 }

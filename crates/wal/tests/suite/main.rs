@@ -2,9 +2,11 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
+mod allocation;
 mod arbitrary;
 mod batch_writes;
 mod committer;
+mod counting;
 mod counts;
 mod crash_points;
 mod damage;
@@ -29,6 +31,7 @@ mod random_walk;
 mod read_only;
 mod readers;
 mod recovery;
+mod replay;
 mod salvage;
 mod salvage_cut_short;
 mod salvage_plan;

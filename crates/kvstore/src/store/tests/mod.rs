@@ -1,4 +1,4 @@
-//! The state machine, told as stories and checked against a naive model.
+//! The state machine, told as stories. `tests/model` compares it with the reference model.
 
 mod auth;
 mod checkpoints;
@@ -8,7 +8,6 @@ mod keys;
 mod large_changes;
 mod leases;
 mod member_attributes;
-mod model;
 mod nested;
 mod selections;
 mod sessions;

@@ -22,7 +22,10 @@ use raft::node::{
 use raft::storage::StateHasher;
 use std::collections::BTreeMap;
 
-const DOCUMENT: &str = include_str!("../../../../../docs/WIRE_PROTOCOL.md");
+static DOCUMENT: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/WIRE_PROTOCOL.md");
+    std::fs::read_to_string(path).unwrap()
+});
 
 /// The blocks that begin with "```hex NAME": on each line bytes, then perhaps a # and words.
 fn examples() -> BTreeMap<String, Vec<u8>> {

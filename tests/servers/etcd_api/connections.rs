@@ -1,0 +1,60 @@
+//! The limit on connections, which the HTTP address shares with the binary protocol.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use serde_json::json;
+use verify::cluster::eventually;
+
+use crate::http_cluster::{Exchange, Gateway, LIMIT, base64, started};
+
+const CONNECTIONS: usize = 8;
+
+fn watch(gateway: Gateway) -> Exchange {
+    let create = json!({ "create_request": { "key": base64("a") } });
+    let mut watch = gateway.stream("/v3/watch", "", &create);
+    assert_eq!(watch.next().unwrap()["result"]["created"], true);
+    watch
+}
+
+#[test]
+fn idle_connections_make_room_for_clients_of_both_protocols() {
+    for io_threads in [0, 2] {
+        let extra = format!("io_threads = {io_threads}\n[limits]\nconnections = {CONNECTIONS}");
+        let cluster = started(1, &extra);
+        let gateway = Gateway::of(cluster.server("s1"));
+        let mut watch = watch(gateway);
+        let greetings = ["", "POST /v3/kv/put HTTP/1.1\r\nHo", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"];
+        let open = |greeting: &&str| {
+            let mut stream = gateway.connect();
+            // The server may have closed it already.
+            let _ = stream.write_all(greeting.as_bytes());
+            stream
+        };
+        let mut idle: Vec<TcpStream> = greetings.iter().cycle().take(60).map(open).collect();
+        assert_eq!(idle[0].read(&mut [0]).unwrap(), 0, "the oldest is closed first");
+        idle.last().unwrap().read_exact(&mut [0]).unwrap();
+
+        cluster.kvctl(&["set", "a", "1"]).expect_code(0);
+        gateway.call("/v3/kv/put", &json!({ "key": base64("a"), "value": base64("2") }));
+        assert_eq!(watch.next().unwrap()["result"]["events"][0]["kv"]["value"], base64("1"));
+    }
+}
+
+#[test]
+fn a_client_is_refused_while_every_connection_is_busy() {
+    let cluster = started(1, &format!("[limits]\nconnections = {CONNECTIONS}"));
+    let gateway = Gateway::of(cluster.server("s1"));
+    let mut watches: Vec<Exchange> = (0..CONNECTIONS).map(|_| watch(gateway)).collect();
+    let mut refusal = String::new();
+    gateway.connect().read_to_string(&mut refusal).unwrap();
+    assert!(refusal.contains(" 503 ") && refusal.contains("[limits] connections"), "{refusal}");
+
+    watches.pop();
+    eventually("the slot of the closed watch to be free", LIMIT, || {
+        let (mut stream, mut response) = (gateway.connect(), String::new());
+        stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").ok()?;
+        stream.read_to_string(&mut response).ok()?;
+        response.contains("etcdserver").then_some(())
+    });
+}

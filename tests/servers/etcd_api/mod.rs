@@ -1,0 +1,13 @@
+//! etcd's API on real servers. These tests cover what a comparison with etcd (`tests/interop`)
+//! cannot show: limits, failover and shutdown.
+
+mod cluster;
+mod connections;
+mod gateway;
+mod grpc;
+mod kv;
+mod lease;
+mod locks;
+mod maintenance;
+mod watch;
+mod watch_limits;

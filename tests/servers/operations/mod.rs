@@ -1,0 +1,10 @@
+//! What an operator relies on: probes, metrics, the REST API, logs, and the procedures of the
+//! manual.
+
+mod config;
+mod logs;
+mod metrics;
+mod reclaim;
+mod rest;
+mod runbook;
+mod status;

@@ -1,0 +1,87 @@
+//! The simulator: a cluster of production servers (driver, replica, node, log with its recovery,
+//! snapshots, store with its sessions) on one thread, with simulated disks, clocks and a simulated
+//! network that carries encoded frames. Everything that happens follows from one seed.
+//!
+//! Read `happening` and `world` first: one event at a time. `server` is one server, `network`
+//! what lies between them, `dials` how they come to be connected and `wire` what they say to each
+//! other; `client` and `history` are those who use them, `requests` how they reach the service
+//! that `host` runs, `operator` who looks after them.
+//! `faults` (with `damage`, `foreign_peers` and `coup`) is what
+//! goes wrong, `plan` how often, and `budget` how much of it a cluster must bear; `checks` holds
+//! the invariants that are looked at after every event. A `run` ends with phases without faults
+//! (`ending`), in which all must come to rest.
+//!
+//! `maintenance` has upgrades and what leaders propose by themselves, `workload` the transactions
+//! and the reads of the past, `watchers` the clients that follow changes, `holders` those with
+//! leases and locks, `forwarders` those whose server forwards their writes, `nested` the commands
+//! and reads behind etcd's API, and `users` the users, their roles and their requests.
+//! `reservations` changes the membership as etcd's API does, and `restored` starts a cluster from a
+//! snapshot.
+//!
+//! What happens in a run is data: `schedule` has its faults, requests and mishaps, `script` writes
+//! them down and reads them again, and `minimise` leaves out of a script what a failure does not
+//! need. A run that is watched is seen by an `observer`, who draws a `diagram`.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    reason = "a panic is how a test fails"
+)]
+
+mod agenda;
+mod budget;
+pub mod check;
+mod checks;
+mod client;
+mod client_urls;
+mod clock;
+mod commits;
+mod convergence;
+#[cfg(test)]
+mod corpus;
+mod damage;
+mod diagram;
+mod exit;
+mod faults;
+mod foreign_peers;
+mod forwarders;
+mod handshakes;
+mod happening;
+mod history;
+mod holders;
+mod host;
+mod leader_isolation;
+mod liveness_deadline;
+mod maintenance;
+pub mod minimise;
+mod nested;
+mod network;
+mod observer;
+mod operator;
+mod plan;
+mod quota;
+mod reclaim;
+mod recording_store;
+pub mod repeat;
+pub mod report;
+mod requests;
+mod reservations;
+mod restored;
+mod rng;
+mod run;
+mod schedule;
+pub mod script;
+mod server;
+mod trace;
+mod users;
+mod watchers;
+mod wire;
+mod workload;
+mod world;
+
+pub use plan::{Allowed, FaultKind};
+pub use run::{
+    Failure, RunResult, Watch, draw, run, run_script, run_with, tell_panics_with_their_runs,
+};

@@ -1,0 +1,162 @@
+//! All servers' disks are full, by their own data or by somebody else's. Deletes work, the space
+//! comes back with them, and nothing that was acknowledged is lost.
+//!
+//! The file systems take root to mount; without it these tests are shown as ignored.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::time::{Duration, Instant};
+
+use verify::cluster::{Cluster, Run, Settings, eventually};
+use verify::mount::{Mount, cannot_mount};
+use verify::trials::{Trial, trial};
+
+const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
+const LIMIT: Duration = Duration::from_secs(60);
+
+pub(crate) fn trials() -> Vec<Trial> {
+    let mount = cannot_mount();
+    vec![
+        trial(
+            "full_disk::disks_that_the_keys_have_filled_are_freed_by_deleting_keys",
+            mount,
+            full_of_keys,
+        ),
+        trial(
+            "full_disk::disks_that_others_have_filled_take_deletes_and_let_the_log_go",
+            mount,
+            full_of_other_files,
+        ),
+        trial(
+            "full_disk::the_procedure_of_the_runbook_frees_full_disks",
+            mount,
+            follow_the_runbook,
+        ),
+    ]
+}
+
+/// Three servers, each on a disk of its own of the same size.
+fn with_small_disks(size: &str) -> (Vec<Mount>, Cluster) {
+    let raft = "heartbeat = \"50ms\"\nelection = \"500ms..1s\"\nsnapshot_every = \"4MiB\"";
+    let extra = format!("[raft]\n{raft}\n[wal]\nsegment = \"4MiB\"\n");
+    let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
+    let mounts = cluster.servers().iter().map(|it| Mount::of_size(it.data(), size)).collect();
+    cluster.start_all();
+    cluster.leader();
+    (mounts, cluster)
+}
+
+const VALUE_BYTES: usize = 200 << 10;
+
+fn value(number: usize) -> Vec<u8> {
+    let digit = b'a' + u8::try_from(number % 26).unwrap_or(0);
+    vec![digit; VALUE_BYTES]
+}
+
+/// Writes keys until a majority says that its disks are full, and says how many were acknowledged.
+/// The other disk may never fill then. A refused write must not have happened.
+fn fill_with_keys(cluster: &Cluster, prefix: &str) -> (usize, Run) {
+    let (mut number, start) = (0, Instant::now());
+    loop {
+        assert!(start.elapsed() < 2 * LIMIT, "the disks are not full after {number} keys");
+        let key = format!("{prefix}{number:04}");
+        let run = cluster.kvctl_with_input(&["set", &key, "-"], &value(number));
+        if run.code == Some(0) {
+            number += 1;
+            continue;
+        }
+        assert_eq!(run.code, Some(6), "it is refused, not unknown: {run:?}");
+        assert!(run.stderr.contains("no space"), "{}", run.stderr);
+        cluster.kvctl(&["get", &key]).expect_code(4);
+        let told = cluster.kvctl(&["status"]).expect_code(0);
+        let told = format!("{}{}", told.stdout, told.stderr);
+        if told.matches("no space").count() > cluster.servers().len() / 2 {
+            return (number, run);
+        }
+    }
+}
+
+fn check_keys(cluster: &Cluster, prefix: &str, numbers: std::ops::Range<usize>) {
+    for number in numbers {
+        let key = format!("{prefix}{number:04}");
+        let run = cluster.kvctl(&["get", &key]).expect_code(0);
+        assert_eq!(run.stdout.trim_end().as_bytes(), value(number), "{key}");
+    }
+}
+
+/// Files of snapshots by what they are, in all directories.
+fn unfinished(cluster: &Cluster) -> BTreeMap<String, u64> {
+    let listed = cluster.servers().iter().flat_map(|server| {
+        let files = fs::read_dir(server.data().join("snapshots")).expect("there is a directory");
+        files.flatten().map(|file| {
+            let name = format!("{}/{}", server.id(), file.file_name().to_string_lossy());
+            (name, file.metadata().map_or(0, |about| about.len()))
+        })
+    });
+    listed
+        .filter(|(name, _)| name.ends_with(".writing") && !name.ends_with("/next.writing"))
+        .collect()
+}
+
+fn set_works(cluster: &Cluster) -> Option<()> {
+    let run = cluster.kvctl_with_input(&["set", "after", "-"], &value(0));
+    (run.code == Some(0)).then_some(())
+}
+
+fn full_of_keys() {
+    let (_mounts, mut cluster) = with_small_disks("48m");
+    let (written, refusal) = fill_with_keys(&cluster, "key-");
+    println!("{written} keys of {VALUE_BYTES} bytes; then: {}", refusal.stderr);
+    assert!(refusal.stderr.contains("kvctl del"), "{}", refusal.stderr);
+    assert_eq!(unfinished(&cluster), BTreeMap::new());
+    cluster.kvctl(&["txn", "--text", "if version(key-0000) = 1 then get key-0000"]).expect_code(0);
+
+    // They start as full as they were, and still take deletes.
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.leader();
+    for number in 0..written / 2 {
+        cluster.kvctl(&["del", &format!("key-{number:04}")]).expect_code(0);
+    }
+    eventually("the deleted keys' space to be used again", LIMIT, || set_works(&cluster));
+    check_keys(&cluster, "key-", written / 2..written);
+    assert_eq!(unfinished(&cluster), BTreeMap::new());
+    cluster.wait_until_level(LIMIT);
+    cluster.kill_all();
+}
+
+fn full_of_other_files() {
+    let (mounts, mut cluster) = with_small_disks("64m");
+    cluster.kvctl_with_input(&["set", "kept", "-"], &value(1)).expect_code(0);
+    // The space for the next snapshot is held before anybody takes it.
+    eventually("space to be held", LIMIT, || {
+        let held = |it: &verify::cluster::Server| it.data().join("snapshots/next.writing").exists();
+        cluster.servers().iter().all(held).then_some(())
+    });
+    mounts.iter().for_each(Mount::fill);
+    let leader = cluster.leader();
+    cluster.server(&leader).events().wait_for_event("warning", LIMIT);
+    let (written, refusal) = fill_with_keys(&cluster, "key-");
+    println!("{written} keys of {VALUE_BYTES} bytes; then: {}", refusal.stderr);
+    // What the log lets go of is taken at once by whoever fills the disk.
+    mounts.iter().for_each(Mount::fill);
+    cluster.kvctl(&["del", "--prefix", "key-"]).expect_code(0);
+    cluster.kvctl(&["get", "kept"]).expect_code(0);
+    mounts.iter().for_each(Mount::clear);
+    eventually("writes to work again", LIMIT, || set_works(&cluster));
+    cluster.wait_until_level(LIMIT);
+    assert_eq!(unfinished(&cluster), BTreeMap::new());
+    cluster.kill_all();
+}
+
+fn follow_the_runbook() {
+    let site = verify::runbook::Site::new(KVCTL, KVCTL.as_ref());
+    let data = |host| site.machine(host).join("var/lib/kvctl");
+    let _mounts = [1, 2, 3].map(|host| Mount::of_size(&data(host), "32m"));
+    site.deploy("");
+    fs::write(site.workstation().join("value"), value(0)).expect("a file can be written");
+    let fill = "n=0; while kvctl -q set old/$((n += 1)) - < value; do :; done";
+    site.sh(fill).expect_text(0, "no space");
+    site.follow("Full disk");
+    site.ok("kvctl set new - < value; kvctl get app/port");
+}

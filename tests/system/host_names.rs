@@ -1,0 +1,102 @@
+//! Servers that are found by host names, which come to have other addresses, as those of containers
+//! do.
+//!
+//! The names stand in a file of hosts that only this test's processes see. It takes root to give
+//! them one; without it the test is shown as ignored.
+
+use std::fs;
+use std::net::SocketAddrV4;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use verify::cluster::{Cluster, eventually, free_addresses};
+use verify::mount::cannot_mount;
+use verify::trials::{Trial, trial};
+
+const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
+const LIMIT: Duration = Duration::from_secs(30);
+const IDS: [&str; 3] = ["s1", "s2", "s3"];
+
+pub(crate) fn trials() -> Vec<Trial> {
+    vec![trial(
+        "host_names::servers_whose_names_get_other_addresses_find_each_other",
+        cannot_mount(),
+        servers_whose_names_get_other_addresses,
+    )]
+}
+
+/// The file of hosts in which a server is called `s1.test`.
+struct Hosts {
+    path: PathBuf,
+    addresses: Vec<SocketAddrV4>,
+}
+
+impl Hosts {
+    fn new(cluster: &Cluster) -> Hosts {
+        let addresses = cluster.servers().iter().map(|server| server.address()).collect();
+        let hosts = Hosts { path: cluster.directory().join("hosts"), addresses };
+        hosts.write();
+        hosts
+    }
+
+    /// Gives the name of this server another address.
+    fn relocate(&mut self, id: &str) {
+        let at = IDS.iter().position(|it| *it == id).expect("a server of the test");
+        let address = free_addresses(1)[0];
+        self.addresses[at] = SocketAddrV4::new(*address.ip(), self.addresses[at].port());
+        self.write();
+    }
+
+    /// Writes into the file that is there, since processes see that one.
+    fn write(&self) {
+        let lines =
+            self.addresses.iter().zip(IDS).map(|(at, id)| format!("{} {id}.test\n", at.ip()));
+        fs::write(&self.path, lines.collect::<String>()).expect("a file can be written");
+    }
+}
+
+/// A program that runs `kvctl` where `/etc/hosts` is this file.
+fn with_hosts(directory: &Path, hosts: &Path) -> String {
+    let script = format!(
+        "#!/bin/sh\nexec unshare -m sh -c 'mount --bind {} /etc/hosts && exec {KVCTL} \"$@\"' sh \
+         \"$@\"\n",
+        hosts.display()
+    );
+    let program = directory.join("kvctl");
+    fs::write(&program, script).expect("a program can be written");
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("it can be run");
+    program.display().to_string()
+}
+
+fn servers_whose_names_get_other_addresses() {
+    let mut cluster = Cluster::new(KVCTL, 3);
+    let mut hosts = Hosts::new(&cluster);
+    let mut config = fs::read_to_string(cluster.config()).expect("a configuration");
+    for server in cluster.servers() {
+        let named = format!("{}.test:{}", server.id(), server.address().port());
+        config = config.replace(&server.address().to_string(), &named);
+    }
+    fs::write(cluster.config(), config).expect("a configuration can be written");
+    cluster.use_program(&with_hosts(cluster.directory(), &hosts.path));
+    cluster.start_all();
+    cluster.leader();
+    cluster.kvctl(&["set", "ana", "1"]).expect_code(0);
+
+    for id in IDS {
+        cluster.server_mut(id).stop();
+        hosts.relocate(id);
+        cluster.start(id);
+        cluster.wait_until_level(LIMIT);
+    }
+    cluster.kvctl(&["set", "ana", "2"]).expect_code(0);
+
+    cluster.kill_all();
+    IDS.iter().for_each(|id| hosts.relocate(id));
+    cluster.start_all();
+    cluster.wait_until_level(LIMIT);
+    assert_eq!(cluster.kvctl(&["get", "ana"]).expect_code(0).stdout, "2\n");
+    // The log never had to change.
+    let listed = eventually("a status", LIMIT, || cluster.status());
+    assert_eq!(listed["members"][0]["address"], format!("s1.test:{}", hosts.addresses[0].port()));
+}

@@ -1,0 +1,21 @@
+//! Real servers and the operating system: signals, systemd, limits, name resolution, system calls,
+//! and disks that hang or fill up. Most of these tests need root or a tool.
+
+mod daemon;
+mod full_disk;
+mod host_names;
+mod interrupted_repair;
+mod stalls;
+mod system_calls;
+
+fn main() -> std::process::ExitCode {
+    let suites = [
+        stalls::trials(),
+        full_disk::trials(),
+        interrupted_repair::trials(),
+        host_names::trials(),
+        daemon::trials(),
+        system_calls::trials(),
+    ];
+    verify::trials::run(suites.into_iter().flatten().collect())
+}

@@ -1,0 +1,107 @@
+//! What a write costs in system calls, on the leader and on a follower: the part of its price that
+//! is the same on every machine. Requests that come together share all of it.
+
+use std::time::Duration;
+
+use kvstore::client::{Client, ClientOptions, Endpoint};
+use tokio::runtime::Builder;
+use tokio::task::JoinSet;
+use verify::cluster::{Cluster, Settings};
+use verify::system_calls::{self, Calls, cannot_trace};
+use verify::trials::{Trial, trial};
+
+const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
+
+/// Batches that are written one after the other.
+const BATCHES: u64 = 30;
+
+/// How often that is counted. The least counts: what else a busy machine has the servers do, such
+/// as heartbeats while everything takes long, comes on top.
+const ROUNDS: u32 = 5;
+
+/// Requests that come together.
+const TOGETHER: u64 = 64;
+
+pub(crate) fn trials() -> Vec<Trial> {
+    vec![trial(
+        "system_calls::requests_that_come_together_share_their_system_calls",
+        cannot_trace(),
+        story,
+    )]
+}
+
+/// Of a process, for each batch.
+#[derive(Clone, Copy, Debug)]
+struct Price {
+    calls: f64,
+    syncs: f64,
+}
+
+fn story() {
+    // Heartbeats cost calls as well. Here there are few.
+    let raft = "[raft]\nheartbeat = \"500ms\"\nelection = \"5s..10s\"\n";
+    // Tracing slows down the syncs, and the log must not move to its thread because of that.
+    let extra = format!("io_threads = 0\n{raft}[wal]\ndisk = \"inline\"\n");
+    // The variable overrides the file. Waking an I/O thread and the event loop costs more calls.
+    let has_threads = std::env::var("KVCTL_IO_THREADS").is_ok_and(|threads| threads != "0");
+    let wakeups = if has_threads { 6.0 } else { 0.0 };
+    let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
+    cluster.start_all();
+    let [alone_leader, alone_follower] = prices(&cluster, 1);
+    let [leader, follower] = prices(&cluster, TOGETHER);
+    println!("one by one: leader {alone_leader:?}, follower {alone_follower:?}");
+    println!("{TOGETHER} together: leader {leader:?}, follower {follower:?}");
+
+    // A write to the disk and a sync of it, two messages to followers, their answers, the client's
+    // request and its answer; and the waits in between.
+    assert!(alone_leader.calls <= 14.0 + wakeups, "{alone_leader:?}");
+    assert!(alone_follower.calls <= 8.0, "{alone_follower:?}");
+    for price in [alone_leader, alone_follower] {
+        assert!(price.syncs <= 1.1, "a batch is synced once on each server: {price:?}");
+    }
+    // What is sent in one piece may arrive in two.
+    assert!(leader.calls <= 2.0 * alone_leader.calls, "{leader:?}, alone {alone_leader:?}");
+    assert!(follower.calls <= 2.0 * alone_follower.calls, "{follower:?}, alone {alone_follower:?}");
+}
+
+/// What the leader and a follower call for each batch of so many requests.
+fn prices(cluster: &Cluster, together: u64) -> [Price; 2] {
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let endpoint = Endpoint::from(cluster.server(&leader).address().to_string().as_str());
+    let options = ClientOptions {
+        endpoints: vec![endpoint],
+        timeout: Duration::from_secs(30),
+        ..ClientOptions::default()
+    };
+    let client = Client::new(options).expect("the options make sense");
+    let runtime = Builder::new_current_thread().enable_all().build().expect("it can be built");
+    let batch = || {
+        runtime.block_on(async {
+            let mut writes = JoinSet::new();
+            for number in 0..together {
+                let client = client.clone();
+                writes.spawn(async move { client.set(format!("key {number}"), "value").await });
+            }
+            for written in writes.join_all().await {
+                written.expect("a majority is there");
+            }
+        });
+    };
+    // The first one connects.
+    batch();
+    let processes = [&leader, &follower].map(|id| cluster.server(id).pid());
+    let rounds = (0..ROUNDS).map(|_| {
+        let tracing = system_calls::count(&processes).expect("strace works");
+        (0..BATCHES).for_each(|_| batch());
+        tracing.end().expect("strace works")
+    });
+    let rounds: Vec<Vec<Calls>> = rounds.collect();
+    let least = |of: fn(&Calls) -> u64, process: usize| {
+        let counts = rounds.iter().map(|counted| of(&counted[process]));
+        counts.min().unwrap_or(u64::MAX) as f64 / BATCHES as f64
+    };
+    [0, 1].map(|process| Price {
+        calls: least(|calls| calls.all, process),
+        syncs: least(|calls| calls.syncs, process),
+    })
+}
