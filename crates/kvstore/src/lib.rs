@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `client` | [`Client`] and [`blocking`] |
 //! | `tls` | TLS for [`Client`] |
+//! | `service` | the store and the request logic of a server, without its I/O, for simulation |
 //! | `server` | the [`server`] |
 //! | `testing` | servers that run inside a test's process |
 //! | `tracing` | events for connections and retries |
@@ -50,6 +51,9 @@
 //! - Production servers and all tests run on Linux. On macOS the crate compiles, for clients and
 //!   for trying it out; `server/platform.rs` has the differences.
 
+// Parts of the service layer are called only by the server's event loop.
+#![cfg_attr(all(feature = "service", not(feature = "server")), allow(dead_code, unused_imports))]
+
 #[cfg(all(feature = "server", not(unix)))]
 compile_error!(
     "servers need Linux, or macOS for trying them out; for the client only, use \
@@ -65,19 +69,19 @@ pub mod config;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod frontend;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod leader;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod machine;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod metrics;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub mod peer_identity;
 #[cfg(feature = "server")]
 pub mod server;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod service;
 pub mod store;
@@ -103,12 +107,12 @@ pub use api::{
 pub use api::{Cluster, credentials, holder, holder_clock};
 #[cfg(feature = "client")]
 pub use client::{Endpoint, RequestId};
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub use machine::read_summary;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub use machine::snapshot_keys::read_keys;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub use machine::{read_state_version, write_imported};
 pub use store::auth::{AuthError, Permission, PermissionKind};

@@ -216,10 +216,10 @@ pub struct LogCommand<'a> {
     pub session: Option<SessionTag>,
     /// What the command does.
     pub body: LogBody<'a>,
-    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "sessions compare it"))]
+    #[cfg_attr(not(feature = "service"), expect(dead_code, reason = "sessions compare it"))]
     pub(super) body_bytes: &'a [u8],
     /// The digest of `body_bytes`, if it was computed ahead.
-    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "sessions compare it"))]
+    #[cfg_attr(not(feature = "service"), expect(dead_code, reason = "sessions compare it"))]
     pub(super) body_digest: Option<u64>,
 }
 
@@ -334,7 +334,7 @@ impl<'a> LogCommand<'a> {
     }
 }
 
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 impl LogBody<'_> {
     /// Distinguishes the digests of requests that have the same bytes in different versions.
     pub(super) fn digest_salt(&self) -> u64 {
@@ -374,20 +374,20 @@ fn decode_action(input: &[u8]) -> Result<Box<Action>, DecodeError> {
 }
 
 /// Whether these bytes claim to be a command of version 3.
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub(crate) fn is_extension(command: &[u8]) -> bool {
     command.first() == Some(&EXTENSION_VERSION)
 }
 
 /// Whether a valid command belongs to a session. The byte after the version is the tag of an
 /// `Option`.
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub(crate) fn has_session(command: &[u8]) -> bool {
     command.get(1) != Some(&0)
 }
 
 /// Puts a valid command that has no session into one.
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub(crate) fn with_session(command: &[u8], tag: SessionTag) -> Bytes {
     let mut out = BytesMut::with_capacity(command.len() + 2 * size_of::<SessionTag>());
     out.extend(command.first());

@@ -188,7 +188,7 @@ impl MemberTable {
     }
 }
 
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 impl MemberTable {
     /// An empty table adds nothing, so that the digests of earlier snapshots stay valid.
     pub(super) fn digest(&self, digest: &mut super::digest::Digest) {

@@ -29,36 +29,36 @@ pub mod txn;
 mod version;
 pub mod watch;
 
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod admission;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod digest;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub(crate) mod growth;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod history;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod keyspace;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod reading;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod record;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod select;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod session;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod snapshot;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod state;
 #[cfg(test)]
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod tests;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod tree;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod view;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod work;
 
 pub use action::{Action, Applied, Rejection};
@@ -80,33 +80,33 @@ pub use range::{Content, KeyRange, Keys, Order};
 pub use reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
 pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep};
 
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub(crate) use command::LogCommand;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub use history::EventRef;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub use history::{HistorySize, WatchReader};
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub use lease::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub use reading::{Entry, ReadError, Reading, Work};
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub use select::{Selection, Selector, SortKey};
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub use snapshot::ImportedState;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub use snapshot::{
     RECORD_BYTES_MAX, RestoreError, SnapshotCounter, SnapshotLoader, SnapshotSummary,
 };
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub(crate) use state::released_result;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub use state::{Store, StoreSize};
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub(crate) use tree::{PREFETCHED_MAX, TreePath};
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub use view::View;

@@ -7,7 +7,7 @@ use std::fmt;
 use std::ops::Bound;
 
 /// The ends of a range as ordered maps take them.
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub(super) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
 /// The direction of a scan.
@@ -60,7 +60,7 @@ impl Keys {
     }
 
     /// The length of the byte strings that name them.
-    #[cfg(feature = "server")]
+    #[cfg(feature = "service")]
     pub(crate) fn bytes(&self) -> usize {
         self.lowest().len() + if let Keys::Range(_, Some(to)) = self { to.len() } else { 0 }
     }
@@ -214,7 +214,7 @@ impl KeyRange {
 
     /// The range as ordered maps take it; `None` if no key can lie in it. Ordered maps may panic
     /// on ends that are the wrong way round, and these ends come from the network.
-    #[cfg(feature = "server")]
+    #[cfg(feature = "service")]
     pub(super) fn bounds(&self) -> Option<Bounds<'_>> {
         let from = self.from.as_ref().map(|from| &from[..]);
         let to = self.to.as_ref().map(|to| &to[..]);
@@ -231,7 +231,7 @@ impl KeyRange {
 }
 
 #[cfg(test)]
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod tests {
     use super::*;
 

@@ -82,7 +82,7 @@ impl Default for PageBudget {
 
 impl PageBudget {
     /// Pays for some steps, which return this entry or none. False if the page is full.
-    #[cfg(feature = "server")]
+    #[cfg(feature = "service")]
     pub(super) fn take(&mut self, steps: u64, entry: Option<EntryRef<'_>>) -> bool {
         /// Three numbers, two lengths, a lease and a minute.
         const ENTRY_OVERHEAD_BYTES_MAX: usize = 56;

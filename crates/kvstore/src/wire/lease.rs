@@ -41,7 +41,7 @@ impl LeaseSubject {
         LeaseSubject::Show(id, Bytes::from_static(&LAST_KEY))
     }
 
-    #[cfg(feature = "server")]
+    #[cfg(feature = "service")]
     pub(crate) fn is_without_keys(&self) -> bool {
         matches!(self, LeaseSubject::Show(_, after) if *after == LAST_KEY[..])
     }

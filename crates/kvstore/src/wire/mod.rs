@@ -19,25 +19,25 @@ pub mod admin;
 pub mod auth;
 #[doc(hidden)]
 pub mod details;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod forward;
 pub mod frame;
 pub mod handshake;
 pub mod lease;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub mod peer;
 pub mod query;
 #[doc(hidden)]
 pub mod read_txn;
 pub mod request;
 pub mod response;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod server_report;
 pub mod snapshot;
 #[cfg(test)]
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod tests;
 #[doc(hidden)]
 pub mod tls;

@@ -9,23 +9,23 @@
 //! | `authorize.rs` | the function that decides every request |
 //! | `spans.rs` | sets of key ranges |
 
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod apply;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod authorize;
 mod caller;
 mod change;
 mod envelope;
 mod error;
 mod permission;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod spans;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod state;
 
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub use apply::{ROLE_BYTES_MAX, ROLES_MAX, ROLES_PER_USER_MAX, USERS_MAX};
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub use authorize::{LEASE_PAGE_MAX, Need, Principal, authorize};
 pub use caller::{Caller, TokenDigest};
 pub use change::{AuthChange, NAME_BYTES_MAX, PasswordHash, ROOT};
@@ -33,7 +33,7 @@ pub(super) use envelope::ENVELOPE_VERSION;
 pub use envelope::Envelope;
 pub use error::{AuthError, AuthLimit, Privilege};
 pub use permission::{Permission, PermissionKind};
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub use state::{Auth, Password, TOKENS_PER_USER_MAX, User};
 
 /// The result of a command. An error means that the command changed nothing.

@@ -81,7 +81,7 @@ impl Permission {
     }
 
     /// What it counts toward the size of its role.
-    #[cfg(feature = "server")]
+    #[cfg(feature = "service")]
     #[doc(hidden)]
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -90,7 +90,7 @@ impl Permission {
     }
 
     /// Whether it covers at least one key.
-    #[cfg(feature = "server")]
+    #[cfg(feature = "service")]
     #[doc(hidden)]
     #[must_use]
     pub fn is_valid(&self) -> bool {

@@ -2,14 +2,14 @@
 //! It keeps the leases, their keys and their checkpoints. The leader measures the time, and
 //! proposes checkpoints and expiries.
 
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod apply;
 mod checkpoint;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod table;
 
 pub use self::checkpoint::{CHECKPOINT_LEASES_MAX, LeaseCheckpoint};
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub use self::table::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
 
 use serde::{Deserialize, Serialize};

@@ -4,12 +4,12 @@
 //!
 //! Nested blocks are stored in a list and referenced by position, so decoding does not recurse.
 
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod apply;
 mod check;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod path;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod results;
 
 use std::fmt;
@@ -17,7 +17,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 pub use self::results::{BlockResult, StepResult};
 use super::codec;
 use super::command::Words;

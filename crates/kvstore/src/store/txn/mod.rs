@@ -2,9 +2,9 @@
 //! at one revision. This file has what a transaction says, `apply` what it does to the keys, and
 //! `results` what its operations have read.
 
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod apply;
-#[cfg(feature = "server")]
+#[cfg(feature = "service")]
 mod results;
 
 use super::command::{CommandLimits, Invalid, Words, check_size};
@@ -169,7 +169,7 @@ pub enum OperationResult {
 
 impl Relation {
     /// Whether it holds if the left side has this ordering relative to the right side.
-    #[cfg(feature = "server")]
+    #[cfg(feature = "service")]
     pub(super) fn accepts(self, ordering: std::cmp::Ordering) -> bool {
         match self {
             Relation::Equal => ordering.is_eq(),
