@@ -1,6 +1,6 @@
-//! Bugs on purpose: patches under `tests/bugs/patches` that break the product, each of which the tests
-//! must notice. They are what tells a simulator that finds nothing from a product in which there is
-//! nothing to be found.
+//! Bugs on purpose: patches under `tests/bugs/patches` that break the product, each of which the
+//! tests must notice. They are what tells a simulator that finds nothing from a product in which
+//! there is nothing to be found.
 //!
 //! `patch` reads a patch and what its head says of it, and `tree` keeps the copy of the repository
 //! that bugs are planted in. `switches` plants all of them at once, each behind a switch:

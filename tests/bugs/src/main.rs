@@ -23,9 +23,9 @@ use bugs::tree::Tree;
 use bugs::{Trouble, report};
 use clap::{Parser, ValueEnum};
 
-/// Puts the bugs of `tests/bugs/patches` into a copy of the repository, each behind a switch, builds it,
-/// and demands that the tests notice each of them in time. Before that the product as it is must
-/// pass the same tests.
+/// Puts the bugs of `tests/bugs/patches` into a copy of the repository, each behind a switch,
+/// builds it, and demands that the tests notice each of them in time. Before that the product as it
+/// is must pass the same tests.
 #[derive(Parser)]
 #[command(name = "bugs", version)]
 struct Arguments {

@@ -27,7 +27,10 @@ type Test = (&'static str, fn(&mut Fixture));
 
 macro_rules! tests {
     ($($module:ident::$name:ident,)*) => {
-        [$((concat!("permissions::", stringify!($module), "::", stringify!($name)), $module::$name as _)),*]
+        [$((
+            concat!("permissions::", stringify!($module), "::", stringify!($name)),
+            $module::$name as _,
+        )),*]
     };
 }
 

@@ -1,5 +1,5 @@
-//! The REST API. `tests/security/permissions` covers its authorization, and the interop suite `rest` runs
-//! the examples of its manual page.
+//! The REST API. `tests/security/permissions` covers its authorization, and the interop suite
+//! `rest` runs the examples of its manual page.
 
 mod bad_input;
 mod cluster;

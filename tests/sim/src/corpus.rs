@@ -1,5 +1,5 @@
-//! Runs of the simulator that once failed. Each stands in `tests/sim/corpus` as a script, with a head
-//! that says what it showed and which commit mended that; none may ever fail again.
+//! Runs of the simulator that once failed. Each stands in `tests/sim/corpus` as a script, with a
+//! head that says what it showed and which commit mended that; none may ever fail again.
 
 use std::fs;
 use std::path::PathBuf;

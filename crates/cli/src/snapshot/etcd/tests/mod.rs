@@ -1,4 +1,5 @@
-//! Tests of the reader of etcd's snapshots. `tests/servers/migration/` has those with files from etcd.
+//! Tests of the reader of etcd's snapshots. `tests/servers/migration/` has those with files from
+//! etcd.
 
 mod builder;
 mod conversion;
