@@ -1,0 +1,140 @@
+# shellcheck shell=bash
+# Runs stages, and reports the result, the time and the counts of each. `stages.sh` provides the
+# function `stage NAME`.
+
+export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
+LOGS=$CARGO_TARGET_DIR/ci/logs
+# The exit code of a stage that cannot run on this machine.
+SKIPPED=77
+
+# die MESSAGE HINT
+die() {
+    printf 'error: %s\nhint: %s\n' "$1" "$2" >&2
+    exit 1
+}
+
+# skip REASON: ends a stage, which is then reported as skipped and not as passed.
+skip() {
+    echo "$1"
+    exit "$SKIPPED"
+}
+
+begin_run() {
+    mkdir -p "$LOGS"
+    results=$(mktemp)
+    # The directory that has the result of each stage that passed, if this run can be resumed.
+    passed=
+    # Each stage or group of stages is a process group, so that an interrupted run leaves nothing.
+    set -m
+    trap 'for job in $(jobs -p); do kill -- "-$job" 2>/dev/null || true; done; rm -f "$results"' EXIT
+    trap 'exit 130' INT TERM HUP
+}
+
+# enable_resuming SEED: later stages are not repeated once they have passed for these files.
+enable_resuming() {
+    local files
+    files=$({
+        echo "$1"
+        git rev-parse 'HEAD^{tree}'
+        git diff --binary HEAD
+        git ls-files --others --exclude-standard | git hash-object --stdin-paths
+    } | sha256sum)
+    passed=$CARGO_TARGET_DIR/ci/passed/${files:0:12}
+    mkdir -p "$passed"
+}
+
+# counts LOG: prints what a stage has checked, from the summaries of the programs that it ran.
+counts() {
+    awk '
+        /^test result: / { tests += $4; failed += $6; ignored += $8 }
+        /^ℹ pass / { tests += $3 }
+        /^ℹ fail / { failed += $3 }
+        /^ℹ skipped / { ignored += $3 }
+        /^seeds +[0-9]+$/ { seeds += $2 }
+        /^Done [0-9]+ runs/ { add($2 " inputs") }
+        /^ +Checked .* checks: / { lints += $(NF - 3) ~ /^[0-9]+$/ ? $(NF - 3) : 0 }
+        /^PASS +[a-z0-9-]+ +[0-9]+ s  / { sub(/^PASS +[a-z0-9-]+ +[0-9]+ s +/, ""); add($0) }
+        /^count: / { add(substr($0, 8)) }
+        function add(text) { if (text != "") line = line (line == "" ? "" : "; ") text }
+        END {
+            if (tests + failed) add(tests " tests passed, " failed + 0 " failed, " ignored + 0 " ignored")
+            if (seeds) add(seeds " seeds")
+            if (lints) add(lints " rules")
+            print line
+        }' "$1"
+}
+
+# run_stage NAME: runs a stage and records its result. Its output is shown only if it fails.
+run_stage() {
+    local name=$1 log=$LOGS/$1.log start=$SECONDS code result note
+    if [ -n "$passed" ] && [ -f "$passed/$name" ]; then
+        sed 's/$/ (earlier run)/' "$passed/$name" | tee -a "$results"
+        return
+    fi
+    printf '%-5s %-28s at %s\n' start "$name" "$(date +%H:%M:%S)"
+    # Bash would ignore `set -e` inside the stage if this were part of a condition.
+    set +e
+    (
+        set -e
+        stage "$name"
+    ) >"$log" 2>&1 </dev/null
+    code=$?
+    set -e
+    case $code in
+    0) result=pass note=$(counts "$log") ;;
+    "$SKIPPED") result=SKIP note=$(tail -n 1 "$log") ;;
+    *) result=FAIL note="exit code $code; see $log" && tail -n 400 "$log" ;;
+    esac
+    result=$(printf '%-5s %-28s %5d s  %s' "$result" "$name" $((SECONDS - start)) "$note")
+    echo "$result" | tee -a "$results"
+    if [ -n "$passed" ] && [ "$code" = 0 ]; then echo "$result" >"$passed/$name"; fi
+}
+
+# run_stages NAME...: runs stages one after another. A failure does not stop the later ones.
+run_stages() {
+    (for name in "$@"; do run_stage "$name"; done) &
+    wait $!
+}
+
+# start_in_background NAME...: the same at the lowest priority, until `wait_for_background`.
+start_in_background() {
+    (
+        renice -n 19 "$BASHPID" >/dev/null
+        for name in "$@"; do run_stage "$name"; done
+    ) &
+    background+=($!)
+}
+
+wait_for_background() {
+    local job
+    for job in "${background[@]}"; do wait "$job"; done
+    background=()
+}
+
+# run_in_parallel NAME...: runs one stage per core.
+run_in_parallel() {
+    local name
+    for name in "$@"; do
+        while (($(jobs -pr | wc -l) >= $(nproc))); do wait -n; done
+        run_stage "$name" &
+    done
+    wait
+}
+
+# Ends the run if a stage has failed, because the later stages depend on it.
+require_success() {
+    if grep -q '^FAIL' "$results"; then end_run; fi
+}
+
+# Prints all results and exits. A release is not checked as long as one of its stages is skipped.
+end_run() {
+    local failed skipped
+    failed=$(grep -c '^FAIL' "$results" || true)
+    skipped=$(grep -c '^SKIP' "$results" || true)
+    printf '\n== summary\n'
+    cat "$results"
+    printf '%d stages passed, %d failed, %d skipped, in %d s\n' \
+        "$(grep -c '^pass' "$results" || true)" "$failed" "$skipped" "$SECONDS"
+    if [ -n "$passed" ]; then failed=$((failed + skipped)); fi
+    exit $((failed > 0))
+}

@@ -1,0 +1,241 @@
+# shellcheck shell=bash
+# The stages of `.ci/run`. The function `stage_a_b` is the stage `a-b`, and the comment above it is
+# its description in `.ci/run --list`. Each stage builds what it needs, so it can run alone.
+
+# The releases, the newest first.
+RELEASES=(3e2dbf6c 2da1591 45441be)
+SEED_STAGES=(seeds-{1..10})
+
+# Only the seeds depend on the commit, so that successive commits explore different cases.
+SEED=${CI_SEED:-$(git rev-parse HEAD)}
+PROPTEST_RNG_SEED=$(cksum <<<"$SEED" | cut -d ' ' -f 1)
+# Most tests wait for servers, so more than one runs per core.
+export PROPTEST_RNG_SEED RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((3 * $(nproc)))}
+unset PLANTED_BUG KVCTL_IO_THREADS
+DEBUG=$CARGO_TARGET_DIR/debug
+
+interop_stages() { tests/interop/run --list | awk '{ print "interop-" $1 }'; }
+fuzz_stages() { basename -s .rs fuzz/fuzz_targets/*.rs | sed 's/^/fuzz-/'; }
+
+list_stages() {
+    awk '/^stage_[a-z_]+\(\)/ {
+        name = substr($1, 7, length($1) - 8); gsub("_", "-", name)
+        printf "%-28s %s\n", name, comment
+    } { comment = substr($0, 3) }' .ci/stages.sh
+    printf '%-28s Compares the Rust API with that release.\n' "${RELEASES[@]/#/semver-}"
+    printf '%-28s Upgrades a running cluster from that release.\n' "${RELEASES[@]/#/upgrade-}"
+    tests/interop/run --list | awk '{ name = $1; $1 = ""; printf "%-28s%s\n", "interop-" name, $0 }'
+    fuzz_stages | xargs printf '%-28s Runs that fuzz target.\n'
+    printf '%-28s Simulates 1,000 seeds.\n' "${SEED_STAGES[@]}"
+}
+
+all_stages() { list_stages | cut -d ' ' -f 1; }
+
+stage() {
+    if declare -F "stage_${1//-/_}" >/dev/null; then
+        "stage_${1//-/_}"
+    else
+        # The name is a family of stages and an argument, such as `seeds-3`.
+        "run_${1%%-*}" "${1#*-}"
+    fi
+}
+
+has() { command -v "$1" >/dev/null; }
+
+# install_packages PACKAGE...: installs the Debian packages that are missing, if it may.
+install_packages() {
+    has apt-get || skip "needs apt-get; install these yourself: $*"
+    if dpkg -s "$@" >/dev/null 2>&1; then return; fi
+    [ "$(id -u)" = 0 ] || skip "needs root; install these yourself: $*"
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -qq -y "$@"
+}
+
+require_release() {
+    git cat-file -e "$1^{commit}" 2>/dev/null || skip "needs commit $1: run git fetch --unshallow"
+}
+
+# All stages select the whole workspace, because cargo would otherwise choose other features and
+# compile the crates again.
+cargo_test() { cargo test --workspace --locked "$@"; }
+build_programs() { cargo build --workspace --locked --bins --tests; }
+
+# Without --foreground, timeout would leave the process group that an interrupted run ends.
+within() { timeout --foreground "$@"; }
+
+# Installs the system packages of the other stages.
+stage_tools() {
+    install_packages strace valgrind btrfs-progs xfsprogs etcd-server faketime shellcheck chromium \
+        iproute2 curl openssl
+}
+
+# Installs the system packages of the release tier.
+stage_tools_release() {
+    install_packages buildah debootstrap dpkg-dev jq lintian postgresql procps prometheus \
+        protobuf-compiler python3-venv systemd-container
+}
+
+# Checks the formatting of the Rust code.
+stage_format() { cargo fmt --all --check; }
+
+# Builds the tests and their programs.
+stage_build() {
+    cargo_test --no-run
+    build_programs
+}
+
+# Runs clippy on all Rust code of the workspace.
+stage_clippy() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
+
+# Runs the linters and type checkers for Go, Python, JavaScript and shell.
+stage_linters() {
+    shellcheck --external-sources .ci/{run,check-platforms,*.sh} tests/harness/stand-ins/*
+    tests/interop/lint
+    tests/ui/lint
+}
+
+# Builds the API documentation, without warnings.
+stage_rustdoc() { RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked; }
+
+# Runs the unit tests and the golden scripts.
+stage_unit_tests() { cargo_test --no-fail-fast --lib --test scripts; }
+
+# Runs the test command of the README, without I/O threads.
+stage_tests() { KVCTL_IO_THREADS=0 cargo_test --no-fail-fast; }
+
+# Restarts and reconfigures the members of one cluster with I/O threads.
+stage_one_cluster() {
+    KVCTL_IO_THREADS=2 cargo_test --test servers -- etcd_api::cluster::
+}
+
+# Runs the suites of the front ends with I/O threads.
+stage_io_threads() {
+    KVCTL_IO_THREADS=2 cargo_test --test servers -- etcd_api:: watch:: bad_bytes:: failover::
+}
+
+# Runs the demo with and without I/O threads.
+stage_demo() {
+    local threads output expected
+    build_programs
+    for threads in 0 2; do
+        output=$(printf '%s\n' 'set ana 4' 'get ana' 'set d 8' 'get d' show '.kill leader' \
+            'set after 1' 'get after' .status |
+            KVCTL_IO_THREADS=$threads within 120 "$DEBUG/kvctl-under-test" demo)
+        printf '%s\n' "$output"
+        for expected in '4' 'd set to 8' '8' '1'; do
+            grep -qxF "$expected" <<<"$output" ||
+                die "the demo did not print the line '$expected'" "its output is above"
+        done
+    done
+}
+
+# Compares kvctl with etcd, and runs Kubernetes' storage tests.
+stage_interop_quick() {
+    build_programs
+    KVCTL_BIN=$DEBUG/kvctl-under-test tests/interop/run --quick differential kubernetes-storage
+}
+
+# Tests the web UI in Chromium.
+stage_ui() {
+    build_programs
+    KVCTL_BIN=$DEBUG/kvctl-under-test tests/ui/run
+}
+
+# Checks the instruction counts of the protocol.
+stage_instructions() {
+    has valgrind || skip "needs valgrind"
+    cargo run --release --locked -p benches --no-default-features --bin instructions
+}
+
+# Simulates 50 seeds.
+stage_sim_quick() { cargo run --profile sim --locked -p sim -- --seeds 50 --by "$SEED"; }
+
+# The simulator and the model checker are built once, from a copy of the sources in which each
+# injected bug is behind a switch. With all switches off, `determinism` shows that it is the product.
+SEARCHES=$CARGO_TARGET_DIR/bugs/target/sim
+
+# Builds the simulator and the model checker with all injected bugs switched off.
+stage_sim_build() {
+    build_programs
+    "$DEBUG/bugs" --build
+}
+
+# Simulates 250 seeds.
+stage_sim() {
+    stage_sim_build
+    within 3600 "$SEARCHES/sim" --seeds 250 --by "$SEED"
+}
+
+# Checks every schedule of a small cluster.
+stage_model_checker() {
+    stage_sim_build
+    within 3600 "$SEARCHES/model-checker"
+}
+
+# Checks that a seed gives the same run every time, in every build.
+stage_determinism() {
+    local optimized debug
+    stage_sim_build
+    within 1800 "$SEARCHES/sim" --twice --seeds 30
+    optimized=$(within 1800 "$SEARCHES/sim" --twice --seeds 4 2>&1 >/dev/null)
+    debug=$(within 1800 "$DEBUG/sim" --twice --seeds 4 2>&1 >/dev/null)
+    printf 'optimized: %s\ndebug:     %s\n' "$optimized" "$debug"
+    [ "$optimized" = "$debug" ] ||
+        die "the same seeds give other runs without optimization" "compare the two lines above"
+}
+
+# run_bugs ARGUMENT...: the limit is generous because a rare bug can need many seeds.
+run_bugs() {
+    build_programs
+    "$DEBUG/bugs" --by "$SEED" --patience 240 "$@" | sed '$s/^/count: /'
+}
+
+# Checks that the simulator detects two injected bugs: the canary, and one that the seed selects.
+stage_canary() { run_bugs canary --searches --some 1; }
+
+# Checks that the tests detect every injected bug.
+stage_bugs() { run_bugs; }
+
+run_seeds() {
+    cargo run --profile sim --locked -p sim -- --seeds 1000 --by "$SEED part $1"
+}
+
+# Compares the Rust API with the newest release.
+stage_semver() { run_semver "${RELEASES[0]}"; }
+
+run_semver() {
+    require_release "$1"
+    tests/compat/semver "$1"
+}
+
+# Upgrades a running cluster from the newest release.
+stage_upgrade() { run_upgrade "${RELEASES[0]}"; }
+
+run_upgrade() {
+    require_release "$1"
+    build_programs
+    "$DEBUG/compat" upgrade "$1" --to "$DEBUG/kvctl-under-test" | sed '$s/^/count: /'
+}
+
+run_interop() { tests/interop/run "$1"; }
+
+run_fuzz() {
+    local corpus=$CARGO_TARGET_DIR/fuzz/corpus/$1 tools=$CARGO_TARGET_DIR/tools
+    cargo +nightly --version || skip "needs a nightly compiler: run rustup toolchain install nightly"
+    export PATH=$PATH:$tools/bin
+    has cargo-fuzz || cargo install --locked --debug --root "$tools" cargo-fuzz@0.13.1
+    # New inputs go into a copy, so that the corpus of the repository stays small.
+    mkdir -p "$corpus"
+    if [ -d "fuzz/corpus/$1" ]; then cp -r "fuzz/corpus/$1/." "$corpus"; fi
+    cargo +nightly fuzz run --target-dir "$CARGO_TARGET_DIR/fuzz" --codegen-units 16 "$1" "$corpus" \
+        -- -max_len=4096 -max_total_time="${CI_FUZZ_SECONDS:-120}"
+}
+
+# Tests the example service and type-checks the comparisons, which are workspaces of their own.
+stage_examples() {
+    cargo test --locked --manifest-path examples/web-service/Cargo.toml
+    cargo check --locked --manifest-path benches/peers/Cargo.toml
+}
+
+# Type-checks kvctl for macOS, and the client library for Windows.
+stage_platforms() { CARGO_TARGET_DIR=$CARGO_TARGET_DIR/platforms .ci/check-platforms; }
