@@ -87,6 +87,12 @@ pub fn expired(mut params: CertificateParams) -> CertificateParams {
     params
 }
 
+/// The same contents, with `CA:FALSE`.
+pub fn not_a_ca(mut params: CertificateParams) -> CertificateParams {
+    params.is_ca = IsCa::ExplicitNoCa;
+    params
+}
+
 /// The same contents, not valid for a server.
 pub fn for_clients_only(mut params: CertificateParams) -> CertificateParams {
     params.extended_key_usages = vec![ClientAuth];
@@ -101,7 +107,8 @@ fn named(common_name: &str, hosts: &[String]) -> CertificateParams {
     params
 }
 
-fn authority(name: &str) -> CertificateParams {
+/// The contents of a CA's certificate.
+pub fn authority(name: &str) -> CertificateParams {
     let mut params = named(name, &[]);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -129,6 +136,15 @@ impl Ca {
         let (params, key) = (authority(name), format.generate().0);
         let root = params.self_signed(&key).unwrap().pem();
         Ca { root, chain: String::new(), issuer: Issuer::new(params, key), revoked: Vec::new() }
+    }
+
+    /// An issuer with any contents, which need not be those of a CA, and its certificate and key.
+    pub fn self_signed(params: CertificateParams) -> (Ca, Pair) {
+        let (key, file) = KeyFormat::P256Pkcs8.generate();
+        let root = params.self_signed(&key).unwrap().pem();
+        let pair = Pair { cert: root.clone(), key: file };
+        let issuer = Issuer::new(params, key);
+        (Ca { root, chain: String::new(), issuer, revoked: Vec::new() }, pair)
     }
 
     /// A CA that this one has issued.

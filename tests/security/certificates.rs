@@ -178,6 +178,61 @@ pub(crate) fn clients_and_peers_check_the_certificate_of_a_server() {
     }
 }
 
+/// Gives all machines a CA file with these certificates.
+fn trust(site: &Site, issuers: &[&Ca]) {
+    let bundle: String = issuers.iter().map(|it| it.root.as_str()).collect();
+    (ADMIN..=3).for_each(|machine| site.write(machine, "ca.crt", &bundle));
+}
+
+pub(crate) fn a_listed_client_and_an_expired_ca_cannot_issue_a_login_for_root() {
+    let (mut site, ca) = (Site::new(Network::loopback()), Ca::new("trusted"));
+    let (ana, anas_pair) = Ca::self_signed(pki::not_a_ca(pki::client("ana")));
+    let (old, _) = Ca::self_signed(pki::expired(pki::authority("old")));
+    provision(&site, &ca);
+    trust(&site, &[&old, &ana, &ca]);
+    site.start_all();
+    site.ok("kvctl user add root --no-password && kvctl user add ana --no-password");
+    site.ok("kvctl user grant-role root root && kvctl auth enable");
+
+    install(&site, ADMIN, "ana", &anas_pair);
+    site.sh("kvctl --cert ana.crt --key ana.key user list").expect_text(15, "permission denied");
+    let member = &identity(&site, 3, Some(&Tls::new(&ca.root, &anas_pair)));
+    let told = "its issuer has expired or may not sign it";
+    // Each issuer has its own server, because a server limits the events for one cause.
+    for (host, issuer, logged) in [(1, &ana, "which is not a CA"), (2, &old, "which expired")] {
+        let (target, root) =
+            (Target { site: &site, host, member }, issuer.issue(pki::client("root")));
+        target.fails(&Listener::FOR_CLIENTS, Some(&Tls::new(&ca.root, &root)), [told, logged]);
+        let peer = Tls::new(&ca.root, &issuer.issue(pki::server(&site.host(3))));
+        target.fails(&Listener::FOR_PEERS, Some(&peer), [told, logged]);
+        install(&site, ADMIN, "forged", &root);
+        let options = format!("-e 10.0.0.{host}:10000 --cert forged.crt --key forged.key");
+        site.sh(&format!("kvctl {options} user list")).expect_text(6, told);
+    }
+}
+
+pub(crate) fn a_listed_server_and_an_expired_ca_cannot_issue_a_server_certificate() {
+    let (mut site, ca) = (Site::new(Network::loopback()), Ca::new("trusted"));
+    let (s1, own) = Ca::self_signed(pki::not_a_ca(pki::server(&site.host(1))));
+    let (old, _) = Ca::self_signed(pki::expired(pki::authority("old")));
+    provision(&site, &ca);
+    trust(&site, &[&old, &s1, &ca]);
+    install(&site, 1, "own", &own);
+    site.start_all();
+    site.ok("kvctl -e 10.0.0.1:10000 set a 1");
+    site.stop(2);
+    for (issuer, cause) in [(&s1, "which is not a CA"), (&old, "which expired")] {
+        install(&site, 2, "own", &issuer.issue(pki::server(&site.host(2))));
+        let peers = [1, 3].map(|host| site.events(host));
+        site.start(2);
+        let run = site.sh("kvctl -e 10.0.0.2:10000 get a").expect_text(6, cause);
+        run.expect_text(6, "hint: check the CA certificates");
+        assert!(library_error(&site, 2).contains(cause));
+        peers.iter().for_each(|events| events.expect("tls-rejected", &["the peer's", cause]));
+        site.stop(2);
+    }
+}
+
 pub(crate) fn plaintext_and_tls_name_each_other() {
     let (mut site, ca) = (Site::new(Network::loopback()), Ca::new("trusted"));
     provision(&site, &ca);

@@ -48,6 +48,8 @@ fn main() -> ExitCode {
         secrets::without_tls_the_recording_shows_all_secrets,
         certificates::every_listener_checks_the_certificate_that_it_is_shown,
         certificates::clients_and_peers_check_the_certificate_of_a_server,
+        certificates::a_listed_client_and_an_expired_ca_cannot_issue_a_login_for_root,
+        certificates::a_listed_server_and_an_expired_ca_cannot_issue_a_server_certificate,
         certificates::plaintext_and_tls_name_each_other,
         certificates::common_key_formats_chains_and_bundles_work,
         certificates::peers_and_the_http_address_can_have_their_own_ca,

@@ -69,7 +69,7 @@ impl Tls {
         let trust = Trust::new(&file(&self.ca), self.crl.as_ref().map(file).as_ref()).unwrap();
         let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder.with_protocol_versions(&[self.version]).unwrap();
-        let builder = builder.with_webpki_verifier(trust.servers);
+        let builder = builder.dangerous().with_custom_certificate_verifier(trust.servers);
         let mut config = match &self.identity {
             Some(Pair { cert, key }) => {
                 let identity = Identity::new(&file(cert), &file(key)).unwrap();

@@ -95,8 +95,8 @@ impl Site {
         let roots = [&*self.clients.root, &self.peers.root, &own.unwrap_or_default()].concat();
         let builder = ClientConfig::builder_with_provider(provider);
         let builder = builder.with_safe_default_protocol_versions().unwrap();
-        let builder =
-            builder.with_webpki_verifier(Trust::new(&file(&roots), None).unwrap().servers);
+        let verifier = Trust::new(&file(&roots), None).unwrap().servers;
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         let mut config = match identity {
             Some(Pair { cert, key }) => {
                 let identity = Identity::new(&file(cert), &file(key)).unwrap();

@@ -459,6 +459,7 @@ fn tls_hint(cause: &str) -> Option<&'static str> {
         ("does not use TLS", "check the address; for plaintext, omit --cacert and the [tls] table"),
         ("requires a client certificate", "give one with --cert and --key, or in [tls.client]"),
         ("rejected the client", "check --cert and --key; see: kvctl help cert issue"),
+        ("chains to", "check the CA certificates in --cacert and in the server's certificate file"),
         ("unknown CA", "give the CA that signed the server's certificate with --cacert"),
         ("for the host", "use a host that the certificate names, or see: kvctl help cert issue"),
         ("server's certificate", "replace the server's certificate; see: kvctl help cert issue"),

@@ -40,8 +40,8 @@ impl CertificateInfo {
             hosts: hosts.collect(),
             not_before: certificate.validity().not_before.timestamp(),
             not_after: certificate.validity().not_after.timestamp(),
-            allows_server_auth: usage.is_none_or(|usage| usage.server_auth),
-            allows_client_auth: usage.is_none_or(|usage| usage.client_auth),
+            allows_server_auth: usage.is_none_or(|usage| usage.any || usage.server_auth),
+            allows_client_auth: usage.is_none_or(|usage| usage.any || usage.client_auth),
         })
     }
 }

@@ -5,17 +5,21 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
-use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::client::Resumption;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{CipherSuite, ClientConfig, Error, RootCertStore};
+use rustls::{CipherSuite, ClientConfig, Error};
+use webpki::{CertRevocationList, OwnedCertRevocationList, anchor_from_trusted_cert};
+use x509_parser::certificate::X509Certificate;
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 use super::explain::certificate_problem;
-use super::{CLIENT_PROTOCOL, CertificateInfo, FileError, PemFile};
+use super::verifier::Verifier;
+use super::verifier::chain::check_authority;
+use super::{CLIENT_PROTOCOL, CertificateInfo, FileError, PemFile, unix_now};
 
 /// The cryptography of all connections. AES-128 comes first because it is the fastest.
 #[must_use]
@@ -92,30 +96,31 @@ impl Identity {
     }
 }
 
-/// The CAs that are trusted, and the certificates that they have revoked. A CA without a CRL has
+/// The certificates that are trusted, and those that have been revoked. A CA without a CRL has
 /// revoked nothing, and a CRL stays in force after its next update is due.
 #[derive(Clone, Debug)]
 pub struct Trust {
     /// Verifies the certificate of a server.
-    pub servers: Arc<WebPkiServerVerifier>,
+    pub servers: Arc<dyn ServerCertVerifier>,
     /// Requires and verifies the certificate of a client.
     pub clients: Arc<dyn ClientCertVerifier>,
 }
 
 impl Trust {
-    /// Parses a bundle of CA certificates and, optionally, CRLs.
+    /// Parses a bundle of trusted certificates and, optionally, CRLs. The bundle may contain
+    /// certificates that have expired or are not CAs, because each handshake checks that.
     ///
     /// # Errors
     /// A file is invalid.
     pub fn new(ca: &PemFile, crl: Option<&PemFile>) -> Result<Trust, FileError> {
-        let mut roots = RootCertStore::empty();
-        let authorities = ca.certificates()?;
-        for (certificate, number) in authorities.iter().cloned().zip(1..) {
+        let trusted = ca.certificates()?;
+        let mut anchors = Vec::new();
+        for (certificate, number) in trusted.iter().zip(1..) {
             let unusable = |_| ca.error(format!("certificate {number} cannot be used as a CA"));
-            roots.add(certificate).map_err(unusable)?;
+            anchors.push(anchor_from_trusted_cert(certificate).map_err(unusable)?.to_owned());
         }
         let mut crls = crl.map(PemFile::revocation_lists).transpose()?.unwrap_or_default();
-        if let Some(problem) = crls.iter().find_map(|der| crl_problem(der, &authorities)) {
+        if let Some(problem) = crls.iter().find_map(|der| crl_problem(der, &trusted)) {
             return Err(crl.unwrap_or(ca).error(format!("{problem} (CAs: {})", ca.name)));
         }
         // Only the first CRL of an issuer is consulted, so it must be the latest.
@@ -129,30 +134,23 @@ impl Trust {
                  which `openssl ca -gencrl` writes if `crlnumber` is configured"
             ))
         };
-        let roots = Arc::new(roots);
-        let servers = WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider());
-        let servers = servers.with_crls(crls.clone()).allow_unknown_revocation_status().build();
-        let clients = WebPkiClientVerifier::builder_with_provider(roots, provider());
-        // Given the names of the CAs, Go's clients withhold a certificate of another CA, and both
-        // sides would report a missing certificate instead of the cause.
-        let clients = clients.clear_root_hint_subjects();
-        let clients = clients.with_crls(crls).allow_unknown_revocation_status().build();
-        Ok(Trust { servers: servers.map_err(unsupported)?, clients: clients.map_err(unsupported)? })
+        let crls = crls.iter().map(|der| OwnedCertRevocationList::from_der(der));
+        let crls = crls.map(|crl| crl.map(CertRevocationList::from).map_err(unsupported));
+        let crls = crls.collect::<Result<_, _>>()?;
+        let algorithms = provider().signature_verification_algorithms;
+        let verifier = Arc::new(Verifier { trusted, anchors, crls, algorithms });
+        Ok(Trust { servers: Arc::clone(&verifier) as _, clients: verifier })
     }
 }
 
 /// Why a CRL would make every certificate of a CA fail. A CRL is matched to a CA by name alone, so
-/// each CA of that name must have signed it.
-fn crl_problem(crl: &[u8], authorities: &[CertificateDer<'_>]) -> Option<String> {
-    let (_, crl) = parse_x509_crl(crl).ok()?;
-    let authorities = authorities.iter().filter_map(|der| parse_x509_certificate(der).ok());
-    let mut named = authorities.filter(|(_, ca)| ca.subject().as_raw() == crl.issuer().as_raw());
-    named.find_map(|(_, ca)| {
-        let (key, signature) =
-            (&ca.public_key().subject_public_key.data, &crl.signature_value.data);
-        let mut algorithms = provider().signature_verification_algorithms.all.iter();
-        let is_signed = algorithms
-            .any(|it| it.verify_signature(key, crl.tbs_cert_list.as_ref(), signature).is_ok());
+/// each CA of that name must have signed it, unless that CA has expired.
+fn crl_problem(crl: &[u8], trusted: &[CertificateDer<'_>]) -> Option<String> {
+    let ((_, crl), now) = (parse_x509_crl(crl).ok()?, unix_now());
+    let current = authorities(trusted).filter(|ca| ca.validity().not_after.timestamp() >= now);
+    let mut named = current.filter(|ca| ca.subject().as_raw() == crl.issuer().as_raw());
+    named.find_map(|ca| {
+        let is_signed = has_signed(&ca, crl.tbs_cert_list.as_ref(), &crl.signature_value.data);
         (!is_signed).then(|| {
             format!(
                 "the CRL of {:?} cannot be used: a CA of that name has not signed it, or has used \
@@ -163,6 +161,18 @@ fn crl_problem(crl: &[u8], authorities: &[CertificateDer<'_>]) -> Option<String>
     })
 }
 
+/// The certificates of a bundle that may sign others.
+fn authorities<'a>(bundle: &'a [CertificateDer<'_>]) -> impl Iterator<Item = X509Certificate<'a>> {
+    let parsed = bundle.iter().filter_map(|der| Some(parse_x509_certificate(der).ok()?.1));
+    parsed.filter(|certificate| check_authority(certificate).is_ok())
+}
+
+fn has_signed(ca: &X509Certificate<'_>, message: &[u8], signature: &[u8]) -> bool {
+    let key = &ca.public_key().subject_public_key.data;
+    let mut algorithms = provider().signature_verification_algorithms.all.iter();
+    algorithms.any(|it| it.verify_signature(key, message, signature).is_ok())
+}
+
 /// The configuration of a client of the binary protocol.
 ///
 /// # Errors
@@ -170,7 +180,8 @@ fn crl_problem(crl: &[u8], authorities: &[CertificateDer<'_>]) -> Option<String>
 pub fn client_config(trust: &Trust, identity: Option<&Identity>) -> Result<ClientConfig, Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
-        .with_webpki_verifier(Arc::clone(&trust.servers));
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::clone(&trust.servers));
     let mut config = match identity {
         Some(identity) => builder.with_client_cert_resolver(identity.resolver()),
         None => builder.with_no_client_auth(),

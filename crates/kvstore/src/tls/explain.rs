@@ -1,15 +1,18 @@
 //! Names the cause of a failed handshake. The side that rejects a certificate knows the details.
 //! The other side receives only an alert, from which the cause can usually be told.
 
-use std::io;
+use std::{fmt, io};
 
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
 use super::utc_time;
+use super::verifier::chain::{ChainError, Fault, Position, Usage};
 
 /// The most names of a certificate that a message lists.
 const NAMES_MAX: usize = 8;
+/// The most characters of an issuer's subject that a message shows.
+const SUBJECT_CHARS_MAX: usize = 128;
 
 /// The other side of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +118,7 @@ pub(super) fn certificate_problem(error: &CertificateError) -> String {
             "is signed by an unknown CA that has the name of a trusted one, or with an unsupported \
              algorithm"
         }
+        CertificateError::Other(other) if other.0.is::<ChainError>() => return other.0.to_string(),
         // rustls wraps these errors of webpki without exporting their type.
         CertificateError::Other(other) => match format!("{:?}", other.0).as_str() {
             "UnsupportedCertVersion" => {
@@ -128,6 +132,58 @@ pub(super) fn certificate_problem(error: &CertificateError) -> String {
     };
     problem.to_owned()
 }
+
+/// Completes the sentence "the certificate ...".
+impl fmt::Display for ChainError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.position {
+            Position::Leaf => {}
+            Position::Issuer(subject) => {
+                let subject: String = subject.chars().take(SUBJECT_CHARS_MAX).collect();
+                write!(formatter, "chains to {subject:?}, which ")?;
+            }
+            Position::SomeIntermediate => formatter.write_str("chains to an intermediate that ")?,
+        }
+        let problem = match &self.fault {
+            Fault::Expired { not_after } => {
+                &format!("expired at {}; renew that CA certificate", utc_time(*not_after))
+            }
+            Fault::NotValidYet { not_before } => {
+                &format!("is not valid before {}; check the clocks", utc_time(*not_before))
+            }
+            Fault::Usage(Usage::Server) => {
+                "does not allow server authentication in its extended key usage; use another CA"
+            }
+            Fault::Usage(Usage::Client) => {
+                "does not allow client authentication in its extended key usage; use another CA"
+            }
+            Fault::NotCa => "is not a CA; use an issuer that has CA:TRUE in its basic constraints",
+            Fault::NoCertSign => {
+                "may not sign certificates; use an issuer that has keyCertSign in its key usage"
+            }
+            Fault::PathLength => {
+                "has more intermediates below it than its path length allows; use a shorter chain"
+            }
+            Fault::NameConstraints => {
+                "violates the name constraints of its CA; issue it with permitted names only"
+            }
+            Fault::Policy => {
+                "lacks a certificate policy that its chain requires, or depends on a policy \
+                 mapping; issue it with a policy of its CA"
+            }
+            Fault::CriticalExtension => {
+                "has an unsupported critical extension; reissue it without that extension"
+            }
+            Fault::SameAsIssuer => "has the name and the key of its CA; issue it with a new key",
+            Fault::Malformed => {
+                "has a negative serial number, or a damaged or repeated extension; reissue it"
+            }
+        };
+        formatter.write_str(problem)
+    }
+}
+
+impl std::error::Error for ChainError {}
 
 /// Lists names that webpki has formatted as `DnsName("a")` or `IpAddress(10.0.0.1)`.
 fn list_names(presented: &[String]) -> String {
@@ -162,8 +218,10 @@ fn explain_alert(alert: AlertDescription, remote: Remote) -> String {
         (AlertDescription::BadCertificate, Remote::Client) => {
             "it is not valid for the host that the client dialed, or the client does not trust it"
         }
-        (AlertDescription::BadCertificate | AlertDescription::CertificateUnknown, _) => {
-            "it is invalid"
+        (AlertDescription::BadCertificate, _) => "it is invalid",
+        // rustls sends this alert for every `ChainError`.
+        (AlertDescription::CertificateUnknown, _) => {
+            "it is invalid, or its issuer has expired or may not sign it"
         }
         (AlertDescription::CertificateRequired, _) => {
             return format!("{other} requires a client certificate, and none was presented");

@@ -2,6 +2,7 @@
 //!
 //! - `file.rs` reads a file, and `pem.rs` finds the certificates, keys and CRLs in it.
 //! - `credentials.rs` checks them and builds what rustls needs.
+//! - `verifier/` verifies the certificate of the other side.
 //! - `certificate.rs` reads the names and the validity of a certificate.
 //! - `explain.rs` names the cause of a failed handshake.
 
@@ -12,11 +13,13 @@ mod file;
 mod pem;
 #[cfg(test)]
 pub(crate) mod tests;
+mod verifier;
 
 pub use certificate::{CertificateInfo, unix_now, utc_time};
 pub use credentials::{Identity, Trust, client_config, host_of, provider, server_name};
 pub use explain::{Remote, explain, explain_tls, is_tls_record};
 pub use file::{FileError, PemFile};
+pub use verifier::is_not_valid_yet;
 
 /// The ALPN protocol of clients of the binary protocol. A client may also offer none.
 pub const CLIENT_PROTOCOL: &[u8] = b"kvctl";

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
@@ -37,6 +38,15 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         Authority(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+    }
+
+    /// The certificate of this CA with another end of validity, in PEM.
+    pub(crate) fn pem_until(&self, name: &str, not_after: i64) -> String {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = (UNIX_EPOCH + Duration::from_secs(not_after.try_into().unwrap())).into();
+        params.self_signed(self.0.key()).unwrap().pem()
     }
 
     pub(crate) fn pem(&self) -> String {
@@ -166,6 +176,7 @@ fn a_root_ca_can_revoke_without_the_key_usage_for_crls() {
     let ca = Authority::new("ca");
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "ca");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let restricted = file(params.self_signed(ca.0.key()).unwrap().pem());
     let [valid, revoked] = ["ana", "eve"].map(|name| ca.issue(name, Profile::Client));

@@ -200,7 +200,7 @@ impl Credentials {
     }
 
     /// Verifies this server's certificates as its peers would, in both directions.
-    fn verify_own(&self) -> Result<(), rustls::Error> {
+    pub(super) fn verify_own(&self) -> Result<(), rustls::Error> {
         let (Some(dialer), Some(peer)) = (&self.dialer, &self.peer) else { return Ok(()) };
         self.verify(Purpose::Peer, dialer.identity.chain())?;
         self.verify(Purpose::Dial, peer.identity.chain())

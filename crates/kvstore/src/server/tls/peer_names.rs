@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raft::node::NodeId;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -100,7 +100,7 @@ impl PeerCertificate {
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
     /// Without CAs, any certificate is accepted.
-    pub(super) chains: Option<Arc<WebPkiServerVerifier>>,
+    pub(super) chains: Option<Arc<dyn ServerCertVerifier>>,
     pub(super) names: PeerNames,
     pub(super) allowed: AllowedNames,
 }
@@ -126,7 +126,7 @@ impl PeerVerifier {
         let Some(chains) = &self.chains else { return Ok(()) };
         match chains.verify_server_cert(leaf, issuers, host, &[], now) {
             Ok(_) => {}
-            // rustls checks the name last, so the chain is valid and not revoked.
+            // The name is checked last, so the chain is valid and not revoked.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if may_lack_host() => {}

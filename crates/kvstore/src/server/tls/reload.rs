@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::CertificateError::{ExpiredContext, NotValidYetContext, Revoked};
+use rustls::CertificateError::{ExpiredContext, Revoked};
 use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
@@ -20,7 +20,7 @@ use super::{Credentials, Rejections, ServerTls};
 use crate::config::Config;
 use crate::server::events;
 use crate::server::state::SharedServer;
-use crate::tls::{Remote, explain_tls, host_of, unix_now, utc_time};
+use crate::tls::{Remote, explain_tls, host_of, is_not_valid_yet, unix_now, utc_time};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Files are loaded only if they stay the same for this long, because they may be half written.
@@ -110,11 +110,12 @@ fn reject_if_worse(loaded: Credentials, previous: &Credentials) -> Result<Creden
     if let Some(it) = changed.find(|it| it.not_after < unix_now()) {
         return Err(format!("{}: the certificate expired at {}", it.file, utc_time(it.not_after)));
     }
-    match loaded.peer_problem.as_ref().filter(|_| previous.peer_problem.is_none()) {
-        None
-        | Some(rustls::Error::InvalidCertificate(
-            Revoked | ExpiredContext { .. } | NotValidYetContext { .. },
-        )) => Ok(loaded),
+    // The previous files are verified again, because their CA may have expired since their load.
+    match loaded.peer_problem.as_ref().filter(|_| previous.verify_own().is_ok()) {
+        None | Some(rustls::Error::InvalidCertificate(Revoked | ExpiredContext { .. })) => {
+            Ok(loaded)
+        }
+        Some(error) if is_not_valid_yet(error) => Ok(loaded),
         Some(error) => Err(format!(
             "other servers would reject this server as a peer: {}",
             explain_tls(error, Remote::Server)

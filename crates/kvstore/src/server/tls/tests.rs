@@ -5,6 +5,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use raft::node::NodeId;
+use rustls::ClientConfig;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -18,7 +21,7 @@ use crate::config::Config;
 use crate::server::events::Logger;
 use crate::service::Caller;
 use crate::tls::tests::{Authority, Issued, Profile};
-use crate::tls::{Remote, Trust, client_config, explain, server_name};
+use crate::tls::{PemFile, Remote, Trust, client_config, explain, provider, server_name, unix_now};
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
 
 const HOST: &str = "127.0.0.1";
@@ -184,9 +187,61 @@ async fn an_invalid_set_of_files_leaves_the_previous_one_in_use() {
     assert_eq!(server.tls.reload_error(), None);
 }
 
+#[tokio::test]
+async fn an_expired_ca_blocks_a_reload_only_if_the_previous_one_is_valid() {
+    let ca = Authority::new("ours");
+    let server = server_of(&ca);
+    let reload = async |file: &str, text: String| {
+        fs::write(server.directory.path().join(file), text).unwrap();
+        server.tls.reload(false).await.unwrap()
+    };
+    let bundle = |not_after| ca.pem_until("ours", not_after) + &Authority::new("next").pem();
+    let outcome = reload("ca.crt", bundle(unix_now() - 1)).await;
+    assert!(matches!(&outcome, Outcome::Failed(text) if text.contains("expired")), "{outcome:?}");
+
+    let not_after = unix_now() + 3;
+    assert_eq!(reload("ca.crt", bundle(not_after)).await, Outcome::Loaded);
+    while unix_now() <= not_after {
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+    let client = ca.issue("ana", Profile::Client);
+    let rejection = connect(&server, &ca, Some(&client)).await.2.err().unwrap();
+    assert!(rejection.contains("\"CN=ours\", which expired"), "{rejection}");
+    assert_eq!(reload("crl.pem", ca.revoke(&[&client])).await, Outcome::Loaded);
+}
+
+#[tokio::test]
+async fn a_trusted_certificate_is_useless_without_its_key() {
+    let ca = Authority::new("ours");
+    let server = server_of(&ca);
+    let [listed, other] = [0, 1].map(|_| Authority::new("theirs").issue("ana", Profile::Client));
+    fs::write(server.directory.path().join("ca.crt"), ca.pem() + &listed.cert).unwrap();
+    assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Loaded);
+    for version in [&TLS12, &TLS13] {
+        for (holder, is_accepted) in [(&listed, true), (&other, false)] {
+            let key = PemFile::from_bytes("key", holder.key.as_str()).private_key().unwrap();
+            let key = provider().key_provider.load_private_key(key).unwrap();
+            let identity = CertifiedKey::new(listed.identity().chain().to_vec(), key);
+            let config = ClientConfig::builder_with_provider(provider())
+                .with_protocol_versions(&[version])
+                .unwrap()
+                .dangerous()
+                .with_custom_certificate_verifier(Trust::new(&ca.file(), None).unwrap().servers)
+                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+            let (dialed, accepted) = sockets().await;
+            let name = server_name("127.0.0.1:1").unwrap();
+            let (_, established) = tokio::join!(
+                TlsConnector::from(Arc::new(config)).connect(name, dialed),
+                server.tls.accept(&accepted, Port::Native, accepted.peer_addr().unwrap()),
+            );
+            assert_eq!(established.is_ok(), is_accepted, "{version:?}");
+        }
+    }
+}
+
 #[test]
 fn the_configurable_cipher_suites_are_those_that_rustls_has_for_tls_1_2() {
-    let provider = crate::tls::provider();
+    let provider = provider();
     let suites = provider.cipher_suites.iter().filter(|suite| suite.tls13().is_none());
     let mut names: Vec<&str> = suites.filter_map(|suite| suite.suite().as_str()).collect();
     names.sort_unstable();

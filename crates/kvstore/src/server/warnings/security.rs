@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use crate::config::Transition;
 use crate::server::state::{Server, SharedServer};
 use crate::server::tls::{Credentials, Purpose, ServerTls};
-use crate::tls::{Remote, explain_tls, unix_now, utc_time};
+use crate::tls::{Remote, explain_tls, is_not_valid_yet, unix_now, utc_time};
 use crate::wire::tls::CertificateExpiry;
 
 const DAY_SECONDS: i64 = 24 * 60 * 60;
@@ -115,13 +115,11 @@ fn expiry_warning(expiry: &CertificateExpiry, now: i64) -> Option<String> {
 
 /// A mistake in this server's own certificate would otherwise show only in the logs of its peers.
 fn peer_warning(credentials: &Credentials) -> Option<String> {
-    use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+    use rustls::CertificateError::ExpiredContext;
     let error = credentials.peer_problem.as_ref().filter(|error| {
         // These depend on the time at which the files were loaded.
-        !matches!(
-            error,
-            rustls::Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. })
-        )
+        !is_not_valid_yet(error)
+            && !matches!(error, rustls::Error::InvalidCertificate(ExpiredContext { .. }))
     })?;
     let reason = explain_tls(error, Remote::Server);
     Some(format!("other servers will reject this server as a peer: {reason}"))
