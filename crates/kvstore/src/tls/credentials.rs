@@ -161,10 +161,29 @@ fn crl_problem(crl: &[u8], trusted: &[CertificateDer<'_>]) -> Option<String> {
     })
 }
 
+/// When a bundle stops verifying `chain`, in seconds since the Unix epoch. If it has no issuer of
+/// that chain, the result is the expiry of its last CA, or else of its last certificate.
+#[must_use]
+pub fn bundle_expiry(bundle: &[CertificateDer<'_>], chain: &[CertificateDer<'_>]) -> Option<i64> {
+    let end = |it: X509Certificate<'_>| it.validity().not_after.timestamp();
+    let is_issuer = |ca: &X509Certificate<'_>| {
+        parse_all(chain).any(|it| {
+            it.issuer().as_raw() == ca.subject().as_raw()
+                && has_signed(ca, it.tbs_certificate.as_ref(), &it.signature_value.data)
+        })
+    };
+    let last_issuer = authorities(bundle).filter(is_issuer).map(end).max();
+    let last_ca = || authorities(bundle).map(end).max();
+    last_issuer.or_else(last_ca).or_else(|| parse_all(bundle).map(end).max())
+}
+
+fn parse_all<'a>(list: &'a [CertificateDer<'_>]) -> impl Iterator<Item = X509Certificate<'a>> {
+    list.iter().filter_map(|der| Some(parse_x509_certificate(der).ok()?.1))
+}
+
 /// The certificates of a bundle that may sign others.
 fn authorities<'a>(bundle: &'a [CertificateDer<'_>]) -> impl Iterator<Item = X509Certificate<'a>> {
-    let parsed = bundle.iter().filter_map(|der| Some(parse_x509_certificate(der).ok()?.1));
-    parsed.filter(|certificate| check_authority(certificate).is_ok())
+    parse_all(bundle).filter(|certificate| check_authority(certificate).is_ok())
 }
 
 fn has_signed(ca: &X509Certificate<'_>, message: &[u8], signature: &[u8]) -> bool {

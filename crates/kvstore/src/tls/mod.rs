@@ -16,7 +16,9 @@ pub(crate) mod tests;
 mod verifier;
 
 pub use certificate::{CertificateInfo, unix_now, utc_time};
-pub use credentials::{Identity, Trust, client_config, host_of, provider, server_name};
+pub use credentials::{
+    Identity, Trust, bundle_expiry, client_config, host_of, provider, server_name,
+};
 pub use explain::{Remote, explain, explain_tls, is_tls_record};
 pub use file::{FileError, PemFile};
 pub use verifier::is_not_valid_yet;

@@ -17,7 +17,9 @@ use super::allowed_names::RestrictedVerifier;
 use super::paths::{Files, Paths, ProfilePaths, file_error};
 use super::peer_names::{PeerNames, PeerVerifier};
 use crate::config::{TlsProtocol, TlsVersion};
-use crate::tls::{CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, provider};
+use crate::tls::{
+    CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, bundle_expiry, provider,
+};
 use crate::wire::tls::{CertificateExpiry, CertificateUse};
 
 /// A kind of connection. Each may have its own certificate and CAs.
@@ -208,7 +210,8 @@ impl Credentials {
 }
 
 /// The expiry of each file of certificates. A chain ends with its first certificate that expires,
-/// and a bundle of CAs with its last.
+/// and a bundle of CAs with its last. For the peers' bundle, only the CAs that have issued this
+/// server's certificate count, because another CA would not keep the server in the cluster.
 fn expiries(paths: &Paths, files: &Files) -> Vec<CertificateExpiry> {
     let Paths { client, peer, dial, http, .. } = paths;
     let [client_cert, peer_cert, dial_cert, http_cert] =
@@ -223,13 +226,22 @@ fn expiries(paths: &Paths, files: &Files) -> Vec<CertificateExpiry> {
         (CertificateUse::ClientCa, client_ca),
         (CertificateUse::HttpClientCa, http_ca),
     ];
+    let read = |path: &PathBuf| files.get(path).ok()?.certificates().ok();
     let mut seen = BTreeSet::new();
     let expiry = |(used_as, path): (CertificateUse, Option<&PathBuf>)| {
         let path = path.filter(|path| seen.insert((*path).clone()))?;
-        let certificates = files.get(path).ok()?.certificates().ok()?;
-        let ends = certificates.iter().filter_map(|der| CertificateInfo::parse(der));
-        let ends = ends.map(|info| info.not_after);
-        let not_after = if used_as.is_ca() { ends.max() } else { ends.min() }?;
+        let certificates = read(path)?;
+        let not_after = match used_as {
+            CertificateUse::Ca => {
+                let chains = [peer_cert, dial_cert].into_iter().flatten().filter_map(read);
+                chains.filter_map(|chain| bundle_expiry(&certificates, &chain)).min()
+            }
+            _ if used_as.is_ca() => bundle_expiry(&certificates, &[]),
+            _ => {
+                let infos = certificates.iter().filter_map(|der| CertificateInfo::parse(der));
+                infos.map(|info| info.not_after).min()
+            }
+        }?;
         Some(CertificateExpiry { used_as, file: path.display().to_string(), not_after })
     };
     listed.into_iter().filter_map(expiry).collect()

@@ -239,6 +239,21 @@ async fn a_trusted_certificate_is_useless_without_its_key() {
     }
 }
 
+#[tokio::test]
+async fn a_bundle_expires_with_the_ca_of_the_server() {
+    let (ca, soon) = (Authority::new("ours"), unix_now() + 3600);
+    let server = server_of(&ca);
+    let expiry_with = async |other: String| {
+        let bundle = ca.pem_until("ours", soon) + &other;
+        fs::write(server.directory.path().join("ca.crt"), bundle).unwrap();
+        assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Loaded);
+        server.tls.credentials().expiries.iter().find(|it| it.used_as.is_ca()).unwrap().not_after
+    };
+    assert_eq!(expiry_with(Authority::new("next").pem()).await, soon);
+    assert_eq!(expiry_with(ca.issue("ana", Profile::Client).cert).await, soon);
+    assert_eq!(expiry_with(ca.pem_until("ours", soon + 1)).await, soon + 1);
+}
+
 #[test]
 fn the_configurable_cipher_suites_are_those_that_rustls_has_for_tls_1_2() {
     let provider = provider();
