@@ -7,6 +7,7 @@
 //! budget assumes the worst: a removal costs an unharmed voter, and a promotion happens at once.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use kvstore::service::{NumberedChange, member_number};
 use raft::node::{Configuration, Index, Learner, LearnerPlan, Member, Node, Term};
@@ -16,8 +17,7 @@ use wal::sim_disk::SimDisk;
 #[derive(Clone, Debug)]
 pub(super) struct Scar {
     pub(super) file: String,
-    pub(super) offset: u64,
-    pub(super) bytes: Vec<u8>,
+    pub(super) range: Range<u64>,
     pub(super) of: Part,
 }
 
@@ -31,12 +31,10 @@ pub(super) enum Part {
 }
 
 impl Scar {
-    /// Whether they are still there.
+    /// Returns whether any of the bytes is still damaged. A repair can be partial: an append
+    /// rewrites the last sector of the log from memory, but not the sectors before it.
     fn is_on(&self, disk: &SimDisk) -> bool {
-        let Some(contents) = disk.contents(&self.file) else { return false };
-        let begin = usize::try_from(self.offset).unwrap_or(usize::MAX);
-        let end = begin.saturating_add(self.bytes.len());
-        contents.get(begin..end) == Some(self.bytes.as_slice())
+        disk.is_damaged(&self.file, self.range.clone())
     }
 }
 
@@ -231,6 +229,15 @@ impl Budget {
     /// A member's log, which reached up to `last`, has lost its end.
     pub(super) fn lack(&mut self, member: Member, last: Index) {
         self.lacking.insert(member, last);
+    }
+
+    /// Forgets the damage inside a batch that was lost from the end of a member's log, because
+    /// those bytes are now free space.
+    pub(super) fn forget_damage(&mut self, member: Member, file: &str, lost: &Range<u64>) {
+        let is_inside = |range: &Range<u64>| lost.start <= range.start && range.end <= lost.end;
+        if let Some(scars) = self.damaged.get_mut(&member) {
+            scars.retain(|scar| scar.file != file || !is_inside(&scar.range));
+        }
     }
 
     /// A member has forgotten what it promised.

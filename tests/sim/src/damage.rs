@@ -141,7 +141,9 @@ impl World {
         let it = &self.servers[server];
         for LastBatch { stretch: (file, Range { start, end }), .. } in &batches[kept..] {
             let length = usize::try_from(end - start).unwrap_or_default();
-            it.disk.damage(file, *start, &vec![0; length]);
+            if it.disk.damage(file, *start, &vec![0; length]) {
+                self.budget.forget_damage(it.member(), file, &(*start..*end));
+            }
         }
         let (member, first) = (it.member(), batches[kept].first);
         self.budget.lack(member, last);
@@ -256,7 +258,8 @@ impl World {
         let has_changed = it.disk.damage(file, offset, bytes);
         if has_changed {
             let (member, life) = (it.member(), it.life);
-            let scar = Scar { file: file.to_string(), offset, bytes: bytes.to_vec(), of };
+            let range = offset..offset + bytes.len() as u64;
+            let scar = Scar { file: file.to_string(), range, of };
             self.budget.damage(member, vec![scar]);
             self.plan_in(SCRUB_EVERY, Happening::Scrub { server, life });
             let now = self.now();

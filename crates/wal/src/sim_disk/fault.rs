@@ -112,6 +112,10 @@ impl Faults {
         self.clear();
     }
 
+    pub(super) fn has_power(&self) -> bool {
+        !self.is_off
+    }
+
     pub(super) fn count(&self, kind: Option<OperationKind>) -> u64 {
         match kind {
             Some(kind) => self.counts.get(&kind).copied().unwrap_or(0),

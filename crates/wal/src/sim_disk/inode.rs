@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 
 use super::crash::{Fate, Pending, garbage};
 
@@ -10,6 +11,9 @@ use super::crash::{Fate, Pending, garbage};
 pub const SECTOR_BYTES: u64 = 512;
 
 type Sector = [u8; SECTOR_BYTES as usize];
+
+/// The original value of every byte that injected damage has changed, by offset.
+type Damaged = BTreeMap<u64, u8>;
 
 /// Whether the next successful sync will make a sector durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +26,8 @@ enum State {
 #[derive(Clone, Debug)]
 struct PendingSector {
     before: Sector,
+    /// The damage in `before`, which returns if the write is lost.
+    damaged: Damaged,
     state: State,
 }
 
@@ -32,6 +38,8 @@ pub(super) struct Inode {
     durable_len: u64,
     pending: BTreeMap<u64, PendingSector>,
     spoiled: BTreeSet<u64>,
+    /// The damage in `data`.
+    damaged: Damaged,
 }
 
 /// Copies as much as both hold.
@@ -79,13 +87,18 @@ impl Inode {
     }
 
     /// Remembers what the medium holds of the sectors of a stretch that is about to change.
+    /// The change replaces all damage in that range.
     fn touch(&mut self, begin: u64, end: u64) {
         for number in begin / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
             let before = self.sector(number);
-            let pending = PendingSector { before, state: State::Dirty };
+            let first = number.saturating_mul(SECTOR_BYTES);
+            let damaged = self.damaged.range(first..first.saturating_add(SECTOR_BYTES));
+            let damaged = damaged.map(|(offset, original)| (*offset, *original)).collect();
+            let pending = PendingSector { before, damaged, state: State::Dirty };
             self.pending.entry(number).or_insert(pending).state = State::Dirty;
             self.spoiled.remove(&number);
         }
+        self.damaged.retain(|offset, _| !(begin..end).contains(offset));
     }
 
     /// Fails if a part of a sector is to be written whose rest cannot be read.
@@ -130,6 +143,7 @@ impl Inode {
         for (number, sector) in pending {
             if sector.state == State::Abandoned {
                 self.put_sector(number, &sector.before);
+                self.damaged.extend(sector.damaged);
             } else {
                 self.pending.insert(number, sector);
             }
@@ -175,8 +189,12 @@ impl Inode {
                 _ => content = sector.before,
             }
             self.put_sector(number, &content);
+            if fate != Fate::Keep {
+                self.damaged.extend(sector.damaged);
+            }
         }
         self.data.resize(position(len), 0);
+        self.damaged.retain(|offset, _| *offset < len);
         self.durable_len = len;
     }
 
@@ -196,11 +214,26 @@ impl Inode {
         }
         match self.data.get_mut(position(offset)..position(end)) {
             Some(target) if target != bytes => {
+                for (offset, (old, new)) in (offset..).zip(target.iter().zip(bytes)) {
+                    let original = self.damaged.remove(&offset).unwrap_or(*old);
+                    if original != *new {
+                        self.damaged.insert(offset, original);
+                    }
+                }
                 target.copy_from_slice(bytes);
                 true
             }
             _ => false,
         }
+    }
+
+    /// Returns whether a byte in `range` is damaged, or was rewritten only in a sector that the
+    /// next sync will not make durable.
+    pub(super) fn is_damaged(&self, range: &Range<u64>, has_power: bool) -> bool {
+        let overlaps = |damaged: &Damaged| damaged.keys().any(|offset| range.contains(offset));
+        let is_at_risk = |sector: &&PendingSector| !has_power || sector.state == State::Abandoned;
+        overlaps(&self.damaged)
+            || self.pending.values().filter(is_at_risk).any(|sector| overlaps(&sector.damaged))
     }
 
     pub(super) fn spoil_sector(&mut self, number: u64) {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::crash::{Crash, Fate, Pending};
@@ -450,6 +451,11 @@ impl Medium {
 
     pub(super) fn damage(&mut self, path: &str, offset: u64, bytes: &[u8]) -> bool {
         self.find_inode_mut(path).is_some_and(|inode| inode.damage(offset, bytes))
+    }
+
+    pub(super) fn is_damaged(&self, path: &str, range: &Range<u64>) -> bool {
+        let inode = self.find(path).and_then(|(_, _, id)| self.inodes.get(&id));
+        inode.is_some_and(|inode| inode.is_damaged(range, self.faults.has_power()))
     }
 
     pub(super) fn destroy(&mut self, path: &str) -> bool {

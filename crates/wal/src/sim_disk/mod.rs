@@ -18,8 +18,11 @@ mod fault;
 mod inode;
 mod medium;
 mod random;
+#[cfg(test)]
+mod tests;
 
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::disk::{DIRECT_ALIGNMENT, Disk, File, Lock};
@@ -169,6 +172,14 @@ impl SimDisk {
     /// sectors are pending, or nothing would change.
     pub fn damage(&self, path: &str, offset: u64, bytes: &[u8]) -> bool {
         self.medium().damage(path, offset, bytes)
+    }
+
+    /// Returns whether any byte in `range` is still wrong because of [`damage`](Self::damage).
+    ///
+    /// A write repairs exactly the bytes that it covers, whatever their new values are. It counts
+    /// before it is synced, but not after its sync or the power has failed.
+    pub fn is_damaged(&self, path: &str, range: Range<u64>) -> bool {
+        self.medium().is_damaged(path, &range)
     }
 
     /// Removes a file behind everybody's back. False if there is no such file.
