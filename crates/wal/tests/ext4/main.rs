@@ -107,20 +107,28 @@ fn main() {
 fn power_cuts() -> Result<(), Failed> {
     let mut volume = Volume::make(96)?;
     let mut acknowledged = 0;
-    let mut torn = 0;
+    let (mut torn, mut overtaken) = (0, 0);
     for round in 0..rounds(50) {
         let mut writer = Writer::start(Command::new(writer::program()), &volume.path(), 100_000)?;
         let goal = acknowledged + 1 + vary(round, 700);
         acknowledged = writer.wait_for(goal)?;
         volume.cut_power()?;
-        acknowledged = acknowledged.max(writer.finish()?.acknowledged);
+        // The writer outlives this kind of power cut, and ext4 can report success for the one sync
+        // that is in flight during it. Every other acknowledgement counts.
+        let outcome = writer.finish()?;
         volume.mount_again()?;
-        let (last, ending) = check(&volume.path(), acknowledged)?;
+        let (last, ending) = check(&volume.path(), acknowledged.max(outcome.previous))?;
+        overtaken += u64::from(last < outcome.acknowledged);
         torn += u64::from(matches!(ending, LogEnd::Torn(_)));
         acknowledged = last;
     }
     let cuts = rounds(50);
     println!("tried {cuts} power cuts on ext4, {acknowledged} entries, {torn} torn ends");
+    println!("{overtaken} syncs succeeded although a cut had interrupted them");
+    // A log that acknowledges too early would lose its last batch in most rounds.
+    if overtaken > 1 + cuts / 3 {
+        return Err("too many of the last acknowledgements were lost".into());
+    }
     Ok(())
 }
 

@@ -77,6 +77,9 @@ impl Volume {
     /// Takes the space away behind the blocks of files that hold only zeros, as the unused part of
     /// a segment does. Writing back to them fails long after the write, as on a medium that dies.
     pub(crate) fn make_hollow(&self) -> Result<(), Failed> {
+        // A loop device reports a write as complete even if only its first pages had space. With
+        // one page in each request, a write fails as a whole.
+        fs::write(self.request_limit(), "4")?;
         run(Command::new("fallocate").arg("--dig-holes").arg(self.directory.path().join("image")))?;
         let mut filler = fs::File::create(self.directory.path().join("filler"))?;
         let filled = std::io::copy(&mut std::io::repeat(1), &mut filler);
@@ -84,6 +87,11 @@ impl Volume {
             true => Ok(()),
             false => Err("the tmpfs could not be filled".into()),
         }
+    }
+
+    /// The file with the size limit of the device's requests, in KiB.
+    fn request_limit(&self) -> String {
+        self.device.replace("/dev/", "/sys/block/") + "/queue/max_sectors_kb"
     }
 
     /// Puts all the promised space behind a hollow file system.
@@ -111,9 +119,10 @@ impl Volume {
         fs::File::create(&image)?.set_len(megabytes << 20)?;
         let options: &[&str] = if kind == "ext4" { &["-q", "-F", "-m", "0"] } else { &["-q"] };
         // A hollow journal would fail before any append does.
-        let journal = is_on_tmpfs.then_some("-O^has_journal");
-        run(Command::new(format!("mkfs.{kind}")).args(options).args(journal).arg(&image))?;
-        let device = run(Command::new("losetup").args(["-f", "--show"]).arg(&image))?;
+        let hollow = is_on_tmpfs.then_some(["-O^has_journal", "-b4096"]).into_iter().flatten();
+        run(Command::new(format!("mkfs.{kind}")).args(options).args(hollow).arg(&image))?;
+        let sectors = if is_on_tmpfs { "-b4096" } else { "-b512" };
+        let device = run(Command::new("losetup").args(["-f", "--show", sectors]).arg(&image))?;
         fs::create_dir(directory.path().join("mounted"))?;
         let mut volume = Volume { directory, kind, device, is_mounted: false, is_on_tmpfs };
         volume.mount()?;
@@ -172,6 +181,10 @@ impl Drop for Volume {
         if self.is_mounted && self.unmount().is_err() {
             // Whoever still has it open must not leave it behind in the tree.
             let _ = run(Command::new("umount").arg("-l").arg(self.root()));
+        }
+        if self.is_on_tmpfs {
+            // The limit would outlive this use of the device. Zero selects the default.
+            let _ = fs::write(self.request_limit(), "0");
         }
         let _ = run(Command::new("losetup").args(["-d", &self.device]));
         if self.is_on_tmpfs {

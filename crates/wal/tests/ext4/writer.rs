@@ -87,6 +87,8 @@ pub(crate) struct Writer {
 pub(crate) struct Outcome {
     /// The last index that it was told is durable.
     pub(crate) acknowledged: u64,
+    /// The index that was acknowledged before that one.
+    pub(crate) previous: u64,
     /// Why it ended; empty if it did all that it was asked to, or was killed.
     pub(crate) error: String,
     /// It, or the tracer that ends as it does, was ended by SIGKILL.
@@ -112,6 +114,7 @@ impl Writer {
             return Ok(false);
         }
         if let Some(index) = line.trim_end().strip_prefix("acknowledged ") {
+            self.outcome.previous = self.outcome.acknowledged;
             self.outcome.acknowledged = index.parse()?;
         }
         if let Some(error) = line.trim_end().strip_prefix("end ") {
@@ -120,13 +123,14 @@ impl Writer {
         Ok(true)
     }
 
-    /// Waits until an index is acknowledged.
+    /// Waits until an index is acknowledged, and returns the latest acknowledgement.
     pub(crate) fn wait_for(&mut self, index: u64) -> Result<u64, Failed> {
         while self.outcome.acknowledged < index {
             if !self.read()? {
                 return Err(format!("the writer ended: {}", self.outcome.error).into());
             }
         }
+        while !self.lines.buffer().is_empty() && self.read()? {}
         Ok(self.outcome.acknowledged)
     }
 
