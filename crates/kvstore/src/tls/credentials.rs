@@ -162,7 +162,7 @@ fn crl_problem(crl: &[u8], trusted: &[CertificateDer<'_>]) -> Option<String> {
 }
 
 /// When a bundle stops verifying `chain`, in seconds since the Unix epoch. If it has no issuer of
-/// that chain, the result is the expiry of its last CA, or else of its last certificate.
+/// that chain, the result is the expiry of its last certificate.
 #[must_use]
 pub fn bundle_expiry(bundle: &[CertificateDer<'_>], chain: &[CertificateDer<'_>]) -> Option<i64> {
     let end = |it: X509Certificate<'_>| it.validity().not_after.timestamp();
@@ -173,8 +173,7 @@ pub fn bundle_expiry(bundle: &[CertificateDer<'_>], chain: &[CertificateDer<'_>]
         })
     };
     let last_issuer = authorities(bundle).filter(is_issuer).map(end).max();
-    let last_ca = || authorities(bundle).map(end).max();
-    last_issuer.or_else(last_ca).or_else(|| parse_all(bundle).map(end).max())
+    last_issuer.or_else(|| parse_all(bundle).map(end).max())
 }
 
 fn parse_all<'a>(list: &'a [CertificateDer<'_>]) -> impl Iterator<Item = X509Certificate<'a>> {

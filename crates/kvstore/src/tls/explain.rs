@@ -175,9 +175,7 @@ impl fmt::Display for ChainError {
                 "has an unsupported critical extension; reissue it without that extension"
             }
             Fault::SameAsIssuer => "has the name and the key of its CA; issue it with a new key",
-            Fault::Malformed => {
-                "has a negative serial number, or a damaged or repeated extension; reissue it"
-            }
+            Fault::Malformed => "has a damaged or repeated extension; reissue it",
         };
         formatter.write_str(problem)
     }

@@ -42,10 +42,15 @@ impl Authority {
 
     /// The certificate of this CA with another end of validity, in PEM.
     pub(crate) fn pem_until(&self, name: &str, not_after: i64) -> String {
+        self.pem_between(name, 0, not_after)
+    }
+
+    pub(crate) fn pem_between(&self, name: &str, not_before: i64, not_after: i64) -> String {
+        let time = |it: i64| (UNIX_EPOCH + Duration::from_secs(it.try_into().unwrap())).into();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.not_after = (UNIX_EPOCH + Duration::from_secs(not_after.try_into().unwrap())).into();
+        (params.not_before, params.not_after) = (time(not_before), time(not_after));
         params.self_signed(self.0.key()).unwrap().pem()
     }
 

@@ -18,7 +18,8 @@ use super::paths::{Files, Paths, ProfilePaths, file_error};
 use super::peer_names::{PeerNames, PeerVerifier};
 use crate::config::{TlsProtocol, TlsVersion};
 use crate::tls::{
-    CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, bundle_expiry, provider,
+    CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, bundle_expiry,
+    issuer_valid_from, provider,
 };
 use crate::wire::tls::{CertificateExpiry, CertificateUse};
 
@@ -142,6 +143,8 @@ pub(crate) struct Credentials {
     pub(crate) dialer: Option<Dialer>,
     /// When the certificates expire.
     pub(crate) expiries: Vec<CertificateExpiry>,
+    /// From when each CA file can verify certificates, in seconds since the Unix epoch.
+    pub(super) trusted_from: i64,
     pub(crate) world_readable_keys: BTreeSet<PathBuf>,
     /// Why peers with the same CAs would reject this server's certificate.
     pub(crate) peer_problem: Option<rustls::Error>,
@@ -167,10 +170,14 @@ impl Credentials {
             http,
             dialer: dialer.transpose()?,
             expiries: expiries(paths, files),
+            trusted_from: trusted_from(paths, files).unwrap_or(i64::MIN),
             world_readable_keys: files.world_readable_keys.clone(),
             peer_problem: None,
         };
         credentials.peer_problem = credentials.verify_own().err();
+        if let Some(time) = credentials.peer_problem.as_ref().and_then(issuer_valid_from) {
+            credentials.trusted_from = credentials.trusted_from.max(time);
+        }
         Ok(credentials)
     }
 
@@ -207,6 +214,16 @@ impl Credentials {
         self.verify(Purpose::Peer, dialer.identity.chain())?;
         self.verify(Purpose::Dial, peer.identity.chain())
     }
+}
+
+/// The time from which every CA file has a certificate whose validity has begun.
+fn trusted_from(paths: &Paths, files: &Files) -> Option<i64> {
+    let bundles = [&paths.client, &paths.peer, &paths.dial, &paths.http].into_iter().flatten();
+    let start = |bundle: &ProfilePaths| {
+        let certificates = files.get(bundle.ca.as_ref()?).ok()?.certificates().ok()?;
+        certificates.iter().filter_map(|der| Some(CertificateInfo::parse(der)?.not_before)).min()
+    };
+    bundles.filter_map(start).max()
 }
 
 /// The expiry of each file of certificates. A chain ends with its first certificate that expires,

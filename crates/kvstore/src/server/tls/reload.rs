@@ -61,7 +61,8 @@ impl ServerTls {
     /// Loads the files if they have changed, or if that `is_requested`.
     pub(super) async fn reload(&self, is_requested: bool) -> io::Result<Outcome> {
         let files = self.read_files().await?;
-        if !is_requested && files == *self.files.borrow() {
+        let is_due = self.retry_at.get().is_some_and(|time| time <= unix_now());
+        if !is_requested && !is_due && files == *self.files.borrow() {
             return Ok(Outcome::Unchanged);
         }
         sleep(SETTLE_TIME).await;
@@ -77,6 +78,8 @@ impl ServerTls {
             (loaded.and_then(|loaded| reject_if_host_is_lost(loaded, &previous, &host)), files)
         };
         let (loaded, files) = self.lanes.reloads.spawn(load).await?;
+        self.retry_at.set(None);
+        let loaded = loaded.and_then(|loaded| self.postpone_if_early(loaded));
         self.files.replace(files);
         let failure = loaded.map(|loaded| self.credentials.replace(Arc::new(loaded))).err();
         let failure = failure.map(|error| {
@@ -84,6 +87,16 @@ impl ServerTls {
         });
         self.reload_error.replace(failure.clone());
         Ok(failure.map_or(Outcome::Loaded, Outcome::Failed))
+    }
+
+    /// Keeps the previous files until a new CA is valid, because it would reject everyone.
+    fn postpone_if_early(&self, loaded: Credentials) -> Result<Credentials, String> {
+        if loaded.trusted_from <= unix_now().max(self.credentials().trusted_from) {
+            return Ok(loaded);
+        }
+        self.retry_at.set(Some(loaded.trusted_from));
+        let time = utc_time(loaded.trusted_from);
+        Err(format!("the CA is not valid before {time}; the files will be loaded then"))
     }
 
     async fn read_files(&self) -> io::Result<Files> {

@@ -1,6 +1,6 @@
 //! The certificates, connections and handshake threads of a server.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -26,6 +26,8 @@ pub(in crate::server) struct ServerTls {
     pub(super) files: RefCell<Files>,
     /// Why that attempt failed.
     pub(super) reload_error: RefCell<Option<String>>,
+    /// When to load the same files again, if that attempt failed because a CA is not valid yet.
+    pub(super) retry_at: Cell<Option<i64>>,
     /// The host of this server's address, once it listens.
     pub(super) own_host: RefCell<String>,
     pub(super) sessions: Sessions,
@@ -79,6 +81,7 @@ impl ServerTls {
             credentials: RefCell::new(Arc::new(credentials)),
             files: RefCell::new(files),
             reload_error: RefCell::default(),
+            retry_at: Cell::default(),
             own_host: RefCell::default(),
             sessions: Sessions::default(),
             lanes: Lanes::new().map_err(ServeError::Runtime)?,

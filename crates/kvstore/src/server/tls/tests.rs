@@ -199,8 +199,12 @@ async fn an_expired_ca_blocks_a_reload_only_if_the_previous_one_is_valid() {
     let outcome = reload("ca.crt", bundle(unix_now() - 1)).await;
     assert!(matches!(&outcome, Outcome::Failed(text) if text.contains("expired")), "{outcome:?}");
 
-    let not_after = unix_now() + 3;
-    assert_eq!(reload("ca.crt", bundle(not_after)).await, Outcome::Loaded);
+    // On a slow machine the CA can expire before it is loaded.
+    let mut not_after = unix_now() + 2;
+    while reload("ca.crt", bundle(not_after)).await != Outcome::Loaded {
+        assert!(unix_now() > not_after, "a valid CA was not loaded");
+        not_after = unix_now() + 2;
+    }
     while unix_now() <= not_after {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
@@ -208,6 +212,49 @@ async fn an_expired_ca_blocks_a_reload_only_if_the_previous_one_is_valid() {
     let rejection = connect(&server, &ca, Some(&client)).await.2.err().unwrap();
     assert!(rejection.contains("\"CN=ours\", which expired"), "{rejection}");
     assert_eq!(reload("crl.pem", ca.revoke(&[&client])).await, Outcome::Loaded);
+}
+
+#[tokio::test]
+async fn a_ca_is_loaded_only_when_it_becomes_valid() {
+    let ca = Authority::new("ours");
+    let (server, client) = (server_of(&ca), ca.issue("ana", Profile::Client));
+    let reload = async |not_before: i64, other: &str| {
+        let bundle = ca.pem_between("ours", not_before, not_before + 3600) + other;
+        fs::write(server.directory.path().join("ca.crt"), bundle).unwrap();
+        server.tls.reload(false).await.unwrap()
+    };
+    for other in [String::new(), Authority::new("other").pem()] {
+        let outcome = reload(unix_now() + 3600, &other).await;
+        assert!(matches!(&outcome, Outcome::Failed(it) if it.contains("not valid before")));
+        assert!(connect(&server, &ca, Some(&client)).await.2.is_ok());
+        assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Unchanged);
+    }
+    let not_before = unix_now() + 2;
+    let mut outcome = reload(not_before, "").await;
+    while outcome != Outcome::Loaded {
+        let is_late = unix_now() >= not_before;
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        outcome = server.tls.reload(false).await.unwrap();
+        assert!(!is_late || outcome == Outcome::Loaded, "{outcome:?}");
+    }
+    assert!(connect(&server, &ca, Some(&client)).await.2.is_ok());
+}
+
+#[tokio::test]
+async fn an_expired_ca_does_not_block_the_removal_of_another() {
+    let (ca, removed) = (Authority::new("ours"), Authority::new("removed"));
+    let mut server = server_of(&ca);
+    let directory = server.directory.path().to_owned();
+    let kept = ca.pem_until("old", unix_now() - 1) + &ca.issue("ana", Profile::Client).cert;
+    fs::write(directory.join("clients.crt"), removed.pem() + &kept).unwrap();
+    let text = CONFIG.replace("client_ca = 'ca.crt'", "client_ca = 'clients.crt'");
+    let config = Config::parse(&directory.join("kv.toml"), &text).unwrap();
+    server.tls = ServerTls::load(config.tls().unwrap(), "s1").unwrap();
+    let client = removed.issue("eve", Profile::Client);
+    assert!(connect(&server, &ca, Some(&client)).await.2.is_ok());
+    fs::write(directory.join("clients.crt"), kept).unwrap();
+    assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Loaded);
+    assert!(connect(&server, &ca, Some(&client)).await.2.is_err());
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! The rules for the certificates of a chain whose signatures are valid. They are those of Go's
-//! `crypto/x509`, and therefore of etcd.
+//! `crypto/x509`, and therefore of etcd. Go's parser also refuses some malformed fields that do not
+//! affect trust, such as a negative serial number. Those are accepted here.
 //!
 //! webpki applies only some of them. It reduces a trusted certificate to its name, its key and its
 //! name constraints, and it ignores the key usage and the policies of intermediates.
@@ -79,9 +80,8 @@ pub(crate) fn check_certificate(
     let is_unreadable = |it: &X509Extension<'_>| {
         it.parsed_extension().error().is_some() && RESTRICTIONS.contains(&it.oid)
     };
-    let has_negative_serial = certificate.raw_serial().first().is_some_and(|byte| *byte >= 0x80);
     let has_duplicates = certificate.extensions_map().is_err();
-    if has_negative_serial || has_duplicates || extensions.iter().any(is_unreadable) {
+    if has_duplicates || extensions.iter().any(is_unreadable) {
         return Err(Fault::Malformed);
     }
     if extensions.iter().any(|it| it.critical && !may_be_critical(it.parsed_extension())) {
@@ -184,7 +184,7 @@ fn can_be_constrained(name: &GeneralName<'_>) -> bool {
     let is_label = |label: &str| !label.is_empty() && label.bytes().all(|it| it.is_ascii_graphic());
     let is_domain = |domain: &str| domain.split('.').all(is_label);
     match name {
-        GeneralName::DNSName(name) => is_domain(name),
+        GeneralName::DNSName(name) => name.is_empty() || is_domain(name),
         GeneralName::RFC822Name(address) => {
             address.split_once('@').is_some_and(|(user, host)| is_domain(user) && is_domain(host))
         }

@@ -57,7 +57,8 @@ impl Verifier {
         let (end_entity, leaf) = (EndEntityCert::try_from(der).map_err(convert)?, parse(der)?);
         check_certificate(&leaf, usage, seconds(now)).map_err(|fault| leaf_error(fault, now))?;
         if self.trusted.contains(der) {
-            return self.check_not_revoked(&leaf);
+            self.check_not_revoked(&leaf)?;
+            return intermediates.iter().try_for_each(|der| self.check_not_revoked(&parse(der)?));
         }
         self.find_chain(&end_entity, intermediates, usage, now)
     }
@@ -208,13 +209,17 @@ impl ClientCertVerifier for Verifier {
 /// Whether a chain is rejected only until one of its certificates becomes valid.
 #[must_use]
 pub fn is_not_valid_yet(error: &Error) -> bool {
-    match error {
-        Error::InvalidCertificate(CertificateError::NotValidYetContext { .. }) => true,
-        Error::InvalidCertificate(CertificateError::Other(other)) => matches!(
-            other.0.downcast_ref(),
-            Some(ChainError { fault: Fault::NotValidYet { .. }, .. })
-        ),
-        _ => false,
+    matches!(error, Error::InvalidCertificate(CertificateError::NotValidYetContext { .. }))
+        || issuer_valid_from(error).is_some()
+}
+
+/// When the issuer becomes valid for which a chain is rejected, in seconds since the Unix epoch.
+#[must_use]
+pub fn issuer_valid_from(error: &Error) -> Option<i64> {
+    let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return None };
+    match other.0.downcast_ref::<ChainError>()?.fault {
+        Fault::NotValidYet { not_before } => Some(not_before),
+        _ => None,
     }
 }
 

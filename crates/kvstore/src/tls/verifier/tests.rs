@@ -300,15 +300,48 @@ fn name_constraints_apply() {
 }
 
 #[test]
+fn an_empty_host_name_violates_no_constraint_on_addresses() {
+    let root = ca("ca", None, |it| {
+        permit(it, GeneralSubtree::IpAddress("10.0.0.0/8".parse().unwrap()));
+    });
+    let ana = leaf("ana", Some(&root), |it| {
+        it.subject_alt_names.push(SanType::DnsName("".try_into().unwrap()));
+    });
+    accepts(&[&root], &[&ana]);
+}
+
+const POLICIES: &[u64] = &[2, 5, 29, 32];
+const FIRST: Edit = |it| add(it, POLICIES, b"\x30\x06\x30\x04\x06\x02\x2a\x01");
+const REQUIRES_FIRST: Edit = |it| {
+    FIRST(it);
+    add(it, &[2, 5, 29, 36], b"\x30\x03\x80\x01\x00");
+};
+
+#[test]
+fn a_required_policy_is_not_met_by_a_mapping_or_an_inhibited_wildcard() {
+    let any: Edit = |it| add(it, POLICIES, b"\x30\x08\x30\x06\x06\x04\x55\x1d\x20\x00");
+    let inhibits: Edit = |it| {
+        REQUIRES_FIRST(it);
+        add(it, &[2, 5, 29, 54], b"\x02\x01\x00");
+    };
+    let maps: Edit = |it| {
+        REQUIRES_FIRST(it);
+        add(it, &[2, 5, 29, 33], b"\x30\x0a\x30\x08\x06\x02\x2a\x01\x06\x02\x2a\x02");
+    };
+    let (root, policy) = (ca("ca", None, UNCHANGED), Some("policy"));
+    for (issuer, own, cause) in
+        [(REQUIRES_FIRST, any, None), (inhibits, any, policy), (maps, FIRST, policy)]
+    {
+        let middle = ca("middle", Some(&root), issuer);
+        expect_each(&[&root], &[&leaf("ana", Some(&middle), own), &middle], [cause; 2]);
+    }
+}
+
+#[test]
 fn an_intermediate_can_require_a_policy() {
-    const POLICIES: &[u64] = &[2, 5, 29, 32];
-    const FIRST: Edit = |it| add(it, POLICIES, b"\x30\x06\x30\x04\x06\x02\x2a\x01");
     const SECOND: Edit = |it| add(it, POLICIES, b"\x30\x06\x30\x04\x06\x02\x2a\x02");
     let root = ca("ca", None, FIRST);
-    let middle = ca("middle", Some(&root), |it| {
-        FIRST(it);
-        add(it, &[2, 5, 29, 36], b"\x30\x03\x80\x01\x00");
-    });
+    let middle = ca("middle", Some(&root), REQUIRES_FIRST);
     for (edit, cause) in [(FIRST, None), (SECOND, Some("policy")), (UNCHANGED, Some("policy"))] {
         expect_each(&[&root], &[&leaf("ana", Some(&middle), edit), &middle], [cause; 2]);
     }
@@ -363,6 +396,8 @@ fn a_trusted_certificate_can_be_revoked() {
     let trust = Trust::new(&file(&[&root, &middle]), Some(&root.revoke(&middle))).unwrap();
     let bob = leaf("bob", Some(&middle), UNCHANGED);
     assert_causes(verify(&trust, &[&bob], YEAR), [Some("revoked"); 2]);
+    let trust = Trust::new(&file(&[&root, &bob]), Some(&root.revoke(&middle))).unwrap();
+    assert_causes(verify(&trust, &[&bob, &middle], YEAR), [Some("revoked"); 2]);
 }
 
 #[test]
