@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Runs stages, and reports the result, the time and the counts of each. `stages.sh` provides the
-# function `stage NAME`.
+# functions `stage NAME` and `time_limit NAME`.
 
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
 LOGS=$CARGO_TARGET_DIR/ci/logs
@@ -19,27 +19,36 @@ skip() {
     exit "$SKIPPED"
 }
 
+clean_up() {
+    local job
+    for job in $(jobs -p); do kill -- "-$job" 2>/dev/null || true; done
+    rm -f "$results" "$scheduled"
+}
+
 begin_run() {
     mkdir -p "$LOGS"
-    results=$(mktemp)
+    results=$(mktemp) scheduled=$(mktemp)
     # The directory that has the result of each stage that passed, if this run can be resumed.
     passed=
     # Each stage or group of stages is a process group, so that an interrupted run leaves nothing.
     set -m
-    trap 'for job in $(jobs -p); do kill -- "-$job" 2>/dev/null || true; done; rm -f "$results"' EXIT
+    trap clean_up EXIT
     trap 'exit 130' INT TERM HUP
 }
 
-# enable_resuming SEED: later stages are not repeated once they have passed for these files.
-enable_resuming() {
-    local files
-    files=$({
-        echo "$1"
+# Prints a hash of everything that decides the result of a stage.
+fingerprint() {
+    {
+        env | grep -E '^(CI_SEED|CI_FUZZ_SECONDS|KVCTL_BIN)=' | sort
         git rev-parse 'HEAD^{tree}'
         git diff --binary HEAD
         git ls-files --others --exclude-standard | git hash-object --stdin-paths
-    } | sha256sum)
-    passed=$CARGO_TARGET_DIR/ci/passed/${files:0:12}
+    } | sha256sum | cut -c 1-12
+}
+
+# From now on, a stage that has passed with the same fingerprint is not repeated.
+enable_resuming() {
+    passed=$CARGO_TARGET_DIR/ci/passed/$(fingerprint)
     mkdir -p "$passed"
 }
 
@@ -66,20 +75,20 @@ counts() {
 
 # run_stage NAME: runs a stage and records its result. Its output is shown only if it fails.
 run_stage() {
-    local name=$1 log=$LOGS/$1.log start=$SECONDS code result note
+    local name=$1 log=$LOGS/$1.log start=$SECONDS code=0 result note
     if [ -n "$passed" ] && [ -f "$passed/$name" ]; then
         sed 's/$/ (earlier run)/' "$passed/$name" | tee -a "$results"
         return
     fi
     printf '%-5s %-28s at %s\n' start "$name" "$(date +%H:%M:%S)"
-    # Bash would ignore `set -e` inside the stage if this were part of a condition.
-    set +e
-    (
-        set -e
-        stage "$name"
-    ) >"$log" 2>&1 </dev/null
-    code=$?
-    set -e
+    : >"$log"
+    # `timeout` ends all processes of the stage, after the limit or when it gets a signal itself.
+    # shellcheck disable=SC2016 # The new shell expands the argument.
+    timeout --verbose --kill-after=30 "$(time_limit "$name")" bash -euo pipefail -c \
+        '. .ci/runner.sh; . .ci/stages.sh; stage "$1"' stage "$name" >>"$log" 2>&1 </dev/null &
+    trap 'kill $!; exit 143' TERM
+    wait $! || code=$?
+    trap - TERM
     case $code in
     0) result=pass note=$(counts "$log") ;;
     "$SKIPPED") result=SKIP note=$(tail -n 1 "$log") ;;
@@ -87,17 +96,22 @@ run_stage() {
     esac
     result=$(printf '%-5s %-28s %5d s  %s' "$result" "$name" $((SECONDS - start)) "$note")
     echo "$result" | tee -a "$results"
-    if [ -n "$passed" ] && [ "$code" = 0 ]; then echo "$result" >"$passed/$name"; fi
+    # A file may have been edited during the run.
+    if [ -n "$passed" ] && [ "$code" = 0 ] && [ "$(fingerprint)" = "${passed##*/}" ]; then
+        echo "$result" >"$passed/$name"
+    fi
 }
 
 # run_stages NAME...: runs stages one after another. A failure does not stop the later ones.
 run_stages() {
+    printf '%s\n' "$@" >>"$scheduled"
     (for name in "$@"; do run_stage "$name"; done) &
     wait $!
 }
 
 # start_in_background NAME...: the same at the lowest priority, until `wait_for_background`.
 start_in_background() {
+    printf '%s\n' "$@" >>"$scheduled"
     (
         renice -n 19 "$BASHPID" >/dev/null
         for name in "$@"; do run_stage "$name"; done
@@ -114,8 +128,9 @@ wait_for_background() {
 # run_in_parallel NAME...: runs one stage per core.
 run_in_parallel() {
     local name
+    printf '%s\n' "$@" >>"$scheduled"
     for name in "$@"; do
-        while (($(jobs -pr | wc -l) >= $(nproc))); do wait -n; done
+        while (($(jobs -pr | wc -l) >= $(nproc))); do wait -n || true; done
         run_stage "$name" &
     done
     wait
@@ -128,7 +143,11 @@ require_success() {
 
 # Prints all results and exits. A release is not checked as long as one of its stages is skipped.
 end_run() {
-    local failed skipped
+    local name failed skipped
+    while read -r name; do
+        grep -qE "^[A-Za-z]+ +$name " "$results" ||
+            printf '%-5s %-28s ended without a result\n' FAIL "$name" >>"$results"
+    done <"$scheduled"
     failed=$(grep -c '^FAIL' "$results" || true)
     skipped=$(grep -c '^SKIP' "$results" || true)
     printf '\n== summary\n'

@@ -7,10 +7,10 @@ RELEASES=(3e2dbf6c 2da1591 45441be)
 SEED_STAGES=(seeds-{1..10})
 
 # Only the seeds depend on the commit, so that successive commits explore different cases.
-SEED=${CI_SEED:-$(git rev-parse HEAD)}
-PROPTEST_RNG_SEED=$(cksum <<<"$SEED" | cut -d ' ' -f 1)
+CI_SEED=${CI_SEED:-$(git rev-parse HEAD)}
+PROPTEST_RNG_SEED=$(cksum <<<"$CI_SEED" | cut -d ' ' -f 1)
 # Most tests wait for servers, so more than one runs per core.
-export PROPTEST_RNG_SEED RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((3 * $(nproc)))}
+export CI_SEED PROPTEST_RNG_SEED RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((3 * $(nproc)))}
 unset PLANTED_BUG KVCTL_IO_THREADS
 DEBUG=$CARGO_TARGET_DIR/debug
 
@@ -40,6 +40,9 @@ stage() {
     fi
 }
 
+# A stage that hangs must not hold up the others for ever.
+time_limit() { if [ "$1" = bugs ]; then echo 6h; else echo 1h; fi; }
+
 has() { command -v "$1" >/dev/null; }
 
 # install_packages PACKAGE...: installs the Debian packages that are missing, if it may.
@@ -60,19 +63,19 @@ require_release() {
 cargo_test() { cargo test --workspace --locked "$@"; }
 build_programs() { cargo build --workspace --locked --bins --tests; }
 
-# Without --foreground, timeout would leave the process group that an interrupted run ends.
-within() { timeout --foreground "$@"; }
+# Copies the output of a program, and marks its last line as the counts of the stage.
+count_last_line() { tee -a /dev/stderr | tail -n 1 | sed 's/^/count: /'; }
 
 # Installs the system packages of the other stages.
 stage_tools() {
     install_packages strace valgrind btrfs-progs xfsprogs etcd-server faketime shellcheck chromium \
-        iproute2 curl openssl
+        iproute2 curl openssl python3-venv
 }
 
 # Installs the system packages of the release tier.
 stage_tools_release() {
     install_packages buildah debootstrap dpkg-dev jq lintian postgresql procps prometheus \
-        protobuf-compiler python3-venv systemd-container
+        protobuf-compiler systemd-container
 }
 
 # Checks the formatting of the Rust code.
@@ -120,7 +123,7 @@ stage_demo() {
     for threads in 0 2; do
         output=$(printf '%s\n' 'set ana 4' 'get ana' 'set d 8' 'get d' show '.kill leader' \
             'set after 1' 'get after' .status |
-            KVCTL_IO_THREADS=$threads within 120 "$DEBUG/kvctl-under-test" demo)
+            KVCTL_IO_THREADS=$threads "$DEBUG/kvctl-under-test" demo)
         printf '%s\n' "$output"
         for expected in '4' 'd set to 8' '8' '1'; do
             grep -qxF "$expected" <<<"$output" ||
@@ -148,10 +151,10 @@ stage_instructions() {
 }
 
 # Simulates 50 seeds.
-stage_sim_quick() { cargo run --profile sim --locked -p sim -- --seeds 50 --by "$SEED"; }
+stage_sim_quick() { cargo run --profile sim --locked -p sim -- --seeds 50 --by "$CI_SEED"; }
 
 # The simulator and the model checker are built once, from a copy of the sources in which each
-# injected bug is behind a switch. With all switches off, `determinism` shows that it is the product.
+# injected bug is behind a switch. `determinism` checks that it behaves like the normal build.
 SEARCHES=$CARGO_TARGET_DIR/bugs/target/sim
 
 # Builds the simulator and the model checker with all injected bugs switched off.
@@ -163,22 +166,23 @@ stage_sim_build() {
 # Simulates 250 seeds.
 stage_sim() {
     stage_sim_build
-    within 3600 "$SEARCHES/sim" --seeds 250 --by "$SEED"
+    "$SEARCHES/sim" --seeds 250 --by "$CI_SEED"
 }
 
 # Checks every schedule of a small cluster.
 stage_model_checker() {
     stage_sim_build
-    within 3600 "$SEARCHES/model-checker"
+    "$SEARCHES/model-checker"
 }
 
 # Checks that a seed gives the same run every time, in every build.
 stage_determinism() {
     local optimized debug
     stage_sim_build
-    within 1800 "$SEARCHES/sim" --twice --seeds 30
-    optimized=$(within 1800 "$SEARCHES/sim" --twice --seeds 4 2>&1 >/dev/null)
-    debug=$(within 1800 "$DEBUG/sim" --twice --seeds 4 2>&1 >/dev/null)
+    "$SEARCHES/sim" --twice --seeds 30
+    # Each prints a digest of all events on its standard error.
+    optimized=$("$SEARCHES/sim" --twice --seeds 4 2>&1 >/dev/null) || die "$optimized" "see above"
+    debug=$("$DEBUG/sim" --twice --seeds 4 2>&1 >/dev/null) || die "$debug" "see above"
     printf 'optimized: %s\ndebug:     %s\n' "$optimized" "$debug"
     [ "$optimized" = "$debug" ] ||
         die "the same seeds give other runs without optimization" "compare the two lines above"
@@ -187,7 +191,7 @@ stage_determinism() {
 # run_bugs ARGUMENT...: the limit is generous because a rare bug can need many seeds.
 run_bugs() {
     build_programs
-    "$DEBUG/bugs" --by "$SEED" --patience 240 "$@" | sed '$s/^/count: /'
+    "$DEBUG/bugs" --by "$CI_SEED" --patience 240 "$@" | count_last_line
 }
 
 # Checks that the simulator detects two injected bugs: the canary, and one that the seed selects.
@@ -197,7 +201,7 @@ stage_canary() { run_bugs canary --searches --some 1; }
 stage_bugs() { run_bugs; }
 
 run_seeds() {
-    cargo run --profile sim --locked -p sim -- --seeds 1000 --by "$SEED part $1"
+    cargo run --profile sim --locked -p sim -- --seeds 1000 --by "$CI_SEED part $1"
 }
 
 # Compares the Rust API with the newest release.
@@ -214,7 +218,7 @@ stage_upgrade() { run_upgrade "${RELEASES[0]}"; }
 run_upgrade() {
     require_release "$1"
     build_programs
-    "$DEBUG/compat" upgrade "$1" --to "$DEBUG/kvctl-under-test" | sed '$s/^/count: /'
+    "$DEBUG/compat" upgrade "$1" --to "$DEBUG/kvctl-under-test" | count_last_line
 }
 
 run_interop() { tests/interop/run "$1"; }
@@ -231,7 +235,7 @@ run_fuzz() {
         -- -max_len=4096 -max_total_time="${CI_FUZZ_SECONDS:-120}"
 }
 
-# Tests the example service and type-checks the comparisons, which are workspaces of their own.
+# Tests examples/web-service and type-checks benches/peers, which are workspaces of their own.
 stage_examples() {
     cargo test --locked --manifest-path examples/web-service/Cargo.toml
     cargo check --locked --manifest-path benches/peers/Cargo.toml
