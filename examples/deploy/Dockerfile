@@ -5,7 +5,7 @@
 FROM docker.io/library/rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked --bin kvctl \
+RUN cargo build --release --locked --bin kvctl \
     && install -D --strip target/release/kvctl /out/kvctl
 
 FROM docker.io/library/debian:bookworm-slim

@@ -6,11 +6,10 @@
 
 use std::fs;
 use std::net::SocketAddrV4;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use verify::cluster::{Cluster, eventually, free_addresses};
+use verify::cluster::{Cluster, clean_command, eventually, free_addresses, run};
 use verify::mount::cannot_mount;
 use verify::trials::{Trial, trial};
 
@@ -64,8 +63,10 @@ fn with_hosts(directory: &Path, hosts: &Path) -> String {
         hosts.display()
     );
     let program = directory.join("kvctl");
-    fs::write(&program, script).expect("a program can be written");
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("it can be run");
+    // If this process wrote the script, a child of another test could inherit the open file, and
+    // the script could not be executed.
+    let write = ["-c", "cat >\"$0\" && chmod +x \"$0\"", program.to_str().expect("it is UTF-8")];
+    run(clean_command("sh"), &write, script.as_bytes()).expect_code(0);
     program.display().to_string()
 }
 

@@ -1,5 +1,5 @@
 //! Compares the store with the model under limits that are smaller than any in the simulator.
-//! [`StoreModel`] believes the store about sessions, so this test predicts their refusals itself.
+//! [`StoreModel`] does not model the limits of sessions, so this test predicts those refusals.
 
 use kvstore::store::command::Command;
 use kvstore::store::{

@@ -18,7 +18,7 @@ use model_checker::{Disk, Finding, Patience, Scope, explore_until};
 /// Every schedule of a small cluster: all orders, losses and repetitions of messages, all timeouts,
 /// crashes and moments at which the disk is done, within the limits given.
 #[derive(Parser)]
-#[command(name = "explore", version)]
+#[command(name = "model-checker", version)]
 struct Arguments {
     /// Servers.
     #[arg(long, default_value_t = 3)]

@@ -130,5 +130,5 @@ fn every_golden_script_is_run() {
 
 #[test]
 fn every_suite_is_run() {
-    assert_eq!(tidy::suites_that_are_not_run(&tidy::repository().join("tests")), []);
+    assert_eq!(tidy::suites_that_are_not_run(&tidy::text_files(&[".rs", "Cargo.toml"])), []);
 }

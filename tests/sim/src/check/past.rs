@@ -19,8 +19,6 @@ use model::{ALL_KEYS, Bounds, Change, StoreModel};
 const UNCHANGED: &str = "the past does not change";
 const COMPACTED: &str = "compacted only if it is";
 
-/// Every key of the store.
-
 /// A read at a pinned revision, with what its pages have given so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Query {
