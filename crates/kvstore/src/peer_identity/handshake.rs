@@ -11,7 +11,7 @@ use crate::store::FeatureLevel;
 use crate::wire::PROTOCOL_VERSION_FORWARDING;
 use crate::wire::frame::{Frame, Kind, Message};
 use crate::wire::handshake::{
-    Hello, PeerHello, Refused, RefusedReason, Role, VersionRange, Welcome,
+    Hello, PeerHello, Refused, RefusedReason, Role, VersionRange, Welcome, level_of_version,
 };
 use crate::wire::peer::Recipient;
 
@@ -43,7 +43,8 @@ impl PeerSession {
     pub fn new(member: Member, epoch: DirEpoch, cluster: Option<[u8; 16]>) -> Self {
         let (is_verified, is_recorded_as_member) = (Cell::new(false), Cell::new(false));
         let failed_address = RefCell::default();
-        let level = FeatureLevel::SUPPORTED;
+        // `check_level` replaces this. A level above 3 must always come from a handshake.
+        let level = FeatureLevel::ETCD;
         Self {
             member,
             epoch,
@@ -260,7 +261,9 @@ impl LocalServer<'_> {
             accepts_forwarding: welcome.version >= PROTOCOL_VERSION_FORWARDING,
             ..PeerSession::new(member, welcome.epoch.into(), welcome.cluster_id)
         };
-        self.check_level(session, welcome.level).map_err(|error| error.to_string())
+        // The commands of a level cannot be sent with a protocol version that predates it.
+        let level = welcome.level.min(level_of_version(welcome.version));
+        self.check_level(session, level).map_err(|error| error.to_string())
     }
 
     /// Notes in a session which level its peer can apply.

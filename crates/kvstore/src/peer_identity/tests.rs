@@ -9,7 +9,8 @@ use raft::storage::{BootId, DataDir, DirEpoch, EpochCheck};
 use wal::sim_disk::SimDisk;
 
 use super::*;
-use crate::wire::handshake::Timing;
+use crate::store::FeatureLevel;
+use crate::wire::handshake::{Timing, Welcome};
 use crate::wire::peer::{PeerMessage, Recipient};
 
 const CLUSTER: Option<[u8; 16]> = Some([7; 16]);
@@ -50,7 +51,7 @@ fn local(node: Option<&Node>) -> LocalServer<'_> {
         initial_servers: &[],
         join_targets: &[],
         timing: TIMING,
-        level: crate::store::FeatureLevel::BASE,
+        level: FeatureLevel::BASE,
         is_reported_rolled_back: false,
     }
 }
@@ -256,4 +257,20 @@ fn a_replaced_incarnation_does_not_hide_its_successor_from_a_joiner() {
     let mut known_peers = KnownPeers::default();
     known_peers.learn_address(replaced, &members(&[replaced]));
     assert!(known_peers.peers(&local).contains(&successor));
+}
+
+#[test]
+fn a_peer_with_protocol_version_5_never_has_a_level_above_3() {
+    let s2 = member(2, 1);
+    let node = node(&[member(1, 1), s2]);
+    let (local, mut s1) = (local(Some(&node)), S1::new());
+    let welcome = LocalServer { me: s2, ..local }.welcome(5);
+    assert_eq!([welcome.level, session(s2).level], [FeatureLevel(3); 2]);
+    for level in [3, 4].map(FeatureLevel) {
+        let welcome = Welcome { level, ..welcome.clone() };
+        s1.dial(&local, &local.check_welcome(Some(s2.id), "s2:1", &welcome).unwrap());
+        let below = |level| s1.known_peers.members_below(&node, FeatureLevel(level));
+        assert_eq!(below(3).count(), 0);
+        assert_eq!(below(4).collect::<Vec<_>>(), [(s2, Some(FeatureLevel(3)))]);
+    }
 }

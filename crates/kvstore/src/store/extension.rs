@@ -5,8 +5,9 @@
 //! u8 version (3) | Option<SessionTag> | Extension          the last two in postcard
 //! ```
 //!
-//! Add a new command as a variant at the end, and never change the fields of an existing variant.
-//! A program rejects an unknown variant and trailing bytes, so it cannot misread a newer log.
+//! The commands of level 3 are released. Add a new command as a variant at the end, with a higher
+//! level, and never change the fields of an existing variant. A program rejects an unknown variant
+//! and trailing bytes, so it cannot misread a newer log.
 
 use std::fmt;
 
@@ -53,7 +54,15 @@ impl Extension {
 
     /// The lowest feature level at which the store executes this command.
     pub fn level(&self) -> FeatureLevel {
-        FeatureLevel::ETCD
+        // There is no wildcard, because a released server of level 3 cannot apply a new variant.
+        match self {
+            Extension::CheckpointLeases(_)
+            | Extension::Txn(_)
+            | Extension::Compact(_)
+            | Extension::SetClientUrls(..)
+            | Extension::Auth(_)
+            | Extension::SetAttributes(..) => FeatureLevel::ETCD,
+        }
     }
 
     /// Whether only a leader proposes it, on its own initiative.

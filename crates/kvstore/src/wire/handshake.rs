@@ -4,8 +4,8 @@
 //! The first bytes of these three messages are the same in every version of the protocol, so that
 //! two builds that share no version can still tell each other so.
 
-use super::PROTOCOL_VERSION_LEVELS;
 use super::frame::{Kind, Message};
+use super::{PROTOCOL_VERSION_FORWARDING, PROTOCOL_VERSION_LEVELS};
 use crate::store::FeatureLevel;
 use crate::store::codec::{self, DecodeError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -160,10 +160,13 @@ pub struct Welcome {
 /// The highest level that a program may have which speaks no later version than this.
 pub fn level_of_version(version: u16) -> FeatureLevel {
     // A hello has no field for the level, because released servers reject trailing bytes. Each
-    // version therefore keeps its level, and a higher level needs a new version.
+    // version therefore keeps its level, and a higher level needs a new version. No arm may use
+    // `PROTOCOL_VERSION_MAX` or `FeatureLevel::SUPPORTED`, whose values change with later releases.
     match version {
         ..PROTOCOL_VERSION_LEVELS => FeatureLevel::BASE,
         PROTOCOL_VERSION_LEVELS => FeatureLevel::LEASES,
+        PROTOCOL_VERSION_FORWARDING => FeatureLevel::ETCD,
+        // A version that this build does not know has at least the level of the previous one.
         _ => FeatureLevel::ETCD,
     }
 }

@@ -41,9 +41,8 @@
 //!  16 attributes   like 11 with name and peer scheme     instead of 11, if there is no short form
 //! ```
 //!
-//! Add new state to version 4 as a new kind of record. While that state is empty, write no record
-//! and leave it out of the digest. Earlier snapshots then stay valid, and an earlier program
-//! rejects the unknown kind.
+//! Versions 1 to 4 are released. A new kind of record needs a new version and a new feature level,
+//! because released servers reject a snapshot with an unknown kind.
 
 mod history;
 mod import;

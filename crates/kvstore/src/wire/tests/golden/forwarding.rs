@@ -14,7 +14,6 @@ use crate::store::{
     Action, Extension, FeatureLevel, MemberAttributes, MemberKey, Store, StoreLimits, UrlList,
     codec,
 };
-use crate::wire::handshake::level_of_version;
 use crate::wire::lease::{LeasePage, LeaseSubject};
 use crate::wire::peer::Recipient;
 use crate::wire::{Frame, forward, frame};
@@ -116,15 +115,16 @@ pub(super) fn add(golden: &mut Golden) {
     for (name, kind) in kinds {
         golden.add(format!("forward/error/{name}"), &postcard(&kind));
     }
+    let errors = units!(MemberError {
+        "not-found" NotFound, "address-in-use" AddressInUse, "not-learner" NotLearner,
+        "learner-not-ready" LearnerNotReady, "last-voter" LastVoter, "quorum-at-risk" QuorumAtRisk,
+    });
+    for (name, error) in errors {
+        golden.add(format!("forward/error/member/{name}"), &postcard(&error));
+    }
     for (name, effect) in units!(Effect { "not-applied" NotApplied, "unknown" Unknown, }) {
         golden.add(format!("forward/effect/{name}"), &postcard(&effect));
     }
-}
-
-#[test]
-fn released_protocol_versions_keep_their_feature_levels() {
-    assert_eq!([3, 4, 5].map(level_of_version), [0, 2, 3].map(FeatureLevel));
-    assert_eq!(level_of_version(crate::wire::PROTOCOL_VERSION_MAX), FeatureLevel::SUPPORTED);
 }
 
 proptest! {

@@ -1,8 +1,9 @@
 //! The first frame in each direction.
 
 use super::{Golden, every};
+use crate::store::FeatureLevel;
 use crate::wire::frame::Message;
-use crate::wire::handshake::{Epoch, Timing, VersionRange};
+use crate::wire::handshake::{Epoch, Timing, VersionRange, level_of_version};
 use crate::wire::tests::encoded;
 use crate::wire::{Answer, ClusterClaim, Hello, PeerHello, Refused, RefusedReason, Role, Welcome};
 
@@ -28,7 +29,7 @@ fn peer(cluster_id: Option<[u8; 16]>, to_incarnation: Option<u64>) -> PeerHello 
 fn welcome(cluster_id: Option<[u8; 16]>) -> Welcome {
     Welcome {
         version: 3,
-        level: crate::store::FeatureLevel::BASE,
+        level: FeatureLevel::BASE,
         node: "s1".to_owned(),
         cluster: "demo".to_owned(),
         cluster_id,
@@ -75,6 +76,25 @@ pub(super) fn add(golden: &mut Golden) {
         };
         golden.add_frame(name, &bytes, &answer, |it| Answer::decode(it.kind, &it.body));
     }
+}
+
+/// The handshakes of the second and third release, whose welcomes contain a feature level.
+pub(super) fn add_with_levels(golden: &mut Golden) {
+    for version in [4, 5] {
+        let versions = VersionRange { min: 3, max: version };
+        let hello = Hello { versions, role: Role::Peer(peer(None, None)) };
+        let name = format!("version-{version}/hello");
+        golden.add_frame(name, &encoded(0, &hello), &hello, |it| Hello::decode_body(&it.body));
+        let welcome = Welcome { version, level: level_of_version(version), ..welcome(None) };
+        let (name, bytes) = (format!("version-{version}/welcome"), encoded(0, &welcome));
+        golden.add_frame(name, &bytes, &welcome, |it| Welcome::decode_body(&it.body));
+    }
+}
+
+#[test]
+fn released_protocol_versions_keep_their_feature_levels() {
+    assert_eq!([3, 4, 5].map(level_of_version), [0, 2, 3].map(FeatureLevel));
+    assert_eq!(level_of_version(crate::wire::PROTOCOL_VERSION_MAX), FeatureLevel::SUPPORTED);
 }
 
 fn reasons() -> Vec<(&'static str, RefusedReason)> {

@@ -261,7 +261,9 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
             "set-attributes" Extension::SetAttributes(..) => super::forwarding::set_attributes(),
         });
         for (name, command) in commands {
-            golden.add(format!("level-{level}/command/{name}"), &command.to_bytes(None));
+            // The name contains the level, so the level of a released command cannot change.
+            golden
+                .add(format!("level-{}/command/{name}", command.level()), &command.to_bytes(None));
             if matches!(command, Extension::CheckpointLeases(_)) {
                 store.apply(store.applied() + 1, &command.to_bytes(None)).unwrap();
             }
@@ -282,4 +284,14 @@ pub(super) fn add(golden: &mut Golden) {
     state(golden, FeatureLevel::LEASES);
     state(golden, FeatureLevel::ETCD);
     super::nested::add_snapshot(golden);
+}
+
+#[test]
+fn a_snapshot_preserves_every_supported_feature_level() {
+    for level in (1..=FeatureLevel::SUPPORTED.0).map(FeatureLevel) {
+        let (mut store, mut state) = (Store::new(StoreLimits::default()), Vec::new());
+        store.apply(1, &Action::RaiseLevel(level).to_bytes(None)).unwrap();
+        <Store as StateMachine>::write(store, &mut state).unwrap();
+        assert_eq!(<Store as StateMachine>::restore(&mut &state[..]).unwrap().level(), level);
+    }
 }

@@ -2,10 +2,13 @@
 //! changes its place, or a new one comes before others, both ends of a test go on understanding
 //! each other, since both were built from the same sources; old programs hear garbage.
 //!
-//! `released.txt` has a line for each message. What is new gets its lines by
-//! `ADD_BYTES=1 cargo test -p kvstore --lib golden`; no line that is there is ever changed.
+//! `released.txt` has a line for each message, command and snapshot of protocol versions 3 to 5 and
+//! feature levels 0 to 3. A checksum freezes it. `ADD_BYTES=1 cargo test -p kvstore --lib golden`
+//! writes all other examples to `unreleased.txt`. They need a later protocol version or feature
+//! level, and move to `released.txt` when that is released.
 
 mod auth;
+mod certificates;
 mod details;
 mod forwarding;
 mod handshakes;
@@ -21,6 +24,9 @@ use super::*;
 use crate::wire::frame::FRAME_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+
+/// The CRC-32 of `released.txt`. Only a release changes it.
+const RELEASED_CHECKSUM: u32 = 0x7198_ede0;
 
 /// Examples of an enum with their names, one for each variant. A new variant, or a new field of
 /// one, does not compile before it stands here.
@@ -77,20 +83,20 @@ impl Golden {
 
     /// Compares with what was released.
     fn check(self) {
-        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-        let path = path.join("src/wire/tests/golden/released.txt");
-        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        let text = include_str!("released.txt");
+        let checksum = crc32fast::hash(text.as_bytes());
+        assert_eq!(checksum, RELEASED_CHECKSUM, "released.txt was edited; restore it");
         let lines = text.lines().map(|line| line.split_once(' ').expect("a name, then bytes"));
         let released: BTreeMap<&str, &str> = lines.collect();
         let mut changed: Vec<String> = Vec::new();
-        let mut new: Vec<&str> = Vec::new();
+        let mut new = String::new();
         for (name, said) in &self.said {
             match released.get(name.as_str()) {
                 Some(released) if released == said => {}
                 Some(released) => {
                     changed.push(format!("{name}\n  released: {released}\n  now:      {said}"));
                 }
-                None => new.push(name),
+                None => new += &format!("{name} {said}\n"),
             }
         }
         let gone = released.keys().filter(|name| !self.said.contains_key(**name));
@@ -101,12 +107,13 @@ impl Golden {
             changed.len(),
             changed.join("\n")
         );
+        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
+        let path = path.join("src/wire/tests/golden/unreleased.txt");
         if std::env::var_os("ADD_BYTES").is_some() {
-            let lines = self.said.iter().map(|(name, said)| format!("{name} {said}\n"));
-            std::fs::write(&path, lines.collect::<String>()).unwrap();
-        } else {
-            assert!(new.is_empty(), "new messages, to be added with ADD_BYTES=1: {new:?}");
+            std::fs::write(&path, &new).unwrap();
         }
+        let unreleased = std::fs::read_to_string(&path).unwrap();
+        assert_eq!(new, unreleased, "unreleased.txt is out of date; run with ADD_BYTES=1");
     }
 }
 
@@ -114,6 +121,7 @@ impl Golden {
 fn every_message_has_the_bytes_that_were_released() {
     let mut golden = Golden::default();
     handshakes::add(&mut golden);
+    handshakes::add_with_levels(&mut golden);
     requests::add(&mut golden);
     responses::add(&mut golden);
     peers::add(&mut golden);
@@ -121,6 +129,7 @@ fn every_message_has_the_bytes_that_were_released() {
     history::add(&mut golden);
     forwarding::add(&mut golden);
     auth::add(&mut golden);
+    certificates::add(&mut golden);
     details::add(&mut golden);
     server_reports::add(&mut golden);
     golden.check();

@@ -1,14 +1,14 @@
 //! What stands in the log and in snapshots: commands, the members, and the state itself.
 
 use super::peers::joint;
-use super::{Golden, every};
+use super::{Golden, every, units};
 use crate::store::command::Command;
 use crate::store::{
     Condition, Operation, Outcome, Refusal, SessionId, SessionLimits, SessionTag, Store,
     StoreLimits,
 };
 use raft::StateMachine;
-use raft::node::Configuration;
+use raft::node::{Configuration, Reservation, ReservedRole};
 
 const SESSION: SessionId = SessionId { start: 2, nonce: 0x5f2c };
 
@@ -76,8 +76,21 @@ fn store() -> Store {
     store
 }
 
+/// A restored cluster of one voter that awaits two more servers.
+fn reservations(golden: &mut Golden) {
+    let alone = Configuration::new(joint().voters()[..1].to_vec()).unwrap();
+    for (name, role) in units!(ReservedRole { "voter" Voter, "learner" Learner, }) {
+        let first = Reservation::new(7, "a:1", false, ReservedRole::Voter);
+        let members =
+            alone.awaiting(vec![first, Reservation::new(300, "b:1", true, role)]).unwrap();
+        assert_eq!(Configuration::decode(&members.encode()), Ok(members.clone()));
+        golden.add(format!("configuration/reserved/{name}"), &members.encode());
+    }
+}
+
 pub(super) fn add(golden: &mut Golden) {
     commands(golden);
+    reservations(golden);
     let members = joint();
     assert_eq!(Configuration::decode(&members.encode()), Ok(members.clone()));
     golden.add("configuration/joint", &members.encode());
