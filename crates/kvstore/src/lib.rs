@@ -107,6 +107,9 @@ pub use api::{
 pub use api::{Cluster, credentials, holder, holder_clock};
 #[cfg(feature = "client")]
 pub use client::{Endpoint, RequestId};
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use compat::server::{meeting, read_contents};
 #[cfg(feature = "service")]
 pub use machine::read_summary;
 #[cfg(feature = "service")]

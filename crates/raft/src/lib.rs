@@ -221,7 +221,7 @@ pub mod wire;
 pub use bootstrap::{BootstrapRunner, ClusterId};
 pub use bytes::Bytes;
 #[doc(hidden)]
-pub use compat::founding;
+pub use compat::{founding, newcomer, newcomer::Newcomer};
 pub use driver::{Driver, Input};
 pub use replica::{Replica, Transport};
 pub use state_machine::{SlowCommand, StateMachine, Undecodable};

@@ -28,6 +28,8 @@ use crate::node::{
 use crate::state_machine::StateMachine;
 use crate::storage::{LogError, LogStore, ReadBack, StartupState, WriteMode};
 
+#[doc(hidden)]
+pub use crate::compat::replica::*;
 pub use fatal::Fatal;
 pub use job::{Job, JobDone};
 #[doc(hidden)]

@@ -14,6 +14,7 @@ mod errors;
 #[allow(unused_must_use, reason = "the released program discards tickets, which now warns")]
 mod log;
 mod log_errors;
+mod renamed;
 mod reports;
 
 /// Takes each of these enums apart, whose variants have no fields, and counts them.

@@ -3,5 +3,8 @@
 
 #[cfg(feature = "client")]
 pub(crate) mod client;
+#[cfg(feature = "server")]
+pub(crate) mod server;
+pub(crate) mod wire;
 
 pub use crate::config::{ConfigLocation as Place, WalIo as Disk};

@@ -80,6 +80,9 @@ pub use range::{Content, KeyRange, Keys, Order};
 pub use reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
 pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep};
 
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use crate::compat::server::{Contents, Counting, Restoring};
 #[cfg(feature = "service")]
 pub(crate) use command::LogCommand;
 #[cfg(feature = "service")]

@@ -50,6 +50,9 @@ pub use handshake::{
 pub use request::{Consistency, Request, Route};
 pub use response::{ErrorCode, LeaderHint, RequestOutcome, Response};
 
+#[doc(hidden)]
+pub use crate::compat::wire::save;
+
 /// The first version of the protocol that this build speaks.
 pub const PROTOCOL_VERSION_MIN: u16 = 3;
 /// The latest version of the protocol that this build speaks.

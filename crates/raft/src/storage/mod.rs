@@ -48,6 +48,8 @@ mod unreadable_segments;
 
 #[doc(hidden)]
 pub use crate::compat::Home;
+#[doc(hidden)]
+pub use crate::compat::storage::*;
 pub use damaged::ReadBack;
 pub use data_dir::{DataDir, DataDirError, check_data_loss_marker};
 pub use data_loss_marker::{
