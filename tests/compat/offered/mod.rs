@@ -6,6 +6,7 @@
 //! variant, or a new field, does not compile here. Traits are implemented with their required
 //! methods alone.
 
+mod additions;
 mod application;
 mod client;
 mod config;
