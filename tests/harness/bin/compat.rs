@@ -25,6 +25,11 @@ enum Command {
         #[arg(long, value_name = "FILE")]
         to: Option<PathBuf>,
     },
+    /// Build that version unless it is cached, and print the path of its binary
+    Build {
+        /// The commit
+        commit: String,
+    },
     /// Have that version write data directories, and keep them in `tests/compat`
     Record {
         #[command(flatten)]
@@ -60,6 +65,9 @@ fn run(command: &Command) -> Result<(), String> {
             let new = new.map_err(|why| format!("cannot find the new binary: {why}"))?;
             upgrade::upgrade(&old.program()?, &new)
         }
+        Command::Build { commit } => {
+            program::of_commit(commit).map(|path| println!("{}", path.display()))
+        }
         Command::Record { old, only } => {
             record::record(&old.program()?, &program::name_of(&old.commit)?, only.as_deref())
         }
@@ -69,7 +77,8 @@ fn run(command: &Command) -> Result<(), String> {
 fn main() -> ExitCode {
     // The new servers and clients need a program, and this one carries it.
     let first = std::env::args().nth(1).unwrap_or_default();
-    if !["upgrade", "record", "help", "--help", "-h", "--version", "-V"].contains(&first.as_str()) {
+    let own = ["upgrade", "build", "record", "help", "--help", "-h", "--version", "-V"];
+    if !own.contains(&first.as_str()) {
         return kvctl::main();
     }
     match run(&Arguments::parse().command) {
