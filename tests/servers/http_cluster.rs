@@ -10,11 +10,8 @@ pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 pub(crate) fn configured(servers: u16, extra: &str) -> Cluster {
     let settings = Settings { servers, extra: String::new(), parent: None };
     let cluster = Cluster::with(PROGRAM, &settings);
-    let mut text = std::fs::read_to_string(cluster.config()).unwrap();
-    for server in cluster.servers() {
-        let line = format!("addr = \"{}\"\n", server.address());
-        text = text.replace(&line, &format!("{line}http = \"{}\"\n", Gateway::of(server).address));
-    }
+    cluster.servers().iter().for_each(|server| cluster.add_http_address(server.id()));
+    let text = std::fs::read_to_string(cluster.config()).unwrap();
     std::fs::write(cluster.config(), format!("{text}{extra}\n")).unwrap();
     cluster
 }

@@ -17,6 +17,7 @@ mod shell;
 mod terminal;
 mod wait;
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
@@ -25,6 +26,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::http::Gateway;
 
 pub use address::{Reserved, free_addresses};
 pub use demo::DemoAtTerminal;
@@ -67,6 +70,8 @@ impl Default for Settings {
 pub struct Cluster {
     program: String,
     config: PathBuf,
+    /// The environment of [`Cluster::kvctl`].
+    variables: BTreeMap<&'static str, String>,
     // Declared before the directory: the processes end before their data goes.
     servers: Vec<Server>,
     directory: TempDir,
@@ -111,7 +116,8 @@ impl Cluster {
             let data = directory.path().join(&id);
             Server::new(id, address, data)
         });
-        Cluster { program: program.to_owned(), config, servers: servers.collect(), directory }
+        let (program, variables) = (program.to_owned(), BTreeMap::new());
+        Cluster { program, config, variables, servers: servers.collect(), directory }
     }
 
     /// A running cluster with a relay in front of each server: each listens elsewhere than the
@@ -154,6 +160,21 @@ impl Cluster {
     /// From now on servers are started, and commands run, with another program.
     pub fn use_program(&mut self, program: &str) {
         program.clone_into(&mut self.program);
+    }
+
+    /// Sets an environment variable for all later calls of [`Cluster::kvctl`].
+    pub fn set_variable(&mut self, name: &'static str, value: &str) {
+        self.variables.insert(name, value.to_owned());
+    }
+
+    /// Gives a server the HTTP address of [`Gateway::of`], from its next start on.
+    pub fn add_http_address(&self, id: &str) {
+        let server = self.server(id);
+        let text = std::fs::read_to_string(&self.config).expect("a configuration");
+        let line = format!("addr = \"{}\"\n", server.address());
+        let with_http = format!("{line}http = \"{}\"\n", Gateway::of(server).address);
+        let written = std::fs::write(&self.config, text.replace(&line, &with_http));
+        written.expect("a configuration can be written");
     }
 
     /// Cuts these servers off from each other and from all others, both ways, while clients reach
@@ -271,6 +292,7 @@ impl Cluster {
     pub fn kvctl_with_input(&self, arguments: &[&str], input: &[u8]) -> Run {
         let mut command = clean_command(&self.program);
         command.env("KVCTL_CONFIG", &self.config).current_dir(self.directory.path());
+        command.envs(&self.variables);
         if self.servers.iter().any(Server::has_joined) {
             // The configuration does not know where the cluster is by now.
             let running = self.servers.iter().filter(|server| server.is_running());

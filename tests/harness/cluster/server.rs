@@ -144,9 +144,12 @@ impl Server {
         assert!(self.process.is_none(), "{} runs already", self.id);
         let mut command = clean_command(program);
         command.args(["serve", "--id", &self.id]);
-        if self.join.is_empty() {
+        // A server that joins needs the file only for its certificates.
+        let has_tls = || std::fs::read_to_string(config).is_ok_and(|it| it.contains("[tls]"));
+        if self.join.is_empty() || has_tls() {
             command.arg("--config").arg(config);
-        } else {
+        }
+        if !self.join.is_empty() {
             let join: Vec<String> = self.join.iter().map(ToString::to_string).collect();
             command.args(["--join", &join.join(","), "--addr", &self.address.to_string()]);
         }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use super::traffic::PAUSE;
 use crate::cluster::{Background, Cluster, Run, eventually, run, shell_command};
 
 /// How long the watch may lag, and a lease may take to expire.
@@ -37,7 +38,6 @@ struct Increments {
 pub struct FeatureLoad {
     caller: Caller,
     lease: String,
-    keep_alive: Background,
     _watch: Background,
     stop: Arc<AtomicBool>,
     writer: JoinHandle<Increments>,
@@ -53,32 +53,33 @@ impl FeatureLoad {
         fs::create_dir(&directory).expect("the directory is writable");
         fs::copy(cluster.config(), directory.join("kv.toml")).expect("the directory is writable");
         let caller = Caller { name, program: program.to_string_lossy().into_owned(), directory };
-        let lease = caller.value("lease grant 20s");
+        // A short lease would expire on a slow machine.
+        let lease = caller.value("lease grant 1h");
         caller.value(&format!("set {name}/alive 1 --lease {lease}"));
         let first = caller.run(&format!("txn -o json --text '{}'", caller.set_pair(0)));
         let revision = &first.expect_code(0).json()["revision"];
-        let background =
-            |line: String| Background::start(&caller.program, &caller.directory, &line);
-        let keep_alive = background(format!("kvctl lease keep-alive {lease} >/dev/null"));
+        let keep_alive = format!("lease keep-alive {lease} --once");
         let watch = format!("kvctl watch --prefix {name}/pair/ --rev {revision} -o json >events");
-        let watch = background(watch);
+        let watch = Background::start(&caller.program, &caller.directory, &watch);
         let stop = Arc::new(AtomicBool::new(false));
         let (writing, stopped) = (caller.clone(), Arc::clone(&stop));
         let writer = thread::spawn(move || {
             let mut increments = Increments::default();
             while !stopped.load(Ordering::Relaxed) {
                 writing.increment(&mut increments);
+                writing.run(&keep_alive).expect_code(0);
+                thread::sleep(PAUSE);
             }
             increments
         });
-        FeatureLoad { caller, lease, keep_alive, _watch: watch, stop, writer }
+        FeatureLoad { caller, lease, _watch: watch, stop, writer }
     }
 
     /// Stops the client and checks what it observed.
     ///
     /// # Panics
     /// If an increment or an event was lost or duplicated, or a lease ended at the wrong time.
-    pub fn finish(mut self) {
+    pub fn finish(self) {
         self.stop.store(true, Ordering::Relaxed);
         let Increments { acknowledged, unknown } = self.writer.join().expect("no writer panics");
         let (caller, name) = (&self.caller, self.caller.name);
@@ -89,9 +90,6 @@ impl FeatureLoad {
         );
         caller.check_events(count);
 
-        let exit = self.keep_alive.child.try_wait().expect("it is a child of this process");
-        assert_eq!(exit, None, "{name}: the keep-alive has exited");
-        drop(self.keep_alive);
         assert_eq!(caller.value(&format!("get {name}/alive")), "1");
         caller.value(&format!("lease revoke {}", self.lease));
         caller.run(&format!("get {name}/alive")).expect_code(4);

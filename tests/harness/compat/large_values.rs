@@ -1,8 +1,9 @@
-//! Values of more than 1 MiB, which no release can write. A cluster refuses them while it has an
-//! old member. Afterwards, old clients must get them, or a clear error.
+//! Values of more than 1 MiB, which the first two releases cannot write. A cluster refuses them
+//! while it has such a member. Afterwards, old clients must get them, or a clear error.
 
 use std::time::Duration;
 
+use super::traffic::PATIENCE;
 use super::upgrade::transfer_leadership;
 use crate::cluster::{Cluster, Run, clean_command, eventually, run};
 
@@ -19,6 +20,7 @@ pub fn check(old: &str, old_level: u32, new: &str) {
         cluster.kvctl_with_input(&["set", "large", "-", "--timeout=60s"], value.as_bytes())
     };
     let mut cluster = Cluster::new(old, 2);
+    cluster.set_variable("KVCTL_TIMEOUT", PATIENCE);
     cluster.start("s2");
     cluster.use_program(new);
     cluster.start("s1");
@@ -26,7 +28,11 @@ pub fn check(old: &str, old_level: u32, new: &str) {
         transfer_leadership(&cluster, leader);
         set(&cluster).expect_text(6, "limit 1048576");
     }
-    set(&cluster).expect_text(6, "need feature level 3");
+    // Only the new server names the level, and it may lose its leadership on a busy machine.
+    eventually("a refusal that names the level", LIMIT, || {
+        transfer_leadership(&cluster, "s1");
+        set(&cluster).expect_code(6).stderr.contains("need feature level 3").then_some(())
+    });
     cluster.server_mut("s2").stop();
     cluster.start("s2");
     eventually("a large value to be accepted", LIMIT, || {

@@ -5,6 +5,7 @@
 //! questions about them, [`replay`] asks the same of another program, and [`upgrade`] exchanges one
 //! running server after the other.
 
+mod etcd_load;
 pub mod features;
 pub mod history;
 pub mod kept;

@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, eventually};
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs a command that must succeed, and returns its output. Spaces separate the arguments.
-fn ok(cluster: &Cluster, line: &str) -> String {
+pub(super) fn ok(cluster: &Cluster, line: &str) -> String {
     let words: Vec<&str> = line.split(' ').chain(["--timeout", "30s"]).collect();
     cluster.kvctl(&words).expect_code(0).stdout.trim_end().to_owned()
 }
@@ -24,7 +24,7 @@ fn write_file(cluster: &Cluster, name: &str, content: &str) {
 
 /// Grows the log until the server takes a snapshot. The writes fail their condition, so that they
 /// do not make the snapshot larger.
-fn force_snapshot(cluster: &Cluster) {
+pub(super) fn force_snapshot(cluster: &Cluster) {
     let value = "4".repeat(4000);
     eventually("a snapshot", LIMIT, || {
         cluster.kvctl(&["cas", "missing", "1", &value]).expect_code(5);

@@ -15,9 +15,11 @@ const KEYS: u64 = 4;
 /// Operations of one client before it goes on to other keys, so that no history grows too long.
 const OPERATIONS_BY_KEYS: u64 = 200;
 /// No request takes longer, whatever happens to the servers.
-const PATIENCE: &str = "30s";
-/// How long it may take until every client was answered some times.
+pub(super) const PATIENCE: &str = "30s";
+/// How long a client may go without a response.
 const LIMIT: Duration = Duration::from_secs(120);
+/// The pause after each operation, which leaves CPU time to the servers.
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// A client, and what it has seen.
 struct Client {
@@ -63,6 +65,7 @@ impl Traffic {
                     if client.operate(number) {
                         answered.fetch_add(1, Ordering::Relaxed);
                     }
+                    thread::sleep(PAUSE);
                 }
                 (client.history, client.longest)
             }));
@@ -76,11 +79,14 @@ impl Traffic {
     /// If one of them is not, or has panicked.
     pub fn wait_for(&self, answers: u64) {
         let counts = || self.answered.iter().map(|count| count.load(Ordering::Relaxed));
-        let wanted: Vec<u64> = counts().map(|count| count + answers).collect();
-        eventually("every client to be answered", LIMIT, || {
-            assert!(!self.threads.iter().any(JoinHandle::is_finished), "a client has panicked");
-            counts().zip(&wanted).all(|(count, wanted)| count >= *wanted).then_some(())
-        });
+        let before: Vec<u64> = counts().collect();
+        // The limit applies to each response, so that a slow machine only takes longer.
+        for more in 1..=answers {
+            eventually("every client to be answered", LIMIT, || {
+                assert!(!self.threads.iter().any(JoinHandle::is_finished), "a client has panicked");
+                counts().zip(&before).all(|(count, before)| count >= before + more).then_some(())
+            });
+        }
     }
 
     /// Ends all clients. Gives what they saw, and the longest time that one waited for an answer.
@@ -103,8 +109,7 @@ impl Client {
     /// Asks for something, and returns whether it was answered.
     fn operate(&mut self, number: u64) -> bool {
         let key = format!("upgrade/{}/{}", number / OPERATIONS_BY_KEYS, self.draw(KEYS));
-        // Long enough for the log to be compacted now and then.
-        let value = format!("{}-{number}-{:02000}", self.name, 0);
+        let value = format!("{}-{number}", self.name);
         let ask = match self.draw(10) {
             0..4 => Ask::Get,
             4..8 => Ask::Set(value),

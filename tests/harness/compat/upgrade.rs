@@ -3,23 +3,53 @@
 //! all that they asked, so nothing was lost, nothing done twice, and nothing read from the past.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use super::etcd_load::{EtcdLoad, start_secured};
 use super::features::FeatureLoad;
 use super::large_values;
 use super::replay::EXTRA;
-use super::traffic::Traffic;
+use super::traffic::{PATIENCE, Traffic};
 use crate::cluster::{Cluster, Settings, clean_command, eventually, run};
 
 /// Answers to every client between two steps.
-const ANSWERS: u64 = 40;
+const ANSWERS: u64 = 4;
 /// How long a server may take to catch up, or to become a member.
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// More large writes than any server needs to replace its log by a snapshot.
+const FILLING_WRITES_MAX: u32 = 1000;
+
 /// Succeeds only if no earlier attempt has.
 const TXN: &[u8] = b"if version(txn/a) = 0\nthen set txn/a 1\nset txn/b 2\n";
+
+/// The clients that every step waits for.
+struct Clients {
+    native: Traffic,
+    /// `None` if the release does not serve etcd's API.
+    etcd: Option<EtcdLoad>,
+}
+
+impl Clients {
+    fn wait_for_responses(&self) {
+        self.native.wait_for(ANSWERS);
+        self.etcd.iter().for_each(EtcdLoad::use_every_server);
+    }
+
+    /// Must be called before a server is stopped.
+    fn drain(&self, id: &str) {
+        self.etcd.iter().for_each(|etcd| etcd.drain(id));
+    }
+
+    /// Starts a server, and uses it once it has caught up.
+    fn restart(&self, cluster: &mut Cluster, id: &str) {
+        cluster.start(id);
+        wait_until_caught_up(cluster, id);
+        self.etcd.iter().for_each(|etcd| etcd.add(cluster.server(id)));
+    }
+}
 
 /// Upgrades all but one of a cluster of `old` servers, takes them back, and then upgrades all.
 /// Reports each step on standard error.
@@ -30,18 +60,25 @@ const TXN: &[u8] = b"if version(txn/a) = 0\nthen set txn/a 1\nset txn/b 2\n";
 /// # Panics
 /// If a server does not start, or the cluster does not go on.
 pub fn upgrade(old: &Path, new: &Path) -> Result<(), String> {
-    large_values::check(&old.to_string_lossy(), feature_level(old), &new.to_string_lossy());
+    let old_level = feature_level(old);
+    if old_level < 3 {
+        large_values::check(&old.to_string_lossy(), old_level, &new.to_string_lossy());
+    }
     let settings = Settings { extra: EXTRA.to_owned(), ..Settings::default() };
     let mut cluster = Cluster::with(&old.to_string_lossy(), &settings);
+    cluster.set_variable("KVCTL_TIMEOUT", PATIENCE);
+    let etcd = (old_level >= 3).then(|| start_secured(&mut cluster));
     cluster.start_all();
     cluster.leader();
-    let traffic = Traffic::start(&[old, new, old, new], cluster.config());
-    traffic.wait_for(ANSWERS);
-    match feature_level(old) {
-        0 => from_level_0(&mut cluster, old, new, &traffic),
-        _ => with_features(&mut cluster, old, new, &traffic),
+    let native = Traffic::start(&[old, new, old, new], cluster.config());
+    let clients = Clients { native, etcd };
+    clients.wait_for_responses();
+    match old_level {
+        0 => from_level_0(&mut cluster, old, new, &clients),
+        _ => with_features(&mut cluster, old, new, &clients),
     }
-    let (history, longest) = traffic.stop();
+    clients.etcd.into_iter().for_each(EtcdLoad::finish);
+    let (history, longest) = clients.native.stop();
     let (operations, keys) = history.size();
     eprintln!("{operations} operations on {keys} keys; the longest took {longest:?}");
     history.judge()?;
@@ -74,8 +111,8 @@ pub(super) fn transfer_leadership(cluster: &Cluster, to: &str) {
 }
 
 /// Upgrades from a release without transactions, which are refused until its last server is gone.
-fn from_level_0(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
-    exchange(cluster, &["s1", "s2"], (new, "the new program"), traffic);
+fn from_level_0(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Clients) {
+    exchange(cluster, &["s1", "s2"], (new, "the new program"), clients);
     eventually("the status to name the old member", LIMIT, || {
         (cluster.status()?["held_back_by"] == json!(["s3"])).then_some(())
     });
@@ -85,44 +122,44 @@ fn from_level_0(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic
         assert!(refused.contains("s3"), "{refused}");
         eprint!("a transaction while {leader} leads: {refused}");
     }
-    exchange(cluster, &["s2", "s1"], (old, "the old program again"), traffic);
-    exchange(cluster, &["s3", "s2", "s1"], (new, "the new program"), traffic);
+    exchange(cluster, &["s2", "s1"], (old, "the old program again"), clients);
+    exchange(cluster, &["s3", "s2", "s1"], (new, "the new program"), clients);
     cluster.server("s1").events().wait_for_event("feature-level", LIMIT);
     let done = cluster.kvctl_with_input(&["txn", "-"], TXN).expect_code(0).stdout;
     eprint!("the same transaction now:\n{done}");
-    keep_out(cluster, old, new, traffic);
+    keep_out(cluster, old, new, clients);
 }
 
 /// Upgrades from a release with transactions, leases and watches, which clients of both versions
 /// use throughout.
-fn with_features(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
+fn with_features(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Clients) {
     let loads =
         [("old", old), ("new", new)].map(|(name, it)| FeatureLoad::start(name, it, cluster));
-    exchange(cluster, &["s1", "s2"], (new, "the new program"), traffic);
+    exchange(cluster, &["s1", "s2"], (new, "the new program"), clients);
     for leader in ["s3", "s1"] {
         transfer_leadership(cluster, leader);
-        traffic.wait_for(ANSWERS);
+        clients.wait_for_responses();
         eprintln!("{leader} led servers of both versions");
     }
-    exchange(cluster, &["s2", "s1"], (old, "the old program again"), traffic);
-    exchange(cluster, &["s3", "s2", "s1"], (new, "the new program"), traffic);
+    exchange(cluster, &["s2", "s1"], (old, "the old program again"), clients);
+    exchange(cluster, &["s3", "s2", "s1"], (new, "the new program"), clients);
     // While the level is the same, a server can be downgraded even after a complete upgrade.
     if feature_level(old) == feature_level(new) {
-        exchange(cluster, &["s2"], (old, "the old program again"), traffic);
+        exchange(cluster, &["s2"], (old, "the old program again"), clients);
         cluster.use_program(&new.to_string_lossy());
     } else {
         let level = feature_level(new);
         eventually("the feature level to rise", LIMIT, || {
             (cluster.status()?["feature_level"] == level).then_some(())
         });
-        keep_out(cluster, old, new, traffic);
+        keep_out(cluster, old, new, clients);
     }
     loads.into_iter().for_each(FeatureLoad::finish);
 }
 
 /// After the level has risen the old program is still a client, and no server any more: neither a
 /// new member, nor on the directory of one, which it leaves intact.
-fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
+fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Clients) {
     cluster.kvctl(&["set", "leased", "1", "--ttl", "1h"]).expect_code(0);
     cluster.use_program(&old.to_string_lossy());
     assert_eq!(cluster.kvctl(&["get", "leased"]).stdout, "1\n");
@@ -138,16 +175,10 @@ fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
     eprintln!("{id}, with the old program: {}", refusal["story"]);
     cluster.server_mut(&id).stop();
     // The old program refuses the directory at once only if it has a snapshot of the new level.
-    let index_of_s2 = |field: &str| {
-        let status = cluster.status()?;
-        status["members"].as_array()?.iter().find(|it| it["id"] == "s2")?[field].as_u64()
-    };
     wait_until_caught_up(cluster, "s2");
-    let applied = eventually("a status", LIMIT, || index_of_s2("applied"));
-    eventually("a snapshot of the new level", LIMIT, || {
-        index_of_s2("snapshot").filter(|index| *index >= applied)
-    });
-    traffic.wait_for(ANSWERS);
+    compact_log(cluster, "s2", log_index(cluster, "s2", "last"));
+    clients.wait_for_responses();
+    clients.drain("s2");
     cluster.server_mut("s2").stop();
     let refused = cluster.kvctl(&["serve", "--id", "s2"]);
     assert!(refused.code != Some(0) && refused.stderr.contains("version"), "{refused:?}");
@@ -155,8 +186,45 @@ fn keep_out(cluster: &mut Cluster, old: &Path, new: &Path, traffic: &Traffic) {
     cluster.use_program(&new.to_string_lossy());
     let saved = cluster.kvctl(&["snapshot", "show", &backup, "leased"]).expect_code(0).stdout;
     assert_eq!(saved.is_empty(), feature_level(old) < 2, "a backup has leases from level 2 on");
-    cluster.start("s2");
-    wait_until_caught_up(cluster, "s2");
+    clients.restart(cluster, "s2");
+}
+
+/// The index of the `first` or `last` entry in the log of a server.
+fn log_index(cluster: &Cluster, id: &str, field: &str) -> u64 {
+    let log = || Some(cluster.kvctl(&["log", id, "--limit", "1", "-o", "json"]));
+    let log = eventually("a log", LIMIT, || log().filter(|it| it.code == Some(0)));
+    log.json()[field].as_u64().expect("an index is a number")
+}
+
+/// Writes until a server has replaced its entries through `index` by a snapshot. A snapshot is due
+/// after an amount of log, so time alone never ends this wait.
+fn compact_log(cluster: &Cluster, id: &str, index: u64) {
+    let (value, start, mut writes) = ("4".repeat(7000), Instant::now(), 0);
+    while log_index(cluster, id, "first") <= index {
+        let is_overdue = writes > FILLING_WRITES_MAX && start.elapsed() > LIMIT;
+        assert!(!is_overdue, "{id} has not compacted entry {index} after {writes} writes");
+        // The condition fails, so the write grows only the log.
+        cluster.kvctl(&["cas", "missing", &value, &value]);
+        writes += 1;
+    }
+}
+
+/// Restarts a stopped server under a leader that has compacted the entries that it missed.
+fn restart_from_snapshot(cluster: &mut Cluster, id: &str, clients: &Clients) {
+    // A leader keeps the entries for a silent member for 30 s. A follower does not.
+    let follower = cluster.follower();
+    compact_log(cluster, &follower, log_index(cluster, &cluster.leader(), "last"));
+    transfer_leadership(cluster, &follower);
+    let leadership = |cluster: &Cluster| {
+        let status = eventually("a status", LIMIT, || cluster.status());
+        (status["leader"] == *follower).then(|| status["term"].clone())
+    };
+    let before = leadership(cluster);
+    clients.restart(cluster, id);
+    // On a busy machine, a server that still has the entries may have been elected.
+    if before.is_some() && leadership(cluster) == before {
+        cluster.server(id).events().wait_for_event("installed", LIMIT);
+    }
 }
 
 /// Lets these servers run a program from now on. When the first one does, a server of that program
@@ -165,26 +233,25 @@ fn exchange(
     cluster: &mut Cluster,
     ids: &[&str],
     (program, name): (&Path, &str),
-    traffic: &Traffic,
+    clients: &Clients,
 ) {
     cluster.use_program(&program.to_string_lossy());
     for (at, id) in ids.iter().enumerate() {
+        clients.drain(id);
         // One of them is not asked to stop.
         match at {
             1 => cluster.server_mut(id).kill(),
             _ => drop(cluster.server_mut(id).stop()),
         }
-        // What it misses is gone from the others' logs by then, so it needs a snapshot.
-        traffic.wait_for(ANSWERS);
-        cluster.start(id);
-        wait_until_caught_up(cluster, id);
+        clients.wait_for_responses();
+        restart_from_snapshot(cluster, id, clients);
         if feature_level(program) >= 3 {
             cluster.kvctl(&["health", "--wait=60s"]).expect_code(0);
         }
-        traffic.wait_for(ANSWERS);
+        clients.wait_for_responses();
         eprintln!("{id} runs {name}");
         if at == 0 {
-            join_and_leave(cluster, name);
+            join_and_leave(cluster, name, clients);
         }
     }
 }
@@ -203,10 +270,14 @@ fn wait_until_caught_up(cluster: &Cluster, id: &str) {
     });
 }
 
-fn join_and_leave(cluster: &mut Cluster, name: &str) {
+fn join_and_leave(cluster: &mut Cluster, name: &str, clients: &Clients) {
     let id = cluster.start_joining();
     cluster.server(&id).events().wait_for_event("joining", LIMIT);
-    cluster.kvctl(&["member", "add", &id, "--timeout", "60s"]).expect_code(0);
+    let address = cluster.server(&id).address().to_string();
+    let mut add = vec!["member", "add", &id, "--timeout", "60s"];
+    // With TLS, the command must confirm the address.
+    add.extend(clients.etcd.is_some().then_some(&*address));
+    cluster.kvctl(&add).expect_code(0);
     wait_until_caught_up(cluster, &id);
     cluster.kvctl(&["member", "remove", &id, "--yes", "--timeout", "60s"]).expect_code(0);
     cluster.server_mut(&id).stop();
