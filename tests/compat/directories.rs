@@ -53,4 +53,10 @@ kept! {
     a_restored_cluster_continues "restored"
     a_saved_snapshot_can_be_restored "saved"
     exported_lines_can_be_imported "exported"
+    users_keep_their_roles_passwords_and_tokens "users"
+    nested_transactions_keep_their_results "nested"
+    leases_continue_from_their_checkpoints "checkpoints"
+    reservations_keep_their_ids_and_can_be_claimed "reservations"
+    a_cluster_that_was_restored_from_etcd_continues "converted"
+    a_backup_of_etcdctl_can_be_restored "etcdctl-backup"
 }

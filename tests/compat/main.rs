@@ -1,5 +1,6 @@
 //! What was released keeps working: programs in Rust, and data directories.
 
+mod contents;
 mod directories;
 mod offered;
 

@@ -12,6 +12,7 @@ pub mod kept;
 pub mod large_values;
 pub mod program;
 pub mod record;
+mod record_etcd;
 mod record_features;
 pub mod replay;
 pub mod traffic;

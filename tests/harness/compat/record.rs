@@ -16,6 +16,7 @@ use kvstore::wire::request::{Request, Route, Write};
 use tempfile::TempDir;
 
 use super::kept::keep;
+use super::record_etcd as etcd;
 use super::record_features as features;
 use super::replay::{ReservedCluster, STEPS, in_common, kept_at, look, play};
 use crate::cluster::{Cluster, Raw, clean_command, eventually};
@@ -36,7 +37,7 @@ pub struct Sample {
 }
 
 /// Everything that a release keeps.
-pub const SAMPLES: [Sample; 15] = [
+pub const SAMPLES: [Sample; 21] = [
     Sample { name: "alone", servers: (1, 1), make: alone },
     Sample { name: "compacted", servers: (1, 1), make: compacted },
     Sample { name: "joined", servers: (3, 4), make: joined },
@@ -52,6 +53,12 @@ pub const SAMPLES: [Sample; 15] = [
     Sample { name: "restored", servers: (1, 1), make: features::restored },
     Sample { name: "saved", servers: (1, 1), make: features::saved },
     Sample { name: "exported", servers: (1, 1), make: features::exported },
+    Sample { name: "users", servers: (1, 1), make: etcd::users },
+    Sample { name: "nested", servers: (1, 1), make: etcd::nested },
+    Sample { name: "checkpoints", servers: (1, 1), make: etcd::checkpoints },
+    Sample { name: "reservations", servers: (1, 2), make: etcd::reservations },
+    Sample { name: "converted", servers: (1, 1), make: etcd::converted },
+    Sample { name: "etcdctl-backup", servers: (1, 1), make: etcd::etcdctl_backup },
 ];
 
 /// Keeps what a program writes in `tests/compat`, under the name of its commit: what has this name,

@@ -9,6 +9,12 @@
 //! lines export                like `run`, for output with one JSON object on each line
 //! kill s1                     ends a server, as a power failure would
 //! ends s3 10                  waits for a server to end by itself, with this code
+//! http s1                     gives a server an HTTP address, before it starts
+//! user root:toor              runs all later commands as this user
+//! post TOKEN kv/range {...}   calls etcd's API on s1, with this token or `-`
+//!   200 {"header": ...}       the HTTP status, and the response
+//! join s3                     starts a server that claims a reservation, and waits until it has
+//! remaining 6fc5 100 200      checks that a lease has between 100 and 200 seconds left
 //! ```
 
 use std::fs;
@@ -19,7 +25,9 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::kept;
-use crate::cluster::{Cluster, Reserved, Server};
+use super::traffic::PATIENCE;
+use crate::cluster::{Cluster, Reserved, Server, eventually};
+use crate::http::{Gateway, LIMIT};
 use tidy::repository;
 
 /// The name of the file that holds the steps.
@@ -28,7 +36,7 @@ pub const STEPS: &str = "steps.txt";
 pub const EXTRA: &str = "[raft]\nsnapshot_every = \"64KiB\"\n\n[wal]\nsegment = \"64KiB\"\n\n\
                          [limits]\nvalue = \"8KiB\"\nrequest = \"16KiB\"\n";
 /// What no two runs have in common where servers elect a leader and write.
-const VOLATILE: [&str; 11] = [
+const VOLATILE: [&str; 12] = [
     "commit",
     "commit_waits_for",
     "gets",
@@ -36,6 +44,7 @@ const VOLATILE: [&str; 11] = [
     "last",
     "leader",
     "matched",
+    "raft_term",
     "remaining_seconds",
     "sending",
     "state",
@@ -57,7 +66,8 @@ impl ReservedCluster {
         let reserved = Reserved::wait_for(host);
         let addresses: Vec<SocketAddrV4> =
             (0..servers).map(|at| SocketAddrV4::new(host, 10_000 + at)).collect();
-        let cluster = Cluster::at(program, directory, &addresses, EXTRA);
+        let mut cluster = Cluster::at(program, directory, &addresses, EXTRA);
+        cluster.set_variable("KVCTL_TIMEOUT", PATIENCE);
         ReservedCluster { cluster, _reserved: reserved }
     }
 }
@@ -111,6 +121,28 @@ fn step(cluster: &mut Cluster, line: &str) -> Option<String> {
             assert_eq!(code.map(|code| code.to_string()).as_deref(), words.get(1).copied());
             None
         }
+        "http" => {
+            cluster.add_http_address(words[0]);
+            None
+        }
+        "user" => {
+            cluster.set_variable("KVCTL_USER", words[0]);
+            None
+        }
+        "post" => {
+            let (status, body) = post(cluster, words[0], words[1], words[2]);
+            Some(format!("{status} {}", tidied(&body, &VOLATILE)))
+        }
+        "join" => {
+            assert_eq!(join(cluster), words[0]);
+            None
+        }
+        "remaining" => {
+            let lease = cluster.kvctl(&["lease", "show", words[0], "-o", "json"]).expect_code(0);
+            let [min, max] = [words[1], words[2]].map(|it| it.parse().ok());
+            assert!((min..=max).contains(&lease.json()["remaining_seconds"].as_u64()), "{lease:?}");
+            None
+        }
         "run" | "lines" => {
             let directory = cluster.directory().to_string_lossy().into_owned();
             let words: Vec<String> =
@@ -128,6 +160,27 @@ fn step(cluster: &mut Cluster, line: &str) -> Option<String> {
         }
         _ => panic!("no step is called {verb}"),
     }
+}
+
+/// Calls etcd's API on s1 once it is healthy. Returns the HTTP status and the body.
+pub(super) fn post(cluster: &Cluster, token: &str, call: &str, request: &str) -> (u16, String) {
+    let gateway = Gateway::of(cluster.server("s1"));
+    gateway.wait_until_healthy();
+    let headers = if token == "-" { String::new() } else { format!("Authorization: {token}\r\n") };
+    gateway.send("POST", &format!("/v3/{call}"), &headers, request).finish()
+}
+
+/// Starts a server at a reserved address, and waits until it is a member. Returns its ID.
+pub(super) fn join(cluster: &mut Cluster) -> String {
+    let id = cluster.start_joining();
+    eventually("the reservation to be claimed", LIMIT, || {
+        let run = cluster.kvctl(&["member", "list", "-o", "json"]);
+        let list = (run.code == Some(0)).then(|| run.json())?;
+        let member = list["members"].as_array()?.iter().find(|it| it["id"] == *id)?;
+        let is_settled = member["kind"] == "voter" || member["kind"] == "learner";
+        (is_settled && list["joint"] == false && list["members_committed"] == true).then_some(())
+    });
+    id
 }
 
 /// What was printed, on one line: JSON without what is volatile, or a text.
