@@ -61,14 +61,12 @@ counts() {
         /^ℹ skipped / { ignored += $3 }
         /^seeds +[0-9]+$/ { seeds += $2 }
         /^Done [0-9]+ runs/ { add($2 " inputs") }
-        /^ +Checked .* checks: / { lints += $(NF - 3) ~ /^[0-9]+$/ ? $(NF - 3) : 0 }
         /^PASS +[a-z0-9-]+ +[0-9]+ s  / { sub(/^PASS +[a-z0-9-]+ +[0-9]+ s +/, ""); add($0) }
         /^count: / { add(substr($0, 8)) }
         function add(text) { if (text != "") line = line (line == "" ? "" : "; ") text }
         END {
             if (tests + failed) add(tests " tests passed, " failed + 0 " failed, " ignored + 0 " ignored")
             if (seeds) add(seeds " seeds")
-            if (lints) add(lints " rules")
             print line
         }' "$1"
 }

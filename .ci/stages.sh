@@ -209,7 +209,14 @@ stage_semver() { run_semver "${RELEASES[0]}"; }
 
 run_semver() {
     require_release "$1"
-    tests/compat/semver "$1"
+    tests/compat/semver "$1" | count_last_line
+}
+
+# Builds the newest release, unless its binary is cached.
+stage_release_build() {
+    require_release "${RELEASES[0]}"
+    build_programs
+    "$DEBUG/compat" build "${RELEASES[0]}"
 }
 
 # Upgrades a running cluster from the newest release.

@@ -1,5 +1,7 @@
 //! One node that is told everything by hand, and whose disk completes at once unless it stalls.
 
+#![allow(clippy::expect_used, reason = "a broken harness should say so at once")]
+
 use std::collections::VecDeque;
 
 use raft::node::{
