@@ -7,7 +7,9 @@ use wal::{Disk, LogId};
 
 use super::replica::Work;
 use crate::StateMachine;
-use crate::bootstrap::{Bootstrap, BootstrapRunner, BootstrapStatus, ClusterId, InitialCluster};
+use crate::bootstrap::{
+    Bootstrap, BootstrapRunner, BootstrapStatus, ClusterId, ClusterInfo, InitialCluster,
+};
 use crate::node::{
     Configuration, ConfigurationError, ConfigurationParts, CorruptEntry, FetchId, Member, Message,
     Node, NodeId, Quorum, Term, TransferError, VoteResult,
@@ -73,6 +75,12 @@ impl BootstrapRunner {
         data_dir: fn home(&self) -> &DataDir;
         data_dir_mut: fn home_mut(&mut self) -> &mut DataDir;
         into_data_dir: fn into_home(self) -> DataDir;
+    }
+}
+
+impl ClusterInfo {
+    renamed! {
+        of_member: fn told_by(node: &Node, initial_cluster: InitialCluster) -> Self;
     }
 }
 

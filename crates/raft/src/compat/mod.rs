@@ -47,7 +47,7 @@ pub(crate) mod storage {
         DataDirError as HomeError, DataDirReport as Survey, DirEpoch as Seen,
         EpochCheck as Sighting, LogFindings as Opened, LogIo as Flushes, PeerEpochs as Boots,
         Preallocation as Successors, QuorumLossError as RescueError, QuorumLossRecovery as Rescue,
-        RecoveryReport as Account, RestoreOptions as Wanted, RollbackReport as Accusation,
+        RecoveryOptions as Wanted, RecoveryReport as Account, RollbackReport as Accusation,
         RollbackReports as Accused, SalvageLogError as GiveUpError,
         SnapshotFindings as FoundSnapshots, SnapshotMetadata as SnapshotFacts,
         SnapshotWriter as Saving, StartupState as Recovered,
