@@ -1,10 +1,8 @@
 //! The program that the README shows.
 
-use kvstore::Client;
-
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), kvstore::Error> {
-    let kv = Client::connect("127.0.0.1:10000")?;
+    let kv = kvstore::Client::connect("127.0.0.1:10000")?;
     kv.set("flags/dark", "on").await?;
     if let Some(flag) = kv.get("flags/dark").await? {
         println!("dark is {}", String::from_utf8_lossy(&flag.value));
