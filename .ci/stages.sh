@@ -225,7 +225,7 @@ stage_upgrade() { run_upgrade "${RELEASES[0]}"; }
 run_upgrade() {
     require_release "$1"
     build_programs
-    "$DEBUG/compat" upgrade "$1" --to "$DEBUG/kvctl-under-test" | count_last_line
+    "$DEBUG/compat" upgrade "$1" --to "$DEBUG/kvctl-under-test" 2>&1 | count_last_line
 }
 
 run_interop() { tests/interop/run "$1"; }

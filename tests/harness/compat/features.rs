@@ -8,15 +8,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::traffic::PAUSE;
+use super::traffic::{PATIENCE, PAUSE};
 use crate::cluster::{Background, Cluster, Run, eventually, run, shell_command};
 
 /// How long the watch may lag, and a lease may take to expire.
 const LIMIT: Duration = Duration::from_secs(60);
+
+/// The TTL of the lease that is kept alive. A shorter one could expire on a slow machine.
+const TTL: Duration = Duration::from_secs(60);
 
 /// Runs one version of `kvctl`. All its keys start with its name.
 #[derive(Clone, Debug)]
@@ -38,6 +41,8 @@ struct Increments {
 pub struct FeatureLoad {
     caller: Caller,
     lease: String,
+    granted: Instant,
+    keep_alive: Background,
     _watch: Background,
     stop: Arc<AtomicBool>,
     writer: JoinHandle<Increments>,
@@ -53,33 +58,34 @@ impl FeatureLoad {
         fs::create_dir(&directory).expect("the directory is writable");
         fs::copy(cluster.config(), directory.join("kv.toml")).expect("the directory is writable");
         let caller = Caller { name, program: program.to_string_lossy().into_owned(), directory };
-        // A short lease would expire on a slow machine.
-        let lease = caller.value("lease grant 1h");
+        let lease = caller.value(&format!("lease grant {}s", TTL.as_secs()));
+        let granted = Instant::now();
         caller.value(&format!("set {name}/alive 1 --lease {lease}"));
         let first = caller.run(&format!("txn -o json --text '{}'", caller.set_pair(0)));
         let revision = &first.expect_code(0).json()["revision"];
-        let keep_alive = format!("lease keep-alive {lease} --once");
+        let background =
+            |line: String| Background::start(&caller.program, &caller.directory, &line);
+        let keep_alive = background(format!("kvctl lease keep-alive {lease} >/dev/null"));
         let watch = format!("kvctl watch --prefix {name}/pair/ --rev {revision} -o json >events");
-        let watch = Background::start(&caller.program, &caller.directory, &watch);
+        let watch = background(watch);
         let stop = Arc::new(AtomicBool::new(false));
         let (writing, stopped) = (caller.clone(), Arc::clone(&stop));
         let writer = thread::spawn(move || {
             let mut increments = Increments::default();
             while !stopped.load(Ordering::Relaxed) {
                 writing.increment(&mut increments);
-                writing.run(&keep_alive).expect_code(0);
                 thread::sleep(PAUSE);
             }
             increments
         });
-        FeatureLoad { caller, lease, _watch: watch, stop, writer }
+        FeatureLoad { caller, lease, granted, keep_alive, _watch: watch, stop, writer }
     }
 
     /// Stops the client and checks what it observed.
     ///
     /// # Panics
     /// If an increment or an event was lost or duplicated, or a lease ended at the wrong time.
-    pub fn finish(self) {
+    pub fn finish(mut self) {
         self.stop.store(true, Ordering::Relaxed);
         let Increments { acknowledged, unknown } = self.writer.join().expect("no writer panics");
         let (caller, name) = (&self.caller, self.caller.name);
@@ -90,6 +96,11 @@ impl FeatureLoad {
         );
         caller.check_events(count);
 
+        // The lease shows that it was renewed only once its TTL has passed.
+        thread::sleep(TTL.saturating_sub(self.granted.elapsed()));
+        let exit = self.keep_alive.child.try_wait().expect("it is a child of this process");
+        assert_eq!(exit, None, "{name}: the keep-alive has exited");
+        drop(self.keep_alive);
         assert_eq!(caller.value(&format!("get {name}/alive")), "1");
         caller.value(&format!("lease revoke {}", self.lease));
         caller.run(&format!("get {name}/alive")).expect_code(4);
@@ -103,7 +114,7 @@ impl FeatureLoad {
 
 impl Caller {
     fn run(&self, arguments: &str) -> Run {
-        let line = format!("exec kvctl {arguments}");
+        let line = format!("KVCTL_TIMEOUT={PATIENCE} exec kvctl {arguments}");
         run(shell_command(&self.program, &self.directory, &line), &[""; 0], b"")
     }
 

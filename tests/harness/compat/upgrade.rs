@@ -116,7 +116,8 @@ fn from_level_0(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Clients
     eventually("the status to name the old member", LIMIT, || {
         (cluster.status()?["held_back_by"] == json!(["s3"])).then_some(())
     });
-    for leader in ["s3", "s1"] {
+    // With s3 as the last leader, s1 is the follower that sends the old s2 a new snapshot.
+    for leader in ["s1", "s3"] {
         transfer_leadership(cluster, leader);
         let refused = cluster.kvctl_with_input(&["txn", "-"], TXN).expect_code(6).stderr;
         assert!(refused.contains("s3"), "{refused}");
@@ -136,7 +137,8 @@ fn with_features(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Client
     let loads =
         [("old", old), ("new", new)].map(|(name, it)| FeatureLoad::start(name, it, cluster));
     exchange(cluster, &["s1", "s2"], (new, "the new program"), clients);
-    for leader in ["s3", "s1"] {
+    // With s3 as the last leader, s1 is the follower that sends the old s2 a new snapshot.
+    for leader in ["s1", "s3"] {
         transfer_leadership(cluster, leader);
         clients.wait_for_responses();
         eprintln!("{leader} led servers of both versions");
