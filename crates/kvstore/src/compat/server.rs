@@ -6,7 +6,9 @@ use raft::storage::{DirEpoch, RecoveryReport};
 
 use crate::server::Recovery;
 pub use crate::store::SnapshotLoader as Restoring;
-use crate::store::{KeyRange, RestoreError, Revision, SnapshotCounter, SnapshotSummary, View};
+use crate::store::{
+    KeyRange, Order, RestoreError, Revision, SnapshotCounter, SnapshotSummary, View,
+};
 use crate::wire::handshake::Epoch;
 
 /// The former name of [`peer_identity`](crate::peer_identity).
@@ -81,7 +83,7 @@ impl View {
     /// Whether there are no keys.
     #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.range(&KeyRange::all(), Order::Ascending).next().is_none()
     }
 }
 
