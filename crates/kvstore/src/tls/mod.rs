@@ -21,7 +21,7 @@ pub use credentials::{
 };
 pub use explain::{Remote, explain, explain_tls, is_tls_record};
 pub use file::{FileError, PemFile};
-pub use verifier::{is_not_valid_yet, issuer_valid_from};
+pub use verifier::valid_from;
 
 /// The ALPN protocol of clients of the binary protocol. A client may also offer none.
 pub const CLIENT_PROTOCOL: &[u8] = b"kvctl";

@@ -18,8 +18,8 @@ use super::paths::{Files, Paths, ProfilePaths, file_error};
 use super::peer_names::{PeerNames, PeerVerifier};
 use crate::config::{TlsProtocol, TlsVersion};
 use crate::tls::{
-    CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, bundle_expiry,
-    issuer_valid_from, provider,
+    CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, bundle_expiry, provider,
+    unix_now, valid_from,
 };
 use crate::wire::tls::{CertificateExpiry, CertificateUse};
 
@@ -143,7 +143,7 @@ pub(crate) struct Credentials {
     pub(crate) dialer: Option<Dialer>,
     /// When the certificates expire.
     pub(crate) expiries: Vec<CertificateExpiry>,
-    /// From when each CA file can verify certificates, in seconds since the Unix epoch.
+    /// From when the CA files and this server's own chain are valid, in seconds since the Unix epoch.
     pub(super) trusted_from: i64,
     pub(crate) world_readable_keys: BTreeSet<PathBuf>,
     /// Why peers with the same CAs would reject this server's certificate.
@@ -175,7 +175,7 @@ impl Credentials {
             peer_problem: None,
         };
         credentials.peer_problem = credentials.verify_own().err();
-        if let Some(time) = credentials.peer_problem.as_ref().and_then(issuer_valid_from) {
+        if let Some(time) = credentials.peer_problem.as_ref().and_then(valid_from) {
             credentials.trusted_from = credentials.trusted_from.max(time);
         }
         Ok(credentials)
@@ -216,12 +216,13 @@ impl Credentials {
     }
 }
 
-/// The time from which every CA file has a certificate whose validity has begun.
+/// The time from which every CA file has a valid certificate.
 fn trusted_from(paths: &Paths, files: &Files) -> Option<i64> {
     let bundles = [&paths.client, &paths.peer, &paths.dial, &paths.http].into_iter().flatten();
     let start = |bundle: &ProfilePaths| {
         let certificates = files.get(bundle.ca.as_ref()?).ok()?.certificates().ok()?;
-        certificates.iter().filter_map(|der| Some(CertificateInfo::parse(der)?.not_before)).min()
+        let infos = certificates.iter().filter_map(|der| CertificateInfo::parse(der));
+        infos.filter(|it| it.not_after >= unix_now()).map(|it| it.not_before).min()
     };
     bundles.filter_map(start).max()
 }

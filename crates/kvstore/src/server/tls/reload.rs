@@ -20,7 +20,7 @@ use super::{Credentials, Rejections, ServerTls};
 use crate::config::Config;
 use crate::server::events;
 use crate::server::state::SharedServer;
-use crate::tls::{Remote, explain_tls, host_of, is_not_valid_yet, unix_now, utc_time};
+use crate::tls::{Remote, explain_tls, host_of, unix_now, utc_time, valid_from};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Files are loaded only if they stay the same for this long, because they may be half written.
@@ -89,14 +89,14 @@ impl ServerTls {
         Ok(failure.map_or(Outcome::Loaded, Outcome::Failed))
     }
 
-    /// Keeps the previous files until a new CA is valid, because it would reject everyone.
+    /// Keeps the previous files until the new ones are valid, because every handshake would fail.
     fn postpone_if_early(&self, loaded: Credentials) -> Result<Credentials, String> {
         if loaded.trusted_from <= unix_now().max(self.credentials().trusted_from) {
             return Ok(loaded);
         }
         self.retry_at.set(Some(loaded.trusted_from));
         let time = utc_time(loaded.trusted_from);
-        Err(format!("the CA is not valid before {time}; the files will be loaded then"))
+        Err(format!("a certificate is not valid before {time}; all changes wait until then"))
     }
 
     async fn read_files(&self) -> io::Result<Files> {
@@ -128,7 +128,7 @@ fn reject_if_worse(loaded: Credentials, previous: &Credentials) -> Result<Creden
         None | Some(rustls::Error::InvalidCertificate(Revoked | ExpiredContext { .. })) => {
             Ok(loaded)
         }
-        Some(error) if is_not_valid_yet(error) => Ok(loaded),
+        Some(error) if valid_from(error).is_some() => Ok(loaded),
         Some(error) => Err(format!(
             "other servers would reject this server as a peer: {}",
             explain_tls(error, Remote::Server)

@@ -26,7 +26,7 @@ pub(in crate::server) struct ServerTls {
     pub(super) files: RefCell<Files>,
     /// Why that attempt failed.
     pub(super) reload_error: RefCell<Option<String>>,
-    /// When to load the same files again, if that attempt failed because a CA is not valid yet.
+    /// When to load the same files again, if that attempt failed because they are not valid yet.
     pub(super) retry_at: Cell<Option<i64>>,
     /// The host of this server's address, once it listens.
     pub(super) own_host: RefCell<String>,

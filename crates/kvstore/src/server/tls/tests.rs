@@ -229,6 +229,8 @@ async fn a_ca_is_loaded_only_when_it_becomes_valid() {
         assert!(connect(&server, &ca, Some(&client)).await.2.is_ok());
         assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Unchanged);
     }
+    let expired = ca.pem_until("ours", unix_now() - 1);
+    assert!(matches!(reload(unix_now() + 3600, &expired).await, Outcome::Failed(_)));
     let not_before = unix_now() + 2;
     let mut outcome = reload(not_before, "").await;
     while outcome != Outcome::Loaded {

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use crate::config::Transition;
 use crate::server::state::{Server, SharedServer};
 use crate::server::tls::{Credentials, Purpose, ServerTls};
-use crate::tls::{Remote, explain_tls, is_not_valid_yet, unix_now, utc_time};
+use crate::tls::{Remote, explain_tls, unix_now, utc_time, valid_from};
 use crate::wire::tls::CertificateExpiry;
 
 const DAY_SECONDS: i64 = 24 * 60 * 60;
@@ -118,7 +118,7 @@ fn peer_warning(credentials: &Credentials) -> Option<String> {
     use rustls::CertificateError::ExpiredContext;
     let error = credentials.peer_problem.as_ref().filter(|error| {
         // These depend on the time at which the files were loaded.
-        !is_not_valid_yet(error)
+        valid_from(error).is_none()
             && !matches!(error, rustls::Error::InvalidCertificate(ExpiredContext { .. }))
     })?;
     let reason = explain_tls(error, Remote::Server);

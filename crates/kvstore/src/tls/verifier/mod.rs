@@ -206,19 +206,20 @@ impl ClientCertVerifier for Verifier {
     handshake_signature_methods!();
 }
 
-/// Whether a chain is rejected only until one of its certificates becomes valid.
+/// When a chain is rejected only because a certificate is not valid yet, the time at which it will
+/// be, in seconds since the Unix epoch.
 #[must_use]
-pub fn is_not_valid_yet(error: &Error) -> bool {
-    matches!(error, Error::InvalidCertificate(CertificateError::NotValidYetContext { .. }))
-        || issuer_valid_from(error).is_some()
-}
-
-/// When the issuer becomes valid for which a chain is rejected, in seconds since the Unix epoch.
-#[must_use]
-pub fn issuer_valid_from(error: &Error) -> Option<i64> {
-    let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return None };
-    match other.0.downcast_ref::<ChainError>()?.fault {
-        Fault::NotValidYet { not_before } => Some(not_before),
+pub fn valid_from(error: &Error) -> Option<i64> {
+    match error {
+        Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. }) => {
+            Some(seconds(*not_before))
+        }
+        Error::InvalidCertificate(CertificateError::Other(other)) => {
+            match other.0.downcast_ref::<ChainError>()?.fault {
+                Fault::NotValidYet { not_before } => Some(not_before),
+                _ => None,
+            }
+        }
         _ => None,
     }
 }
