@@ -143,7 +143,7 @@ pub(crate) struct Credentials {
     pub(crate) dialer: Option<Dialer>,
     /// When the certificates expire.
     pub(crate) expiries: Vec<CertificateExpiry>,
-    /// From when the CA files and this server's own chain are valid, in seconds since the Unix epoch.
+    /// The Unix time from which the CA files and this server's own chain are valid.
     pub(super) trusted_from: i64,
     pub(crate) world_readable_keys: BTreeSet<PathBuf>,
     /// Why peers with the same CAs would reject this server's certificate.
