@@ -1,11 +1,13 @@
 # shellcheck shell=bash
 # Runs stages, and reports the result, the time and the counts of each. `stages.sh` provides the
-# functions `stage NAME` and `time_limit NAME`.
+# functions `stage NAME` and `time_limit NAME`, and `supervise.py` enforces the limits.
 
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
 LOGS=$CARGO_TARGET_DIR/ci/logs
 # The exit code of a stage that cannot run on this machine.
 SKIPPED=77
+# The exit code of `supervise.py` if the run has ended before the stage.
+INTERRUPTED=130
 
 # die MESSAGE HINT
 die() {
@@ -26,11 +28,14 @@ clean_up() {
 }
 
 begin_run() {
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 9))' ||
+        die "the stages need Python 3.9 or later" "install the package python3"
+    niceness=0
     mkdir -p "$LOGS"
     results=$(mktemp) scheduled=$(mktemp)
     # The directory that has the result of each stage that passed, if this run can be resumed.
     passed=
-    # Each stage or group of stages is a process group, so that an interrupted run leaves nothing.
+    # Each group of stages is a process group. When it is killed, its supervisor ends the stage.
     set -m
     trap clean_up EXIT
     trap 'exit 130' INT TERM HUP
@@ -73,24 +78,25 @@ counts() {
 
 # run_stage NAME: runs a stage and records its result. Its output is shown only if it fails.
 run_stage() {
-    local name=$1 log=$LOGS/$1.log start=$SECONDS code=0 result note
+    local name=$1 log=$LOGS/$1.log start=$SECONDS code=0 report result note
     if [ -n "$passed" ] && [ -f "$passed/$name" ]; then
         sed 's/$/ (earlier run)/' "$passed/$name" | tee -a "$results"
         return
     fi
     printf '%-5s %-28s at %s\n' start "$name" "$(date +%H:%M:%S)"
-    : >"$log"
-    # `timeout` ends all processes of the stage, after the limit or when it gets a signal itself.
     # shellcheck disable=SC2016 # The new shell expands the argument.
-    timeout --verbose --kill-after=30 "$(time_limit "$name")" bash -euo pipefail -c \
-        '. .ci/runner.sh; . .ci/stages.sh; stage "$1"' stage "$name" >>"$log" 2>&1 </dev/null &
-    trap 'kill $!; exit 143' TERM
-    wait $! || code=$?
-    trap - TERM
+    report=$(python3 -B .ci/supervise.py --runner $$ --log "$log" --nice "$niceness" \
+        --seconds "$(time_limit "$name")" -- bash -euo pipefail -c \
+        '. .ci/runner.sh; . .ci/stages.sh; stage "$1"' stage "$name") || code=$?
     case $code in
-    0) result=pass note=$(counts "$log") ;;
+    0) result=pass note=$(printf '%9s  %s' "$report" "$(counts "$log")") ;;
     "$SKIPPED") result=SKIP note=$(tail -n 1 "$log") ;;
-    *) result=FAIL note="exit code $code; see $log" && tail -n 400 "$log" ;;
+    "$INTERRUPTED") exit "$code" ;;
+    *)
+        result=FAIL note="${report:-exit code $code}; see $log"
+        # awk ends the last line, which a killed stage may have left incomplete.
+        tail -c 200K "$log" | tail -n 400 | awk 1
+        ;;
     esac
     result=$(printf '%-5s %-28s %5d s  %s' "$result" "$name" $((SECONDS - start)) "$note")
     echo "$result" | tee -a "$results"
@@ -111,7 +117,7 @@ run_stages() {
 start_in_background() {
     printf '%s\n' "$@" >>"$scheduled"
     (
-        renice -n 19 "$BASHPID" >/dev/null
+        niceness=19
         for name in "$@"; do run_stage "$name"; done
     ) &
     background+=($!)

@@ -40,8 +40,8 @@ stage() {
     fi
 }
 
-# A stage that hangs must not hold up the others for ever.
-time_limit() { if [ "$1" = bugs ]; then echo 6h; else echo 1h; fi; }
+# A stage that hangs must not hold up the others for ever. The limit is in seconds.
+time_limit() { if [ "$1" = bugs ]; then echo $((6 * 3600)); else echo 3600; fi; }
 
 has() { command -v "$1" >/dev/null; }
 
@@ -96,6 +96,9 @@ stage_linters() {
     tests/interop/lint
     tests/ui/lint
 }
+
+# Tests that this script limits its stages, and that a killed run leaves nothing behind.
+stage_runner() { python3 -B .ci/test_runner.py; }
 
 # Builds the API documentation, without warnings.
 stage_rustdoc() { RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked; }

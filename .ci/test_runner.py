@@ -1,0 +1,166 @@
+"""Runs a copy of `.ci/run` with stages that misbehave.
+
+Each stage is bounded, so that a broken limit fails a test instead of exhausting the machine.
+"""
+
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+import time
+import unittest
+from pathlib import Path
+
+import processes
+import supervise
+
+TIMEOUT_SECONDS = 120
+STAGES = """
+all_stages() { printf '%s\\n' first second; }
+time_limit() { echo "${LIMIT:-100}"; }
+stage() { if [ "$1" = first ]; then eval "$FIRST"; else touch second-ran; fi; }
+"""
+DAEMON = "setsid --fork sleep 600"
+
+
+class WithoutNamespaces(unittest.TestCase):
+    def setUp(self):
+        self.root = Path(tempfile.mkdtemp())
+        self.addCleanup(shutil.rmtree, self.root)
+        shutil.copytree(Path(__file__).parent, self.root / ".ci")
+        (self.root / ".ci/stages.sh").write_text(STAGES)
+        (self.root / "tmp").mkdir()
+        (self.root / "unshare").symlink_to(shutil.which("false"))
+
+    def start(self, script, **settings):
+        environment = {
+            "PATH": f"{self.root}:{os.environ['PATH']}",
+            "TMPDIR": str(self.root / "tmp"),
+            "TEST_RUN": str(self.root),
+            "FIRST": script,
+            "CI_FREE_MEMORY_MIB": "0",
+            "CI_FREE_DISK_MIB": "0",
+        }
+        self.runner = subprocess.Popen(
+            [self.root / ".ci/run", "first", "second"],
+            env=environment | settings,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+        )
+        self.addCleanup(self.runner.kill)
+
+    def start_and_wait(self, script):
+        self.start(f"{script}; sh -c 'touch started; exec sleep 600'")
+        self.wait_for((self.root / "started").exists)
+
+    def wait_for(self, condition):
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while not condition():
+            self.assertLess(time.monotonic(), deadline, f"running: {self.running()}")
+            time.sleep(0.02)
+
+    def running(self):
+        marker = f"TEST_RUN={self.root}\0".encode()
+        pids = (int(entry) for entry in os.listdir("/proc") if entry.isdigit())
+        return [pid for pid in pids if marker in processes.read(pid, "environ")]
+
+    def finish(self):
+        output, _ = self.runner.communicate(timeout=TIMEOUT_SECONDS)
+        self.wait_for(lambda: not self.running())
+        return output
+
+    def assert_killed(self, script, reason, **settings):
+        self.start(f"{DAEMON}; {script}; sleep 600", **settings)
+        output = self.finish()
+        self.assertRegex(output, rf"(?m)^FAIL +first +\d+ s +{reason}")
+        self.assertEqual(self.runner.returncode, 1)
+        self.assertEqual(list(self.root.glob("tmp/*")), [])
+        return output
+
+    def assert_interrupted(self):
+        self.finish()
+        self.assertNotEqual(self.runner.returncode, 0)
+        self.assertFalse((self.root / "second-ran").exists())
+        self.assertEqual(list(self.root.glob("tmp/ci-*")), [])
+
+    def test_a_stage_that_passes_leaves_nothing(self):
+        self.start(f"{DAEMON}; mktemp; echo 'count: 7 things'")
+        self.assertRegex(self.finish(), r"pass +first +\d+ s +\d+ MiB +7 things")
+        self.assertEqual(self.runner.returncode, 0)
+        self.assertEqual(list(self.root.glob("tmp/*")), [])
+
+    def test_a_stage_that_fails_keeps_its_files_and_does_not_end_the_run(self):
+        self.start('touch "$TMPDIR/evidence"; exit 130')
+        output = self.finish()
+        [evidence] = self.root.glob("tmp/*/evidence")
+        self.assertRegex(output, rf"FAIL +first .* exit code 130; .*{evidence.parent.name}")
+        self.assertIn("1 stages passed, 1 failed", output)
+
+    def test_a_stage_can_be_skipped(self):
+        self.start("skip 'needs a tool'")
+        self.assertRegex(self.finish(), r"SKIP +first .* needs a tool")
+
+    def test_the_memory_of_daemons_adds_up(self):
+        script = "for _ in 1 2 3; do setsid -f sh -c 'dd if=/dev/zero bs=30M | sleep 600'; done"
+        output = self.assert_killed(script, "memory limit: .* dd ", CI_STAGE_MEMORY_MIB="64")
+        self.assertRegex(output, "pass +second")
+
+    def test_temporary_files_are_limited(self):
+        script = 'head -c 8M /dev/urandom >"$TMPDIR/file"'
+        self.assert_killed(script, "disk limit", CI_STAGE_DISK_MIB="4")
+
+    def test_output_is_limited(self):
+        script = "head -c 24M /dev/urandom | base64 -w 0"
+        output = self.assert_killed(script, "disk limit", CI_STAGE_DISK_MIB="20")
+        self.assertLess(len(output), 1 << 20)
+        log = self.root / "target/ci/logs/first.log"
+        self.assertEqual(log.stat().st_size, supervise.KEPT_LOG_BYTES)
+
+    def test_threads_are_limited(self):
+        script = "for _ in {1..30}; do sleep 600 & done"
+        self.assert_killed(script, "thread limit", CI_STAGE_THREADS="20")
+
+    def test_time_is_limited_even_if_sigterm_is_ignored(self):
+        self.assert_killed("trap '' TERM", "time limit", LIMIT="1")
+
+    def test_the_machine_keeps_its_reserves(self):
+        self.assert_killed("true", "low memory", CI_FREE_MEMORY_MIB=str(1 << 40))
+        self.assert_killed("true", "low disk space", CI_FREE_DISK_MIB=str(1 << 40))
+
+    def test_an_invalid_limit_is_reported(self):
+        self.assert_killed("true", "CI_STAGE_DISK_MIB must be", CI_STAGE_DISK_MIB="2G")
+
+    def test_an_interrupted_stage_runs_its_exit_handler(self):
+        self.start_and_wait(f"trap ': >cleaned' EXIT; {DAEMON}")
+        self.runner.terminate()
+        self.assert_interrupted()
+        self.assertTrue((self.root / "cleaned").exists())
+
+    def test_a_killed_run_leaves_nothing(self):
+        self.start_and_wait(f"mktemp; {DAEMON}")
+        os.killpg(self.runner.pid, signal.SIGKILL)
+        self.assert_interrupted()
+
+
+@unittest.skipUnless(supervise.namespace_prefix([]), "needs root and unshare")
+class WithNamespaces(WithoutNamespaces):
+    def setUp(self):
+        super().setUp()
+        (self.root / "unshare").unlink()
+
+    def test_a_killed_supervisor_leaves_no_process_or_mount(self):
+        self.start_and_wait(f'mount -t tmpfs tmpfs "$TMPDIR"; {DAEMON}')
+        unshare = next(it for it in processes.descendants() if it.name == "unshare")
+        os.kill(unshare.parent, signal.SIGKILL)
+        self.assertRegex(self.finish(), "FAIL +first .* exit code 137")
+        self.assertNotIn(str(self.root), Path("/proc/mounts").read_text())
+
+
+if __name__ == "__main__":
+    result = unittest.main(exit=False, verbosity=2).result
+    failed, ignored = len(result.failures + result.errors), len(result.skipped)
+    print(f"count: {result.testsRun - failed - ignored} tests passed, {ignored} ignored")
+    raise SystemExit(not result.wasSuccessful())
