@@ -4,12 +4,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
+use std::{fs, io, thread};
 
 use serde_json::Value;
 
 use super::Trouble;
 use super::planted;
+use super::process::{self, End, Limits, ProcessExit};
 use super::tree::Tree;
+
+/// The memory limit of a build for each core, because cargo runs one compiler per core.
+const BUILD_MIB_PER_CORE: u64 = 4096;
 
 /// Programs by the names of their targets.
 type Programs = BTreeMap<String, PathBuf>;
@@ -73,11 +78,14 @@ fn run_cargo(tree: &Tree, arguments: &[&str]) -> Result<Programs, BuildError> {
         .args(["--profile", "sim", "--locked", "--message-format=json"])
         .current_dir(tree.root())
         .env("CARGO_TARGET_DIR", tree.target());
-    let built =
-        cargo.output().map_err(|why| BuildError { places: vec![], why: why.to_string() })?;
-    let output = String::from_utf8_lossy(&built.stdout);
-    let messages = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    if built.status.success() {
+    let cores = thread::available_parallelism().map_or(1, usize::from) as u64;
+    let limits = Limits { cpu_seconds: None, memory_mib: cores * BUILD_MIB_PER_CORE };
+    let scratch = tree.scratch().join("cargo");
+    let built = fs::create_dir_all(&scratch)
+        .and_then(|()| process::run(&mut cargo, &scratch, limits))
+        .map_err(|why| BuildError { places: vec![], why: why.to_string() })?;
+    let messages = built.output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    if matches!(built.end, End::ByItself(status) if status.success()) {
         let program = |message: Value| {
             let (name, path) = (&message["target"]["name"], &message["executable"]);
             Some((name.as_str()?.to_owned(), PathBuf::from(path.as_str()?)))
@@ -88,7 +96,7 @@ fn run_cargo(tree: &Tree, arguments: &[&str]) -> Result<Programs, BuildError> {
         messages.map(|it| it["message"].clone()).filter(|it| it["level"] == "error").collect();
     let why = match errors.first().and_then(|error| error["rendered"].as_str()) {
         Some(rendered) => rendered.lines().take(12).collect::<Vec<_>>().join("\n"),
-        None => String::from_utf8_lossy(&built.stderr).into_owned(),
+        None => built.errors,
     };
     Err(BuildError { places: errors.iter().flat_map(places).collect(), why })
 }
@@ -125,9 +133,10 @@ impl<'a> Site<'a> {
         Site { bug: None, scratch, ..self }
     }
 
-    /// Where short-lived files go.
-    pub(super) fn scratch(&self) -> &Path {
-        self.scratch
+    /// Runs a test program for at most `cpu_seconds`, within the memory limit.
+    pub(super) fn run(&self, command: &mut Command, cpu_seconds: f64) -> io::Result<ProcessExit> {
+        let memory_mib = self.build.tree.memory_mib;
+        process::run(command, self.scratch, Limits { cpu_seconds: Some(cpu_seconds), memory_mib })
     }
 
     /// What runs a program; cargo is asked to build it if it is not there.

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::Trouble;
 use super::build::Site;
 use super::patch::{Bug, ProductCrate};
-use super::process::{self, End, ProcessExit};
+use super::process::{End, ProcessExit};
 
 /// Something that may notice a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -192,7 +192,7 @@ fn suite(
     // What notices one bug is not to know more when it looks for the next one.
     command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
     let trouble = |why| Trouble::new(catcher, why);
-    let ended = process::run(&mut command, site.scratch(), limit).map_err(trouble)?;
+    let ended = site.run(&mut command, limit).map_err(trouble)?;
     let failed = |line: &str| {
         let test = line.strip_prefix("test ")?.strip_suffix(" ... FAILED")?;
         Some(test.trim().to_string())
@@ -220,7 +220,7 @@ fn simulate(site: Site<'_>, seeds: Seeds<'_>, limit: f64) -> Result<Turn, Troubl
     let catcher = Catcher::Simulator;
     let trouble = |why| Trouble::new(catcher, why);
     // It ends by itself, after the run in which its time is up.
-    let ended = process::run(&mut command, site.scratch(), 2.0 * limit + 5.0).map_err(trouble)?;
+    let ended = site.run(&mut command, 2.0 * limit + 5.0).map_err(trouble)?;
     let Ok(report) = serde_json::from_str::<Value>(&ended.output) else {
         return match crashed(&ended) {
             true => Err(Trouble::new(catcher, last_lines(&ended.errors))),
@@ -255,7 +255,7 @@ fn search(site: Site<'_>, limit: f64) -> Result<Turn, Trouble> {
     command.arg("--until-failure");
     let catcher = Catcher::Search;
     let trouble = |why| Trouble::new(catcher, why);
-    let ended = process::run(&mut command, site.scratch(), limit).map_err(trouble)?;
+    let ended = site.run(&mut command, limit).map_err(trouble)?;
     let broken = |line: &str| {
         let property = line.strip_suffix(" is broken:");
         property.or_else(|| line.strip_prefix("no schedule reaches: ")).map(str::to_string)

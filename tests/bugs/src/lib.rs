@@ -24,6 +24,7 @@ pub mod hunt;
 pub mod patch;
 pub mod planted;
 mod process;
+mod process_tree;
 pub mod proof;
 pub mod report;
 pub mod switches;

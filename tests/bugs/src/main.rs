@@ -49,6 +49,9 @@ struct Arguments {
     /// Within so many seconds of processor time each must be noticed.
     #[arg(long, value_name = "SECONDS", default_value_t = hunt::LIMIT)]
     patience: f64,
+    /// The memory limit of each test program. Reaching it is an error, not a detection.
+    #[arg(long, value_name = "MIB", default_value_t = 2048)]
+    memory_mib: u64,
     /// Look for so many bugs at a time; one for each core if nothing is said.
     #[arg(long, value_name = "COUNT")]
     jobs: Option<usize>,
@@ -103,7 +106,8 @@ fn run(arguments: &Arguments) -> Result<bool, Trouble> {
     let trouble = |why: io::Error| Trouble(format!("{}: {why}", scratch.display()));
     std::fs::create_dir_all(scratch.join("tree")).map_err(trouble)?;
     let scratch = scratch.canonicalize().map_err(trouble)?;
-    let tree = Tree::new(repository.canonicalize().map_err(trouble)?, scratch);
+    let tree =
+        Tree::new(repository.canonicalize().map_err(trouble)?, scratch, arguments.memory_mib);
     let first = arguments.seed.unwrap_or_else(|| hunt::first_seed(arguments.by.as_deref()));
     let planted = match arguments.one_by_one {
         true => Planted::one_by_one(&tree, bugs)?,

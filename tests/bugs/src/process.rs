@@ -1,4 +1,4 @@
-//! Processes whose processor time is counted and limited.
+//! Processes whose CPU time, memory and output are limited.
 
 use std::fs::{self, File};
 use std::io;
@@ -7,12 +7,26 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::process_tree;
+
 /// Between two looks at a process.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// A process that sleeps for so long, and spends nothing, waits for something that never comes. One
 /// that a busy machine does not let run is not asleep.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The limit for each of standard output and standard error, which the runner reads into memory.
+const OUTPUT_MIB_MAX: u64 = 64;
+
+/// The resources that a process may use.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    /// Without this limit the process may also sleep for any time, as cargo does during a build.
+    pub(super) cpu_seconds: Option<f64>,
+    /// The resident memory of the process and all its descendants.
+    pub(super) memory_mib: u64,
+}
 
 /// Why a process ran no longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,44 +47,64 @@ pub(super) struct ProcessExit {
     pub(super) cpu_seconds: f64,
 }
 
-/// Runs a command for so many seconds of processor time at most. What it prints goes through files
-/// in `scratch`, so that no pipe fills up.
-pub(super) fn run(command: &mut Command, scratch: &Path, limit: f64) -> io::Result<ProcessExit> {
+/// Runs a command within `limits`. Its output goes through files in `scratch`, so that no pipe
+/// fills up.
+///
+/// Exceeding the limit on memory or output is an error and not an [`End`], so that no caller can
+/// count it as the detection of a bug.
+pub(super) fn run(
+    command: &mut Command,
+    scratch: &Path,
+    limits: Limits,
+) -> io::Result<ProcessExit> {
     let (output, errors) = (scratch.join("output"), scratch.join("errors"));
-    let mut child = command
-        .stdin(Stdio::null())
-        .stdout(File::create(&output)?)
-        .stderr(File::create(&errors)?)
-        .spawn()?;
-    let (end, cpu_seconds) = wait(&mut child, limit)?;
+    let files = [File::create(&output)?, File::create(&errors)?];
+    command.stdin(Stdio::null()).stdout(files[0].try_clone()?).stderr(files[1].try_clone()?);
+    #[cfg(target_os = "linux")]
+    process_tree::kill_with_this_thread(command);
+    let mut child = command.spawn()?;
+    let result = wait(&mut child, &files, limits);
+    if child.try_wait()?.is_none() {
+        process_tree::kill(child.id());
+        child.wait()?;
+    }
+    let (end, cpu_seconds) = result?;
     let read = |path| fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     Ok(ProcessExit { end, output: read(&output)?, errors: read(&errors)?, cpu_seconds })
 }
 
-/// Waits until a process ends, or ends it; says what it has spent, with its children.
-fn wait(child: &mut Child, limit: f64) -> io::Result<(End, f64)> {
+/// Waits until a process exits or reaches a limit. Also returns its CPU time, with its children's.
+fn wait(child: &mut Child, outputs: &[File], limits: Limits) -> io::Result<(End, f64)> {
     let (mut awake, mut spent_then) = (Instant::now(), 0.0);
     loop {
-        // What a process has spent can be read until somebody has waited for it.
+        // The CPU time of a process can be read only until its parent has waited for it.
         let Look { state, cpu_seconds } = look(child.id())?;
+        check_size("memory", process_tree::resident_bytes(child.id()), limits.memory_mib)?;
+        for output in outputs {
+            check_size("output", output.metadata()?.len(), OUTPUT_MIB_MAX)?;
+        }
         if state == State::Ended {
             return Ok((End::ByItself(child.wait()?), cpu_seconds));
         }
         if state == State::Awake || cpu_seconds > spent_then {
             (awake, spent_then) = (Instant::now(), cpu_seconds);
         }
-        let end = match awake.elapsed() > PATIENCE {
-            true => End::StoodStill,
-            false if cpu_seconds > limit => End::SpentAll,
-            false => {
-                thread::sleep(LOOK_EVERY);
-                continue;
-            }
-        };
-        child.kill()?;
-        child.wait()?;
-        return Ok((end, cpu_seconds));
+        match limits.cpu_seconds {
+            Some(_) if awake.elapsed() > PATIENCE => return Ok((End::StoodStill, cpu_seconds)),
+            Some(limit) if cpu_seconds > limit => return Ok((End::SpentAll, cpu_seconds)),
+            _ => thread::sleep(LOOK_EVERY),
+        }
     }
+}
+
+fn check_size(resource: &str, bytes: u64, limit_mib: u64) -> io::Result<()> {
+    if bytes >> 20 < limit_mib {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "killed at the {resource} limit of {limit_mib} MiB, which is not a detection\n\
+         hint: see \"Limits\" in tests/bugs/README.md"
+    )))
 }
 
 /// What a process does.
@@ -124,12 +158,42 @@ fn look(process: u32) -> io::Result<Look> {
 mod tests {
     use super::*;
 
+    fn limits(cpu_seconds: f64) -> Limits {
+        Limits { cpu_seconds: Some(cpu_seconds), memory_mib: 64 }
+    }
+
+    #[test]
+    fn a_descendant_that_exceeds_the_memory_limit_is_killed_and_reported() {
+        let scratch = tempfile::tempdir().unwrap();
+        let mut command = Command::new("sh");
+        // `dd` keeps its buffer, because `sleep` does not read from the pipe.
+        command.args(["-c", "sh -c 'echo $$ >&2; exec dd if=/dev/zero bs=128M' | sleep 600"]);
+        let error = run(&mut command, scratch.path(), limits(60.0)).unwrap_err();
+        assert!(error.to_string().contains("memory limit of 64 MiB"), "{error}");
+        let errors = fs::read_to_string(scratch.path().join("errors")).unwrap();
+        let descendant = errors.lines().next().unwrap().parse().unwrap();
+        let deadline = Instant::now() + PATIENCE;
+        while look(descendant).is_ok_and(|look| look.state != State::Ended) {
+            assert!(Instant::now() < deadline, "the descendant is still running");
+            thread::sleep(LOOK_EVERY);
+        }
+    }
+
+    #[test]
+    fn too_much_output_is_an_error() {
+        let scratch = tempfile::tempdir().unwrap();
+        let mut command = Command::new("head");
+        command.args(["-c", "65M", "/dev/zero"]);
+        let error = run(&mut command, scratch.path(), limits(60.0)).err().unwrap();
+        assert!(error.to_string().contains("output limit of 64 MiB"), "{error}");
+    }
+
     #[test]
     fn a_process_that_spends_too_much_is_ended_and_what_it_said_is_kept() {
         let scratch = tempfile::tempdir().unwrap();
         let mut spender = Command::new("sh");
         spender.args(["-c", "echo here; while :; do :; done"]);
-        let ended = run(&mut spender, scratch.path(), 0.3).unwrap();
+        let ended = run(&mut spender, scratch.path(), limits(0.3)).unwrap();
         assert_eq!(ended.end, End::SpentAll, "it never ends by itself");
         assert_eq!(ended.output, "here\n");
         assert!(ended.cpu_seconds >= 0.25, "{ended:?}");
@@ -153,7 +217,7 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let mut quick = Command::new("sh");
         quick.args(["-c", "echo no >&2; exit 3"]);
-        let ended = run(&mut quick, scratch.path(), 5.0).unwrap();
+        let ended = run(&mut quick, scratch.path(), limits(5.0)).unwrap();
         assert!(matches!(ended.end, End::ByItself(status) if status.code() == Some(3)));
         assert_eq!(ended.errors, "no\n");
     }
@@ -164,7 +228,7 @@ mod tests {
         let count = "i=0; while [ $i -lt 300000 ]; do i=$((i + 1)); done";
         let mut spender = Command::new("sh");
         spender.args(["-c", &format!("{count}; (sh -c '{count}'); exit 0")]);
-        let ended = run(&mut spender, scratch.path(), 60.0).unwrap();
+        let ended = run(&mut spender, scratch.path(), limits(60.0)).unwrap();
         assert!(matches!(ended.end, End::ByItself(status) if status.success()));
         assert!(ended.cpu_seconds > 0.05, "{ended:?}");
     }

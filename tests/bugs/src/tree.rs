@@ -18,13 +18,15 @@ pub struct Tree {
     source: PathBuf,
     /// Holds everything of the runs.
     scratch: PathBuf,
+    /// The memory limit of each test program that runs in the copy.
+    pub(super) memory_mib: u64,
 }
 
 impl Tree {
     /// A copy of the repository at `source`, kept in `scratch`. Nothing is copied yet.
     #[must_use]
-    pub fn new(source: PathBuf, scratch: PathBuf) -> Tree {
-        Tree { source, scratch }
+    pub fn new(source: PathBuf, scratch: PathBuf, memory_mib: u64) -> Tree {
+        Tree { source, scratch, memory_mib }
     }
 
     /// Where the copy is.
