@@ -17,6 +17,8 @@ pub(crate) struct Volume {
     directory: TempDir,
     kind: &'static str,
     device: String,
+    /// Keeps the loop device attached while it is not mounted.
+    _open_device: fs::File,
     is_mounted: bool,
     /// The image lies on a tmpfs of its own, which may be smaller than the image.
     is_on_tmpfs: bool,
@@ -123,8 +125,12 @@ impl Volume {
         run(Command::new(format!("mkfs.{kind}")).args(options).args(hollow).arg(&image))?;
         let sectors = if is_on_tmpfs { "-b4096" } else { "-b512" };
         let device = run(Command::new("losetup").args(["-f", "--show", sectors]).arg(&image))?;
+        // Detaching an open device takes effect when it is closed, also if this process is killed.
+        let _open_device = fs::File::open(&device)?;
+        run(Command::new("losetup").args(["-d", &device]))?;
         fs::create_dir(directory.path().join("mounted"))?;
-        let mut volume = Volume { directory, kind, device, is_mounted: false, is_on_tmpfs };
+        let mut volume =
+            Volume { directory, kind, device, _open_device, is_mounted: false, is_on_tmpfs };
         volume.mount()?;
         Ok(volume)
     }
@@ -186,7 +192,6 @@ impl Drop for Volume {
             // The limit would outlive this use of the device. Zero selects the default.
             let _ = fs::write(self.request_limit(), "0");
         }
-        let _ = run(Command::new("losetup").args(["-d", &self.device]));
         if self.is_on_tmpfs {
             let _ = run(Command::new("umount").arg("-l").arg(self.directory.path()));
         }
