@@ -9,6 +9,10 @@ use super::crash::{Crash, Fate, Pending};
 use super::fault::{Fault, Faults, Operation, OperationKind, error_of};
 use super::inode::Inode;
 
+/// The most bytes that the files of one medium may keep in memory.
+pub(super) const CAPACITY_BYTES: Option<u64> =
+    if cfg!(feature = "sim-capacity") { Some(256 << 20) } else { None };
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct InodeId(u64);
 
@@ -68,6 +72,8 @@ pub(super) struct Medium {
     next_id: u64,
     generation: u64,
     room: Option<u64>,
+    /// The total length of `inodes` when it was last added up, plus their growth since then.
+    allocated_bytes: u64,
     pub(super) faults: Faults,
     pub(super) can_preallocate: bool,
     pub(super) has_direct_writes: bool,
@@ -81,6 +87,7 @@ impl Default for Medium {
             next_id: 1,
             generation: 0,
             room: None,
+            allocated_bytes: 0,
             faults: Faults::default(),
             can_preallocate: true,
             has_direct_writes: true,
@@ -312,11 +319,30 @@ impl Medium {
         let bytes = buffer.get(..count).unwrap_or(buffer);
         let count = self.fitting(id, offset, bytes.len())?;
         let bytes = bytes.get(..count).unwrap_or(bytes);
+        self.reserve(id, offset.saturating_add(bytes.len() as u64))?;
         self.inode_mut(id)?.write(bytes, offset)?;
         match fault {
             Some(Fault::PowerOff) => Err(error_of(Fault::PowerOff)),
             _ => Ok(bytes.len()),
         }
+    }
+
+    /// Asserts that a file can grow to `len` within the capacity. If this returned an error
+    /// instead, a test that waits for an error would pass.
+    fn reserve(&mut self, id: InodeId, len: u64) -> io::Result<()> {
+        let Some(capacity) = CAPACITY_BYTES else { return Ok(()) };
+        let growth = len.saturating_sub(self.inode(id)?.len());
+        if self.allocated_bytes.saturating_add(growth) > capacity {
+            self.allocated_bytes = self.inodes.values().map(|inode| inode.len()).sum();
+        }
+        let needed = self.allocated_bytes.saturating_add(growth);
+        assert!(
+            needed <= capacity,
+            "the simulated disk exceeds its capacity: {needed} bytes (limit {capacity}); \
+             look for a loop that writes without end"
+        );
+        self.allocated_bytes = needed;
+        Ok(())
     }
 
     /// How much of a write fits: all of it, or as much as there is room for, if any.
@@ -367,6 +393,7 @@ impl Medium {
             self.faults.note_refused();
             return Err(io::ErrorKind::StorageFull.into());
         }
+        self.reserve(id, len)?;
         self.inode_mut(id)?.set_len(len);
         Ok(())
     }

@@ -48,6 +48,9 @@ impl Default for SimDisk {
 
 impl SimDisk {
     /// An empty medium without a limit of space.
+    ///
+    /// With the feature `sim-capacity`, a write panics if the files would exceed 256 MiB. Removed
+    /// files count until the next crash, because they stay in memory.
     pub fn new() -> SimDisk {
         SimDisk { shared: Arc::new(Mutex::new(Medium::default())) }
     }

@@ -1,4 +1,4 @@
-//! Tests of how the simulated disk tracks injected damage.
+//! Tests of how the simulated disk tracks injected damage, and of its capacity.
 
 use super::*;
 
@@ -74,4 +74,29 @@ fn truncation_and_removal_end_the_damage() {
     assert!(!disk.is_damaged(NAME, ALL));
     disk.disk().create(NAME).unwrap().write_at(&[0; 1024], 0).unwrap();
     assert!(!disk.is_damaged(NAME, ALL));
+}
+
+#[test]
+#[should_panic(expected = "exceeds its capacity")]
+fn a_write_beyond_the_capacity_panics() {
+    let file = SimDisk::new().disk().create(NAME).unwrap();
+    let _ = file.write_at(&[7], medium::CAPACITY_BYTES.unwrap());
+}
+
+#[test]
+#[should_panic(expected = "exceeds its capacity")]
+fn a_removed_file_counts_toward_the_capacity() {
+    let (disk, _file) = damaged_file();
+    disk.disk().remove(NAME).unwrap();
+    let _ = disk.disk().create(NAME).unwrap().set_len(medium::CAPACITY_BYTES.unwrap());
+}
+
+#[test]
+fn a_crash_frees_the_capacity_of_lost_files() {
+    let (disk, bytes) = (SimDisk::new(), medium::CAPACITY_BYTES.unwrap() / 8);
+    for _ in 0..9 {
+        disk.disk().create(NAME).unwrap().set_len(bytes).unwrap();
+        assert_eq!(disk.used(), bytes);
+        disk.crash_with(|_| Fate::Lose);
+    }
 }
