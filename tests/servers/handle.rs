@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvstore::frontend::{Handle, Watcher};
@@ -216,9 +216,12 @@ async fn a_write_that_never_had_a_leader_is_not_applied_whether_it_times_out_or_
     others.iter().for_each(|id| cluster.kill(id).unwrap());
     let needs = (Consistency::Linearizable, FeatureLevel::BASE);
     let short = Duration::from_millis(200);
+    let deadline = Instant::now() + TIMEOUT;
     while handle.read(CALLER, needs, Scope::Root, short).await.unwrap_err().kind
         != ErrorKind::NoLeader
-    {}
+    {
+        assert!(Instant::now() < deadline, "the follower does not report the loss of its leader");
+    }
 
     let error = handle.write(CALLER, set("timed out", "1"), short).await.unwrap_err();
     assert_eq!((error.kind, error.effect), (ErrorKind::NoLeader, Effect::NotApplied));

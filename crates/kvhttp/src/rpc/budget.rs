@@ -92,7 +92,8 @@ mod tests {
         let budget = Budget::new(4 << 20);
         let large = budget.reserve(3 << 20).unwrap();
         assert!(budget.reserve(SMALL_BYTES_MAX + 1).is_err());
-        let small: Vec<_> = std::iter::from_fn(|| budget.reserve(SMALL_BYTES_MAX).ok()).collect();
+        let small: Vec<_> =
+            (0..10_000).map_while(|_| budget.reserve(SMALL_BYTES_MAX).ok()).collect();
         assert_eq!(small.len(), (1 << 20) / SMALL_BYTES_MAX);
         drop((large, small));
         assert!(budget.reserve(3 << 20).is_ok());

@@ -282,6 +282,7 @@ mod tests {
         let (mut client, socket) = (client.unwrap(), BufferedSocket::new(server.unwrap().0));
         let mut appended = 0;
         while socket.queued_bytes() == 0 {
+            assert!(appended < 256 << 20, "the socket never queues any bytes");
             socket.append(|out| out.extend_from_slice(&[7; 1024]));
             appended += 1024;
             socket.flush();

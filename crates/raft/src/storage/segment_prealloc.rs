@@ -251,6 +251,7 @@ mod tests {
         let mut index = 1;
         let bytes = 1000 + Entry::OVERHEAD_BYTES;
         while store.free_bytes() >= bytes {
+            assert!(index < 10_000, "the log never runs out of space");
             index += 1;
             store.submit(append(index, 1000)).unwrap();
             assert_eq!(store.complete().unwrap(), [Ticket(index)]);

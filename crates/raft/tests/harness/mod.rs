@@ -441,7 +441,8 @@ impl Cluster {
 
     /// Carries out what the nodes ask for until they ask for nothing more.
     fn carry_out(&mut self, output: &mut String) {
-        loop {
+        for round in 0.. {
+            assert!(round < 10_000, "the nodes never become idle");
             let mut busy = false;
             for server in self.servers.values_mut() {
                 let sent = server.carry_out(output, &mut busy);

@@ -193,7 +193,8 @@ impl SingleNode {
     }
 
     pub(crate) fn carry_out(&mut self) {
-        loop {
+        for round in 0.. {
+            assert!(round < 100_000, "the node never becomes idle");
             let actions = self.node.drain();
             let is_done = actions.is_empty() && (self.is_stalled || self.writing.is_empty());
             let Actions { append, send, apply, reads, ended, snapshot, .. } = actions;

@@ -130,6 +130,7 @@ fn with_a_tail() -> (SimDisk, Index) {
     run(&mut replica);
     let mut token = 0;
     while replica.status().snapshot == Index(0) {
+        assert!(token < 10_000, "the replica takes no snapshot");
         token += 1;
         replica.propose(Token(token), Payload::new(vec![b'x'; COMMAND_BYTES]));
         run(&mut replica);
@@ -153,7 +154,9 @@ fn read_until_it_fails(loaded: &mut StartupState<Applied>, from: u64) -> LogErro
     loop {
         match loaded.log.read(&fetch(from, 10)) {
             Ok(ReadBack::Entries(entries)) => {
-                from = entries.last().expect("at least one").index.0 + 1;
+                let last = entries.last().expect("at least one").index.0;
+                assert!((from..=10).contains(&last), "a read from {from} ended at {last}");
+                from = last + 1;
             }
             Ok(ReadBack::Lost(lost)) => panic!("{lost:?} was read as damaged"),
             Err(error) => return error,

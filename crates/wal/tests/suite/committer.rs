@@ -9,6 +9,7 @@ use std::time::Duration;
 use wal::sim_disk::{Fate, Fault, OperationKind, SimDisk};
 use wal::{Append, Committer, Entry, OpenChecks, Position, RealDisk, Ticket, Wal, WalError};
 
+use crate::bounded::until_error;
 use crate::harness::options;
 
 fn one(last: Position, payload: &str) -> Append {
@@ -175,7 +176,7 @@ fn a_waiter_wakes_when_staging_has_made_its_ticket_durable() {
             let payload = "x".repeat(1000);
             let _ = wal.stage(one(wal.last(), &payload)).unwrap();
             // Fills the batch, which is committed in place, and is then refused itself.
-            while wal.stage(one(wal.last(), &payload)).is_ok() {}
+            until_error(|| wal.stage(one(wal.last(), &payload)));
             wal.durable_ticket()
         });
         assert!(durable.unwrap() >= Ticket(1));

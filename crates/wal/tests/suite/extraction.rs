@@ -10,6 +10,7 @@ use wal::{
     ReadOnlyDisk, RealDisk, Wal,
 };
 
+use crate::bounded::attempts;
 use crate::extraction_model::{Batch, FIRST, Outcome, batches, extract, extract_with_floor, flip};
 use crate::harness::{Random, options};
 use crate::sample::{append, entry, metadata};
@@ -94,7 +95,7 @@ fn an_interrupted_salvage_does_not_hide_entries_from_an_extraction() {
     let medium = closed_log(4096, 25);
     flip(&medium, FIRST, batch_of(&medium, 5).bytes.start, 0);
     let mut interrupted = 0;
-    for operation in 0.. {
+    for operation in attempts() {
         let medium = medium.fork();
         medium.inject(operation, Some(OperationKind::Rename), Fault::PowerOff);
         if Inspector::open(medium.disk()).unwrap().salvage().is_ok() {

@@ -8,6 +8,7 @@ use wal::extract::{Certainty, Extracted, Missing, Report};
 use wal::sim_disk::{Fault, SECTOR_BYTES, SimDisk};
 use wal::{Append, Fsync, Inspector, Item, OpenChecks, Position, Record, Wal};
 
+use crate::bounded::until_error;
 use crate::harness::{Harness, Model, Random, for_seeds, observe, options};
 use crate::sample::{append, entry, metadata};
 
@@ -324,7 +325,7 @@ fn after_a_power_failure_extraction_returns_at_least_what_opening_returns() {
         options.fsync = if seed % 2 == 0 { Fsync::Always } else { Fsync::UnsafeNever };
         let mut harness = Harness::with(options.clone());
         harness.medium.inject(random.below(150), None, Fault::PowerOff);
-        while harness.step(&mut random).is_ok() {}
+        until_error(|| harness.step(&mut random));
         harness.wal = None;
         harness.medium.crash(random.draw());
         let crashed = harness.medium.fork();

@@ -6,6 +6,7 @@ use wal::{
     ReadError, Wal, WalError,
 };
 
+use crate::bounded::until_error;
 use crate::harness::{Harness, Random, for_seeds, observe, options};
 
 pub(crate) fn entries(range: std::ops::RangeInclusive<u64>) -> Append {
@@ -192,7 +193,7 @@ fn opening_twice_changes_nothing_and_a_second_owner_is_refused() {
         let mut random = Random::new(seed);
         let mut harness = Harness::create(4096);
         harness.medium.inject(100 + seed, None, Fault::PowerOff);
-        while harness.step(&mut random).is_ok() {}
+        until_error(|| harness.step(&mut random));
         harness.wal = None;
         harness.medium.crash(seed);
         harness.recover(OpenChecks::default(), "first");

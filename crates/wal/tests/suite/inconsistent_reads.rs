@@ -11,6 +11,7 @@ use wal::disk::write_all_at;
 use wal::sim_disk::{Fate, Fault, OperationKind, Pending, SimDisk};
 use wal::{Append, Entry, Metadata, OpenChecks, OpenError, Options, Position, Wal};
 
+use crate::bounded::run_jobs;
 use crate::harness::{Model, observe, options};
 use crate::hooked_disk::{DiskHook, hooked};
 
@@ -156,9 +157,7 @@ fn let_the_first_go_and_cut(
         through += 1;
         let _ = wal.drop_prefix(through).unwrap();
         let _ = wal.commit().unwrap();
-        while let Some(job) = wal.take_job() {
-            wal.finish_job(job.run()).unwrap();
-        }
+        run_jobs(&mut wal);
     }
     let acknowledged = observe(&wal);
     drop(wal);

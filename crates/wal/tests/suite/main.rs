@@ -5,6 +5,7 @@
 mod allocation;
 mod arbitrary;
 mod batch_writes;
+mod bounded;
 mod committer;
 mod counting;
 mod counts;

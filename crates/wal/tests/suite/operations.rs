@@ -6,6 +6,7 @@ use wal::{
     Ticket, Wal, WalError,
 };
 
+use crate::bounded::{attempts, run_jobs};
 use crate::harness::{observe, options};
 
 fn entry(index: u64, term: u64) -> Entry {
@@ -139,9 +140,7 @@ fn metadata_outlives_the_segment_that_it_was_written_to() {
         if index % 10 == 0 {
             let _ = wal.drop_prefix(index - 1).unwrap();
         }
-        while let Some(job) = wal.take_job() {
-            wal.finish_job(job.run()).unwrap();
-        }
+        run_jobs(&mut wal);
     }
     assert!(!medium.files().contains(&"0000000000000001.wal".to_owned()));
     drop(wal);
@@ -322,7 +321,7 @@ fn a_batch_behind_a_flush_is_not_overfilled() {
     let _ = wal.stage(append(vec![entry(1, 1)])).unwrap();
     let flush = wal.begin_commit().unwrap().unwrap();
     let mut index = 1;
-    loop {
+    for _ in attempts() {
         let room = wal.free_bytes();
         let next = Entry::new(index + 1, 1, 0, vec![b'x'; 1000]);
         match wal.stage(append(vec![next])) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use wal::sim_disk::{Fate, Fault, OperationKind, SimDisk};
 use wal::{Append, AppendError, Disk, Entry, OpenChecks, OpenError, RealDisk, Wal};
 
+use crate::bounded::append_until_refused;
 use crate::harness::options;
 
 fn entry(index: u64) -> Append {
@@ -57,11 +58,7 @@ fn a_cancelled_job_that_comes_back_late_does_not_end_another() {
     let (medium, mut wal) = new_log();
     let first = wal.take_job().unwrap();
     medium.set_room(Some(4096));
-    let mut index = 0;
-    while wal.stage(entry(index + 1)).is_ok() {
-        let _ = wal.commit().unwrap();
-        index += 1;
-    }
+    let mut index = append_until_refused(&mut wal, entry);
     medium.set_room(None);
     let second = wal.take_job().unwrap();
     wal.finish_job(first.run()).unwrap();
@@ -126,11 +123,7 @@ fn a_job_that_could_not_give_its_name_poisons_the_log_whoever_hears_of_it_first(
     let job = wal.take_job().unwrap();
     medium.inject(0, Some(OperationKind::SyncDirectory), Fault::EIO);
     let done = job.run();
-    let mut index = 0;
-    while wal.stage(entry(index + 1)).is_ok() {
-        let _ = wal.commit().unwrap();
-        index += 1;
-    }
+    let index = append_until_refused(&mut wal, entry);
     assert_eq!(wal.free_bytes(), 0, "the log needed its successor, and heard that it failed");
     assert!(wal.commit().is_err());
     drop(done);

@@ -12,6 +12,7 @@ use wal::{
     Wal,
 };
 
+use crate::bounded::run_jobs;
 use crate::durable::PATIENCE;
 use crate::harness::{Harness, Model, Random, for_seeds, options};
 use crate::hooked_disk::{DiskHook, hooked};
@@ -118,9 +119,7 @@ impl DiskHook for Interference {
     fn before_read(&self, _: &str, _: u64) -> io::Result<()> {
         let Some((mut wal, append)) = self.0.lock().unwrap().take() else { return Ok(()) };
         commit(&mut wal, append);
-        while let Some(job) = wal.take_job() {
-            wal.finish_job(job.run()).unwrap();
-        }
+        run_jobs(&mut wal);
         *self.1.lock().unwrap() = Some(wal);
         Err(io::ErrorKind::UnexpectedEof.into())
     }

@@ -3,6 +3,7 @@
 use wal::sim_disk::{OperationKind, SimDisk};
 use wal::{Append, Damage, Entry, Inspector, OpenChecks, OpenError, Position, Salvage, Wal};
 
+use crate::bounded::run_jobs;
 use crate::harness::{observe, options};
 use crate::sample::{SEGMENT_BYTES, Sample, append, entry};
 
@@ -86,9 +87,7 @@ fn what_stands_before_a_cut_is_left_although_older_segments_went_with_the_prefix
     while medium.files()[0] == "0000000000000001.wal" {
         let _ = wal.drop_prefix(wal.log_start().index + 1).unwrap();
         let _ = wal.commit().unwrap();
-        while let Some(job) = wal.take_job() {
-            wal.finish_job(job.run()).unwrap();
-        }
+        run_jobs(&mut wal);
     }
     let (start, last) = (wal.log_start(), wal.last());
     drop(wal);
@@ -140,9 +139,7 @@ fn damage_that_hides_a_dropped_prefix_leaves_the_newest_segments() {
     let last = wal.last();
     let _ = wal.drop_prefix(last.index - 1).unwrap();
     let _ = wal.commit().unwrap();
-    while let Some(job) = wal.take_job() {
-        wal.finish_job(job.run()).unwrap();
-    }
+    run_jobs(&mut wal);
     drop(wal);
     let files: Vec<String> = sample.medium.files();
     assert_eq!(files.len(), 2, "one segment and a spare");

@@ -9,6 +9,7 @@ use wal::{
     CreateError, Health, Inspector, Item, OpenChecks, OpenError, Position, Record, Salvage, Wal,
 };
 
+use crate::bounded::attempts;
 use crate::counts::tell;
 use crate::harness::{Harness, Model, Random, for_seeds, observe, options};
 use crate::sample::{SEGMENT_BYTES, Sample, append, entry};
@@ -393,7 +394,7 @@ fn between_old_and_new() -> (SimDisk, OpenError) {
     }
     drop(wal);
     medium.corrupt("0000000000000001.wal", |contents| contents[170] ^= 1);
-    for at in 0.. {
+    for at in attempts() {
         let medium = medium.fork();
         let inspector = Inspector::open(medium.disk()).unwrap();
         medium.inject(at, None, Fault::PowerOff);
@@ -414,7 +415,7 @@ fn a_new_file_that_rots_before_it_is_in_place_is_made_again() {
     let whole = Inspector::open(medium.fork().disk()).unwrap().salvage().unwrap();
     let prepared = "0000000000000001-salvage.wal.tmp";
     assert!(medium.corrupt(prepared, |contents| contents[120] ^= 1));
-    for at in 0.. {
+    for at in attempts() {
         let medium = medium.fork();
         medium.inject(at, None, Fault::PowerOff);
         let is_done = salvage(&medium).is_ok();

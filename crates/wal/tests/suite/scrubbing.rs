@@ -17,6 +17,7 @@ fn a_scrub_finds_rot_in_a_running_log_and_repair_heals_it() {
     let mut scrubbed = Vec::new();
     let mut lost = Vec::new();
     while let Some(scrub) = wal.scrub(scrubbed.last().copied().unwrap_or(0)) {
+        assert!(!scrubbed.contains(&scrub.sequence()), "a segment is scrubbed twice");
         scrubbed.push(scrub.sequence());
         lost.extend(wal.finish_scrub(scrub.run()).unwrap());
     }

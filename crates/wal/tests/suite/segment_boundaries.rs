@@ -4,6 +4,7 @@
 use wal::sim_disk::{Fate, Fault, OperationKind, SimDisk};
 use wal::{Append, Damage, Entry, OpenChecks, OpenError, Wal};
 
+use crate::bounded::run_jobs;
 use crate::harness::{observe, options};
 
 fn put(wal: &mut Wal, bytes: usize) {
@@ -22,9 +23,7 @@ fn a_rotten_link_of_the_only_segment_is_named_and_not_the_segment_before() {
     put(&mut wal, 300);
     let _ = wal.drop_prefix(wal.last().index - 1).unwrap();
     let _ = wal.commit().unwrap();
-    while let Some(job) = wal.take_job() {
-        wal.finish_job(job.run()).unwrap();
-    }
+    run_jobs(&mut wal);
     drop(wal);
     assert_eq!(medium.files(), ["0000000000000003.wal", "0000000000000004.wal"]);
     // The padding behind is made again without a word about the link.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use wal::sim_disk::SimDisk;
 use wal::{Append, Disk, Entry, LogEnd, Metadata, OpenChecks, Options, Position, RealDisk, Wal};
 
+use crate::bounded::run_jobs;
+
 fn entries(range: std::ops::RangeInclusive<u64>, term: u64) -> Vec<Entry> {
     range.map(|index| Entry::new(index, term, 7, format!("entry {index} of term {term}"))).collect()
 }
@@ -46,9 +48,7 @@ fn write_and_reopen(disk: &dyn Fn() -> Arc<dyn Disk>) {
         .unwrap();
     let _ = wal.drop_prefix(300).unwrap();
     let _ = wal.commit().unwrap();
-    while let Some(job) = wal.take_job() {
-        wal.finish_job(job.run()).unwrap();
-    }
+    run_jobs(&mut wal);
     drop(wal);
 
     let check = OpenChecks { verify_from: 500, floor: Some(400), suspects: &[] };

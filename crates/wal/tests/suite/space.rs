@@ -3,6 +3,7 @@
 use wal::sim_disk::SimDisk;
 use wal::{Append, AppendError, Entry, Metadata, OpenChecks, Options, Wal};
 
+use crate::bounded::{append_until_refused, attempts};
 use crate::harness::{observe, options};
 
 fn entry(index: u64) -> Append {
@@ -22,7 +23,7 @@ fn fill() -> (SimDisk, Options, Wal, u64) {
     medium.set_room(Some(2 * 4096 + 100));
     let mut wal = Wal::create(medium.disk(), options.clone()).unwrap();
     let mut index = 0;
-    loop {
+    for _ in attempts() {
         let room = wal.free_bytes();
         match wal.stage(entry(index + 1)) {
             Ok(_) => index += 1,
@@ -132,11 +133,7 @@ fn a_small_spare_is_kept_while_the_disk_has_no_room_for_a_larger_one() {
     let files = medium.files();
     let (mut wal, _) = Wal::open(medium.disk(), options, OpenChecks::default()).unwrap();
     assert_eq!(medium.files(), files);
-    let mut index = 2;
-    while wal.stage(entry(index)).is_ok() {
-        let _ = wal.commit().unwrap();
-        index += 1;
-    }
+    append_until_refused(&mut wal, entry);
     assert_eq!(wal.segment_count(), 2, "the log has gone on in the small one");
 }
 
@@ -147,7 +144,7 @@ fn however_small_entries_are_they_leave_room_for_votes() {
     medium.set_room(Some(64 * 1024 + 100));
     let mut wal = Wal::create(medium.disk(), options).unwrap();
     for payload in [8000, 100, 0] {
-        loop {
+        for _ in attempts() {
             let next = Entry::new(wal.last().index + 1, 1, 0, vec![b'x'; payload]);
             let _ = match wal.stage(Append { entries: vec![next], ..Append::default() }) {
                 Ok(_) => wal.commit().unwrap(),

@@ -3,6 +3,7 @@
 use wal::sim_disk::{Fault, SimDisk};
 use wal::{Append, LogId, OpenChecks, OpenError, Options, Position, Wal};
 
+use crate::bounded::attempts;
 use crate::harness::{Model, observe, options};
 use crate::sample::{Sample, append, entry};
 
@@ -20,7 +21,7 @@ fn between_two_segments() -> (SimDisk, Model) {
     let job = wal.take_job().unwrap();
     wal.finish_job(job.run()).unwrap();
     let mut model = observe(&wal);
-    for index in 1.. {
+    for index in attempts().skip(1) {
         let _ = wal.stage(append(vec![entry(index, 1, 400)])).unwrap();
         let flush = wal.begin_commit().unwrap().unwrap();
         if let Some(job) = wal.take_job() {
@@ -41,7 +42,7 @@ fn between_two_segments() -> (SimDisk, Model) {
 fn spares_of_another_size_go_without_a_trace_wherever_the_power_is_cut() {
     let (before, model) = between_two_segments();
     let mut removed = Vec::new();
-    for at in 0.. {
+    for at in attempts() {
         let medium = before.fork();
         medium.inject(at, None, Fault::PowerOff);
         if let Ok((_, all)) = open(&medium, 2 * SEGMENT_BYTES) {

@@ -8,6 +8,7 @@ use wal::{
     Append, Entry, LogId, OpenChecks, OpenError, Options, Position, ReadError, RealDisk, Wal,
 };
 
+use crate::bounded::run_jobs;
 use crate::faults::log_with;
 use crate::harness::options;
 
@@ -181,9 +182,7 @@ fn a_segment_that_is_removed_while_it_is_read_again_is_no_damage() {
     let scrub = wal.scrub(0).expect("the first is full");
     let _ = wal.drop_prefix(last - 1).unwrap();
     let _ = wal.commit().unwrap();
-    while let Some(job) = wal.take_job() {
-        wal.finish_job(job.run()).unwrap();
-    }
+    run_jobs(&mut wal);
     assert!(medium.contents("0000000000000001.wal").is_none(), "its file is gone");
     assert_eq!(wal.finish_scrub(scrub.run()).unwrap(), []);
 }

@@ -15,6 +15,7 @@ pub(super) fn pages(
 ) -> Vec<Vec<Value>> {
     let (mut pages, mut cursor) = (Vec::new(), String::new());
     loop {
+        assert!(pages.len() < 1000, "{url} has no last page");
         let page = get(server, &format!("{url}&cursor={cursor}"));
         pages.push(page[items].as_array().unwrap().clone());
         assert_eq!(page["more"], page["cursor"].is_string());

@@ -231,6 +231,7 @@ async fn whoever_waits_for_room_goes_on_when_the_session_is_given_up() {
     let sessions = Arc::new(Sessions::new());
     let mut open = Vec::new();
     while let Some(request) = sessions.begin(0).unwrap() {
+        assert!(open.len() < 1_000_000, "the open requests are not limited");
         open.push(request);
     }
     let mut room = pin!(sessions.space_freed.notified());

@@ -128,7 +128,9 @@ fn a_retry_reads_what_the_first_attempt_read_until_that_is_compacted() {
         assert_eq!(outcome.revision, Revision(3));
         let (view, budget) = (log.store.view(), PageBudget { steps: 1, bytes: 1 });
         let mut all = view.txn_results(&txn, outcome, ResultsPosition::default(), budget)?;
-        while let Some(from) = all.next.take() {
+        for page in 1.. {
+            let Some(from) = all.next.take() else { break };
+            assert!(page < 1000, "the results have no last page");
             all.append(view.txn_results(&txn.for_results(), outcome, from, budget)?);
         }
         let values = all.results.into_iter().filter_map(|result| match result {

@@ -23,6 +23,7 @@ fn watch(log: &Log, keys: Keys, from: Revision) -> (Vec<Bytes>, u32) {
     while buffer.position() < reader.end() {
         buffer.push(reader.page(&filter, buffer.position(), PageBudget::default()).unwrap());
         pages += 1;
+        assert!(pages < 1000, "the watcher does not reach the end of the history");
         while let Some((_, events)) = buffer.pop_revision() {
             found.extend(events.map(|event| event.version.key));
         }
