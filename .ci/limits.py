@@ -8,6 +8,7 @@ import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
+from subprocess import DEVNULL, PIPE
 
 import processes
 
@@ -51,11 +52,25 @@ def total_memory() -> int:
     return min(sizes)
 
 
-def disk_usage(paths: list[Path]) -> int:
-    command = ["du", "--summarize", "--total", "--one-file-system", "--block-size=1"]
-    # `du` fails if a file disappears, but still prints the total.
-    result = subprocess.run([*command, *paths], capture_output=True, check=False)
-    return int(result.stdout.split()[-2]) if result.stdout.endswith(b"\n") else 0
+class DiskUsage:
+    """Runs `du` in the background, so that a large directory does not delay the other checks."""
+
+    def __init__(self, paths: list[Path]) -> None:
+        self.command = ["du", "--summarize", "--total", "--one-file-system", "--block-size=1"]
+        self.command += map(str, paths)
+        self.child: subprocess.Popen[bytes] | None = None
+        self.next_start = 0.0
+        self.used = 0
+
+    def latest(self) -> int:
+        if self.child is None and time.monotonic() >= self.next_start:
+            self.child = subprocess.Popen(self.command, stdout=PIPE, stderr=DEVNULL)
+        elif self.child is not None and self.child.poll() is not None:
+            # `du` fails if a file disappears, but still prints the total in its last line.
+            if lines := self.child.communicate()[0].splitlines():
+                self.used = int(lines[-1].split()[0])
+            self.child, self.next_start = None, time.monotonic() + DISK_USAGE_SECONDS
+        return self.used
 
 
 class Monitor:
@@ -70,8 +85,7 @@ class Monitor:
         self.free_memory = Limit("CI_FREE_MEMORY_MIB", min(total_memory() // 10, 4 * GIB))
         self.free_disk = Limit("CI_FREE_DISK_MIB", 2 * GIB)
         self.peak_memory = 0
-        self.own_files = [log, scratch]
-        self.next_disk_usage = 0.0
+        self.disk_usage = DiskUsage([log, scratch])
         # The home directory has the caches of cargo, Go and the interop suites.
         directories = [log.parent, scratch.parent, Path.cwd(), Path.home()]
         self.directories = [path.resolve() for path in directories if os.access(path, os.W_OK)]
@@ -100,10 +114,6 @@ class Monitor:
         for directory in self.directories:
             if (free := shutil.disk_usage(directory).free) < self.free_disk.value:
                 return f"low disk space: {directory} has {size(free)} ({self.free_disk.setting})"
-        if (start := time.monotonic()) < self.next_disk_usage:
-            return None
-        if (used := disk_usage(self.own_files)) > self.disk.value:
+        if (used := self.disk_usage.latest()) > self.disk.value:
             return f"disk limit: {size(used)} of temporary files and output ({self.disk.setting})"
-        # A large directory is measured less often, so that this takes little CPU time.
-        self.next_disk_usage = start + max(DISK_USAGE_SECONDS, 20 * (time.monotonic() - start))
         return None

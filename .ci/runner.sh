@@ -24,6 +24,8 @@ skip() {
 clean_up() {
     local job
     for job in $(jobs -p); do kill -- "-$job" 2>/dev/null || true; done
+    exec {lock}<&-
+    flock --wait 90 "$results" true || true
     rm -f "$results" "$scheduled"
 }
 
@@ -33,6 +35,9 @@ begin_run() {
     niceness=0
     mkdir -p "$LOGS"
     results=$(mktemp) scheduled=$(mktemp)
+    # Every supervisor inherits this lock, so that `clean_up` can wait for all of them.
+    exec {lock}<"$results"
+    flock "$lock"
     # The directory that has the result of each stage that passed, if this run can be resumed.
     passed=
     # Each group of stages is a process group. When it is killed, its supervisor ends the stage.

@@ -1,7 +1,7 @@
 """Runs one stage of `.ci/run` within limits, and removes what the stage leaves behind.
 
 Prints the stage's peak memory, or why it was killed. Exits with the stage's exit code, with KILLED
-if the stage reached a limit, or with INTERRUPTED if the run has ended.
+if the stage used too much of a resource, or with INTERRUPTED if the run has ended.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from pathlib import Path
 import limits
 import processes
 
+SKIPPED = 77
 KILLED = 124
 INTERRUPTED = 130
 POLL_SECONDS = 0.1
@@ -40,11 +41,11 @@ def prctl(option: int, value: int) -> None:
 
 def namespace_prefix(directories: list[Path]) -> list[str]:
     """Returns the words that run a command in new PID and mount namespaces, if permitted."""
-    # Tests derive their addresses from their PIDs, so two stages must not use the same PIDs.
+    # Tests derive their addresses from their PIDs. A random first PID makes collisions unlikely.
     script = f"echo {random.randrange(1000, 30000)} >/proc/sys/kernel/ns_last_pid\n"
     # Files in /dev/shm would keep their memory after the stage is killed.
     if not any(directory.is_relative_to("/dev/shm") for directory in directories):
-        script += "mount -t tmpfs tmpfs /dev/shm\n"
+        script += "mount -t tmpfs -o size=4g tmpfs /dev/shm\n"
     # `exit` keeps the shell from replacing itself. As PID 1, it has to reap orphans.
     script += '"$@"; exit'
     prefix = ["unshare", "--pid", "--mount-proc", "--kill-child", "bash", "-c", script, "init"]
@@ -130,7 +131,7 @@ def supervise(arguments: argparse.Namespace, scratch: Path) -> tuple[int, str]:
                 return INTERRUPTED, "interrupted"
             if time.monotonic() > deadline:
                 stage.terminate(monitor)
-                return KILLED, f"time limit: ran for over {arguments.seconds} s"
+                return 1, f"time limit: ran for over {arguments.seconds} s"
             time.sleep(POLL_SECONDS)
             stage.reap()
     finally:
@@ -139,6 +140,14 @@ def supervise(arguments: argparse.Namespace, scratch: Path) -> tuple[int, str]:
         return 0, limits.size(monitor.peak_memory)
     is_reserved = stage.exit_code in (KILLED, INTERRUPTED)
     return 1 if is_reserved else stage.exit_code, f"exit code {stage.exit_code}"
+
+
+def shorten(log: Path) -> None:
+    """Keeps only the end of a large log."""
+    with log.open("rb") as file:
+        file.seek(max(0, log.stat().st_size - KEPT_LOG_BYTES))
+        end = file.read()
+    log.write_bytes(end)
 
 
 def main() -> int:
@@ -161,12 +170,12 @@ def main() -> int:
     except (limits.SettingError, OSError) as error:
         code, text = 1, str(error)
 
-    if code in (0, KILLED, INTERRUPTED) or not any(scratch.iterdir()):
+    if code in (0, SKIPPED, KILLED, INTERRUPTED) or not any(scratch.iterdir()):
         subprocess.run(["rm", "-rf", "--one-file-system", scratch], check=False)
     else:
         text += f"; its temporary files are in {scratch}"
-    if code == KILLED and arguments.log.stat().st_size > KEPT_LOG_BYTES:
-        os.truncate(arguments.log, KEPT_LOG_BYTES)
+    if code == KILLED:
+        shorten(arguments.log)
     if code != INTERRUPTED:
         print(text)
     return code

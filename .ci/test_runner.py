@@ -123,8 +123,15 @@ class WithoutNamespaces(unittest.TestCase):
         script = "for _ in {1..30}; do sleep 600 & done"
         self.assert_killed(script, "thread limit", CI_STAGE_THREADS="20")
 
-    def test_time_is_limited_even_if_sigterm_is_ignored(self):
-        self.assert_killed("trap '' TERM", "time limit", LIMIT="1")
+    def test_time_is_limited(self):
+        self.assert_killed("true", "time limit", LIMIT="1")
+
+    def test_an_interrupted_run_waits_until_a_stage_that_ignores_sigterm_is_killed(self):
+        self.start_and_wait("trap '' TERM")
+        self.runner.terminate()
+        self.runner.wait(TIMEOUT_SECONDS)
+        self.assertEqual(list(self.root.glob("tmp/*")), [])
+        self.assert_interrupted()
 
     def test_the_machine_keeps_its_reserves(self):
         self.assert_killed("true", "low memory", CI_FREE_MEMORY_MIB=str(1 << 40))
