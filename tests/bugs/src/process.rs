@@ -2,10 +2,13 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
 
 use super::process_tree;
 
@@ -70,7 +73,18 @@ pub(super) fn run(
     }
     let (end, cpu_seconds) = result?;
     let read = |path| fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    Ok(ProcessExit { end, output: read(&output)?, errors: read(&errors)?, cpu_seconds })
+    let exit = ProcessExit { end, output: read(&output)?, errors: read(&errors)?, cpu_seconds };
+    if is_out_of_memory(&exit) {
+        return Err(no_detection("ran out of memory or got SIGKILL"));
+    }
+    Ok(exit)
+}
+
+/// Returns whether the kernel has killed the process, or has refused an allocation.
+fn is_out_of_memory(exit: &ProcessExit) -> bool {
+    let End::ByItself(status) = exit.end else { return false };
+    let got = |signal: Signal| status.signal() == Some(signal.as_raw());
+    got(Signal::KILL) || got(Signal::ABORT) && exit.errors.contains("memory allocation of")
 }
 
 /// Waits until a process exits or reaches a limit. Also returns its CPU time, with its children's.
@@ -101,10 +115,12 @@ fn check_size(resource: &str, bytes: u64, limit_mib: u64) -> io::Result<()> {
     if bytes >> 20 < limit_mib {
         return Ok(());
     }
-    Err(io::Error::other(format!(
-        "killed at the {resource} limit of {limit_mib} MiB, which is not a detection\n\
-         hint: see \"Limits\" in tests/bugs/README.md"
-    )))
+    Err(no_detection(&format!("killed at the {resource} limit of {limit_mib} MiB")))
+}
+
+fn no_detection(cause: &str) -> io::Error {
+    let hint = "hint: see \"Limits\" in tests/bugs/README.md";
+    io::Error::other(format!("{cause}, which is not a detection\n{hint}"))
 }
 
 /// What a process does.
@@ -176,6 +192,16 @@ mod tests {
         while look(descendant).is_ok_and(|look| look.state != State::Ended) {
             assert!(Instant::now() < deadline, "the descendant is still running");
             thread::sleep(LOOK_EVERY);
+        }
+    }
+
+    #[test]
+    fn running_out_of_memory_below_the_limit_is_an_error() {
+        let scratch = tempfile::tempdir().unwrap();
+        let refused = "ulimit -c 0; echo memory allocation of 9 bytes failed >&2; kill -ABRT $$";
+        for script in ["kill -KILL $$", refused] {
+            let result = run(Command::new("sh").args(["-c", script]), scratch.path(), limits(60.0));
+            assert!(result.unwrap_err().to_string().contains("out of memory"), "{script}");
         }
     }
 
