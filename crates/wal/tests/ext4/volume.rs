@@ -131,6 +131,8 @@ impl Volume {
         fs::create_dir(directory.path().join("mounted"))?;
         let mut volume =
             Volume { directory, kind, device, _open_device, is_mounted: false, is_on_tmpfs };
+        // A killed test may have left its limit on this device.
+        let _ = fs::write(volume.request_limit(), "0");
         volume.mount()?;
         Ok(volume)
     }

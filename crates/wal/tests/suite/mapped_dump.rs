@@ -19,6 +19,7 @@ fn log() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let mut wal = Wal::create(RealDisk::open(directory.path()).unwrap(), options(16384)).unwrap();
     while wal.segment_count() < 5 {
+        assert!(wal.last().index < 10_000, "the log starts no new segments");
         let entry = Entry::new(wal.last().index + 1, 1, 0, vec![7; 1500]);
         let _ = wal.stage(Append { entries: vec![entry], ..Append::default() }).unwrap();
         let _ = wal.commit().unwrap();
