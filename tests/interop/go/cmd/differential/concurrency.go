@@ -112,9 +112,7 @@ func (r *runner) electionScenario() {
 	}
 	r.call("Leader", query)
 
-	ctx, cancel := context.WithCancel(r.ctx)
-	defer cancel()
-	observed := r.observe(ctx, query)
+	observed, stopObserving := r.observe(query)
 	observed()
 	r.call("Proclaim", &electionpb.ProclaimRequest{Leader: leader, Value: []byte("three")})
 	observed()
@@ -134,16 +132,24 @@ func (r *runner) electionScenario() {
 	} else {
 		r.revoke(first)
 	}
-	finish()
+	successor := leaderKey(finish())
 	observed()
+	stopObserving(successor)
 	r.call("Leader", query)
 	r.call("Proclaim", &electionpb.ProclaimRequest{Leader: leader})
 	r.revoke(first)
 	r.revoke(second)
 }
 
-// observe returns a function that compares the next reply of an Observe stream.
-func (r *runner) observe(ctx context.Context, query proto.Message) func() {
+// observe opens an Observe stream. next compares its next reply. end closes it, and needs the
+// current leader.
+//
+// All Lock, Campaign and Observe calls on an etcd member share one internal watch stream, which has
+// the credentials of the call that opened it. If a call ends while its watch is being created, that
+// stream stays open, and the next call that waits can fail with the earlier caller's auth error.
+// end therefore first waits for an event, which proves that the watch exists.
+func (r *runner) observe(query proto.Message) (next func(), end func(*electionpb.LeaderKey)) {
+	ctx, cancel := context.WithCancel(r.ctx)
 	requests := []proto.Message{query}
 	op := r.prepare("Observe", r.anyMember(), [2][]proto.Message{requests, requests})
 	var streams [2]<-chan doc
@@ -152,10 +158,19 @@ func (r *runner) observe(ctx context.Context, query proto.Message) func() {
 			return system.open(ctx, op.member, op.wire[side])
 		})
 	}
-	return func() {
-		r.compare(op, [2][]any{
+	var response doc
+	next = func() {
+		response = r.compare(op, [2][]any{
 			{receive(streams[reference], r.timeout)}, {receive(streams[candidate], r.timeout)},
 		})
+	}
+	return next, func(leader *electionpb.LeaderKey) {
+		defer cancel()
+		// A call that was denied has no watch.
+		if response != nil {
+			r.callAs(r.root(), "Proclaim", &electionpb.ProclaimRequest{Leader: leader})
+			next()
+		}
 	}
 }
 

@@ -4,8 +4,6 @@
 package main
 
 import (
-	"context"
-
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	electionpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
@@ -137,9 +135,9 @@ func (r *runner) electAsAnyone() {
 	leader := leaderKey(r.call("Campaign", request))
 	r.callAs(r.randomCaller(), "Leader", query)
 	r.as(r.randomCaller(), func(r *runner) {
-		ctx, cancel := context.WithCancel(r.ctx)
-		defer cancel()
-		r.observe(ctx, query)()
+		observed, stopObserving := r.observe(query)
+		observed()
+		stopObserving(leader)
 	})
 	r.callAs(r.randomCaller(), "Proclaim",
 		&electionpb.ProclaimRequest{Leader: leader, Value: r.value()})
