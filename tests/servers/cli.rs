@@ -131,22 +131,14 @@ fn no_leader_ends_with_7_and_says_what_still_works() {
 
 #[test]
 fn a_write_whose_outcome_is_unknown_ends_with_8_and_can_be_repeated_safely() {
-    let cluster = Cluster::started(KVCTL, 3);
+    let cluster = Cluster::with_fixed_leader(KVCTL);
     cluster.kvctl(&["set", "a", "0"]).expect_code(0);
-    let leader = cluster.leader();
-    let others: Vec<&str> =
-        cluster.servers().iter().map(|server| server.id()).filter(|id| *id != leader).collect();
-    // The leader takes the write and cannot find out whether it commits.
-    others.iter().for_each(|id| cluster.server(id).pause());
-    let at_leader = cluster.server(&leader).address();
-    let run = cluster.kvctl_at(at_leader, &["set", "a", "1", "--timeout", "400ms"]);
-    others.iter().for_each(|id| cluster.server(id).resume());
-    let run = run.expect_code(8);
+    let write = |leader| cluster.kvctl_at(leader, &["set", "a", "1", "--timeout", "400ms"]);
+    let run = cluster.without_quorum(write).expect_code(8);
     assert!(run.stderr.starts_with("kvctl: outcome unknown: sent to "), "{}", run.stderr);
     let (_, repeat) = run.stderr.split_once("kvctl set a 1 ").unwrap();
     let request = repeat.split_once("--request ").unwrap().1.split_whitespace().next().unwrap();
 
-    cluster.leader();
     for _ in 0..3 {
         let run = cluster.kvctl(&["set", "a", "1", "--request", request]).expect_code(0);
         assert_eq!(run.stdout, "a set to 1\n");

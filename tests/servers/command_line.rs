@@ -161,19 +161,15 @@ fn a_wrong_variable_is_named_where_it_counts_and_ignored_elsewhere() {
 
 /// Runs a write whose outcome stays unknown, since a majority does not answer.
 fn unknown(cluster: &Cluster, line: &str) -> String {
-    let leader = cluster.leader();
-    let others = || cluster.servers().iter().filter(|server| server.id() != leader);
-    others().for_each(verify::cluster::Server::pause);
-    let address = cluster.server(&leader).address();
-    let run = Shell::new().run(&line.replace("AT", &address.to_string()), cluster.directory());
-    others().for_each(verify::cluster::Server::resume);
-    cluster.leader();
+    let run = cluster.without_quorum(|leader| {
+        Shell::new().run(&line.replace("AT", &leader.to_string()), cluster.directory())
+    });
     run.expect_code(8).stderr
 }
 
 #[test]
 fn the_line_that_repeats_a_write_of_unknown_outcome_works_as_printed() {
-    let cluster = Cluster::started(KVCTL, 3);
+    let cluster = Cluster::with_fixed_leader(KVCTL);
     let shell = Shell::new();
     for (typed, value) in [
         ("kvctl -e AT --timeout 300ms set k -- -v", "-v"),

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use verify::cluster::{Cluster, Settings, eventually};
+use verify::cluster::{Cluster, eventually};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(20);
@@ -24,15 +24,10 @@ fn sigterm_ends_a_server_in_good_order() {
 
 #[test]
 fn a_second_signal_ends_a_server_that_still_waits_at_once() {
-    // A leader that hears from nobody leads on for long enough to be caught waiting.
-    let extra = "[raft]\nelection = \"3s..4s\"\n".to_owned();
-    let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
-    cluster.start_all();
+    let mut cluster = Cluster::with_fixed_leader(KVCTL);
     let leader = cluster.leader();
     cluster.kvctl(&["set", "ana", "4"]).expect_code(0);
-    for server in cluster.servers().iter().filter(|server| server.id() != leader) {
-        server.pause();
-    }
+    cluster.server("s2").pause();
     let address = cluster.server(&leader).address();
     std::thread::scope(|scope| {
         // A write that cannot be committed keeps the leader from ending in good order.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use verify::cluster::{Cluster, Run, Settings, clean_command, eventually, run};
+use verify::cluster::{Cluster, Run, clean_command, eventually, run};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(60);
@@ -212,16 +212,16 @@ fn repeat(cluster: &Cluster, told: &str) -> Run {
 fn unanswered(cluster: &Cluster, input: &str, code: i32) -> String {
     let path = cluster.directory().join("input");
     fs::write(&path, input).unwrap();
-    // A leader that steps down first refuses it; then there is another attempt.
-    eventually("a transaction without an answer", LIMIT, || {
-        let leader = cluster.leader();
-        let address = cluster.server(&leader).address();
-        let logged = || cluster.kvctl_at(address, &["log"]).stdout.matches("counter").count();
+    let run = cluster.without_quorum(|leader| {
+        let logged = || {
+            let log = cluster.kvctl_at(leader, &["log", "s1"]).expect_code(0);
+            log.stdout.matches("counter").count()
+        };
         let before = logged();
-        cluster.cut_off(&[&leader]);
         let mut command = clean_command(KVCTL);
-        command.args(["txn", "-"]).env("KVCTL_ENDPOINTS", address.to_string());
-        command.env("TMPDIR", cluster.directory()).env("KVCTL_TIMEOUT", "1s");
+        command.args(["txn", "-"]).env("KVCTL_ENDPOINTS", leader.to_string());
+        let timeout = if code == 130 { "1m" } else { "1s" };
+        command.env("TMPDIR", cluster.directory()).env("KVCTL_TIMEOUT", timeout);
         command.stdin(fs::File::open(&path).unwrap()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         eventually("its entry or its end", LIMIT, || match child.try_wait().unwrap() {
@@ -230,19 +230,15 @@ fn unanswered(cluster: &Cluster, input: &str, code: i32) -> String {
                 .then(|| kill_process(Pid::from_child(&child), Signal::INT).unwrap()),
         });
         let ended = child.wait_with_output().unwrap();
-        cluster.cut_off(&[]);
-        let told = String::from_utf8(ended.stderr).unwrap();
-        if ended.status.code() == Some(8) && code != 8 {
-            repeat(cluster, &told);
-        }
-        (ended.status.code() == Some(code)).then_some(told)
-    })
+        let stderr = String::from_utf8(ended.stderr).unwrap();
+        Run { code: ended.status.code(), stdout: String::new(), stderr }
+    });
+    run.expect_code(code).stderr
 }
 
 #[test]
 fn a_repetition_works_as_printed_and_gives_the_first_reads() {
-    // Two servers, so that no other leader can answer.
-    let cluster = Cluster::behind_proxies(KVCTL, &Settings { servers: 2, ..Settings::default() });
+    let cluster = Cluster::with_fixed_leader(KVCTL);
     let short = "if version(counter) = 0 then get a\nelse get a; set counter \"it's $5\"\n";
     let long = format!("# {}\n{short}", "x".repeat(2000));
     for (input, code) in [(short, 8), (&long, 130)] {

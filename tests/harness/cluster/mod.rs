@@ -7,6 +7,7 @@
 mod address;
 mod demo;
 mod event_stream;
+mod fixed_leader;
 mod listener;
 mod proxy;
 mod raw;
