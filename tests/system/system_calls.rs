@@ -1,7 +1,7 @@
 //! What a write costs in system calls, on the leader and on a follower: the part of its price that
 //! is the same on every machine. Requests that come together share all of it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kvstore::client::{Client, ClientOptions, Endpoint};
 use tokio::runtime::Builder;
@@ -15,8 +15,7 @@ const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 /// Batches that are written one after the other.
 const BATCHES: u64 = 30;
 
-/// How often that is counted. The least counts: what else a busy machine has the servers do, such
-/// as heartbeats while everything takes long, comes on top.
+/// The number of measurements, of which the median is used.
 const ROUNDS: u32 = 5;
 
 /// Requests that come together.
@@ -90,18 +89,32 @@ fn prices(cluster: &Cluster, together: u64) -> [Price; 2] {
     // The first one connects.
     batch();
     let processes = [&leader, &follower].map(|id| cluster.server(id).pid());
-    let rounds = (0..ROUNDS).map(|_| {
-        let tracing = system_calls::count(&processes).expect("strace works");
-        (0..BATCHES).for_each(|_| batch());
-        tracing.end().expect("strace works")
-    });
-    let rounds: Vec<Vec<Calls>> = rounds.collect();
-    let least = |of: fn(&Calls) -> u64, process: usize| {
-        let counts = rounds.iter().map(|counted| of(&counted[process]));
-        counts.min().unwrap_or(u64::MAX) as f64 / BATCHES as f64
+    let round = |_| count_beyond_idle(&processes, || (0..BATCHES).for_each(|_| batch()));
+    let rounds: Vec<Vec<Calls>> = (0..ROUNDS).map(round).collect();
+    let median = |of: fn(&Calls) -> u64, process: usize| {
+        let mut counts: Vec<u64> = rounds.iter().map(|counted| of(&counted[process])).collect();
+        counts.sort_unstable();
+        counts[counts.len() / 2] as f64 / BATCHES as f64
     };
     [0, 1].map(|process| Price {
-        calls: least(|calls| calls.all, process),
-        syncs: least(|calls| calls.syncs, process),
+        calls: median(|calls| calls.all, process),
+        syncs: median(|calls| calls.syncs, process),
     })
+}
+
+/// Counts the calls during `work`, minus those of an equally long idle period. Timers and
+/// heartbeats would otherwise make the result depend on the speed of the machine.
+fn count_beyond_idle(processes: &[u32], work: impl FnOnce()) -> Vec<Calls> {
+    let tracing = system_calls::count(processes).expect("strace works");
+    let start = Instant::now();
+    work();
+    let took = start.elapsed();
+    let mut counts = tracing.end().expect("strace works");
+
+    let tracing = system_calls::count(processes).expect("strace works");
+    std::thread::sleep(took);
+    for (calls, idle) in counts.iter_mut().zip(tracing.end().expect("strace works")) {
+        calls.all = calls.all.saturating_sub(idle.all);
+    }
+    counts
 }
