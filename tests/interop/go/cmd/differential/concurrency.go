@@ -134,20 +134,21 @@ func (r *runner) electionScenario() {
 	}
 	successor := leaderKey(finish())
 	observed()
-	stopObserving(successor)
 	r.call("Leader", query)
+	stopObserving(successor)
 	r.call("Proclaim", &electionpb.ProclaimRequest{Leader: leader})
 	r.revoke(first)
 	r.revoke(second)
 }
 
-// observe opens an Observe stream. next compares its next reply. end closes it, and needs the
-// current leader.
+// observe opens an Observe stream. The function next compares one response. The function end
+// closes the stream, and needs the current leader.
 //
 // All Lock, Campaign and Observe calls on an etcd member share one internal watch stream, which has
 // the credentials of the call that opened it. If a call ends while its watch is being created, that
 // stream stays open, and the next call that waits can fail with the earlier caller's auth error.
-// end therefore first waits for an event, which proves that the watch exists.
+// The function end therefore first waits for an event, which proves that the watch exists. etcd
+// closes its stream during the writes that follow.
 func (r *runner) observe(query proto.Message) (next func(), end func(*electionpb.LeaderKey)) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	requests := []proto.Message{query}
