@@ -287,7 +287,7 @@ fn a_copy_that_was_made_while_its_server_ran_lacks_a_term_in_which_that_was_hear
     cluster.wait_until_level(LIMIT);
     let old = cluster.directory().join("old");
     copy(cluster.server(turned).data(), &old);
-    cluster.kvctl(&["leader", "transfer", &others[1], "--timeout", "20s"]).expect_code(0);
+    cluster.transfer_leadership(&others[1]);
     cluster.kvctl(&["set", "key", "acknowledged", "--timeout", "20s"]).expect_code(0);
     cluster.wait_until_level(LIMIT);
     cluster.server_mut(turned).kill();
@@ -548,9 +548,7 @@ impl Heir {
 #[test]
 fn a_cluster_that_has_moved_is_not_founded_again_by_those_that_start_from_its_old_file() {
     let mut cluster = quick_ones(3);
-    if cluster.leader() != "s1" {
-        cluster.kvctl(&["leader", "transfer", "s1"]).expect_code(0);
-    }
+    cluster.transfer_leadership("s1");
     let mut heirs = Vec::new();
     for id in ["s2", "s3"] {
         heirs.push(Heir::start(&cluster, id));

@@ -4,7 +4,7 @@
 use std::net::SocketAddrV4;
 use std::time::{Duration, Instant};
 
-use verify::cluster::{Cluster, clean_command, eventually, run};
+use verify::cluster::{Cluster, Settings, clean_command, eventually, run};
 use verify::gap::measure_during;
 use verify::load::{Load, found};
 
@@ -127,8 +127,10 @@ fn a_file_that_does_not_list_the_members_of_today_is_said_to_be_out_of_date_once
 
 #[test]
 fn leadership_goes_where_it_is_sent() {
-    let cluster = Cluster::started(KVCTL, 3);
-    let leader = cluster.leader();
+    // A transfer fails if it takes longer than the shortest election timeout.
+    let extra = "[raft]\nelection = \"5s..7s\"\n".to_owned();
+    let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
+    cluster.start_all();
     let follower = cluster.follower();
     let run = cluster.kvctl(&["leader", "transfer", &follower, "-o", "json"]).expect_code(0);
     assert_eq!(run.json()["leader"], follower.as_str());
@@ -140,7 +142,6 @@ fn leadership_goes_where_it_is_sent() {
     assert_ne!(cluster.leader(), follower, "somebody else leads");
     let run = cluster.kvctl(&["leader", "transfer", "s9"]).expect_code(6);
     assert!(run.stderr.contains("s9 is not a member"), "{}", run.stderr);
-    drop(leader);
 }
 
 #[test]

@@ -196,8 +196,7 @@ fn a_snapshot_arrives_though_its_connection_is_cut_and_its_receiver_killed() {
     };
     eventually("the log to be let go of", LIMIT, || snapshot(&cluster));
     // A leader keeps what a follower that it has heard of lacks, the next one has let go of it.
-    cluster.kvctl(&["leader", "transfer", &leader, "--timeout", "20s"]).expect_code(0);
-    eventually("the other to lead", LIMIT, || (cluster.leader() == leader).then_some(()));
+    cluster.transfer_leadership(&leader);
     let addresses = [cluster.server(&leader).address()];
 
     let writers = number("SNAPSHOT_TEST_WRITERS", 4);

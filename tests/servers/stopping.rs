@@ -31,13 +31,11 @@ fn a_second_signal_ends_a_server_that_still_waits_at_once() {
     let address = cluster.server(&leader).address();
     std::thread::scope(|scope| {
         // A write that cannot be committed keeps the leader from ending in good order.
-        let waiting =
-            scope.spawn(|| cluster.kvctl_at(address, &["set", "ana", "5", "--timeout", "5s"]));
+        let waiting = scope
+            .spawn(|| cluster.kvctl_at(address, &["set", "pending-write", "5", "--timeout=15s"]));
         eventually("the write to reach the leader", LIMIT, || {
-            let status = cluster.kvctl_at(address, &["status", "-o", "json"]).json();
-            let members = status["members"].as_array()?;
-            let member = members.iter().find(|member| member["id"] == leader.as_str())?;
-            (member["last"].as_u64()? > member["commit"].as_u64()?).then_some(())
+            let log = cluster.kvctl_at(address, &["log", &leader]);
+            log.stdout.contains("pending-write").then_some(())
         });
         let server = cluster.server(&leader);
         server.terminate();

@@ -208,7 +208,8 @@ fn repeat(cluster: &Cluster, told: &str) -> Run {
     run(shell, &["-c", &format!("kvctl() {{ '{KVCTL}' \"$@\"; }}\n{line}")], b"")
 }
 
-/// How a transaction ends that a leader cannot commit: by Ctrl-C (130), or by its timeout (8).
+/// Runs a transaction that cannot be committed until Ctrl-C (130) or its timeout (8) ends it, and
+/// returns its stderr.
 fn unanswered(cluster: &Cluster, input: &str, code: i32) -> String {
     let path = cluster.directory().join("input");
     fs::write(&path, input).unwrap();
@@ -238,12 +239,14 @@ fn unanswered(cluster: &Cluster, input: &str, code: i32) -> String {
 
 #[test]
 fn a_repetition_works_as_printed_and_gives_the_first_reads() {
-    let cluster = Cluster::with_fixed_leader(KVCTL);
     let short = "if version(counter) = 0 then get a\nelse get a; set counter \"it's $5\"\n";
     let long = format!("# {}\n{short}", "x".repeat(2000));
     for (input, code) in [(short, 8), (&long, 130)] {
+        let cluster = Cluster::with_fixed_leader(KVCTL);
         txn(&cluster, &[], "set a first; set counter 0").expect_code(0);
         let told = unanswered(&cluster, input, code);
+        // Another leader must recognize the repetition too.
+        cluster.transfer_leadership("s2");
         let expected = "first\ncounter set to it's $5\n";
         assert_eq!(repeat(&cluster, &told).expect_code(9).stdout, expected);
 

@@ -6,23 +6,28 @@ use std::net::SocketAddrV4;
 use super::run::RUN_LIMIT;
 use super::{Cluster, Run, Settings, eventually};
 
+/// An election timeout that is longer than any test.
+pub(super) const NO_ELECTIONS: &str = "[raft]\nheartbeat = \"50ms\"\nelection = \"30m..1h\"\n";
+
 impl Cluster {
     /// Starts two voters, of which s1 remains the leader even while s2 is paused.
     ///
-    /// s1 has an election timeout that is longer than any test. It starts alone, because a single
-    /// voter does not wait for that timeout. s2 cannot be elected without the vote of s1.
+    /// s1 starts alone, because a single voter does not wait for its election timeout.
     pub fn with_fixed_leader(program: &str) -> Cluster {
-        let extra = "[raft]\nheartbeat = \"50ms\"\nelection = \"30m..1h\"\n".to_owned();
+        let extra = NO_ELECTIONS.to_owned();
         let mut cluster = Cluster::with(program, &Settings { servers: 1, extra, parent: None });
         cluster.start_all();
         cluster.leader();
         let id = cluster.start_joining();
         cluster.kvctl(&["member", "add", &id, "--timeout=30s"]).expect_code(0);
         cluster.wait_until_level(RUN_LIMIT);
+        let joined = cluster.server(&id).events().wait_for_event("follower", RUN_LIMIT);
+        assert!(joined["election_timeout_ms"].as_u64() >= Some(30 * 60_000), "{joined}");
         cluster
     }
 
-    /// Calls `write` with the address of the fixed leader, while that leader cannot commit.
+    /// Calls `write` with the address of s1 while s2 is paused. The cluster must come from
+    /// [`Cluster::with_fixed_leader`].
     ///
     /// A short timeout can expire before the command has connected. The command then exits with 3
     /// or 7, which mean that nothing was written, and is run again.

@@ -342,6 +342,15 @@ impl Cluster {
         running.expect("a server that does not lead").id().to_owned()
     }
 
+    /// Makes a server the leader. A transfer that takes longer than an election timeout fails, and
+    /// is repeated.
+    pub fn transfer_leadership(&self, to: &str) {
+        eventually("a transfer of leadership", run::RUN_LIMIT, || {
+            self.kvctl(&["leader", "transfer", to]);
+            (self.leader() == to).then_some(())
+        });
+    }
+
     /// Waits until a server has nearly all that the leader has, while writes go on.
     ///
     /// # Panics

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::event_stream::EventStream;
+use super::fixed_leader::NO_ELECTIONS;
 use super::proxy::Proxy;
 use super::run::clean_command;
 
@@ -144,9 +145,9 @@ impl Server {
         assert!(self.process.is_none(), "{} runs already", self.id);
         let mut command = clean_command(program);
         command.args(["serve", "--id", &self.id]);
-        // A server that joins needs the file only for its certificates.
-        let has_tls = || std::fs::read_to_string(config).is_ok_and(|it| it.contains("[tls]"));
-        if self.join.is_empty() || has_tls() {
+        // A server that joins needs the file only for its certificates or for a fixed leader.
+        let is_needed = |text: String| text.contains("[tls]") || text.contains(NO_ELECTIONS);
+        if self.join.is_empty() || std::fs::read_to_string(config).is_ok_and(is_needed) {
             command.arg("--config").arg(config);
         }
         if !self.join.is_empty() {

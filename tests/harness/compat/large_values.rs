@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use super::traffic::PATIENCE;
-use super::upgrade::transfer_leadership;
 use crate::cluster::{Cluster, Run, clean_command, eventually, run};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -25,12 +24,12 @@ pub fn check(old: &str, old_level: u32, new: &str) {
     cluster.use_program(new);
     cluster.start("s1");
     for leader in ["s2", "s1"] {
-        transfer_leadership(&cluster, leader);
+        cluster.transfer_leadership(leader);
         set(&cluster).expect_text(6, "limit 1048576");
     }
     // Only the new server names the level, and it may lose its leadership on a busy machine.
     eventually("a refusal that names the level", LIMIT, || {
-        transfer_leadership(&cluster, "s1");
+        cluster.transfer_leadership("s1");
         set(&cluster).expect_code(6).stderr.contains("need feature level 3").then_some(())
     });
     cluster.server_mut("s2").stop();

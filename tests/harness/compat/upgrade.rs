@@ -103,13 +103,6 @@ fn feature_level(program: &Path) -> u32 {
     level.map_or(0, |level| level.parse().expect("a level is a number"))
 }
 
-pub(super) fn transfer_leadership(cluster: &Cluster, to: &str) {
-    eventually("a transfer of leadership", LIMIT, || {
-        cluster.kvctl(&["leader", "transfer", to]);
-        (cluster.leader() == to).then_some(())
-    });
-}
-
 /// Upgrades from a release without transactions, which are refused until its last server is gone.
 fn from_level_0(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Clients) {
     exchange(cluster, &["s1", "s2"], (new, "the new program"), clients);
@@ -118,7 +111,7 @@ fn from_level_0(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Clients
     });
     // With s3 as the last leader, s1 is the follower that sends the old s2 a new snapshot.
     for leader in ["s1", "s3"] {
-        transfer_leadership(cluster, leader);
+        cluster.transfer_leadership(leader);
         let refused = cluster.kvctl_with_input(&["txn", "-"], TXN).expect_code(6).stderr;
         assert!(refused.contains("s3"), "{refused}");
         eprint!("a transaction while {leader} leads: {refused}");
@@ -139,7 +132,7 @@ fn with_features(cluster: &mut Cluster, old: &Path, new: &Path, clients: &Client
     exchange(cluster, &["s1", "s2"], (new, "the new program"), clients);
     // With s3 as the last leader, s1 is the follower that sends the old s2 a new snapshot.
     for leader in ["s1", "s3"] {
-        transfer_leadership(cluster, leader);
+        cluster.transfer_leadership(leader);
         clients.wait_for_responses();
         eprintln!("{leader} led servers of both versions");
     }
@@ -216,7 +209,7 @@ fn restart_from_snapshot(cluster: &mut Cluster, id: &str, clients: &Clients) {
     // A leader keeps the entries for a silent member for 30 s. A follower does not.
     let follower = cluster.follower();
     compact_log(cluster, &follower, log_index(cluster, &cluster.leader(), "last"));
-    transfer_leadership(cluster, &follower);
+    cluster.transfer_leadership(&follower);
     let leadership = |cluster: &Cluster| {
         let status = eventually("a status", LIMIT, || cluster.status());
         (status["leader"] == *follower).then(|| status["term"].clone())

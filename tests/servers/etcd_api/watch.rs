@@ -51,7 +51,8 @@ fn a_watch_outlasts_a_failover_and_progress_never_overtakes_its_events() {
 
 #[test]
 fn a_compaction_that_is_applied_together_with_the_writes_cancels_no_watch() {
-    let cluster = started(3, "");
+    // While the follower is paused, a short stall of another server would cause an election.
+    let cluster = started(3, "[raft]\nelection = \"3s..6s\"");
     let follower = cluster.server(&cluster.follower());
     let (leader, gateway) = (Gateway::of(cluster.server(&cluster.leader())), Gateway::of(follower));
     put(gateway, "a", "0");

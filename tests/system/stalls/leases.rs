@@ -62,20 +62,13 @@ fn holds_during(mut cluster: Cluster, time: Duration, fault: impl FnOnce(&mut Cl
     );
 }
 
-fn transfer(cluster: &Cluster, to: &str) {
-    eventually("a transfer of leadership", LIMIT, || {
-        cluster.kvctl(&["leader", "transfer", to]);
-        (cluster.leader() == to).then_some(())
-    });
-}
-
 pub(crate) fn new_leaders() {
     holds_during(Cluster::started(KVCTL, 3), STALL, |cluster, leader| {
         thread::sleep(TTL / 2);
-        transfer(cluster, &cluster.follower());
+        cluster.transfer_leadership(&cluster.follower());
         thread::sleep(TTL);
         // It must not go on with the timers of its former term.
-        transfer(cluster, leader);
+        cluster.transfer_leadership(leader);
         thread::sleep(TTL / 2);
         cluster.server_mut(leader).kill();
     });

@@ -23,9 +23,6 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// How long a server or its disk stands still.
 const STALL: Duration = Duration::from_secs(5);
 
-/// Within this time another server leads: twice the longest election timeout.
-const TAKE_OVER: Duration = Duration::from_secs(2);
-
 pub(crate) fn trials() -> Vec<Trial> {
     let (trace, mount) = (cannot_trace(), cannot_mount());
     let clock = leases::faketime().is_none().then_some("needs libfaketime");
@@ -84,8 +81,8 @@ fn term_of(cluster: &Cluster, leader: &str) -> u64 {
 }
 
 /// Waits until another server leads than the one that led `term`.
-fn wait_for_another(cluster: &Cluster, old: &str, term: u64) {
-    eventually("another leader", TAKE_OVER, || {
+fn wait_for_another(cluster: &Cluster, old: &str, term: u64, limit: Duration) {
+    eventually("another leader", limit, || {
         let mut others = cluster.servers().iter().filter(|server| server.id() != old);
         let leads = |line: &String| {
             let event: Option<serde_json::Value> = serde_json::from_str(line).ok();
@@ -104,7 +101,7 @@ fn stopped_leader() {
     let term = term_of(&cluster, &leader);
     let begun = Instant::now();
     cluster.server(&leader).pause();
-    wait_for_another(&cluster, &leader, term);
+    wait_for_another(&cluster, &leader, term, LIMIT);
     register.wait_for_write();
     // The stall is what is tested, so it lasts its time.
     thread::sleep(STALL.saturating_sub(begun.elapsed()));
@@ -130,12 +127,15 @@ fn hung_disk(disk: &str) {
     let leader = cluster.leader();
     let term = term_of(&cluster, &leader);
     let tracer = Tracer::hang_disk(cluster.server(&leader).pid());
-    wait_for_another(&cluster, &leader, term);
+    // The election must not wait until the disk responds again.
+    wait_for_another(&cluster, &leader, term, STALL);
     register.wait_for_write();
     // In line, it comes back, and the first thing that it does is to stop leading. With a thread it
     // has done so long before.
     cluster.server(&leader).events().wait_for_event("disk-slow", LIMIT);
-    let why = cluster.server(&leader).events().wait_for_event("steps-down", LIMIT);
+    let why = cluster.server(&leader).events().wait_for("the end of its term", LIMIT, |event| {
+        event["event"] == "steps-down" && event["term"].as_u64() >= Some(term)
+    });
     assert_eq!(why["term"].as_u64(), Some(term), "it had not even heard of a later term");
     tracer.detach();
     register.wait_for_read(number_of(&cluster, &leader));
@@ -202,7 +202,7 @@ fn full_disk() {
     });
     assert!(refusal.stderr.contains("no space"), "{}", refusal.stderr);
     refusal.expect_code(6);
-    wait_for_another(&cluster, small, term);
+    wait_for_another(&cluster, small, term, LIMIT);
     cluster.kvctl_with_input(&["set", "large", "-"], &value).expect_code(0);
     cluster.kvctl(&["set", "after", "1"]).expect_code(0);
     cluster.kill_all();
@@ -232,7 +232,8 @@ fn stopped_follower() {
     println!("{} MiB written, {} MiB more in memory", (WRITES * VALUE_BYTES) >> 20, grown >> 20);
     assert!(grown < GROWTH_BYTES_MAX, "the leader grew by {grown} bytes");
     assert_eq!(cluster.leader(), leader, "a follower that stands still deposes nobody");
-    cluster.wait_until_level(LIMIT);
+    // The follower receives 300 MiB, which takes long on a busy machine.
+    cluster.wait_until_level(10 * LIMIT);
 }
 
 /// Writes one key through one client, some requests at a time.

@@ -74,7 +74,7 @@ fn a_server_reports_an_election_in_its_events_and_status_and_ends_its_streams_wh
     let server = Gateway::of(cluster.server(&id));
     let mut events = EventSource::open(server, "/v1/events", "");
     let watch = EventSource::open(server, "/v1/watch", "");
-    cluster.kvctl(&["leader", "transfer", &id]).expect_code(0);
+    cluster.transfer_leadership(&id);
     let event = events.next().unwrap();
     let logged = cluster.server(&id).events();
     logged.wait_for("the same event", LIMIT, |it| *it == event);
