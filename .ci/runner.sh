@@ -81,6 +81,22 @@ counts() {
         }' "$1"
 }
 
+# failed_tests LOG: prints the name of each failed Rust test, and the start of its panic message.
+failed_tests() {
+    awk '
+        /^---- .* ----$/ { print $2; failed = 1; panicked = 0; left = ($3 == "----") * 6; next }
+        /^(failures:|test result: )/ { failed = 0 }
+        failed && !panicked && / panicked at / { sub(/.* panicked at /, "at "); panicked = 1; left = 6 }
+        failed && NF && left-- > 0 { print "    " substr($0, 1, 300) }' "$1"
+}
+
+# excerpt LOG: prints a few lines that say why a stage has failed.
+excerpt() {
+    local tests
+    tests=$(failed_tests "$1" | sed -n 1,28p)
+    if [ -n "$tests" ]; then echo "$tests"; else tail -n 10 "$1" | cut -c 1-300; fi
+}
+
 # run_stage NAME: runs a stage and records its result. Its output is shown only if it fails.
 run_stage() {
     local name=$1 log=$LOGS/$1.log start=$SECONDS code=0 report result note
@@ -159,6 +175,11 @@ end_run() {
     done <"$scheduled"
     failed=$(grep -c '^FAIL' "$results" || true)
     skipped=$(grep -c '^SKIP' "$results" || true)
+    # A CI service may keep only the end of the output, and none of the logs.
+    awk '/^FAIL.*; see / { print $2 }' "$results" | while read -r name; do
+        printf '\n== why %s failed\n' "$name"
+        excerpt "$LOGS/$name.log" || true
+    done
     printf '\n== summary\n'
     cat "$results"
     printf '%d stages passed, %d failed, %d skipped, in %d s\n' \

@@ -22,6 +22,17 @@ time_limit() { echo "${LIMIT:-100}"; }
 stage() { if [ "$1" = first ]; then eval "$FIRST"; else touch second-ran; fi; }
 """
 DAEMON = "setsid --fork sleep 600"
+FAILED_TESTS = """\
+---- locks::expiry stdout ----
+unrelated output
+
+thread 'locks::expiry' (7) panicked at locks.rs:3:5:
+the lock is still held
+---- disks::full ----
+test panicked: no space
+
+failures:
+"""
 
 
 class WithoutNamespaces(unittest.TestCase):
@@ -98,6 +109,19 @@ class WithoutNamespaces(unittest.TestCase):
         [evidence] = self.root.glob("tmp/*/evidence")
         self.assertRegex(output, rf"FAIL +first .* exit code 130; .*{evidence.parent.name}")
         self.assertIn("1 stages passed, 1 failed", output)
+
+    def test_the_end_of_the_output_names_tests_that_failed_early_in_a_stage(self):
+        self.start('echo "$OUTPUT"; seq 1000; exit 101', OUTPUT=FAILED_TESTS)
+        self.assertIn(
+            "== why first failed\n"
+            "locks::expiry\n    at locks.rs:3:5:\n    the lock is still held\n"
+            "disks::full\n    test panicked: no space\n\n== summary",
+            self.finish(),
+        )
+
+    def test_the_end_of_the_output_repeats_the_last_lines_of_any_other_failure(self):
+        self.start("seq 1000; exit 1")
+        self.assertRegex(self.finish(), r"== why first failed\n991\n[\d\n]*1000\n\n== summary")
 
     def test_a_stage_can_be_skipped(self):
         self.start("skip 'needs a tool'")
