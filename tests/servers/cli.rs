@@ -117,8 +117,9 @@ fn no_leader_ends_with_7_and_says_what_still_works() {
     cluster.kvctl(&["set", "ana", "4"]).expect_code(0);
     let leader = cluster.leader();
     let follower = cluster.follower();
-    cluster.server_mut(&leader).kill();
+    // If the leader died first, the follower could still elect the third server.
     cluster.server_mut(&follower).kill();
+    cluster.server_mut(&leader).kill();
     for arguments in [&["set", "ana", "5"][..], &["get", "ana"]] {
         let run = cluster.kvctl(&[arguments, &["--timeout", "1s"]].concat()).expect_code(7);
         let head = "kvctl: no leader: 1 of 3 servers reachable, 2 needed\n";
