@@ -13,7 +13,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tidy::{Block, Page, repository};
 
-use crate::cluster::{Reserved, Run, clean_command, eventually, run};
+use crate::cluster::{Reserved, Run, TEST_ELECTION, clean_command, eventually, run};
 use crate::transcript::Transcript;
 
 /// How long a test waits for something that must happen.
@@ -22,7 +22,7 @@ const RUNBOOK: &str = "docs/OPERATIONS.md";
 /// The addresses of the runbook's hosts are this prefix and a number.
 const RUNBOOK_PREFIX: &str = "10.0.0.";
 /// Small files save the time that a server needs to fill them with zeros.
-const SMALL_FILES: &str = "[raft]\nsnapshot_every = '4MiB'\n[wal]\nsegment = '4MiB'\n";
+const SMALL_FILES: &str = "snapshot_every = '4MiB'\n[wal]\nsegment = '4MiB'\n";
 
 /// A heading of the runbook, with the text up to the next one.
 pub struct Section {
@@ -99,7 +99,7 @@ impl Site {
     /// Follows the deployment procedure, with further tables in the configuration.
     pub fn deploy(&self, tables: &str) {
         let mut blocks = blocks("Deploy a cluster");
-        blocks[0].text.extend([SMALL_FILES, tables]);
+        blocks[0].text.extend(["[raft]\n", TEST_ELECTION, "\n", SMALL_FILES, tables]);
         self.run(&blocks);
         self.ok("kvctl user add root --no-password; kvctl user grant-role root root
                  kvctl auth enable; kvctl set app/port 8081");

@@ -142,6 +142,7 @@ impl Site {
         let mut server = self.servers.remove(&host).unwrap();
         server.signal(Signal::TERM);
         assert_eq!(server.wait(), Some(0));
+        server.stderr.wait_for_end();
         server.stderr.lines().join("\n")
     }
 

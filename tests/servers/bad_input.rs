@@ -65,8 +65,8 @@ fn a_malformed_configuration_is_located() {
     let good = fs::read_to_string(cluster.config()).unwrap();
     let cases = [
         (good.replace("[node]", "[node"), "kv-bad.toml:"),
-        (good.replace("heartbeat", "hartbeat"), "heartbeat"),
-        (good.replace("50ms", "50 parsecs"), "50 parsecs"),
+        (good.replace("election", "elction"), "election"),
+        (good.replace("[raft]", "[raft]\nheartbeat = '50 parsecs'"), "50 parsecs"),
         (format!("{good}\n[[server]]\nid = \"s1\"\naddr = \"127.0.0.1:1\"\n"), "s1"),
     ];
     for (text, expected) in cases {

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kvstore::wire::request::{Get, Request};
 use kvstore::wire::{Consistency, ErrorCode, Response, Route};
-use verify::cluster::{Cluster, Raw, Run, Settings, clean_command, eventually, run};
+use verify::cluster::{
+    Cluster, PRODUCT_TIMING, Raw, Run, Settings, clean_command, eventually, run,
+};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(30);
@@ -18,7 +20,10 @@ const ELECTION: Duration = Duration::from_secs(1);
 const FOR_EVER: &str = "5m";
 
 fn cluster() -> Cluster {
-    Cluster::behind_proxies(KVCTL, &Settings::default())
+    Cluster::behind_proxies(
+        KVCTL,
+        &Settings { extra: PRODUCT_TIMING.into(), ..Settings::default() },
+    )
 }
 
 /// Runs a command that asks this server first, and knows all others.

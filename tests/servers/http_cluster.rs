@@ -8,11 +8,9 @@ pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 /// A cluster whose servers have HTTP addresses and do not run yet. `extra` is appended to the
 /// configuration, directly after `data` in `[node]`.
 pub(crate) fn configured(servers: u16, extra: &str) -> Cluster {
-    let settings = Settings { servers, extra: String::new(), parent: None };
+    let settings = Settings { servers, extra: format!("{extra}\n"), parent: None };
     let cluster = Cluster::with(PROGRAM, &settings);
     cluster.servers().iter().for_each(|server| cluster.add_http_address(server.id()));
-    let text = std::fs::read_to_string(cluster.config()).unwrap();
-    std::fs::write(cluster.config(), format!("{text}{extra}\n")).unwrap();
     cluster
 }
 

@@ -190,8 +190,7 @@ fn three_quick_ones() -> Cluster {
 }
 
 fn quick_ones(servers: u16) -> Cluster {
-    let extra = Settings::default().extra;
-    let extra = format!("{extra}[wal]\nsegment = \"8MiB\"\n");
+    let extra = "[wal]\nsegment = \"8MiB\"\n".to_owned();
     let mut cluster = Cluster::with(KVCTL, &Settings { servers, extra, ..Settings::default() });
     cluster.start_all();
     cluster.leader();
@@ -239,11 +238,8 @@ fn a_directory_that_was_turned_back_is_known_also_after_all_were_stopped() {
         cluster.start(&turned);
         assert_eq!(cluster.server_mut(&turned).wait().code(), Some(10));
     }
-    let told = eventually("its last words", LIMIT, || {
-        let told = cluster.server(&turned).events().lines().join("\n");
-        told.contains("was rolled back").then_some(told)
-    });
-    assert!(!told.contains("\"recovered\""), "{told}");
+    let told = cluster.server(&turned).events().lines().join("\n");
+    assert!(told.contains("was rolled back") && !told.contains("\"recovered\""), "{told}");
 }
 
 /// Puts an older copy in the place of a stopped server's directory and starts it: it must end, and

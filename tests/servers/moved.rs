@@ -172,7 +172,7 @@ fn a_server_that_no_file_lists_moves_too() {
 
 #[test]
 fn a_copy_beside_its_original_takes_no_place() {
-    let extra = format!("{}[wal]\nsegment = \"8MiB\"\n", Settings::default().extra);
+    let extra = "[wal]\nsegment = \"8MiB\"\n".to_owned();
     let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
     cluster.start_all();
     cluster.leader();

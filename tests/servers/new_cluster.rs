@@ -11,7 +11,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 fn existing(servers: u16) -> Settings {
     // These lines stand behind the data directory, in [node].
-    let extra = "cluster_exists = true\n[raft]\nheartbeat = \"50ms\"\nelection = \"500ms..1s\"\n";
+    let extra = "cluster_exists = true\n";
     Settings { servers, extra: extra.to_owned(), ..Settings::default() }
 }
 

@@ -20,9 +20,8 @@ const KEYS: u64 = 12;
 /// A cluster of three with some keys, all applied everywhere.
 fn filled() -> Cluster {
     // Segments that are quickly copied.
-    let defaults = Settings::default();
-    let extra = format!("{}\n[wal]\nsegment = \"8MiB\"\n", defaults.extra);
-    let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..defaults });
+    let extra = "[wal]\nsegment = \"8MiB\"\n".to_owned();
+    let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
     cluster.start_all();
     cluster.leader();
     for number in 0..KEYS {

@@ -70,7 +70,7 @@ fn several_clients_see_each_others_writes() {
 
 #[test]
 fn a_follower_names_the_leader_when_tied_to_and_leads_there_otherwise() {
-    let cluster = four_servers();
+    let cluster = Cluster::started(KVCTL, 4);
     cluster.kvctl(&["set", "ana", "4"]).expect_code(0);
     let leader = cluster.leader();
     let follower = cluster.server(&cluster.follower()).address();

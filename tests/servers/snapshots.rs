@@ -100,7 +100,7 @@ fn a_name_that_is_taken_or_cannot_be_written_is_refused_and_nothing_is_left() {
 fn with_limit(cluster: &Cluster, limit: &str, name: &str) -> Run {
     let mut command = Command::new("sh");
     command.env("KVCTL_CONFIG", cluster.config()).current_dir(cluster.directory());
-    let line = format!("{limit}; exec \"$0\" snapshot save {name}");
+    let line = format!("{limit}; exec \"$0\" snapshot save {name} --timeout 30s");
     run(command, &["-c", &line, KVCTL], b"")
 }
 

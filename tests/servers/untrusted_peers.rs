@@ -139,8 +139,10 @@ fn a_word_of_another_cluster_stops_no_server_and_is_told_once() {
     }
     cluster.kvctl(&["set", "a", "1", "--timeout", "20s"]).expect_code(0);
     for id in ["s1", "s2", "s3"] {
-        let told = cluster.server(id).events().lines();
         let said = "x belongs to another cluster that is also named";
+        let events = cluster.server(id).events();
+        events.wait_for(said, LIMIT, |event| event.to_string().contains(said));
+        let told = events.lines();
         assert_eq!(told.iter().filter(|line| line.contains(said)).count(), 1, "{told:?}");
     }
     let run = cluster.kvctl(&["status"]).expect_code(0);
@@ -303,7 +305,7 @@ fn another_program_in_the_place_of_a_server_is_named_until_that_server_runs() {
 
 #[test]
 fn a_copy_of_a_server_that_ran_elsewhere_is_soon_forgotten() {
-    let extra = format!("{}[wal]\nsegment = \"8MiB\"\n", Settings::default().extra);
+    let extra = "[wal]\nsegment = \"8MiB\"\n".to_owned();
     let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
     cluster.start_all();
     cluster.leader();

@@ -11,13 +11,12 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use verify::cluster::{Cluster, Run, Settings, clean_command, eventually, run, terminal};
+use verify::cluster::{Cluster, Run, Settings, clean_command, run, terminal};
 use verify::rot::flip;
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(20);
-const SETTINGS: &str = "[raft]\nheartbeat = \"50ms\"\nelection = \"500ms..1s\"\n\
-                        [wal]\nsegment = \"5MiB\"\n";
+const SETTINGS: &str = "[wal]\nsegment = \"5MiB\"\n";
 
 fn kvctl(arguments: &[&str]) -> Run {
     run(clean_command(KVCTL), arguments, b"")
@@ -327,12 +326,9 @@ fn lost_history_is_given_up_only_when_that_is_asked_for_and_the_server_never_vot
     let before = trace(&data);
     cluster.start("s1");
     assert_eq!(cluster.server_mut("s1").wait().code(), Some(10));
+    let log = cluster.server("s1").events().lines().join("\n");
     for expected in ["discarded", "cannot safely vote", "member replace s1"] {
-        // What it said last may be read after its end was seen.
-        eventually(&format!("{expected:?} on stderr"), LIMIT, || {
-            let told = cluster.server("s1").events().lines().join("\n");
-            told.contains(expected).then_some(())
-        });
+        assert!(log.contains(expected), "{log}");
     }
     assert!(trace(&data) == before, "the start changed something");
 

@@ -35,15 +35,15 @@ pub(crate) fn trials() -> Vec<Trial> {
     ]
 }
 
-/// Three servers, each on a disk of its own of the same size.
-fn with_small_disks(size: &str) -> (Vec<Mount>, Cluster) {
-    let raft = "heartbeat = \"50ms\"\nelection = \"500ms..1s\"\nsnapshot_every = \"4MiB\"";
-    let extra = format!("[raft]\n{raft}\n[wal]\nsegment = \"4MiB\"\n");
+/// Three servers, each on a disk of its own of the same size. The mounts come second, so that
+/// the caller drops them before the cluster removes its directory.
+fn with_small_disks(size: &str) -> (Cluster, Vec<Mount>) {
+    let extra = "[raft]\nsnapshot_every = \"4MiB\"\n[wal]\nsegment = \"4MiB\"\n".to_owned();
     let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
     let mounts = cluster.servers().iter().map(|it| Mount::of_size(it.data(), size)).collect();
     cluster.start_all();
     cluster.leader();
-    (mounts, cluster)
+    (cluster, mounts)
 }
 
 const VALUE_BYTES: usize = 200 << 10;
@@ -104,7 +104,7 @@ fn set_works(cluster: &Cluster) -> Option<()> {
 }
 
 fn full_of_keys() {
-    let (_mounts, mut cluster) = with_small_disks("48m");
+    let (mut cluster, _mounts) = with_small_disks("48m");
     let (written, refusal) = fill_with_keys(&cluster, "key-");
     println!("{written} keys of {VALUE_BYTES} bytes; then: {}", refusal.stderr);
     assert!(refusal.stderr.contains("kvctl del"), "{}", refusal.stderr);
@@ -126,7 +126,7 @@ fn full_of_keys() {
 }
 
 fn full_of_other_files() {
-    let (mounts, mut cluster) = with_small_disks("64m");
+    let (mut cluster, mounts) = with_small_disks("64m");
     cluster.kvctl_with_input(&["set", "kept", "-"], &value(1)).expect_code(0);
     // The space for the next snapshot is held before anybody takes it.
     eventually("space to be held", LIMIT, || {

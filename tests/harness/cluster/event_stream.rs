@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::run::RUN_LIMIT;
+
 /// The lines that one run of a server wrote, as they arrive.
 #[derive(Clone, Debug, Default)]
 pub struct EventStream {
@@ -70,6 +72,18 @@ impl EventStream {
         }
     }
 
+    /// Waits until the whole stream has been read. When a process exits, its last lines may still
+    /// be in the pipe.
+    ///
+    /// # Panics
+    /// If the stream stays open.
+    pub fn wait_for_end(&self) {
+        let told = self.shared.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = self.shared.news.wait_timeout_while(told, RUN_LIMIT, |told| !told.ended);
+        let has_ended = waited.unwrap_or_else(PoisonError::into_inner).0.ended;
+        assert!(has_ended, "the stream is still open after {RUN_LIMIT:?}");
+    }
+
     /// Waits for the first event of this name.
     pub fn wait_for_event(&self, name: &str, limit: Duration) -> Value {
         self.wait_for(&format!("the event `{name}`"), limit, |event| event["event"] == name)
@@ -103,6 +117,13 @@ mod tests {
         writeln!(write, "{{\"event\":\"second\",\"term\":7}}").unwrap();
         assert_eq!(waiting.join().unwrap()["term"], 7);
         assert_eq!(story.lines().len(), 3);
+    }
+
+    #[test]
+    fn all_lines_are_there_after_the_end() {
+        let events = EventStream::follow(std::io::Cursor::new("line\n".repeat(100_000)));
+        events.wait_for_end();
+        assert_eq!(events.lines().len(), 100_000);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::run::RUN_LIMIT;
 use super::{Cluster, Run, Settings, eventually};
 
 /// An election timeout that is longer than any test.
-pub(super) const NO_ELECTIONS: &str = "[raft]\nheartbeat = \"50ms\"\nelection = \"30m..1h\"\n";
+const NO_ELECTIONS: &str = "[raft]\nheartbeat = \"50ms\"\nelection = \"30m..1h\"\n";
 
 impl Cluster {
     /// Starts two voters, of which s1 remains the leader even while s2 is paused.

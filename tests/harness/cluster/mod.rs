@@ -16,6 +16,7 @@ mod script;
 mod server;
 mod shell;
 mod terminal;
+mod timing;
 mod wait;
 
 use std::collections::BTreeMap;
@@ -41,28 +42,34 @@ pub use script::{Background, shell_command};
 pub use server::Server;
 pub use shell::Shell;
 pub use terminal::{printed_on_terminal, terminal};
+pub use timing::{PRODUCT_TIMING, TEST_ELECTION};
 pub use wait::eventually;
 
 /// How long a healthy cluster may take to elect a leader on a busy machine.
 const ELECTION_LIMIT: Duration = Duration::from_secs(20);
+
+/// Each request for the status starts a process, which takes CPU time from the servers.
+const STATUS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The timeout of a command that has no `--timeout`.
+const COMMAND_TIMEOUT: &str = "30s";
 
 /// What a cluster is made of.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// How many servers.
     pub servers: u16,
-    /// Lines for the configuration, behind the list of servers.
+    /// Lines for the configuration, behind the list of servers. Unless they set an election
+    /// timeout, [`TEST_ELECTION`] is added.
     pub extra: String,
     /// Where its directory is made, if not where all that is temporary is.
     pub parent: Option<PathBuf>,
 }
 
 impl Default for Settings {
-    /// Three servers that elect a leader fast enough for a test and slowly enough for a busy
-    /// machine.
+    /// Three servers.
     fn default() -> Settings {
-        let extra = "[raft]\nheartbeat = \"50ms\"\nelection = \"500ms..1s\"\n".to_owned();
-        Settings { servers: 3, extra, parent: None }
+        Settings { servers: 3, extra: String::new(), parent: None }
     }
 }
 
@@ -98,7 +105,7 @@ impl Cluster {
         let directory = TempDir::with_prefix_in("kvctl-test-", parent);
         let directory = directory.expect("a directory can be made");
         let addresses = free_addresses(settings.servers);
-        Cluster::at(program, directory, &addresses, &settings.extra)
+        Cluster::at(program, directory, &addresses, &timing::with_election(&settings.extra))
     }
 
     /// A cluster whose servers listen at these addresses, and whose data lies in this directory or
@@ -117,7 +124,9 @@ impl Cluster {
             let data = directory.path().join(&id);
             Server::new(id, address, data)
         });
-        let (program, variables) = (program.to_owned(), BTreeMap::new());
+        // The default of five seconds would make every command a test of the machine's speed.
+        let variables = BTreeMap::from([("KVCTL_TIMEOUT", COMMAND_TIMEOUT.to_owned())]);
+        let program = program.to_owned();
         Cluster { program, config, variables, servers: servers.collect(), directory }
     }
 
@@ -307,6 +316,7 @@ impl Cluster {
     pub fn kvctl_at(&self, address: SocketAddrV4, arguments: &[&str]) -> Run {
         let mut command = clean_command(&self.program);
         command.env("KVCTL_ENDPOINTS", address.to_string()).current_dir(self.directory.path());
+        command.env("KVCTL_TIMEOUT", COMMAND_TIMEOUT);
         run(command, arguments, b"")
     }
 
@@ -321,7 +331,7 @@ impl Cluster {
     /// # Panics
     /// If no leader is elected in time.
     pub fn leader(&self) -> String {
-        eventually("a leader", ELECTION_LIMIT, || {
+        wait::poll("a leader", ELECTION_LIMIT, STATUS_INTERVAL, || {
             let status = self.status()?;
             let leader = status["leader"].as_str()?;
             let term = &status["term"];

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::run::RUN_LIMIT;
-use super::{Cluster, EventStream, Run, clean_command, eventually, run};
+use super::{COMMAND_TIMEOUT, Cluster, EventStream, Run, clean_command, eventually, run};
 
 /// A line of `sh` in a directory, with `program` as `kvctl`.
 ///
@@ -17,7 +17,7 @@ pub fn shell_command(program: &str, directory: &Path, line: &str) -> Command {
     assert!(std::os::unix::fs::symlink(program, &link).is_ok() || link.exists(), "no {link:?}");
     let (mut command, path) = (clean_command("sh"), std::env::var("PATH").unwrap_or_default());
     command.env("PATH", format!("{}:{path}", directory.display()));
-    command.env("KVCTL_TIMEOUT", "30s").current_dir(directory).args(["-c", line]);
+    command.env("KVCTL_TIMEOUT", COMMAND_TIMEOUT).current_dir(directory).args(["-c", line]);
     command
 }
 

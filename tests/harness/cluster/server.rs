@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::event_stream::EventStream;
-use super::fixed_leader::NO_ELECTIONS;
 use super::proxy::Proxy;
 use super::run::clean_command;
+use super::timing::election_line;
 
 /// No server takes longer to end after it was asked to.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
@@ -145,9 +145,7 @@ impl Server {
         assert!(self.process.is_none(), "{} runs already", self.id);
         let mut command = clean_command(program);
         command.args(["serve", "--id", &self.id]);
-        // A server that joins needs the file only for its certificates or for a fixed leader.
-        let is_needed = |text: String| text.contains("[tls]") || text.contains(NO_ELECTIONS);
-        if self.join.is_empty() || std::fs::read_to_string(config).is_ok_and(is_needed) {
+        if let Some(config) = self.config_file(config) {
             command.arg("--config").arg(config);
         }
         if !self.join.is_empty() {
@@ -166,11 +164,27 @@ impl Server {
         self.process = Some(child);
     }
 
+    /// Returns the file to start with. A server that joins must learn about the other members from
+    /// the cluster, so it gets only their election timeout, unless it needs certificates too.
+    fn config_file(&self, shared: &Path) -> Option<PathBuf> {
+        let text = std::fs::read_to_string(shared).unwrap_or_default();
+        if self.join.is_empty() || text.contains("[tls]") {
+            return Some(shared.to_owned());
+        }
+        let (Server { id, address, .. }, election) = (self, election_line(&text)?);
+        let server = format!("[[server]]\nid = \"{id}\"\naddr = \"{address}\"");
+        let own = shared.with_file_name(format!("{id}.toml"));
+        let text = format!("cluster = \"test\"\n{server}\n[raft]\n{election}\n");
+        std::fs::write(&own, text).expect("a configuration can be written");
+        Some(own)
+    }
+
     /// Ends the process at once, as a crash would.
     pub fn kill(&mut self) {
         let mut child = self.take_child();
         child.kill().expect("a running server can be killed");
         child.wait().expect("a killed server can be waited for");
+        self.events().wait_for_end();
     }
 
     /// Asks the process to end in good order, and returns how it ended and how long that took.
@@ -185,7 +199,7 @@ impl Server {
         self.signal(Signal::TERM);
     }
 
-    /// Waits for the process to end by itself.
+    /// Waits for the process to end by itself, and until all of its events have been read.
     ///
     /// # Panics
     /// If it does not within ten seconds.
@@ -194,6 +208,7 @@ impl Server {
         let start = Instant::now();
         loop {
             if let Some(status) = child.try_wait().expect("a server can be waited for") {
+                self.events().wait_for_end();
                 return status;
             }
             if start.elapsed() > STOP_LIMIT {

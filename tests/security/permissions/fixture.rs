@@ -24,7 +24,6 @@ pub(crate) const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 
 const SETTINGS: &str = r#"
 [raft]
-election = "1s..2s"
 snapshot_every = "256KiB"
 [wal]
 segment = "1MiB"

@@ -21,7 +21,7 @@ const RELEASED: &[u8] = include_bytes!("../../compat/45441be/alone/saved.snapsho
 
 /// A cluster that does not run yet, with the file `released` in its directory.
 fn stopped(servers: u16) -> Cluster {
-    let extra = format!("{}\n[wal]\nsegment = \"8MiB\"\n", Settings::default().extra);
+    let extra = "[wal]\nsegment = \"8MiB\"\n".to_owned();
     let cluster = Cluster::with(KVCTL, &Settings { servers, extra, parent: None });
     write(&cluster, "released", RELEASED);
     cluster

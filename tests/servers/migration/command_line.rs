@@ -97,7 +97,7 @@ fn member(name: &str) -> (String, String) {
     let [peer, client] = free_addresses(2)[..] else { unreachable!() };
     let flags = format!(
         "--name {name} --listen-peer-urls=http://{peer} -listen-client-urls http://{client} \
-         --advertise-client-urls=http://{client} --heartbeat-interval=50 --election-timeout=500"
+         --advertise-client-urls=http://{client} --heartbeat-interval=50 --election-timeout=1500"
     );
     (peer.to_string(), flags)
 }

@@ -16,7 +16,6 @@ const MIB: u64 = 1 << 20;
 const SMALL: &str = r#"
 [raft]
 heartbeat = "10ms"
-election = "500ms..1s"
 snapshot_every = "2MiB"
 [wal]
 segment = "5MiB"

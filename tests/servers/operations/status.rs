@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use verify::cluster::{
-    Cluster, Settings, clean_command, eventually, free_addresses, printed_on_terminal,
+    Cluster, PRODUCT_TIMING, Settings, clean_command, eventually, free_addresses,
+    printed_on_terminal,
 };
 use verify::load::Load;
 
@@ -35,7 +36,9 @@ fn member(cluster: &Cluster, id: &str) -> Option<Value> {
 
 #[test]
 fn status_shows_details_differences_and_why_a_server_is_unreachable() {
-    let mut cluster = Cluster::started(KVCTL, 3);
+    let extra = PRODUCT_TIMING.to_owned();
+    let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
+    cluster.start_all();
     let (id, http) = (cluster.follower(), free_addresses(1)[0]);
     assert_eq!(cluster.status().unwrap()["differing_settings"], json!([]));
     cluster.server_mut(&id).kill();

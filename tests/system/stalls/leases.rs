@@ -63,7 +63,7 @@ fn holds_during(mut cluster: Cluster, time: Duration, fault: impl FnOnce(&mut Cl
 }
 
 pub(crate) fn new_leaders() {
-    holds_during(Cluster::started(KVCTL, 3), STALL, |cluster, leader| {
+    holds_during(started_with_disk("auto"), STALL, |cluster, leader| {
         thread::sleep(TTL / 2);
         cluster.transfer_leadership(&cluster.follower());
         thread::sleep(TTL);
@@ -75,7 +75,7 @@ pub(crate) fn new_leaders() {
 }
 
 pub(crate) fn stopped_leader() {
-    holds_during(Cluster::started(KVCTL, 3), STALL, |cluster, leader| {
+    holds_during(started_with_disk("auto"), STALL, |cluster, leader| {
         cluster.server(leader).pause();
         thread::sleep(STALL);
         cluster.server(leader).resume();

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
-use verify::cluster::{Cluster, Settings, eventually};
+use verify::cluster::{Cluster, PRODUCT_TIMING, Settings, eventually};
 use verify::load::{Load, found};
 use verify::mount::{Mount, cannot_mount};
 use verify::register::Register;
@@ -95,7 +95,7 @@ fn wait_for_another(cluster: &Cluster, old: &str, term: u64, limit: Duration) {
 }
 
 fn stopped_leader() {
-    let cluster = Cluster::started(KVCTL, 3);
+    let cluster = started_with_disk("auto");
     let register = register(&cluster);
     let leader = cluster.leader();
     let term = term_of(&cluster, &leader);
@@ -113,7 +113,7 @@ fn stopped_leader() {
 }
 
 fn started_with_disk(disk: &str) -> Cluster {
-    let extra = format!("[wal]\ndisk = \"{disk}\"\n");
+    let extra = format!("{PRODUCT_TIMING}[wal]\ndisk = \"{disk}\"\n");
     let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
     cluster.start_all();
     cluster

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use benches::Result;
 use benches::figure::{Figure, Goal};
-use verify::cluster::{Cluster, Settings};
+use verify::cluster::{Cluster, PRODUCT_TIMING, Settings};
 use verify::gap::{self, percentile};
 
 use crate::{Care, Session};
@@ -31,7 +31,7 @@ pub(crate) fn measure(session: &mut Session) -> Result<()> {
     }
     let program = std::env::current_exe()?;
     let parent = Some(session.place.path().to_path_buf());
-    let settings = Settings { parent, ..Settings::default() };
+    let settings = Settings { extra: PRODUCT_TIMING.into(), parent, ..Settings::default() };
     let mut cluster = Cluster::with(&program.to_string_lossy(), &settings);
     cluster.start_all();
     cluster.leader();

@@ -7,7 +7,7 @@ use crate::http_cluster::{Gateway, LIMIT, configured};
 
 #[test]
 fn a_partitioned_follower_tells_writes_that_were_not_applied_from_unknown_ones() {
-    let mut cluster = configured(3, "[raft]\nheartbeat = \"50ms\"\nelection = \"500ms..1s\"");
+    let mut cluster = configured(3, verify::cluster::PRODUCT_TIMING);
     cluster.start("s1");
     cluster.server("s1").events().wait_for_event("http", LIMIT);
     let status = get(Gateway::of(cluster.server("s1")), "/v1/status");
