@@ -4,6 +4,7 @@
 use crate::network::Network;
 use crate::site::Site;
 use tidy::{Block, Page};
+use verify::cluster::TEST_ELECTION;
 
 /// Printed after each command that succeeds.
 const SEPARATOR: &str = "<<<end of command>>>";
@@ -40,6 +41,7 @@ pub(crate) fn site_with_certificates() -> Site {
 /// The running cluster at the end of the manual's setup.
 pub(crate) fn secured_site() -> Site {
     let mut site = site_with_certificates();
+    site.reconfigure("[tls]\n", &format!("[raft]\n{TEST_ELECTION}\n[tls]\n"));
     site.start_all();
     site.ok("kvctl set app/port 8081");
     follow(&site, "Enable auth");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use verify::cluster::{Cluster, clean_command, run, terminal};
+use verify::cluster::{Cluster, clean_command, expect_refusal, run, terminal};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(20);
@@ -121,7 +121,7 @@ fn no_leader_ends_with_7_and_says_what_still_works() {
     cluster.server_mut(&follower).kill();
     cluster.server_mut(&leader).kill();
     for arguments in [&["set", "ana", "5"][..], &["get", "ana"]] {
-        let run = cluster.kvctl(&[arguments, &["--timeout", "1s"]].concat()).expect_code(7);
+        let run = expect_refusal(7, || cluster.kvctl(&[arguments, &["--timeout", "1s"]].concat()));
         let head = "kvctl: no leader: 1 of 3 servers reachable, 2 needed\n";
         assert!(run.stderr.starts_with(head), "{}", run.stderr);
         assert!(run.stderr.contains("kvctl get ana --stale"), "{}", run.stderr);

@@ -350,7 +350,7 @@ fn the_last_line_of_a_bench_deletes_its_keys_and_no_others() {
     let cluster = Cluster::started(KVCTL, 1);
     cluster.kvctl(&["set", "bench/mine", "1"]).expect_code(0);
     let address = cluster.server("s1").address().to_string();
-    let bench = ["-e", &address, "bench", "put", "--clients", "2", "--duration", "100ms"];
+    let bench = ["-e", &address, "bench", "put", "--clients=2", "--rate=100", "--duration=100ms"];
     let count = || cluster.kvctl(&["get", "--prefix", "bench/", "--count"]).expect_code(0).stdout;
     let told = run(clean_command(KVCTL), &bench, b"").expect_code(0).stderr;
     assert_ne!(count(), "1\n");

@@ -3,7 +3,7 @@
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use verify::cluster::{Cluster, eventually};
+use verify::cluster::{Cluster, eventually, expect_refusal};
 use verify::load::{Load, found};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
@@ -57,10 +57,11 @@ fn the_next_write_after_the_leaders_death_succeeds() {
 fn without_a_majority_nothing_is_promised_and_afterwards_nothing_is_missing() {
     let mut cluster = Cluster::started(KVCTL, 4);
     cluster.kvctl(&["set", "ana", "4"]).expect_code(0);
+    cluster.wait_until_level(LIMIT);
     let leader = cluster.leader();
     let follower = cluster.follower();
-    cluster.server_mut(&leader).kill();
     cluster.server_mut(&follower).kill();
+    cluster.server_mut(&leader).kill();
 
     let run = cluster.kvctl(&["set", "ana", "5", "--timeout", "2s"]);
     let (code, told) = (run.code.unwrap(), run.stderr);
@@ -130,7 +131,8 @@ fn a_server_that_was_started_alone_does_not_say_that_there_is_nothing() {
     cluster.server("s1").events().wait_for_event("listening", LIMIT);
     let address = cluster.server("s1").address();
     for arguments in [&["get", "important", "--stale"][..], &["get", "--prefix", "", "--stale"]] {
-        let refused = cluster.kvctl_at(address, arguments).expect_code(6);
+        let arguments = [arguments, &["--timeout", "2s"]].concat();
+        let refused = expect_refusal(6, || cluster.kvctl_at(address, &arguments));
         assert!(refused.stderr.contains("which of them are committed"), "{}", refused.stderr);
     }
     cluster.start("s2");

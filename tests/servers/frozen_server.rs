@@ -14,6 +14,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 fn a_read_that_was_sent_and_not_answered_ends_with_124() {
     for line in ["get a", "log s1"] {
         let cluster = Cluster::started(KVCTL, 1);
+        // After 1.2 s the client would reconnect, and report the server as unreachable.
         let mut shell = Shell::connected(KVCTL, &cluster, "1s");
         cluster.server("s1").pause();
         shell.say(line);
@@ -27,7 +28,7 @@ fn a_read_that_was_sent_and_not_answered_ends_with_124() {
 #[test]
 fn a_write_that_was_sent_and_not_answered_ends_with_8_and_names_its_request() {
     let cluster = Cluster::started(KVCTL, 1);
-    let mut shell = Shell::connected(KVCTL, &cluster, "1s");
+    let mut shell = Shell::connected(KVCTL, &cluster, "3s");
     cluster.server("s1").pause();
     shell.say("set a 2");
     let (code, told) = shell.end();

@@ -8,7 +8,7 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use serde_json::Value;
-use verify::cluster::{Cluster, Settings, config_text, eventually, free_addresses};
+use verify::cluster::{Cluster, Settings, config_text, eventually, expect_refusal, free_addresses};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(30);
@@ -35,12 +35,12 @@ fn story(event: &Value) -> &str {
 fn a_new_server_waits_says_what_to_type_and_votes_once_it_was_named() {
     let mut cluster = Cluster::started(KVCTL, 1);
     cluster.kvctl(&["set", "ana", "4"]).expect_code(0);
-    let run = cluster.kvctl(&["member", "add", "s2", "127.0.0.1:1", "--timeout", "500ms"]);
-    let told = run.expect_code(6).stderr;
+    let add = ["member", "add", "s2", "127.0.0.1:1", "--timeout", "500ms"];
+    let told = expect_refusal(6, || cluster.kvctl(&add)).stderr;
     assert!(told.contains("s2 is not waiting to join"), "{told}");
     assert!(told.contains("kvctl serve --id s2 --join"), "{told}");
 
-    let id = cluster.start_joining();
+    let id = cluster.start_joining_without_config();
     let event = cluster.server(&id).events().wait_for_event("joining", LIMIT);
     wait_for_parts(&cluster, &id, &["joining"]);
     let told = cluster.kvctl(&["member", "add", &id, "127.0.0.1:1"]).expect_code(6).stderr;
@@ -48,8 +48,8 @@ fn a_new_server_waits_says_what_to_type_and_votes_once_it_was_named() {
     let address = cluster.server(&id).address().to_string();
     assert!(story(&event).ends_with(&format!(" member add s2 {address}")), "{event}");
     wait_for_parts(&cluster, &id, &["joining"]);
-    let run = cluster.kvctl_at(cluster.server(&id).address(), &["get", "ana", "--timeout", "1s"]);
-    assert_eq!(run.code, Some(7), "it serves nobody: {}", run.stderr);
+    let waiting = cluster.server(&id).address();
+    expect_refusal(7, || cluster.kvctl_at(waiting, &["get", "ana", "--timeout", "1s"]));
 
     let run = cluster.kvctl(&["member", "add", &id, &address, "--timeout", "20s"]).expect_code(0);
     assert_eq!(run.stdout, "s2 is now a voter\n");
@@ -201,7 +201,11 @@ fn quick_ones(servers: u16) -> Cluster {
 fn one_more_life(cluster: &mut Cluster, id: &str) {
     cluster.start(id);
     cluster.server(id).events().wait_for_event("recovered", LIMIT);
-    cluster.wait_until_level(LIMIT);
+    // A server has seen this start once it has replicated an entry to the new process.
+    for other in cluster.servers().iter().filter(|it| it.id() != id && it.is_running()) {
+        cluster.transfer_leadership(other.id());
+        cluster.wait_until_level(LIMIT);
+    }
     cluster.server_mut(id).stop();
 }
 
@@ -403,8 +407,8 @@ fn a_member_of_one_cluster_never_becomes_a_member_of_another() {
     copy(&directory, &data);
     other.start(&id);
     other.server(&id).events().wait_for_event("recovered", LIMIT);
-    let run = other.kvctl(&["member", "add", &id, &address.to_string(), "--timeout", "2s"]);
-    assert_eq!(run.code, Some(6), "{}", run.stderr);
+    let add = ["member", "add", &id, &address.to_string(), "--timeout", "2s"];
+    let run = expect_refusal(6, || other.kvctl(&add));
     assert!(run.stderr.contains("is not waiting to join"), "{}", run.stderr);
 }
 
@@ -430,8 +434,8 @@ fn a_lone_founder_that_lost_its_disk_hears_of_its_cluster_and_founds_no_other() 
     cluster.start("s1");
     let event = cluster.server("s1").events().wait_for_event("joining", LIMIT);
     assert_eq!(event["place"], "other-disk");
-    let run = cluster.kvctl_at(cluster.server("s1").address(), &["get", "ana", "--timeout", "1s"]);
-    assert_eq!(run.code, Some(7), "it serves nobody: {}", run.stdout);
+    let waiting = cluster.server("s1").address();
+    expect_refusal(7, || cluster.kvctl_at(waiting, &["get", "ana", "--timeout", "1s"]));
     cluster.kvctl(&["member", "replace", "s1", "--timeout", "20s"]).expect_code(0);
     cluster.wait_until_level(LIMIT);
     let run = cluster.kvctl_at(cluster.server("s1").address(), &["get", "ana"]).expect_code(0);

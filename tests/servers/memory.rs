@@ -40,7 +40,7 @@ fn answers_that_nobody_takes_are_not_made() {
     for _ in 0..20 {
         cluster.kvctl(&["get", "small"]).expect_code(4);
     }
-    let grown = server.resident_bytes() - before;
+    let grown = server.resident_bytes().saturating_sub(before);
     assert!(grown < 64 * MIB, "{} MiB for answers that nobody has taken", grown / MIB);
     let mut answered = 0;
     while answered < GETS {
@@ -49,7 +49,7 @@ fn answers_that_nobody_takes_are_not_made() {
         assert!(frame.body.len() as u64 > MIB);
         answered += 1;
     }
-    let grown = server.resident_bytes() - before;
+    let grown = server.resident_bytes().saturating_sub(before);
     assert!(grown < 64 * MIB, "{} MiB after all was taken", grown / MIB);
 }
 
@@ -96,6 +96,6 @@ fn the_log_holds_the_commands_and_nothing_that_came_beside_them() {
         let kinds = [raw.next_frame().unwrap().kind, raw.next_frame().unwrap().kind];
         assert!(kinds.contains(&Kind::WRITTEN) && kinds.contains(&Kind::ERROR), "{kinds:?}");
     }
-    let grown = server.resident_bytes() - before;
+    let grown = server.resident_bytes().saturating_sub(before);
     assert!(grown < 32 * MIB, "{} MiB for {WRITES} small commands", grown / MIB);
 }

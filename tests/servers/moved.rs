@@ -159,7 +159,7 @@ fn the_only_server_of_a_cluster_moves_and_another_joins_it() {
 #[test]
 fn a_server_that_no_file_lists_moves_too() {
     let mut cluster = Cluster::started(KVCTL, 2);
-    let id = cluster.start_joining();
+    let id = cluster.start_joining_without_config();
     cluster.server(&id).events().wait_for_event("joining", LIMIT);
     cluster.kvctl(&["member", "add", &id, "--timeout", "20s"]).expect_code(0);
     wait_until_found(&cluster, &[&id]);

@@ -239,8 +239,8 @@ fn third_batch(log: &Path) -> (PathBuf, usize) {
 fn a_program_that_knew_the_old_cluster_is_told_to_be_restarted() {
     let mut cluster = filled();
     // Both go on from one line to the next, as any program does that keeps its client.
-    let reader = Shell::connected(KVCTL, &cluster, "2s");
-    let writer = Shell::connected(KVCTL, &cluster, "2s");
+    let reader = Shell::connected(KVCTL, &cluster, "3s");
+    let writer = Shell::connected(KVCTL, &cluster, "3s");
     cluster.kill_all();
     let data = data_of(&cluster, "s1");
     let told = recover(&data, &["--cluster", "test", "--yes"]).expect_code(0).stdout;

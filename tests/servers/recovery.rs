@@ -44,6 +44,8 @@ fn a_killed_leader_is_replaced_without_waiting_for_an_election_timeout() {
 #[test]
 fn a_leader_that_comes_back_at_once_is_another_one_and_is_not_waited_for() {
     let mut cluster = Cluster::started(KVCTL, 3);
+    cluster.kvctl(&["set", "before", "1"]).expect_code(0);
+    cluster.wait_until_level(LIMIT);
     let leader = cluster.leader();
     let follower = cluster.follower();
     cluster.server_mut(&leader).kill();

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use verify::cluster::{Cluster, Run, clean_command, run};
+use verify::cluster::{Cluster, Run, clean_command, expect_refusal, run};
 use verify::rot::flip;
 use wal::{Health, Inspector, Item, ReadOnlyDisk, Record};
 
@@ -181,7 +181,7 @@ fn a_server_without_anybody_to_ask_says_so_and_serves_nothing() {
 
     cluster.start("s1");
     cluster.server("s1").events().wait_for_event("irreparable", LIMIT);
-    cluster.kvctl(&["--timeout", "5s", "get", "key-9"]).expect_code(7);
+    expect_refusal(7, || cluster.kvctl(&["--timeout", "5s", "get", "key-9"]));
     let status = cluster.kvctl(&["status"]).expect_code(0);
     assert!(status.stderr.contains("1 log entry is damaged"), "{}", status.stderr);
 }

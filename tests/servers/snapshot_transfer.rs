@@ -177,7 +177,7 @@ fn state(cluster: &Cluster, id: &str) -> String {
 #[test]
 fn a_snapshot_arrives_though_its_connection_is_cut_and_its_receiver_killed() {
     let mib = number("SNAPSHOT_TEST_MIB", 24);
-    let extra = "[raft]\nelection = \"3s..4s\"\nsnapshot_every = \"8MiB\"\n\
+    let extra = "[raft]\nsnapshot_every = \"8MiB\"\n\
                  snapshot_rate = \"8MiB\"\n";
     let settings = Settings { extra: extra.to_owned(), ..Settings::default() };
     let mut cluster = Cluster::behind_proxies(KVCTL, &settings);
@@ -229,7 +229,7 @@ fn a_snapshot_arrives_though_its_connection_is_cut_and_its_receiver_killed() {
 
 #[test]
 fn snapshots_under_load_cost_no_election() {
-    let extra = "[raft]\nelection = \"3s..4s\"\nsnapshot_every = \"256KiB\"\n".to_owned();
+    let extra = "[raft]\nsnapshot_every = \"256KiB\"\n".to_owned();
     let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
     cluster.start_all();
     let leader = cluster.leader();

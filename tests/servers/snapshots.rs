@@ -9,7 +9,7 @@ use std::time::Duration;
 use kvstore::client::{Client, ClientOptions, Endpoint, Redirect, SnapshotStream};
 use kvstore::wire::Consistency;
 use serde_json::Value;
-use verify::cluster::{Cluster, Run, clean_command, eventually, run};
+use verify::cluster::{Cluster, Run, clean_command, eventually, expect_refusal, run};
 use verify::rot::flip;
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
@@ -150,6 +150,7 @@ fn a_damaged_file_is_told_from_a_whole_one_with_the_place() {
 #[test]
 fn a_servers_own_snapshots_can_be_looked_at_as_well() {
     let mut cluster = filled(3);
+    cluster.wait_until_level(LIMIT);
     cluster.kill_all();
     let data = cluster.server("s1").data().to_owned();
     let mut command = clean_command(KVCTL);
@@ -209,7 +210,8 @@ fn clients_that_vanish_or_dawdle_keep_neither_the_server_nor_others_for_long() {
     eventually("the vanished to be forgotten", LIMIT, || save("a.snapshot").then_some(()));
 
     let dawdlers: Vec<SnapshotStream> = (0..4).map(|_| runtime.block_on(begin(&cluster))).collect();
-    let run = cluster.kvctl(&["snapshot", "save", "b.snapshot", "--timeout", "1s"]).expect_code(6);
+    let run =
+        expect_refusal(6, || cluster.kvctl(&["snapshot", "save", "b.snapshot", "--timeout", "1s"]));
     assert!(run.stderr.contains("too many snapshots"), "{}", run.stderr);
     cluster.kvctl(&["set", "small", "1"]).expect_code(0);
     // Nobody reads on, and still their time ends.

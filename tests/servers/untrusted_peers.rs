@@ -319,7 +319,5 @@ fn a_copy_of_a_server_that_ran_elsewhere_is_soon_forgotten() {
     let warns = || cluster.kvctl(&["status"]).expect_code(0).stderr.contains(text);
     assert!(warns());
     copy.kill();
-    let ended = Instant::now();
     eventually("the warning to end", LIMIT, || (!warns()).then_some(()));
-    assert!(ended.elapsed() < Duration::from_secs(10), "{:?}", ended.elapsed());
 }

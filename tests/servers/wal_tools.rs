@@ -114,7 +114,8 @@ fn a_server_that_was_stopped_in_a_live_cluster_is_whole_and_its_log_can_be_read(
     let mut cluster = cluster(3);
     cluster.kvctl(&["set", "ana", "4"]).expect_code(0);
     cluster.wait_until_level(LIMIT);
-    let id = cluster.follower();
+    // A follower may have started too late to vote.
+    let id = cluster.leader();
     cluster.server_mut(&id).stop();
     let data = cluster.server(&id).data().to_path_buf();
     assert_no_trace(&data, || {

@@ -37,7 +37,7 @@ pub use event_stream::EventStream;
 pub use listener::Listener;
 pub use proxy::Proxy;
 pub use raw::Raw;
-pub use run::{Run, clean_command, run};
+pub use run::{Run, clean_command, expect_refusal, run};
 pub use script::{Background, shell_command};
 pub use server::Server;
 pub use shell::Shell;
@@ -244,13 +244,22 @@ impl Cluster {
     /// # Panics
     /// If the cluster has no server at all.
     pub fn start_joining(&mut self) -> String {
+        self.start_joining_as(|server| server)
+    }
+
+    /// The same without a configuration file, and therefore with the product's election timeout.
+    pub fn start_joining_without_config(&mut self) -> String {
+        self.start_joining_as(Server::without_config)
+    }
+
+    fn start_joining_as(&mut self, adapt: fn(Server) -> Server) -> String {
         let last = self.servers.last().expect("a cluster has a server").address();
         let address = SocketAddrV4::new(*last.ip(), last.port() + 1);
         let id = format!("s{}", self.servers.len() + 1);
         let running = self.servers.iter().filter(|server| server.is_running());
         let join = running.map(Server::address).collect();
         let data = self.directory.path().join(&id);
-        let mut server = Server::new(id.clone(), address, data).joining(join);
+        let mut server = adapt(Server::new(id.clone(), address, data).joining(join));
         server.start(&self.program, &self.config);
         self.servers.push(server);
         id

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Once, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
@@ -53,6 +53,25 @@ impl Run {
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.stdout)
             .unwrap_or_else(|error| panic!("stdout is not JSON ({error}):\n{}", self.stdout))
+    }
+}
+
+/// Runs a command that retries until its timeout, and expects it to fail with `code`.
+///
+/// The last response is due shortly before the timeout, however long that is. If it is late, the
+/// command reports a timeout or an unknown outcome instead, and is run again.
+///
+/// # Panics
+/// If the command ends in any other way, or never with `code`.
+#[track_caller]
+pub fn expect_refusal(code: i32, mut command: impl FnMut() -> Run) -> Run {
+    let start = Instant::now();
+    loop {
+        let run = command();
+        let may_be_late = run.code != Some(code) && matches!(run.code, Some(3 | 7 | 8 | 124));
+        if !may_be_late || start.elapsed() > RUN_LIMIT {
+            return run.expect_code(code);
+        }
     }
 }
 

@@ -25,6 +25,7 @@ pub struct Server {
     data: PathBuf,
     /// Where it asks to be taken in; none for a server of the configuration file.
     join: Vec<SocketAddrV4>,
+    has_config: bool,
     /// The relay through which others reach it.
     behind: Option<Proxy>,
     process: Option<Child>,
@@ -40,6 +41,7 @@ impl Server {
             address,
             data,
             join: Vec::new(),
+            has_config: true,
             behind: None,
             process: None,
             event_stream: Vec::new(),
@@ -57,6 +59,12 @@ impl Server {
     pub(super) fn move_behind(&mut self, own: SocketAddrV4) {
         self.behind = Some(Proxy::start(self.address, own));
         self.address = own;
+    }
+
+    /// The same server, started without a configuration file.
+    pub(super) fn without_config(mut self) -> Server {
+        self.has_config = false;
+        self
     }
 
     /// Is to listen elsewhere from its next start on.
@@ -145,7 +153,9 @@ impl Server {
         assert!(self.process.is_none(), "{} runs already", self.id);
         let mut command = clean_command(program);
         command.args(["serve", "--id", &self.id]);
-        if let Some(config) = self.config_file(config) {
+        if self.has_config
+            && let Some(config) = self.config_file(config)
+        {
             command.arg("--config").arg(config);
         }
         if !self.join.is_empty() {

@@ -63,16 +63,16 @@ fn a_holder_outlasts_a_dead_leader_and_a_majority_frozen_for_a_third_of_the_ttl(
     let mut cluster = started(3);
     let leader = cluster.leader();
     // They must learn of the other servers while the one that they know still answers.
-    let options = format!("18s -e {}", cluster.server(&leader).address());
+    let options = format!("24s -e {}", cluster.server(&leader).address());
     let (mut holder, _, mut waiter) = holder_and_waiter(&cluster, &options);
     cluster.server_mut(&leader).kill();
     cluster.leader();
     let others = || cluster.servers().iter().filter(|server| server.is_running());
     others().for_each(|server| server.pause());
     // The stall is what is tested, so it lasts its time; and so does the lease from before it.
-    std::thread::sleep(Duration::from_secs(6));
+    std::thread::sleep(Duration::from_secs(8));
     others().for_each(|server| server.resume());
-    std::thread::sleep(Duration::from_secs(9));
+    std::thread::sleep(Duration::from_secs(12));
     drop(holder.child.stdin.take());
     assert_eq!((holder.wait(), waiter.wait()), (Some(0), Some(0)));
 }

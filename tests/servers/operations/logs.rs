@@ -81,7 +81,7 @@ fn the_leader_reports_a_silent_follower_and_its_return() {
     cluster.server(&follower).pause();
     let silent = eventually("follower-silent", LIMIT, || find("follower-silent", &Value::Null));
     assert_eq!(silent["severity"], "warn");
-    assert!(silent["silent_ms"].as_u64() >= Some(1000), "{silent}");
+    assert!(silent["silent_ms"].as_u64() >= Some(2000), "{silent}");
     cluster.server(&follower).resume();
     let back = eventually("follower-back", LIMIT, || find("follower-back", &silent));
     assert!(back["silent_ms"].as_u64() >= silent["silent_ms"].as_u64(), "{back}");

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use verify::cluster::{
-    Cluster, PRODUCT_TIMING, Settings, clean_command, eventually, free_addresses,
-    printed_on_terminal,
+    Cluster, Settings, clean_command, eventually, free_addresses, printed_on_terminal,
 };
 use verify::load::Load;
 
@@ -36,9 +35,7 @@ fn member(cluster: &Cluster, id: &str) -> Option<Value> {
 
 #[test]
 fn status_shows_details_differences_and_why_a_server_is_unreachable() {
-    let extra = PRODUCT_TIMING.to_owned();
-    let mut cluster = Cluster::with(KVCTL, &Settings { extra, ..Settings::default() });
-    cluster.start_all();
+    let mut cluster = Cluster::started(KVCTL, 3);
     let (id, http) = (cluster.follower(), free_addresses(1)[0]);
     assert_eq!(cluster.status().unwrap()["differing_settings"], json!([]));
     cluster.server_mut(&id).kill();
@@ -59,7 +56,7 @@ fn status_shows_details_differences_and_why_a_server_is_unreachable() {
     let released = "id role address term commit applied durable last snapshot reachable";
     assert_eq!(columns.join(" "), format!("{released} version uptime lag free writes"));
 
-    let config = fs::read_to_string(cluster.config()).unwrap().replace("..1s", "..1200ms");
+    let config = fs::read_to_string(cluster.config()).unwrap().replace("..2s", "..2200ms");
     let config = config.replace(&format!("{id}\"\n"), &format!("{id}\"\nhttp = \"{http}\"\n"));
     fs::write(cluster.config(), config + "[limits]\nquota = \"1025KiB\"\n").unwrap();
     cluster.start(&id);
