@@ -15,6 +15,7 @@ mod run;
 mod script;
 mod server;
 mod shell;
+mod signal;
 mod terminal;
 mod timing;
 mod wait;

@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use super::run::RUN_LIMIT;
+use super::signal::send_signal;
 use super::{COMMAND_TIMEOUT, Cluster, EventStream, Run, clean_command, eventually, run};
 
 /// A line of `sh` in a directory, with `program` as `kvctl`.
@@ -67,7 +68,7 @@ impl Background {
 
     /// Sends it a signal.
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it was not waited for");
+        send_signal(&self.child, signal);
     }
 
     /// Waits for its exit code.

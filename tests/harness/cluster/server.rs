@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use super::event_stream::EventStream;
 use super::proxy::Proxy;
 use super::run::clean_command;
+use super::signal::send_signal;
 use super::timing::election_line;
 
 /// No server takes longer to end after it was asked to.
@@ -274,7 +275,7 @@ impl Server {
     }
 
     fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(self.child()), signal).expect("a running server has a pid");
+        send_signal(self.child(), signal);
     }
 
     fn child(&self) -> &Child {
