@@ -381,8 +381,10 @@ impl Server {
 
     /// A server that was away while it was removed hears nothing of it from the log: no member
     /// sends it any more. Only a configuration that is committed, and later than its own, says so.
-    fn notice_removal(&mut self, cluster: &ClusterInfo) {
-        let Some(known) = self.node().map(node::Node::configuration_index) else { return };
+    pub(super) fn notice_removal(&mut self, cluster: &ClusterInfo) {
+        // Until the log of a new server lists it, a later list may still precede its addition.
+        let listed = self.node().filter(|node| !self.is_removed_from(node.configuration()));
+        let Some(known) = listed.map(node::Node::configuration_index) else { return };
         let Some(since) = cluster.config_index.filter(|index| *index > known) else { return };
         if self.is_removed_from(&cluster.members)
             && self.warnings.set_removed_since(since)

@@ -332,3 +332,22 @@ async fn only_a_connected_and_trusted_peer_introduces_a_member() {
         assert!(!is_s3_named());
     }
 }
+
+#[tokio::test]
+async fn a_member_list_from_before_a_server_was_added_does_not_remove_it() {
+    let voter = Voter { member: member("s3"), address: "kv3:1".to_owned() };
+    let members = Configuration::new(vec![voter]).unwrap();
+    let initial_cluster = InitialCluster { name: "demo".into(), configuration: members.clone() };
+    let report = ClusterInfo { initial_cluster, members, config_index: Some(Index(99)) };
+    for is_catching_up in [false, true] {
+        let server = only_member(&SimDisk::new());
+        let mut server = server.borrow_mut();
+        if is_catching_up {
+            // The log has the first member list, but not yet the entry that adds s4.
+            server.me = member("s4");
+        }
+        server.notice_removal(&report);
+        let warning = server.removal_warning();
+        assert_eq!(warning.is_none(), is_catching_up, "{warning:?}");
+    }
+}
