@@ -446,7 +446,10 @@ fn a_server_on_port_0_says_which_port_it_has() {
             let served = server::serve(options, events, async { drop(stopped.await) });
             served.map_err(|error| error.to_string())
         });
-        let address = listens.recv_timeout(LIMIT).unwrap();
+        let Ok(address) = listens.recv_timeout(LIMIT) else {
+            drop(stop);
+            panic!("start {round} failed: {:?}", server.join());
+        };
         let kv = Client::connect(&address).unwrap();
         assert_eq!(kv.count("").wait().unwrap(), round, "{address}");
         kv.set(round.to_string(), "1").wait().unwrap();

@@ -130,10 +130,11 @@ pub fn serve(
     events: Arc<dyn Fn(&Event) + Send + Sync>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    serve_launch(options.into(), events, shutdown)
+    run_on_this_thread(run(options.into(), events, shutdown), HELPERS_TIMEOUT)
 }
 
-/// The same as [`serve`], with all settings.
+/// The same as [`serve`], with all settings, for a process that exits afterwards. The data
+/// directory may still be locked when it returns.
 ///
 /// # Errors
 /// As for [`serve`].
@@ -165,9 +166,12 @@ pub(crate) fn serve_until_killed<T>(
             _ = killed => Ok(()),
         }
     };
-    // A helper thread that writes a snapshot keeps the data directory locked until it ends.
-    run_on_this_thread(server, Duration::from_secs(10))
+    run_on_this_thread(server, HELPERS_TIMEOUT)
 }
+
+/// How long an embedded server waits for its helper threads. A thread that writes a snapshot keeps
+/// the data directory locked until it ends, which would make a restart fail.
+const HELPERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs it, and waits at most so long for its helper threads.
 fn run_on_this_thread(
