@@ -252,10 +252,30 @@ impl World {
                 let broken = Broken::new("a joiner gets its reserved place", what);
                 return self.checks.switches.judge(Err(broken));
             }
+            self.update_outdated_server_lists();
             for leader in 0..self.servers.len() {
                 self.begin_claim(leader);
             }
             (0..100).try_for_each(|_| self.step())?;
+        }
+    }
+
+    /// A joiner that has only the initial server list cannot find a cluster that all servers of
+    /// that list have left. The operator then gives it the current addresses.
+    fn update_outdated_server_lists(&mut self) {
+        let Some(leader) = self.leader().and_then(|it| self.servers[it].node()) else { return };
+        let founders = &self.servers[..self.plan.founders];
+        if founders.iter().any(|it| it.has_entered && leader.configuration().contains(it.member()))
+        {
+            return;
+        }
+        for server in 0..self.plan.founders {
+            let (now, it) = (self.now(), &self.servers[server]);
+            if !it.joins && it.entrance.is_some() && self.awaits_role(it) {
+                self.trace.tell(now, || format!("s{} gets the current addresses", server + 1));
+                self.servers[server].joins = true;
+                self.follow_peers(server);
+            }
         }
     }
 
