@@ -192,6 +192,10 @@ fn run_seeds(arguments: &Arguments) -> bool {
         eprintln!("{comparison}");
     }
     print(&report, arguments.output);
+    // A CI service may keep only the end of the output.
+    for failure in report.failures() {
+        eprintln!("failed: {}: {}", failure.broken.invariant, arguments.command(failure.seed));
+    }
     !report.has_failed() && comparison.is_alike() && sees_everything(arguments, &report)
 }
 

@@ -67,6 +67,11 @@ impl Report {
         self.seeds
     }
 
+    /// The runs that failed.
+    pub fn failures(&self) -> &[Failure] {
+        &self.failures
+    }
+
     /// Whether any run failed.
     pub fn has_failed(&self) -> bool {
         !self.failures.is_empty()
