@@ -232,11 +232,12 @@ impl World {
     /// Leaders claim nothing else after the faults, so the other checks see a stable membership.
     pub(super) fn await_claims(&mut self) -> Result<(), Broken> {
         // A real server keeps a request to join that arrives during its bootstrap. A simulated one
-        // does not, so a joiner that has had no response repeats its request.
+        // does not, so each joiner repeats its request.
         for server in 0..self.servers.len() {
             let it = &self.servers[server];
             let step = it.entrance.as_ref().map(|entrance| entrance.step());
-            if matches!(step, Some(NextStep::FindCluster)) && self.awaits_role(it) {
+            let is_joining = matches!(step, Some(NextStep::FindCluster | NextStep::RequestJoin(_)));
+            if is_joining && self.awaits_role(it) {
                 self.tell_standing(server)?;
             }
         }
@@ -260,13 +261,19 @@ impl World {
         }
     }
 
-    /// A joiner that has only the initial server list cannot find a cluster that all servers of
-    /// that list have left. The operator then gives it the current addresses.
+    /// A joiner that has only the initial server list needs a server of that list that reports a
+    /// running member. If there is none, the operator gives it the current addresses.
     fn update_outdated_server_lists(&mut self) {
         let Some(leader) = self.leader().and_then(|it| self.servers[it].node()) else { return };
-        let founders = &self.servers[..self.plan.founders];
-        if founders.iter().any(|it| it.has_entered && leader.configuration().contains(it.member()))
-        {
+        let is_running_member = |member: Member| {
+            let node = self.servers[number_of(member.id)].node();
+            node.is_some_and(|it| it.me() == member) && leader.configuration().contains(member)
+        };
+        let reports_a_member = |server: &Server| match server.bootstrap_status() {
+            Some(BootstrapStatus::Member(it)) => it.members.members().any(is_running_member),
+            _ => false,
+        };
+        if self.servers[..self.plan.founders].iter().any(reports_a_member) {
             return;
         }
         for server in 0..self.plan.founders {
