@@ -123,6 +123,9 @@ const TASKS_A_TURN: u32 = 1024;
 
 /// Runs a server on this thread until `shutdown` completes. `events` receives what happens.
 ///
+/// Before it returns, it waits up to 10 s for its helper threads. The data directory stays locked
+/// for as long as one of them, or a slow command such as a large delete, is still running.
+///
 /// # Errors
 /// It could not start, or the disk or a committed command made it stop.
 pub fn serve(
