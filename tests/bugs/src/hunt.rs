@@ -186,7 +186,10 @@ fn hunt(site: Site<'_>, bug: &Bug, rules: Rules) -> Hunt {
 fn look(site: Site<'_>, hunt: &mut Hunt, rules: Rules) -> Result<Option<Catch>, Trouble> {
     let Rules { first, limit, ladder, .. } = rules;
     let catchers = Catcher::of(&hunt.bug, ladder);
-    for (number, catcher) in catchers.iter().enumerate() {
+    // The known detector runs first. A layer's share of the time depends on its usual position.
+    let mut order: Vec<_> = catchers.iter().copied().enumerate().collect();
+    order.sort_by_key(|(_, catcher)| Some(*catcher) != hunt.bug.noticed_by);
+    for (number, catcher) in order {
         let left = limit - hunt.cpu_seconds;
         let share = match (number, catcher.kind()) {
             _ if number + 1 == catchers.len() => left,
@@ -262,9 +265,28 @@ pub fn choose(bugs: Vec<Bug>, count: usize, by: &str) -> Vec<Bug> {
     chosen
 }
 
+/// Returns one of several parts of the bugs.
+/// Bugs with similar names take similar time, so neighbors go into different parts.
+///
+/// # Errors
+/// There is no such part.
+pub fn part_of<T>(all: Vec<T>, part: usize, parts: usize) -> Result<Vec<T>, Trouble> {
+    if !(1..=parts).contains(&part) {
+        return Err(Trouble(format!("--part must be between 1 and --parts, which is {parts}")));
+    }
+    Ok(all.into_iter().skip(part - 1).step_by(parts).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_bug_is_in_exactly_one_part() {
+        let part = |number| part_of(Vec::from_iter(0..5), number, 3).ok();
+        assert_eq!([1, 2, 3].map(part), [vec![0, 3], vec![1, 4], vec![2]].map(Some));
+        assert_eq!([0, 4].map(part), [None, None]);
+    }
 
     #[test]
     fn the_first_seed_follows_from_the_commit() {

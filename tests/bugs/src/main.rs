@@ -37,6 +37,12 @@ struct Arguments {
     /// A text, such as a commit hash, that selects those bugs and the first seed.
     #[arg(long, value_name = "TEXT")]
     by: Option<String>,
+    /// Run only this part of the selected bugs, from 1 to --parts.
+    #[arg(long, value_name = "NUMBER", requires = "parts")]
+    part: Option<usize>,
+    /// The number of parts into which the selected bugs are divided.
+    #[arg(long, value_name = "COUNT", requires = "part")]
+    parts: Option<usize>,
     /// Show instead what each invariant is good for: what escapes without it.
     #[arg(long)]
     checks: bool,
@@ -154,7 +160,10 @@ fn select(all: Vec<Bug>, arguments: &Arguments) -> Result<Vec<Bug>, Trouble> {
         _ => {}
     }
     bugs.retain(|bug| !arguments.searches || bug.noticed_by.is_none());
-    Ok(bugs)
+    match arguments.part.zip(arguments.parts) {
+        Some((part, parts)) => hunt::part_of(bugs, part, parts),
+        None => Ok(bugs),
+    }
 }
 
 fn hunt_all(

@@ -6,7 +6,7 @@
 //! Shipped: who had this bug, by issue; or `ours`.
 //! Past: which defence it gets past, or `none`.
 //! Proves: the invariant of `tests/sim/src/check` that it shows to be needed, if it does.
-//! Noticed by: who notices it, if neither the simulator nor the search through all schedules does.
+//! Noticed by: the test layer that detects it, if the simulator and the model checker do not.
 //! Needs: what the tests lack to notice it; only while they do lack it.
 //!
 //! diff --git a/crates/... b/crates/...
@@ -16,6 +16,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::Trouble;
+use super::catcher::{Catcher, Ladder};
 
 /// A crate of the product.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,8 +56,8 @@ pub struct Bug {
     pub past: String,
     /// The invariant that it shows to be needed.
     pub proves: Option<String>,
-    /// Who notices it, if the searches do not.
-    pub noticed_by: Option<String>,
+    /// The test layer that is known to detect it, if the searches do not. It runs first.
+    pub noticed_by: Option<Catcher>,
     /// What the tests still lack to notice it.
     pub needs: Option<String>,
     /// The lowest crate that it changes; those above it are built anew.
@@ -85,17 +86,29 @@ impl Bug {
         let product_crates: Result<Vec<ProductCrate>, String> =
             files.iter().map(|file| product_crate(file)).collect();
         let product_crate = product_crates?.into_iter().min().ok_or("it changes nothing")?;
-        Ok(Bug {
+        let mut bug = Bug {
             name,
             path: path.to_path_buf(),
             breaks: field("Breaks")?,
             shipped: field("Shipped")?,
             past: field("Past")?,
             proves: field("Proves").ok(),
-            noticed_by: field("Noticed by").ok(),
+            noticed_by: None,
             needs: field("Needs").ok(),
             product_crate,
             files,
+        };
+        if let Ok(name) = field("Noticed by") {
+            bug.noticed_by = Some(bug.catcher_named(&name)?);
+        }
+        Ok(bug)
+    }
+
+    fn catcher_named(&self, name: &str) -> Result<Catcher, String> {
+        let catchers = Catcher::of(self, Ladder::Whole);
+        catchers.iter().copied().find(|it| it.to_string() == name).ok_or_else(|| {
+            let names: Vec<String> = catchers.iter().map(Catcher::to_string).collect();
+            format!("`Noticed by:` must be one of: {}", names.join(", "))
         })
     }
 
@@ -168,6 +181,15 @@ mod tests {
         let proof = format!("{HEAD}Proves: one vote per term\n");
         let bug = parse(&proof, "crates/wal/src/commit.rs").unwrap();
         assert_eq!(bug.proves.as_deref(), Some("one vote per term"));
+    }
+
+    #[test]
+    fn the_known_detector_must_be_a_test_layer_of_the_patched_crate() {
+        let head = format!("{HEAD}Noticed by: golden scripts\n");
+        let bug = parse(&head, "crates/raft/src/node/mod.rs").unwrap();
+        assert_eq!(bug.noticed_by, Some(Catcher::Scripts));
+        let error = parse(&head, "crates/wal/src/commit.rs").unwrap_err();
+        assert!(error.ends_with("log suite, simulator, unit tests"), "{error}");
     }
 
     #[test]
