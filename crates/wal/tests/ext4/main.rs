@@ -16,7 +16,7 @@ mod volume;
 mod writer;
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use wal::{LogEnd, RealDisk};
@@ -107,29 +107,23 @@ fn main() {
 fn power_cuts() -> Result<(), Failed> {
     let mut volume = Volume::make(96)?;
     let mut acknowledged = 0;
-    let (mut torn, mut overtaken) = (0, 0);
+    let mut torn = 0;
     for round in 0..rounds(50) {
         let goal = acknowledged + 1 + vary(round, 700);
-        // In every second round the writer stops at the goal, so that no sync is in flight.
-        let (mut command, pauses) = (Command::new(writer::program()), round % 2 == 0);
-        if pauses {
-            command.env(writer::PAUSE_AT, goal.to_string()).stdin(Stdio::piped());
-        }
-        let mut writer = Writer::start(command, &volume.path(), 100_000)?;
-        acknowledged = writer.wait_for(goal)?;
+        let mut writer = Writer::start(Command::new(writer::program()), &volume.path(), 100_000)?;
+        writer.wait_for(goal)?;
+        // ext4 can report success for a sync that the shutdown interrupts. After SIGKILL the sync
+        // stays in flight, but cannot return to the writer, so every acknowledgement counts.
+        writer.kill()?;
         volume.cut_power()?;
-        // The writer outlives this kind of power cut, and ext4 can report success for the one sync
-        // that is in flight during it. Every other acknowledgement counts.
         let outcome = writer.finish()?;
         volume.mount_again()?;
-        let (last, ending) = check(&volume.path(), acknowledged.max(outcome.previous))?;
-        overtaken += u64::from(last < outcome.acknowledged);
+        let (last, ending) = check(&volume.path(), outcome.acknowledged)?;
         torn += u64::from(matches!(ending, LogEnd::Torn(_)));
         acknowledged = last;
     }
     let cuts = rounds(50);
     println!("tried {cuts} power cuts on ext4, {acknowledged} entries, {torn} torn ends");
-    println!("{overtaken} syncs succeeded although a cut had interrupted them");
     Ok(())
 }
 

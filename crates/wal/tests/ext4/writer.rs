@@ -87,8 +87,6 @@ pub(crate) struct Writer {
 pub(crate) struct Outcome {
     /// The last index that it was told is durable.
     pub(crate) acknowledged: u64,
-    /// The index that was acknowledged before that one.
-    pub(crate) previous: u64,
     /// Why it ended; empty if it did all that it was asked to, or was killed.
     pub(crate) error: String,
     /// It, or the tracer that ends as it does, was ended by SIGKILL.
@@ -114,7 +112,6 @@ impl Writer {
             return Ok(false);
         }
         if let Some(index) = line.trim_end().strip_prefix("acknowledged ") {
-            self.outcome.previous = self.outcome.acknowledged;
             self.outcome.acknowledged = index.parse()?;
         }
         if let Some(error) = line.trim_end().strip_prefix("end ") {
@@ -123,15 +120,20 @@ impl Writer {
         Ok(true)
     }
 
-    /// Waits until an index is acknowledged, and returns the latest acknowledgement.
-    pub(crate) fn wait_for(&mut self, index: u64) -> Result<u64, Failed> {
+    /// Waits until an index is acknowledged.
+    pub(crate) fn wait_for(&mut self, index: u64) -> Result<(), Failed> {
         while self.outcome.acknowledged < index {
             if !self.read()? {
                 return Err(format!("the writer ended: {}", self.outcome.error).into());
             }
         }
         while !self.lines.buffer().is_empty() && self.read()? {}
-        Ok(self.outcome.acknowledged)
+        Ok(())
+    }
+
+    /// Sends SIGKILL, without waiting for a system call in flight to end.
+    pub(crate) fn kill(&mut self) -> Result<(), Failed> {
+        Ok(self.child.kill()?)
     }
 
     /// Ends a pause, and waits until the writer exits.
