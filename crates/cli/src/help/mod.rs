@@ -77,13 +77,11 @@ fn list() -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::topics::tests::read_manual;
     use super::{explain, names};
     use crate::exit::Exit;
 
     #[test]
     fn every_name_has_help() {
-        read_manual();
         for name in names() {
             let text = explain(&[name]).unwrap();
             assert!(text.lines().count() > 2, "the help for {name} is almost empty");
@@ -92,7 +90,6 @@ mod tests {
 
     #[test]
     fn the_topic_on_exit_codes_lists_every_code() {
-        read_manual();
         // Long meanings are wrapped.
         let text = explain(&["exit-codes"]).unwrap();
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -103,7 +100,6 @@ mod tests {
 
     #[test]
     fn a_topic_that_is_named_after_a_command_follows_its_help() {
-        read_manual();
         for (name, title) in [("txn", "TRANSACTIONS"), ("watch", "WATCHES"), ("lease", "LEASES")] {
             let text = explain(&[name]).unwrap();
             let (help, _) = text.split_once(title).unwrap();

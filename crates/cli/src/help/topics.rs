@@ -1,4 +1,4 @@
-//! The help topics. Each is a part of the manual in `docs/`, which the binary embeds.
+//! The help topics. Each is a part of the manual in `docs/`, which the library embeds.
 
 use std::sync::OnceLock;
 
@@ -10,7 +10,8 @@ type Manual = &'static [(&'static str, &'static str)];
 
 static MANUAL: OnceLock<Manual> = OnceLock::new();
 
-/// Provides the pages that `kvctl help TOPIC` prints. Only the first call has an effect.
+/// Replaces built-in pages that `kvctl help TOPIC` prints. Each pair is a file name, such as
+/// `GUIDE.md`, and its text. Only the first call has an effect.
 pub fn set_manual(pages: Manual) {
     MANUAL.get_or_init(|| pages);
 }
@@ -18,13 +19,20 @@ pub fn set_manual(pages: Manual) {
 /// A page of the manual.
 struct Page {
     file: &'static str,
+    built_in: &'static str,
 }
 
-static GUIDE: Page = Page { file: "GUIDE.md" };
-static OPERATIONS: Page = Page { file: "OPERATIONS.md" };
-static LOGGING: Page = Page { file: "LOGGING.md" };
-static CONFIGURATION: Page = Page { file: "CONFIGURATION.md" };
-static LIMITS: Page = Page { file: "LIMITS.md" };
+macro_rules! page {
+    ($file:literal) => {
+        Page { file: $file, built_in: include_str!(concat!("../../../../docs/", $file)) }
+    };
+}
+
+static GUIDE: Page = page!("GUIDE.md");
+static OPERATIONS: Page = page!("OPERATIONS.md");
+static LOGGING: Page = page!("LOGGING.md");
+static CONFIGURATION: Page = page!("CONFIGURATION.md");
+static LIMITS: Page = page!("LIMITS.md");
 
 /// What `kvctl help NAME` prints. A topic that is named after a command follows its help.
 pub(super) struct Topic {
@@ -38,7 +46,7 @@ pub(super) struct Topic {
 impl Page {
     fn text(&self) -> &'static str {
         let mut pages = MANUAL.get().copied().unwrap_or_default().iter();
-        pages.find(|(file, _)| *file == self.file).map_or("", |(_, text)| text)
+        pages.find(|(file, _)| *file == self.file).map_or(self.built_in, |(_, text)| text)
     }
 
     const fn whole(&'static self, name: &'static str, about: &'static str) -> Topic {
@@ -133,21 +141,11 @@ fn exit_code_table() -> String {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use super::{GUIDE, MANUAL, OPERATIONS, TOPICS, exit_code_table};
-
-    /// Reads the pages of all topics from the repository.
-    pub(in crate::help) fn read_manual() {
-        let read = |file| {
-            let path = format!("{}/../../docs/{file}", env!("CARGO_MANIFEST_DIR"));
-            (file, &*std::fs::read_to_string(path).unwrap().leak())
-        };
-        MANUAL.get_or_init(|| Vec::from_iter(TOPICS.iter().map(|it| read(it.page.file))).leak());
-    }
+mod tests {
+    use super::{GUIDE, OPERATIONS, TOPICS, exit_code_table};
 
     #[test]
     fn every_section_of_the_guides_is_a_topic() {
-        read_manual();
         for page in [&GUIDE, &OPERATIONS] {
             let sections = page.text().lines().filter_map(|line| line.strip_prefix("## "));
             let topics = TOPICS.iter().filter(|topic| topic.page.file == page.file);
@@ -158,7 +156,6 @@ pub(super) mod tests {
 
     #[test]
     fn topics_fit_a_terminal_and_have_no_markup() {
-        read_manual();
         for topic in TOPICS {
             for line in topic.render(80).lines() {
                 assert!(line.chars().count() <= 80, "{}: too long: {line}", topic.name);
@@ -170,7 +167,6 @@ pub(super) mod tests {
 
     #[test]
     fn a_link_becomes_the_command_that_shows_its_target() {
-        read_manual();
         let topic = TOPICS.iter().find(|topic| topic.name == "history").unwrap();
         for (target, expected) in [
             ("#compaction", None),
@@ -186,7 +182,6 @@ pub(super) mod tests {
 
     #[test]
     fn the_exit_code_table_in_the_guide_is_current() {
-        read_manual();
         let table = exit_code_table();
         assert!(
             GUIDE.text().ends_with(&table),
