@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Runs stages, and reports the result, the time and the counts of each. `stages.sh` provides the
-# functions `stage NAME` and `time_limit NAME`, and `supervise.py` enforces the limits.
+# function `stage NAME` and `STAGE_SECONDS`, and `supervise.py` enforces the limits.
 
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
 LOGS=$CARGO_TARGET_DIR/ci/logs
@@ -8,6 +8,11 @@ LOGS=$CARGO_TARGET_DIR/ci/logs
 SKIPPED=77
 # The exit code of `supervise.py` if the run has ended before the stage.
 INTERRUPTED=130
+# The exit code of the release tier if no stage has failed, but some are not current.
+INCOMPLETE=3
+
+# shellcheck source=.ci/results.sh
+. .ci/results.sh
 
 # die MESSAGE HINT
 die() {
@@ -38,28 +43,12 @@ begin_run() {
     # Every supervisor inherits this lock, so that `clean_up` can wait for all of them.
     exec {lock}<"$results"
     flock "$lock"
-    # The directory that has the result of each stage that passed, if this run can be resumed.
-    passed=
+    # The stages that must be current at the end of this run.
+    required=()
     # Each group of stages is a process group. When it is killed, its supervisor ends the stage.
     set -m
     trap clean_up EXIT
     trap 'exit 130' INT TERM HUP
-}
-
-# Prints a hash of everything that decides the result of a stage.
-fingerprint() {
-    {
-        env | grep -E '^(CI_SEED|CI_FUZZ_SECONDS|KVCTL_BIN)=' | sort
-        git rev-parse 'HEAD^{tree}'
-        git diff --binary HEAD
-        git ls-files --others --exclude-standard | git hash-object --stdin-paths
-    } | sha256sum | cut -c 1-12
-}
-
-# From now on, a stage that has passed with the same fingerprint is not repeated.
-enable_resuming() {
-    passed=$CARGO_TARGET_DIR/ci/passed/$(fingerprint)
-    mkdir -p "$passed"
 }
 
 # counts LOG: prints what a stage has checked, from the summaries of the programs that it ran.
@@ -99,15 +88,12 @@ excerpt() {
 
 # run_stage NAME: runs a stage and records its result. Its output is shown only if it fails.
 run_stage() {
-    local name=$1 log=$LOGS/$1.log start=$SECONDS code=0 report result note
-    if [ -n "$passed" ] && [ -f "$passed/$name" ]; then
-        sed 's/$/ (earlier run)/' "$passed/$name" | tee -a "$results"
-        return
-    fi
+    local name=$1 log=$LOGS/$1.log start=$SECONDS code=0 state report result note
+    state=$(source_state)
     printf '%-5s %-28s at %s\n' start "$name" "$(date +%H:%M:%S)"
     # shellcheck disable=SC2016 # The new shell expands the argument.
     report=$(python3 -B .ci/supervise.py --runner $$ --log "$log" --nice "$niceness" \
-        --seconds "$(time_limit "$name")" -- bash -euo pipefail -c \
+        --seconds "$STAGE_SECONDS" -- bash -euo pipefail -c \
         '. .ci/runner.sh; . .ci/stages.sh; stage "$1"' stage "$name") || code=$?
     case $code in
     0) result=pass note=$(printf '%9s  %s' "$report" "$(counts "$log")") ;;
@@ -119,12 +105,9 @@ run_stage() {
         tail -c 200K "$log" | tail -n 400 | awk 1
         ;;
     esac
-    result=$(printf '%-5s %-28s %5d s  %s' "$result" "$name" $((SECONDS - start)) "$note")
-    echo "$result" | tee -a "$results"
-    # A file may have been edited during the run.
-    if [ -n "$passed" ] && [ "$code" = 0 ] && [ "$(fingerprint)" = "${passed##*/}" ]; then
-        echo "$result" >"$passed/$name"
-    fi
+    note=$(printf '%5d s  %s' $((SECONDS - start)) "$note")
+    record_result "$name" "$result" "$state" "$note"
+    printf '%-5s %-28s %s\n' "$result" "$name" "$note" | tee -a "$results"
 }
 
 # run_stages NAME...: runs stages one after another. A failure does not stop the later ones.
@@ -150,15 +133,15 @@ wait_for_background() {
     background=()
 }
 
-# run_in_parallel NAME...: runs one stage per core.
-run_in_parallel() {
+# run_oldest_first [MINUTES]: runs the required stages that are not current. At least one runs, so
+# that every run makes progress, but no further stage starts after MINUTES.
+run_oldest_first() {
     local name
-    printf '%s\n' "$@" >>"$scheduled"
-    for name in "$@"; do
-        while (($(jobs -pr | wc -l) >= $(nproc))); do wait -n || true; done
-        run_stage "$name" &
+    for name in $(not_current "${required[@]}" | cut -d ' ' -f 1); do
+        if grep -qxF "$name" "$scheduled"; then continue; fi
+        run_stages "$name"
+        if [ -n "$1" ] && ((SECONDS >= 60 * $1)); then break; fi
     done
-    wait
 }
 
 # Ends the run if a stage has failed, because the later stages depend on it.
@@ -166,9 +149,9 @@ require_success() {
     if grep -q '^FAIL' "$results"; then end_run; fi
 }
 
-# Prints all results and exits. A release is not checked as long as one of its stages is skipped.
+# Prints all results and exits.
 end_run() {
-    local name failed skipped
+    local name failed skipped code=0
     while read -r name; do
         grep -qE "^[A-Za-z]+ +$name " "$results" ||
             printf '%-5s %-28s ended without a result\n' FAIL "$name" >>"$results"
@@ -184,6 +167,6 @@ end_run() {
     cat "$results"
     printf '%d stages passed, %d failed, %d skipped, in %d s\n' \
         "$(grep -c '^pass' "$results" || true)" "$failed" "$skipped" "$SECONDS"
-    if [ -n "$passed" ]; then failed=$((failed + skipped)); fi
-    exit $((failed > 0))
+    if ((${#required[@]})); then report_release "${required[@]}" || code=$INCOMPLETE; fi
+    exit $((failed > 0 ? 1 : code))
 }

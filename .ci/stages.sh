@@ -2,9 +2,14 @@
 # The stages of `.ci/run`. The function `stage_a_b` is the stage `a-b`, and the comment above it is
 # its description in `.ci/run --list`. Each stage builds what it needs, so it can run alone.
 
-# The releases, the newest first.
+# The releases that introduced a format or a protocol, the newest first.
 RELEASES=(3e2dbf6c 2da1591 45441be)
+# The releases that added to the Rust API, the newest first.
+API_RELEASES=(b9ffe323 "${RELEASES[@]}")
 SEED_STAGES=(seeds-{1..10})
+BUG_STAGES=(bugs-{1..8})
+# A stage should take at most 20 minutes on two cores. After this time it is killed.
+export STAGE_SECONDS=3600
 
 # Only the seeds depend on the commit, so that successive commits explore different cases.
 CI_SEED=${CI_SEED:-$(git rev-parse HEAD)}
@@ -14,7 +19,6 @@ export CI_SEED PROPTEST_RNG_SEED RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((3 * $
 unset PLANTED_BUG KVCTL_IO_THREADS
 DEBUG=$CARGO_TARGET_DIR/debug
 
-interop_stages() { tests/interop/run --list | awk '{ print "interop-" $1 }'; }
 fuzz_stages() { basename -s .rs fuzz/fuzz_targets/*.rs | sed 's/^/fuzz-/'; }
 
 list_stages() {
@@ -22,9 +26,10 @@ list_stages() {
         name = substr($1, 7, length($1) - 8); gsub("_", "-", name)
         printf "%-28s %s\n", name, comment
     } { comment = substr($0, 3) }' .ci/stages.sh
-    printf '%-28s Compares the Rust API with that release.\n' "${RELEASES[@]/#/semver-}"
+    printf '%-28s Compares the Rust API with that release.\n' "${API_RELEASES[@]/#/semver-}"
     printf '%-28s Upgrades a running cluster from that release.\n' "${RELEASES[@]/#/upgrade-}"
     tests/interop/run --list | awk '{ name = $1; $1 = ""; printf "%-28s%s\n", "interop-" name, $0 }'
+    printf '%-28s Checks that the tests detect a part of the injected bugs.\n' "${BUG_STAGES[@]}"
     fuzz_stages | xargs printf '%-28s Runs that fuzz target.\n'
     printf '%-28s Simulates 1,000 seeds.\n' "${SEED_STAGES[@]}"
 }
@@ -39,9 +44,6 @@ stage() {
         "run_${1%%-*}" "${1#*-}"
     fi
 }
-
-# A stage that hangs must not hold up the others for ever. The limit is in seconds.
-time_limit() { if [ "$1" = bugs ]; then echo $((6 * 3600)); else echo 3600; fi; }
 
 has() { command -v "$1" >/dev/null; }
 
@@ -97,7 +99,7 @@ stage_linters() {
     tests/ui/lint
 }
 
-# Tests that this script limits its stages, and that a killed run leaves nothing behind.
+# Tests this script: its limits, what a killed run leaves behind, and the release tier.
 stage_runner() { python3 -B .ci/test_runner.py; }
 
 # Builds the API documentation, without warnings.
@@ -191,24 +193,26 @@ stage_determinism() {
         die "the same seeds give other runs without optimization" "compare the two lines above"
 }
 
-# run_bugs ARGUMENT...: the limit is generous because a rare bug can need many seeds.
-run_bugs() {
+# detect_bugs ARGUMENT...: the limit is generous because a rare bug can need many seeds.
+detect_bugs() {
     build_programs
     "$DEBUG/bugs" --by "$CI_SEED" --patience 240 "$@" | count_last_line
 }
 
 # Checks that the simulator detects two injected bugs: the canary, and one that the seed selects.
-stage_canary() { run_bugs canary --searches --some 1; }
+stage_canary() { detect_bugs canary --searches --some 1; }
 
-# Checks that the tests detect every injected bug.
-stage_bugs() { run_bugs; }
+run_bugs() { detect_bugs --part "$1" --parts "${#BUG_STAGES[@]}"; }
 
+# The simulator has one thread, so several processes share the seeds.
 run_seeds() {
-    cargo run --profile sim --locked -p sim -- --seeds 1000 --by "$CI_SEED part $1"
+    cargo build --profile sim --locked -p sim
+    seq 4 | xargs -P "$(nproc)" -I {} \
+        "$CARGO_TARGET_DIR/sim/sim" --seeds 250 --by "$CI_SEED part $1.{}"
 }
 
 # Compares the Rust API with the newest release.
-stage_semver() { run_semver "${RELEASES[0]}"; }
+stage_semver() { run_semver "${API_RELEASES[0]}"; }
 
 run_semver() {
     require_release "$1"

@@ -4,6 +4,7 @@ Each stage is bounded, so that a broken limit fails a test instead of exhausting
 """
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -18,8 +19,8 @@ import supervise
 TIMEOUT_SECONDS = 120
 STAGES = """
 all_stages() { printf '%s\\n' first second; }
-time_limit() { echo "${LIMIT:-100}"; }
-stage() { if [ "$1" = first ]; then eval "$FIRST"; else touch second-ran; fi; }
+STAGE_SECONDS=${LIMIT:-100}
+stage() { if [ "$1" = first ]; then eval "$FIRST"; else touch "$1-ran"; fi; }
 """
 DAEMON = "setsid --fork sleep 600"
 FAILED_TESTS = """\
@@ -35,7 +36,7 @@ failures:
 """
 
 
-class WithoutNamespaces(unittest.TestCase):
+class RunnerTest(unittest.TestCase):
     def setUp(self):
         self.root = Path(tempfile.mkdtemp())
         self.addCleanup(shutil.rmtree, self.root)
@@ -43,8 +44,24 @@ class WithoutNamespaces(unittest.TestCase):
         (self.root / ".ci/stages.sh").write_text(STAGES)
         (self.root / "tmp").mkdir()
         (self.root / "unshare").symlink_to(shutil.which("false"))
+        (self.root / ".gitignore").write_text("*\n!source*\n")
+        (self.root / "source").touch()
+        self.git("init")
+        self.commit()
 
-    def start(self, script, **settings):
+    def git(self, *arguments):
+        command = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com", *arguments]
+        environment = {"PATH": os.environ["PATH"]}
+        return subprocess.check_output(
+            command, cwd=self.root, env=environment, stderr=subprocess.STDOUT, text=True
+        )
+
+    def commit(self):
+        self.git("add", ".")
+        self.git("commit", "--allow-empty", "--message=test")
+        return self.git("rev-parse", "--short", "HEAD").strip()
+
+    def start(self, script, arguments="first second", **settings):
         environment = {
             "PATH": f"{self.root}:{os.environ['PATH']}",
             "TMPDIR": str(self.root / "tmp"),
@@ -54,7 +71,7 @@ class WithoutNamespaces(unittest.TestCase):
             "CI_FREE_DISK_MIB": "0",
         }
         self.runner = subprocess.Popen(
-            [self.root / ".ci/run", "first", "second"],
+            [self.root / ".ci/run", *arguments.split()],
             env=environment | settings,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -83,6 +100,63 @@ class WithoutNamespaces(unittest.TestCase):
         self.wait_for(lambda: not self.running())
         return output
 
+
+class ReleaseTier(RunnerTest):
+    def check(self, arguments, ran, code, script="true", **settings):
+        self.start(script, arguments, **settings)
+        output = self.finish()
+        started = " ".join(re.findall(r"(?m)^start +(first|second) ", output))
+        self.assertEqual((started, self.runner.returncode), (ran, code), output)
+        return output
+
+    def check_out_of_time(self, ran, code, script="true"):
+        # Bash continues counting from this value.
+        return self.check("release --minutes 1", ran, code, script, SECONDS="60")
+
+    def test_a_stage_that_ran_alone_is_not_repeated(self):
+        self.check("first", "first", 0)
+        self.assertRegex(self.check("release --status", "", 3), "second +no result")
+        self.assertIn("all 2 stages are current", self.check("release", "second", 0))
+        self.check("release --status", "", 0)
+
+    def test_the_oldest_result_is_renewed_first_across_commits(self):
+        old = self.commit()
+        self.check("second first", "second first", 0)
+        self.commit()
+        self.assertRegex(self.check_out_of_time("second", 3), f"first +pass on {old},")
+        self.commit()
+        self.check_out_of_time("first", 3)
+        self.check_out_of_time("second", 0)
+
+    def test_a_failing_stage_does_not_starve_the_others(self):
+        self.check_out_of_time("first", 1, "false")
+        self.assertRegex(self.check_out_of_time("second", 3, "false"), "first +FAIL on")
+
+    def test_a_failure_or_a_skip_replaces_a_pass(self):
+        self.check("release --minutes 60", "first second", 0)
+        self.check("first", "first", 1, "false")
+        self.check("release", "first", 3, "skip 'needs a tool'")
+
+    def test_other_files_or_settings_make_a_result_outdated(self):
+        self.check("first second", "first second", 0)
+        self.check("release --status", "", 3, CI_FUZZ_SECONDS="1")
+        for name in ["source", "source-untracked"]:
+            self.check("release --status", "", 0)
+            (self.root / name).write_text("changed")
+            self.check("release --status", "", 3)
+            self.git("checkout", "source")
+
+    def test_a_stage_whose_sources_changed_counts_for_neither_version(self):
+        self.check("release", "first second", 3, "echo changed >source")
+        self.git("checkout", "source")
+        self.assertIn("2 of 2 stages are not current", self.check("release --status", "", 3))
+
+    def test_invalid_arguments_run_nothing(self):
+        for arguments in ["--minutes", "--minutes 0", "--minutes 1h", "--status --minutes 1"]:
+            self.assertIn("invalid arguments", self.check(f"release {arguments}", "", 1))
+
+
+class WithoutNamespaces(RunnerTest):
     def assert_killed(self, script, reason, **settings):
         self.start(f"{DAEMON}; {script}; sleep 600", **settings)
         output = self.finish()
