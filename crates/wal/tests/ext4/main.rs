@@ -17,6 +17,7 @@ mod writer;
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use wal::{LogEnd, RealDisk};
@@ -112,11 +113,16 @@ fn power_cuts() -> Result<(), Failed> {
         let goal = acknowledged + 1 + vary(round, 700);
         let mut writer = Writer::start(Command::new(writer::program()), &volume.path(), 100_000)?;
         writer.wait_for(goal)?;
+        // The delay moves the cut through the writer's next commit.
+        std::thread::sleep(Duration::from_micros(vary(round, 1000)));
         // ext4 can report success for a sync that the shutdown interrupts. After SIGKILL the sync
         // stays in flight, but cannot return to the writer, so every acknowledgement counts.
         writer.kill()?;
         volume.cut_power()?;
         let outcome = writer.finish()?;
+        if !outcome.error.is_empty() {
+            return Err(format!("the writer ended with {:?}", outcome.error).into());
+        }
         volume.mount_again()?;
         let (last, ending) = check(&volume.path(), outcome.acknowledged)?;
         torn += u64::from(matches!(ending, LogEnd::Torn(_)));
