@@ -37,6 +37,7 @@ clean_up() {
 begin_run() {
     python3 -c 'import sys; sys.exit(sys.version_info < (3, 9))' ||
         die "the stages need Python 3.9 or later" "install the package python3"
+    git rev-parse HEAD >/dev/null || die "the stages need a git checkout" "use git clone"
     niceness=0
     mkdir -p "$LOGS"
     results=$(mktemp) scheduled=$(mktemp)
@@ -88,8 +89,10 @@ excerpt() {
 
 # run_stage NAME: runs a stage and records its result. Its output is shown only if it fails.
 run_stage() {
-    local name=$1 log=$LOGS/$1.log start=$SECONDS code=0 state report result note
-    state=$(source_state)
+    local name=$1 log=$LOGS/$1.log start=$SECONDS code=0 recorded='' files report result note
+    files=$(files_hash)
+    # If the run is killed, this record remains, and the next run begins with another stage.
+    record_result "$name" unfinished "$files"
     printf '%-5s %-28s at %s\n' start "$name" "$(date +%H:%M:%S)"
     # shellcheck disable=SC2016 # The new shell expands the argument.
     report=$(python3 -B .ci/supervise.py --runner $$ --log "$log" --nice "$niceness" \
@@ -106,7 +109,12 @@ run_stage() {
         ;;
     esac
     note=$(printf '%5d s  %s' $((SECONDS - start)) "$note")
-    record_result "$name" "$result" "$state" "$note"
+    if [ "$files" != "$(files_hash)" ]; then
+        files=changed note+=" (not current: files changed during the stage)"
+    elif [[ $result == pass && $note =~ [1-9][0-9]*\ ignored ]]; then
+        recorded='tests-ignored'
+    fi
+    record_result "$name" "${recorded:-$result}" "$files" "$note"
     printf '%-5s %-28s %s\n' "$result" "$name" "$note" | tee -a "$results"
 }
 

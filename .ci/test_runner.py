@@ -122,10 +122,12 @@ class ReleaseTier(RunnerTest):
     def test_the_oldest_result_is_renewed_first_across_commits(self):
         old = self.commit()
         self.check("second first", "second first", 0)
+        (self.root / "source").write_text("2")
         self.commit()
         self.assertRegex(self.check_out_of_time("second", 3), f"first +pass on {old},")
-        self.commit()
+        (self.root / "source").write_text("3")
         self.check_out_of_time("first", 3)
+        self.commit()
         self.check_out_of_time("second", 0)
 
     def test_a_failing_stage_does_not_starve_the_others(self):
@@ -137,9 +139,19 @@ class ReleaseTier(RunnerTest):
         self.check("first", "first", 1, "false")
         self.check("release", "first", 3, "skip 'needs a tool'")
 
+    def test_a_stage_with_ignored_tests_is_not_current(self):
+        self.check("release", "first second", 3, "echo 'count: 5 tests passed, 10 ignored'")
+        self.check("release", "first", 0, "echo 'count: 15 tests passed, 0 ignored'")
+
+    def test_an_interrupted_stage_does_not_starve_the_others(self):
+        self.start_and_wait("true")
+        self.runner.terminate()
+        self.finish()
+        self.assertRegex(self.check_out_of_time("second", 3), "first +unfinished")
+
     def test_other_files_or_settings_make_a_result_outdated(self):
         self.check("first second", "first second", 0)
-        self.check("release --status", "", 3, CI_FUZZ_SECONDS="1")
+        self.assertIn("other settings", self.check("release --status", "", 3, STORAGE_TESTS="a"))
         for name in ["source", "source-untracked"]:
             self.check("release --status", "", 0)
             (self.root / name).write_text("changed")
