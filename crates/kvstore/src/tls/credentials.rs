@@ -17,6 +17,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 use super::explain::certificate_problem;
+use super::revoked::Revoked;
 use super::verifier::Verifier;
 use super::verifier::chain::check_authority;
 use super::{CLIENT_PROTOCOL, CertificateInfo, FileError, PemFile, unix_now};
@@ -113,6 +114,15 @@ impl Trust {
     /// # Errors
     /// A file is invalid.
     pub fn new(ca: &PemFile, crl: Option<&PemFile>) -> Result<Trust, FileError> {
+        Trust::with_revoked(ca, crl, Revoked::default())
+    }
+
+    /// Like [`new`](Self::new), and also rejects the certificates in `revoked`.
+    pub(crate) fn with_revoked(
+        ca: &PemFile,
+        crl: Option<&PemFile>,
+        mut revoked: Revoked,
+    ) -> Result<Trust, FileError> {
         let trusted = ca.certificates()?;
         let mut anchors = Vec::new();
         for (certificate, number) in trusted.iter().zip(1..) {
@@ -123,7 +133,7 @@ impl Trust {
         if let Some(problem) = crls.iter().find_map(|der| crl_problem(der, &trusted)) {
             return Err(crl.unwrap_or(ca).error(format!("{problem} (CAs: {})", ca.name)));
         }
-        // Only the first CRL of an issuer is consulted, so it must be the latest.
+        // webpki consults only the first CRL of an issuer, so it must be the latest.
         crls.sort_by_cached_key(|der| {
             let crl = parse_x509_crl(der).ok();
             Reverse(crl.map(|(_, crl)| (crl.last_update(), crl.crl_number().cloned())))
@@ -137,15 +147,38 @@ impl Trust {
         let crls = crls.iter().map(|der| OwnedCertRevocationList::from_der(der));
         let crls = crls.map(|crl| crl.map(CertRevocationList::from).map_err(unsupported));
         let crls = crls.collect::<Result<_, _>>()?;
+        crl.into_iter().try_for_each(|crl| revoked.add_lists(crl, &[]))?;
+        revoke_descendants(&mut revoked, &trusted);
         let algorithms = provider().signature_verification_algorithms;
-        let verifier = Arc::new(Verifier { trusted, anchors, crls, algorithms });
+        let verifier = Arc::new(Verifier { trusted, anchors, crls, revoked, algorithms });
         Ok(Trust { servers: Arc::clone(&verifier) as _, clients: verifier })
+    }
+}
+
+/// Revokes the certificates of a bundle that descend from a revoked CA in it. A chain ends at its
+/// first trusted certificate, so verification would never reach that CA.
+fn revoke_descendants(revoked: &mut Revoked, bundle: &[CertificateDer<'_>]) {
+    let cas: Vec<_> = authorities(bundle).collect();
+    let has_lost_issuer = |revoked: &Revoked, it: &X509Certificate<'_>| {
+        let named = || cas.iter().filter(|ca| ca.subject().as_raw() == it.issuer().as_raw());
+        // The bundle may also contain a renewal of the revoked CA.
+        let is_renewal = |ca: &X509Certificate<'_>| {
+            !revoked.contains_issuer(ca)
+                && ca.validity().is_valid()
+                && has_signed(ca, it.tbs_certificate.as_ref(), &it.signature_value.data)
+        };
+        named().any(|ca| revoked.contains_issuer(ca)) && !named().any(is_renewal)
+    };
+    let mut rest: Vec<_> = parse_all(bundle).collect();
+    while let Some(index) = rest.iter().position(|it| has_lost_issuer(revoked, it)) {
+        let certificate = rest.swap_remove(index);
+        revoked.insert(certificate.issuer().as_raw(), certificate.raw_serial());
     }
 }
 
 /// Why a CRL would make every certificate of a CA fail. A CRL is matched to a CA by name alone, so
 /// each CA of that name must have signed it, unless that CA has expired.
-fn crl_problem(crl: &[u8], trusted: &[CertificateDer<'_>]) -> Option<String> {
+pub(super) fn crl_problem(crl: &[u8], trusted: &[CertificateDer<'_>]) -> Option<String> {
     let ((_, crl), now) = (parse_x509_crl(crl).ok()?, unix_now());
     let current = authorities(trusted).filter(|ca| ca.validity().not_after.timestamp() >= now);
     let mut named = current.filter(|ca| ca.subject().as_raw() == crl.issuer().as_raw());

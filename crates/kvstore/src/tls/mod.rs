@@ -11,6 +11,7 @@ mod credentials;
 mod explain;
 mod file;
 mod pem;
+pub(crate) mod revoked;
 #[cfg(test)]
 pub(crate) mod tests;
 mod verifier;

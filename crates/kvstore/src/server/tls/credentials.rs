@@ -1,5 +1,6 @@
 //! The configurations of rustls that are built from the files of `[tls]`. They are loaded as a
-//! whole, so that no connection uses a mixture of old and new files.
+//! whole, so that no connection uses a mixture of old and new files. Only revocations are added
+//! separately.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -141,6 +142,8 @@ pub(crate) struct Credentials {
     http: Option<Profile>,
     metrics: Option<Profile>,
     pub(crate) dialer: Option<Dialer>,
+    /// The files from which they were built.
+    pub(super) files: Files,
     /// When the certificates expire.
     pub(crate) expiries: Vec<CertificateExpiry>,
     /// The Unix time from which the CA files and this server's own chain are valid.
@@ -169,6 +172,7 @@ impl Credentials {
             metrics: http.as_ref().map(Profile::without_http2),
             http,
             dialer: dialer.transpose()?,
+            files: files.clone(),
             expiries: expiries(paths, files),
             trusted_from: trusted_from(paths, files).unwrap_or(i64::MIN),
             world_readable_keys: files.world_readable_keys.clone(),

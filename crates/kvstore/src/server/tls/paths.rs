@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use x509_parser::parse_x509_crl;
-
 use crate::config::{AllowedNames, KeyPairPaths, PathTemplate, TlsConfig, TlsMode, TlsProtocol};
+use crate::tls::revoked::Revoked;
 use crate::tls::{FileError, Identity, PemFile, Trust};
 
 /// A certificate and its private key.
@@ -95,7 +94,7 @@ impl Paths {
 
     /// Reads each file once. It waits for the disk.
     pub(super) fn read(&self) -> Files {
-        let mut files = Files { contents: BTreeMap::new(), world_readable_keys: BTreeSet::new() };
+        let mut files = Files::default();
         for profile in [&self.client, &self.peer, &self.dial, &self.http].into_iter().flatten() {
             let ProfilePaths { identity: KeyPairFiles { cert, key }, ca, crl, .. } = profile;
             for path in [cert, key].into_iter().chain(ca).chain(crl) {
@@ -110,9 +109,11 @@ impl Paths {
 }
 
 /// The contents of the files at one time.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Files {
     contents: BTreeMap<PathBuf, Result<PemFile, FileError>>,
+    /// For each CRL file, the entries of later versions that could not be loaded as a whole.
+    later_revocations: BTreeMap<PathBuf, Revoked>,
     pub(super) world_readable_keys: BTreeSet<PathBuf>,
 }
 
@@ -130,8 +131,29 @@ impl Files {
         let KeyPairFiles { cert, key } = &paths.identity;
         let identity = Identity::new(self.get(cert)?, self.get(key)?)?;
         let crl = paths.crl.as_ref().map(|crl| self.get(crl)).transpose()?;
-        let trust = paths.ca.as_ref().map(|ca| Trust::new(self.get(ca)?, crl)).transpose()?;
-        Ok((identity, trust))
+        let trust = |ca| Trust::with_revoked(self.get(ca)?, crl, self.revoked_later(paths));
+        Ok((identity, paths.ca.as_deref().map(trust).transpose()?))
+    }
+
+    fn revoked_later(&self, paths: &ProfilePaths) -> Revoked {
+        let revoked = paths.crl.as_ref().and_then(|crl| self.later_revocations.get(crl));
+        revoked.cloned().unwrap_or_default()
+    }
+
+    /// Returns these files plus the revocations of `newer`, or `None` if that changes nothing. The
+    /// previous lists stay in force, because the new ones may cover only the new CAs.
+    pub(super) fn with_revocations_of(&self, newer: &Files, paths: &Paths) -> Option<Files> {
+        let mut files = self.clone();
+        let profiles = [&paths.client, &paths.peer, &paths.dial, &paths.http].into_iter().flatten();
+        for (path, ca) in profiles.filter_map(|it| it.crl.as_ref().zip(it.ca.as_ref())) {
+            if let Some(lists) = newer.get(path).ok().filter(|it| self.get(path) != Ok(it)) {
+                let cas = self.get(ca).and_then(PemFile::certificates).unwrap_or_default();
+                // The failed reload is reported anyway.
+                let _ =
+                    files.later_revocations.entry(path.clone()).or_default().add_lists(lists, &cas);
+            }
+        }
+        Some(files).filter(|files| files != self)
     }
 
     /// The serial numbers that a profile rejects whichever CA has issued them.
@@ -139,15 +161,12 @@ impl Files {
         &self,
         paths: &ProfilePaths,
     ) -> Result<BTreeSet<Vec<u8>>, FileError> {
-        let mut serials = BTreeSet::new();
         let Some(path) = paths.crl.as_ref().filter(|_| paths.crl_any_issuer) else {
-            return Ok(serials);
+            return Ok(BTreeSet::new());
         };
-        for der in self.get(path)?.revocation_lists()? {
-            let (_, crl) = parse_x509_crl(&der).map_err(|error| file_error(path, error))?;
-            serials.extend(crl.iter_revoked_certificates().map(|it| it.raw_serial().to_vec()));
-        }
-        Ok(serials)
+        let mut revoked = self.revoked_later(paths);
+        revoked.add_lists(self.get(path)?, &[])?;
+        Ok(revoked.into_serials())
     }
 }
 

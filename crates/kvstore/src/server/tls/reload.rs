@@ -53,7 +53,7 @@ pub(crate) async fn run(server: SharedServer, requested: Arc<Notify>) {
 pub(super) enum Outcome {
     Unchanged,
     Loaded,
-    /// The previous credentials stay in use.
+    /// The previous credentials stay in use, with any new revocations.
     Failed(String),
 }
 
@@ -80,6 +80,9 @@ impl ServerTls {
         let (loaded, files) = self.lanes.reloads.spawn(load).await?;
         self.retry_at.set(None);
         let loaded = loaded.and_then(|loaded| self.postpone_if_early(loaded));
+        if loaded.is_err() {
+            self.add_revocations(files.clone()).await?;
+        }
         self.files.replace(files);
         let failure = loaded.map(|loaded| self.credentials.replace(Arc::new(loaded))).err();
         let failure = failure.map(|error| {
@@ -89,6 +92,21 @@ impl ServerTls {
         Ok(failure.map_or(Outcome::Loaded, Outcome::Failed))
     }
 
+    /// Applies the CRLs among files that were not loaded. A problem with another file must not keep
+    /// a revoked certificate working.
+    async fn add_revocations(&self, newer: Files) -> io::Result<()> {
+        let (paths, names, previous) =
+            (Arc::clone(&self.paths), self.names.clone(), self.credentials());
+        let load = move || {
+            let files = previous.files.with_revocations_of(&newer, &paths)?;
+            Credentials::new(&paths, &files, &names).ok()
+        };
+        if let Some(credentials) = self.lanes.reloads.spawn(load).await? {
+            self.credentials.replace(Arc::new(credentials));
+        }
+        Ok(())
+    }
+
     /// Keeps the previous files until the new ones are valid, because every handshake would fail.
     fn postpone_if_early(&self, loaded: Credentials) -> Result<Credentials, String> {
         if loaded.trusted_from <= unix_now().max(self.credentials().trusted_from) {
@@ -96,7 +114,7 @@ impl ServerTls {
         }
         self.retry_at.set(Some(loaded.trusted_from));
         let time = utc_time(loaded.trusted_from);
-        Err(format!("a certificate is not valid before {time}; all changes wait until then"))
+        Err(format!("a certificate is not valid before {time}; it will be loaded then"))
     }
 
     async fn read_files(&self) -> io::Result<Files> {

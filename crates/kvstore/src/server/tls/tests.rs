@@ -188,6 +188,31 @@ async fn an_invalid_set_of_files_leaves_the_previous_one_in_use() {
 }
 
 #[tokio::test]
+async fn a_failed_or_postponed_reload_adds_revocations_and_drops_none() {
+    let ca = Authority::new("ours");
+    let early = ca.pem_between("ours", unix_now() + 3600, unix_now() + 7200);
+    for (file, text) in [("ca.crt", early.as_str()), ("s1.key", "not a key")] {
+        let server = server_of(&ca);
+        let is_loaded = async |file: &str, text: &str| {
+            fs::write(server.directory.path().join(file), text).unwrap();
+            server.tls.reload(false).await.unwrap() == Outcome::Loaded
+        };
+        let [ana, bob, eve] = ["ana", "bob", "eve"].map(|name| ca.issue(name, Profile::Client));
+        assert!(is_loaded("crl.pem", &ca.revoke(&[&bob])).await);
+        assert!(!is_loaded(file, text).await);
+        let wrong_key = Authority::new("ours").revoke(&[&ana]);
+        for list in
+            [ca.revoke(&[&eve]), wrong_key, Authority::new("next").revoke(&[]), String::new()]
+        {
+            assert!(!is_loaded("crl.pem", &list).await);
+            for (client, is_accepted) in [(&ana, true), (&bob, false), (&eve, false)] {
+                assert_eq!(connect(&server, &ca, Some(client)).await.2.is_ok(), is_accepted);
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn an_expired_ca_blocks_a_reload_only_if_the_previous_one_is_valid() {
     let ca = Authority::new("ours");
     let server = server_of(&ca);

@@ -27,10 +27,10 @@ use webpki::{
     CertRevocationList, EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter,
     RevocationOptionsBuilder, UnknownStatusPolicy, VerifiedPath,
 };
-use x509_parser::asn1_rs::{Any, FromDer};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 
+use super::revoked::Revoked;
 use chain::{ChainError, Fault, Position, Usage, check_certificate, check_issuers};
 
 /// The certificates of a CA file, and the CRLs.
@@ -41,6 +41,8 @@ pub(super) struct Verifier {
     /// CAs are included, so that a rejection can name them.
     pub(super) anchors: Vec<TrustAnchor<'static>>,
     pub(super) crls: Vec<CertRevocationList<'static>>,
+    /// webpki consults only one list for each issuer, and none for a trusted certificate.
+    pub(super) revoked: Revoked,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -56,9 +58,13 @@ impl Verifier {
     ) -> Result<(), Error> {
         let (end_entity, leaf) = (EndEntityCert::try_from(der).map_err(convert)?, parse(der)?);
         check_certificate(&leaf, usage, seconds(now)).map_err(|fault| leaf_error(fault, now))?;
+        let is_revoked =
+            |der: &CertificateDer<'_>| parse(der).is_ok_and(|it| self.revoked.contains_issuer(&it));
+        if self.revoked.contains(&leaf) || intermediates.iter().any(is_revoked) {
+            return Err(CertificateError::Revoked.into());
+        }
         if self.trusted.contains(der) {
-            self.check_not_revoked(&leaf)?;
-            return intermediates.iter().try_for_each(|der| self.check_not_revoked(&parse(der)?));
+            return Ok(());
         }
         self.find_chain(&end_entity, intermediates, usage, now)
     }
@@ -113,19 +119,8 @@ impl Verifier {
         let chain = chain.collect::<Result<Vec<_>, _>>()?;
         check_issuers(&chain, usage, seconds(now))?;
         // The CA file may contain an intermediate that its own issuer has revoked.
-        let root = chain.last().filter(|it| it.issuer().as_raw() != it.subject().as_raw());
-        root.map_or(Ok(()), |root| self.check_not_revoked(root))
-    }
-
-    /// Looks up a trusted certificate in the CRLs, which webpki does not do. The CA file may lack
-    /// its issuer, so the CRLs are matched by name alone.
-    fn check_not_revoked(&self, certificate: &X509Certificate<'_>) -> Result<(), Error> {
-        let issuer = Any::from_der(certificate.issuer().as_raw());
-        let (_, issuer) = issuer.map_err(|_| CertificateError::BadEncoding)?;
-        for crl in self.crls.iter().filter(|crl| crl.issuer() == issuer.data) {
-            if crl.find_serial(certificate.raw_serial()).map_err(convert)?.is_some() {
-                return Err(CertificateError::Revoked.into());
-            }
+        if chain.last().is_some_and(|root| self.revoked.contains_issuer(root)) {
+            return Err(CertificateError::Revoked.into());
         }
         Ok(())
     }

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use rcgen::ExtendedKeyUsagePurpose::{Any, ClientAuth, ServerAuth};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, CustomExtension,
-    DistinguishedName, DnType, GeneralSubtree, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
-    NameConstraints, RevokedCertParams, SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CrlDistributionPoint,
+    CrlIssuingDistributionPoint, CustomExtension, DistinguishedName, DnType, GeneralSubtree, IsCa,
+    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, NameConstraints, RevokedCertParams, SanType,
+    date_time_ymd,
 };
 use rustls::pki_types::{ServerName, UnixTime};
 
+use crate::tls::revoked::Revoked;
 use crate::tls::{PemFile, Remote, Trust, explain_tls};
 
 const HOST: &str = "kv.test";
@@ -66,11 +68,19 @@ impl Cert {
     }
 
     fn revoke(&self, revoked: &Cert) -> PemFile {
+        PemFile::from_bytes("crl", self.list(revoked, None))
+    }
+
+    /// A CRL in PEM, optionally with the URL at which it is distributed.
+    fn list(&self, revoked: &Cert, url: Option<&str>) -> String {
         let params = CertificateRevocationListParams {
             this_update: date_time_ymd(2001, 1, 1),
             next_update: date_time_ymd(2002, 1, 1),
             crl_number: 1_u64.into(),
-            issuing_distribution_point: None,
+            issuing_distribution_point: url.map(|url| CrlIssuingDistributionPoint {
+                distribution_point: CrlDistributionPoint { uris: vec![url.into()] },
+                scope: None,
+            }),
             revoked_certs: vec![RevokedCertParams {
                 serial_number: revoked.params.serial_number.clone().unwrap(),
                 revocation_time: date_time_ymd(2001, 1, 1),
@@ -79,7 +89,7 @@ impl Cert {
             }],
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        PemFile::from_bytes("crl", params.signed_by(&self.issuer()).unwrap().pem().unwrap())
+        params.signed_by(&self.issuer()).unwrap().pem().unwrap()
     }
 }
 
@@ -408,4 +418,56 @@ fn only_current_cas_of_its_name_must_have_signed_a_crl() {
     let trust = Trust::new(&bundle, Some(&root.revoke(&eve))).unwrap();
     assert_causes(verify(&trust, &[&ana], YEAR), [None; 2]);
     assert_causes(verify(&trust, &[&eve], YEAR), [Some("revoked"); 2]);
+}
+
+#[test]
+fn revoking_a_ca_revokes_its_trusted_descendants() {
+    let root = ca("ca", None, UNCHANGED);
+    let a = ca("a", Some(&root), UNCHANGED);
+    let b = ca("b", Some(&a), UNCHANGED);
+    let c = ca("c", Some(&b), UNCHANGED);
+    let eve = leaf("eve", Some(&c), UNCHANGED);
+    let expect = |trusted: &[&Cert], chain: &[&Cert], cause| {
+        let trust = Trust::new(&file(trusted), Some(&root.revoke(&a))).unwrap();
+        assert_causes(verify(&trust, chain, YEAR), [cause; 2]);
+    };
+    expect(&[&c, &b, &a, &root], &[&eve], Some("revoked"));
+    expect(&[&eve, &c, &b, &a], &[&eve], Some("revoked"));
+    expect(&[&b], &[&eve, &c, &b, &a], Some("revoked"));
+    expect(&[&c, &b, &a], &[&eve, &a.reissue(UNCHANGED)], Some("revoked"));
+    expect(&[&c, &b, &a, &a.reissue(EXPIRED)], &[&eve], Some("revoked"));
+    expect(&[&c, &b, &a, &a.reissue(UNCHANGED)], &[&eve], None);
+    expect(&[&c, &b, &a, &root], &[&leaf("ana", Some(&root), UNCHANGED)], None);
+}
+
+#[test]
+fn every_list_applies_whatever_its_distribution_point() {
+    let root = ca("ca", None, UNCHANGED);
+    let with_url: Edit = |it| {
+        it.crl_distribution_points =
+            vec![CrlDistributionPoint { uris: vec!["http://a.test".into()] }];
+    };
+    for edit in [with_url, UNCHANGED] {
+        let [ana, bob, eve] = ["ana", "bob", "eve"].map(|name| leaf(name, Some(&root), edit));
+        let lists =
+            root.list(&bob, Some("http://b.test")) + &root.list(&eve, Some("http://c.test"));
+        let trust = Trust::new(&file(&[&root]), Some(&PemFile::from_bytes("crl", lists))).unwrap();
+        for (client, cause) in [(&ana, None), (&bob, Some("revoked")), (&eve, Some("revoked"))] {
+            assert_causes(verify(&trust, &[client], YEAR), [cause; 2]);
+        }
+    }
+}
+
+#[test]
+fn a_ca_with_the_name_of_its_issuer_can_be_revoked() {
+    let root = ca("ca", None, UNCHANGED);
+    let rekeyed = ca("ca", Some(&root), |it| it.use_authority_key_identifier_extension = true);
+    let list = root.revoke(&rekeyed);
+    let mut revoked = Revoked::default();
+    revoked.add_lists(&list, &[]).unwrap();
+    // Both have the same serial number.
+    for (issuer, cause) in [(&root, None), (&rekeyed, Some("revoked"))] {
+        let trust = Trust::with_revoked(&file(&[issuer]), None, revoked.clone()).unwrap();
+        assert_causes(verify(&trust, &[&leaf("ana", Some(issuer), UNCHANGED)], YEAR), [cause; 2]);
+    }
 }
