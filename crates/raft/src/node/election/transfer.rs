@@ -172,8 +172,9 @@ impl Node {
         }
     }
 
-    /// Of the other voters, the one that holds most of the log; the first of several. One that let
-    /// a transfer time out is asked only after all others: it may have a slow disk, damage or no
+    /// Of the other voters, the one with the longest log. In an idle cluster that includes voters
+    /// that are down, so the latest acknowledged heartbeat decides next, and then the order of the
+    /// voters. One that let a transfer time out comes last: it may have a slow disk, damage or no
     /// state, of which a leader knows nothing.
     fn best_successor(&self) -> Option<Member> {
         let Role::Leader(leader) = &self.role else { return None };
@@ -181,7 +182,7 @@ impl Node {
         let others = voters.filter_map(|voter| Some((voter, leader.progress.get(&voter)?)));
         // Of several greatest, the last is taken.
         let fitness = |(voter, progress): &(Member, &Progress)| {
-            (!leader.unresponsive.contains(voter), progress.matched())
+            (!leader.unresponsive.contains(voter), progress.matched(), progress.seq_acked())
         };
         others.rev().max_by_key(fitness).map(|(voter, _)| voter)
     }
