@@ -8,8 +8,8 @@ use verify::load::{Load, found};
 use super::*;
 
 const RESTORE: &str = "kvctl snapshot restore released --data s1 --id s1";
-/// The start of 2020 in microseconds. A new cluster starts at the current time.
-const CLOCK_MIN: u64 = 1_577_836_800_000_000;
+/// The first revision of a cluster that is restored in April 2025.
+const CLOCK_MIN: u64 = 1_000_000_000_000;
 
 /// Types the commands that a restore has printed, and returns the servers that they start.
 fn follow(directory: &Path, printed: &str) -> Vec<Background> {
@@ -71,7 +71,7 @@ fn a_snapshot_of_the_first_release_is_restored_with_keys_and_sessions() {
     let mut cluster = stopped(1);
     fs::create_dir_all(cluster.directory().join("s1/lost+found")).unwrap();
     let gap = number(&cluster, RESTORE, "gap");
-    assert!((CLOCK_MIN..1 << 52).contains(&gap));
+    assert!((CLOCK_MIN..10_u64.pow(14)).contains(&gap));
     cluster.start("s1");
     cluster.leader();
     let shown = cluster.sh("kvctl snapshot show released").expect_code(0).stdout;
@@ -166,6 +166,7 @@ fn a_state_that_is_ahead_of_the_clock_needs_a_minimum_revision() {
     const AHEAD: u64 = 1 << 52;
     let mut cluster = started(1);
     assert_eq!(replace(&mut cluster, &format!("released --min-revision {AHEAD}")), AHEAD);
+    cluster.server("s1").events().wait_for("a warning", LIMIT, |it| it["kind"] == "long-revisions");
     let joined = cluster.start_joining();
     let address = cluster.server(&joined).address();
     cluster.sh(&format!("kvctl member add {joined} {address} --timeout 30s")).expect_code(0);

@@ -238,6 +238,30 @@ fn the_members_of_the_initial_cluster_join_with_the_printed_commands() {
 }
 
 #[test]
+fn with_the_options_of_etcdutl_the_revision_continues() {
+    let site = Site::with(OLD);
+    // The first round restores etcd's snapshot, and the second a backup of kvctl.
+    for (saved, address) in (53..).zip(free_addresses(2)) {
+        let options = format!("--name m --data-dir {saved} --initial-cluster m=http://{address}");
+        let report = site.restore(&options);
+        assert_eq!(report["revision"], saved);
+        let _server = site.start(&report["start"]);
+        let kvctl = |arguments: &str| site.sh(&format!("kvctl -e {address} {ROOT} {arguments}"));
+        assert_eq!(kvctl(&format!("get app/a --rev {saved}")).stdout, "second\n");
+        kvctl(&format!("watch app/a --rev {saved}")).expect_text(13, "compacted");
+        let written: Value = serde_json::from_str(&kvctl("set new 1 -o json").stdout).unwrap();
+        assert_eq!(written["revision"], saved + 1);
+        kvctl("snapshot save next && mv next backup").expect_code(0);
+    }
+    let [one, other] = ["one", "other"]
+        .map(|name| site.restore(&format!("--name {name} --force --bump-revision 1000")));
+    assert_eq!([&one["revision"], &other["revision"]], [1055, 1055]);
+    assert_ne!(one["index"], other["index"], "the same log indexes would give the same lease IDs");
+    let long = "kvctl snapshot restore backup --name b --force --min-revision 100000000000000";
+    assert!(site.sh(long).expect_code(0).stderr.contains("more than 14 digits"));
+}
+
+#[test]
 fn the_options_of_etcdutl_are_honored_or_refused_with_advice() {
     let site = Site::with(OLD);
     let far = 4_000_000_000_000_000_u64;

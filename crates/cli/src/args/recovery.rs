@@ -213,7 +213,7 @@ pub(crate) struct EtcdutlArgs {
     /// Token of the cluster, instead of --cluster [default: etcd-cluster]
     #[arg(long, value_name = "TOKEN", conflicts_with = "cluster", help_heading = ETCDUTL)]
     pub(crate) initial_cluster_token: Option<String>,
-    /// Raise the revision by at least N; a restore always raises it to the time in microseconds
+    /// Raise the revision by N; with --id or --min-revision, by at least N
     #[arg(long, value_name = "N", help_heading = ETCDUTL)]
     pub(crate) bump_revision: Option<u64>,
     /// Has no effect: earlier revisions always read as compacted

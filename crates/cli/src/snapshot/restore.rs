@@ -6,7 +6,8 @@ use std::path::{self, Path};
 use kvstore::Endpoint;
 use kvstore::config::Source;
 use kvstore::server::{
-    self, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored, ServeError,
+    self, FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan,
+    Restored, ServeError,
 };
 use raft::storage::{DataDirError, QuorumLossError};
 
@@ -80,6 +81,9 @@ async fn restore(
     let next = NextSteps::for_target(&global.invocation, &target);
     on_thread(move || {
         let restored = write(&snapshot, &saved, &target, &args, &console)?;
+        if let Some(warning) = server::long_revision_warning(saved.revision + restored.gap) {
+            console.warn(&warning);
+        }
         Ok(RestoreReport { file: args.file, target, saved, restored, next })
     })
     .await?
@@ -165,7 +169,10 @@ fn write(
     let plan = RestorePlan {
         first: target.first.clone(),
         reserved: reserved.collect(),
-        min_revision: args.min_revision.max(bumped),
+        revision: match (&target.etcd_flags, args.min_revision) {
+            (Some(_), None) => FirstRevision::Bump(bump.unwrap_or(0)),
+            (_, minimum) => FirstRevision::Clock(minimum.max(bumped)),
+        },
     };
     let (data, config) = (&target.data, &target.config.base);
     let restored = match snapshot {

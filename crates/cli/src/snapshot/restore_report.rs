@@ -77,10 +77,15 @@ impl Answer for RestoreReport {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
         let Target { data, first, others, etcd_flags, .. } = &self.target;
         let RestoreOptions { cluster, id, address } = first;
-        let (Restored { cluster_id, gap }, saved) = (self.restored, self.saved.revision);
+        let (Restored { cluster_id, gap, .. }, saved) = (self.restored, self.saved.revision);
         writeln!(out, "restored  {} into {}", self.file.display(), data.display())?;
         writeln!(out, "keys      {}", self.saved.keys)?;
-        writeln!(out, "revision  {}, raised from the saved {saved}", saved + gap)?;
+        match gap {
+            0 => {
+                writeln!(out, "revision  {saved}, as saved; --bump-revision skips lost revisions")?
+            }
+            _ => writeln!(out, "revision  {}, raised from the saved {saved}", saved + gap)?,
+        }
         writeln!(out, "cluster   {cluster}, with the new id {cluster_id}")?;
         let place = if others.is_empty() { "only" } else { "first" };
         writeln!(out, "server    {id} at {address}, its {place} member")?;
@@ -126,7 +131,7 @@ impl Answer for RestoreReport {
             "saved_index": self.saved.index,
             "saved_revision": self.saved.revision,
             "gap": self.restored.gap,
-            "index": self.saved.base_index + self.restored.gap,
+            "index": self.saved.base_index + self.restored.index_gap,
             "revision": self.saved.revision + self.restored.gap,
             "start": self.next.start,
             "join": join.collect::<Vec<_>>(),

@@ -88,8 +88,8 @@ pub use options::{Exposure, ServeOptions};
 pub use options::{HttpLaunch, Launch, MetricsLaunch, TurnRunner};
 #[doc(hidden)]
 pub use quorum_loss::{
-    FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,
-    check_restore_directory, prepare_recovery_at, restore, restore_imported,
+    FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,
+    check_restore_directory, long_revision_warning, prepare_recovery_at, restore, restore_imported,
 };
 pub use quorum_loss::{Recovery, prepare_recovery};
 

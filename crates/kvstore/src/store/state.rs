@@ -175,23 +175,34 @@ impl Store {
     /// state. Keys keep their revisions, and sessions their replies. Leases get their full TTL.
     /// The member attributes and the tokens of the old cluster are dropped.
     pub fn skip_ahead(&mut self, gap: u64) {
+        self.skip_entries(gap);
+        self.skip_revisions(gap);
+    }
+
+    /// Does all of [`skip_ahead`](Self::skip_ahead) except raising the revision.
+    pub(crate) fn skip_entries(&mut self, gap: u64) {
         Arc::make_mut(&mut self.auth).drop_tokens();
         self.members = MemberTable::default();
         self.keyspace.leases_mut().drop_checkpoints();
+        self.applied += gap;
+    }
+
+    /// Raises the revision. The caller must skip at least as many entries.
+    pub(crate) fn skip_revisions(&mut self, gap: u64) {
         if gap == 0 {
             return;
         }
-        self.applied += gap;
         // The only member of the new cluster would raise the level as soon as it starts, but a
         // history that begins then would lack the changes of the current revision.
         self.level = self.level.max(FeatureLevel::HISTORY);
         self.keyspace.skip_ahead(gap);
     }
 
-    /// Like [`skip_ahead`](Self::skip_ahead) with a gap above 0, and raises the feature level.
-    pub(crate) fn skip_ahead_to_etcd_level(&mut self, gap: u64) {
-        assert!(gap > 0, "the history must begin before the level is raised");
-        self.skip_ahead(gap);
+    /// Raises the feature level of a restored state to that of etcd's API.
+    pub(crate) fn raise_to_etcd_level(&mut self) {
+        if self.level < FeatureLevel::HISTORY {
+            self.keyspace.begin_history(HistoryStart::after(self.revision()));
+        }
         self.level = self.level.max(FeatureLevel::ETCD);
     }
 

@@ -86,10 +86,7 @@ pub(crate) async fn run(server: SharedServer) {
         }
         if !has_checked_file && server.borrow().has_settled_members() {
             has_checked_file = true;
-            let warning = server.borrow().outdated_config_warning();
-            if let Some(text) = warning {
-                server.borrow().warn("config-outdated", text);
-            }
+            server.borrow().warn_after_joining();
         }
     }
 }

@@ -12,24 +12,66 @@ const FIRST_REVISION_MAX: u64 = 1 << 52;
 /// A cluster that has grown to [`FIRST_REVISION_MAX`] can still be restored, with this gap at most.
 const LATE_GAP_MAX: u64 = 1 << 40;
 
-/// A clock before 2020 was never set.
-const PLAUSIBLE_CLOCK_US: RangeInclusive<u64> = 1_577_836_800_000_000..=FIRST_REVISION_MAX;
+/// Lua's JSON encoder keeps 14 digits, so its clients round revisions from this one on.
+const LONG_REVISION_MIN: u64 = 100_000_000_000_000;
+
+/// The clock's revision counts steps of 10 microseconds since the start of 2025. It has at most 14
+/// digits until 2056.
+const EPOCH_US: u64 = 1_735_689_600_000_000;
+const STEP_US: u64 = 10;
+
+/// A clock before 2025 was never set.
+const PLAUSIBLE_CLOCK_US: RangeInclusive<u64> = EPOCH_US..=FIRST_REVISION_MAX;
+
+/// How a new cluster chooses its first revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FirstRevision {
+    /// By the clock, and optionally at least this revision.
+    Clock(Option<u64>),
+    /// The saved revision plus this number, as in etcd. Lost revisions may be used again.
+    Bump(u64),
+}
+
+impl FirstRevision {
+    /// Returns how far the first revision is above `saved`.
+    pub(super) fn gap(self, saved: u64) -> Result<u64, FirstRevisionError> {
+        let first = match self {
+            FirstRevision::Clock(minimum) => first_revision(saved, minimum, SystemTime::now())?,
+            // etcd's API has no revision 0.
+            FirstRevision::Bump(0) => saved.max(1),
+            FirstRevision::Bump(bump) => check_range(saved, saved.saturating_add(bump))?,
+        };
+        Ok(first - saved)
+    }
+}
+
+/// Returns the warning for a cluster whose revisions some clients cannot represent.
+#[must_use]
+pub fn long_revision_warning(revision: u64) -> Option<String> {
+    (revision >= LONG_REVISION_MIN).then(|| {
+        format!(
+            "revision {revision} has more than 14 digits, so Lua clients such as APISIX round it \
+             and can miss events. To keep fencing tokens rising, restore a backup that has shorter \
+             revisions with --min-revision {revision}; see `kvctl help backup`"
+        )
+    })
+}
 
 /// The reason why no safe first revision exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FirstRevisionError {
     /// The clock cannot be right.
-    #[error("cannot choose the first revision: the system clock is not between 2020 and 2112")]
+    #[error("cannot choose the first revision: the system clock is not between 2025 and 2112")]
     ImplausibleClock,
     /// This clock is slow, or an earlier restore started ahead of the clock.
     #[error(
-        "cannot choose the first revision: the system clock ({clock_us} microseconds since 1970) \
-         is behind the saved revision {saved}"
+        "cannot choose the first revision: the system clock, which corresponds to revision \
+         {clock}, is behind the saved revision {saved}"
     )]
     ClockBehind {
-        /// The time in microseconds since 1970.
-        clock_us: u64,
+        /// The revision that corresponds to the current time.
+        clock: u64,
         /// The revision of the saved state.
         saved: u64,
     },
@@ -50,7 +92,7 @@ pub enum FirstRevisionError {
 ///
 /// # Errors
 /// `minimum` is out of range, or there is no `minimum` and the clock is not usable.
-pub(super) fn first_revision(
+fn first_revision(
     saved: u64,
     minimum: Option<u64>,
     now: SystemTime,
@@ -58,15 +100,25 @@ pub(super) fn first_revision(
     let clock_us = now.duration_since(UNIX_EPOCH).ok();
     let clock_us = clock_us.and_then(|time| u64::try_from(time.as_micros()).ok());
     let clock_us = clock_us.filter(|clock_us| PLAUSIBLE_CLOCK_US.contains(clock_us));
-    let max = FIRST_REVISION_MAX.max(saved.saturating_add(LATE_GAP_MAX));
-    match (minimum, clock_us) {
-        (Some(minimum), _) if minimum <= saved || minimum > max => {
-            Err(FirstRevisionError::MinimumOutOfRange { saved, max })
-        }
-        (Some(minimum), clock_us) => Ok(minimum.max(clock_us.unwrap_or(0))),
-        (None, Some(clock_us)) if clock_us > saved => Ok(clock_us),
-        (None, Some(clock_us)) => Err(FirstRevisionError::ClockBehind { clock_us, saved }),
+    // Earlier releases started at the microseconds since 1970. Their clusters stay on that scale.
+    let is_long = saved.max(minimum.unwrap_or(0)) >= LONG_REVISION_MIN;
+    let clock = clock_us.map(|us| match (us - EPOCH_US) / STEP_US {
+        steps @ ..LONG_REVISION_MIN if !is_long => steps,
+        _ => us,
+    });
+    match (minimum, clock) {
+        (Some(minimum), clock) => Ok(check_range(saved, minimum)?.max(clock.unwrap_or(0))),
+        (None, Some(clock)) if clock > saved => Ok(clock),
+        (None, Some(clock)) => Err(FirstRevisionError::ClockBehind { clock, saved }),
         (None, None) => Err(FirstRevisionError::ImplausibleClock),
+    }
+}
+
+fn check_range(saved: u64, first: u64) -> Result<u64, FirstRevisionError> {
+    let max = FIRST_REVISION_MAX.max(saved.saturating_add(LATE_GAP_MAX));
+    match saved < first && first <= max {
+        true => Ok(first),
+        false => Err(FirstRevisionError::MinimumOutOfRange { saved, max }),
     }
 }
 
@@ -77,6 +129,7 @@ mod tests {
     use std::time::Duration;
 
     const NOW: u64 = 1_800_000_000_000_000;
+    const STEPS_NOW: u64 = 6_431_040_000_000;
 
     fn at(clock_us: u64) -> SystemTime {
         UNIX_EPOCH + Duration::from_micros(clock_us)
@@ -84,14 +137,25 @@ mod tests {
 
     #[test]
     fn the_first_revision_is_the_clock_whichever_backup_is_restored() {
-        for saved in [0, 19, 1_916_357_780, NOW - 1] {
+        for saved in [0, 19, 1_916_357_780, STEPS_NOW - 1] {
+            assert_eq!(first_revision(saved, None, at(NOW)), Ok(STEPS_NOW));
+        }
+    }
+
+    #[test]
+    fn long_revisions_keep_rising() {
+        assert_eq!(first_revision(19, Some(LONG_REVISION_MIN), at(NOW)), Ok(NOW));
+        let late = EPOCH_US + LONG_REVISION_MIN * STEP_US;
+        assert_eq!(first_revision(19, None, at(late - 1)), Ok(LONG_REVISION_MIN - 1));
+        assert_eq!(first_revision(19, None, at(late)), Ok(late));
+        for saved in [LONG_REVISION_MIN, NOW - 1] {
             assert_eq!(first_revision(saved, None, at(NOW)), Ok(NOW));
         }
     }
 
     #[test]
     fn an_unusable_clock_requires_a_minimum() {
-        let behind = ClockBehind { clock_us: NOW, saved: NOW };
+        let behind = ClockBehind { clock: NOW, saved: NOW };
         let clocks = [
             (at(NOW), behind),
             (at(0), ImplausibleClock),
@@ -107,7 +171,7 @@ mod tests {
 
     #[test]
     fn a_minimum_never_lowers_the_revision_and_leaves_room_below_2_to_the_53() {
-        assert_eq!(first_revision(19, Some(20), at(NOW)), Ok(NOW));
+        assert_eq!(first_revision(19, Some(20), at(NOW)), Ok(STEPS_NOW));
         let max = FIRST_REVISION_MAX;
         for minimum in [0, 19, max + 1, u64::MAX] {
             let error = MinimumOutOfRange { saved: 19, max };

@@ -10,7 +10,6 @@ mod restore;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use raft::node::Incarnation;
 use raft::storage::{
@@ -21,8 +20,7 @@ use super::error::ServeError;
 use crate::config::Config;
 use crate::store::{Revision, Store, StoreLimits};
 
-pub use self::first_revision::FirstRevisionError;
-use self::first_revision::first_revision;
+pub use self::first_revision::{FirstRevision, FirstRevisionError, long_revision_warning};
 pub use self::new_cluster::NewClusterError;
 use self::new_cluster::offline_log_options;
 pub use self::restore::{
@@ -30,8 +28,7 @@ pub use self::restore::{
 };
 
 fn choose_gap(saved: Revision, min_revision: Option<u64>) -> Result<Gap<Store>, NewClusterError> {
-    let first = first_revision(saved.0, min_revision, SystemTime::now())?;
-    Ok(Gap { entries: first - saved.0, skip: Store::skip_ahead })
+    Ok(Gap { entries: FirstRevision::Clock(min_revision).gap(saved.0)?, skip: Store::skip_ahead })
 }
 
 /// A new cluster that was made out of a directory and does not count yet.

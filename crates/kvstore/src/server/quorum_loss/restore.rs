@@ -4,21 +4,23 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use raft::bootstrap::ClusterId;
 use raft::node::{Incarnation, Index, Reservation, ReservedRole};
 use raft::storage::{
     Disk, Gap, LogOptions, RestoreOptions, SnapshotFile, StreamedState, check_restore_target,
-    restore_snapshot_reserving, restore_streamed,
+    restore_edited, restore_streamed,
 };
 
-use super::first_revision::first_revision;
+use super::first_revision::FirstRevision;
 use super::new_cluster::{NewClusterError, offline_log_options};
 use crate::config::{Config, check_directory};
 use crate::machine::write_imported;
 use crate::server::error::ServeError;
 use crate::store::{FeatureLevel, ImportedState, KeyVersion, Revision, Store};
+
+/// More entries than a cluster writes between two backups.
+const INDEX_GAP_MIN: u64 = 1 << 36;
 
 /// The cluster that a restore creates.
 #[derive(Clone, Debug)]
@@ -27,8 +29,8 @@ pub struct RestorePlan {
     pub first: RestoreOptions,
     /// The other members, which join when they start with empty directories.
     pub reserved: Vec<ReservedAddress>,
-    /// The cluster starts at this revision or higher.
-    pub min_revision: Option<u64>,
+    /// The revision at which the cluster starts.
+    pub revision: FirstRevision,
 }
 
 /// The peer address of a member that joins a restored cluster later.
@@ -45,8 +47,10 @@ pub struct ReservedAddress {
 pub struct Restored {
     /// Its id.
     pub cluster_id: ClusterId,
-    /// How far its log index and its revision are above the saved ones.
+    /// How far its revision is above the saved one.
     pub gap: u64,
+    /// How far its log index is above the saved one.
+    pub index_gap: u64,
 }
 
 /// Checks that a snapshot can be restored into this directory, and changes nothing.
@@ -77,22 +81,26 @@ pub fn restore(
     saved: Revision,
     plan: &RestorePlan,
 ) -> Result<Restored, NewClusterError> {
-    let Prepared { disk, options, incarnation, reserved, gap } =
+    let Prepared { disk, options, incarnation, reserved, gap, index_gap } =
         Prepared::new(directory, config, saved, plan)?;
-    // Reservations need feature level 3.
-    let skip =
-        if reserved.is_empty() { Store::skip_ahead } else { Store::skip_ahead_to_etcd_level };
-    let skip = Gap { entries: gap, skip };
-    let cluster_id = restore_snapshot_reserving(
+    let edit = |store: &mut Store| {
+        store.skip_revisions(gap);
+        // Reservations need feature level 3.
+        if !plan.reserved.is_empty() {
+            store.raise_to_etcd_level();
+        }
+    };
+    let skip = Gap { entries: index_gap, skip: Store::skip_entries };
+    let cluster_id = restore_edited(
         &disk,
-        snapshot,
+        (snapshot, edit),
         &plan.first,
         &options,
         incarnation,
         skip,
         reserved,
     )?;
-    Ok(Restored { cluster_id, gap })
+    Ok(Restored { cluster_id, gap, index_gap })
 }
 
 /// Like [`restore`], for an imported state with these keys, which must ascend.
@@ -106,10 +114,10 @@ pub fn restore_imported(
     keys: impl ExactSizeIterator<Item = io::Result<KeyVersion>>,
     plan: &RestorePlan,
 ) -> Result<Restored, NewClusterError> {
-    let Prepared { disk, options, incarnation, reserved, gap } =
+    let Prepared { disk, options, incarnation, reserved, gap, index_gap } =
         Prepared::new(directory, config, state.revision(), plan)?;
     let mut state = state.clone();
-    state.raise_revision(Revision(state.revision().0 + gap));
+    state.skip_ahead(index_gap, gap);
     let streamed = StreamedState {
         index: Index(state.applied()),
         version: FeatureLevel::ETCD.0,
@@ -117,7 +125,7 @@ pub fn restore_imported(
     };
     let cluster_id =
         restore_streamed(&disk, streamed, &plan.first, &options, incarnation, reserved)?;
-    Ok(Restored { cluster_id, gap })
+    Ok(Restored { cluster_id, gap, index_gap })
 }
 
 /// What both kinds of restore need.
@@ -127,6 +135,7 @@ struct Prepared {
     incarnation: Incarnation,
     reserved: Vec<Reservation>,
     gap: u64,
+    index_gap: u64,
 }
 
 impl Prepared {
@@ -146,9 +155,14 @@ impl Prepared {
         };
         let reserved = plan.reserved.iter().map(reserve).collect::<Result<_, ServeError>>()?;
         let incarnation = Incarnation(random()?);
-        let gap = first_revision(saved.0, plan.min_revision, SystemTime::now())? - saved.0;
+        let gap = plan.revision.gap(saved.0)?;
+        // Lease IDs follow from log indexes, so those must not repeat even if revisions do.
+        let index_gap = match plan.revision {
+            FirstRevision::Clock(_) => gap,
+            FirstRevision::Bump(_) => gap + INDEX_GAP_MIN + random()? % INDEX_GAP_MIN,
+        };
         let failed = |source| ServeError::Data { path: directory.to_path_buf(), source };
         let disk = wal::RealDisk::open(directory).map_err(failed)?;
-        Ok(Prepared { disk, options, incarnation, reserved, gap })
+        Ok(Prepared { disk, options, incarnation, reserved, gap, index_gap })
     }
 }

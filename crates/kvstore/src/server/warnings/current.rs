@@ -7,6 +7,7 @@ use super::{FINDINGS_MAX, Observation, PeerWarning};
 use crate::config::{Compaction, HistoryConfig, Outdated};
 use crate::leader::maintenance::size_after_compaction;
 use crate::server::bootstrap::blocked_reason;
+use crate::server::long_revision_warning;
 use crate::server::state::{Phase, Server};
 use crate::server::text::shell_word;
 use crate::wire::response::oversized_revision_prefix;
@@ -181,10 +182,20 @@ impl Server {
         ))
     }
 
+    /// Logs the warnings that need the cluster's state. It is called once after each start.
+    pub(crate) fn warn_after_joining(&self) {
+        if let Some(text) = self.outdated_config_warning() {
+            self.warn("config-outdated", text);
+        }
+        if let Some(text) = self.store().and_then(|it| long_revision_warning(it.revision().0)) {
+            self.warn("long-revisions", text);
+        }
+    }
+
     /// The configuration file's list of servers is for founding the cluster; afterwards the
     /// cluster's own counts. Clients that read an old file may look for servers in vain, so `kvctl
     /// status` says it too, of the file that it was given.
-    pub(crate) fn outdated_config_warning(&self) -> Option<String> {
+    fn outdated_config_warning(&self) -> Option<String> {
         let members: Vec<(Member, &str)> = self.members()?.addresses().collect();
         let initial_servers = &self.settings.initial_servers;
         if members.is_empty() || initial_servers.is_empty() {

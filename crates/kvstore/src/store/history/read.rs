@@ -12,7 +12,7 @@ use crate::store::version::{HistoryPage, HistoryPosition, PageBudget, ScanStep};
 
 impl Keyspace {
     /// Without a history only the present can be read.
-    fn history_start(&self) -> HistoryStart {
+    pub(in crate::store) fn history_start(&self) -> HistoryStart {
         self.history().map_or(HistoryStart::after(self.revision()), History::start)
     }
 

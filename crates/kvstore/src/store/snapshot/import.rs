@@ -70,6 +70,16 @@ impl ImportedState {
         self.store.skip_ahead(revision.0.saturating_sub(self.revision().0));
     }
 
+    /// Raises the applied index by `entries`, and the revision by `gap`. Without a gap, the
+    /// revision has changes that were not imported, so a watch must not start at it.
+    pub(crate) fn skip_ahead(&mut self, entries: u64, gap: u64) {
+        self.store.skip_entries(entries);
+        self.store.skip_revisions(gap);
+        if gap == 0 && self.revision() > FIRST_REVISION {
+            self.store.keyspace.begin_history(HistoryStart::after(self.revision()));
+        }
+    }
+
     /// Adds a lease. Returns false if its ID is in use.
     pub fn add_lease(&mut self, id: LeaseId, ttl: Ttl) -> bool {
         let grant = Grant { index: self.store.applied, id };
@@ -103,7 +113,7 @@ impl ImportedState {
     }
 
     /// Passes to `sink` the records that [`Store::records`] would, if the store held these `count`
-    /// keys. The keys must ascend, be older than the revision, and name only existing leases.
+    /// keys. The keys must ascend, not exceed the revision, and name only existing leases.
     pub(crate) fn records<E>(
         &self,
         count: u64,
@@ -113,7 +123,7 @@ impl ImportedState {
         /// The place in the history of a change that is compacted.
         const COMPACTED: u64 = 0;
         let (store, mut out) = (&self.store, RecordWriter { record: BytesMut::new(), sink });
-        out.write(HEAD, &(store.head(CHECKPOINTS_VERSION), HistoryStart::at(store.revision())))?;
+        out.write(HEAD, &(store.head(CHECKPOINTS_VERSION), store.keyspace.history_start()))?;
         store.leases().granted_after(None).try_for_each(|lease| out.write(LEASE, &lease))?;
         let mut digest = store.digest_before_keys(count);
         for version in keys {

@@ -54,8 +54,8 @@ use target::{InitialState, RecoveryTarget, cluster_of_one, first_identity};
 
 pub use error::QuorumLossError;
 pub use restore::{
-    RestoreOptions, check_restore_target, restore_snapshot, restore_snapshot_reserving,
-    restore_streamed,
+    RestoreOptions, check_restore_target, restore_edited, restore_snapshot,
+    restore_snapshot_reserving, restore_streamed,
 };
 pub use target::{Gap, StreamedState};
 

@@ -90,8 +90,27 @@ pub fn restore_snapshot_reserving<M: StateMachine>(
     gap: Gap<M>,
     reserved: Vec<Reservation>,
 ) -> Result<ClusterId, QuorumLossError> {
+    restore_edited(disk, (snapshot, |_: &mut M| {}), wanted, options, incarnation, gap, reserved)
+}
+
+/// Like [`restore_snapshot_reserving`]. `edit` first changes the state, except its applied index.
+///
+/// # Errors
+/// As for `restore_snapshot_reserving`.
+#[doc(hidden)]
+pub fn restore_edited<M: StateMachine>(
+    disk: &Arc<dyn Disk>,
+    (snapshot, edit): (&SnapshotFile, impl FnOnce(&mut M)),
+    wanted: &RestoreOptions,
+    options: &LogOptions,
+    incarnation: Incarnation,
+    gap: Gap<M>,
+    reserved: Vec<Reservation>,
+) -> Result<ClusterId, QuorumLossError> {
     restore_with(disk, wanted, incarnation, reserved, |target, cluster, members, lock| {
-        target.write(cluster, members, read_state(snapshot, gap)?, lock, options)
+        let mut state = read_state(snapshot, gap)?;
+        edit(&mut state.machine);
+        target.write(cluster, members, state, lock, options)
     })
 }
 

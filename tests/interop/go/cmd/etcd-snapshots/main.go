@@ -138,6 +138,7 @@ func restore(c *cluster.Cluster, file string, etcdFlags bool) (*process.Process,
 	options, http := []string{"--id", "m", "--data", data, "--addr", peer}, " --http "+c.Host()+":2379"
 	if etcdFlags {
 		options, http = []string{"--data-dir", data, "--name", "m", "--initial-cluster", "m=http://" + peer}, ""
+		options = append(options, "--bump-revision", "1000", "--mark-compacted")
 	}
 	command := exec.Command(kvctl, append([]string{"snapshot", "restore", file, "-o", "json"}, options...)...)
 	command.Dir, command.Stderr = c.Dir(), os.Stderr
