@@ -6,9 +6,9 @@
 
 use std::net::IpAddr;
 
-use http::StatusCode;
-use http::header::{HOST, ORIGIN};
+use http::header::{HOST, ORIGIN, USER_AGENT};
 use http::request::Parts;
+use http::{Method, StatusCode};
 use kvstore::config::{HttpAddress, HttpConfig};
 
 /// How a request has arrived.
@@ -78,6 +78,14 @@ impl BrowserRules {
         let text = format!("requests from the origin {origin:?} are not allowed\n{hint}\n");
         Err((StatusCode::FORBIDDEN, text))
     }
+}
+
+/// Whether a web page can have made a request. Browsers add `Origin` to every POST, and a page
+/// cannot remove it. For other methods the result is only a guess, which must not protect keys.
+pub(crate) fn may_be_from_page(head: &Parts) -> bool {
+    let is_browser =
+        head.headers.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"Mozilla/"));
+    head.headers.contains_key(ORIGIN) || head.method != Method::POST && is_browser
 }
 
 /// Removes the port, and the brackets of an IPv6 address.

@@ -1,11 +1,14 @@
 //! The properties of the request parsers, for a property test and for the fuzz target.
 
+use futures_util::FutureExt;
 use prost::Message;
+use tokio::io::AsyncReadExt;
 
 use crate::gateway::to_protobuf;
 use crate::pb::descriptor;
 use crate::pb::etcdserverpb::TxnRequest;
 use crate::rpc::check_shape;
+use crate::transport::AuthorityFilter;
 
 /// Parses `data` as a transaction in JSON and in protobuf. Returns whether the JSON is valid.
 ///
@@ -28,6 +31,22 @@ pub fn parse_txn(data: &[u8]) -> bool {
 /// A parser has a bug.
 pub fn parse_rest(data: &[u8]) {
     crate::rest::check_parsers(data);
+}
+
+/// Passes `data` through the filter for `:authority`, as the frames of an HTTP/2 connection.
+///
+/// # Panics
+/// The filter has a bug.
+pub fn filter_http2(data: &[u8]) {
+    let filtered = |input: &[u8]| {
+        let mut output = Vec::new();
+        AuthorityFilter::new(input).read_to_end(&mut output).now_or_never();
+        output
+    };
+    let input = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", data].concat();
+    let output = filtered(&input);
+    assert!(output.len() <= input.len(), "no frame may grow");
+    assert_eq!(filtered(&output), output, "a replacement must be valid");
 }
 
 #[cfg(test)]

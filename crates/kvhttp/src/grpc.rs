@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures_util::StreamExt;
@@ -9,6 +10,7 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use kvstore::service::Caller;
+use tokio::time::sleep;
 use tonic::{Code, Status};
 
 use crate::etcd::errors;
@@ -23,6 +25,10 @@ const PREFIX_BYTES: usize = 5;
 
 /// The largest response message. gRPC libraries keep its length in a signed 32-bit number.
 const RESPONSE_BYTES_MAX: u32 = i32::MAX as u32;
+
+/// The Go client reopens a stream at once after a reset, which would add load to a server that is
+/// short of memory.
+const RESET_DELAY: Duration = Duration::from_millis(500);
 
 pub(crate) fn is_grpc(head: &Parts) -> bool {
     let content_type = head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
@@ -43,9 +49,13 @@ pub(crate) async fn serve(
     let mut count_as = |code| counted.iter_mut().for_each(|call| call.code = code);
     let call = async {
         let route = route.ok_or_else(|| unknown(routes, head.uri.path()))?;
-        let metadata = metadata(&head)?;
+        let (metadata, caller) = metadata(&head)?;
+        let is_login = head.uri.path() == "/etcdserverpb.Auth/Authenticate";
         drop(head);
-        dispatch(worker, route, metadata, Messages::new(worker, body)).await
+        match dispatch(worker, route, (metadata, caller), Messages::new(worker, body)).await {
+            Err(status) if is_login => Err(errors::resumable_login(status, metadata)),
+            result => result,
+        }
     };
     let mut response = Response::new(());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -62,7 +72,14 @@ pub(crate) async fn serve(
         Output::One(message) => send(worker, &mut sender, message).await?,
         Output::Many(mut replies) => loop {
             let result = match sender.unless_reset(pin!(replies.next())).await? {
-                Some(Ok(message)) => send(worker, &mut sender, message).await?,
+                Some(Ok(message)) => {
+                    let Ok(result) = send(worker, &mut sender, message).await else {
+                        drop(replies);
+                        sender.unless_reset(pin!(sleep(RESET_DELAY))).await?;
+                        return Err(ResponseAborted);
+                    };
+                    result
+                }
                 Some(Err(status)) => Err(status),
                 None => break Ok(()),
             };
@@ -136,13 +153,16 @@ async fn send(
         ))));
     };
     let [a, b, c, d] = prefix.to_be_bytes();
-    let mut unsent =
-        length + if matches!(message, Encoded::Framed { .. }) { 0 } else { PREFIX_BYTES };
+    let is_watch = matches!(message, Encoded::Framed { .. });
+    let mut unsent = length + if is_watch { 0 } else { PREFIX_BYTES };
+    // Some clients never resume a watch, so a paused one is kept unless its memory is needed. Other
+    // responses can keep an old version of the store in memory, which the budget does not count.
+    let may_wait = || is_watch && worker.shared.responses.is_mostly_free();
     let mut chunks = Chunks::new(worker, &[0, a, b, c, d], message, &[]);
     // A message that differs from its announced length would corrupt the rest of the stream.
     while let Some(chunk) = chunks.next().await? {
         unsent = unsent.checked_sub(chunk.len()).ok_or(ResponseAborted)?;
-        sender.send(chunk).await?;
+        sender.send(chunk, may_wait).await?;
     }
     if unsent == 0 { Ok(Ok(())) } else { Err(ResponseAborted) }
 }

@@ -7,7 +7,7 @@ use http::header::{ALLOW, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 
-use crate::browser::{BrowserRules, Channel};
+use crate::browser::{BrowserRules, Channel, may_be_from_page};
 use crate::etcd::health;
 use crate::metrics::{self, Api};
 use crate::probes::Probe;
@@ -36,7 +36,10 @@ impl Router {
             self.worker.shared.counts.count_response(Api::Rest, response.status());
             return response;
         }
-        if let Err((status, reason)) = admitted {
+        // etcd accepts any host, and a reverse proxy may send the name of its upstream group.
+        if let Err((status, reason)) = admitted
+            && (may_be_from_page(&head) || !is_etcd_request(&head))
+        {
             return text(status, reason);
         }
         if head.method == Method::OPTIONS {
@@ -92,6 +95,11 @@ impl Router {
         };
         text(status, body)
     }
+}
+
+fn is_etcd_request(head: &Parts) -> bool {
+    let path = head.uri.path();
+    head.method == Method::POST && gateway::serves(path) || PublicPath::parse(path).is_some()
 }
 
 enum PublicPath {

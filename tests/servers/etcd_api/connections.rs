@@ -58,3 +58,36 @@ fn a_client_is_refused_while_every_connection_is_busy() {
         response.contains("etcdserver").then_some(())
     });
 }
+
+/// Opens an HTTP/2 connection, and returns the payload of each PING until the server closes it.
+fn pings(mut stream: &TcpStream) -> impl Iterator<Item = Vec<u8>> {
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+    let frames = std::iter::from_fn(move || {
+        (stream.peek(&mut [0]).unwrap() > 0).then(|| {
+            let mut header = [0; 9];
+            stream.read_exact(&mut header).unwrap();
+            let mut payload = vec![0; header[2].into()];
+            stream.read_exact(&mut payload).unwrap();
+            (header[3] == 6).then_some(payload)
+        })
+    });
+    frames.flatten()
+}
+
+#[test]
+fn an_idle_connection_gets_pings() {
+    let cluster = started(1, "[http]\nkeepalive_interval = '50ms'");
+    let stream = Gateway::of(cluster.server("s1")).connect();
+    let mut pings = pings(&stream);
+    for _ in 0..3 {
+        let acknowledgement = [b"\0\0\x08\x06\x01\0\0\0\0", &*pings.next().unwrap()].concat();
+        (&stream).write_all(&acknowledgement).unwrap();
+    }
+}
+
+#[test]
+fn a_client_that_ignores_a_ping_is_disconnected() {
+    let cluster = started(1, "[http]\nkeepalive_interval = '50ms'\nkeepalive_timeout = '2s'");
+    let stream = Gateway::of(cluster.server("s1")).connect();
+    assert_eq!(pings(&stream).take(2).count(), 1);
+}

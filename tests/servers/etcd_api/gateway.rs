@@ -41,16 +41,16 @@ fn foreign_hosts_and_origins_are_rejected() {
     let put = json!({ "key": base64("a") }).to_string();
     let status = |headers: &str| gateway.send("POST", "/v3/kv/put", headers, &put).finish().0;
 
-    assert_eq!(status("Host: other.test:2379\r\n"), 421);
-    assert_eq!(status("Host: 127.0.0.1.other.test\r\n"), 421);
+    assert_eq!(status("Host: other.test:2379\r\nOrigin: http://other.test:2379\r\n"), 421);
+    assert_eq!(status("Host: 127.0.0.1.a.test\r\nOrigin: http://127.0.0.1.a.test\r\n"), 421);
     assert_eq!(status("Origin: http://other.test\r\n"), 403);
     assert_eq!(status("Origin: null\r\n"), 403);
     assert_eq!(status("Host: localhost:2379\r\nOrigin: http://localhost:8080\r\n"), 403);
     let range = gateway.call("/v3/kv/range", &json!({ "key": base64("a") }));
     assert_eq!(range.get("kvs"), None);
 
-    assert_eq!(status("Host: kv.test:2379\r\n"), 200);
-    assert_eq!(status("Host: [::1]:2379\r\n"), 200);
+    assert_eq!(status("Host: kv.test:2379\r\nOrigin: http://kv.test:2379\r\n"), 200);
+    assert_eq!(status("Host: [::1]:2379\r\nOrigin: http://[::1]:2379\r\n"), 200);
     assert_eq!(status("Origin: https://kv.test\r\n"), 200);
     assert_eq!(status(&format!("Origin: http://{}\r\n", gateway.address)), 200);
 }
@@ -114,4 +114,23 @@ fn calls_that_require_a_leader_end_without_one() {
     gateway.wait_until_healthy();
     gateway.call("/v3/kv/put", &json!({ "key": base64("a") }));
     assert_eq!(patient.next().unwrap()["result"]["events"][0]["kv"]["key"], base64("a"));
+}
+
+#[test]
+fn a_proxy_may_send_any_host_for_the_paths_of_etcd() {
+    let cluster = started(1, "");
+    let gateway = Gateway::of(cluster.server("s1"));
+    for (method, path, expected) in [
+        ("POST", "/v3/maintenance/status", [200, 200]),
+        ("GET", "/version", [200, 421]),
+        ("GET", "/metrics", [200, 421]),
+        ("GET", "/v3/kv/range", [421, 421]),
+        ("GET", "/v1/kv/a", [421, 421]),
+    ] {
+        let statuses = ["lua-resty-http", "Mozilla/5.0"].map(|agent| {
+            let headers = format!("Host: etcd_cluster\r\nUser-Agent: {agent}\r\n");
+            gateway.send(method, path, &headers, "").finish().0
+        });
+        assert_eq!(statuses, expected, "{path}");
+    }
 }

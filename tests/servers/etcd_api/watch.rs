@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::http_cluster::{Exchange, Gateway, base64, started};
+use crate::http_cluster::{Exchange, Gateway, LIMIT, base64, started};
 
 /// Creates a watch on a new stream, and reads its confirmation.
 fn watch(gateway: Gateway, create: Value) -> Exchange {
@@ -154,4 +154,23 @@ fn periodic_progress_goes_only_to_watches_that_want_it_and_have_started() {
         let found = [&progress["watch_id"], &progress["header"]["revision"]].map(number);
         assert_eq!((found, events(&progress)), ([2, current], &[][..]));
     }
+}
+
+#[test]
+fn a_restarted_server_without_a_leader_lets_clients_resume_their_watches() {
+    let mut cluster = started(3, "[raft]\nsnapshot_every = '1MiB'");
+    for _ in 0..8 {
+        cluster.kvctl_with_input(&["set", "a", "-"], &vec![b'x'; 500_000]).expect_code(0);
+    }
+    cluster.server("s1").events().wait_for_event("snapshot", LIMIT);
+    cluster.kvctl(&["set", "a", "1"]).expect_code(0);
+    cluster.wait_until_caught_up("s1", LIMIT);
+    cluster.kill_all();
+    cluster.start("s1");
+    let create = json!({ "create_request": { "key": base64("a") } });
+    let response = Gateway::of(cluster.server("s1")).stream("/v3/watch", "", &create).next();
+    let error = &response.unwrap()["error"];
+    assert_eq!(error["code"], 14, "{error}");
+    // The Go client gives up after exactly this text.
+    assert_ne!(error["message"], "etcdserver: no leader");
 }

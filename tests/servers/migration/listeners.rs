@@ -279,7 +279,7 @@ fn each_listener_serves_its_own_schemes() {
     }
     assert_eq!(get(secure_metrics, tls(), "localhost", "/v1/status"), Ok(404));
     assert_eq!(get(secure_metrics, tls(), "localhost", "/"), Ok(404));
-    let by_host = ["a.test", "b.test", "other.test"].map(|host| get(both, None, host, "/version"));
+    let by_host = ["a.test", "b.test", "other.test"].map(|host| get(both, None, host, "/"));
     assert_eq!(by_host, [Ok(200), Ok(200), Ok(421)]);
 
     site.install("ana", &user);

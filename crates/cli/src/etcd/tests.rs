@@ -36,6 +36,19 @@ fn translate(settings: Settings) -> Result<(Translation, Vec<String>), Failure> 
 }
 
 #[test]
+fn keepalive_flags_have_the_meaning_that_they_have_in_etcd() {
+    for (interval, timeout, expected) in
+        [("10s", "3s", (10, 3)), ("5ms", "1m", (1, 60)), ("10s", "0", (7200, 20))]
+    {
+        let words = ["--grpc-keepalive-interval", interval, "--grpc-keepalive-timeout", timeout];
+        let (translation, _) = translate(parse(&words).unwrap()).unwrap();
+        let http = translation.configuration().unwrap().http;
+        let interval = http.keepalive_interval.unwrap();
+        assert_eq!((interval.as_secs(), http.keepalive_timeout.as_secs()), expected);
+    }
+}
+
+#[test]
 fn derived_names_never_change() {
     assert_eq!(server_id("cp-1.example.com"), "cp-1.example.com");
     assert_eq!(

@@ -24,6 +24,8 @@ const QUOTA_BYTES: RangeInclusive<i128> = 64 << 10..=1 << 40;
 const DEFAULT_QUOTA_BYTES: i128 = 2 << 30;
 const DEFAULT_REQUEST_BYTES: i128 = 1536 << 10;
 const DEFAULT_TOKEN_SECONDS: i128 = 300;
+/// The interval and the timeout.
+const DEFAULT_KEEPALIVE_SECONDS: [i128; 2] = [2 * HOUR_SECONDS, 20];
 const ELECTION_MS_MAX: i128 = 50_000;
 const ELECTION_HEARTBEATS_MIN: i128 = 5;
 
@@ -38,7 +40,9 @@ impl Tuning<'_> {
         self.raft()?;
         let quota = self.limits()?;
         self.history(quota)?;
+        self.document.table("[http]");
         self.watch_progress();
+        self.keepalive();
         self.tokens()
     }
 
@@ -160,8 +164,22 @@ impl Tuning<'_> {
                 100..=INTERVAL_SECONDS_MAX * 1000,
                 "ms",
             );
-            self.document.table("[http]");
             self.document.set("watch_progress", format!("{ms}ms"));
+        }
+    }
+
+    fn keepalive(&mut self) {
+        let number = |flag, seconds| self.settings.number(flag).unwrap_or(seconds * SECOND_NS);
+        let interval = number("grpc-keepalive-interval", DEFAULT_KEEPALIVE_SECONDS[0]);
+        let timeout = number("grpc-keepalive-timeout", DEFAULT_KEEPALIVE_SECONDS[1]);
+        // If either is 0, etcd uses gRPC's defaults for both. gRPC pings at most once a second.
+        let [interval, timeout] = match interval > 0 && timeout > 0 {
+            true => [interval.max(SECOND_NS), timeout],
+            false => DEFAULT_KEEPALIVE_SECONDS.map(|seconds| seconds * SECOND_NS),
+        };
+        for (key, ns) in [("keepalive_interval", interval), ("keepalive_timeout", timeout)] {
+            let ms = (ns / MILLISECOND_NS).clamp(1, INTERVAL_SECONDS_MAX * 1000);
+            self.document.set(key, format!("{ms}ms"));
         }
     }
 

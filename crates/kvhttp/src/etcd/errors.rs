@@ -5,6 +5,8 @@ use kvstore::store::auth::AuthError;
 use kvstore::store::{Refusal, Rejection};
 use tonic::{Code, Status};
 
+use crate::rpc::Metadata;
+
 macro_rules! errors {
     ($($name:ident: $code:ident, $text:literal;)*) => {$(
         #[cold]
@@ -125,7 +127,33 @@ pub(crate) fn auth(error: AuthError) -> Status {
 
 /// Whether the Go client logs in again after this error, and then retries even a write.
 pub(crate) fn requests_login(status: &Status) -> bool {
-    [user_name_empty(), invalid_token()].iter().any(|it| it.message() == status.message())
+    is_one_of(status, &[user_name_empty, invalid_token])
+}
+
+/// Rewords a temporary failure of a stream so that the client opens it again. The Go client ends
+/// its watches after any code except Unavailable and Internal, and after the text of `no_leader`.
+#[cold]
+pub(crate) fn resumable(status: Status) -> Status {
+    let is_temporary = status.code() == Code::DeadlineExceeded
+        || is_one_of(&status, &[no_leader, not_leader, too_many_requests]);
+    if is_temporary { retry(&status) } else { status }
+}
+
+/// The same for a login. The Go client logs in before it opens a stream, and ends its watches if
+/// that fails with any of etcd's texts.
+#[cold]
+pub(crate) fn resumable_login(status: Status, metadata: Metadata) -> Status {
+    let is_temporary = is_one_of(&status, &[not_leader, too_many_requests, timed_out, stopped])
+        || !metadata.requires_leader && is_one_of(&status, &[no_leader]);
+    if is_temporary { retry(&status) } else { status }
+}
+
+fn retry(cause: &Status) -> Status {
+    Status::unavailable(format!("{}; retry", cause.message().trim_start_matches("etcdserver: ")))
+}
+
+pub(crate) fn is_one_of(status: &Status, errors: &[fn() -> Status]) -> bool {
+    errors.iter().any(|error| error().message() == status.message())
 }
 
 /// Whether the caller is not a user, or lacks a permission.

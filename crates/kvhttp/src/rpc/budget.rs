@@ -48,6 +48,11 @@ impl Budget {
         Reservation { budget: self.clone(), bytes: 0 }
     }
 
+    /// Whether at most a quarter of the budget is in use.
+    pub(crate) fn is_mostly_free(&self) -> bool {
+        self.used.load(Relaxed) <= self.bytes_max / 4
+    }
+
     pub(crate) fn reserve(&self, bytes: usize) -> Result<Reservation, Status> {
         let mut reservation = self.empty();
         reservation.resize(bytes)?;

@@ -46,7 +46,7 @@ pub(crate) trait RequestSource: 'static {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Metadata {
     timeout: Option<Duration>,
-    requires_leader: bool,
+    pub(crate) requires_leader: bool,
 }
 
 /// The responses of a call.
@@ -90,7 +90,11 @@ pub(crate) async fn dispatch<S: RequestSource>(
     (metadata, caller): (Metadata, Caller),
     source: S,
 ) -> Result<Output, Status> {
-    let mut reservation = worker.shared.requests.reserve(CALL_BYTES)?;
+    let overloaded = |status| match route.handler {
+        Handler::Bidirectional(_) => errors::resumable(status),
+        _ => status,
+    };
+    let mut reservation = worker.shared.requests.reserve(CALL_BYTES).map_err(overloaded)?;
     let deadline = metadata.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let call = Call::new(Rc::clone(worker), S::ENCODING, metadata.timeout).with_caller(caller);
     let mut check = |message: Bytes| {

@@ -1,6 +1,7 @@
 //! An HTTP/2 connection. Each stream has a task of its own.
 
-use std::future::poll_fn;
+use std::cell::Cell;
+use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
@@ -8,12 +9,15 @@ use std::task::Poll;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
 use h2::server::{Builder, SendResponse};
-use h2::{Reason, RecvStream};
+use h2::{Ping, PingPong, Reason, RecvStream};
 use http::{Method, Request, Response};
-use tokio::io::{AsyncRead, AsyncWrite};
+use kvstore::config::HttpConfig;
+use tokio::io::{AsyncRead, AsyncWrite, join};
 use tokio::task::spawn_local;
+use tokio::time::{sleep, timeout};
 
 use super::HEADER_BYTES_MAX;
+use super::authority::AuthorityFilter;
 use super::body::{RequestBody, ResponseBody};
 use super::connection::{Connection, InFlight};
 use super::probe_delay::ProbeDelay;
@@ -44,6 +48,7 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
     connection: &Rc<Connection>,
     socket: Socket<T>,
 ) {
+    let halves = join(AuthorityFilter::new(socket.share()), ProbeDelay::new(socket.share()));
     let handshake = Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
         // A client cancels all its calls at once when their common deadline passes.
@@ -53,12 +58,14 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEADER_BYTES_MAX)
         .data_frame_budget(FRAME_OVERHEAD_BYTES_MAX)
-        .handshake::<_, Bytes>(ProbeDelay::new(socket.share()));
-    let mut protocol = None;
+        .handshake::<_, Bytes>(halves);
+    let settings = &connection.router.worker.shared.settings;
+    let (mut protocol, pings) = (None, Cell::new(None));
     let accept = async {
         let Ok(ready) = handshake.await else { return };
         let protocol = protocol.insert(ready);
         let mut stopping = pin!(connection.stopping().fuse());
+        pings.set(settings.keepalive_interval.and_then(|_| protocol.ping_pong()));
         loop {
             tokio::select! {
                 biased;
@@ -75,11 +82,41 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
         biased;
         () = socket.drive(accept) => return,
         () = connection.evicted() => {}
+        () = keep_alive(&pings, settings, &socket) => {}
     }
     // GOAWAY tells the client that it may repeat the calls that it is just sending.
     if let Some(protocol) = &mut protocol {
         protocol.abrupt_shutdown(Reason::NO_ERROR);
         socket.drive(poll_fn(|context| protocol.poll_closed(context))).now_or_never();
+    }
+}
+
+/// Sends a PING whenever the client has been silent for the interval, so that proxies do not close
+/// an idle connection. Completes when the client does not respond. The handshake fills `pings`.
+async fn keep_alive<T: AsyncWrite + Unpin>(
+    pings: &Cell<Option<PingPong>>,
+    settings: &HttpConfig,
+    socket: &Socket<T>,
+) {
+    let Some(interval) = settings.keepalive_interval else { return pending().await };
+    loop {
+        while let Some(rest) = interval.checked_sub(socket.last_read().elapsed()) {
+            sleep(rest).await;
+        }
+        let Some(mut sender) = pings.take() else { return };
+        {
+            let (mut acknowledged, mut read) =
+                (pin!(sender.ping(Ping::opaque())), socket.last_read());
+            // On a slow network, the PING or its acknowledgement can wait behind other data.
+            loop {
+                match timeout(settings.keepalive_timeout, &mut acknowledged).await {
+                    Ok(Ok(_)) => break,
+                    Err(_) if read < socket.last_read() => read = socket.last_read(),
+                    _ => return,
+                }
+            }
+        }
+        pings.set(Some(sender));
     }
 }
 
@@ -123,10 +160,10 @@ async fn send(
     let mut sender = responder.start(Response::from_parts(head, ()))?;
     match body {
         _ if !has_body => {}
-        ResponseBody::Whole(data) => sender.send(data).await?,
+        ResponseBody::Whole(data) => sender.send(data, || false).await?,
         ResponseBody::Stream(mut chunks) => {
             while let Some(chunk) = sender.unless_reset(pin!(chunks.next())).await? {
-                sender.send(chunk?).await?;
+                sender.send(chunk?, || false).await?;
             }
         }
     }

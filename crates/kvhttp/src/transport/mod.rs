@@ -1,7 +1,9 @@
 //! HTTP connections. The first bytes of a connection tell HTTP/2 from HTTP/1.1.
 
+mod authority;
 mod body;
 mod connection;
+mod frame;
 mod http1;
 mod http2;
 mod probe_delay;
@@ -14,6 +16,7 @@ use std::time::Duration;
 use kvstore::frontend::HttpConnection;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
+pub(crate) use self::authority::AuthorityFilter;
 pub(crate) use self::body::{RequestBody, ResponseBody};
 use self::connection::Connection;
 pub(crate) use self::sender::{Responder, Sender};

@@ -11,9 +11,10 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::AsyncWrite;
 use tokio::time::{Sleep, sleep};
 
+use super::frame::{CONTINUATION, END_HEADERS, FRAME_HEADER_BYTES, HEADERS};
 use super::socket::Socket;
 
 /// The PING frame that acknowledges a probe. All probes have the same payload.
@@ -23,9 +24,7 @@ const ACK: &[u8] = &[0, 0, 8, 6, 1, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
 const DELAY_BYTES_MAX: usize = 32 << 10;
 const DELAY_MAX: Duration = Duration::from_millis(100);
 
-const FRAME_HEADER_BYTES: usize = 9;
-
-/// The socket of an HTTP/2 connection, from the first byte that the server writes.
+/// The writing half of an HTTP/2 connection, from the first byte that the server writes.
 pub(super) struct ProbeDelay<T> {
     socket: Socket<T>,
     position: FramePosition,
@@ -61,9 +60,6 @@ impl FramePosition {
 
     /// Whether any frame may come next. Nothing may interrupt a header block (RFC 9113, 4.3).
     fn is_between_frames(&self) -> bool {
-        const HEADERS: u8 = 1;
-        const CONTINUATION: u8 = 9;
-        const END_HEADERS: u8 = 4;
         let [_, _, _, kind, flags, ..] = self.header;
         let is_in_block = matches!(kind, HEADERS | CONTINUATION) && flags & END_HEADERS == 0;
         self.header_bytes == 0 && self.payload_bytes_left == 0 && !is_in_block
@@ -73,16 +69,6 @@ impl FramePosition {
 impl<T> ProbeDelay<T> {
     pub(super) fn new(socket: Socket<T>) -> ProbeDelay<T> {
         ProbeDelay { socket, position: FramePosition::default(), bytes_since_ack: 0, delay: None }
-    }
-}
-
-impl<T: AsyncRead + Unpin> AsyncRead for ProbeDelay<T> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_read(context, buffer)
     }
 }
 
@@ -178,7 +164,8 @@ mod tests {
         let socket = Socket::new(server, &[]);
         let server = socket.drive(async {
             let builder = h2::server::Builder::new();
-            let handshake = builder.handshake::<_, Bytes>(ProbeDelay::new(socket.share()));
+            let halves = tokio::io::join(socket.share(), ProbeDelay::new(socket.share()));
+            let handshake = builder.handshake::<_, Bytes>(halves);
             handshake.await.unwrap().accept().await
         });
         let client = async {

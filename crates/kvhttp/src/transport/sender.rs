@@ -1,12 +1,15 @@
 //! The sending half of an HTTP/2 stream.
+//!
+//! An unfinished response is reset with `INTERNAL_ERROR`, after which clients resume a watch and do
+//! not retry a write. The library would send `CANCEL`, which ends a watch permanently.
 
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use h2::SendStream;
 use h2::server::SendResponse;
+use h2::{Reason, SendStream};
 use http::{HeaderMap, Response};
 use tokio::time::timeout;
 
@@ -14,10 +17,32 @@ use super::SLOW_CLIENT_TIMEOUT;
 use crate::rpc::ResponseAborted;
 
 /// A stream whose response has not begun.
-pub(crate) struct Responder(SendResponse<Bytes>);
+pub(crate) struct Responder {
+    stream: SendResponse<Bytes>,
+    has_responded: bool,
+}
 
 /// A stream whose response headers have been sent.
-pub(crate) struct Sender(SendStream<Bytes>);
+pub(crate) struct Sender {
+    stream: SendStream<Bytes>,
+    has_ended: bool,
+}
+
+impl Drop for Responder {
+    fn drop(&mut self) {
+        if !self.has_responded {
+            self.stream.send_reset(Reason::INTERNAL_ERROR);
+        }
+    }
+}
+
+impl Drop for Sender {
+    fn drop(&mut self) {
+        if !self.has_ended {
+            self.stream.send_reset(Reason::INTERNAL_ERROR);
+        }
+    }
+}
 
 impl From<h2::Error> for ResponseAborted {
     fn from(_: h2::Error) -> ResponseAborted {
@@ -27,7 +52,7 @@ impl From<h2::Error> for ResponseAborted {
 
 impl Responder {
     pub(super) fn new(respond: SendResponse<Bytes>) -> Responder {
-        Responder(respond)
+        Responder { stream: respond, has_responded: false }
     }
 
     /// Waits for `future`, unless the client cancels the stream or the connection closes first.
@@ -35,16 +60,18 @@ impl Responder {
         &mut self,
         future: Pin<&mut impl Future<Output = T>>,
     ) -> Result<T, ResponseAborted> {
-        unless(future, |context| self.0.poll_reset(context).is_ready()).await
+        unless(future, |context| self.stream.poll_reset(context).is_ready()).await
     }
 
     pub(crate) fn start(mut self, head: Response<()>) -> Result<Sender, ResponseAborted> {
-        Ok(Sender(self.0.send_response(head, false)?))
+        self.has_responded = true;
+        Ok(Sender { stream: self.stream.send_response(head, false)?, has_ended: false })
     }
 
     /// Sends a response that has only headers.
     pub(crate) fn end(mut self, head: Response<()>) -> Result<(), ResponseAborted> {
-        self.0.send_response(head, true)?;
+        self.has_responded = true;
+        self.stream.send_response(head, true)?;
         Ok(())
     }
 }
@@ -55,34 +82,44 @@ impl Sender {
         &mut self,
         future: Pin<&mut impl Future<Output = T>>,
     ) -> Result<T, ResponseAborted> {
-        unless(future, |context| self.0.poll_reset(context).is_ready()).await
+        unless(future, |context| self.stream.poll_reset(context).is_ready()).await
     }
 
     /// Sends data as flow control permits. The library would buffer any amount without a timeout.
-    pub(crate) async fn send(&mut self, mut data: Bytes) -> Result<(), ResponseAborted> {
+    /// After each timeout, `may_wait` decides whether the client gets more time.
+    pub(crate) async fn send(
+        &mut self,
+        mut data: Bytes,
+        may_wait: impl Fn() -> bool,
+    ) -> Result<(), ResponseAborted> {
         while !data.is_empty() {
-            self.0.reserve_capacity(data.len());
-            let mut capacity = self.0.capacity();
+            self.stream.reserve_capacity(data.len());
+            let mut capacity = self.stream.capacity();
             if capacity == 0 {
-                let granted = poll_fn(|context| self.0.poll_capacity(context));
+                let granted = poll_fn(|context| self.stream.poll_capacity(context));
                 let granted = Box::pin(timeout(SLOW_CLIENT_TIMEOUT, granted)).await;
+                if granted.is_err() && may_wait() {
+                    continue;
+                }
                 capacity = granted.ok().flatten().ok_or(ResponseAborted)??;
             }
             let part = match capacity < data.len() {
                 true => data.split_to(capacity),
                 false => std::mem::take(&mut data),
             };
-            self.0.send_data(part, false)?;
+            self.stream.send_data(part, false)?;
         }
         Ok(())
     }
 
     pub(super) fn end(mut self) -> Result<(), ResponseAborted> {
-        Ok(self.0.send_data(Bytes::new(), true)?)
+        self.has_ended = true;
+        Ok(self.stream.send_data(Bytes::new(), true)?)
     }
 
     pub(crate) fn end_with(mut self, trailers: HeaderMap) -> Result<(), ResponseAborted> {
-        Ok(self.0.send_trailers(trailers)?)
+        self.has_ended = true;
+        Ok(self.stream.send_trailers(trailers)?)
     }
 }
 
@@ -95,4 +132,26 @@ async fn unless<T>(
         polled => polled.map(Ok),
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unfinished_response_is_reset_as_an_internal_error() {
+        let (near, far) = tokio::io::duplex(1 << 20);
+        let (mut client, connection) = h2::client::handshake(near).await.unwrap();
+        tokio::spawn(connection);
+        let request = http::Request::post("http://a/").body(()).unwrap();
+        let (response, mut requests) = client.send_request(request, false).unwrap();
+        let mut server = h2::server::handshake(far).await.unwrap();
+        let (_, respond) = server.accept().await.unwrap().unwrap();
+        tokio::spawn(async move { server.accept().await });
+        let sender = Responder::new(respond).start(Response::new(())).unwrap();
+        let _unread = response.await.unwrap();
+        drop(sender);
+        let reason = poll_fn(|context| requests.poll_reset(context)).await.unwrap();
+        assert_eq!(reason, Reason::INTERNAL_ERROR);
+    }
 }

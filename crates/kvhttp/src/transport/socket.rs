@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::SLOW_CLIENT_TIMEOUT;
 
@@ -29,6 +29,7 @@ struct State<T> {
     stream: T,
     /// Bytes that were read to detect the protocol.
     unread: Bytes,
+    last_read: Instant,
     output: Vec<u8>,
     /// How much of `output` has been written.
     written: usize,
@@ -39,13 +40,25 @@ struct State<T> {
 impl<T: AsyncWrite + Unpin> Socket<T> {
     pub(super) fn new(stream: T, unread: &[u8]) -> Socket<T> {
         let unread = Bytes::copy_from_slice(unread);
-        let state = State { stream, unread, output: Vec::new(), written: 0, stall: None };
+        let state = State {
+            stream,
+            unread,
+            last_read: Instant::now(),
+            output: Vec::new(),
+            written: 0,
+            stall: None,
+        };
         Socket(Rc::new(RefCell::new(state)))
     }
 
     /// Returns another reference to this socket, for the HTTP library.
     pub(super) fn share(&self) -> Socket<T> {
         Socket(Rc::clone(&self.0))
+    }
+
+    /// Returns when the client last sent anything.
+    pub(super) fn last_read(&self) -> Instant {
+        self.0.borrow().last_read
     }
 
     /// Adds a few bytes to the output, even if it is full.
@@ -109,7 +122,9 @@ impl<T: AsyncRead + Unpin> AsyncRead for Socket<T> {
             buffer.put_slice(&state.unread.split_to(state.unread.len().min(buffer.remaining())));
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut state.stream).poll_read(context, buffer)
+        Pin::new(&mut state.stream)
+            .poll_read(context, buffer)
+            .map_ok(|()| state.last_read = Instant::now())
     }
 }
 

@@ -18,6 +18,10 @@ pub struct HttpConfig {
     /// Host names that the `Host` and `Origin` headers may name, in lower case. `*` allows any
     /// `Host`.
     pub allowed_hosts: Vec<String>,
+    /// How long an HTTP/2 client may be silent before it gets a PING. By default, it gets none.
+    pub keepalive_interval: Option<Duration>,
+    /// How long a client may stay silent after a PING before its connection is closed.
+    pub keepalive_timeout: Duration,
     /// How long a token that this server issues is valid. By default, tokens do not expire.
     pub token_ttl: Option<Duration>,
 }
@@ -103,6 +107,8 @@ impl Default for HttpConfig {
             metrics_listen: BTreeMap::new(),
             watch_progress: Duration::from_mins(10),
             allowed_hosts: Vec::new(),
+            keepalive_interval: None,
+            keepalive_timeout: Duration::from_secs(20),
             token_ttl: None,
         }
     }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_util::stream::{Fuse, Stream, StreamExt};
 use kvstore::frontend::stream::{Command, WatchStream};
 use kvstore::service::{ErrorKind, Scope, ServiceError};
+use kvstore::wire::request::Consistency;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
@@ -37,7 +38,7 @@ async fn watch(
 ) -> Result<impl Stream<Item = Result<Encoded, Status>>, Status> {
     // This also waits for a server that has just restarted, which may be far behind what it has
     // already told its clients.
-    match call.authorize(Scope::AnyUser).await {
+    match authorize(&call).await {
         Ok(()) => {}
         Err(denial) if errors::is_denial(&denial) => {
             let refusals = denied::refuse_all(requests, denial);
@@ -46,11 +47,22 @@ async fn watch(
                 .boxed_local()
                 .left_stream());
         }
-        Err(error) => return Err(error),
+        Err(error) => return Err(errors::resumable(error)),
     }
     let stream = WatchStream::open(call.handle(), call.caller(), event::format(call.encoding()));
     let writer = Writer::new(call.clone());
     Ok(WatchCall { call, requests: requests.fuse(), stream, writer, progress: None }.right_stream())
+}
+
+/// A denial ends the client's watches, so a leader must confirm that a token is invalid. A
+/// partitioned server does not know the tokens that the others have issued meanwhile.
+async fn authorize(call: &Call) -> Result<(), Status> {
+    match call.authorize(Scope::AnyUser).await {
+        Err(status) if errors::is_one_of(&status, &[errors::invalid_token]) => {
+            call.read(Consistency::Linearizable, Scope::AnyUser).await.map(drop)
+        }
+        result => result,
+    }
 }
 
 /// A stream that has lost its authorization ends with Unavailable, after which clients log in again
@@ -62,7 +74,7 @@ fn stream_error(error: ServiceError) -> Status {
             "a watch is no longer authorized ({}); log in again and resume the watches",
             errors::auth(cause).message()
         )),
-        _ => errors::service(error),
+        _ => errors::resumable(errors::service(error)),
     }
 }
 
@@ -116,7 +128,7 @@ impl Stream for WatchCall {
     type Item = Result<Encoded, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.send_commands(context)?;
+        self.send_commands(context).map_err(errors::resumable)?;
         while !self.writer.is_full() {
             match self.stream.poll_front(context) {
                 Poll::Ready(Ok(notice)) => {

@@ -21,6 +21,9 @@ pub(super) fn read(root: &Table<'_>, mut config: HttpConfig) -> Result<HttpConfi
     if let Some(interval) = http.quantity("watch_progress", interval, units::DURATION_REMEDY)? {
         config.watch_progress = interval;
     }
+    let duration = |key| http.quantity(key, interval, units::DURATION_REMEDY);
+    config.keepalive_interval = duration("keepalive_interval")?;
+    config.keepalive_timeout = duration("keepalive_timeout")?.unwrap_or(config.keepalive_timeout);
     config.allowed_hosts = allowed_hosts(&http)?;
     Ok(config)
 }
