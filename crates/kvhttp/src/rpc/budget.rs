@@ -61,6 +61,10 @@ impl Budget {
 }
 
 impl Reservation {
+    pub(crate) fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
     /// Keeps this reservation until the last part of `chunk` is dropped.
     pub(crate) fn cover(self, chunk: Bytes) -> Bytes {
         Bytes::from_owner(Reserved { chunk, _reservation: self })

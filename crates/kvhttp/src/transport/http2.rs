@@ -48,6 +48,8 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
     connection: &Rc<Connection>,
     socket: Socket<T>,
 ) {
+    // Each stream has a timeout of its own.
+    socket.allow_pauses(connection.router.worker.shared.responses.empty());
     let halves = join(AuthorityFilter::new(socket.share()), ProbeDelay::new(socket.share()));
     let handshake = Builder::new()
         .max_concurrent_streams(STREAMS_MAX)

@@ -12,6 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::SLOW_CLIENT_TIMEOUT;
+use crate::rpc::Reservation;
 
 /// The most bytes that are collected for one write.
 const OUTPUT_BYTES_MAX: usize = 128 << 10;
@@ -35,6 +36,8 @@ struct State<T> {
     written: usize,
     /// Runs while the client does not read.
     stall: Option<Pin<Box<Sleep>>>,
+    /// Counts the output of a paused client. Without it, such a client is disconnected.
+    paused: Option<Reservation>,
 }
 
 impl<T: AsyncWrite + Unpin> Socket<T> {
@@ -47,6 +50,7 @@ impl<T: AsyncWrite + Unpin> Socket<T> {
             output: Vec::new(),
             written: 0,
             stall: None,
+            paused: None,
         };
         Socket(Rc::new(RefCell::new(state)))
     }
@@ -54,6 +58,11 @@ impl<T: AsyncWrite + Unpin> Socket<T> {
     /// Returns another reference to this socket, for the HTTP library.
     pub(super) fn share(&self) -> Socket<T> {
         Socket(Rc::clone(&self.0))
+    }
+
+    /// Keeps waiting for a client that does not read, while the budget of `memory` is mostly free.
+    pub(super) fn allow_pauses(&self, memory: Reservation) {
+        self.0.borrow_mut().paused = Some(memory);
     }
 
     /// Returns when the client last sent anything.
@@ -99,11 +108,18 @@ impl<T: AsyncWrite + Unpin> State<T> {
                     let stall =
                         self.stall.get_or_insert_with(|| Box::pin(sleep(SLOW_CLIENT_TIMEOUT)));
                     ready!(stall.as_mut().poll(context));
-                    return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+                    let memory = self.paused.as_mut().filter(|it| it.budget().is_mostly_free());
+                    if memory.is_none_or(|it| it.resize(self.output.capacity()).is_err()) {
+                        return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+                    }
+                    self.stall = None;
                 }
             }
         }
         if std::mem::take(&mut self.written) > 0 {
+            if let Some(memory) = &mut self.paused {
+                let _ = memory.resize(0);
+            }
             self.output.clear();
             SPARE_OUTPUT.set(std::mem::take(&mut self.output));
         }
