@@ -11,7 +11,10 @@ import etcd3
 
 def connect():
     host, port = sys.argv[2].removeprefix("http://").split(":")
-    return etcd3.client(host, port, user="root", password=sys.argv[1], timeout=20)
+    client = etcd3.client(host, port, user="root", password=sys.argv[1], timeout=20)
+    # grpcio refuses call credentials without TLS. The library also sends the token as metadata.
+    client.call_credentials = client.watcher._credentials = None
+    return client
 
 
 def report(line):

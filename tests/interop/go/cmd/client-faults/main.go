@@ -36,9 +36,22 @@ type test struct {
 
 func main() {
 	suite.Main(func(system cluster.System) error {
+		// etcd's simple tokens do not survive a restart, so the control uses JWTs.
+		key, err := os.CreateTemp("", "jwt-key-")
+		if err != nil {
+			return err
+		}
+		defer os.Remove(key.Name())
+		defer key.Close()
+		if _, err := key.WriteString(cluster.RootPassword); err != nil {
+			return err
+		}
 		return suite.WithCluster(cluster.Options{
 			System: system, Auth: true, TokenTTL: time.Hour,
-			EtcdFlags: []string{"--grpc-keepalive-interval=2s", "--grpc-keepalive-timeout=2m"},
+			EtcdFlags: []string{
+				"--grpc-keepalive-interval=2s", "--grpc-keepalive-timeout=2m",
+				"--auth-token=jwt,sign-method=HS256,ttl=1h,priv-key=" + key.Name(),
+			},
 			KvctlConfig: map[string][]string{
 				"http": {`keepalive_interval = "2s"`, `keepalive_timeout = "2m"`},
 				"raft": {`snapshot_every = "1MiB"`},
@@ -58,6 +71,10 @@ func run(c *cluster.Cluster) error {
 	for _, argument := range os.Args[2:] {
 		name, line, _ := strings.Cut(argument, "=")
 		for route, urls := range routes {
+			if name+route == "go-3.5.0-nginx" {
+				// This client puts its endpoints into the authority, where nginx rejects a slash.
+				urls = []string{c.Host() + ":2379"}
+			}
 			started, err := startClient(c.Dir(), name+route, line, urls)
 			if err != nil {
 				return err
