@@ -167,10 +167,11 @@ fn a_restarted_server_without_a_leader_lets_clients_resume_their_watches() {
     cluster.wait_until_caught_up("s1", LIMIT);
     cluster.kill_all();
     cluster.start("s1");
+    cluster.server("s1").events().wait_for_event("listening", LIMIT);
     let create = json!({ "create_request": { "key": base64("a") } });
     let response = Gateway::of(cluster.server("s1")).stream("/v3/watch", "", &create).next();
     let error = &response.unwrap()["error"];
     assert_eq!(error["code"], 14, "{error}");
-    // The Go client gives up after exactly this text.
-    assert_ne!(error["message"], "etcdserver: no leader");
+    // The Go client would give up after "etcdserver: no leader".
+    assert_eq!(error["message"], "no leader; retry");
 }
