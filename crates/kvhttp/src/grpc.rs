@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use tonic::{Code, Status};
 
 use crate::etcd::errors;
+use crate::metrics::CallCounts;
 use crate::rpc::{
     Chunks, Encoded, Encoding, MESSAGE_BYTES_MAX, Metadata, Output, RequestSource, Reservation,
     ResponseAborted, Routes, Worker, dispatch, message_too_large, presented_caller,
@@ -49,7 +50,7 @@ pub(crate) async fn serve(
     let mut count_as = |code| counted.iter_mut().for_each(|call| call.code = code);
     let call = async {
         let route = route.ok_or_else(|| unknown(routes, head.uri.path()))?;
-        let (metadata, caller) = metadata(&head)?;
+        let (metadata, caller) = metadata(&head, &route.counts)?;
         let is_login = head.uri.path() == "/etcdserverpb.Auth/Authenticate";
         drop(head);
         match dispatch(worker, route, (metadata, caller), Messages::new(worker, body)).await {
@@ -100,9 +101,10 @@ pub(crate) async fn serve(
     sender.end_with(trailers)
 }
 
-fn metadata(head: &Parts) -> Result<(Metadata, Caller), Status> {
+fn metadata(head: &Parts, counts: &CallCounts) -> Result<(Metadata, Caller), Status> {
     let (mut timeout, mut has_leader, mut token, mut authorization) = (None, None, None, None);
     let mut certificate = head.extensions.get::<Caller>();
+    let mut version = None;
     // One pass is faster than hashing each name.
     for (name, value) in &head.headers {
         match name.as_str() {
@@ -115,6 +117,7 @@ fn metadata(head: &Parts) -> Result<(Metadata, Caller), Status> {
             "client-api-version" if str::from_utf8(value.as_bytes()).is_err() => {
                 return Err(errors::invalid_client_api_version());
             }
+            "client-api-version" => version = Some(value.as_bytes()),
             "grpc-encoding" if value != "identity" => {
                 let text =
                     format!("grpc: Decompressor is not installed for grpc-encoding {value:?}");
@@ -123,6 +126,7 @@ fn metadata(head: &Parts) -> Result<(Metadata, Caller), Status> {
             _ => {}
         }
     }
+    counts.count_client(version);
     let caller = presented_caller(token.or(authorization)).or_else(|| certificate.cloned());
     let metadata = Metadata::parse(timeout, has_leader);
     let metadata = metadata.ok_or_else(|| Status::internal("malformed grpc-timeout"))?;

@@ -10,19 +10,30 @@ use kvstore::service::{Admin, Caller, ErrorKind, Inspection, Scope, ServiceError
 use kvstore::store::FeatureLevel;
 use kvstore::wire::request::Consistency;
 
+use crate::metrics::{self, HealthCounts};
+
 /// The time that one check may take.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Liveness must not depend on other servers: a restart does not bring a quorum back.
-const LIVENESS: &[Check] = &[Check::EventLoop];
+const LIVENESS: &[Check] = &[Check::EventLoop, Check::LocalState];
 
-const READINESS: &[Check] =
-    &[Check::Shutdown, Check::NonLearner, Check::SerializableRead, Check::LinearizableRead];
+const READINESS: &[Check] = &[
+    Check::Shutdown,
+    Check::DataCorruption,
+    Check::NonLearner,
+    Check::SerializableRead,
+    Check::LinearizableRead,
+];
 
 #[derive(Clone, Copy, Debug)]
 enum Check {
     EventLoop,
+    /// etcd's liveness check. A stale read would wait for a leader after a restart, so this reads
+    /// only the store's feature level.
+    LocalState,
     Shutdown,
+    DataCorruption,
     NonLearner,
     SerializableRead,
     LinearizableRead,
@@ -30,35 +41,46 @@ enum Check {
 
 /// The checks that a path requests.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Probe(&'static [Check]);
+pub(crate) struct Probe {
+    name: &'static str,
+    checks: &'static [Check],
+}
 
 impl Probe {
     /// Recognizes `/livez`, `/readyz`, and a single check such as `/readyz/non_learner`.
     pub(crate) fn at(path: &str) -> Option<Probe> {
-        let (checks, rest) = match path.strip_prefix("/livez") {
-            Some(rest) => (LIVENESS, rest),
-            None => (READINESS, path.strip_prefix("/readyz")?),
+        let (name, checks, rest) = match path.strip_prefix("/livez") {
+            Some(rest) => ("livez", LIVENESS, rest),
+            None => ("readyz", READINESS, path.strip_prefix("/readyz")?),
         };
         if rest.is_empty() {
-            return Some(Probe(checks));
+            return Some(Probe { name, checks });
         }
-        let name = rest.strip_prefix('/')?;
-        let check = checks.iter().find(|check| check.name() == name)?;
-        Some(Probe(std::slice::from_ref(check)))
+        let wanted = rest.strip_prefix('/')?;
+        let check = checks.iter().find(|check| check.name() == wanted)?;
+        Some(Probe { name, checks: std::slice::from_ref(check) })
     }
 
     /// Returns the status and the body. The query may contain `verbose` and `exclude=NAME`.
-    pub(crate) async fn run(self, handle: &Handle, query: &str) -> (StatusCode, String) {
+    pub(crate) async fn run(
+        self,
+        handle: &Handle,
+        counts: &HealthCounts,
+        query: &str,
+    ) -> (StatusCode, String) {
         let parameters = || query.split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
         let (mut lines, mut has_failed) = (String::new(), false);
-        for check in self.0 {
+        for check in self.checks {
             let name = check.name();
-            if parameters().any(|parameter| parameter == ("exclude", name)) {
+            // As in etcd, the check that a path names cannot be excluded.
+            if self.checks.len() > 1 && parameters().any(|it| it == ("exclude", name)) {
                 continue;
             }
             // A stalled event loop does not enforce the timeouts of its requests.
             let result = tokio::time::timeout(TIMEOUT, check.run(handle)).await;
-            match result.unwrap_or(Err("no response in time")) {
+            let result = result.unwrap_or(Err("no response in time"));
+            counts.count_check((self.name, name), &result);
+            match result {
                 Ok(()) => lines += &format!("[+]{name} ok\n"),
                 Err(reason) => {
                     lines += &format!("[-]{name} failed: {reason}\n");
@@ -80,7 +102,8 @@ impl Check {
             Check::EventLoop => "event_loop",
             Check::Shutdown => "shutdown",
             Check::NonLearner => "non_learner",
-            Check::SerializableRead => "serializable_read",
+            Check::DataCorruption => "data_corruption",
+            Check::LocalState | Check::SerializableRead => "serializable_read",
             Check::LinearizableRead => "linearizable_read",
         }
     }
@@ -93,12 +116,17 @@ impl Check {
             view.map(drop).map_err(reason)
         };
         match self {
-            Check::EventLoop => {
+            Check::EventLoop | Check::LocalState => {
                 let inspection = Admin::Inspect(Inspection::Features);
                 handle.admin(Caller::Server, inspection, TIMEOUT).await.map(drop).map_err(reason)
             }
             Check::Shutdown if handle.state().is_stopping => Err(SHUTTING_DOWN),
             Check::Shutdown => Ok(()),
+            Check::DataCorruption => match metrics::of_server(handle).await {
+                Some(server) if server.raft.is_corrupt => Err("corrupt data awaits repair"),
+                Some(_) => Ok(()),
+                None => Err("no response in time"),
+            },
             Check::NonLearner => {
                 let report = handle.cluster(Caller::Server, Consistency::Stale, TIMEOUT).await;
                 let report = report.map_err(reason)?;

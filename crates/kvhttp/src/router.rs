@@ -3,9 +3,10 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use http::header::{ALLOW, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::header::{ALLOW, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
+use percent_encoding::percent_decode_str;
 
 use crate::browser::{BrowserRules, Channel, may_be_from_page};
 use crate::etcd::health;
@@ -36,6 +37,11 @@ impl Router {
             self.worker.shared.counts.count_response(Api::Rest, response.status());
             return response;
         }
+        if let Some(location) = canonical_location(&head.uri) {
+            let mut response = text(StatusCode::TEMPORARY_REDIRECT, "");
+            response.headers_mut().insert(LOCATION, location);
+            return response;
+        }
         // etcd accepts any host, and a reverse proxy may send the name of its upstream group.
         if let Err((status, reason)) = admitted
             && (may_be_from_page(&head) || !is_etcd_request(&head))
@@ -64,11 +70,13 @@ impl Router {
         let Some(path) = PublicPath::parse(head.uri.path()) else {
             return text(StatusCode::NOT_FOUND, "404 page not found\n");
         };
-        if head.method != Method::GET {
+        // etcd serves its metrics for any method, and some load balancers check them with `HEAD`.
+        if head.method != Method::GET && !matches!(path, PublicPath::Metrics) {
             return allow_only("GET");
         }
         let call = Call::new(Rc::clone(&self.worker), Encoding::Json, None);
         let query = head.uri.query().unwrap_or("");
+        let counts = &self.worker.shared.counts;
         let (status, body) = match path {
             PublicPath::Version => {
                 return gateway::json(
@@ -76,9 +84,9 @@ impl Router {
                     ResponseBody::Whole(health::version().into()),
                 );
             }
-            PublicPath::Health => health::report(&call, query).await,
-            PublicPath::Probe(probe) => probe.run(call.handle(), query).await,
-            PublicPath::Metrics => match metrics::render(&call, &self.worker.shared.counts).await {
+            PublicPath::Health => health::report(&call, &counts.health, query).await,
+            PublicPath::Probe(probe) => probe.run(call.handle(), &counts.health, query).await,
+            PublicPath::Metrics => match metrics::render(&call, counts).await {
                 Some(metrics) => {
                     // A client that does not read it must not hold uncounted memory.
                     let Ok(memory) = self.worker.shared.responses.reserve(metrics.capacity())
@@ -97,6 +105,29 @@ impl Router {
     }
 }
 
+/// Where etcd redirects a path with empty, `.` or `..` segments, such as `//health`. Only etcd's
+/// paths are targets: in the REST API, such segments are part of a key.
+fn canonical_location(uri: &Uri) -> Option<HeaderValue> {
+    let path = uri.path();
+    if !path.as_bytes().windows(2).any(|pair| matches!(pair, b"//" | b"/.")) {
+        return None;
+    }
+    let mut clean = String::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => clean.truncate(clean.rfind('/').unwrap_or(0)),
+            _ => clean.extend(["/", segment]),
+        }
+    }
+    clean.extend(path.ends_with('/').then_some('/'));
+    if clean == path || !gateway::serves(&clean) && PublicPath::parse(&clean).is_none() {
+        return None;
+    }
+    clean.extend(uri.query().into_iter().flat_map(|query| ["?", query]));
+    clean.try_into().ok()
+}
+
 fn is_etcd_request(head: &Parts) -> bool {
     let path = head.uri.path();
     head.method == Method::POST && gateway::serves(path) || PublicPath::parse(path).is_some()
@@ -111,6 +142,7 @@ enum PublicPath {
 
 impl PublicPath {
     fn parse(path: &str) -> Option<PublicPath> {
+        let path = &*percent_decode_str(path).decode_utf8_lossy();
         match path {
             "/version" => Some(PublicPath::Version),
             "/health" => Some(PublicPath::Health),
@@ -133,4 +165,27 @@ fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<ResponseBody> {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_paths_of_etcd_are_redirected() {
+        for (path, expected) in [
+            ("//health", Some("/health")),
+            ("/a/../../health?x=//", Some("/health?x=//")),
+            ("/readyz/.//non_learner", Some("/readyz/non_learner")),
+            ("/v3//kv/range", Some("/v3/kv/range")),
+            ("/health", None),
+            ("//health/", None),
+            ("/v3/.a", None),
+            ("//v1/kv/a//b", None),
+            ("//\\example.com", None),
+        ] {
+            let location = canonical_location(&path.parse().unwrap());
+            assert_eq!(location, expected.map(HeaderValue::from_static), "{path}");
+        }
+    }
 }

@@ -473,6 +473,12 @@ impl<M: StateMachine> Replica<M> {
         self.log.write_time.take()
     }
 
+    /// The size of all entries that this replica has written to its log, for metrics.
+    #[must_use]
+    pub fn log_bytes_written(&self) -> u64 {
+        self.log.written_bytes
+    }
+
     /// Takes what has completed.
     pub fn take_completions(&mut self) -> Vec<Completion<M::Reply>> {
         std::mem::take(&mut self.completions)

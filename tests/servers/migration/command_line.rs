@@ -1,5 +1,7 @@
 //! etcd's command line, through a link named `etcd`.
 
+mod log;
+
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::UnixDatagram;

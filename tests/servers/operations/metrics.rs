@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::{SocketAddrV4, TcpStream};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use verify::cluster::{Cluster, Server, eventually};
 use verify::http::http2;
 
@@ -43,7 +43,16 @@ fn scrape(server: &Server) -> BTreeMap<String, f64> {
     let text = wait_for(server, "/metrics", 200);
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     let samples = samples.map(|line| line.rsplit_once(' ').unwrap());
-    samples.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect()
+    let mut series = BTreeMap::new();
+    for (name, value) in samples {
+        assert_eq!(series.insert(name.to_owned(), value.parse().unwrap()), None, "{name}");
+    }
+    series
+}
+
+/// The sum of all series that start with `prefix`.
+fn sum(metrics: &BTreeMap<String, f64>, prefix: &str) -> f64 {
+    metrics.iter().filter(|(name, _)| name.starts_with(prefix)).map(|(_, value)| value).sum()
 }
 
 /// Makes a gRPC call with the key "a", and returns its HTTP status if there is a response.
@@ -67,6 +76,7 @@ fn a_server_without_a_quorum_is_live_but_not_ready() {
     let mut cluster = with_listeners(3, "");
     cluster.start("s1");
     assert_eq!(wait_for(cluster.server("s1"), "/livez", 200), "ok\n");
+    wait_for(cluster.server("s1"), "/livez/serializable_read", 200);
     let waiting = wait_for(cluster.server("s1"), "/readyz", 503);
     assert!(waiting.contains("[-]linearizable_read failed: no leader\n"), "{waiting}");
     assert_eq!(scrape(cluster.server("s1"))["etcd_server_has_leader"], 0.0);
@@ -75,22 +85,31 @@ fn a_server_without_a_quorum_is_live_but_not_ready() {
     cluster.start("s3");
     assert_eq!(
         wait_for(cluster.server("s1"), "/readyz?verbose", 200),
-        "[+]shutdown ok\n[+]non_learner ok\n[+]serializable_read ok\n[+]linearizable_read ok\nok\n"
+        "[+]shutdown ok\n[+]data_corruption ok\n[+]non_learner ok\n[+]serializable_read ok\n\
+         [+]linearizable_read ok\nok\n"
     );
 
     cluster.server_mut("s2").kill();
     cluster.server_mut("s3").kill();
     let server = cluster.server("s1");
-    wait_for(server, "/readyz/linearizable_read", 503);
+    wait_for(server, "/readyz/linearizable_read?exclude=linearizable_read", 503);
+    wait_for(server, "/readyz/data_corruption", 200);
+    wait_for(server, "/health", 503);
+    wait_for(server, "//health", 307);
+    wait_for(server, "/%6civez", 200);
+    assert_eq!(probed(server).send("POST", "/metrics", "", "").finish().0, 200);
     wait_for(server, "/readyz?exclude=linearizable_read", 200);
     assert_eq!(Gateway::of(server).get("/livez/event_loop"), (200, "ok\n".to_owned()));
     assert_eq!(Gateway::of(server).get("/livez/unknown").0, 404);
-    assert_eq!(scrape(server)["kvctl_voters"], 3.0);
+    let metrics = scrape(server);
+    assert_eq!(metrics["kvctl_voters"], 3.0);
+    assert_eq!(metrics["etcd_server_health_failures"], 1.0);
+    assert_eq!(metrics[r#"etcd_server_healthcheck{name="linearizable_read",type="readyz"}"#], 0.0);
 }
 
 #[test]
 fn metrics_follow_the_cluster_and_match_the_manual() {
-    let mut cluster = with_listeners(3, "");
+    let mut cluster = with_listeners(3, "[http]\ngrpc_histograms = true");
     cluster.start_all();
     cluster.servers().iter().for_each(|server| Gateway::of(server).wait_until_healthy());
     let (follower, key) = (cluster.follower(), "private-key-name");
@@ -103,13 +122,24 @@ fn metrics_follow_the_cluster_and_match_the_manual() {
         ("kvctl_keys", 2.0),
         ("kvctl_request_duration_seconds_count{type=\"write\"}", 2.0),
         ("kvctl_http_requests_total{api=\"gateway\",code=\"200\"}", 1.0),
-        (&format!("grpc_server_started_total{{{method}}}"), 1.0),
-        (&format!("grpc_server_handled_total{{grpc_code=\"OK\",{method}}}"), 1.0),
+        (&format!("grpc_server_started_total{{{method}}}"), 2.0),
+        (&format!("grpc_server_handled_total{{grpc_code=\"OK\",{method}}}"), 2.0),
+        (&format!("grpc_server_handled_total{{grpc_code=\"Unavailable\",{method}}}"), 0.0),
+        (&format!("grpc_server_handling_seconds_count{{{method}}}"), 2.0),
+        (&format!("grpc_server_msg_sent_total{{{method}}}"), 2.0),
+        ("etcd_server_request_duration_seconds_count{success=\"true\",type=\"Put\"}", 2.0),
+        ("etcd_network_client_grpc_received_bytes_total", 21.0),
     ] {
         assert_eq!(metrics.get(series), Some(&value), "{series}");
     }
     assert!(metrics["etcd_disk_wal_fsync_duration_seconds_count"] >= 2.0);
     assert!(metrics["etcd_server_leader_changes_seen_total"] >= 1.0);
+
+    assert!(metrics["etcd_network_client_grpc_sent_bytes_total"] > 0.0);
+    eventually("a round trip", LIMIT, || {
+        let metrics = scrape(cluster.server(&cluster.leader()));
+        (sum(&metrics, "etcd_network_peer_round_trip_time_seconds_sum") > 0.0).then_some(())
+    });
 
     cluster.server_mut(&follower).kill();
     cluster.kvctl(&["set", "b", "1", "--timeout", "60s"]).expect_code(0);
@@ -119,18 +149,114 @@ fn metrics_follow_the_cluster_and_match_the_manual() {
     assert!(metrics[&lag] >= 1.0);
     assert!(metrics[&format!("etcd_network_peer_sent_failures_total{{To=\"{follower}\"}}")] >= 1.0);
 
+    eventually("the closed connection", LIMIT, || {
+        (sum(&scrape(leader), "etcd_network_active_peers") == 1.0).then_some(())
+    });
+    assert_eq!(sum(&metrics, "etcd_network_known_peers"), 3.0);
+
+    assert_eq!(grpc(Gateway::of(leader), "KV/Range"), Some(200));
+    assert_eq!(grpc(Gateway::of(leader), "Cluster/MemberPromote"), Some(200));
+    wait_for(leader, "/livez", 200);
     let text = wait_for(leader, "/metrics", 200);
     assert!(!text.contains(key) && !text.contains(leader.data().to_str().unwrap()));
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
-    // Only a server with TLS has certificates.
-    let served: BTreeSet<&str> =
-        types.chain(["kvctl_certificate_expiry_timestamp_seconds"]).collect();
+    // Only a server with TLS has certificates, and only a full one has an alarm.
+    let served: BTreeSet<&str> = types
+        .chain(["kvctl_certificate_expiry_timestamp_seconds", "etcd_debugging_server_alarms"])
+        .collect();
     let manual = std::fs::read_to_string(MANUAL).unwrap();
     let rows = manual.lines().filter_map(|line| line.strip_prefix("| `")?.split(['`', '{']).next());
     let is_metric = |name: &&str| {
-        ["etcd_", "grpc_", "kvctl_", "process_"].iter().any(|it| name.starts_with(it))
+        ["etcd_", "grpc_", "kvctl_", "os_", "process_"].iter().any(|it| name.starts_with(it))
     };
     assert_eq!(rows.filter(is_metric).collect::<BTreeSet<_>>(), served);
+}
+
+#[test]
+fn keys_leases_and_watches_are_counted() {
+    let mut cluster = with_listeners(1, "");
+    cluster.start_all();
+    let (server, gateway) = (cluster.server("s1"), Gateway::of(cluster.server("s1")));
+    gateway.wait_until_healthy();
+    let expect = |prefix: &str, value: u32| {
+        eventually(&format!("{prefix} to be {value}"), LIMIT, || {
+            (sum(&scrape(server), prefix) == f64::from(value)).then_some(())
+        });
+    };
+    assert_eq!(scrape(server)["etcd_debugging_mvcc_db_compaction_last"], 0.0);
+    let request = json!({ "create_request": { "key": base64("a"), "range_end": base64("z") } });
+    let mut watch = gateway.send("POST", "/v3/watch", "", &request.to_string());
+    watch.next().unwrap();
+    gateway.call("/v3/lease/grant", &json!({ "ID": 1, "TTL": 1000 }));
+    gateway.call("/v3/lease/grant", &json!({ "ID": 2, "TTL": 4 }));
+    gateway.call("/v3/lease/keepalive", &json!({ "ID": 1 }));
+    let put = |key| json!({ "request_put": { "key": base64(key), "lease": 1 } });
+    gateway.call("/v3/kv/txn", &json!({ "success": [put("a"), put("bc")] }));
+    watch.next().unwrap();
+    gateway.call("/v3/lease/revoke", &json!({ "ID": 1 }));
+    watch.next().unwrap();
+    gateway.call("/v3/kv/compaction", &json!({ "revision": 3 }));
+    for (prefix, value) in [
+        ("etcd_mvcc_put_total", 2),
+        ("etcd_mvcc_delete_total", 2),
+        ("etcd_mvcc_txn_total", 1),
+        ("etcd_debugging_mvcc_total_put_size_in_bytes", 3),
+        ("etcd_debugging_mvcc_compact_revision", 3),
+        ("etcd_debugging_mvcc_watcher_total", 1),
+        ("etcd_debugging_mvcc_watch_stream_total", 1),
+        ("etcd_debugging_mvcc_events_total", 4),
+        ("etcd_debugging_lease_granted_total", 2),
+        ("etcd_debugging_lease_renewed_total", 1),
+        ("etcd_debugging_lease_revoked_total", 2),
+        ("etcd_debugging_lease_ttl_total_sum", 1004),
+        ("etcd_debugging_server_lease_expired_total", 1),
+        (r#"grpc_server_msg_sent_total{grpc_method="Watch""#, 3),
+        (r#"grpc_server_handled_total{grpc_code="OK",grpc_method="LeaseKeepAlive""#, 1),
+        ("grpc_server_handling_seconds", 0),
+    ] {
+        expect(prefix, value);
+    }
+    assert!(scrape(server)["etcd_debugging_mvcc_db_compaction_last"] > 0.0);
+    drop(watch);
+    expect("etcd_debugging_mvcc_watcher_total", 0);
+    expect(r#"grpc_server_handled_total{grpc_code="Canceled",grpc_method="Watch""#, 1);
+}
+
+#[test]
+fn a_corrupt_snapshot_fails_its_check_until_a_transfer_replaces_it() {
+    let mut cluster =
+        with_listeners(3, "[raft]\nsnapshot_every = '64KiB'\n[wal]\nsegment = '4MiB'");
+    cluster.start_all();
+    let server = cluster.server("s1");
+    Gateway::of(server).wait_until_healthy();
+    let put = json!({ "key": base64("a"), "value": base64("v".repeat(256 << 10)) });
+    eventually("a compaction of the log", LIMIT, || {
+        Gateway::of(server).call("/v3/kv/put", &put);
+        let lines = server.events().lines();
+        let mut events = lines.iter().map(|it| serde_json::from_str::<Value>(it).unwrap());
+        events.find(|event| event["log_from"].as_u64() > Some(1))
+    });
+    // Another write makes the compaction durable.
+    Gateway::of(server).call("/v3/kv/put", &put);
+    for id in ["s1", "s2", "s3"] {
+        cluster.server_mut(id).stop();
+    }
+    for file in std::fs::read_dir(cluster.server("s1").data().join("snapshots")).unwrap() {
+        std::fs::write(file.unwrap().path(), "corrupt").unwrap();
+    }
+    cluster.start("s1");
+    let failure = wait_for(cluster.server("s1"), "/readyz/data_corruption", 503);
+    assert!(failure.contains("corrupt data"), "{failure}");
+    wait_for(cluster.server("s1"), "/livez/serializable_read", 200);
+
+    cluster.start("s2");
+    cluster.start("s3");
+    wait_for(cluster.server("s1"), "/readyz", 200);
+    for name in ["etcd_network_snapshot_send_success", "etcd_network_snapshot_receive_success"] {
+        eventually(name, LIMIT, || {
+            cluster.servers().iter().find(|it| sum(&scrape(it), name) > 0.0)
+        });
+    }
 }
 
 #[test]

@@ -26,11 +26,21 @@ pub(crate) struct LogOutput {
     pub(crate) targets: Vec<Box<dyn Write + Send>>,
     /// Whether the default format is text.
     pub(crate) is_terminal: bool,
+    /// Whether the log also has etcd's fields and messages.
+    pub(crate) is_etcd: bool,
 }
 
 impl LogOutput {
     pub(crate) fn stderr() -> LogOutput {
-        LogOutput { targets: vec![Box::new(io::stderr())], is_terminal: io::stderr().is_terminal() }
+        LogOutput {
+            targets: vec![Box::new(io::stderr())],
+            is_terminal: io::stderr().is_terminal(),
+            is_etcd: false,
+        }
+    }
+
+    pub(super) fn format(&self, args: &ServeArgs) -> LogFormat {
+        args.log_format.unwrap_or(if self.is_terminal { LogFormat::Text } else { LogFormat::Json })
     }
 }
 
@@ -57,9 +67,12 @@ impl EventWriter {
         output: LogOutput,
         reword: Reword,
     ) -> (Logger, Arc<Self>) {
-        let format = match (args.log_format, output.is_terminal) {
-            (Some(LogFormat::Text), _) | (None, true) => Record::to_text,
-            (Some(LogFormat::Json), _) | (None, false) => Record::to_json,
+        let is_etcd = output.is_etcd;
+        let format = match (output.format(args), is_etcd) {
+            (LogFormat::Text, false) => Record::to_text,
+            (LogFormat::Json, false) => Record::to_json,
+            (LogFormat::Text, true) => Record::to_etcd_text,
+            (LogFormat::Json, true) => Record::to_etcd_json,
         };
         let level_min = match args.log_level {
             LogLevel::Info => Level::Info,
@@ -71,7 +84,7 @@ impl EventWriter {
         let writer = EventWriter::start(output.targets, dropped_line);
         let sink = Arc::clone(&writer);
         let logger = Logger::new(&args.id, move |record| {
-            if record.level >= level_min {
+            if record.level >= level_min && (is_etcd || !record.is_etcd_only()) {
                 let mut record = record.clone();
                 reword(&mut record);
                 sink.push(format(&record));

@@ -22,7 +22,7 @@ use super::event_writer::{EventWriter, Reword};
 use super::readiness;
 use super::service_manager::ServiceManager;
 pub(crate) use super::service_manager::StartedWhen;
-use crate::args::{Global, ServeArgs};
+use crate::args::{Global, LogFormat, ServeArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -89,6 +89,7 @@ pub(crate) fn serve(
     abort_on_panic();
     let Server { args, config, join, log_output, reword, warnings, started_when, turn_runner } =
         server;
+    let is_etcd_json = log_output.is_etcd && log_output.format(&args) == LogFormat::Json;
     let (logger, event_writer) = EventWriter::for_server(&args, log_output, reword);
     warnings.into_iter().for_each(|warning| logger.log(warning));
     let observer = Arc::new(Observer::new(&logger, started_when));
@@ -106,7 +107,10 @@ pub(crate) fn serve(
     let served = server::serve_launch(launch, Arc::new(move |it| notified.on_event(it)), shutdown);
     let served = served.map_err(|error| {
         // A server that fails to start prints only the error, as any other command does.
-        if *observer.has_listened.borrow() {
+        // etcd's startup scripts wait for `fatal`. They then replace the member and its data, which
+        // must not happen to data of etcd that has yet to be migrated.
+        let is_awaited = is_etcd_json && EtcdData::in_error(&error).is_none();
+        if is_awaited || *observer.has_listened.borrow() {
             let text = error.to_string();
             logger.log(Record::new(Level::Error, "fatal", &text).field("reason", text));
         }

@@ -44,7 +44,7 @@ pub(super) fn output(settings: &Settings) -> Result<LogOutput, Failure> {
     targets.sort_unstable();
     targets.dedup();
     let is_terminal = match targets.as_slice() {
-        [] | ["stderr"] => return Ok(LogOutput::stderr()),
+        [] | ["stderr"] => return Ok(LogOutput { is_etcd: true, ..LogOutput::stderr() }),
         ["stdout"] => io::stdout().is_terminal(),
         _ => false,
     };
@@ -59,5 +59,5 @@ pub(super) fn output(settings: &Settings) -> Result<LogOutput, Failure> {
         }
     };
     let targets = targets.into_iter().map(open).collect::<Result<_, _>>()?;
-    Ok(LogOutput { targets, is_terminal })
+    Ok(LogOutput { targets, is_terminal, is_etcd: true })
 }

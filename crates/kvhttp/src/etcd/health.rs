@@ -10,6 +10,7 @@ use serde_json::json;
 use tonic::Status;
 
 use super::{CLUSTER_VERSION, VERSION, errors};
+use crate::metrics::HealthCounts;
 use crate::pb::grpc::health::v1::health_check_response::ServingStatus;
 use crate::pb::grpc::health::v1::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
@@ -34,8 +35,14 @@ pub(crate) fn version() -> String {
 }
 
 /// The status and body of `/health`.
-pub(crate) async fn report(call: &Call, query: &str) -> (StatusCode, String) {
-    match diagnose(call, query).await {
+pub(crate) async fn report(
+    call: &Call,
+    counts: &HealthCounts,
+    query: &str,
+) -> (StatusCode, String) {
+    let result = diagnose(call, query).await;
+    counts.count_health(&result);
+    match result {
         Ok(()) => (StatusCode::OK, json!({ "health": "true", "reason": "" }).to_string()),
         Err(reason) => {
             let report = json!({ "health": "false", "reason": reason });

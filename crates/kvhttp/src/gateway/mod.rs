@@ -6,9 +6,10 @@ mod transcode;
 
 use std::borrow::Cow;
 use std::rc::Rc;
+use std::task::Poll;
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode};
@@ -17,8 +18,9 @@ use tonic::{Code, Status};
 
 use self::messages::Messages;
 pub(crate) use self::transcode::to_protobuf;
+use crate::metrics::CountedCall;
 use crate::rpc::{
-    Chunks, Encoded, Metadata, Output, Replies, ResponseAborted, Routes, Worker, dispatch,
+    Chunks, Encoded, Metadata, Output, Replies, ResponseAborted, Route, Routes, Worker, dispatch,
     presented_caller,
 };
 use crate::transport::{RequestBody, ResponseBody};
@@ -37,14 +39,57 @@ pub(crate) async fn serve(
     head: Parts,
     body: RequestBody,
 ) -> Response<ResponseBody> {
-    match call(worker, routes, head, body).await {
-        Ok(Output::One(message)) => json(StatusCode::OK, one(worker, message).await),
-        Ok(Output::Many(replies)) => many(worker, replies).await,
+    let route = match route(routes, &head) {
+        Ok(route) => route,
+        Err(status) => return error(&status),
+    };
+    let mut counted = route.counts.start();
+    route.counts.count_client(None);
+    let response = match call(worker, route, head, body).await {
+        Ok(Output::One(message)) => {
+            counted.code = Code::Ok;
+            json(StatusCode::OK, one(worker, message).await)
+        }
+        Ok(Output::Many(replies)) => many(worker, count_end(replies, counted)).await,
         Err(status) => {
-            // `error` is what etcd 3.5 and older send. Clients written for them read only that.
-            let (code, message) = (status.code() as i32, status.message());
-            let error = json!({ "error": message, "code": code, "message": message });
-            json(http_status(status.code()), ResponseBody::Whole(error.to_string().into()))
+            counted.code = status.code();
+            return error(&status);
+        }
+    };
+    response.map(|body| count_bytes(body, Rc::clone(route)))
+}
+
+fn error(status: &Status) -> Response<ResponseBody> {
+    // `error` is what etcd 3.5 and older send. Clients written for them read only that.
+    let (code, message) = (status.code() as i32, status.message());
+    let error = json!({ "error": message, "code": code, "message": message });
+    json(http_status(status.code()), ResponseBody::Whole(error.to_string().into()))
+}
+
+/// Counts the end of a streaming call when its responses are dropped.
+fn count_end(mut replies: Replies, mut counted: CountedCall) -> Replies {
+    let mut code = Code::Ok;
+    let replies = stream::poll_fn(move |context| {
+        let (reply, counted) = (replies.poll_next_unpin(context), &mut counted);
+        match &reply {
+            Poll::Ready(Some(Err(status))) => (code, counted.code) = (status.code(), status.code()),
+            Poll::Ready(None) => counted.code = code,
+            _ => {}
+        }
+        reply
+    });
+    replies.boxed_local()
+}
+
+fn count_bytes(body: ResponseBody, route: Rc<Route>) -> ResponseBody {
+    let count = move |bytes: &Bytes| route.counts.count_sent_bytes(bytes.len());
+    match body {
+        ResponseBody::Whole(bytes) => {
+            count(&bytes);
+            ResponseBody::Whole(bytes)
+        }
+        ResponseBody::Stream(chunks) => {
+            ResponseBody::Stream(chunks.inspect_ok(count).boxed_local())
         }
     }
 }
@@ -56,12 +101,7 @@ pub(crate) fn json(status: StatusCode, body: ResponseBody) -> Response<ResponseB
     response
 }
 
-async fn call(
-    worker: &Rc<Worker>,
-    routes: &Routes,
-    head: Parts,
-    body: RequestBody,
-) -> Result<Output, Status> {
+fn route<'a>(routes: &'a Routes, head: &Parts) -> Result<&'a Rc<Route>, Status> {
     let path = match head.uri.path().strip_prefix("/v3beta/") {
         Some(rest) => Cow::Owned(format!("/v3/{rest}")),
         None => Cow::Borrowed(head.uri.path()),
@@ -70,6 +110,15 @@ async fn call(
     if head.method != Method::POST {
         return Err(Status::unimplemented("Method Not Allowed"));
     }
+    Ok(route)
+}
+
+async fn call(
+    worker: &Rc<Worker>,
+    route: &Rc<Route>,
+    head: Parts,
+    body: RequestBody,
+) -> Result<Output, Status> {
     let timeout = head.headers.get("grpc-timeout").filter(|value| !value.is_empty());
     let metadata = Metadata::parse(timeout, head.headers.get("grpc-metadata-hasleader"));
     let metadata = metadata.ok_or_else(|| {

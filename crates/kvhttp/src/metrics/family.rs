@@ -9,6 +9,14 @@ use prometheus_client::metrics::MetricType;
 /// The names and values of the labels of one series.
 pub(super) type Labels = Vec<(&'static str, String)>;
 
+/// The encoder appends `_total` to the name of every counter, but some of etcd's counters lack that
+/// suffix. Their names end with this marker, which [`remove_marked_suffixes`] removes with it.
+pub(super) const NO_SUFFIX: &str = ":no_suffix";
+
+pub(super) fn remove_marked_suffixes(text: &str) -> String {
+    text.replace(&format!("{NO_SUFFIX}_total"), "")
+}
+
 /// The value of one series.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Sample<'a> {
@@ -17,8 +25,11 @@ pub(super) enum Sample<'a> {
     /// A counter of seconds.
     Seconds(f64),
     Gauge(u64),
+    SignedGauge(i64),
     FloatGauge(f64),
     Histogram(&'a Histogram),
+    /// A histogram with other bounds: its sum, and the bound and the count of each bucket.
+    Buckets(f64, &'a [(f64, u64)]),
 }
 
 pub(super) struct Families<'a>(pub(super) DescriptorEncoder<'a>);
@@ -27,6 +38,17 @@ impl Families<'_> {
     /// Encodes a metric without labels.
     pub(super) fn one(&mut self, name: &str, help: &str, sample: Sample<'_>) -> fmt::Result {
         sample.encode(self.0.encode_descriptor(name, help, None, sample.metric_type())?)
+    }
+
+    /// Encodes metrics without labels whose names start with `prefix`.
+    pub(super) fn each(
+        &mut self,
+        prefix: &str,
+        metrics: &[(&str, &str, Sample<'_>)],
+    ) -> fmt::Result {
+        metrics
+            .iter()
+            .try_for_each(|(name, help, it)| self.one(&format!("{prefix}{name}"), help, *it))
     }
 
     /// Encodes a metric with labels, unless it has no series.
@@ -51,8 +73,8 @@ impl Sample<'_> {
     fn metric_type(self) -> MetricType {
         match self {
             Sample::Counter(_) | Sample::Seconds(_) => MetricType::Counter,
-            Sample::Gauge(_) | Sample::FloatGauge(_) => MetricType::Gauge,
-            Sample::Histogram(_) => MetricType::Histogram,
+            Sample::Gauge(_) | Sample::SignedGauge(_) | Sample::FloatGauge(_) => MetricType::Gauge,
+            Sample::Histogram(_) | Sample::Buckets(..) => MetricType::Histogram,
         }
     }
 
@@ -61,12 +83,15 @@ impl Sample<'_> {
             Sample::Counter(value) => encoder.encode_counter::<NoLabelSet, _, u64>(&value, None),
             Sample::Seconds(value) => encoder.encode_counter::<NoLabelSet, _, f64>(&value, None),
             Sample::Gauge(value) => encoder.encode_gauge(&value),
+            Sample::SignedGauge(value) => encoder.encode_gauge(&value),
             Sample::FloatGauge(value) => encoder.encode_gauge(&value),
             Sample::Histogram(histogram) => {
                 let buckets: Vec<(f64, u64)> = histogram.buckets().collect();
+                Sample::Buckets(histogram.sum().as_secs_f64(), &buckets).encode(encoder)
+            }
+            Sample::Buckets(sum, buckets) => {
                 let count = buckets.iter().map(|(_, count)| count).sum();
-                let sum = histogram.sum().as_secs_f64();
-                encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
+                encoder.encode_histogram::<NoLabelSet>(sum, count, buckets, None)
             }
         }
     }

@@ -3,21 +3,26 @@
 
 mod calls;
 mod family;
+mod health;
+mod peers;
 mod process;
 mod server;
+mod store;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvstore::metrics::ServerMetrics;
+use kvstore::frontend::Handle;
+use kvstore::metrics::{ServerMetrics, WatchMetrics};
 use kvstore::service::{Admin, Caller, Inspection, Report, ResponseBody};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
 use prometheus_client::registry::Registry;
 
-pub(crate) use self::calls::{Api, CallCounts, RequestCounts};
+pub(crate) use self::calls::{Api, CallCounts, CountedCall, RequestCounts};
 use self::family::Families;
+pub(crate) use self::health::HealthCounts;
 use crate::rpc::Call;
 
 pub(crate) const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
@@ -29,28 +34,46 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 struct Scrape {
     server: Box<ServerMetrics>,
     requests: Arc<RequestCounts>,
+    watches: WatchMetrics,
+    has_grpc_histograms: bool,
+}
+
+/// Returns the metrics of the event loop, or `None` if it does not respond.
+pub(crate) async fn of_server(handle: &Handle) -> Option<Box<ServerMetrics>> {
+    let response = handle.admin(Caller::Server, Admin::Inspect(Inspection::Metrics), TIMEOUT);
+    let response = tokio::time::timeout(TIMEOUT, response).await.ok()?.ok()?;
+    let ResponseBody::Report(report) = response.body else { return None };
+    let Report::Metrics(server) = *report else { return None };
+    Some(server)
 }
 
 /// Returns the body of `/metrics`, or `None` if the event loop does not respond.
 pub(crate) async fn render(call: &Call, requests: &Arc<RequestCounts>) -> Option<String> {
-    let inspection = Admin::Inspect(Inspection::Metrics);
-    let response = call.handle().admin(Caller::Server, inspection, TIMEOUT);
-    let response = tokio::time::timeout(TIMEOUT, response).await.ok()?.ok()?;
-    let ResponseBody::Report(report) = response.body else { return None };
-    let Report::Metrics(server) = *report else { return None };
+    let server = of_server(call.handle()).await?;
     // A scrape needs no login, so many of them must not delay heartbeats.
     call.take_turn().await;
     let (mut registry, mut text) = (Registry::default(), String::new());
-    registry.register_collector(Box::new(Scrape { server, requests: Arc::clone(requests) }));
+    registry.register_collector(Box::new(Scrape {
+        server,
+        requests: Arc::clone(requests),
+        watches: call.handle().watch_metrics(),
+        has_grpc_histograms: call.settings().grpc_histograms,
+    }));
     prometheus_text::encode(&mut text, &registry).ok()?;
-    Some(text)
+    Some(family::remove_marked_suffixes(&text))
 }
 
 impl Collector for Scrape {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let out = &mut Families(encoder);
         server::encode(out, &self.server)?;
+        peers::encode(out, &self.server)?;
+        store::encode(out, &self.server, self.watches)?;
         self.requests.encode(out)?;
+        if self.has_grpc_histograms {
+            self.requests.encode_histograms(out)?;
+        }
+        self.requests.health.encode(out)?;
         process::encode(out)
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::fs;
 
 use super::family::Families;
-use super::family::Sample::{FloatGauge, Gauge, Seconds};
+use super::family::Sample::{Counter, FloatGauge, Gauge, Seconds};
 
 /// The unit of the times in `/proc`. Linux fixes it, whatever the kernel's own tick rate is.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -21,14 +21,25 @@ pub(super) fn encode(out: &mut Families<'_>) -> fmt::Result {
     let boot = number_after(&read("/proc/stat"), "btime");
     let start = boot.zip(seconds(22)).map(|(boot, start)| FloatGauge(boot as f64 + start));
     let memory = |name| number_after(&status, name).map(|kib| Gauge(kib.saturating_mul(1024)));
-    let files_max = number_after(&read("/proc/self/limits"), "Max open files").map(Gauge);
+    let (limits, files) = (read("/proc/self/limits"), open_files().map(Gauge));
+    // The limit is usually the word "unlimited".
+    let memory_max = number_after(&limits, "Max address space").unwrap_or(u64::MAX);
+    let memory_max = (!limits.is_empty()).then_some(FloatGauge(memory_max as f64));
+    let netstat = read("/proc/self/net/netstat");
+    let traffic = |name| ip_statistic(&netstat, name).map(Counter);
+    let files_max = number_after(&limits, "Max open files").map(Gauge);
     let metrics = [
         ("process_cpu_seconds", "User and system CPU time.", cpu),
         ("process_start_time_seconds", "When the process started, in Unix time.", start),
         ("process_resident_memory_bytes", "Resident memory.", memory("VmRSS:")),
         ("process_virtual_memory_bytes", "Virtual memory.", memory("VmSize:")),
-        ("process_open_fds", "Open file descriptors.", open_files().map(Gauge)),
+        ("process_open_fds", "Open file descriptors.", files),
         ("process_max_fds", "The limit of open file descriptors.", files_max),
+        ("process_virtual_memory_max_bytes", "The limit of virtual memory.", memory_max),
+        ("process_network_receive_bytes", "Input of the network namespace.", traffic("InOctets")),
+        ("process_network_transmit_bytes", "Its output.", traffic("OutOctets")),
+        ("os_fd_used", "Open file descriptors.", files),
+        ("os_fd_limit", "The limit of open file descriptors.", files_max),
     ];
     let mut known = metrics.into_iter().filter_map(|(name, help, it)| Some((name, help, it?)));
     known.try_for_each(|(name, help, sample)| out.one(name, help, sample))
@@ -38,6 +49,13 @@ pub(super) fn encode(out: &mut Families<'_>) -> fmt::Result {
 fn number_after(text: &str, name: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     rest.split_whitespace().next()?.parse().ok()
+}
+
+/// The file has a line of names, followed by a line of their values.
+fn ip_statistic(netstat: &str, name: &str) -> Option<u64> {
+    let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("IpExt:"));
+    let column = lines.next()?.split_whitespace().position(|it| it == name)?;
+    lines.next()?.split_whitespace().nth(column)?.parse().ok()
 }
 
 fn open_files() -> Option<u64> {

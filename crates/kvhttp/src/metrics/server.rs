@@ -1,13 +1,15 @@
 //! The names and descriptions of the metrics that the event loop reports.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use kvstore::metrics::{
-    Counters, FollowerMetrics, PeerTraffic, RaftMetrics, RequestType, ServerMetrics, SlowCause,
+    Counters, FollowerMetrics, RaftMetrics, RequestType, ServerMetrics, SlowCause,
 };
 
-use super::family::Sample::{self, Counter, FloatGauge, Gauge, Histogram, Seconds};
+use super::family::Sample::{self, Counter, FloatGauge, Gauge, Histogram, Seconds, SignedGauge};
 use super::family::{Families, Labels};
+use crate::etcd::{CLUSTER_VERSION, VERSION};
 
 pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
     let labels = vec![
@@ -16,10 +18,27 @@ pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Re
         ("version", env!("CARGO_PKG_VERSION").to_owned()),
     ];
     out.many("kvctl_build_info", "The identity of this server. Always 1.", [(labels, Gauge(1))])?;
+    etcd_identity(out, metrics)?;
     raft(out, &metrics.raft, &metrics.counters)?;
     latency(out, &metrics.counters)?;
     storage(out, metrics)?;
     network(out, metrics)
+}
+
+fn etcd_identity(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
+    let info = |label, value: &str| [(vec![(label, value.to_owned())], Gauge(1))];
+    let help = "The version of etcd's API. Always 1.";
+    out.many("etcd_server_version", help, info("server_version", VERSION))?;
+    let version = CLUSTER_VERSION.trim_end_matches(".0");
+    out.many("etcd_cluster_version", help, info("cluster_version", version))?;
+    if metrics.raft.number == 0 {
+        return Ok(());
+    }
+    let id = format!("{:x}", metrics.raft.number);
+    out.many("etcd_server_id", "The member ID. Always 1.", info("server_id", &id))?;
+    let labels = vec![("alarm_type", "NOSPACE".to_owned()), ("server_id", id)];
+    let alarm = metrics.refuses_writes.then_some((labels, Gauge(1)));
+    out.many("etcd_debugging_server_alarms", "The active alarms.", alarm)
 }
 
 fn raft(out: &mut Families<'_>, raft: &RaftMetrics, counters: &Counters) -> fmt::Result {
@@ -32,10 +51,12 @@ fn raft(out: &mut Families<'_>, raft: &RaftMetrics, counters: &Counters) -> fmt:
         ("proposals_applied", "The applied index.", Counter(raft.applied)),
         ("proposals_pending", "Uncommitted entries.", Gauge(raft.last.saturating_sub(raft.commit))),
         ("proposals_failed", "Writes not committed in time.", Counter(counters.failed_writes)),
+        ("read_indexes_failed", "Reads not confirmed in time.", Counter(counters.failed_reads)),
+        ("slow_read_indexes", "Reads that took 500 ms or more.", Counter(counters.slow_reads)),
+        ("slow_apply", "Commands that took 100 ms or more.", Counter(counters.slow_applies)),
+        ("heartbeat_send_failures", "Late heartbeats.", Counter(counters.late_heartbeats)),
     ];
-    for (name, help, sample) in metrics {
-        out.one(&format!("etcd_server_{name}"), help, sample)?;
-    }
+    out.each("etcd_server_", &metrics)?;
     out.one("kvctl_voters", "The number of voting members.", Gauge(raft.voters))?;
     let labels = |follower: &FollowerMetrics| -> Labels {
         let role = if follower.is_learner { "learner" } else { "voter" };
@@ -73,6 +94,11 @@ fn latency(out: &mut Families<'_>, counters: &Counters) -> fmt::Result {
     let help = "The time to write and sync one batch of the log.";
     out.one("etcd_disk_wal_fsync_duration_seconds", help, Histogram(&counters.log_writes))?;
     let help = "The time to write one snapshot.";
+    out.one(
+        "etcd_debugging_snap_save_total_duration_seconds",
+        help,
+        Histogram(&counters.snapshots),
+    )?;
     out.one("kvctl_snapshot_duration_seconds", help, Histogram(&counters.snapshots))
 }
 
@@ -86,6 +112,8 @@ fn storage(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
         ("kvctl_keys_bytes", "The memory of the current keys.", usage.key_bytes),
         ("kvctl_history_bytes", "The memory of the history.", history_bytes),
         ("etcd_mvcc_db_total_size_in_bytes", "The memory of keys and history.", usage.used_bytes),
+        ("etcd_mvcc_db_total_size_in_use_in_bytes", "Equal to the total size.", usage.used_bytes),
+        ("etcd_disk_wal_write_bytes_total", "Bytes of log entries.", metrics.log_bytes_written),
         ("etcd_server_quota_backend_bytes", "The storage quota.", usage.quota_bytes),
     ];
     gauges.into_iter().try_for_each(|(name, help, value)| out.one(name, help, Gauge(value)))?;
@@ -100,21 +128,33 @@ fn storage(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
 }
 
 fn network(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
-    let mut per_peer = |name, help, label, count: fn(&PeerTraffic) -> u64| {
-        let peers = metrics.peers.iter();
-        let series = peers.map(|(id, it)| (vec![(label, id.to_string())], Counter(count(it))));
-        out.many(&format!("etcd_network_peer_{name}"), help, series)
-    };
-    per_peer("sent_bytes", "Bytes sent to a peer.", "To", |it| it.sent_bytes)?;
-    per_peer("received_bytes", "Bytes received from a peer.", "From", |it| it.received_bytes)?;
-    per_peer("sent_failures", "Messages that could not be sent.", "To", |it| it.dropped_messages)?;
     let connections = Gauge(metrics.client_connections.into());
     out.one("kvctl_client_connections", "Open client connections.", connections)?;
     let limit = Gauge(metrics.client_connections_max.into());
     out.one("kvctl_client_connections_max", "The limit of client connections.", limit)?;
-    let certificates = metrics.certificates.iter().map(|(used_as, not_after)| {
-        (vec![("use", (*used_as).to_owned())], Gauge(u64::try_from(*not_after).unwrap_or(0)))
-    });
+    let certificates = earliest_by_use(&metrics.certificates)
+        .into_iter()
+        .map(|(used_as, time)| (vec![("use", used_as.to_owned())], SignedGauge(time.max(0))));
     let help = "When a certificate expires.";
     out.many("kvctl_certificate_expiry_timestamp_seconds", help, certificates)
+}
+
+/// Several files can have the same use, and a series must occur once.
+fn earliest_by_use(expiries: &[(&'static str, i64)]) -> BTreeMap<&'static str, i64> {
+    let mut earliest = BTreeMap::new();
+    for &(used_as, time) in expiries {
+        earliest.entry(used_as).and_modify(|it| *it = time.min(*it)).or_insert(time);
+    }
+    earliest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificates_with_the_same_use_have_one_series_with_the_earliest_expiry() {
+        let expiries = [("server", 7), ("ca", 9), ("server", 3), ("server", 5)];
+        assert_eq!(earliest_by_use(&expiries), [("ca", 9), ("server", 3)].into());
+    }
 }

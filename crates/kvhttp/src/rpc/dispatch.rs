@@ -98,6 +98,7 @@ pub(crate) async fn dispatch<S: RequestSource>(
     let deadline = metadata.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let call = Call::new(Rc::clone(worker), S::ENCODING, metadata.timeout).with_caller(caller);
     let mut check = |message: Bytes| {
+        route.counts.count_request(&message);
         let decoded_bytes = shape::check(&route.request, &message)?;
         reservation.resize(CALL_BYTES + message.len() + decoded_bytes)?;
         Ok::<_, Status>(message)
@@ -108,7 +109,7 @@ pub(crate) async fn dispatch<S: RequestSource>(
             let response = handler(call, check(source.only().await?)?);
             let response = async {
                 admit(&worker.handle, route, metadata).await?;
-                response.await
+                response.await.inspect(|it| count_response::<S>(route, it))
             };
             return tokio::select! {
                 biased;
@@ -121,6 +122,7 @@ pub(crate) async fn dispatch<S: RequestSource>(
         Handler::ServerStream(handler) => handler(call, check(source.only().await?)?),
         Handler::Bidirectional(handler) => handler(call, requests(route, source)),
     };
+    let counted_route = Rc::clone(route);
     let (handle, route) = (worker.handle.clone(), Rc::clone(route));
     let interrupted = interrupted(handle.clone(), metadata, deadline);
     let start = async move {
@@ -140,18 +142,29 @@ pub(crate) async fn dispatch<S: RequestSource>(
             Poll::Pending => std::task::ready!(replies.poll_next_unpin(context)),
         };
         is_in_message = matches!(reply, Some(Ok(Encoded::Framed { is_complete: false, .. })));
-        if !matches!(reply, Some(Ok(_))) {
-            running = None;
+        match &reply {
+            Some(Ok(reply)) => count_response::<S>(&counted_route, reply),
+            _ => running = None,
         }
         Poll::Ready(reply)
     });
     Ok(Output::Many(replies.boxed_local()))
 }
 
+fn count_response<S: RequestSource>(route: &Route, response: &Encoded) {
+    let messages = if let Encoded::Framed { messages, .. } = response { *messages } else { 1 };
+    route.counts.count_responses(messages);
+    // The length of JSON is known only when the gateway has produced it.
+    if S::ENCODING == Encoding::Protobuf {
+        route.counts.count_sent_bytes(response.protobuf_length());
+    }
+}
+
 /// The checked requests of a bidirectional call. An error is the last item.
 fn requests(route: &Rc<Route>, source: impl RequestSource) -> Requests<Bytes> {
     let requests = stream::try_unfold((source, Rc::clone(route)), async |(mut source, route)| {
         let Some(message) = source.next().await? else { return Ok(None) };
+        route.counts.count_request(&message);
         shape::check(&route.request, &message)?;
         Ok(Some((message, (source, route))))
     });

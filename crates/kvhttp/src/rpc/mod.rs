@@ -23,7 +23,7 @@ pub(crate) use dispatch::{Metadata, Output, RequestSource, dispatch};
 pub(crate) use pacer::Pacer;
 pub(crate) use reply::{Encoded, Encoding, Reply, to_json};
 pub use routes::CallDescription;
-pub(crate) use routes::{Replies, Requests, Routes};
+pub(crate) use routes::{Replies, Requests, Route, Routes};
 pub(crate) use shape::{
     DEPTH_MAX, MESSAGE_BYTES_MAX, check as check_shape, message_too_large, too_many_items,
 };

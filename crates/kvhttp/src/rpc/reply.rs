@@ -30,6 +30,8 @@ pub(crate) enum Encoded {
     Framed {
         bytes: Vec<u8>,
         is_complete: bool,
+        /// The number of messages that start in them.
+        messages: usize,
     },
     Lazy {
         protobuf_length: usize,

@@ -39,6 +39,7 @@ impl FullConfig {
         settings.add_limits();
         settings.add("http.watch_progress", Time(self.http.watch_progress));
         settings.add_list("http.allowed_hosts", &self.http.allowed_hosts);
+        settings.add("http.grpc_histograms", self.http.grpc_histograms);
         settings.add_optional("http.keepalive_interval", self.http.keepalive_interval.map(Time));
         settings.add("http.keepalive_timeout", Time(self.http.keepalive_timeout));
         settings.add_optional("auth.token_ttl", self.http.token_ttl.map(Time));

@@ -15,6 +15,8 @@ pub struct HttpConfig {
     pub metrics_listen: BTreeMap<String, Vec<HttpUrl>>,
     /// The interval between the progress notifications of an idle watch.
     pub watch_progress: Duration,
+    /// Whether the metrics include the duration of the calls of each gRPC method.
+    pub grpc_histograms: bool,
     /// Host names that the `Host` and `Origin` headers may name, in lower case. `*` allows any
     /// `Host`.
     pub allowed_hosts: Vec<String>,
@@ -107,6 +109,7 @@ impl Default for HttpConfig {
             metrics_listen: BTreeMap::new(),
             watch_progress: Duration::from_mins(10),
             allowed_hosts: Vec::new(),
+            grpc_histograms: false,
             keepalive_interval: None,
             keepalive_timeout: Duration::from_secs(20),
             token_ttl: None,

@@ -37,8 +37,13 @@ const NODE_KEYS: [&str; 3] = ["data", "cluster_exists", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 2] = ["segment", "disk"];
 const HISTORY_KEYS: [&str; 5] = ["compaction", "age", "size", "revisions", "grace"];
-const HTTP_KEYS: [&str; 4] =
-    ["watch_progress", "allowed_hosts", "keepalive_interval", "keepalive_timeout"];
+const HTTP_KEYS: [&str; 5] = [
+    "watch_progress",
+    "allowed_hosts",
+    "keepalive_interval",
+    "keepalive_timeout",
+    "grpc_histograms",
+];
 const AUTH_KEYS: [&str; 1] = ["token_ttl"];
 const LIMITS_KEYS: [&str; 5] = ["key", "value", "request", "connections", "quota"];
 

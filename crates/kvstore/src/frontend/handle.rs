@@ -1,6 +1,6 @@
 //! What a front end holds of its server.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use super::server_state::{PublishedState, ServerState};
 use super::tokens::IssuedTokens;
 use super::watch::stream::hub::StreamHub;
 use super::watch::subscription::Subscription;
+use crate::metrics::WatchMetrics;
 use crate::server::{LogFeed, LogSubscription};
 use crate::service::{
     Caller, ErrorKind, Operation, Proposal, Request, Response, ResponseBody, Routing, Scope,
@@ -32,6 +33,8 @@ pub(super) struct Shared {
     pub(super) snapshot_downloads: Permits,
     pub(super) cluster_id: OnceLock<[u8; 16]>,
     pub(super) state: PublishedState,
+    /// The hubs of all workers.
+    pub(super) stream_hubs: OnceLock<Vec<Weak<StreamHub>>>,
     pub(super) passwords: Passwords,
     pub(super) issued_tokens: Mutex<IssuedTokens>,
     pub(super) log: LogFeed,
@@ -60,6 +63,15 @@ impl Handle {
         subscriptions: mpsc::Sender<Subscription>,
     ) -> Handle {
         Handle { shared, worker, subscriptions, stream_hub: Arc::default() }
+    }
+
+    /// Measures the watch streams of all workers.
+    #[must_use]
+    pub fn watch_metrics(&self) -> WatchMetrics {
+        let mut total = WatchMetrics::default();
+        let hubs = self.shared.stream_hubs.get().into_iter().flatten();
+        hubs.filter_map(Weak::upgrade).for_each(|hub| hub.measure(&mut total));
+        total
     }
 
     /// Makes a request.

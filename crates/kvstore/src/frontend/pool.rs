@@ -78,6 +78,7 @@ impl WorkerPool {
             snapshot_downloads: Permits::new(SNAPSHOT_DOWNLOADS_MAX),
             cluster_id: OnceLock::new(),
             state: PublishedState::default(),
+            stream_hubs: OnceLock::new(),
             passwords: Default::default(),
             issued_tokens: Default::default(),
             log: options.log.clone(),
@@ -109,6 +110,7 @@ impl WorkerPool {
             pool.stream_hubs.push(Arc::clone(parts.handle.stream_hub()));
             pool.threads.push(IoThread::spawn(parts, options.runtime)?);
         }
+        shared.stream_hubs.get_or_init(|| pool.stream_hubs.iter().map(Arc::downgrade).collect());
         Ok(pool)
     }
 

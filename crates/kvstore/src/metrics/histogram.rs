@@ -18,13 +18,26 @@ pub struct Histogram {
 }
 
 impl Histogram {
+    /// Adds one duration.
     #[inline]
-    pub(crate) fn record(&mut self, time_us: u64) {
+    pub fn record(&mut self, time_us: u64) {
         let doublings = u64::BITS - (time_us.saturating_sub(1) / FIRST_BOUND_US).leading_zeros();
         if let Some(count) = self.counts.get_mut(BOUNDS.min(doublings as usize)) {
             *count += 1;
         }
         self.sum_us = self.sum_us.saturating_add(time_us);
+    }
+
+    /// Adds all durations of `other`.
+    pub fn merge(&mut self, other: &Histogram) {
+        self.counts.iter_mut().zip(other.counts).for_each(|(count, more)| *count += more);
+        self.sum_us = self.sum_us.saturating_add(other.sum_us);
+    }
+
+    /// The number of durations.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.counts.iter().sum()
     }
 
     /// The sum of all durations.

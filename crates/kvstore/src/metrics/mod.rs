@@ -10,6 +10,7 @@ use raft::node::NodeId;
 
 pub use self::histogram::Histogram;
 use crate::leader::quota::StorageUsage;
+use crate::store::counts::ChangeCounts;
 
 /// The metrics of one server at one moment. They contain no keys, paths or addresses, because any
 /// client may read them.
@@ -26,6 +27,12 @@ pub struct ServerMetrics {
     pub raft: RaftMetrics,
     /// The size of its store. All zero until it has one.
     pub store: StoreMetrics,
+    /// The changes that its store has applied.
+    pub changes: ChangeCounts,
+    /// The size of the entries that it has written to its log.
+    pub log_bytes_written: u64,
+    /// The time until each server acknowledged a heartbeat, for a sample of the heartbeats.
+    pub round_trips: BTreeMap<NodeId, Histogram>,
     /// The traffic with each server to which it keeps a connection.
     pub peers: BTreeMap<NodeId, PeerTraffic>,
     /// The file system of its data directory, unless it cannot be queried.
@@ -53,6 +60,20 @@ pub struct Counters {
     pub slow_requests: [u64; SlowCause::ALL.len()],
     /// The writes that failed because they were not committed in time, or at all.
     pub failed_writes: u64,
+    /// The reads that failed for lack of a leader, of time or of capacity.
+    pub failed_reads: u64,
+    /// The slow requests that were reads.
+    pub slow_reads: u64,
+    /// The commands that took 100 ms or more to apply.
+    pub slow_applies: u64,
+    /// How often this server was late by a heartbeat interval while it was the leader.
+    pub late_heartbeats: u64,
+    /// The keep-alives that this server has served as the leader.
+    pub lease_renewals: u64,
+    /// When the history was last compacted, in seconds of Unix time, or 0.
+    pub compacted_at: u64,
+    /// The transfers of snapshots, by the other server.
+    pub transfers: BTreeMap<NodeId, SnapshotTransfers>,
     /// How often this server has learned of a new leader.
     pub leader_changes: u64,
     /// The time to write and sync one batch of the log.
@@ -63,6 +84,46 @@ pub struct Counters {
     pub stalls: u64,
     /// The total time of those stalls.
     pub stall_time: Duration,
+}
+
+/// The transfers of snapshots to and from one other server.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct SnapshotTransfers {
+    /// The durations of the completed transfers to it.
+    pub sent: Histogram,
+    /// The durations of the completed transfers from it.
+    pub received: Histogram,
+    /// The transfers from it that have failed.
+    pub receive_failures: u64,
+}
+
+/// The watch streams of etcd's API.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct WatchMetrics {
+    /// The open streams.
+    pub streams: u64,
+    /// Their watches.
+    pub watches: u64,
+    /// The watches that have not read the latest revision.
+    pub slow_watches: u64,
+    /// The events that are queued for clients.
+    pub pending_events: u64,
+    /// The events that were sent since the server started.
+    pub sent_events: u64,
+}
+
+/// A member of the cluster.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct MemberMetrics {
+    /// Its server ID.
+    pub id: NodeId,
+    /// Its ID in etcd's API.
+    pub number: u64,
+    /// Whether this server has a connection to it.
+    pub is_connected: bool,
 }
 
 /// The state of a Raft node.
@@ -85,6 +146,12 @@ pub struct RaftMetrics {
     pub last: u64,
     /// The other members, if it is the leader.
     pub followers: Vec<FollowerMetrics>,
+    /// Its ID in etcd's API.
+    pub number: u64,
+    /// All members.
+    pub members: Vec<MemberMetrics>,
+    /// Whether corrupt data keeps it from applying its log.
+    pub is_corrupt: bool,
 }
 
 /// A member, as its leader sees it.
@@ -107,6 +174,10 @@ pub struct FollowerMetrics {
 pub struct StoreMetrics {
     /// The current revision.
     pub revision: u64,
+    /// The revision of the last compaction, if there was one.
+    pub compacted: Option<u64>,
+    /// The revision of the users and roles.
+    pub auth_revision: u64,
     /// The number of keys.
     pub keys: u64,
     /// The number of leases.
@@ -125,6 +196,10 @@ pub struct PeerTraffic {
     pub received_bytes: u64,
     /// The Raft messages that were dropped because its connection was closed or congested.
     pub dropped_messages: u64,
+    /// The messages from it that could not be decoded.
+    pub invalid_messages: u64,
+    /// How often the connection to it was closed.
+    pub disconnects: u64,
 }
 
 /// The size of a file system.

@@ -18,6 +18,7 @@ use super::state::{Phase, Server, SharedServer};
 use crate::frontend::{ReplyTo, Submission, WorkerPool};
 use crate::leader::maintenance::LeaderState;
 use crate::service::{Service, member_number};
+use crate::store::Store;
 
 /// The longest that a server that stops waits for another one to lead.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -186,6 +187,9 @@ impl EventLoop {
         if self.service.after_turn(server, *now, &events, completions) {
             if let Some((term, leader)) = server.node().map(|node| (node.term(), node.leader())) {
                 server.meter.on_leadership(*now, term, leader);
+                let is_leader = leader == Some(server.me.id);
+                let heartbeat = Duration::from_millis(server.settings.timing.heartbeat_ms.into());
+                server.meter.heartbeat = is_leader.then_some(heartbeat);
             }
             server.leaderless_since = server.started + self.service.leaderless_since();
             self.publish_identity(server);
@@ -201,7 +205,7 @@ impl EventLoop {
         }
         resumed.iter().for_each(|event| server.emit(event));
         for event in snapshot_events {
-            server.meter.on_snapshot(&event);
+            server.meter.on_snapshot(*now, &event);
             server.emit(&Event::Snapshot { event });
         }
         if is_short {
@@ -209,6 +213,7 @@ impl EventLoop {
         }
         server.warn_of_disk_space();
         server.warn_of_quota();
+        server.meter.on_applied(server.store().and_then(Store::oldest_revision));
         if level != server.level() {
             server.emit(&Event::LevelRaised { level: server.level() });
         }

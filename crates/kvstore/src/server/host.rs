@@ -62,6 +62,10 @@ impl Host for Server {
         self.running()?.unconfirmed_through()
     }
 
+    fn on_lease_renewed(&mut self) {
+        self.meter.on_lease_renewed();
+    }
+
     fn no_space_message(&self) -> String {
         self.no_space()
     }

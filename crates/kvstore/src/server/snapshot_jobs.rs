@@ -48,8 +48,12 @@ pub(super) fn run_all(server: &SharedServer) {
         let Some(job) = server.borrow_mut().take_job() else { return };
         let server = Rc::clone(server);
         tokio::task::spawn_local(async move {
+            let is_command = job.is_urgent();
             // One that panicked has told so; the server ends with it.
             if let Some((done, took)) = run_elsewhere(job).await {
+                if is_command {
+                    server.borrow_mut().meter.on_background_command(took);
+                }
                 server.borrow_mut().finish_job(done, took);
             }
         });

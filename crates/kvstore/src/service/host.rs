@@ -51,6 +51,9 @@ pub trait Host {
     /// The leases and their timers, if this server leads and has applied an entry of its term.
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)>;
 
+    /// Counts a successful keep-alive, for metrics.
+    fn on_lease_renewed(&mut self) {}
+
     /// The storage quota that this server enforces while it leads.
     fn quota(&self) -> Option<Quota>;
 

@@ -56,6 +56,9 @@ pub(super) fn serve(host: &mut impl Host, subject: &LeaseSubject, now: Duration)
         },
         LeaseSubject::List(after) => Ok(page_of(timers, leases, leases.granted_after(after))),
     };
+    if page.is_ok() && matches!(subject, LeaseSubject::KeepAlive(_)) {
+        host.on_lease_renewed();
+    }
     Served::Done(Ok(ResponseBody::Lease(Box::new(page))))
 }
 

@@ -2,6 +2,7 @@
 //! so that a long scan reads one revision while writes go on.
 
 use super::command::{Condition, Operation};
+use super::counts::ChangeCounts;
 use super::digest::Digest;
 use super::history::{History, HistoryStart};
 use super::lease::{LeaseId, Leases};
@@ -26,6 +27,7 @@ pub(super) struct Keyspace {
     /// `None` until the feature level is raised.
     history: Option<Arc<History>>,
     leases: Arc<Leases>,
+    pub(super) counts: ChangeCounts,
 }
 
 impl Keyspace {
@@ -202,6 +204,8 @@ impl Keyspace {
         lease: Option<LeaseId>,
         path: &TreePath,
     ) -> KeyState {
+        self.counts.puts += 1;
+        self.counts.put_bytes += (key.len() + value.len()) as u64;
         let revision = self.next_revision();
         let history = self.history.as_mut().map(Arc::make_mut);
         let change = history.as_ref().map_or(0, |history| history.next_change());
@@ -235,6 +239,7 @@ impl Keyspace {
     /// Removes `key`, as one change of the next revision, and says whether it was there.
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
         let Some(removed) = self.records.remove(key) else { return false };
+        self.counts.deletes += 1;
         self.live_bytes -= removed.live_bytes();
         if removed.lease().is_some() {
             self.leases_mut().move_key(key, removed.lease(), None);

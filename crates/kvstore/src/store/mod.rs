@@ -15,6 +15,8 @@ mod action;
 pub mod auth;
 pub(crate) mod codec;
 pub mod command;
+#[doc(hidden)]
+pub mod counts;
 mod extension;
 mod fence;
 mod lease;

@@ -386,7 +386,12 @@ fn execute_action(
         Action::Txn(txn) => keyspace.transact(seed, txn, live_bytes_max),
         Action::Grant(id, ttl) => keyspace.grant(seed, *id, *ttl),
         Action::Revoke(id) => keyspace.revoke(*id),
-        Action::Expire(grant) => keyspace.expire(*grant),
+        Action::Expire(grant) => {
+            let applied = keyspace.expire(*grant);
+            keyspace.counts.leases_mut().expired +=
+                u64::from(matches!(applied, Applied::Revoked { .. }));
+            applied
+        }
         Action::Compact(revision) => compact(keyspace, HistoryStart::at(*revision)),
         Action::CompactThrough(revision) => compact(keyspace, HistoryStart::after(*revision)),
         Action::MarkMinute(minute) => {

@@ -182,6 +182,8 @@ pub struct LogStore {
     pub(super) flusher: Option<Flusher>,
     /// The time of the writes that have ended since the replica's owner last took it.
     pub(crate) write_time: Option<Duration>,
+    /// The size of all entries that were passed to the log since it was opened.
+    pub(crate) written_bytes: u64,
     /// What the flusher is writing.
     flushing: Vec<Ticket>,
     /// What was submitted while it was writing, and what its entries count for.
@@ -294,6 +296,7 @@ impl LogStore {
             staged: Vec::new(),
             flusher: Flusher::start(&options.log_io),
             write_time: None,
+            written_bytes: 0,
             flushing: Vec::new(),
             queue: VecDeque::new(),
             queued_bytes: 0,
@@ -449,6 +452,8 @@ impl LogStore {
                 entries.next_if(fits)
             })
             .collect();
+            let sizes = portion.iter().map(|it| it.payload().len() as u64 + Entry::OVERHEAD_BYTES);
+            self.written_bytes += sizes.sum::<u64>();
             let _ = self.wal.stage(wal::Append {
                 metadata: metadata.take(),
                 reset: reset.take(),

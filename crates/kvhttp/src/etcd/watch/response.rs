@@ -33,6 +33,8 @@ pub(super) struct Writer {
     page_bytes_written: usize,
     /// Whether a response ends where the output ends.
     is_complete: bool,
+    /// The number of responses that start in the output.
+    messages: usize,
 }
 
 /// The part of a page that belongs to one response.
@@ -49,7 +51,7 @@ struct Piece {
 
 impl Writer {
     pub(super) fn new(call: Call) -> Writer {
-        Writer { call, output: Vec::new(), page_bytes_written: 0, is_complete: true }
+        Writer { call, output: Vec::new(), page_bytes_written: 0, is_complete: true, messages: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -61,7 +63,11 @@ impl Writer {
     }
 
     pub(super) fn take(&mut self) -> Encoded {
-        Encoded::Framed { bytes: std::mem::take(&mut self.output), is_complete: self.is_complete }
+        Encoded::Framed {
+            bytes: std::mem::take(&mut self.output),
+            is_complete: self.is_complete,
+            messages: std::mem::take(&mut self.messages),
+        }
     }
 
     /// Writes a notice, or as much as fits. If it returns false, call it again with the same
@@ -128,6 +134,7 @@ impl Writer {
 
     /// Writes the start of a frame and the fields of `response`, after which events can follow.
     fn start_message(&mut self, response: &WatchResponse, events_bytes: u64) -> Result<(), Status> {
+        self.messages += 1;
         match self.call.encoding() {
             Encoding::Protobuf => {
                 let length = u32::try_from(response.encoded_len() as u64 + events_bytes);

@@ -24,6 +24,7 @@ pub(super) fn read(root: &Table<'_>, mut config: HttpConfig) -> Result<HttpConfi
     let duration = |key| http.quantity(key, interval, units::DURATION_REMEDY);
     config.keepalive_interval = duration("keepalive_interval")?;
     config.keepalive_timeout = duration("keepalive_timeout")?.unwrap_or(config.keepalive_timeout);
+    config.grpc_histograms = http.flag("grpc_histograms")?.unwrap_or(config.grpc_histograms);
     config.allowed_hosts = allowed_hosts(&http)?;
     Ok(config)
 }

@@ -42,7 +42,7 @@ impl Record {
     }
 
     /// The time as in RFC 3339, in UTC and with milliseconds.
-    fn timestamp(&self) -> String {
+    pub(super) fn timestamp(&self) -> String {
         let ms = milliseconds(self.unix_time());
         let seconds = utc_time((ms / 1000).cast_signed());
         format!("{}.{:03}Z", seconds.trim_end_matches('Z'), ms % 1000)
@@ -54,7 +54,7 @@ fn is_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-fn escape_controls(text: &str) -> String {
+pub(super) fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match is_control(character) {
@@ -77,7 +77,7 @@ fn json_value(field: &Field) -> String {
     }
 }
 
-fn json_string(text: &str) -> String {
+pub(super) fn json_string(text: &str) -> String {
     let mut json = String::from('"');
     for character in text.chars() {
         match character {

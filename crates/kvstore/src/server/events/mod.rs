@@ -9,6 +9,7 @@ pub(super) mod bootstrap;
 mod description;
 mod disk;
 mod election;
+pub(super) mod etcd;
 mod field;
 mod format;
 mod logger;

@@ -2,8 +2,10 @@
 
 mod delays;
 mod report;
+pub(super) mod round_trips;
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
 
 use raft::node::{NodeId, Term};
 use raft::replica::SnapshotEvent;
@@ -12,6 +14,7 @@ use self::delays::Delays;
 use crate::frontend::{Permits, ReplyTo};
 use crate::metrics::{Counters, RequestType, SlowCause};
 use crate::service::{Effect, ErrorKind, Response, ServiceError};
+use crate::store::Revision;
 
 /// A request that takes longer is counted and logged as slow.
 const SLOW_REQUEST_US: u32 = 500_000;
@@ -21,6 +24,9 @@ const DELAY_US_MIN: u64 = 10_000;
 
 /// The event loop has stalled if it is this late, or takes this long for one step.
 const STALL_MIN: Duration = Duration::from_millis(100);
+
+/// A command that takes this long to apply is slow, as in etcd.
+const SLOW_APPLY: Duration = Duration::from_millis(100);
 
 /// All times are on the clock of the service.
 #[derive(Debug, Default)]
@@ -33,6 +39,14 @@ pub(super) struct Meter {
     leader: Option<(Term, NodeId)>,
     /// The slowest request that has not been logged.
     slow: Option<SlowRequest>,
+    /// When the latest transfer of a snapshot to each server began.
+    sending_since: BTreeMap<NodeId, Duration>,
+    /// The sender of the latest snapshot, and when its transfer began.
+    receiving: Option<(NodeId, Duration)>,
+    /// The oldest revision of the history after the previous turn.
+    oldest_revision: Option<Revision>,
+    /// The heartbeat interval, while this server is the leader.
+    pub(super) heartbeat: Option<Duration>,
     /// Counts the open client connections, once the server listens.
     pub(super) clients: Option<Permits>,
 }
@@ -59,6 +73,7 @@ impl Meter {
     #[cold]
     fn on_late(&mut self, now: Duration, late: Duration) {
         self.delays.event_loop.add(now, late);
+        self.counters.late_heartbeats += u64::from(self.heartbeat.is_some_and(|it| late >= it));
         if late >= STALL_MIN {
             self.counters.stalls += 1;
             self.counters.stall_time += late;
@@ -81,9 +96,45 @@ impl Meter {
         }
     }
 
-    pub(super) fn on_snapshot(&mut self, event: &SnapshotEvent) {
-        if let SnapshotEvent::Written { took, .. } = event {
-            self.counters.snapshots.record(microseconds(*took));
+    pub(super) fn on_snapshot(&mut self, now: Duration, event: &SnapshotEvent) {
+        let Counters { snapshots, transfers, .. } = &mut self.counters;
+        match (event, self.receiving) {
+            (SnapshotEvent::Written { took, .. }, _) => snapshots.record(microseconds(*took)),
+            (SnapshotEvent::Sending { to, .. }, _) => {
+                self.sending_since.insert(*to, now);
+            }
+            (SnapshotEvent::Sent { to, .. }, _) => {
+                let Some(since) = self.sending_since.remove(to) else { return };
+                let took = now.saturating_sub(since);
+                transfers.entry(*to).or_default().sent.record(microseconds(took));
+            }
+            (SnapshotEvent::Receiving { from, .. }, _) => self.receiving = Some((*from, now)),
+            (SnapshotEvent::Received { .. }, Some((from, since))) => {
+                let took = now.saturating_sub(since);
+                transfers.entry(from).or_default().received.record(microseconds(took));
+            }
+            (SnapshotEvent::NotReceived { .. }, Some((from, _))) => {
+                transfers.entry(from).or_default().receive_failures += 1;
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_lease_renewed(&mut self) {
+        self.counters.lease_renewals += 1;
+    }
+
+    /// A command was applied on a helper thread. All others are too small to be slow.
+    pub(super) fn on_background_command(&mut self, took: Duration) {
+        self.counters.slow_applies += u64::from(took >= SLOW_APPLY);
+    }
+
+    /// Call this after commands were applied.
+    #[inline]
+    pub(super) fn on_applied(&mut self, oldest_revision: Option<Revision>) {
+        let before = std::mem::replace(&mut self.oldest_revision, oldest_revision);
+        if before.is_some() && before < oldest_revision {
+            self.counters.compacted_at = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         }
     }
 
@@ -111,8 +162,9 @@ impl Meter {
         if let Some(histogram) = self.counters.requests.get_mut(request_type as usize) {
             histogram.record(took_us.into());
         }
-        if let (RequestType::Write, Err(error)) = (request_type, outcome) {
-            self.counters.failed_writes += u64::from(was_not_committed(error));
+        if outcome.as_ref().is_err_and(is_cluster_failure) {
+            self.counters.failed_writes += u64::from(request_type == RequestType::Write);
+            self.counters.failed_reads += u64::from(request_type == RequestType::Read);
         }
         // A membership change waits for the new member to catch up.
         if took_us >= SLOW_REQUEST_US && request_type != RequestType::Admin {
@@ -122,6 +174,7 @@ impl Meter {
 
     #[cold]
     fn on_slow_request(&mut self, now: Duration, request_type: RequestType, took: Duration) {
+        self.counters.slow_reads += u64::from(request_type == RequestType::Read);
         let cause = self.delays.cause(now, took);
         if let Some(count) = self.counters.slow_requests.get_mut(cause as usize) {
             *count += 1;
@@ -142,9 +195,9 @@ fn microseconds(time: Duration) -> u64 {
     time.as_micros() as u64
 }
 
-/// Whether the cluster has failed to commit a write. A redirect, an invalid request and a denied
+/// Whether the cluster has failed to serve a request. A redirect, an invalid request and a denied
 /// one are no failures of the cluster.
-fn was_not_committed(error: &ServiceError) -> bool {
+fn is_cluster_failure(error: &ServiceError) -> bool {
     error.effect == Effect::Unknown
         || matches!(error.kind, ErrorKind::NoLeader | ErrorKind::Timeout | ErrorKind::Overloaded)
 }

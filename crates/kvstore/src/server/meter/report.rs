@@ -2,22 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use raft::node::{Node, RoleName};
+use raft::node::{Node, RoleName, StateMachineStatus};
 use raft::storage::WriteMode;
 
 use super::SlowRequest;
 use crate::frontend::Permits;
 use crate::leader::quota::StorageUsage;
 use crate::metrics::{
-    DiskMetrics, FollowerMetrics, RaftMetrics, ServerMetrics, SlowCause, StoreMetrics,
+    DiskMetrics, FollowerMetrics, MemberMetrics, RaftMetrics, ServerMetrics, SlowCause,
+    StoreMetrics,
 };
 use crate::server::events::{Level, Record};
 use crate::server::state::Server;
+use crate::service::member_number;
 
 impl Server {
     pub(in crate::server) fn metrics(&self) -> ServerMetrics {
         let store = self.store().map(|store| StoreMetrics {
             revision: store.revision().0,
+            compacted: store.view().last_compaction().map(|it| it.0),
+            auth_revision: store.auth().revision(),
             keys: store.size().keys,
             leases: store.leases().count(),
             usage: StorageUsage::of(store, self.maintenance.quota()),
@@ -33,6 +37,9 @@ impl Server {
             counters: self.meter.counters.clone(),
             raft: self.node().map(|node| self.raft_metrics(node)).unwrap_or_default(),
             store: store.unwrap_or_default(),
+            changes: self.store().map(|it| it.change_counts().clone()).unwrap_or_default(),
+            log_bytes_written: self.replica().map_or(0, |it| it.log_bytes_written()),
+            round_trips: self.peers.round_trips(),
             peers: self.peers.traffic(),
             disk,
             syncs_on_thread: self.replica().is_some_and(|it| it.write_mode() != WriteMode::Inline),
@@ -56,7 +63,16 @@ impl Server {
             let silence = silence.min(since_election);
             ((id, is_learner), FollowerMetrics { id, is_learner, lag_entries, silence })
         });
+        let members = configuration.members().map(|member| MemberMetrics {
+            id: member.id,
+            number: member_number(configuration, member),
+            is_connected: self.peers.is_connected_to(member),
+        });
         RaftMetrics {
+            number: member_number(configuration, self.me),
+            members: members.collect(),
+            is_corrupt: status.state_machine == StateMachineStatus::Missing
+                || node.first_damaged().is_some_and(|index| index > status.applied),
             has_leader: status.leader.is_some(),
             is_leader: status.role == RoleName::Leader,
             is_learner: configuration.learner(self.me).is_some(),

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use raft::bootstrap::{BootstrapStatus, ServerAddr};
-use raft::node::{Boot, Envelope, Member, NodeId, Term};
+use raft::node::{Boot, Envelope, Member, Message, NodeId, Term};
 use raft::replica::{Carried, SnapshotEnvelope};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -18,7 +18,8 @@ use tokio::time::Instant;
 use super::open_connection::OpenConnection;
 use super::other_program::OtherProgram;
 use super::snapshot_channel::SnapshotChannel;
-use crate::metrics::PeerTraffic;
+use crate::metrics::{Histogram, PeerTraffic};
+use crate::server::meter::round_trips::RoundTrips;
 use crate::service::{ForwardMessage, SendError};
 use crate::wire::server_report::{self, ReportMessage};
 use crate::wire::{forward, peer};
@@ -80,6 +81,9 @@ pub(super) struct PeerConnection {
     /// What that server has sent, over any connection.
     received_bytes: Cell<u64>,
     dropped_messages: Cell<u64>,
+    invalid_messages: Cell<u64>,
+    disconnects: Cell<u64>,
+    round_trips: RefCell<RoundTrips>,
 }
 
 impl PeerConnection {
@@ -100,6 +104,11 @@ impl PeerConnection {
     pub(super) fn tls_warning(&self) -> Option<String> {
         let reason = self.tls_failure.borrow();
         Some(format!("cannot connect to {}: {}", self.to.id, reason.as_ref()?))
+    }
+
+    pub(super) fn count_disconnect(&self) {
+        self.disconnects.update(|count| count + 1);
+        self.round_trips.borrow_mut().on_disconnect();
     }
 
     pub(super) fn is_ended(&self) -> bool {
@@ -161,6 +170,9 @@ impl PeerConnections {
             sent_bytes: Cell::new(0),
             received_bytes: Cell::new(0),
             dropped_messages: Cell::new(0),
+            invalid_messages: Cell::new(0),
+            disconnects: Cell::new(0),
+            round_trips: RefCell::default(),
         });
         self.connections.insert(to, Rc::clone(&connection));
         connection
@@ -186,6 +198,9 @@ impl PeerConnections {
         // below it.
         let bytes = open.queue(|out| peer::encode_raft(out, to, envelope.term, &envelope.message));
         connection.sent_bytes.update(|sent| sent + bytes);
+        if let Message::Append { heartbeat_seq, .. } = envelope.message {
+            connection.round_trips.borrow_mut().on_append(envelope.term, heartbeat_seq);
+        }
     }
 
     #[cold]
@@ -203,6 +218,29 @@ impl PeerConnections {
         }
     }
 
+    pub(super) fn count_invalid(&self, from: Member) {
+        if let Some(connection) = self.to_member(from) {
+            connection.invalid_messages.update(|count| count + 1);
+        }
+    }
+
+    pub(super) fn on_heartbeat_ack(&self, from: Member, term: Term, heartbeat_seq: u64) {
+        if let Some(connection) = self.to_member(from) {
+            connection.round_trips.borrow_mut().on_ack(term, heartbeat_seq);
+        }
+    }
+
+    pub(super) fn round_trips(&self) -> BTreeMap<NodeId, Histogram> {
+        let mut peers = BTreeMap::<NodeId, Histogram>::new();
+        for connection in self.iter() {
+            peers
+                .entry(connection.to.id)
+                .or_default()
+                .merge(&connection.round_trips.borrow().times);
+        }
+        peers
+    }
+
     pub(super) fn traffic(&self) -> BTreeMap<NodeId, PeerTraffic> {
         let mut peers = BTreeMap::<NodeId, PeerTraffic>::new();
         for connection in self.iter() {
@@ -210,6 +248,8 @@ impl PeerConnections {
             peer.sent_bytes += connection.sent_bytes.get() + connection.snapshots.sent_bytes.get();
             peer.received_bytes += connection.received_bytes.get();
             peer.dropped_messages += connection.dropped_messages.get();
+            peer.invalid_messages += connection.invalid_messages.get();
+            peer.disconnects += connection.disconnects.get();
         }
         peers
     }

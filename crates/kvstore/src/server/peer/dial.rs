@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::PeerCredential;
 use super::other_program::OtherProgram;
 use crate::peer_identity::PeerSession;
+use crate::server::events::etcd;
 use crate::server::platform;
 use crate::server::state::SharedServer;
 use crate::tls::{Remote, explain, host_of};
@@ -169,7 +170,12 @@ async fn shake_hands(
         {
             Err(ConnectError::RolledBack(text))
         }
-        Answer::Refused(refused) => Err(ConnectError::Refused(refused.text)),
+        Answer::Refused(refused) => {
+            if let (RefusedReason::Cluster, Some(id)) = (&refused.reason, id) {
+                server.borrow().log(etcd::cluster_mismatch(id));
+            }
+            Err(ConnectError::Refused(refused.text))
+        }
         Answer::Welcome(welcome) => {
             let session = server.borrow().local().check_welcome(id, address, &welcome);
             let session = session.map_err(ConnectError::Refused)?;

@@ -17,6 +17,7 @@ use super::verify::verify_by_dial_back;
 use super::{PeerCredential, UNKNOWN_CONTACTS_MAX};
 use crate::peer_identity::{Decision, HandshakeError, PeerSession};
 use crate::server::error::ServeError;
+use crate::server::events::etcd;
 use crate::server::state::{Phase, Server, SharedServer};
 use crate::server::warnings::PeerWarning;
 use crate::store::FeatureLevel;
@@ -145,6 +146,7 @@ async fn read_each(
 fn unreadable(server: &SharedServer, from: &PeerSession, error: DecodeError) -> io::Error {
     let text = format!("cannot decode a message from {}: {error}", from.member);
     server.borrow().warn("peer-message", text);
+    server.borrow().peers.connections.count_invalid(from.member);
     io::Error::other(error)
 }
 
@@ -325,6 +327,9 @@ impl Server {
         match message {
             PeerMessage::BootstrapStatus(status) => self.on_bootstrap_status(connection, status)?,
             PeerMessage::Raft { term, message, .. } => {
+                if let Message::HeartbeatAck { heartbeat_seq } = message {
+                    self.peers.connections.on_heartbeat_ack(from, term, heartbeat_seq);
+                }
                 // A server that is added to a cluster learns it by the first part of its log.
                 let is_member = !matches!(self.phase, Phase::Bootstrapping(_));
                 if is_member || self.join_by_append(&connection.session, &message)? {
@@ -372,6 +377,9 @@ impl Server {
     }
 
     fn learn_address(&mut self, from: &Rc<OpenConnection>, cluster: &ClusterInfo) {
+        if self.is_verified(&from.session) && !self.is_removed_from(&cluster.members) {
+            self.log(etcd::peer_connected(from.session.member.id));
+        }
         self.record_reported_members(from, cluster);
         self.peers.known.learn_address(from.session.member, &cluster.members);
         if self.peers.known.take_new_addresses() {

@@ -57,7 +57,7 @@ use self::join_requests::{JoinRequest, JoinRequests};
 use self::relocation::Relocation;
 use self::report_cache::ReportCache;
 use self::trusted_addresses::TrustedAddresses;
-use crate::metrics::PeerTraffic;
+use crate::metrics::{Histogram, PeerTraffic};
 use crate::peer_identity::{KnownPeers, SILENCE_MAX};
 use crate::service::{ForwardMessage, SendError};
 use crate::transport::buffered_socket::BufferedSocket;
@@ -154,6 +154,11 @@ impl Peers {
     /// The traffic with each server that this one dials.
     pub(super) fn traffic(&self) -> BTreeMap<NodeId, PeerTraffic> {
         self.connections.traffic()
+    }
+
+    /// The round-trip times to each server that this one dials.
+    pub(super) fn round_trips(&self) -> BTreeMap<NodeId, Histogram> {
+        self.connections.round_trips()
     }
 
     /// Whether this server has a connection to exactly this member.

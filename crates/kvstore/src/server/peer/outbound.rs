@@ -226,6 +226,7 @@ async fn serve(
     };
     connection.open.replace(None);
     open.socket.close();
+    connection.count_disconnect();
     end
 }
 

@@ -31,6 +31,7 @@ impl Keyspace {
         ttl: Ttl,
         origin: LeaseOrigin,
     ) -> Option<LeaseId> {
+        self.counts.on_grant(ttl);
         let (leases, index) = (self.leases_mut(), seed.index);
         let mut ids = wanted.into_iter().chain(seed.candidates());
         ids.find(|&id| leases.insert(LeaseRecord { grant: Grant { index, id }, ttl, origin }))
@@ -42,6 +43,7 @@ impl Keyspace {
             return Applied::Rejected(Rejection::NoSuchLease(id));
         }
         let keys = self.remove_lease(id);
+        self.counts.leases_mut().revoked += 1;
         if keys > 0 {
             self.end_revision();
         }

@@ -58,6 +58,7 @@ impl Keyspace {
             let full = Refusal::Full { live_bytes, live_bytes_max };
             return Applied::Reply(self.reply(Outcome::Refused(full)));
         }
+        self.counts.transactions += u64::from(steps.len() > 1);
         Applied::Txn(TxnOutcome { revision: self.revision(), branch, wrote })
     }
 

@@ -47,6 +47,7 @@ impl Keyspace {
             Ok(new_leases) => new_leases,
             Err(rejection) => return Applied::Rejected(rejection),
         };
+        self.counts.transactions += u64::from(operations.len() > 1);
         let wrote = self.write_all(operations, &new_leases);
         if let Some(before) = undo
             && self.live_bytes() > live_bytes_max.max(live_bytes)

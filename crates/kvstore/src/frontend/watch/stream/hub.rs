@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 
 use super::registry::Registry;
+use crate::metrics::WatchMetrics;
 use crate::store::View;
 
 #[derive(Debug, Default)]
@@ -18,6 +19,11 @@ impl StreamHub {
     /// revisions that the compaction removes.
     pub(in crate::frontend) fn before_compaction(&self, view: &Arc<View>) {
         self.update(|registry| registry.keep_earlier_view(view));
+    }
+
+    /// Adds the streams of this worker to `total`.
+    pub(in crate::frontend) fn measure(&self, total: &mut WatchMetrics) {
+        self.update(|registry| registry.measure(total));
     }
 
     /// Changes the registry, and wakes the hub if that gives it work.

@@ -104,6 +104,10 @@ pub struct Part {
 }
 
 impl Notice {
+    pub(super) fn event_count(&self) -> u64 {
+        if let Notice::Events(events) = self { events.page.event_count } else { 0 }
+    }
+
     /// The memory that the notice holds.
     pub(super) fn bytes(&self) -> u64 {
         let page = if let Notice::Events(events) = self { events.page.bytes().len() } else { 0 };

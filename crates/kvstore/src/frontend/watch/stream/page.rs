@@ -29,6 +29,7 @@ pub struct EventFormat {
 pub struct Page {
     bytes: Vec<u8>,
     revisions: Vec<(Revision, Range<usize>)>,
+    pub(super) event_count: u64,
     /// Where the next page begins. It is inside a revision only if this page began in that one.
     pub(super) next: HistoryPosition,
     memory: PageMemory,
@@ -82,22 +83,28 @@ impl Page {
         memory: PageMemory,
     ) -> Result<Page, Rejection> {
         let (mut bytes, mut revisions) = (Vec::new(), Vec::<(Revision, Range<usize>)>::new());
+        let (mut event_count, mut count_before_last_revision) = (0, 0);
         let mut next = view.visit_events(&key.filter, (key.from, key.through), |event| {
             let (revision, start) = (event.entry.state.mod_revision, bytes.len());
             (format.append)(event, &mut bytes);
             match revisions.last_mut().filter(|(last, _)| *last == revision) {
                 Some((_, range)) => range.end = bytes.len(),
-                None => revisions.push((revision, start..bytes.len())),
+                None => {
+                    revisions.push((revision, start..bytes.len()));
+                    count_before_last_revision = event_count;
+                }
             }
+            event_count += 1;
         })?;
         // An incomplete revision is left to the next page, in which it may fit.
         if next.revision > key.from.revision {
             next.offset = 0;
             if let Some((_, range)) = revisions.pop_if(|(last, _)| *last == next.revision) {
                 bytes.truncate(range.start);
+                event_count = count_before_last_revision;
             }
         }
-        let page = Page { bytes, revisions, next, memory };
+        let page = Page { bytes, revisions, event_count, next, memory };
         page.memory.0.fetch_add(page.allocated_bytes(), Ordering::Relaxed);
         Ok(page)
     }

@@ -10,6 +10,7 @@ use super::message::Command;
 use super::page::{EventFormat, PageMemory, PageReader};
 use super::state::{Stream, Turn};
 use super::watch_index::WatchIndex;
+use crate::metrics::WatchMetrics;
 use crate::service::{Caller, ErrorKind, ServiceError};
 use crate::store::auth::Auth;
 use crate::store::{Revision, View};
@@ -37,6 +38,7 @@ pub(super) struct Registry {
     /// The store before recent compactions, oldest first, and since when each view is kept.
     earlier_views: VecDeque<(Instant, Arc<View>)>,
     page_memory: PageMemory,
+    sent_events: u64,
     /// The users and roles of the latest round in which auth was enabled.
     auth: Option<Arc<Auth>>,
 }
@@ -66,8 +68,14 @@ impl Registry {
     }
 
     pub(super) fn pop(&mut self, key: usize) {
-        self.stream(key).into_iter().for_each(Stream::pop);
+        self.sent_events += self.stream(key).map_or(0, Stream::pop);
         self.schedule(key);
+    }
+
+    pub(super) fn measure(&self, total: &mut WatchMetrics) {
+        total.sent_events += self.sent_events;
+        let open = self.streams.iter().filter(|(_, stream)| stream.error.is_none());
+        open.for_each(|(_, stream)| stream.measure(total));
     }
 
     pub(super) fn close(&mut self, key: usize) {

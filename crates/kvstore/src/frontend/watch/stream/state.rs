@@ -10,6 +10,7 @@ use super::message::{Command, Notice, Refused, WatchId, WatchOptions};
 use super::page::{EventFormat, PageReader};
 use super::watch::{Phase, Watch, watch_bytes};
 use super::watch_index::WatchIndex;
+use crate::metrics::WatchMetrics;
 use crate::service::{Caller, ErrorKind, ServiceError};
 use crate::store::{Revision, View};
 
@@ -126,8 +127,18 @@ impl Stream {
         Poll::Pending
     }
 
-    pub(super) fn pop(&mut self) {
-        self.outbox_bytes -= self.outbox.pop_front().map_or(0, |notice| notice.bytes());
+    /// Removes the oldest notice, and returns the number of its events.
+    pub(super) fn pop(&mut self) -> u64 {
+        let Some(notice) = self.outbox.pop_front() else { return 0 };
+        self.outbox_bytes -= notice.bytes();
+        notice.event_count()
+    }
+
+    pub(super) fn measure(&self, total: &mut WatchMetrics) {
+        total.streams += 1;
+        total.watches += self.watches.len() as u64;
+        total.slow_watches += self.runnable.len().min(self.watches.len()) as u64;
+        total.pending_events += self.outbox.iter().map(Notice::event_count).sum::<u64>();
     }
 
     /// A key of the watch has changed in `revision` or later.
