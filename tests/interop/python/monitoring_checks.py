@@ -104,15 +104,22 @@ def check_runbook_links() -> None:
         require(anchor in anchors, f"{page} has no heading for #{anchor}")
 
 
+def check_format(metrics: str) -> None:
+    """Some of etcd's names break the convention that exactly the counters end in `_total`."""
+    command = ["promtool", "check", "metrics"]
+    check = subprocess.run(command, input=metrics, capture_output=True, text=True, check=False)
+    problems = re.sub(r'(?m)^etcd_\w+ .* have "_total" suffix\n', "", check.stderr)
+    require(check.returncode in (0, 3) and not problems, f"promtool reports: {problems}")
+    series = [line.rsplit(" ", 1)[0] for line in metrics.splitlines() if not line.startswith("#")]
+    require(len(series) == len(set(series)), "a series occurs twice")
+
+
 def check_healthy_cluster(servers: list[Server]) -> None:
     wait_for("the targets", lambda: values("up"), [1, 1, 1])
     kvctl("bench", "mixed", "--keys", "100", "--clients", "4", "--duration", "1s")
     for server in servers:
         server.put("starts-a-snapshot", bytes(128 * 1024))
-        check = subprocess.run(
-            ["promtool", "check", "metrics"], input=server.metrics(), check=False
-        )
-        require(check.returncode == 0, f"promtool rejects the metrics of {server.name}")
+        check_format(server.metrics().decode())
 
     def queries_without_data() -> list[str]:
         return [it for expressions in PANELS.values() for it in expressions if not values(it)]

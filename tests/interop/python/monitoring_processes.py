@@ -16,7 +16,7 @@ from urllib.request import Request, urlopen
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 EXAMPLES = REPOSITORY / "examples/monitoring"
-KVCTL = os.environ["KVCTL_BIN"]
+KVCTL = os.environ.get("KVCTL_BIN", "kvctl")
 MIB = 1 << 20
 DISK_BYTES = 64 * MIB
 QUOTA_BYTES = 4 * MIB
@@ -102,6 +102,10 @@ def prepare_prometheus() -> Process:
     Path("prometheus.yml").write_text(re.sub(r"_interval: \w+", "_interval: 1s", config))
     rules = (EXAMPLES / "alerts.yml").read_text()
     Path("alerts.yml").write_text(re.sub(r"for: (\d+)m", r"for: \1s", rules))
+    return prometheus_process()
+
+
+def prometheus_process() -> Process:
     options = [
         "--config.file=prometheus.yml",
         "--storage.tsdb.path=tsdb",
