@@ -80,8 +80,8 @@ impl Hints {
             }
         }
         if record.name == "waiting" {
-            record.message += "; unlike etcd, kvctl needs every member of --initial-cluster to \
-                               start once, not only a majority";
+            record.message += "; a majority of --initial-cluster is enough once nothing has \
+                               responded at the other peer URLs for 10 s";
         }
     }
 }

@@ -73,9 +73,12 @@ impl Translation {
         }
         document.table("[node]");
         document.set("data", path);
-        if cluster.start == Start::Restart {
-            document.set("cluster_exists", true);
+        match cluster.start {
+            Start::Bootstrap => document.set("bootstrap_majority_after", "10s"),
+            Start::Restart => document.set("cluster_exists", true),
+            Start::Join => {}
         }
+        document.set("exit_when_removed", true);
         Tuning { settings: &settings, document: &mut document, warnings }.write()?;
         let https = HttpsFlags {
             clients: clients.flag_with_tls(),

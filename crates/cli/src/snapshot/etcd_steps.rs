@@ -28,6 +28,10 @@ pub(super) fn commands(
             ("initial-cluster", quoted(list.join(","))),
             ("initial-cluster-token", quoted(token)),
         ];
+        // Without this, the empty members could bootstrap a cluster of their own.
+        if *name != first.name {
+            flags.push(("initial-cluster-state", "existing".to_owned()));
+        }
         if let Some(client) = local_client_url(url, &all).map(quoted) {
             flags.extend([
                 ("listen-client-urls", client.clone()),

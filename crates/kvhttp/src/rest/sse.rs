@@ -36,7 +36,7 @@ pub(super) fn respond(
         };
         let events = tokio::select! {
             biased;
-            _ = context.call.handle().wait_until(|it| it.is_stopping) => Err(Error::stopping()),
+            _ = context.call.handle().wait_until(|it| it.is_leaving()) => Err(Error::stopping()),
             events = next => events,
         };
         Some(match events {

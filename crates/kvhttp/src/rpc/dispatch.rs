@@ -194,7 +194,7 @@ async fn admit(handle: &Handle, route: &Route, metadata: Metadata) -> Result<(),
 async fn interrupted(handle: Handle, metadata: Metadata, deadline: Option<Instant>) -> Status {
     tokio::select! {
         biased;
-        _ = handle.wait_until(|state| state.is_stopping) => errors::stopped(),
+        _ = handle.wait_until(ServerState::is_leaving) => errors::stopped(),
         status = expired(deadline) => status,
         () = leader_lost(&handle), if metadata.requires_leader => errors::no_leader(),
     }
@@ -209,7 +209,7 @@ async fn expired(deadline: Option<Instant>) -> Status {
 }
 
 async fn stopping(handle: &Handle, grace: Duration) {
-    handle.wait_until(|state| state.is_stopping).await;
+    handle.wait_until(ServerState::is_leaving).await;
     sleep(grace).await;
 }
 

@@ -57,7 +57,9 @@ impl Connection {
 
     /// Completes when the connection must close after its requests in flight.
     pub(super) async fn stopping(&self) {
-        self.router.worker.handle.wait_until(|state| state.is_stopping).await;
+        let (handle, has_clients) =
+            (&self.router.worker.handle, self.channel != Channel::MetricsOnly);
+        handle.wait_until(|state| state.is_stopping || state.is_removed && has_clients).await;
     }
 }
 

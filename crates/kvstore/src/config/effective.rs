@@ -82,10 +82,13 @@ impl Settings<'_> {
     }
 
     fn add_storage(&mut self) {
-        let FullConfig { base, io_threads, wal_mode, .. } = self.config;
+        let FullConfig { base, io_threads, membership, wal_mode, .. } = self.config;
         let (raft, election) = (&base.raft, &base.raft.election);
         self.add("node.data", base.data.directory(self.id).display());
         self.add("node.cluster_exists", base.cluster_exists());
+        let majority_after = membership.bootstrap_majority_after.map(Time);
+        self.add_optional("node.bootstrap_majority_after", majority_after);
+        self.add("node.exit_when_removed", membership.exit_when_removed);
         self.add("node.io_threads", io_threads.map_or("automatic".into(), |it| it.to_string()));
         self.add("raft.heartbeat", Time(raft.heartbeat));
         let (shortest, longest) = (Time(*election.start()), Time(*election.end()));

@@ -52,6 +52,7 @@ mod effective;
 mod encoding;
 mod history;
 mod http;
+mod membership;
 mod outdated;
 mod read;
 #[cfg(test)]
@@ -74,6 +75,8 @@ pub(crate) use encoding::decode_wide;
 pub use history::{Compaction, HistoryConfig};
 #[doc(hidden)]
 pub use http::{HttpAddress, HttpConfig, HttpUrl, Scheme};
+#[doc(hidden)]
+pub use membership::MembershipConfig;
 #[doc(hidden)]
 pub use outdated::Outdated;
 pub use read::keys;
@@ -139,6 +142,8 @@ pub struct FullConfig {
     pub base: Config,
     /// Threads that serve client connections; `None` follows the number of cores.
     pub io_threads: Option<u64>,
+    /// How the server enters and leaves its cluster.
+    pub membership: MembershipConfig,
     /// `[wal] disk`. In `base`, `"auto"` appears as [`WalIo::Inline`].
     pub wal_mode: WalMode,
     /// The HTTP addresses of the servers, and `[http]`.

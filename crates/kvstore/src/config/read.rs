@@ -12,7 +12,7 @@ use super::encoding::find_copied;
 use super::units::{self, GIBIBYTE, KIBIBYTE, Size};
 use super::{
     Config, ConfigError, ConfigLocation, DataTemplate, ELECTION_HEARTBEATS_MIN, Fsync, FullConfig,
-    IO_THREADS_MAX, Limits, RaftConfig, Source, WalConfig, WalIo, WalMode,
+    IO_THREADS_MAX, Limits, MembershipConfig, RaftConfig, Source, WalConfig, WalIo, WalMode,
 };
 use crate::wire::handshake::CLUSTER_NAME_BYTES_MAX;
 use std::collections::BTreeMap;
@@ -33,7 +33,8 @@ const ROOT_KEYS: [&str; 10] =
     ["cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls", "auth"];
 const SERVER_KEYS: [&str; 7] =
     ["id", "name", "addr", "listen", "http", "http_listen", "metrics_listen"];
-const NODE_KEYS: [&str; 3] = ["data", "cluster_exists", "io_threads"];
+const NODE_KEYS: [&str; 5] =
+    ["data", "cluster_exists", "bootstrap_majority_after", "exit_when_removed", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 2] = ["segment", "disk"];
 const HISTORY_KEYS: [&str; 5] = ["compaction", "age", "size", "revisions", "grace"];
@@ -143,13 +144,17 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
         file.error(None, "the cluster has no name", "begin the file with: cluster = \"demo\"")
     })?;
     let ServerList { servers, listen, names, http } = servers::read(&root)?;
-    let mut io_threads = None;
+    let (mut io_threads, mut membership) = (None, MembershipConfig::default());
     let mut data = match root.table("node", &NODE_KEYS)? {
         None => defaults.data,
         Some(node) => {
             let mut data = data(&node)?.unwrap_or(defaults.data);
             data.cluster_exists = node.flag("cluster_exists")?.unwrap_or(false);
             io_threads = node.number("io_threads", 0..=IO_THREADS_MAX)?;
+            let duration = |text: &str| units::parse_duration(text).ok();
+            membership.bootstrap_majority_after =
+                node.quantity("bootstrap_majority_after", duration, units::DURATION_REMEDY)?;
+            membership.exit_when_removed = node.flag("exit_when_removed")?.unwrap_or(false);
             data
         }
     };
@@ -173,6 +178,7 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
     let config = FullConfig {
         base: Config { source, cluster, servers, data, raft, wal, limits },
         io_threads,
+        membership,
         wal_mode,
         http: http::read(&root, http)?,
         tls,

@@ -26,6 +26,16 @@ pub struct ServerState {
     pub level: FeatureLevel,
     /// Whether this server has begun to shut down. It serves requests for a moment longer.
     pub is_stopping: bool,
+    /// Whether the cluster has removed this server.
+    pub is_removed: bool,
+}
+
+impl ServerState {
+    /// Whether clients must move to another server.
+    #[must_use]
+    pub fn is_leaving(&self) -> bool {
+        self.is_stopping || self.is_removed
+    }
 }
 
 /// A [`ServerState`] that the event loop writes and any thread reads.
@@ -37,6 +47,7 @@ pub(crate) struct PublishedState {
     has_leader: AtomicBool,
     level: AtomicU16,
     is_stopping: AtomicBool,
+    is_removed: AtomicBool,
     changed: Notify,
 }
 
@@ -50,6 +61,7 @@ impl PublishedState {
             term: Term(self.term.load(Acquire)),
             has_leader: self.has_leader.load(Acquire),
             is_stopping: self.is_stopping.load(Acquire),
+            is_removed: self.is_removed.load(Acquire),
         }
     }
 
@@ -79,6 +91,11 @@ impl PublishedState {
             self.level.store(level.0, Release);
             self.changed.notify_waiters();
         }
+    }
+
+    pub(crate) fn set_removed(&self) {
+        self.is_removed.store(true, Release);
+        self.changed.notify_waiters();
     }
 
     pub(crate) fn set_stopping(&self) {

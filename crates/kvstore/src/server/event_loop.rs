@@ -257,6 +257,13 @@ impl Server {
         let tick = self.settings.tick;
         let have_members_changed =
             events.iter().any(|event| matches!(event, node::Event::MembersChanged { .. }));
+        for event in &events {
+            if let node::Event::Removed { index } = event
+                && self.removal_in_log() == Some(*index)
+            {
+                self.removed.notify_one();
+            }
+        }
         events.into_iter().for_each(|event| self.emit(&Event::Raft { event, tick }));
         if have_members_changed {
             self.peers.on_members_changed();

@@ -44,6 +44,7 @@ mod peer;
 mod platform;
 mod quorum_loss;
 mod rarely;
+mod removal;
 mod replica;
 #[doc(hidden)]
 pub mod root_reset;
@@ -70,7 +71,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::Notify;
-use tokio::task::spawn_local;
+use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 #[doc(hidden)]
@@ -107,7 +108,6 @@ use self::options::Settings;
 use self::rarely::rarely_ready;
 use self::state::{Server, SharedServer};
 use self::tls::ServerTls;
-use crate::config::WalMode;
 use crate::frontend::{HttpFrontEnd, PoolOptions, WorkerPool};
 use crate::service::{Service, ServiceOptions};
 
@@ -231,13 +231,12 @@ fn start_workers(
 /// Loads the certificates, takes the addresses and opens the data directory.
 async fn open(
     options: &ServeOptions,
-    wal_mode: WalMode,
+    mut settings: Settings,
     http: Option<HttpLaunch>,
     sinks: (EventSink, Logger),
     wake: &Arc<Notify>,
     failures: &Failures,
 ) -> Result<(Server, Vec<Bound>, Option<BoundHttp>), ServeError> {
-    let mut settings = Settings::new(options, wal_mode, wake)?;
     let tls = options.config.tls().map(|tls| ServerTls::load(tls, &options.id)).transpose()?;
     let exposure = options.allowed_exposure();
     let mut bound = Vec::new();
@@ -289,7 +288,8 @@ async fn run_server(
     sinks: (EventSink, Logger),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let (io_threads, mode) = (launch.io_threads(), launch.wal_mode);
+    let wake = Arc::new(Notify::new());
+    let (io_threads, settings) = (launch.io_threads(), Settings::new(&launch, &wake)?);
     let Launch { options, on_start, http, metrics, reload, turn_runner, .. } = launch;
     let metrics_limit = metrics.as_ref().map(|_| ClientLimit::of_metrics());
     let limit =
@@ -298,9 +298,8 @@ async fn run_server(
         Some(metrics) => Some(BoundMetrics::take(metrics).await?),
         None => None,
     };
-    let wake = Arc::new(Notify::new());
     let (failures, mut failed) = Failures::new();
-    let (mut server, bound, http) = open(&options, mode, http, sinks, &wake, &failures).await?;
+    let (mut server, bound, http) = open(&options, settings, http, sinks, &wake, &failures).await?;
     let limited = [limit.warning(), process_limits::file_size_warning()].into_iter().flatten();
     limited.for_each(|text| server.warn_of_start("resource-limit", text));
     let server = Rc::new(RefCell::new(server));
@@ -327,33 +326,47 @@ async fn run_server(
     let limits = Rc::new(ConnectionLimits::new(limit));
     server.borrow_mut().meter.clients = Some(limits.clients());
     let mut accepting = net::listener::accept_all(&server, &workers, listeners, &limits);
+    let mut accepting_http = JoinSet::new();
     let http_listening = http
-        .map(|http| http.accept(&server.borrow(), &mut accepting, &workers, &limits))
+        .map(|http| http.accept(&server.borrow(), &mut accepting_http, &workers, &limits))
         .transpose()?;
     server.borrow().emit_listening(listens_on);
     http_listening.into_iter().for_each(|record| server.borrow().log(record));
     let _probed = metrics.map(|it| it.accept(&server.borrow(), &workers)).transpose()?;
     server.borrow_mut().advance_bootstrap()?;
-    spawn_local(peer::outbound::follow_members(Rc::clone(&server)));
-    spawn_local(peer::join::request_to_join(Rc::clone(&server)));
-    spawn_local(peer::claims::run(Rc::clone(&server)));
-    spawn_local(peer::relocate::run(Rc::clone(&server)));
-    spawn_local(end_discovery_after(discovery_time, Rc::clone(&server), failures.clone()));
-    spawn_local(tls::reload::run(Rc::clone(&server), reload));
-    spawn_local(warnings::security::log_changes(Rc::clone(&server)));
-    spawn_local(silent_followers::run(Rc::clone(&server)));
-    spawn_local(root_reset::run(Rc::clone(&server), workers.handle()));
-    spawn_local(free_memory::run(Rc::clone(&server)));
+    spawn_tasks(&server, &workers, &failures, discovery_time, reload);
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server), failures));
     tokio::select! {
         error = event_loop.run() => return Err(error),
         Some(error) = rarely_ready(failed.recv()) => return Err(error),
         () = rarely_ready(shutdown) => {}
+        () = rarely_ready(removal::run(&server, &workers, accepting_http)) => {}
     }
     accepting.abort_all();
     scrubbing.abort();
     workers.state().set_stopping();
     stop(&server, &mut event_loop, &limits).await
+}
+
+/// Starts the tasks that run next to the event loop until the server ends.
+fn spawn_tasks(
+    server: &SharedServer,
+    workers: &WorkerPool,
+    failures: &Failures,
+    discovery_time: Duration,
+    reload: Arc<Notify>,
+) {
+    spawn_local(peer::outbound::follow_members(Rc::clone(server)));
+    spawn_local(peer::join::request_to_join(Rc::clone(server)));
+    spawn_local(peer::claims::run(Rc::clone(server)));
+    spawn_local(peer::relocate::run(Rc::clone(server)));
+    spawn_local(end_discovery_after(discovery_time, Rc::clone(server), failures.clone()));
+    spawn_local(tls::reload::run(Rc::clone(server), reload));
+    spawn_local(warnings::security::log_changes(Rc::clone(server)));
+    spawn_local(silent_followers::run(Rc::clone(server)));
+    spawn_local(root_reset::run(Rc::clone(server), workers.handle()));
+    spawn_local(free_memory::run(Rc::clone(server)));
+    spawn_local(bootstrap::presence::run(Rc::clone(server), failures.clone()));
 }
 
 /// Stops in good order: another server leads, every client has its answer, the log is closed.

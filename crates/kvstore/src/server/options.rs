@@ -16,8 +16,8 @@ use super::error::ServeError;
 use super::events::Logger;
 use super::warnings::insecure;
 use crate::config::{
-    Config, Fsync, HistoryConfig, HttpAddress, HttpUrl, RaftConfig, Source, TlsConfig, WalMode,
-    check_directory,
+    Config, Fsync, HistoryConfig, HttpAddress, HttpUrl, MembershipConfig, RaftConfig, Source,
+    TlsConfig, WalMode, check_directory,
 };
 use crate::frontend::{Handle, HttpFrontEnd};
 use crate::service::Machine;
@@ -55,6 +55,8 @@ pub struct Launch {
     pub io_threads: Option<u64>,
     /// `[wal] disk`. It takes the place of the value in `options`.
     pub wal_mode: WalMode,
+    /// How the server enters and leaves its cluster.
+    pub membership: MembershipConfig,
     /// Receives the server's handle before the server listens.
     pub on_start: Option<Box<dyn FnOnce(Handle) + Send>>,
     /// The HTTP address, if the server has one.
@@ -113,6 +115,7 @@ impl From<ServeOptions> for Launch {
             wal_mode: options.config.wal.disk.into(),
             options,
             io_threads: None,
+            membership: MembershipConfig::default(),
             on_start: None,
             http: None,
             metrics: None,
@@ -191,6 +194,7 @@ pub(super) struct Settings {
     pub(super) wal_mode: WalMode,
     /// The cluster was founded before: with an empty directory this server founds none.
     pub(super) cluster_exists: bool,
+    pub(super) membership: MembershipConfig,
     /// Its data directory is removed when it ends.
     pub(super) is_temporary: bool,
     /// The kind and the text of each warning about these settings.
@@ -199,11 +203,8 @@ pub(super) struct Settings {
 
 impl Settings {
     /// Checks the options. `wake` wakes the event loop when the log has written.
-    pub(super) fn new(
-        options: &ServeOptions,
-        wal_mode: WalMode,
-        wake: &Arc<Notify>,
-    ) -> Result<Self, ServeError> {
+    pub(super) fn new(launch: &Launch, wake: &Arc<Notify>) -> Result<Self, ServeError> {
+        let (options, wal_mode) = (&launch.options, launch.wal_mode);
         let config = &options.config;
         let id = NodeId::new(&options.id)?;
         let server = |server: &crate::config::ServerEntry| -> Result<ServerAddr, InvalidNodeId> {
@@ -255,6 +256,7 @@ impl Settings {
             },
             wal_mode,
             cluster_exists: config.cluster_exists(),
+            membership: launch.membership,
             is_temporary: options.is_temporary,
             warnings: warnings(options, odd_name),
         })

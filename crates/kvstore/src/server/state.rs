@@ -65,6 +65,8 @@ pub(super) struct Server {
     pub(super) leaderless_since: Instant,
     /// It accepts no more connections or requests.
     pub(super) is_stopping: bool,
+    /// Is notified when it is certain that the cluster has removed this server.
+    pub(super) removed: Rc<Notify>,
     pub(super) warnings: Warnings,
     pub(super) failover: Failover,
     pub(super) maintenance: Maintenance,
@@ -104,6 +106,7 @@ impl Server {
             peers: Peers::default(),
             leaderless_since: Instant::now(),
             is_stopping: false,
+            removed: Rc::default(),
             warnings: Warnings::default(),
             failover: Failover::default(),
             maintenance: Maintenance::new(settings.history, heartbeat),

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::majority::Majority;
 use super::{BootstrapStatus, ClusterId, ClusterInfo, InitialCluster, ServerAddr};
 use crate::node::{Configuration, ConfigurationError, Member, NodeId, Voter};
 
@@ -122,14 +123,16 @@ pub(super) const UNKNOWN_PEERS_MAX: usize = 16;
 pub struct Bootstrap {
     pub(super) me: Member,
     /// Where this server listens.
-    address: String,
+    pub(super) address: String,
     mode: Mode,
     /// The name of its cluster, if somebody has told.
-    name: Option<String>,
+    pub(super) name: Option<String>,
     /// All servers of the file, this one too, sorted.
-    initial_servers: Vec<ServerAddr>,
-    agreed: Option<InitialCluster>,
+    pub(super) initial_servers: Vec<ServerAddr>,
+    pub(super) agreed: Option<InitialCluster>,
     pub(super) peer_statuses: BTreeMap<NodeId, (Member, BootstrapStatus)>,
+    /// `None` if all listed servers must take part.
+    pub(super) majority: Option<Majority>,
 }
 
 impl Bootstrap {
@@ -146,7 +149,16 @@ impl Bootstrap {
         let own = initial_servers.iter().find(|server| server.id == me.id);
         let address = own.map(|server| server.address.clone()).unwrap_or_default();
         let (name, peer_statuses) = (Some(name), BTreeMap::new());
-        Self { me, address, mode: Mode::Create, name, initial_servers, agreed, peer_statuses }
+        Self {
+            me,
+            address,
+            mode: Mode::Create,
+            name,
+            initial_servers,
+            agreed,
+            peer_statuses,
+            majority: None,
+        }
     }
 
     /// The same server, where the cluster of its file is known to exist: it founds none, and waits
@@ -166,7 +178,16 @@ impl Bootstrap {
         agreed: Option<InitialCluster>,
     ) -> Self {
         let (initial_servers, peer_statuses) = (Vec::new(), BTreeMap::new());
-        Self { me, address, mode: Mode::Join, name, initial_servers, agreed, peer_statuses }
+        Self {
+            me,
+            address,
+            mode: Mode::Join,
+            name,
+            initial_servers,
+            agreed,
+            peer_statuses,
+            majority: None,
+        }
     }
 
     /// What this server says of itself.
@@ -224,6 +245,9 @@ impl Bootstrap {
         if self.mode == Mode::Join {
             return NextStep::FindCluster;
         }
+        if let Some(majority) = &self.majority {
+            return self.step_by_majority(majority).unwrap_or_else(NextStep::Blocked);
+        }
         match self.collect_answers() {
             Err(reason) => NextStep::Blocked(reason),
             Ok(Answers::Missing(missing)) => NextStep::WaitForPeers(missing),
@@ -233,7 +257,7 @@ impl Bootstrap {
 
     /// The existing cluster, as the member describes it that knows most of this server. Members may
     /// lag behind each other, but they do not disagree about what their cluster was founded with.
-    fn existing_cluster(&self) -> Option<(NodeId, &ClusterInfo)> {
+    pub(super) fn existing_cluster(&self) -> Option<(NodeId, &ClusterInfo)> {
         let heard = self.peer_statuses.iter().filter_map(|(peer, (_, bootstrap_status))| {
             match bootstrap_status {
                 BootstrapStatus::Member(existing_cluster) => Some((*peer, existing_cluster)),

@@ -12,6 +12,8 @@
 //! *all* lost their directories do not know that they had a cluster before. So the server waits
 //! before its first agreement until members that know it have had time to dial it.
 //!
+//! Optionally, a majority of the list is enough; `majority.rs` describes how.
+//!
 //! Later servers join. One with an empty directory that its cluster does not list stays up and
 //! announces its id and incarnation; it neither votes nor campaigns. Once an operator has added it,
 //! the first part of the log that is addressed to that incarnation makes it a member. So does a
@@ -21,6 +23,7 @@
 //! [`BootstrapRunner`] makes it durable.
 
 mod decide;
+mod majority;
 mod runner;
 #[cfg(test)]
 mod tests;
@@ -31,6 +34,7 @@ use blake3::Hasher;
 use serde::{Deserialize, Serialize};
 
 pub use decide::{Bootstrap, BootstrapError, ClusterToJoin, KnownAs, NextStep};
+pub use majority::Presence;
 pub use runner::{BootstrapRunner, Progress};
 
 use crate::node::{Configuration, Index, Member, Node, NodeId, Voter};
@@ -65,7 +69,7 @@ pub struct ServerAddr {
 pub struct InitialCluster {
     /// The cluster's name, as the configuration file gives it.
     pub name: String,
-    /// Its first members, all of them voters.
+    /// Its first members, all of them voters, and reservations for listed servers that were absent.
     #[serde(with = "founders")]
     pub configuration: Configuration,
 }
@@ -134,12 +138,16 @@ impl ClusterInfo {
     }
 }
 
-/// The configuration of an [`InitialCluster`] as it is stored and sent: its voters, since it has
-/// nothing else.
+/// The configuration of an [`InitialCluster`] as it is stored and sent: a list of its voters.
+///
+/// Each reservation follows as a further item, with the ID of the first voter, its number as the
+/// incarnation, and its URL as the address. No valid list of voters repeats an ID, so a release
+/// that does not know this form refuses it.
 mod founders {
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
-    use super::{Configuration, Voter};
+    use super::{Configuration, Member, Voter};
+    use crate::node::{Incarnation, Reservation, ReservedRole};
 
     pub(super) fn serialize<S: Serializer>(
         configuration: &Configuration,
@@ -148,14 +156,35 @@ mod founders {
         if configuration.is_joint() || !configuration.learners().is_empty() {
             return Err(ser::Error::custom("the initial configuration must contain only voters"));
         }
-        configuration.voters().serialize(serializer)
+        let mut items = configuration.voters().to_vec();
+        if let Some(id) = items.first().map(|first| first.member.id) {
+            items.extend(configuration.reservations().iter().map(|it| Voter {
+                member: Member { id, incarnation: Incarnation(it.id) },
+                address: format!("{}://{}", if it.has_tls { "https" } else { "http" }, it.address),
+            }));
+        }
+        items.serialize(serializer)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Configuration, D::Error> {
-        let voters = Vec::<Voter>::deserialize(deserializer)?;
-        Configuration::new(voters).map_err(de::Error::custom)
+        let (mut voters, mut reserved) = (Vec::<Voter>::new(), Vec::new());
+        for item in Vec::<Voter>::deserialize(deserializer)? {
+            let is_repeated = voters.first().is_some_and(|it| it.member.id == item.member.id);
+            match item.address.split_once("://") {
+                Some((scheme @ ("http" | "https"), address)) if is_repeated => {
+                    let (id, has_tls) = (item.member.incarnation.0, scheme == "https");
+                    reserved.push(Reservation::new(id, address, has_tls, ReservedRole::Voter));
+                }
+                _ => voters.push(item),
+            }
+        }
+        let configuration = Configuration::new(voters).map_err(de::Error::custom)?;
+        match reserved.is_empty() {
+            true => Ok(configuration),
+            false => configuration.awaiting(reserved).map_err(de::Error::custom),
+        }
     }
 }
 

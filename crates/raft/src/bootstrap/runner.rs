@@ -2,8 +2,8 @@
 //! done, made durable in its [`DataDir`] before anybody is told. It goes on where a crash has
 //! interrupted it.
 
-use super::{Bootstrap, BootstrapStatus, ClusterId, InitialCluster, NextStep};
-use crate::node::{Member, Message};
+use super::{Bootstrap, BootstrapStatus, ClusterId, InitialCluster, NextStep, Presence};
+use crate::node::{Member, Message, NodeId};
 use crate::storage::{DataDir, DataDirError, LogOptions, Stage};
 
 /// A server that belongs to no cluster yet, and its directory.
@@ -53,6 +53,10 @@ impl BootstrapRunner {
             }
             Stage::New | Stage::Agreed(_) => {}
         }
+        if self.bootstrap.is_agreement_superseded() {
+            self.data_dir.withdraw_agreement()?;
+            self.bootstrap.agreed = None;
+        }
         match self.bootstrap.step() {
             // This server, and all of those that are to found a cluster with it, may be ones that
             // have lost their disks, while others of their cluster live on that no file lists.
@@ -81,6 +85,11 @@ impl BootstrapRunner {
     #[must_use]
     pub fn discovery_is_over(&self) -> bool {
         self.discovery_is_over
+    }
+
+    /// Records whether a listed server responds; see [`Bootstrap::by_majority`].
+    pub fn set_presence(&mut self, id: NodeId, presence: Presence) {
+        self.bootstrap.set_presence(id, presence);
     }
 
     /// Another server said this of itself.

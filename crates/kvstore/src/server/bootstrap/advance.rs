@@ -31,6 +31,9 @@ impl Settings {
                 let bootstrap = bootstrap::Bootstrap::new(me, cluster, servers, agreed);
                 match self.cluster_exists {
                     true => bootstrap.of_existing_cluster(),
+                    false if self.membership.bootstrap_majority_after.is_some() => {
+                        bootstrap.by_majority(self.peer_has_tls)
+                    }
                     false => bootstrap,
                 }
             }

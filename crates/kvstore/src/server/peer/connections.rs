@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use raft::bootstrap::{BootstrapStatus, ServerAddr};
+use raft::bootstrap::{BootstrapStatus, Presence, ServerAddr};
 use raft::node::{Boot, Envelope, Member, Message, NodeId, Term};
 use raft::replica::{Carried, SnapshotEnvelope};
 use tokio::sync::Notify;
@@ -117,6 +117,16 @@ impl PeerConnection {
 }
 
 impl PeerConnections {
+    /// A program that has refused this server may have data, for example if it is etcd. It stays
+    /// awaited even after it has stopped.
+    pub(super) fn response_of(&self, listed: &ServerAddr) -> Option<Presence> {
+        let connection = self.connections.get(listed)?;
+        match connection.open.borrow().is_some() {
+            true => Some(Presence::Connected),
+            false => (!connection.last_refusal.borrow().is_empty()).then_some(Presence::Awaited),
+        }
+    }
+
     /// Makes the connections fit the servers that there are; returns those that are new and are to
     /// be run. One that is needed no more stays for a while: a server that was removed is told
     /// so.

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use raft::bootstrap::{BootstrapStatus, ClusterInfo};
 use raft::driver::Input;
-use raft::node::{self, Envelope, Member, Message, NodeId, Term};
+use raft::node::{Envelope, Member, Message, NodeId, Term};
 use raft::replica::SnapshotEnvelope;
 use tokio::time::Instant;
 
@@ -392,13 +392,15 @@ impl Server {
     pub(super) fn notice_removal(&mut self, cluster: &ClusterInfo) {
         // Until the log of a new server lists it, a later list may still precede its addition.
         let listed = self.node().filter(|node| !self.is_removed_from(node.configuration()));
-        let Some(known) = listed.map(node::Node::configuration_index) else { return };
-        let Some(since) = cluster.config_index.filter(|index| *index > known) else { return };
+        let earliest = listed.map(|node| node.configuration_index().next());
+        let Some(earliest) = earliest.or(self.removal_in_log()) else { return };
+        let Some(since) = cluster.config_index.filter(|index| *index >= earliest) else { return };
         if self.is_removed_from(&cluster.members)
             && self.warnings.set_removed_since(since)
             && let Some(text) = self.removal_warning()
         {
             self.warn("removed", text);
+            self.removed.notify_one();
         }
     }
 }

@@ -45,7 +45,7 @@ mod verify;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use raft::bootstrap::BootstrapStatus;
+use raft::bootstrap::{BootstrapStatus, Presence, ServerAddr};
 use raft::node::{Envelope, Member, NodeId};
 use raft::replica::{Carried, SnapshotEnvelope, Transport};
 use tokio::sync::Notify;
@@ -199,6 +199,11 @@ impl Peers {
 
     fn is_heard(&self, id: NodeId) -> bool {
         self.last_contact(id).is_some_and(|at| at.elapsed() < SILENCE_MAX)
+    }
+
+    /// How a listed server responds to the dials of this one, if it does.
+    pub(super) fn response_of(&self, listed: &ServerAddr) -> Option<Presence> {
+        self.connections.response_of(listed)
     }
 }
 

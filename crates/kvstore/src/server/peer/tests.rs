@@ -63,7 +63,7 @@ fn server_of(medium: &SimDisk, file: &str) -> (SharedServer, mpsc::UnboundedRece
         is_temporary: false,
     };
     let wake = Arc::new(Notify::new());
-    let settings = Settings::new(&options, options.config.wal.disk.into(), &wake).unwrap();
+    let settings = Settings::new(&options.clone().into(), &wake).unwrap();
     let data_dir = DataDir::open(medium.disk(), settings.id, "demo", || Incarnation(1)).unwrap();
     let (failures, failed) = Failures::new();
     let events: EventSink = Arc::new(|_: &Event| {});

@@ -155,6 +155,16 @@ impl Node {
         }
     }
 
+    /// Whether the newest configuration in the log has removed this server, which the one before it
+    /// lists. That configuration may not be committed yet.
+    #[must_use]
+    pub fn is_leaving(&self) -> bool {
+        let me = self.config.me;
+        self.knows_configuration()
+            && self.membership.before().contains(me)
+            && !self.membership.current().contains(me)
+    }
+
     /// Says so when what was committed from `first` on lists this server no more.
     pub(in crate::node) fn report_removal(&mut self, first: Index) {
         let (index, configuration) = (self.membership.index(), self.membership.current());

@@ -28,6 +28,16 @@ impl DataDir {
         Ok(())
     }
 
+    /// Forgets the agreement to a cluster that can never be created.
+    pub(crate) fn withdraw_agreement(&mut self) -> Result<(), DataDirError> {
+        if !matches!(self.identity().stage, Stage::Agreed(_)) {
+            return Err(self.already_initialized());
+        }
+        self.identity.set_stage(Stage::New)?;
+        self.initial_cluster = None;
+        Ok(())
+    }
+
     /// Bootstraps a cluster: creates the log, whose first entry is the initial configuration. Call
     /// it only while [`is_founded`](Self::is_founded) is false. It can be repeated after a crash.
     ///
