@@ -50,7 +50,11 @@ pub(crate) async fn serve(
     let mut count_as = |code| counted.iter_mut().for_each(|call| call.code = code);
     let call = async {
         let route = route.ok_or_else(|| unknown(routes, head.uri.path()))?;
-        let (metadata, caller) = metadata(&head, &route.counts)?;
+        let (metadata, token, certificate) = metadata(&head, &route.counts)?;
+        let caller = match token {
+            Some(token) => presented_caller(worker, token).await?,
+            None => certificate.cloned().unwrap_or_default(),
+        };
         let is_login = head.uri.path() == "/etcdserverpb.Auth/Authenticate";
         drop(head);
         match dispatch(worker, route, (metadata, caller), Messages::new(worker, body)).await {
@@ -101,7 +105,11 @@ pub(crate) async fn serve(
     sender.end_with(trailers)
 }
 
-fn metadata(head: &Parts, counts: &CallCounts) -> Result<(Metadata, Caller), Status> {
+/// Returns the metadata of a call, its token, and the holder of its client certificate.
+fn metadata<'a>(
+    head: &'a Parts,
+    counts: &CallCounts,
+) -> Result<(Metadata, Option<&'a HeaderValue>, Option<&'a Caller>), Status> {
     let (mut timeout, mut has_leader, mut token, mut authorization) = (None, None, None, None);
     let mut certificate = head.extensions.get::<Caller>();
     let mut version = None;
@@ -127,10 +135,9 @@ fn metadata(head: &Parts, counts: &CallCounts) -> Result<(Metadata, Caller), Sta
         }
     }
     counts.count_client(version);
-    let caller = presented_caller(token.or(authorization)).or_else(|| certificate.cloned());
     let metadata = Metadata::parse(timeout, has_leader);
     let metadata = metadata.ok_or_else(|| Status::internal("malformed grpc-timeout"))?;
-    Ok((metadata, caller.unwrap_or_default()))
+    Ok((metadata, token.or(authorization), certificate))
 }
 
 #[cold]

@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 use crate::permissions::calls::{CALLS, Client, Protocol, describe, outcome};
 use crate::permissions::fixture::{Fixture, LEASE, base64, key, range, with};
-use crate::permissions::rules::Need::{Nothing, Read, ReadWrite, ReaderItself, Root, User, Write};
+use crate::permissions::rules::Need::{
+    NoInvalidLogin, Nothing, Read, ReadWrite, ReaderItself, Root, User, Write,
+};
 use crate::permissions::rules::Span::{Narrow, Wide};
 use crate::permissions::rules::{Rule, USERS, Who};
 
@@ -131,7 +133,7 @@ fn auth_cases() -> Vec<Case> {
     let (present, absent) = (Root.after(add_target), Root.after(delete_target));
     vec![
         ("Auth/Authenticate", json!({ "name": "reader", "password": "reader" }), Nothing.into()),
-        ("Auth/AuthStatus", json!({}), User.into()),
+        ("Auth/AuthStatus", json!({}), NoInvalidLogin.into()),
         ("Auth/UserGet", json!({ "name": "reader" }), ReaderItself.into()),
         ("Auth/UserGet", json!({ "name": "missing" }), Root.failing("not found")),
         ("Auth/RoleGet", json!({ "role": "reader" }), ReaderItself.into()),

@@ -42,6 +42,8 @@ pub(crate) enum Span {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     Nothing,
+    /// It needs no login, but a token must be valid.
+    NoInvalidLogin,
     User,
     Read(Span),
     Write(Span),
@@ -67,10 +69,11 @@ impl Need {
         let covers = |span| who == Who::ReadWriter || who == Who::Partial && span == Span::Narrow;
         let is_allowed = match (self, who) {
             (Need::Nothing, _) | (_, Who::Root) => true,
+            (Need::NoInvalidLogin, _) if who != Who::Invalid => true,
             (_, Who::Anonymous) => return Outcome::LoginRequired,
             (_, Who::Invalid) => return Outcome::InvalidLogin,
             (_, Who::Stranger) | (Need::Root, _) => false,
-            (Need::User, _) => true,
+            (Need::User | Need::NoInvalidLogin, _) => true,
             (Need::Read(span), _) => who == Who::Reader || covers(span),
             (Need::Write(span), _) => who == Who::Writer || covers(span),
             (Need::ReadWrite(span), _) => covers(span),

@@ -113,7 +113,7 @@ pub(super) static HONORED: &[Group] = &[
     honored(&[("cipher-suites", Text)], "`[tls] cipher_suites`: those that kvctl supports"),
     honored(
         &[("auth-token", Text), ("auth-token-ttl", Integer)],
-        "`[auth] token_ttl`; 5 minutes by default. `jwt` is refused without `priv-key`",
+        "the keys of `[auth]`; `token_ttl` is 5 minutes by default",
     ),
     honored(&[("log-level", Text), ("log-format", Text)], "the same options of `kvctl serve`"),
     honored(&[("log-outputs", Text), ("log-output", Text)], "`stderr`, `stdout` or files"),

@@ -84,7 +84,7 @@ fn flags_become_these_settings() {
     for (line, expected, warnings) in [
         ("", "election = \"1000ms..2000ms\"\n\n[limits]\nquota = 2147483648\n", 0),
         ("", "compaction = \"clients\"\n\n", 0),
-        ("", "[auth]\ntoken_ttl = \"300s\"", 0),
+        ("", "[auth]\nextend_tokens = true\ntoken_ttl = \"300s\"", 0),
         ("--heartbeat-interval=1 --election-timeout=5", "election = \"50ms..100ms\"", 2),
         ("--quota-backend-bytes=5120", "quota = 65536", 1),
         ("--quota-backend-bytes=-1", "quota = 1099511627776", 0),

@@ -3,6 +3,9 @@
 
 use std::ops::RangeInclusive;
 
+use kvstore::frontend::JwtKey;
+use kvstore::tls::PemFile;
+
 use super::document::Document;
 use super::settings::Settings;
 use super::values::nanoseconds;
@@ -184,11 +187,13 @@ impl Tuning<'_> {
     }
 
     fn tokens(&mut self) -> Result<(), Failure> {
+        self.document.table("[auth]");
         let (flag, seconds) = match self.settings.list("auth-token").split_first() {
             None | Some((&"simple", _)) => {
+                self.document.set("extend_tokens", true);
                 ("auth-token-ttl", self.settings.number("auth-token-ttl"))
             }
-            Some((&"jwt", options)) => ("auth-token", self.jwt_seconds(options)?),
+            Some((&"jwt", options)) => ("auth-token", self.jwt(options)?),
             Some(_) => {
                 let failure = self.settings.error("auth-token", "unknown type of token");
                 return Err(failure.hint("use simple or jwt"));
@@ -196,24 +201,34 @@ impl Tuning<'_> {
         };
         let seconds = seconds.filter(|seconds| *seconds > 0).unwrap_or(DEFAULT_TOKEN_SECONDS);
         let seconds = self.clamp(flag, seconds, 1..=INTERVAL_SECONDS_MAX, "s");
-        self.document.table("[auth]");
         self.document.set("token_ttl", format!("{seconds}s"));
         Ok(())
     }
 
     /// With a private key, etcd issues the tokens itself. Clients treat them as opaque, so ours can
-    /// take their place.
-    fn jwt_seconds(&mut self, options: &[&str]) -> Result<Option<i128>, Failure> {
+    /// take their place. Returns their lifetime in seconds.
+    fn jwt(&mut self, options: &[&str]) -> Result<Option<i128>, Failure> {
         const FLAG: &str = "auth-token";
         let option = |name| options.iter().find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
-        if option("priv-key").is_none_or(str::is_empty) {
-            return Err(self
-                .settings
-                .error(FLAG, "JWTs that another service signs are not supported")
-                .hint("remove this setting, and let clients use passwords or certificates"));
+        let option = |name| option(name).filter(|value: &&str| !value.is_empty());
+        let (algorithm, private) = (option("sign-method").unwrap_or(""), option("priv-key"));
+        // A public key must never become the secret of an HMAC.
+        let public = option("pub-key").filter(|_| !algorithm.starts_with("HS"));
+        let path = public.or(private).ok_or_else(|| {
+            self.settings.error(FLAG, "jwt needs a key").hint("add pub-key, or priv-key for HMAC")
+        })?;
+        match PemFile::read(path.as_ref()).and_then(|file| JwtKey::new(algorithm, &file)) {
+            Ok(_) => {
+                self.document.set("jwt_algorithm", algorithm);
+                self.document.set_from(FLAG, "jwt_key", path);
+                self.document.set("password_login", private.is_some());
+            }
+            Err(error) if private.is_some() => {
+                let text = format!("logins work, but other services' JWTs are refused: {error}");
+                self.warnings.push(self.settings.about(FLAG, text));
+            }
+            Err(error) => return Err(self.settings.error(FLAG, error)),
         }
-        let text = "kvctl issues its own tokens and accepts no JWTs; only `ttl` is used";
-        self.warnings.push(self.settings.about(FLAG, text));
         let Some(ttl) = option("ttl") else { return Ok(None) };
         match nanoseconds(ttl) {
             Some(ttl @ 1..) => Ok(Some((i128::from(ttl) + SECOND_NS - 1) / SECOND_NS)),

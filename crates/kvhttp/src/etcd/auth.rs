@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use kvstore::service::Scope;
+use kvstore::service::{Caller, Scope};
 use kvstore::store::auth::{AuthChange, PasswordHash, Permission, PermissionKind, ROOT};
 use kvstore::wire::auth::{AuthRequest, AuthResponse, PASSWORD_BYTES_MAX, Secret};
 use tonic::Status;
@@ -79,13 +79,18 @@ async fn authenticate(
     call: Call,
     pb::AuthenticateRequest { name, password }: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
-    let (credentials, lifetime) = ((name.as_str(), Secret(password)), call.settings().token_ttl);
-    let issued = call.handle().issue_token(credentials, lifetime, call.timeout()).await;
+    let issued = call.handle().issue_token((&name, Secret(password)), call.timeout()).await;
     let (Secret(token), term, revision) = issued.map_err(errors::service)?;
     Ok(pb::AuthenticateResponse { header: call.header(term, revision), token })
 }
 
 async fn status(call: Call, _: pb::AuthStatusRequest) -> Result<pb::AuthStatusResponse, Status> {
+    // As in etcd, this call needs no login, but a token must be valid. Issuers of JWTs read the
+    // revision here.
+    let call = match call.caller() {
+        Caller::Anonymous | Caller::Certificate(_) => call.with_caller(Caller::Server),
+        _ => call,
+    };
     match manage(&call, AuthRequest::Status).await? {
         (AuthResponse::Status { is_enabled, revision }, header) => {
             Ok(pb::AuthStatusResponse { header, enabled: is_enabled, auth_revision: revision })

@@ -13,6 +13,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode};
+use kvstore::service::Caller;
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -127,7 +128,10 @@ async fn call(
     })?;
     // As in etcd, the certificate is never used here: a browser would present it for any web page.
     let token = TOKEN_HEADERS.iter().find_map(|name| head.headers.get(*name));
-    let caller = presented_caller(token).unwrap_or_default();
+    let caller = match token {
+        Some(token) => presented_caller(worker, token).await?,
+        None => Caller::Anonymous,
+    };
     drop(head);
     let messages = Messages::new(worker, route.request.clone(), body);
     dispatch(worker, route, (metadata, caller), messages).await

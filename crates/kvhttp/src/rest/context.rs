@@ -6,7 +6,6 @@ use std::sync::Arc;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use kvstore::frontend::token_caller;
 use kvstore::service::{Admin, Caller, Inspection, Report, ResponseBody, Scope};
 use kvstore::store::{FeatureLevel, Keys, View};
 use kvstore::wire::request::Consistency;
@@ -43,7 +42,7 @@ impl Context {
         let call = Call::new(Rc::clone(worker), Encoding::Json, None);
         let caller = match headers::only(&head.headers, AUTHORIZATION)?.map(Credentials::parse) {
             None => head.extensions.remove::<Caller>().unwrap_or_default(),
-            Some(Credentials::Token(token)) => token_caller(token),
+            Some(Credentials::Token(token)) => worker.handle.token_caller(token).await?,
             Some(Credentials::Basic(None)) => Caller::INVALID,
             // A login makes no token, so it writes nothing to the log.
             Some(Credentials::Basic(Some((user, password)))) => {
@@ -80,7 +79,7 @@ impl Context {
     pub(super) async fn check_token_expiry(&self) -> Result<(), Error> {
         let presented = self.headers.get(AUTHORIZATION).map(|it| Credentials::parse(it.as_bytes()));
         if let Some(Credentials::Token(token)) = presented
-            && token_caller(token) != self.call.caller()
+            && self.worker.handle.token_caller(token).await? == Caller::INVALID
         {
             // While auth is disabled, the token does not matter.
             let expired = self.call.clone().with_caller(Caller::INVALID);

@@ -42,7 +42,11 @@ impl FullConfig {
         settings.add("http.grpc_histograms", self.http.grpc_histograms);
         settings.add_optional("http.keepalive_interval", self.http.keepalive_interval.map(Time));
         settings.add("http.keepalive_timeout", Time(self.http.keepalive_timeout));
-        settings.add_optional("auth.token_ttl", self.http.token_ttl.map(Time));
+        settings.add_optional("auth.token_ttl", self.auth.token_ttl.map(Time));
+        settings.add("auth.extend_tokens", self.auth.extend_tokens);
+        settings.add("auth.password_login", self.auth.password_login);
+        settings.add_optional("auth.jwt_algorithm", self.auth.jwt.as_ref().map(|(name, _)| name));
+        settings.add_path("auth.jwt_key", self.auth.jwt.as_ref().map(|(_, key)| key));
         self.tls.iter().for_each(|tls| settings.add_tls(tls));
         settings.listed
     }

@@ -1,5 +1,5 @@
 //! The settings of the HTTP address: `http`, `http_listen` and `metrics_listen` of each server,
-//! `[http]` and `[auth]`.
+//! and `[http]`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,8 +24,6 @@ pub struct HttpConfig {
     pub keepalive_interval: Option<Duration>,
     /// How long a client may stay silent after a PING before its connection is closed.
     pub keepalive_timeout: Duration,
-    /// How long a token that this server issues is valid. By default, tokens do not expire.
-    pub token_ttl: Option<Duration>,
 }
 
 /// The HTTP addresses of one server.
@@ -112,7 +110,6 @@ impl Default for HttpConfig {
             grpc_histograms: false,
             keepalive_interval: None,
             keepalive_timeout: Duration::from_secs(20),
-            token_ttl: None,
         }
     }
 }

@@ -47,6 +47,7 @@
 //! that a misspelt setting is noticed when it is written and not when it is missed.
 
 mod address;
+mod auth;
 mod data;
 mod effective;
 mod encoding;
@@ -65,6 +66,8 @@ pub use crate::compat::{Disk, Place};
 #[doc(hidden)]
 pub use address::is_loopback;
 pub use address::{InvalidAddress, parse_address};
+#[doc(hidden)]
+pub use auth::AuthConfig;
 pub use data::DataTemplate;
 #[cfg(feature = "server")]
 pub(crate) use data::check_directory;
@@ -148,6 +151,8 @@ pub struct FullConfig {
     pub wal_mode: WalMode,
     /// The HTTP addresses of the servers, and `[http]`.
     pub http: HttpConfig,
+    /// `[auth]`.
+    pub auth: AuthConfig,
     /// `[tls]`, if the file has that table.
     pub tls: Option<TlsConfig>,
     /// The line of each key in the file.

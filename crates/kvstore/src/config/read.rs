@@ -1,6 +1,7 @@
 //! Reads the file by hand, key by key, because the errors are the point: each names the file and
 //! the line, says what is wrong, and what to write instead.
 
+mod auth;
 mod history;
 mod http;
 mod lines;
@@ -45,7 +46,8 @@ const HTTP_KEYS: [&str; 5] = [
     "keepalive_timeout",
     "grpc_histograms",
 ];
-const AUTH_KEYS: [&str; 1] = ["token_ttl"];
+const AUTH_KEYS: [&str; 5] =
+    ["token_ttl", "extend_tokens", "password_login", "jwt_algorithm", "jwt_key"];
 const LIMITS_KEYS: [&str; 5] = ["key", "value", "request", "connections", "quota"];
 
 /// Every key that a configuration may hold, tables among them.
@@ -181,6 +183,7 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
         membership,
         wal_mode,
         http: http::read(&root, http)?,
+        auth: auth::read(&root)?,
         tls,
         lines: lines::of(file, document.get_ref()),
     };

@@ -54,7 +54,6 @@ impl Handle {
     pub async fn issue_token(
         &self,
         credentials: (&str, Secret),
-        lifetime: Option<Duration>,
         timeout: Duration,
     ) -> Result<Stamped<Secret>, ServiceError> {
         let deadline = self.now() + timeout;
@@ -69,7 +68,7 @@ impl Handle {
         if let Some(token) = issued.reusable(login, &view) {
             return Ok((token.text, self.state().term, view.revision()));
         }
-        let token = Token::new(lifetime)?;
+        let token = Token::new(self.login_policy().token_lifetime)?;
         let change = AuthChange::AddToken(login, token.digest());
         let Response { term, revision, body } =
             self.propose_auth(Caller::Server, change, self.time_until(deadline)).await?;
@@ -167,7 +166,7 @@ impl Handle {
         }
     }
 
-    async fn read_auth(
+    pub(super) async fn read_auth(
         &self,
         caller: Caller,
         scope: Scope,
@@ -182,7 +181,7 @@ impl Handle {
     }
 
     /// What this server has applied, unless it has no store.
-    async fn applied_view(&self) -> Option<Arc<View>> {
+    pub(super) async fn applied_view(&self) -> Option<Arc<View>> {
         self.view_at_least(Revision(0), Duration::ZERO).await.ok()
     }
 
@@ -193,6 +192,9 @@ impl Handle {
         (user, password): (&str, Secret),
         deadline: Duration,
     ) -> Result<u64, ServiceError> {
+        if !self.login_policy().accepts_passwords {
+            return Err(AuthError::WrongPassword.into());
+        }
         let expected = match auth.user(user).map(User::password) {
             Some(Password::Set(index, hash)) => Some((*index, hash.clone())),
             Some(Password::Never | Password::Removed) | None => None,

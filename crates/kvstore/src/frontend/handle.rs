@@ -10,7 +10,7 @@ use super::limits::Permits;
 use super::passwords::Passwords;
 use super::queue::{ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::{PublishedState, ServerState};
-use super::tokens::IssuedTokens;
+use super::tokens::{IssuedTokens, LoginPolicy};
 use super::watch::stream::hub::StreamHub;
 use super::watch::subscription::Subscription;
 use crate::metrics::WatchMetrics;
@@ -37,6 +37,7 @@ pub(super) struct Shared {
     pub(super) stream_hubs: OnceLock<Vec<Weak<StreamHub>>>,
     pub(super) passwords: Passwords,
     pub(super) issued_tokens: Mutex<IssuedTokens>,
+    pub(super) login_policy: Arc<LoginPolicy>,
     pub(super) log: LogFeed,
 }
 
@@ -200,6 +201,10 @@ impl Handle {
 
     pub(super) fn issued_tokens(&self) -> &Mutex<IssuedTokens> {
         &self.shared.issued_tokens
+    }
+
+    pub(super) fn login_policy(&self) -> &LoginPolicy {
+        &self.shared.login_policy
     }
 
     pub(super) fn worker(&self) -> u16 {

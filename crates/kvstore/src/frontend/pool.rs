@@ -15,6 +15,7 @@ use super::limits::Permits;
 use super::native::NewClient;
 use super::queue::{Outcome, ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::PublishedState;
+use super::tokens::LoginPolicy;
 use super::watch::stream::hub::StreamHub;
 use super::worker::{Mail, Worker, WorkerParts};
 use crate::server::LogFeed;
@@ -43,6 +44,7 @@ pub(crate) struct PoolOptions {
     pub(crate) election_timeout: Duration,
     pub(crate) wake_event_loop: Arc<Notify>,
     pub(crate) http: Option<Arc<dyn HttpFrontEnd>>,
+    pub(crate) login_policy: Arc<LoginPolicy>,
     pub(crate) log: LogFeed,
     /// Builds the runtime of an I/O thread.
     pub(crate) runtime: fn() -> io::Result<LocalRuntime>,
@@ -81,6 +83,7 @@ impl WorkerPool {
             stream_hubs: OnceLock::new(),
             passwords: Default::default(),
             issued_tokens: Default::default(),
+            login_policy: Arc::clone(&options.login_policy),
             log: options.log.clone(),
         });
         let memory_bytes_max = PENDING_BYTES_MAX / u64::from(options.io_threads.max(1));

@@ -52,6 +52,7 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
     if let Some((tls, id)) = base.tls().zip(id) {
         ServerTls::load(tls, id)?;
     }
+    id.map(|id| crate::frontend::LoginPolicy::load(&config.auth, id)).transpose()?;
     if !exposed.is_empty() {
         warnings.push(format!(
             "other machines could reach {} in plaintext, so `kvctl serve` requires --insecure; \

@@ -214,6 +214,7 @@ fn start_workers(
         election_timeout: settings.election_timeout_max(),
         wake_event_loop: Arc::clone(&wake),
         http,
+        login_policy: Arc::clone(&settings.login_policy),
         log: logger.feed(),
         runtime: local_runtime,
     });

@@ -16,10 +16,10 @@ use super::error::ServeError;
 use super::events::Logger;
 use super::warnings::insecure;
 use crate::config::{
-    Config, Fsync, HistoryConfig, HttpAddress, HttpUrl, MembershipConfig, RaftConfig, Source,
-    TlsConfig, WalMode, check_directory,
+    AuthConfig, Config, Fsync, HistoryConfig, HttpAddress, HttpUrl, MembershipConfig, RaftConfig,
+    Source, TlsConfig, WalMode, check_directory,
 };
-use crate::frontend::{Handle, HttpFrontEnd};
+use crate::frontend::{Handle, HttpFrontEnd, LoginPolicy};
 use crate::service::Machine;
 use crate::store::command::CommandLimits;
 use crate::wire::handshake::Timing;
@@ -57,6 +57,8 @@ pub struct Launch {
     pub wal_mode: WalMode,
     /// How the server enters and leaves its cluster.
     pub membership: MembershipConfig,
+    /// `[auth]`.
+    pub auth: AuthConfig,
     /// Receives the server's handle before the server listens.
     pub on_start: Option<Box<dyn FnOnce(Handle) + Send>>,
     /// The HTTP address, if the server has one.
@@ -116,6 +118,7 @@ impl From<ServeOptions> for Launch {
             options,
             io_threads: None,
             membership: MembershipConfig::default(),
+            auth: AuthConfig::default(),
             on_start: None,
             http: None,
             metrics: None,
@@ -195,6 +198,7 @@ pub(super) struct Settings {
     /// The cluster was founded before: with an empty directory this server founds none.
     pub(super) cluster_exists: bool,
     pub(super) membership: MembershipConfig,
+    pub(super) login_policy: Arc<LoginPolicy>,
     /// Its data directory is removed when it ends.
     pub(super) is_temporary: bool,
     /// The kind and the text of each warning about these settings.
@@ -257,6 +261,7 @@ impl Settings {
             wal_mode,
             cluster_exists: config.cluster_exists(),
             membership: launch.membership,
+            login_policy: Arc::new(LoginPolicy::load(&launch.auth, &options.id)?),
             is_temporary: options.is_temporary,
             warnings: warnings(options, odd_name),
         })

@@ -58,7 +58,13 @@ impl PemFile {
         PemFile { name: name.into(), bytes: bytes.into() }
     }
 
-    pub(super) fn error(&self, problem: impl Into<String>) -> FileError {
+    /// The contents.
+    #[must_use]
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    pub(crate) fn error(&self, problem: impl Into<String>) -> FileError {
         FileError { file: self.name.clone(), problem: problem.into() }
     }
 }

@@ -3,7 +3,9 @@
 //! error, because a CA or a CRL must not go missing silently.
 
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::pki_types::{
+    CertificateDer, CertificateRevocationListDer, PrivateKeyDer, SubjectPublicKeyInfoDer,
+};
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 use super::{FileError, PemFile};
@@ -59,6 +61,31 @@ impl PemFile {
             [section] => self.decode(section),
             _ => Err(self.error("the file contains several private keys; keep only one")),
         }
+    }
+
+    /// The public key of the first key or certificate, as a `SubjectPublicKeyInfo` or in PKCS#1.
+    ///
+    /// # Errors
+    /// The file has none of them, or a damaged one.
+    pub fn public_key(&self) -> Result<Vec<u8>, FileError> {
+        const PUBLIC_KEY: &str = "PUBLIC KEY";
+        let labels = [[PUBLIC_KEY, "RSA PUBLIC KEY", CERTIFICATE], KEYS].concat();
+        let convert = "openssl pkey -pubin -inform DER -in FILE -out FILE.pem";
+        let key = match self.sections_of(&labels, "key", convert)?.into_iter().next() {
+            Some(section) if section.label.ends_with(PUBLIC_KEY) => {
+                let section = Section { label: PUBLIC_KEY.to_owned(), ..section };
+                Some(self.decode::<SubjectPublicKeyInfoDer<'_>>(&section)?.to_vec())
+            }
+            Some(section) if section.label == CERTIFICATE => {
+                let der: CertificateDer<'_> = self.decode(&section)?;
+                parse_x509_certificate(&der).ok().map(|(_, it)| it.public_key().raw.to_vec())
+            }
+            _ => {
+                let key = super::provider().key_provider.load_private_key(self.private_key()?);
+                key.ok().and_then(|key| key.public_key().map(|public| public.to_vec()))
+            }
+        };
+        key.ok_or_else(|| self.error("the key is damaged or not supported; use its public key"))
     }
 
     /// The CRLs of a file in PEM, or the one of a file in DER.

@@ -1,9 +1,9 @@
-//! Reads `[http]`, `[auth]`, and the HTTP address of each server.
+//! Reads `[http]` and the HTTP address of each server.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::{AUTH_KEYS, HTTP_KEYS, Table, servers};
+use super::{HTTP_KEYS, Table, servers};
 use crate::config::{
     ConfigError, FullConfig, HttpAddress, HttpConfig, HttpUrl, Scheme, ServerEntry, TlsMode, units,
 };
@@ -14,9 +14,6 @@ type Addresses = BTreeMap<String, HttpAddress>;
 /// Completes `config`, which has the addresses of the servers.
 pub(super) fn read(root: &Table<'_>, mut config: HttpConfig) -> Result<HttpConfig, ConfigError> {
     let interval = |text: &str| units::parse_duration(text).ok();
-    if let Some(auth) = root.table("auth", &AUTH_KEYS)? {
-        config.token_ttl = auth.quantity("token_ttl", interval, units::DURATION_REMEDY)?;
-    }
     let Some(http) = root.table("http", &HTTP_KEYS)? else { return Ok(config) };
     if let Some(interval) = http.quantity("watch_progress", interval, units::DURATION_REMEDY)? {
         config.watch_progress = interval;

@@ -185,7 +185,7 @@ fn key_pair(
     Err(table.error(present, problem, "set both; they may name the same file"))
 }
 
-fn path(table: &Table<'_>, key: &str) -> Result<Option<PathTemplate>, ConfigError> {
+pub(super) fn path(table: &Table<'_>, key: &str) -> Result<Option<PathTemplate>, ConfigError> {
     let Some(path) = table.text(key)? else { return Ok(None) };
     let is_literal = table.file.is_generated;
     let problem = if path.is_empty() {

@@ -17,7 +17,7 @@ pub enum Caller {
     /// A client without credentials.
     #[default]
     Anonymous,
-    /// The common name of a verified client certificate. Use [`Caller::certificate`].
+    /// The name in a verified client certificate or JWT. Use [`Caller::certificate`].
     Certificate(Arc<str>),
     /// A client that has presented a token with this digest.
     Token(TokenDigest),

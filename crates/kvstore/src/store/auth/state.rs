@@ -105,6 +105,12 @@ impl User {
         self.roles.contains(ROOT)
     }
 
+    /// Whether a further token would displace the oldest one.
+    #[must_use]
+    pub fn is_at_token_limit(&self) -> bool {
+        self.tokens.len() >= TOKENS_PER_USER_MAX
+    }
+
     fn bytes(&self) -> u64 {
         RECORD_BYTES + self.roles.iter().map(|role| role.len() as u64 + 2).sum::<u64>()
     }

@@ -29,9 +29,6 @@ func (r *runner) acceptStricter(op *operation, replies *[2][]any) {
 	want, got := errorMessage(at(replies[reference], 0)), errorMessage(replies[candidate][0])
 	var reason string
 	switch {
-	case op.name == "AuthStatus" && op.caller.tokens[candidate] == "" && r.accounts.enabled &&
-		want == "" && got == userEmpty:
-		reason = "AuthStatus needs a login"
 	case op.name == "Authenticate" && strings.HasSuffix(want, "for no password user") &&
 		got == loginFailed:
 		reason = "a failed login does not reveal that a user has no password"

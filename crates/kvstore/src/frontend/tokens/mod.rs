@@ -4,9 +4,18 @@
 //! store keeps only a hash of that text, so every member can verify a token, and neither a log nor
 //! a backup reveals one.
 
+mod in_use;
+mod jwt;
+mod jwt_key;
+mod policy;
+#[cfg(test)]
+mod tests;
+
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+pub use self::jwt_key::JwtKey;
+pub(crate) use self::policy::LoginPolicy;
 use super::passwords::random_bytes;
 use crate::service::{Caller, ServiceError};
 use crate::store::View;
@@ -66,9 +75,8 @@ fn is_valid(index: u64, token: &Token, view: &View) -> bool {
     view.applied() < index || view.auth().user_of(&Caller::Token(token.digest())).is_ok()
 }
 
-/// The caller that presents this token.
-#[must_use]
-pub fn token_caller(token: &[u8]) -> Caller {
+/// The caller that presents this token, if it was not extended.
+fn token_caller(token: &[u8]) -> Caller {
     let expiry = token.rsplit(|byte| *byte == b'.').next();
     match expiry.and_then(|expiry| str::from_utf8(expiry).ok()?.parse::<u128>().ok()) {
         Some(expiry_ms) if expiry_ms == 0 || since_1970().as_millis() < expiry_ms => {
@@ -84,21 +92,4 @@ fn digest_of(token: &[u8]) -> TokenDigest {
 
 fn since_1970() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_token_expires_and_its_expiry_cannot_be_changed() {
-        let token = Token::new(Some(Duration::from_secs(3600))).unwrap();
-        assert_eq!(token_caller(token.text.0.as_bytes()), Caller::Token(token.digest()));
-        let forever = format!("{}.0", token.text.0.split('.').next().unwrap());
-        assert_ne!(token_caller(forever.as_bytes()), Caller::Token(token.digest()));
-        let expired = Token::new(Some(Duration::ZERO)).unwrap();
-        for text in [expired.text.0.as_bytes(), b"", b"\xff.x"] {
-            assert_eq!(token_caller(text), Caller::INVALID);
-        }
-    }
 }

@@ -1,0 +1,31 @@
+//! The settings of `[auth]`.
+
+use std::time::Duration;
+
+use super::PathTemplate;
+
+/// The values of `jwt_algorithm`, as RFC 7518 and RFC 8037 name them.
+pub(super) const JWT_ALGORITHMS: [&str; 13] = [
+    "HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256",
+    "ES384", "ES512", "EdDSA",
+];
+
+/// How clients log in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AuthConfig {
+    /// How long a token that this server issues is valid. By default, tokens do not expire.
+    pub token_ttl: Option<Duration>,
+    /// Whether each use of a token makes it valid on this server for another `token_ttl`.
+    pub extend_tokens: bool,
+    /// Whether this server accepts passwords.
+    pub password_login: bool,
+    /// The algorithm and the key of the JWTs that this server accepts.
+    pub jwt: Option<(String, PathTemplate)>,
+}
+
+impl Default for AuthConfig {
+    fn default() -> AuthConfig {
+        AuthConfig { token_ttl: None, extend_tokens: false, password_login: true, jwt: None }
+    }
+}

@@ -1,0 +1,29 @@
+//! Reads `[auth]`.
+
+use super::{AUTH_KEYS, Table, tls};
+use crate::config::auth::JWT_ALGORITHMS;
+use crate::config::{AuthConfig, ConfigError, units};
+
+pub(super) fn read(root: &Table<'_>) -> Result<AuthConfig, ConfigError> {
+    let Some(auth) = root.table("auth", &AUTH_KEYS)? else { return Ok(AuthConfig::default()) };
+    let jwt = match (auth.text("jwt_algorithm")?, tls::path(&auth, "jwt_key")?) {
+        (None, None) => None,
+        (Some(name), Some(key)) if JWT_ALGORITHMS.contains(&name) => Some((name.to_owned(), key)),
+        (_, Some(_)) => {
+            let remedy = format!("use one of {}", JWT_ALGORITHMS.join(", "));
+            let problem = "\"jwt_algorithm\" is missing or unknown";
+            return Err(auth.error("jwt_algorithm", problem, remedy));
+        }
+        (_, None) => {
+            let problem = "\"jwt_algorithm\" requires \"jwt_key\"";
+            return Err(auth.error("jwt_algorithm", problem, "add the path of the issuer's key"));
+        }
+    };
+    let duration = |text: &str| units::parse_duration(text).ok();
+    Ok(AuthConfig {
+        token_ttl: auth.quantity("token_ttl", duration, units::DURATION_REMEDY)?,
+        extend_tokens: auth.flag("extend_tokens")?.unwrap_or(false),
+        password_login: auth.flag("password_login")?.unwrap_or(true),
+        jwt,
+    })
+}
