@@ -83,7 +83,7 @@ pub(crate) fn parse_url(text: &str) -> Result<Url, String> {
         "http" => false,
         "https" => true,
         _ if text.starts_with("unix:") || text.starts_with("unixs:") => {
-            return Err(format!("{text:?} is a Unix socket, but only TCP is supported"));
+            return Err(format!("{text:?} is a Unix socket, but peers support only TCP"));
         }
         _ => return Err(format!("{text:?} must start with http:// or https://")),
     };

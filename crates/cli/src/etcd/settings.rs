@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use kvstore::config::HttpUrl;
+
 use super::flags::Flag;
 use super::names::{Url, parse_url};
 use super::values::Value;
@@ -82,8 +84,24 @@ impl Settings {
         items.map(str::trim).filter(|item| !item.is_empty()).collect()
     }
 
-    /// The distinct URLs of a list.
+    /// The distinct peer URLs of a list.
     pub(super) fn urls(&self, name: &str) -> Result<Vec<Url>, Failure> {
+        self.parsed_urls(name, parse_url)
+    }
+
+    /// The distinct URLs of a list that may also have Unix sockets and port 0.
+    pub(super) fn client_urls(&self, name: &str) -> Result<Vec<HttpUrl>, Failure> {
+        self.parsed_urls(name, |text| match parse_url(text) {
+            Ok(url) => HttpUrl::parse(&url.to_string()).map_err(|error| error.to_string()),
+            Err(error) => HttpUrl::parse(text).ok().filter(|it| it.scheme.is_some()).ok_or(error),
+        })
+    }
+
+    fn parsed_urls<T: PartialEq>(
+        &self,
+        name: &str,
+        parse: fn(&str) -> Result<T, String>,
+    ) -> Result<Vec<T>, Failure> {
         const URLS_MAX: usize = 64;
         let items = self.list(name);
         if items.len() > URLS_MAX {
@@ -91,7 +109,7 @@ impl Settings {
         }
         let mut urls = Vec::new();
         for item in items {
-            let url = parse_url(item).map_err(|problem| self.error(name, problem))?;
+            let url = parse(item).map_err(|problem| self.error(name, problem))?;
             if !urls.contains(&url) {
                 urls.push(url);
             }

@@ -2,6 +2,8 @@
 
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 
+use kvstore::config::{HttpUrl, Scheme};
+
 use super::document::Document;
 use super::names::{Url, parse_url};
 use super::settings::Settings;
@@ -53,40 +55,46 @@ impl PeerListeners {
 /// The peer URL of a single member that does not advertise one.
 pub(super) fn advertised_for(listeners: &PeerListeners) -> Url {
     let listen = listeners.addresses.first().map_or(DEFAULT_PEER_ADDRESS, String::as_str);
-    reachable(&Url { has_tls: listeners.has_tls, address: listen.to_owned() })
+    Url { has_tls: listeners.has_tls, address: reachable(listen) }
 }
 
-/// The URL at which this machine reaches a listener.
-fn reachable(listen: &Url) -> Url {
-    match listen.address.parse::<SocketAddr>() {
-        Ok(address) if address.ip().is_unspecified() => {
-            Url { address: format!("localhost:{}", address.port()), ..*listen }
-        }
-        _ => listen.clone(),
+/// The address at which this machine reaches a listener.
+fn reachable(listen: &str) -> String {
+    match listen.parse::<SocketAddr>() {
+        Ok(address) if address.ip().is_unspecified() => format!("localhost:{}", address.port()),
+        _ => listen.to_owned(),
     }
+}
+
+fn map_tcp_address(url: &HttpUrl, change: fn(&str) -> String) -> HttpUrl {
+    let mut url = url.clone();
+    if !url.is_unix {
+        url.address = change(&url.address);
+    }
+    url
 }
 
 /// The URLs for clients and for metrics. An empty list stands for etcd's default.
 #[derive(Clone, Debug)]
 pub(super) struct ClientUrls {
-    listen: Vec<Url>,
-    listen_http: Vec<Url>,
-    advertised: Vec<Url>,
-    metrics: Vec<Url>,
+    listen: Vec<HttpUrl>,
+    listen_http: Vec<HttpUrl>,
+    advertised: Vec<HttpUrl>,
+    metrics: Vec<HttpUrl>,
 }
 
 impl ClientUrls {
     pub(super) fn new(settings: &Settings) -> Result<ClientUrls, Failure> {
-        let listen = settings.urls("listen-client-urls")?;
-        let mut advertised = settings.urls("advertise-client-urls")?;
+        let listen = settings.client_urls("listen-client-urls")?;
+        let mut advertised = settings.client_urls("advertise-client-urls")?;
         if advertised.is_empty() {
-            advertised.extend(listen.first().map(reachable));
+            advertised.extend(listen.first().map(|url| map_tcp_address(url, reachable)));
         }
         Ok(ClientUrls {
             listen,
-            listen_http: settings.urls("listen-client-http-urls")?,
+            listen_http: settings.client_urls("listen-client-http-urls")?,
             advertised,
-            metrics: settings.urls("listen-metrics-urls")?,
+            metrics: settings.client_urls("listen-metrics-urls")?,
         })
     }
 
@@ -97,7 +105,10 @@ impl ClientUrls {
             ("listen-client-http-urls", &self.listen_http),
             ("listen-metrics-urls", &self.metrics),
         ];
-        lists.into_iter().find(|(_, urls)| urls.iter().any(|url| url.has_tls)).map(|(flag, _)| flag)
+        lists
+            .into_iter()
+            .find(|(_, urls)| urls.iter().any(|url| url.scheme == Some(Scheme::Https)))
+            .map(|(flag, _)| flag)
     }
 
     pub(super) fn write(&self, document: &mut Document) {
@@ -108,8 +119,8 @@ impl ClientUrls {
         };
         let or_default =
             |urls: Vec<String>| if urls.is_empty() { vec![default.clone()] } else { urls };
-        let bound = |url: &Url| Url { address: bound_address(&url.address), ..*url }.to_string();
-        let advertised = or_default(self.advertised.iter().map(Url::to_string).collect());
+        let bound = |url| map_tcp_address(url, bound_address).to_string();
+        let advertised = or_default(self.advertised.iter().map(HttpUrl::to_string).collect());
         let mut listen = or_default(self.listen.iter().map(bound).collect());
         listen.extend(self.listen_http.iter().filter(|it| !self.listen.contains(it)).map(bound));
         document.set_from("advertise-client-urls", "http", advertised);

@@ -5,6 +5,18 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use super::{InvalidAddress, parse_address};
+
+/// What can precede an address, its scheme, and whether it is that of a Unix socket.
+const PREFIXES: [(&str, Scheme, bool); 6] = [
+    ("http://", Scheme::Http, false),
+    ("https://", Scheme::Https, false),
+    ("unix://", Scheme::Http, true),
+    ("unixs://", Scheme::Https, true),
+    ("unix:", Scheme::Http, true),
+    ("unixs:", Scheme::Https, true),
+];
+
 /// The settings of the HTTP address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -41,8 +53,10 @@ pub struct HttpAddress {
 pub struct HttpUrl {
     /// Without it, `[tls]` decides; a listener for metrics is then plaintext.
     pub scheme: Option<Scheme>,
-    /// `host:port`.
+    /// `host:port`, or the path of a Unix socket. With port 0, the system chooses the port.
     pub address: String,
+    /// Whether it is a Unix socket.
+    pub is_unix: bool,
 }
 
 /// Whether an HTTP address uses TLS.
@@ -70,33 +84,53 @@ impl HttpAddress {
 
     /// The `host:port` of every advertised address and of every listener.
     pub fn all(&self) -> impl Iterator<Item = &str> {
-        self.advertised.iter().chain(&self.listen).map(|url| url.address.as_str())
+        let urls = self.advertised.iter().chain(&self.listen);
+        urls.filter(|url| !url.is_unix).map(|url| url.address.as_str())
     }
 
     pub(crate) fn advertises(&self, address: &str) -> bool {
-        self.advertised.iter().any(|url| url.address == address)
+        self.advertised.iter().any(|url| url.address == address && url.has_fixed_port())
+    }
+}
+
+impl HttpUrl {
+    /// Reads `HOST:PORT` with an optional scheme, or the URL of a Unix socket.
+    ///
+    /// # Errors
+    /// The text is something else.
+    pub fn parse(text: &str) -> Result<HttpUrl, InvalidAddress> {
+        // `unix:2379` is a host and a port.
+        let split = PREFIXES.iter().filter(|_| parse_address(text).is_err()).find_map(
+            |(prefix, scheme, is_unix)| Some((text.strip_prefix(prefix)?, Some(*scheme), *is_unix)),
+        );
+        let (rest, scheme, is_unix) = split.unwrap_or((text, None, false));
+        let address = match rest.strip_suffix(":0") {
+            _ if is_unix && !rest.is_empty() => rest.to_owned(),
+            Some(host) => {
+                format!("{}0", parse_address(&format!("{host}:1"))?.trim_end_matches('1'))
+            }
+            None => parse_address(rest)?,
+        };
+        Ok(HttpUrl { scheme, address, is_unix })
+    }
+
+    /// Whether it has a TCP port other than 0.
+    pub(crate) fn has_fixed_port(&self) -> bool {
+        !self.is_unix && !self.address.ends_with(":0")
     }
 }
 
 impl From<String> for HttpUrl {
     fn from(address: String) -> HttpUrl {
-        HttpUrl { scheme: None, address }
+        HttpUrl { scheme: None, address, is_unix: false }
     }
 }
 
 impl fmt::Display for HttpUrl {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}{}", self.scheme.map_or("", Scheme::prefix), self.address)
-    }
-}
-
-impl Scheme {
-    /// What precedes the address in a URL.
-    pub(crate) fn prefix(self) -> &'static str {
-        match self {
-            Scheme::Http => "http://",
-            Scheme::Https => "https://",
-        }
+        let kind = (self.scheme, self.is_unix);
+        let found = PREFIXES.iter().find(|(_, scheme, is_unix)| (Some(*scheme), *is_unix) == kind);
+        write!(formatter, "{}{}", found.map_or("", |(prefix, ..)| prefix), self.address)
     }
 }
 

@@ -36,8 +36,10 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
             [] => std::slice::from_ref(&server.address),
             listen => listen,
         };
-        let (explicit, implicit): (Vec<_>, Vec<_>) =
-            http.iter().partition(|url| url.scheme == Some(Scheme::Http));
+        let (explicit, implicit): (Vec<_>, Vec<_>) = http
+            .iter()
+            .filter(|url| !url.is_unix)
+            .partition(|url| url.scheme == Some(Scheme::Http));
         let mut all =
             [&server.address].into_iter().chain(native).chain(http.iter().map(|url| &url.address));
         let mut unconfirmed = implicit.iter().map(|url| &url.address).chain(native);

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use super::{HTTP_KEYS, Table, servers};
 use crate::config::{
-    ConfigError, FullConfig, HttpAddress, HttpConfig, HttpUrl, Scheme, ServerEntry, TlsMode, units,
+    ConfigError, FullConfig, HttpAddress, HttpConfig, HttpUrl, InvalidAddress, Scheme, ServerEntry,
+    TlsMode, units,
 };
 
 /// The HTTP addresses by server ID.
@@ -79,9 +80,9 @@ pub(super) fn read_address(
 /// The addresses of a key, each with an optional scheme.
 fn urls(table: &Table<'_>, key: &str) -> Result<Vec<HttpUrl>, ConfigError> {
     let url = |text: &str| {
-        let strip = |scheme: Scheme| Some((Some(scheme), text.strip_prefix(scheme.prefix())?));
-        let (scheme, rest) = strip(Scheme::Http).or(strip(Scheme::Https)).unwrap_or((None, text));
-        Ok(HttpUrl { scheme, address: servers::parse(table, key, rest)? })
+        HttpUrl::parse(text).map_err(|InvalidAddress { problem, remedy }| {
+            table.error(key, format!("\"{text}\" {problem}"), remedy)
+        })
     };
     servers::address_texts(table, key)?.into_iter().map(url).collect()
 }
@@ -118,7 +119,9 @@ pub(super) fn read_metrics_listen(
     let listen = urls(table, KEY)?;
     let Some(server) = servers.last().filter(|_| !listen.is_empty()) else { return Ok(()) };
     for other in ["addr", "listen", "http", "http_listen"] {
-        let is_taken = |used: &HttpUrl| listen.iter().any(|url| url.address == used.address);
+        let is_taken = |used: &HttpUrl| {
+            used.has_fixed_port() && listen.iter().any(|url| url.address == used.address)
+        };
         if let Some(HttpUrl { address, .. }) = urls(table, other)?.into_iter().find(is_taken) {
             let problem = format!("{address} is already the \"{other}\" of {}", server.id);
             return Err(table.error(KEY, problem, "use a port of its own, such as 2381"));

@@ -1,6 +1,8 @@
 //! Turns the URLs of `http_listen` or `metrics_listen` into addresses to bind, each with the
 //! schemes that it serves.
 
+use std::net::SocketAddr;
+
 use crate::config::{HttpUrl, Scheme, TlsConfig, TlsMode, Transition};
 
 /// What a listener accepts.
@@ -22,10 +24,11 @@ impl Accepts {
     }
 }
 
-/// One `host:port` to bind.
+/// One `host:port` or Unix socket to bind.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Endpoint {
     pub(super) address: String,
+    pub(super) is_unix: bool,
     pub(super) accepts: Accepts,
     /// It was given with `http://`, which counts as `--insecure`.
     pub(super) is_explicitly_plaintext: bool,
@@ -41,13 +44,15 @@ pub(super) fn endpoints(urls: &[HttpUrl], default: Accepts) -> Vec<Endpoint> {
             Some(Scheme::Https) => Accepts::Tls,
         };
         let is_explicitly_plaintext = url.scheme == Some(Scheme::Http);
-        match endpoints.iter_mut().find(|it| it.address == url.address) {
+        match endpoints.iter_mut().find(|it| it.address == url.address && it.is_unix == url.is_unix)
+        {
             Some(earlier) => {
                 earlier.accepts = if earlier.accepts == accepts { accepts } else { Accepts::Both };
                 earlier.is_explicitly_plaintext |= is_explicitly_plaintext;
             }
             None => endpoints.push(Endpoint {
                 address: url.address.clone(),
+                is_unix: url.is_unix,
                 accepts,
                 is_explicitly_plaintext,
             }),
@@ -62,5 +67,13 @@ pub(super) fn advertised_url(url: &HttpUrl, tls: Option<&TlsConfig>) -> String {
         tls.mode != TlsMode::Off && tls.transition != Some(Transition::DialPlaintext)
     });
     let scheme = url.scheme.unwrap_or(if prefers_tls { Scheme::Https } else { Scheme::Http });
-    format!("{}{}", scheme.prefix(), url.address)
+    HttpUrl { scheme: Some(scheme), ..url.clone() }.to_string()
+}
+
+/// Replaces port 0 with the port that the system has chosen.
+pub(super) fn with_port(url: &HttpUrl, chosen: Option<&SocketAddr>) -> HttpUrl {
+    match url.address.strip_suffix(":0").filter(|_| !url.is_unix).zip(chosen) {
+        Some((host, chosen)) => HttpUrl { address: format!("{host}:{}", chosen.port()), ..*url },
+        None => url.clone(),
+    }
 }

@@ -10,9 +10,10 @@ use tokio::time::{sleep, timeout};
 
 use super::bind::Bound;
 use super::connection_limits::{ConnectionKind, ConnectionLimits};
-use super::endpoint::{Accepts, Endpoint, advertised_url, endpoints};
-use super::listener::{ACCEPT_PAUSE, ACCEPTS_PER_TURN, notice_vanished};
+use super::endpoint::{Accepts, Endpoint, advertised_url, endpoints, with_port};
+use super::listener::{ACCEPT_PAUSE, ACCEPTS_PER_TURN};
 use super::plaintext_http;
+use super::stream_listener::StreamListener;
 use crate::config::{TlsConfig, is_loopback};
 use crate::frontend::{ConnectionSlot, DetachedHttpStream, HttpConnection, Layer, WorkerPool};
 use crate::server::error::ServeError;
@@ -37,12 +38,25 @@ struct BoundEndpoint {
     accepts: Accepts,
 }
 
-enum Listeners {
+pub(super) enum Listeners {
     /// Connections are refused until the server has opened its data.
     Later(Bound),
     /// An optional address listens at once, because another program could still take a port that
     /// is only bound, and that must not stop the server.
     Listening(Vec<TcpListener>),
+    /// The path of a Unix socket, which is created when the server has opened its data.
+    Unix(String),
+}
+
+impl Listeners {
+    pub(super) fn listen(self) -> Result<Vec<StreamListener>, ServeError> {
+        let listeners = match self {
+            Listeners::Later(bound) => bound.listen()?,
+            Listeners::Listening(listeners) => listeners,
+            Listeners::Unix(path) => return Ok(vec![StreamListener::unix(&path)?]),
+        };
+        Ok(listeners.into_iter().map(StreamListener::Tcp).collect())
+    }
 }
 
 impl BoundHttp {
@@ -69,8 +83,9 @@ impl BoundHttp {
                 Err(error) => return Err(error),
             }
         }
-        let advertised = launch.address.advertised.iter();
-        settings.client_urls = advertised.map(|url| advertised_url(url, tls)).collect();
+        let chosen = bound.iter().find_map(|endpoint| endpoint.listens_on.first());
+        let advertised = launch.address.advertised.iter().map(|url| with_port(url, chosen));
+        settings.client_urls = advertised.map(|url| advertised_url(&url, tls)).collect();
         Ok(Some(BoundHttp { endpoints: bound, launch }))
     }
 
@@ -84,16 +99,12 @@ impl BoundHttp {
     ) -> Result<Record, ServeError> {
         let mut all = Vec::new();
         for BoundEndpoint { listeners, listens_on, accepts } in self.endpoints {
-            let listeners = match listeners {
-                Listeners::Later(bound) => bound.listen()?,
-                Listeners::Listening(listeners) => listeners,
-            };
-            for (listener, address) in listeners.into_iter().zip(listens_on) {
-                let is_loopback = address.ip().is_loopback();
+            all.extend(listens_on);
+            for listener in listeners.listen()? {
+                let is_loopback = listener.is_loopback();
                 let acceptor =
                     Acceptor { is_loopback, ..Acceptor::new(server, workers, Port::Http, accepts) };
                 tasks.spawn_local(Rc::new(acceptor).run(listener, Rc::clone(limits)));
-                all.push(address);
             }
         }
         Ok(process::http_listening(&server.settings.client_urls.join(","), &all))
@@ -107,7 +118,11 @@ impl BoundEndpoint {
         exposure: Exposure,
         settings: &mut Settings,
     ) -> Result<BoundEndpoint, ServeError> {
-        let Endpoint { address, accepts, is_explicitly_plaintext } = endpoint;
+        let Endpoint { address, is_unix, accepts, is_explicitly_plaintext } = endpoint;
+        if *is_unix {
+            let listeners = Listeners::Unix(address.clone());
+            return Ok(BoundEndpoint { listeners, listens_on: Vec::new(), accepts: *accepts });
+        }
         let allowed = if *is_explicitly_plaintext { Exposure::Insecure } else { exposure };
         let bound = Bound::take(address, allowed).await?;
         // One address that other machines can use is enough.
@@ -151,21 +166,22 @@ impl Acceptor {
         Acceptor { port, accepts, is_loopback: false, tls, rejections, workers }
     }
 
-    pub(super) async fn run(self: Rc<Self>, listener: TcpListener, limits: Rc<ConnectionLimits>) {
+    pub(super) async fn run(
+        self: Rc<Self>,
+        listener: StreamListener,
+        limits: Rc<ConnectionLimits>,
+    ) {
         // Dropping them with this task ends the handshakes when the server stops.
         let mut handshakes = JoinSet::new();
         for count in 1_u64.. {
             if count.is_multiple_of(ACCEPTS_PER_TURN) {
                 yield_now().await;
             }
-            let Ok((socket, remote)) = listener.accept().await else {
+            let Ok(accepted) = listener.accept().await else {
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            // A socket that cannot be set up has been closed by its client.
-            if socket.set_nodelay(true).and_then(|()| notice_vanished(&socket)).is_err() {
-                continue;
-            }
+            let Some((socket, remote)) = accepted else { continue };
             limits.make_room_for_client().await;
             match (limits.admit_http(), self.tls.clone()) {
                 (Some(slot), None) => {

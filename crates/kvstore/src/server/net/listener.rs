@@ -80,13 +80,18 @@ async fn accept(
 /// Has the kernel end a connection whose other side has vanished: a machine that lost its power or
 /// its network says no goodbye, and would keep its place for ever. A silent one is asked from time
 /// to time whether it is still there, and one that owes an answer has [`UNACKNOWLEDGED_MAX`].
-pub(super) fn notice_vanished(socket: &TcpStream) -> io::Result<()> {
+fn notice_vanished(socket: &TcpStream) -> io::Result<()> {
+    probe_when_idle(socket)?;
+    platform::set_unacknowledged_max(socket, UNACKNOWLEDGED_MAX)
+}
+
+/// Enables TCP keepalive.
+pub(super) fn probe_when_idle(socket: &TcpStream) -> io::Result<()> {
     use rustix::net::sockopt;
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, KEEPALIVE_AFTER)?;
     sockopt::set_tcp_keepintvl(socket, KEEPALIVE_AFTER / 2)?;
-    sockopt::set_tcp_keepcnt(socket, 3)?;
-    platform::set_unacknowledged_max(socket, UNACKNOWLEDGED_MAX)
+    Ok(sockopt::set_tcp_keepcnt(socket, 3)?)
 }
 
 /// Silence after which the kernel asks.

@@ -6,8 +6,8 @@ use tokio::task::JoinSet;
 
 use super::bind::Bound;
 use super::connection_limits::ConnectionLimits;
-use super::endpoint::{Accepts, advertised_url, endpoints};
-use super::http_listener::Acceptor;
+use super::endpoint::{Accepts, advertised_url, endpoints, with_port};
+use super::http_listener::{Acceptor, Listeners};
 use super::process_limits::ClientLimit;
 use crate::frontend::WorkerPool;
 use crate::server::error::ServeError;
@@ -18,19 +18,24 @@ use crate::server::tls::Port;
 
 /// The addresses, before the server listens on them.
 pub(crate) struct BoundMetrics {
-    bound: Vec<(Bound, Accepts)>,
+    bound: Vec<(Listeners, Accepts)>,
     pub(crate) launch: MetricsLaunch,
 }
 
 impl BoundMetrics {
     /// Any address is allowed, because the listeners serve no data.
-    pub(crate) async fn take(launch: MetricsLaunch) -> Result<BoundMetrics, ServeError> {
+    pub(crate) async fn take(mut launch: MetricsLaunch) -> Result<BoundMetrics, ServeError> {
         let mut bound = Vec::new();
         for endpoint in endpoints(&launch.listen, Accepts::Plaintext) {
-            bound.push((
-                Bound::take(&endpoint.address, Exposure::Insecure).await?,
-                endpoint.accepts,
-            ));
+            if endpoint.is_unix {
+                bound.push((Listeners::Unix(endpoint.address), endpoint.accepts));
+                continue;
+            }
+            let taken = Bound::take(&endpoint.address, Exposure::Insecure).await?;
+            for url in launch.listen.iter_mut().filter(|url| url.address == endpoint.address) {
+                *url = with_port(url, taken.addresses().first());
+            }
+            bound.push((Listeners::Later(taken), endpoint.accepts));
         }
         Ok(BoundMetrics { bound, launch })
     }

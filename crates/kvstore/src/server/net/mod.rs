@@ -10,3 +10,4 @@ pub(super) mod listener;
 pub(super) mod metrics_listener;
 mod plaintext_http;
 pub(super) mod process_limits;
+mod stream_listener;

@@ -1,0 +1,65 @@
+//! A listener for HTTP, on a TCP port or on a Unix socket.
+
+use std::fs;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileTypeExt;
+
+use tokio::net::{TcpListener, TcpStream, UnixListener};
+
+use super::listener::probe_when_idle;
+use crate::server::error::ServeError;
+
+pub(super) enum StreamListener {
+    Tcp(TcpListener),
+    /// Dropping it removes the file at the path.
+    Unix(UnixListener, String),
+}
+
+impl StreamListener {
+    /// Replaces a socket that a killed server has left, but no other file.
+    pub(super) fn unix(path: &str) -> Result<StreamListener, ServeError> {
+        let failed = |source| ServeError::Listen { address: path.to_owned(), source };
+        let is_abandoned = fs::symlink_metadata(path).is_ok_and(|it| it.file_type().is_socket())
+            && std::os::unix::net::UnixStream::connect(path)
+                .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
+        if is_abandoned {
+            fs::remove_file(path).map_err(failed)?;
+        }
+        Ok(StreamListener::Unix(UnixListener::bind(path).map_err(failed)?, path.to_owned()))
+    }
+
+    /// Whether it is bound to a loopback address, which a web page can reach.
+    pub(super) fn is_loopback(&self) -> bool {
+        let StreamListener::Tcp(listener) = self else { return false };
+        listener.local_addr().map_or(true, |address| address.ip().is_loopback())
+    }
+
+    /// Returns a connection and its source, or `None` if the client has already closed it.
+    pub(super) async fn accept(&self) -> io::Result<Option<(TcpStream, SocketAddr)>> {
+        match self {
+            StreamListener::Tcp(listener) => {
+                let (socket, remote) = listener.accept().await?;
+                // A timeout for unacknowledged data would also disconnect a paused client.
+                let set_up = socket.set_nodelay(true).and_then(|()| probe_when_idle(&socket));
+                Ok(set_up.ok().map(|()| (socket, remote)))
+            }
+            // From here on, a connection is only read, written and shut down. Those system calls
+            // are the same for every stream socket, so one type serves both kinds.
+            StreamListener::Unix(listener, _) => {
+                let socket = OwnedFd::from(listener.accept().await?.0.into_std()?);
+                Ok(Some((TcpStream::from_std(socket.into())?, (Ipv4Addr::LOCALHOST, 0).into())))
+            }
+        }
+    }
+}
+
+impl Drop for StreamListener {
+    fn drop(&mut self) {
+        if let StreamListener::Unix(_, path) = self {
+            // The next start replaces a file that cannot be removed now.
+            let _ = fs::remove_file(path);
+        }
+    }
+}
