@@ -10,6 +10,7 @@ use super::names::{
 };
 use super::settings::Settings;
 use super::urls::{PeerListeners, advertised_for};
+use super::{discovery, dns};
 use crate::failure::Failure;
 
 const LIST: &str = "initial-cluster";
@@ -56,18 +57,11 @@ impl Cluster {
                 return Err(failure.hint("use new or existing"));
             }
         };
-        let advertised = match settings.urls(ADVERTISE)?.as_slice() {
-            [] => None,
-            [url] => Some(url.clone()),
-            _ => {
-                return Err(settings
-                    .error(ADVERTISE, "a member can advertise only one peer URL")
-                    .hint("keep the one that all members can reach"));
-            }
-        };
+        let mut advertised = settings.urls(ADVERTISE)?;
+        advertised.sort_by_cached_key(Url::rank);
         let cluster = match membership {
-            Some(membership) => restart(settings, listeners, advertised, membership)?,
-            None => first_start(settings, listeners, advertised, start)?,
+            Some(membership) => restart(settings, listeners, &advertised, membership)?,
+            None => first_start(settings, listeners, &advertised, start)?,
         };
         if cluster.me.url.has_tls != listeners.has_tls {
             let flag = if settings.is_set(ADVERTISE) { ADVERTISE } else { LIST };
@@ -85,11 +79,12 @@ impl Cluster {
 fn restart(
     settings: &Settings,
     listeners: &PeerListeners,
-    advertised: Option<Url>,
+    advertised: &[Url],
     Membership { id, cluster, address }: Membership,
 ) -> Result<Cluster, Failure> {
     let name = settings.text("name").unwrap_or(&id).to_owned();
-    if server_id(&name) != id {
+    // A member that was found in DNS has an ID that does not depend on its name.
+    if server_id(&name) != id && !id.starts_with(discovery::ID_PREFIX) {
         let directory = data_directory(settings);
         let problem = format!("{} belongs to the member {id}, not {name:?}", directory.display());
         return Err(settings
@@ -98,9 +93,10 @@ fn restart(
     }
     let listed = address.map(|address| Url { has_tls: listeners.has_tls, address });
     // Another spelling of the listed address must not move the member.
-    let advertised = advertised.map(|url| Url { has_tls: listeners.has_tls, ..url });
-    let moved =
-        advertised.filter(|url| !listed.as_ref().is_some_and(|it| is_same_endpoint(url, it)));
+    let mut advertised =
+        advertised.iter().map(|url| Url { has_tls: listeners.has_tls, ..url.clone() });
+    let is_listed = |url| listed.as_ref().is_some_and(|it| is_same_endpoint(&url, it));
+    let moved = advertised.clone().next().filter(|_| !advertised.any(is_listed));
     let url = moved.or(listed).ok_or_else(|| {
         Failure::usage(format!("the data directory does not have the peer URL of {name} yet"))
             .hint(format!("set --{ADVERTISE}"))
@@ -121,31 +117,19 @@ fn restart(
 fn first_start(
     settings: &Settings,
     listeners: &PeerListeners,
-    advertised: Option<Url>,
+    advertised: &[Url],
     start: Start,
 ) -> Result<Cluster, Failure> {
     let name = settings.text("name").unwrap_or(DEFAULT_NAME);
-    let members = match settings.text(LIST) {
-        Some(list) => parse_initial_cluster(list).map_err(|it| settings.error(LIST, it))?,
-        None => {
-            let url = advertised.clone().unwrap_or_else(|| advertised_for(listeners));
-            vec![InitialMember { name: name.to_owned(), url }]
+    let (mut me, others) = match (settings.is_set(discovery::FLAG), settings.is_set(LIST)) {
+        (false, _) => listed_members(settings, listeners, advertised, name)?,
+        (true, false) => discovery::members(settings, advertised, dns::look_up_srv)?,
+        (true, true) => {
+            let problem = format!("it cannot be combined with {}", settings.source(LIST));
+            return Err(settings.error(discovery::FLAG, problem).hint("remove one of them"));
         }
     };
-    let (mut mine, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|it| it.name == name);
-    let me = mine.pop().ok_or_else(|| {
-        settings
-            .error(LIST, format!("this member, {name:?}, is not listed"))
-            .hint("set --name to one of the listed names, or add this member to the list")
-    })?;
-    if let Some(url) = advertised.filter(|url| !is_same_endpoint(url, &me.url)) {
-        let problem = format!(
-            "{name} is listed with {}, but {} is {url}",
-            me.url,
-            settings.source(ADVERTISE)
-        );
-        return Err(settings.error(LIST, problem).hint("use the same URL in both"));
-    }
+    let id = server_id(&std::mem::replace(&mut me.name, name.to_owned()));
     if let Some(other) = others.iter().find(|other| other.url.has_tls != me.url.has_tls) {
         return Err(settings
             .error(LIST, format!("{} and {} have different schemes", me.url, other.url))
@@ -161,7 +145,39 @@ fn first_start(
             .hint("set --initial-cluster to the list that `etcdctl member add` prints"));
     }
     let token = settings.text("initial-cluster-token").unwrap_or(DEFAULT_TOKEN);
-    Ok(Cluster { name: cluster_name(token), start, id: server_id(name), me, others })
+    Ok(Cluster { name: cluster_name(token), start, id, me, others })
+}
+
+/// This member and the others in `--initial-cluster`.
+fn listed_members(
+    settings: &Settings,
+    listeners: &PeerListeners,
+    advertised: &[Url],
+    name: &str,
+) -> Result<(InitialMember, Vec<InitialMember>), Failure> {
+    let members = match settings.text(LIST) {
+        Some(list) => parse_initial_cluster(list).map_err(|it| settings.error(LIST, it))?,
+        None => {
+            let url = advertised.first().cloned().unwrap_or_else(|| advertised_for(listeners));
+            vec![InitialMember { name: name.to_owned(), url }]
+        }
+    };
+    let (mut mine, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|it| it.name == name);
+    let me = mine.pop().ok_or_else(|| {
+        settings
+            .error(LIST, format!("this member, {name:?}, is not listed"))
+            .hint("set --name to one of the listed names, or add this member to the list")
+    })?;
+    let is_listed = advertised.iter().any(|url| is_same_endpoint(url, &me.url));
+    if let Some(url) = advertised.first().filter(|_| !is_listed) {
+        let problem = format!(
+            "{name} is listed with {}, but {} is {url}",
+            me.url,
+            settings.source(ADVERTISE)
+        );
+        return Err(settings.error(LIST, problem).hint("use the same URL in both"));
+    }
+    Ok((me, others))
 }
 
 /// Like etcd, this accepts a host name in one URL and its address in the other.

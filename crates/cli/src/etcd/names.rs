@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use kvstore::config::{SERVERS_MAX, check_cluster_name, parse_address};
+use kvstore::config::{SERVERS_MAX, check_cluster_name, parse_address, peer_url_rank};
 use kvstore::wire::handshake::{CLUSTER_NAME_BYTES_MAX, NODE_ID_BYTES_MAX};
 use ring::digest::{SHA256, digest};
 
@@ -33,6 +33,13 @@ pub(crate) struct InitialMember {
     pub(crate) name: String,
     /// The advertised peer URL.
     pub(crate) url: Url,
+}
+
+impl Url {
+    /// Of a member's peer URLs, the one with the lowest rank is used.
+    pub(crate) fn rank(&self) -> impl Ord + use<> {
+        peer_url_rank(&self.address, self.has_tls)
+    }
 }
 
 impl fmt::Display for Url {
@@ -106,12 +113,18 @@ pub(crate) fn parse_initial_cluster(text: &str) -> Result<Vec<InitialMember>, St
             return Err(format!("each member must have the form NAME=URL, such as s1={url}"));
         };
         let (name, url) = (name.trim().to_owned(), parse_url(url)?);
-        if members.iter().any(|other| server_id(&other.name) == server_id(&name)) {
-            return Err(format!("{name:?} is listed twice, but a member has only one peer URL"));
-        }
-        if let Some(other) = members.iter().find(|other| other.url.address == url.address) {
+        let is_taken =
+            |other: &&InitialMember| other.url.address == url.address && other.name != name;
+        if let Some(other) = members.iter().find(is_taken) {
             let (other, address) = (&other.name, &url.address);
             return Err(format!("{other:?} and {name:?} have the same address {address}"));
+        }
+        if let Some(earlier) = members.iter_mut().find(|other| other.name == name) {
+            earlier.url = std::cmp::min_by_key(earlier.url.clone(), url, Url::rank);
+            continue;
+        }
+        if let Some(other) = members.iter().find(|it| server_id(&it.name) == server_id(&name)) {
+            return Err(format!("{:?} and {name:?} have the same server ID", other.name));
         }
         if members.len() == SERVERS_MAX {
             return Err(format!("too many members (limit {SERVERS_MAX})"));

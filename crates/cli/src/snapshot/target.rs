@@ -130,10 +130,11 @@ fn own_url(args: &RestoreArgs, listed: Option<Url>) -> Result<Option<Url>, Failu
     let invalid =
         |error: &str| Failure::usage(format!("invalid --initial-advertise-peer-urls: {error}"));
     let given = match (&args.etcd.initial_advertise_peer_urls, &args.addr) {
-        (Some(urls), _) if urls.contains(',') => {
-            return Err(invalid("a member has only one peer URL"));
+        (Some(urls), _) => {
+            let urls: Result<Vec<Url>, _> = urls.split(',').map(parse_url).collect();
+            let first = urls.map_err(|error| invalid(&error))?.into_iter().min_by_key(Url::rank);
+            first.ok_or_else(|| invalid("the list is empty"))?
         }
-        (Some(url), _) => parse_url(url).map_err(|error| invalid(&error))?,
         (None, Some(address)) => {
             Url { has_tls: listed.as_ref().is_some_and(|it| it.has_tls), address: address.clone() }
         }

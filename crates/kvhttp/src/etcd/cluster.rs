@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvstore::Revision;
-use kvstore::config::parse_address;
+use kvstore::config::{parse_address, peer_url_rank};
 use kvstore::service::{
     Admin, ClusterReport, MemberReport, NumberedChange, Reservation, ReservedRole, Scope,
 };
@@ -49,7 +49,7 @@ async fn list(call: Call, request: MemberListRequest) -> Result<MemberListRespon
 async fn add(call: Call, request: MemberAddRequest) -> Result<MemberAddResponse, Status> {
     let deadline = Instant::now() + call.timeout();
     call.authorize(Scope::Root).await?;
-    let peer = parse_peer_url(&request.peer_ur_ls)?;
+    let peer = choose_peer_url(&request.peer_ur_ls)?;
     let role = if request.is_learner { ReservedRole::Learner } else { ReservedRole::Voter };
     let reserved = call.handle().reserve(call.caller(), peer, role, remaining(deadline)).await;
     let member = reserved_member(&reserved.map_err(errors::service)?);
@@ -88,7 +88,7 @@ async fn promote(
 /// A server moves by restarting with its new address, and publishes the scheme of its URL itself.
 async fn update(call: Call, request: MemberUpdateRequest) -> Result<MemberUpdateResponse, Status> {
     call.authorize(Scope::Root).await?;
-    let (wanted, _) = parse_peer_url(&request.peer_ur_ls)?;
+    let (wanted, _) = choose_peer_url(&request.peer_ur_ls)?;
     let report = report(&call, Consistency::Linearizable).await?;
     let reserved = report.reservations.iter().find(|it| it.id == request.id);
     let (address, instead) = match (find(&report, request.id), reserved) {
@@ -130,13 +130,14 @@ fn remaining(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
-/// Returns the address of the only URL, and whether that URL has TLS.
-fn parse_peer_url(urls: &[String]) -> Result<(String, bool), Status> {
-    let url = match urls {
-        [] => return Err(errors::member_bad_urls()),
-        [url] => url.trim(),
-        _ => return Err(Status::invalid_argument("a kvctl member has one peer URL; specify one")),
-    };
+/// Returns the address of the URL that the members will use, and whether that URL has TLS.
+fn choose_peer_url(urls: &[String]) -> Result<(String, bool), Status> {
+    let urls = urls.iter().map(|url| parse_peer_url(url.trim())).collect::<Result<Vec<_>, _>>()?;
+    let chosen = urls.into_iter().min_by_key(|(address, has_tls)| peer_url_rank(address, *has_tls));
+    chosen.ok_or_else(errors::member_bad_urls)
+}
+
+fn parse_peer_url(url: &str) -> Result<(String, bool), Status> {
     let (has_tls, authority) = match url.split_once("://") {
         Some(("http", authority)) => (false, authority),
         Some(("https", authority)) => (true, authority),

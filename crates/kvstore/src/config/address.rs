@@ -44,6 +44,13 @@ pub fn is_loopback(address: &str) -> bool {
         || address.parse::<std::net::SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
 }
 
+/// Orders the peer URLs of a member that has several; the first becomes its address. All servers
+/// must make the same choice, in whatever order the URLs were given.
+#[must_use]
+pub fn peer_url_rank(address: &str, has_tls: bool) -> impl Ord + use<> {
+    (is_loopback(address), !has_tls, address.to_ascii_lowercase())
+}
+
 fn read(text: &str) -> Result<String, &'static str> {
     match text {
         "" => return Err("is empty"),

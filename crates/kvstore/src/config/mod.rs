@@ -63,9 +63,9 @@ mod units;
 
 #[doc(hidden)]
 pub use crate::compat::{Disk, Place};
-#[doc(hidden)]
-pub use address::is_loopback;
 pub use address::{InvalidAddress, parse_address};
+#[doc(hidden)]
+pub use address::{is_loopback, peer_url_rank};
 #[doc(hidden)]
 pub use auth::AuthConfig;
 pub use data::DataTemplate;
