@@ -1,7 +1,7 @@
 //! Reads etcd's `--config-file`. Most of its keys are the names of flags.
 //!
-//! etcd skips keys that it does not know. Here they are errors, because a misspelled or misplaced
-//! key may have been meant to protect the server.
+//! etcd skips keys that it does not know. Here they cause a warning. A misspelled or misplaced key
+//! is an error if it was meant to protect the server, and the file lacks that protection.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -9,11 +9,15 @@ use std::path::Path;
 use kvstore::config::{ConfigError, closest, read_text};
 
 use super::flags::{self, Flag, Kind};
+use super::policy::is_protection;
 use super::settings::{Setting, Settings};
 use super::values::Value;
 use super::yaml::{self, Content, Node};
 use crate::failure::Failure;
 use crate::output::visible_short;
+
+/// A key that differs more from a flag is taken for an unrelated one.
+const TYPO_EDITS_MAX: usize = 2;
 
 /// The keys of a nested section, and the flag of each.
 type Section = &'static [(&'static str, &'static str)];
@@ -54,17 +58,21 @@ const SECTIONS: [(&str, Section); 3] = [
     ),
 ];
 
-pub(super) fn read(path: &Path) -> Result<Settings, Failure> {
+pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Settings, Failure> {
     let text = read_text(path).map_err(|error| match error {
         ConfigError::Unreadable { source, .. } => Failure::file("read", path, &source),
         error => Failure::usage(error.to_string()),
     })?;
-    parse(&path.display().to_string(), &text)
+    parse(&path.display().to_string(), &text, warnings)
 }
 
 /// Parses the text of the file that is called `name` in messages.
-pub(super) fn parse(name: &str, text: &str) -> Result<Settings, Failure> {
-    let mut file = File { name, settings: Settings::default() };
+pub(super) fn parse(
+    name: &str,
+    text: &str,
+    warnings: &mut Vec<String>,
+) -> Result<Settings, Failure> {
+    let mut file = File { name, settings: Settings::default(), skipped: Vec::new() };
     let root = yaml::parse(text).map_err(|(line, problem)| file.error(line, problem))?;
     // With etcd's defaults, the server would start empty in the working directory.
     let root = root.ok_or_else(|| Failure::usage(format!("{name}: the file has no settings")))?;
@@ -74,12 +82,32 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Settings, Failure> {
             None => file.top_level(&key, line, value)?,
         }
     }
+    let mut ignored = Vec::new();
+    for Skipped { source, meant, failure } in file.skipped {
+        if meant.is_some_and(|flag| is_protection(flag) && !file.settings.is_set(flag.name)) {
+            return Err(failure);
+        }
+        ignored.push(source);
+    }
+    if !ignored.is_empty() {
+        warnings.push(format!("these keys are ignored, as in etcd: {}", ignored.join(", ")));
+    }
     Ok(file.settings)
 }
 
 struct File<'a> {
     name: &'a str,
     settings: Settings,
+    skipped: Vec<Skipped>,
+}
+
+/// A key that etcd does not read.
+struct Skipped {
+    source: String,
+    /// The flag that it was probably meant to set.
+    meant: Option<Flag>,
+    /// The error if it cannot be ignored.
+    failure: Failure,
 }
 
 impl File<'_> {
@@ -111,8 +139,14 @@ impl File<'_> {
                 Some(flag) => self.set(flag, &format!("{name}.{key}"), line, value)?,
                 None if is_empty(value) => {}
                 None => {
-                    let keys: Vec<&str> = section.iter().map(|(key, _)| *key).collect();
-                    return Err(self.unknown(&key, line, closest(&key, &keys)));
+                    // The keys for CRLs belong at the top level.
+                    let crl =
+                        if name.starts_with("peer") { "peer-crl-file" } else { "client-crl-file" };
+                    let meant =
+                        key.contains("crl").then_some((crl, crl)).or(meant_in(section, &key));
+                    let failure = self.unknown(&key, line, meant.map(|(key, _)| key));
+                    let flag = meant.map(|(_, flag)| flag).or(flags::closest(&key));
+                    self.skip(&key, line, flag, failure);
                 }
             }
         }
@@ -123,21 +157,38 @@ impl File<'_> {
         let nested = SECTIONS.iter().find_map(|(name, section)| {
             section.iter().find(|(_, flag)| *flag == key).map(|(key, _)| (name, key))
         });
+        let is_map = matches!(value.content, Content::Map(_));
+        let section = closest(key, &SECTIONS.map(|(name, _)| name)).filter(|_| is_map);
         match (flags::find(key), nested) {
-            (Some(flag), None) if key != "config-file" => self.set(flag, key, line, value),
-            _ if is_empty(value) => Ok(()),
-            (_, Some((section, nested))) => Err(self
-                .error(line, format!("etcd does not read {key} at the top level of the file"))
-                .hint(format!("write it as `{nested}`, indented below `{section}:`"))),
-            _ if key == "discovery-config" => Err(self
-                .error(line, "discovery is not supported")
-                .hint("list the members in `initial-cluster`")),
+            (Some(flag), None) if key != "config-file" => self.set(flag, key, line, value)?,
+            _ if is_empty(value) => {}
+            (_, Some((section, nested))) => {
+                let failure = self
+                    .error(line, format!("etcd does not read {key} at the top level of the file"))
+                    .hint(format!("write it as `{nested}`, indented below `{section}:`"));
+                self.skip(key, line, Some(key), failure);
+            }
+            _ if key == "discovery-config" => {
+                let failure = self.error(line, "v3 discovery is not supported");
+                let failure = failure.hint("list the members in `initial-cluster`");
+                self.skip(key, line, Some("initial-cluster"), failure);
+            }
+            _ if section.is_some_and(|it| it.ends_with("security")) => {
+                return Err(self.unknown(key, line, section));
+            }
             _ => {
-                let sections = closest(key, &SECTIONS.map(|(name, _)| name));
-                let meant = sections.filter(|_| matches!(value.content, Content::Map(_)));
-                Err(self.unknown(key, line, meant.or(flags::closest(key))))
+                let spelled = key.replace('_', "-");
+                let is_typo = |flag: &&str| strsim::osa_distance(&spelled, flag) <= TYPO_EDITS_MAX;
+                let meant = flags::closest(&spelled).filter(is_typo);
+                self.skip(key, line, meant, self.unknown(key, line, meant));
             }
         }
+        Ok(())
+    }
+
+    fn skip(&mut self, key: &str, line: usize, meant: Option<&str>, failure: Failure) {
+        let source = format!("{} ({}:{line})", visible_short(key.as_bytes()), self.name);
+        self.skipped.push(Skipped { source, meant: meant.and_then(flags::find), failure });
     }
 
     fn unknown(&self, key: &str, line: usize, meant: Option<&str>) -> Failure {
@@ -171,13 +222,24 @@ impl File<'_> {
             Some(value) => Setting { flag, value, source },
             None => Setting::parse(flag, &text, source)?,
         };
-        match self.settings.insert(setting) {
-            Some(earlier) => Err(self
-                .error(line, format!("{key} is already set by {}", earlier.source))
-                .hint("remove one of them")),
-            None => Ok(()),
-        }
+        // As in etcd, the last of several values counts.
+        let Some(earlier) = self.settings.insert(setting) else { return Ok(()) };
+        let failure = self.error(line, format!("{key} is already set by {}", earlier.source));
+        let meant = earlier.is_set().then_some(flag);
+        let failure = failure.hint("remove one of them");
+        self.skipped.push(Skipped { source: earlier.source, meant, failure });
+        Ok(())
     }
+}
+
+/// The key of a section that an unknown one resembles, and its flag. Files often have the name of
+/// the flag there, or `ca-file` of etcd 3.3.
+fn meant_in(section: Section, unknown: &str) -> Option<(&'static str, &'static str)> {
+    let keys: Vec<&str> = section.iter().map(|(key, _)| *key).collect();
+    let overlapping =
+        keys.iter().copied().find(|key| unknown.ends_with(key) || key.contains(unknown));
+    let meant = overlapping.or(closest(unknown, &keys))?;
+    section.iter().copied().find(|(key, _)| *key == meant)
 }
 
 /// The spellings that only the file has: YAML 1.1's booleans, floating-point numbers as Helm prints

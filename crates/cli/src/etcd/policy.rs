@@ -4,16 +4,17 @@ use std::path::Path;
 
 use super::arguments::Variables;
 use super::config_file;
-use super::flags::Treatment;
+use super::flags::{Flag, Treatment};
 use super::settings::{Setting, Settings};
 use super::values::Value;
 use crate::failure::Failure;
 
 /// The honored flags that protect data or access.
-const PROTECTIONS: [&str; 22] = [
+const PROTECTIONS: [&str; 23] = [
     "data-dir",
     "initial-cluster",
     "initial-cluster-state",
+    "discovery-srv",
     "cert-file",
     "key-file",
     "trusted-ca-file",
@@ -45,7 +46,7 @@ pub(super) fn effective(
     let file = flags.text("config-file").map(Path::new).or(variables.config_file().map(Path::new));
     let settings = match file {
         Some(path) => {
-            let settings = config_file::read(path)?;
+            let settings = config_file::read(path, warnings)?;
             let overridden = flags.iter().cloned().chain(variables.overridden());
             warnings.extend(check_overridden(overridden, &settings, path)?);
             settings
@@ -62,6 +63,11 @@ pub(super) fn effective(
     let unknown = variables.unknown.iter().map(String::as_str);
     warnings.extend(listing("these variables are not settings of etcd", unknown));
     Ok(settings)
+}
+
+/// Whether a server that lacks this flag may be less safe than its operator believes.
+pub(super) fn is_protection(flag: Flag) -> bool {
+    PROTECTIONS.contains(&flag.name)
 }
 
 fn listing<'a>(what: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
@@ -102,8 +108,7 @@ fn check_overridden(
             ("initial-cluster-state" | "tls-min-version", Value::Text(text))
                 if text == "new" || text == "TLS1.2"
         );
-        is_refused(setting)
-            || PROTECTIONS.contains(&setting.flag.name) && setting.is_set() && !is_default
+        is_refused(setting) || is_protection(setting.flag) && setting.is_set() && !is_default
     };
     let is_dropped = |it: &&Setting| protects(it) && !file.get(it.flag.name).is_some_and(protects);
     let path = path.display();

@@ -19,7 +19,7 @@ use super::names::{cluster_name, server_id};
 use super::settings::Settings;
 use super::translation::Translation;
 use super::values::Value;
-use super::{config_file, policy};
+use super::{config_file, discovery, policy};
 use crate::failure::Failure;
 
 fn parse(words: &[impl AsRef<str>]) -> Result<Settings, Failure> {
@@ -157,7 +157,11 @@ fn a_bad_file_is_refused_with_its_line() {
     for (text, expected) in [
         ("# nothing\n", "f: the file has no settings"),
         ("ETCD_NAME=s1", "f:1: expected `key: value`"),
-        ("name: a\nNAME: b", "f:2: name is already set by name (f:1)"),
+        ("data-dir: a\nDATA-DIR: ''", "f:2: data-dir is already set by data-dir (f:1)"),
+        ("data_dir: a", "did you mean `data-dir`?"),
+        ("client-transport-security:\n  ca-file: a", "did you mean `trusted-ca-file`?"),
+        ("peer-transport-security:\n  peer-client-cert-auth: true", "mean `client-cert-auth`?"),
+        ("peer-transport-security:\n  crl-file: a", "unknown key `crl-file`"),
         ("name: a\n---\nname: b", "f:3: the file contains a second YAML document"),
         ("name: a\n\0\nwal-dir: b", "f:2: the file contains a NUL byte"),
         ("client-cert-auth: true", "below `client-transport-security:`"),
@@ -168,14 +172,52 @@ fn a_bad_file_is_refused_with_its_line() {
         (&"- ".repeat(100_000), "nested too deeply"),
         (&aliases, "too many values"),
     ] {
-        let error = config_file::parse("f", text).unwrap_err().to_string();
+        let error = config_file::parse("f", text, &mut Vec::new()).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[test]
+fn a_key_that_protects_nothing_is_ignored_with_a_warning() {
+    let text = "name: a\nname: b\nowner: ops\ncert-file: c\nclient-transport-security:\n  \
+                cert-file: c\n  ca-file: ca\n  trusted-ca-file: ca";
+    let mut warnings = Vec::new();
+    assert_eq!(config_file::parse("f", text, &mut warnings).unwrap().text("name"), Some("b"));
+    let keys = "name (f:1), owner (f:3), cert-file (f:4), ca-file (f:7)";
+    assert_eq!(warnings, [format!("these keys are ignored, as in etcd: {keys}")]);
+}
+
+#[test]
+fn the_same_peer_url_is_chosen_in_any_order() {
+    let mut urls = ["http://127.0.0.1:2380", "http://192.0.2.1:7001", "http://192.0.2.1:2380"];
+    for _ in 0..urls.len() {
+        let list = format!("--initial-cluster=default={}", urls.join(",default="));
+        urls.rotate_left(1);
+        let advertised = format!("--initial-advertise-peer-urls={}", urls.join(","));
+        let (translation, _) = translate(parse(&[list, advertised]).unwrap()).unwrap();
+        assert_eq!(translation.cluster.me.url.address, "192.0.2.1:2380");
+    }
+}
+
+#[test]
+fn srv_records_name_the_members() {
+    let settings = parse(&["--discovery-srv=example.com", "--discovery-srv-name=a"]).unwrap();
+    let members = |own: &str| {
+        discovery::members(&settings, &[super::names::parse_url(own).unwrap()], |name| {
+            assert_eq!(name, "_etcd-server-ssl-a._tcp.example.com");
+            Ok(vec!["LOCALHOST:2".to_owned(), "localhost:1".to_owned()])
+        })
+    };
+    let (me, others) = members("https://127.0.0.1:2").unwrap();
+    assert_eq!([&me.name, &others[0].name], ["srv_localhost-2", "srv_localhost-1"]);
+    assert!(members("https://127.0.0.1:3").unwrap_err().to_string().contains("is not among"));
 }
 
 /// A flag with a value that is plausible for it, or one that is not.
 fn setting() -> impl Strategy<Value = (&'static str, String)> {
     let honored = flags::all().filter(|flag| flag.group.treatment == Treatment::Honored);
+    // That flag would send requests to a name server.
+    let honored = honored.filter(|flag| flag.name != discovery::FLAG);
     select(Vec::from_iter(honored)).prop_flat_map(|flag| {
         let plausible: &[&str] = match flag.kind {
             Kind::Bool => &["true", "0"],
@@ -235,7 +277,7 @@ proptest! {
             0..12,
         )
     ) {
-        if let Err(error) = config_file::parse("FILE", &pieces.concat()) {
+        if let Err(error) = config_file::parse("FILE", &pieces.concat(), &mut Vec::new()) {
             prop_assert!(error.to_string().contains("FILE:"), "{error}");
         }
     }
