@@ -3,106 +3,13 @@
 mod log;
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use tempfile::TempDir;
-use verify::cluster::{EventStream, Run, clean_command, free_addresses, run};
+use verify::cluster::free_addresses;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
-const LIMIT: Duration = Duration::from_secs(60);
-
-/// A working directory with the link.
-struct Machine(TempDir);
-
-/// A running server.
-struct Member {
-    child: Child,
-    events: EventStream,
-}
-
-impl Machine {
-    fn new() -> Machine {
-        let directory = tempfile::tempdir().unwrap();
-        symlink(PROGRAM, directory.path().join("etcd")).unwrap();
-        Machine(directory)
-    }
-
-    fn path(&self) -> &Path {
-        self.0.path()
-    }
-
-    /// Leading words of the form `NAME=VALUE` are variables, as in a shell.
-    fn command(&self, program: &str, line: &str) -> Command {
-        let mut command = clean_command(program);
-        for (name, _) in
-            std::env::vars_os().filter(|it| it.0.to_string_lossy().starts_with("ETCD_"))
-        {
-            command.env_remove(name);
-        }
-        let mut words = line.split_whitespace().peekable();
-        while let Some(variable) = words.next_if(|it| it.starts_with(char::is_uppercase)) {
-            command.envs(variable.split_once('='));
-        }
-        command.args(words).current_dir(self.path());
-        command
-    }
-
-    fn etcd_command(&self, line: &str) -> Command {
-        self.command(self.path().join("etcd").to_str().unwrap(), line)
-    }
-
-    fn etcd(&self, line: &str) -> Run {
-        run::<&str>(self.etcd_command(line), &[], b"")
-    }
-
-    fn kvctl(&self, line: &str) -> Run {
-        run::<&str>(self.command(PROGRAM, line), &[], b"")
-    }
-
-    fn start(&self, line: &str) -> Member {
-        let mut child = self.etcd_command(line).stderr(Stdio::piped()).spawn().unwrap();
-        Member { events: EventStream::follow(child.stderr.take().unwrap()), child }
-    }
-}
-
-impl Member {
-    fn story(&self, event: &str) -> String {
-        self.events.wait_for_event(event, LIMIT)["story"].as_str().unwrap().to_owned()
-    }
-
-    fn ready(self) -> Member {
-        assert!(self.story("ready").ends_with("ready to serve client requests"));
-        self
-    }
-
-    fn stop(mut self) {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
-        assert_eq!(self.child.wait().unwrap().code(), Some(0));
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// The peer address of a new member, and its flags except for those of the cluster.
-fn member(name: &str) -> (String, String) {
-    let [peer, client] = free_addresses(2)[..] else { unreachable!() };
-    let flags = format!(
-        "--name {name} --listen-peer-urls=http://{peer} -listen-client-urls http://{client} \
-         --advertise-client-urls=http://{client} --heartbeat-interval=50 --election-timeout=1500"
-    );
-    (peer.to_string(), flags)
-}
+use super::machine::{LIMIT, Machine, Member, member};
 
 #[test]
 fn a_cluster_bootstraps_grows_and_restarts_with_stale_flags() {
@@ -120,7 +27,7 @@ fn a_cluster_bootstraps_grows_and_restarts_with_stale_flags() {
     let first =
         format!("{environment} NOTIFY_SOCKET={} {a} {cluster} --max-wals=3", socket.display());
     let first = machine.start(&first);
-    assert!(first.story("waiting").contains("every member of --initial-cluster"));
+    assert!(first.story("waiting").contains("a majority of --initial-cluster"));
     let next_message = || {
         let mut buffer = [0; 1024];
         manager.set_read_timeout(Some(LIMIT)).unwrap();
@@ -257,13 +164,13 @@ fn an_error_names_the_flag_and_the_alternative() {
         ("--election-timeout=5s", 2, "--election-timeout: invalid value \"5s\""),
         ("grpc-proxy start", 2, "not supported"),
         ("ETCD_NAME=a --name=a", 1, "ETCD_NAME and --name are both set"),
-        ("ETCD_FORCE_NEW_CLUSTER=true", 1, "kvctl recover"),
+        ("ETCD_DISCOVERY_TOKEN=t", 1, "list the members"),
         ("--wal-dir=/wal", 1, "--wal-dir is not supported"),
         ("--bcrypt-cost=12", 1, "cost 10"),
-        ("--auth-token=jwt,pub-key=k,sign-method=RS256", 1, "another service signs"),
+        ("--auth-token=jwt,pub-key=k,sign-method=HS256", 1, "priv-key for HMAC"),
         ("--initial-cluster-state=existing", 1, "no other member is listed"),
         ("--initial-cluster=s1=http://h:1", 1, "\"default\", is not listed"),
-        ("--listen-client-urls=unix://socket:0", 1, "only TCP"),
+        ("--listen-peer-urls=unix://socket:0", 1, "only TCP"),
         ("--client-cert-auth", 1, "no client listener has an https URL"),
         (https, 1, "add --cert-file and --key-file, or --auto-tls"),
         (&format!("{https} --auto-tls --trusted-ca-file=ca"), 1, "no effect with --auto-tls"),

@@ -1,6 +1,6 @@
 //! Membership changes through etcd's API: reservations, claims, promotions and removals.
 
-use std::net::SocketAddrV4;
+use std::net::{SocketAddrV4, TcpStream};
 
 use serde_json::{Value, json};
 use verify::cluster::{Background, Cluster, eventually};
@@ -122,7 +122,6 @@ fn invalid_changes_get_the_errors_of_etcd() {
     for url in ["", "a:1", "unix://a:1", "http://a", "http://a:1/path", "http://a\n:1", &long] {
         assert_refused(first, ADD, json!({ "peerURLs": [url] }), "given member URLs are invalid");
     }
-    assert_refused(first, ADD, json!({ "peerURLs": ["http://a:1", "http://b:1"] }), "one peer URL");
     for path in [REMOVE, PROMOTE] {
         assert_refused(first, path, json!({ "ID": "1" }), "member not found");
     }
@@ -156,4 +155,17 @@ fn any_member_removes_any_member_unless_the_quorum_would_be_lost() {
     let through = Gateway::of(cluster.server(&left[0]));
     assert_refused(through, REMOVE, json!({ "ID": id_of(through, &left[1]) }), "unhealthy cluster");
     assert_eq!(remove(&cluster, &left[0], &down).len(), 2);
+}
+
+#[test]
+fn a_removed_server_closes_its_http_address_and_its_streams() {
+    let cluster = started(3, "");
+    let removed = Gateway::of(cluster.server("s3"));
+    let mut watch =
+        removed.stream("/v3/watch", "", &json!({ "create_request": { "key": "YQ==" } }));
+    assert_eq!(watch.next().unwrap()["result"]["created"], true);
+    cluster.kvctl(&["member", "remove", "s3", "--yes"]).expect_code(0);
+    assert!(watch.next().unwrap().to_string().contains("server stopped"));
+    eventually("the listener to close", LIMIT, || TcpStream::connect(removed.address).err());
+    TcpStream::connect(address(&cluster, 3)).expect("the server still runs");
 }

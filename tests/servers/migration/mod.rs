@@ -1,7 +1,10 @@
 //! Replacing etcd: its snapshot files, its command line, membership through its API, and imports.
 
+mod clients;
 mod command_line;
 mod import;
+mod lifecycle;
 mod listeners;
+mod machine;
 mod members;
 mod snapshot;
