@@ -165,7 +165,7 @@ fn an_error_names_the_flag_and_the_alternative() {
         ("grpc-proxy start", 2, "not supported"),
         ("ETCD_NAME=a --name=a", 1, "ETCD_NAME and --name are both set"),
         ("ETCD_DISCOVERY_TOKEN=t", 1, "list the members"),
-        ("--wal-dir=/wal", 1, "--wal-dir is not supported"),
+        ("--proxy=on", 1, "--proxy is not supported"),
         ("--bcrypt-cost=12", 1, "cost 10"),
         ("--auth-token=jwt,pub-key=k,sign-method=HS256", 1, "priv-key for HMAC"),
         ("--initial-cluster-state=existing", 1, "no other member is listed"),
@@ -186,4 +186,27 @@ fn an_error_names_the_flag_and_the_alternative() {
     assert!(machine.etcd("--version").expect_code(0).stdout.starts_with("etcd Version: 3.7.4\n"));
     assert!(machine.etcd("-h").expect_code(0).stdout.contains("--initial-cluster-token"));
     machine.kvctl("serve --id s1 --initial-cluster x").expect_text(2, "kvctl etcd FLAGS");
+}
+
+#[test]
+fn the_log_moves_to_its_own_directory_and_is_never_replaced_by_an_empty_one() {
+    let (machine, (peer, flags)) = (Machine::new(), member("s1"));
+    let mut written = 0;
+    let mut write_with = |extra: &str| {
+        let _killed = machine.start(&format!("{flags} {extra}")).ready();
+        written += 1;
+        machine.kvctl(&format!("-e {peer} --timeout 60s set {written} value")).expect_code(0);
+        let keys = machine.kvctl(&format!("-e {peer} --timeout 60s export")).expect_code(0).stdout;
+        assert_eq!(keys.lines().count(), written, "{keys}");
+    };
+    write_with("");
+    write_with("--wal-dir=a");
+    machine.etcd(&format!("{flags} --wal-dir=b")).expect_text(1, "move it there");
+    fs::rename(machine.path().join("a"), machine.path().join("b")).unwrap();
+    machine.etcd(&format!("{flags} --wal-dir=a")).expect_text(1, "its disk is mounted");
+    machine.etcd(&flags).expect_code(1);
+    machine.etcd(&format!("{flags} --wal-dir=b --data-dir=empty")).expect_text(1, "has no member");
+    write_with("--wal-dir=b");
+    write_with("");
+    machine.kvctl("wal verify --data s1.etcd").expect_code(0);
 }

@@ -63,6 +63,7 @@ fn a_removed_member_exits_whether_it_was_running_or_not() {
 #[test]
 fn a_forced_cluster_keeps_its_data_and_is_forced_only_once() {
     let (machine, [(peer, survivor), (lost_peer, lost)]) = (Machine::new(), listed());
+    let survivor = format!("{survivor} --wal-dir=wal");
     let original = [&survivor, &lost].map(|flags| machine.start(flags)).map(Member::ready);
     machine.kvctl(&format!("-e {peer} --timeout 60s set key value")).expect_code(0);
     drop(original);

@@ -271,7 +271,6 @@ fn the_options_of_etcdutl_are_honored_or_refused_with_advice() {
     assert_eq!(report["revision"], far + 53);
     for (options, words) in [
         ("", "--id"),
-        ("--name n --wal-dir wal", "omit --wal-dir"),
         ("--name n --bump-revision 9000000000000000", "--bump-revision must be at most"),
         ("--name n --data a --data-dir b", "only one of"),
         ("--initial-cluster a=http://h:1", "set --name to one of \"a\""),

@@ -221,7 +221,7 @@ pub(crate) struct EtcdutlArgs {
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(hide_possible_values = true)]
     mark_compacted: Option<bool>,
-    /// Not supported: the log is always in the data directory
+    /// Has no effect: a server with this flag moves the log there when it starts
     #[arg(long, value_name = "DIR", help_heading = ETCDUTL)]
     pub(crate) wal_dir: Option<PathBuf>,
 }

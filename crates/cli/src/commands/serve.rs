@@ -129,7 +129,8 @@ pub(crate) fn serve(
 }
 
 fn launch(args: ServeArgs, config: FullConfig, join: Option<Vec<String>>) -> Launch {
-    let FullConfig { base: config, io_threads, membership, wal_mode, http, auth, .. } = config;
+    let FullConfig { base: config, io_threads, membership, wal_mode, wal_dir, http, auth, .. } =
+        config;
     let metrics_listen = args.metrics_listen.clone().map(|address| vec![address.into()]);
     let metrics_listen = metrics_listen.or_else(|| http.metrics_listen.get(&args.id).cloned());
     let http = http_launch(&args, &config, http);
@@ -145,6 +146,7 @@ fn launch(args: ServeArgs, config: FullConfig, join: Option<Vec<String>>) -> Lau
         is_temporary: args.exit_with.is_some(),
     });
     launch.wal_mode = wal_mode;
+    launch.wal_dir = wal_dir.map(|path| path.path(&launch.options.id));
     launch.membership = membership;
     launch.auth = auth;
     launch.io_threads = args.io_threads.or(io_threads);

@@ -60,6 +60,7 @@ pub(super) static HONORED: &[Group] = &[
     honored(&[("config-file", Text)], "reads these settings from a YAML or JSON file"),
     honored(&[("name", Text)], "`name` and `id` in `[[server]]`"),
     honored(&[("data-dir", Text)], "`[node] data`; the default is `NAME.etcd`"),
+    honored(&[("wal-dir", Text)], "`[wal] dir`"),
     honored(&[("listen-peer-urls", Text)], "`listen`; the scheme selects `[tls.peer] mode`"),
     honored(&[("initial-advertise-peer-urls", Text)], "`addr`"),
     honored(&[("listen-client-urls", Text), ("listen-client-http-urls", Text)], "`http_listen`"),
@@ -260,7 +261,6 @@ pub(super) static REFUSED: &[Group] = &[
         "",
         "list the members in `--initial-cluster`",
     ),
-    refused(&[("wal-dir", Text)], "", "put `--data-dir`, which contains the log, on that disk"),
     refused(&[("proxy", Text)], "off", "connect clients to the members, or use a TCP proxy"),
     refused(
         &[("enable-grpc-gateway", Bool)],

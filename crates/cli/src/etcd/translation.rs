@@ -79,6 +79,10 @@ impl Translation {
             Start::Join => {}
         }
         document.set("exit_when_removed", true);
+        if let Some(directory) = settings.text("wal-dir") {
+            document.table("[wal]");
+            document.set_from("wal-dir", "dir", directory);
+        }
         Tuning { settings: &settings, document: &mut document, warnings }.write()?;
         let https = HttpsFlags {
             clients: clients.flag_with_tls(),

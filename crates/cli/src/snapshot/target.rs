@@ -42,12 +42,6 @@ pub(super) struct EtcdFlags {
 
 impl Target {
     pub(super) fn new(global: &Global, args: &RestoreArgs) -> Result<Target, Failure> {
-        if args.etcd.wal_dir.is_some() {
-            return Err(Failure::usage(
-                "--wal-dir is not supported: the log is in the data directory",
-            )
-            .hint("omit --wal-dir, and put the data directory on that disk"));
-        }
         let config = configuration(global, args)?;
         let name = args.etcd.name.as_deref().unwrap_or(DEFAULT_NAME);
         let id = args.id.clone().unwrap_or_else(|| server_id(name));

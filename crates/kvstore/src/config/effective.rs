@@ -102,6 +102,7 @@ impl Settings<'_> {
         self.add("raft.fsync", if raft.fsync == Fsync::Always { "always" } else { "unsafe-never" });
         self.add("wal.segment", Size(base.wal.segment_bytes));
         self.add("wal.disk", wal_mode.name());
+        self.add_path("wal.dir", self.config.wal_dir.as_ref());
     }
 
     fn add_limits(&mut self) {

@@ -149,6 +149,8 @@ pub struct FullConfig {
     pub membership: MembershipConfig,
     /// `[wal] disk`. In `base`, `"auto"` appears as [`WalIo::Inline`].
     pub wal_mode: WalMode,
+    /// `[wal] dir`.
+    pub wal_dir: Option<PathTemplate>,
     /// The HTTP addresses of the servers, and `[http]`.
     pub http: HttpConfig,
     /// `[auth]`.

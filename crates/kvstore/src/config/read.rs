@@ -37,7 +37,7 @@ const SERVER_KEYS: [&str; 7] =
 const NODE_KEYS: [&str; 5] =
     ["data", "cluster_exists", "bootstrap_majority_after", "exit_when_removed", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
-const WAL_KEYS: [&str; 2] = ["segment", "disk"];
+const WAL_KEYS: [&str; 3] = ["segment", "disk", "dir"];
 const HISTORY_KEYS: [&str; 5] = ["compaction", "age", "size", "revisions", "grace"];
 const HTTP_KEYS: [&str; 5] = [
     "watch_progress",
@@ -166,9 +166,9 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
         None => defaults.raft,
         Some(raft) => raft_config(&raft, defaults.raft)?,
     };
-    let (wal, wal_mode) = match root.table("wal", &WAL_KEYS)? {
-        None => (defaults.wal, WalMode::default()),
-        Some(wal) => wal_config(&wal, defaults.wal)?,
+    let ((wal, wal_mode), wal_dir) = match root.table("wal", &WAL_KEYS)? {
+        None => ((defaults.wal, WalMode::default()), None),
+        Some(wal) => (wal_config(&wal, defaults.wal)?, tls::path(&wal, "dir")?),
     };
     let limits = match root.table("limits", &LIMITS_KEYS)? {
         None => defaults.limits,
@@ -182,6 +182,7 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
         io_threads,
         membership,
         wal_mode,
+        wal_dir,
         http: http::read(&root, http)?,
         auth: auth::read(&root)?,
         tls,

@@ -35,6 +35,7 @@ mod free_memory;
 mod host;
 mod inbox;
 mod log;
+mod log_directory;
 mod loop_timer;
 mod member_changes;
 mod meter;

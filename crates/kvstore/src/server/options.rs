@@ -55,6 +55,8 @@ pub struct Launch {
     pub io_threads: Option<u64>,
     /// `[wal] disk`. It takes the place of the value in `options`.
     pub wal_mode: WalMode,
+    /// `[wal] dir`.
+    pub wal_dir: Option<PathBuf>,
     /// How the server enters and leaves its cluster.
     pub membership: MembershipConfig,
     /// `[auth]`.
@@ -119,6 +121,7 @@ impl From<ServeOptions> for Launch {
             io_threads: None,
             membership: MembershipConfig::default(),
             auth: AuthConfig::default(),
+            wal_dir: None,
             on_start: None,
             http: None,
             metrics: None,
@@ -195,6 +198,7 @@ pub(super) struct Settings {
     pub(super) shared: Vec<(String, String)>,
     pub(super) log: LogOptions,
     pub(super) wal_mode: WalMode,
+    pub(super) wal_dir: Option<PathBuf>,
     /// The cluster was founded before: with an empty directory this server founds none.
     pub(super) cluster_exists: bool,
     pub(super) membership: MembershipConfig,
@@ -259,6 +263,7 @@ impl Settings {
                 log_io: log_io(wal_mode, wake),
             },
             wal_mode,
+            wal_dir: launch.wal_dir.clone(),
             cluster_exists: config.cluster_exists(),
             membership: launch.membership,
             login_policy: Arc::new(LoginPolicy::load(&launch.auth, &options.id)?),
@@ -303,6 +308,9 @@ impl Settings {
         super::etcd_data::refuse(&self.data)?;
         let failed = |source| ServeError::Data { path: self.data.clone(), source };
         let disk = wal::RealDisk::open(&self.data).map_err(failed)?;
+        if let Some(directory) = &self.wal_dir {
+            super::log_directory::place(&*disk, &self.data, directory)?;
+        }
         let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();
         let name = Some(self.cluster.as_str()).filter(|name| !name.is_empty());
         Ok(DataDir::open(disk, self.id, name, || Incarnation(drawn.next().unwrap_or_default()))?)

@@ -17,12 +17,16 @@ impl Server {
 
     /// Why writes are refused, and what to do.
     pub(crate) fn no_space(&self) -> String {
-        let cause = self.disk_space().map(|space| format!(": {}", DoesNotFit(space)));
+        // If the data directory has space, the log's own disk is the one that is full.
+        let has_space = self.disk_space().is_none_or(|space| space.shortage.is_none());
+        let log = self.settings.wal_dir.clone().filter(|_| has_space);
+        let space = self.disk_space().filter(|_| log.is_none());
+        let cause = space.map(|space| format!(": {}", DoesNotFit(space)));
         format!(
             "no space on the disk of {}, at {}{}. Free disk space, or delete keys with `kvctl \
              del` (deletes still work)",
             self.me.id,
-            self.settings.data_path().display(),
+            log.unwrap_or_else(|| self.settings.data_path()).display(),
             cause.unwrap_or_default()
         )
     }

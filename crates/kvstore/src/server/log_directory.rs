@@ -1,0 +1,161 @@
+//! `[wal] dir`: keeps the log on another disk. `log` in the data directory becomes a symbolic link,
+//! so every command finds the log without that setting.
+//!
+//! A log that is still in the data directory, for example after a restore, moves in these steps:
+//!
+//! 1. Create the link `log.moving` to a new directory, and copy the log there.
+//! 2. Rename `log` to `log.moved-away`. From now on the copy counts.
+//! 3. Rename `log.moving` to `log`, and delete `log.moved-away`.
+//!
+//! After a crash, the next start repeats step 1 or completes step 3.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use raft::storage::DataDirReport;
+use wal::{Disk, ReadOnlyDisk, RealDisk};
+
+use super::error::ServeError;
+
+const LOG: &str = "log";
+const NEW: &str = "log.moving";
+const OLD: &str = "log.moved-away";
+
+/// The name of a log begins with this and ends with a random number, so none is ever overwritten.
+const PREFIX: &str = "kvctl-log-";
+
+/// Puts the log of the data directory `data`, which is open as `disk`, below `directory`.
+pub(super) fn place(disk: &dyn Disk, data: &Path, directory: &Path) -> Result<(), ServeError> {
+    let failed = |source| ServeError::Data { path: data.to_owned(), source };
+    let _lock = match disk.lock("LOCK") {
+        // Opening the data directory reports that it is in use.
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
+        lock => lock.map_err(failed)?,
+    };
+    let report = DataDirReport::read(&*ReadOnlyDisk::open(data).map_err(failed)?)?;
+    let recovery = report.and_then(|it| it.identity).map(|identity| identity.recovery);
+    let name = format!("{PREFIX}{:016x}", getrandom::u64()?);
+    let placed = std::path::absolute(directory).and_then(|directory| match recovery {
+        None => refuse_other_logs(&directory).and_then(|()| link(data, &directory, &name)),
+        Some(0) => link(data, &directory, &name),
+        Some(number) => link(&data.join(format!("recovered-{number}")), &directory, &name),
+    });
+    placed.map_err(|error| {
+        failed(io::Error::other(format!("cannot keep its log in {}: {error}", directory.display())))
+    })
+}
+
+/// A log without its data directory suggests that the disk of the latter is not mounted.
+fn refuse_other_logs(directory: &Path) -> io::Result<()> {
+    let disk = RealDisk::open(directory)?;
+    let mut names = disk.list()?;
+    for log in disk.subdirectories()?.iter().filter(|name| name.starts_with(PREFIX)) {
+        names.extend(disk.subdirectory(log)?.list()?);
+    }
+    if names.iter().any(|name| Path::new(name).extension().is_some_and(|it| it == "wal")) {
+        return Err(io::Error::other(
+            "it contains a log, but the data directory has no member\nhint: check that the data \
+             directory is mounted; to start empty, move that log away",
+        ));
+    }
+    Ok(())
+}
+
+fn link(parent: &Path, directory: &Path, name: &str) -> io::Result<()> {
+    let [log, new, old] = [LOG, NEW, OLD].map(|name| parent.join(name));
+    if new.is_symlink() && old.exists() {
+        finish_move(parent)?;
+    }
+    if log.is_symlink() {
+        follow_moved_log(&log, directory)?;
+        return ignore_missing(fs::remove_dir_all(old));
+    }
+    if old.exists() {
+        return Err(io::Error::other(format!("{} is in the way; move it", old.display())));
+    }
+    if let Ok(incomplete) = fs::read_link(&new) {
+        ignore_missing(fs::remove_dir_all(incomplete))?;
+        fs::remove_file(&new)?;
+    }
+    let target = directory.join(name);
+    symlink(&target, &new)?;
+    sync(parent)?;
+    RealDisk::open(&log)?;
+    RealDisk::open(&target)?;
+    for entry in fs::read_dir(&log)? {
+        let name = entry?.file_name();
+        fs::copy(log.join(&name), target.join(&name))?;
+        sync(&target.join(name))?;
+    }
+    sync(&target)?;
+    fs::rename(log, old)?;
+    finish_move(parent)
+}
+
+fn finish_move(parent: &Path) -> io::Result<()> {
+    sync(parent)?;
+    // Another command may have created an empty directory in the meantime.
+    ignore_missing(fs::remove_dir(parent.join(LOG)))?;
+    fs::rename(parent.join(NEW), parent.join(LOG))?;
+    sync(parent)?;
+    fs::remove_dir_all(parent.join(OLD))
+}
+
+/// Checks that the link leads into `directory`, and updates it if the log was moved there.
+fn follow_moved_log(link: &Path, directory: &Path) -> io::Result<()> {
+    let target = fs::read_link(link)?;
+    let wanted = directory.join(target.file_name().unwrap_or(LOG.as_ref()));
+    let problem = match (link.canonicalize(), wanted.canonicalize()) {
+        (Ok(current), Ok(wanted)) if current == wanted => return Ok(()),
+        (Err(error), Ok(_)) if error.kind() == io::ErrorKind::NotFound => {
+            let updated = link.with_extension("link");
+            ignore_missing(fs::remove_file(&updated))?;
+            symlink(wanted, &updated)?;
+            fs::rename(updated, link)?;
+            return link.parent().map_or(Ok(()), sync);
+        }
+        // A copy may lack entries that this server has acknowledged.
+        (Ok(_), _) => "is the log\nhint: move it there, and leave no copy behind".to_owned(),
+        (Err(error), _) => format!("is unavailable: {error}\nhint: check that its disk is mounted"),
+    };
+    Err(io::Error::other(format!("{} {problem}", target.display())))
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    result
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_that_was_interrupted_at_any_step_keeps_the_log() {
+        for completed in 0..=6 {
+            let root = tempfile::tempdir().unwrap();
+            let [data, wal, copy] = ["data", "wal", "wal/first"].map(|it| root.path().join(it));
+            fs::create_dir_all(data.join(LOG)).unwrap();
+            fs::write(data.join("log/1.wal"), "entries").unwrap();
+            let steps: [&dyn Fn() -> io::Result<()>; 6] = [
+                &|| symlink(&copy, data.join(NEW)),
+                &|| fs::create_dir_all(&copy),
+                &|| fs::write(copy.join("1.wal"), "ent"),
+                &|| fs::write(copy.join("1.wal"), "entries"),
+                &|| fs::rename(data.join(LOG), data.join(OLD)),
+                &|| fs::rename(data.join(NEW), data.join(LOG)),
+            ];
+            steps[..completed].iter().for_each(|step| step().unwrap());
+            link(&data, &wal, "second").unwrap();
+            assert_eq!(fs::read(data.join("log/1.wal")).unwrap(), b"entries");
+            assert!(data.join(LOG).is_symlink());
+            assert_eq!([data, wal].map(|it| fs::read_dir(it).unwrap().count()), [1, 1]);
+        }
+    }
+}
