@@ -4,6 +4,7 @@
 use std::ops::RangeInclusive;
 
 use kvstore::frontend::JwtKey;
+use kvstore::store::nested::NESTED_ITEMS_MAX;
 use kvstore::tls::PemFile;
 
 use super::document::Document;
@@ -46,6 +47,11 @@ impl Tuning<'_> {
         self.document.table("[http]");
         self.watch_progress();
         self.keepalive();
+        if let Some(count) = self.settings.number("max-txn-ops") {
+            let count =
+                self.clamp("max-txn-ops", count, 0..=NESTED_ITEMS_MAX as i128, "operations");
+            self.document.set("txn_ops", count);
+        }
         self.tokens()
     }
 

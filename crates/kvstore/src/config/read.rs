@@ -39,12 +39,13 @@ const NODE_KEYS: [&str; 5] =
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 3] = ["segment", "disk", "dir"];
 const HISTORY_KEYS: [&str; 5] = ["compaction", "age", "size", "revisions", "grace"];
-const HTTP_KEYS: [&str; 5] = [
+const HTTP_KEYS: [&str; 6] = [
     "watch_progress",
     "allowed_hosts",
     "keepalive_interval",
     "keepalive_timeout",
     "grpc_histograms",
+    "txn_ops",
 ];
 const AUTH_KEYS: [&str; 5] =
     ["token_ttl", "extend_tokens", "password_login", "jwt_algorithm", "jwt_key"];
