@@ -24,6 +24,10 @@ fn voters(flags: &str) -> usize {
 
 #[test]
 fn a_majority_bootstraps_unless_something_responds_for_the_others() {
+    // This stands for a frozen member that has the data.
+    let (third_machine, [(frozen, _), (_, v), (_, w)]) = (Machine::new(), listed());
+    let _frozen = TcpListener::bind(frozen).unwrap();
+    let waiting = [v, w].map(|flags| third_machine.start(&flags));
     // This stands for an etcd that still has the data.
     let (other_machine, [(taken, _), (_, x), (_, y)]) = (Machine::new(), listed());
     let etcd = TcpListener::bind(taken).unwrap();
@@ -43,7 +47,7 @@ fn a_majority_bootstraps_unless_something_responds_for_the_others() {
     let _all = [&first, &second, &late].map(|flags| machine.start(flags)).map(Member::ready);
     eventually("the late member to vote", LIMIT, || (voters(&late) == 3).then_some(()));
     machine.kvctl(&format!("-e {late_peer} --timeout 60s get key")).expect_code(0);
-    assert!(!blocked.iter().any(|it| it.has_logged("ready to serve")));
+    assert!(!blocked.iter().chain(&waiting).any(|it| it.has_logged("ready to serve")));
 }
 
 #[test]

@@ -133,7 +133,10 @@ impl Bootstrap {
             let BootstrapStatus::Agreed(proposal) = status else { return None };
             let voters = proposal.configuration.voters().iter().map(|voter| voter.member);
             let successor = voters.skip_while(|voter| voter != sender).nth(1);
-            (successor == Some(self.me)).then_some(proposal)
+            // Servers that need the whole list agree in any order, also before the first voter.
+            let is_first = proposal.configuration.members().next() == Some(self.me)
+                && proposal.configuration.reservations().is_empty();
+            (is_first || successor == Some(self.me)).then_some(proposal)
         })
     }
 

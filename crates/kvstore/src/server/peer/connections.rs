@@ -71,6 +71,8 @@ pub(super) struct PeerConnection {
     pub(super) last_refusal: RefCell<String>,
     /// What answers at the address, if that is no kvctl server.
     pub(super) other_program: Cell<Option<OtherProgram>>,
+    /// The last attempt was accepted, but got no response.
+    pub(super) is_mute: Cell<bool>,
     /// Why the last attempt failed, if the cause was TLS.
     pub(super) tls_failure: RefCell<Option<String>>,
     /// It is not needed any more.
@@ -118,12 +120,14 @@ impl PeerConnection {
 
 impl PeerConnections {
     /// A program that has refused this server may have data, for example if it is etcd. It stays
-    /// awaited even after it has stopped.
+    /// awaited even after it has stopped. A frozen server may have data too.
     pub(super) fn response_of(&self, listed: &ServerAddr) -> Option<Presence> {
         let connection = self.connections.get(listed)?;
+        let may_have_data =
+            connection.is_mute.get() || !connection.last_refusal.borrow().is_empty();
         match connection.open.borrow().is_some() {
             true => Some(Presence::Connected),
-            false => (!connection.last_refusal.borrow().is_empty()).then_some(Presence::Awaited),
+            false => may_have_data.then_some(Presence::Awaited),
         }
     }
 
@@ -174,6 +178,7 @@ impl PeerConnections {
             crash_check: Cell::new(None),
             last_refusal: RefCell::default(),
             other_program: Cell::new(None),
+            is_mute: Cell::default(),
             tls_failure: RefCell::default(),
             is_ended: Cell::new(false),
             snapshots: SnapshotChannel::default(),

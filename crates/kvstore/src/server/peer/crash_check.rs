@@ -40,6 +40,7 @@ impl LeaderCrashCheck {
             }
             Err(
                 ConnectError::Unreachable
+                | ConnectError::NoTlsAnswer
                 | ConnectError::NoAnswer(_)
                 | ConnectError::OtherProgram(_),
             ) => match self.since.elapsed() > CHECK_MAX {

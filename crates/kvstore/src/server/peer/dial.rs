@@ -44,6 +44,8 @@ pub(super) enum ConnectError {
     Unreachable,
     /// A program accepts the connection and does not answer in time.
     NoAnswer(Rc<BufferedSocket>),
+    /// The same, during the TLS handshake.
+    NoTlsAnswer,
     /// Another program answers.
     OtherProgram(OtherProgram),
     /// A server that does not accept this one, or that this one does not accept.
@@ -97,7 +99,7 @@ pub(super) async fn connect(
 async fn open(
     server: &SharedServer,
     address: &str,
-) -> io::Result<(BufferedSocket, BytesMut, Option<PeerCredential>)> {
+) -> Result<(BufferedSocket, BytesMut, Option<PeerCredential>), ConnectError> {
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
     let socket =
         timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)??;
@@ -111,9 +113,10 @@ async fn open(
         return Ok((BufferedSocket::new(socket), BytesMut::new(), None));
     };
     let (remote, needs_certificate) = (socket.peer_addr()?, tls.config.verifies_peers());
-    let tls = timeout(TLS_TIMEOUT, tls.connect(&socket, address)).await.map_err(timed_out)??;
+    let tls = timeout(TLS_TIMEOUT, tls.connect(&socket, address)).await;
+    let tls = tls.map_err(|_| ConnectError::NoTlsAnswer)??;
     if needs_certificate && tls.peer.is_none() {
-        return Err(io::ErrorKind::InvalidData.into());
+        return Err(ConnectError::Unreachable);
     }
     let certificate = tls.peer.map(|certificate| PeerCredential::new(certificate, remote));
     Ok((BufferedSocket::with_tls(socket, Some(tls.session)), tls.input, certificate))

@@ -132,7 +132,9 @@ async fn announce_once(server: &SharedServer, address: &str) -> Option<String> {
                 let program = dial::read_late_answer(&socket).await;
                 return Some(program.map_or_else(nobody_answers, other_program));
             }
-            Err(ConnectError::Unreachable) => return Some(nobody_answers()),
+            Err(ConnectError::Unreachable | ConnectError::NoTlsAnswer) => {
+                return Some(nobody_answers());
+            }
         };
     // The operator has named this address, so the server there may report the members.
     let connection = OpenConnection::new(socket, session, None);

@@ -121,6 +121,9 @@ fn observe_program(
     connection: &Rc<PeerConnection>,
     result: &Result<Handshaken, ConnectError>,
 ) {
+    connection
+        .is_mute
+        .set(matches!(result, Err(ConnectError::NoAnswer(_) | ConnectError::NoTlsAnswer)));
     connection.tls_failure.replace(match result {
         Err(ConnectError::Tls(reason)) => Some(reason.clone()),
         _ => None,

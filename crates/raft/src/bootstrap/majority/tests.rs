@@ -82,6 +82,16 @@ fn a_majority_waits_until_the_others_are_absent() {
     assert!(created.reservation_at("h2:1").unwrap().has_tls);
 }
 
+#[test]
+fn servers_that_need_the_whole_list_may_agree_first() {
+    let mut servers = Servers::new(3);
+    servers.all[2].majority = None;
+    (0..2).for_each(|from| servers.deliver(from, 2));
+    servers.advance(2);
+    servers.settle(3);
+    assert_eq!(servers.created.len(), 3);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
