@@ -363,6 +363,8 @@ impl OldServer {
     /// A cluster of this very server, and nothing lost: a start serves all that a recovery would.
     fn refuse_if_not_needed(&self, members: &Configuration) -> Result<(), QuorumLossError> {
         let is_alone = !members.is_joint()
+            && members.reservations().is_empty()
+            && members.voters_required().is_none()
             && matches!(members.voters(), [voter] if Some(voter.member) == self.member);
         match is_alone && self.losses.is_empty() {
             true => Err(QuorumLossError::NotNeeded { path: self.path.clone(), id: self.id }),
