@@ -16,8 +16,8 @@ use tonic::{Code, Status};
 use crate::etcd::errors;
 use crate::metrics::CallCounts;
 use crate::rpc::{
-    Chunks, Encoded, Encoding, MESSAGE_BYTES_MAX, Metadata, Output, RequestSource, Reservation,
-    ResponseAborted, Routes, Worker, dispatch, message_too_large, presented_caller,
+    Chunks, Credentials, Encoded, Encoding, MESSAGE_BYTES_MAX, Metadata, Output, RequestSource,
+    Reservation, ResponseAborted, Routes, Worker, dispatch, message_too_large,
 };
 use crate::transport::{RequestBody, Responder, Sender};
 
@@ -52,8 +52,8 @@ pub(crate) async fn serve(
         let route = route.ok_or_else(|| unknown(routes, head.uri.path()))?;
         let (metadata, token, certificate) = metadata(&head, &route.counts)?;
         let caller = match token {
-            Some(token) => presented_caller(worker, token).await?,
-            None => certificate.cloned().unwrap_or_default(),
+            Some(token) => Credentials::presented(worker, token).await?,
+            None => certificate.cloned().unwrap_or_default().into(),
         };
         let is_login = head.uri.path() == "/etcdserverpb.Auth/Authenticate";
         drop(head);

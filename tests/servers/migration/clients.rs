@@ -67,7 +67,12 @@ fn another_service_signs_jwts_until_the_auth_revision_changes() {
             format!("{}.{}", parts.join("."), BASE64_URL_SAFE_NO_PAD.encode(signature))
         };
         let early = sign(&key, "root");
+        let create = json!({ "create_request": { "key": "YQ==" } });
+        let mut watch = server.stream("/v3/watch", &format!("Authorization: {early}\r\n"), &create);
+        assert_eq!(watch.next().unwrap()["result"]["created"], true);
         assert_eq!(status(server, &early, ("/v3/auth/role/add", r#"{"name": "r"}"#)), 200);
+        watch.write(&create.to_string());
+        assert!(watch.next().unwrap().to_string().contains("no longer authorized"));
         let tokens = [early, sign(&key, "root"), sign(&other, "root"), sign(&key, "unknown")];
         assert_eq!(tokens.map(|token| status(server, &token, PUT)), [401, 200, 401, 403]);
     }

@@ -13,7 +13,6 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode};
-use kvstore::service::Caller;
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -21,8 +20,8 @@ use self::messages::Messages;
 pub(crate) use self::transcode::to_protobuf;
 use crate::metrics::CountedCall;
 use crate::rpc::{
-    Chunks, Encoded, Metadata, Output, Replies, ResponseAborted, Route, Routes, Worker, dispatch,
-    presented_caller,
+    Chunks, Credentials, Encoded, Metadata, Output, Replies, ResponseAborted, Route, Routes,
+    Worker, dispatch,
 };
 use crate::transport::{RequestBody, ResponseBody};
 
@@ -129,8 +128,8 @@ async fn call(
     // As in etcd, the certificate is never used here: a browser would present it for any web page.
     let token = TOKEN_HEADERS.iter().find_map(|name| head.headers.get(*name));
     let caller = match token {
-        Some(token) => presented_caller(worker, token).await?,
-        None => Caller::Anonymous,
+        Some(token) => Credentials::presented(worker, token).await?,
+        None => Credentials::default(),
     };
     drop(head);
     let messages = Messages::new(worker, route.request.clone(), body);

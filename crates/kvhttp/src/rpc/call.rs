@@ -16,6 +16,7 @@ use kvstore::store::{FeatureLevel, Keys, View};
 use kvstore::wire::request::Consistency;
 use tonic::Status;
 
+use super::credentials::Credentials;
 use super::pacer::BYTES_PER_TURN;
 use super::reply::Encoding;
 use super::worker::Worker;
@@ -30,6 +31,7 @@ const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 pub(crate) struct Call {
     worker: Rc<Worker>,
     caller: Caller,
+    jwt: Option<Rc<[u8]>>,
     encoding: Encoding,
     timeout: Duration,
 }
@@ -43,11 +45,24 @@ impl Call {
     ) -> Call {
         let timeout_max = REQUEST_TIMEOUT_BASE + 2 * worker.handle.election_timeout();
         let timeout = client_timeout.map_or(timeout_max, |timeout| timeout.min(timeout_max));
-        Call { worker, caller: Caller::Anonymous, encoding, timeout }
+        Call { worker, caller: Caller::Anonymous, jwt: None, encoding, timeout }
     }
 
-    pub(crate) fn with_caller(self, caller: Caller) -> Call {
-        Call { caller, ..self }
+    pub(crate) fn with_caller(self, credentials: impl Into<Credentials>) -> Call {
+        let Credentials { caller, jwt } = credentials.into();
+        Call { caller, jwt, ..self }
+    }
+
+    /// Fails if the call began with a JWT that has since expired or been revoked.
+    pub(crate) async fn check_jwt(&self) -> Result<(), ServiceError> {
+        match &self.jwt {
+            // While auth is disabled, the token does not matter.
+            Some(jwt) if self.handle().token_caller(jwt).await? == Caller::INVALID => {
+                Box::pin(self.clone().with_caller(Caller::INVALID).check_access(Scope::AnyUser))
+                    .await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The handle of the worker that serves this call.

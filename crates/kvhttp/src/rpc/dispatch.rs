@@ -10,12 +10,12 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryFutureExt, stream};
 use http::HeaderValue;
 use kvstore::frontend::{Handle, ServerState};
-use kvstore::service::Caller;
 use kvstore::store::FeatureLevel;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Status;
 
 use super::call::Call;
+use super::credentials::Credentials;
 use super::reply::{Encoded, Encoding};
 use super::routes::{Handler, Replies, Requests, Route};
 use super::shape;
@@ -87,7 +87,7 @@ fn parse_timeout(text: &str) -> Option<Duration> {
 pub(crate) async fn dispatch<S: RequestSource>(
     worker: &Rc<Worker>,
     route: &Rc<Route>,
-    (metadata, caller): (Metadata, Caller),
+    (metadata, caller): (Metadata, Credentials),
     source: S,
 ) -> Result<Output, Status> {
     let overloaded = |status| match route.handler {

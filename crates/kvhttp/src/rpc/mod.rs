@@ -18,7 +18,7 @@ mod worker;
 pub(crate) use budget::Reservation;
 pub(crate) use call::Call;
 pub(crate) use chunks::{Chunks, ResponseAborted};
-pub(crate) use credentials::presented_caller;
+pub(crate) use credentials::Credentials;
 pub(crate) use dispatch::{Metadata, Output, RequestSource, dispatch};
 pub(crate) use pacer::Pacer;
 pub(crate) use reply::{Encoded, Encoding, Reply, to_json};

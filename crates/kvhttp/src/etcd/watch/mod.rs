@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::stream::{Fuse, Stream, StreamExt};
+use futures_util::stream::{Fuse, Stream, StreamExt, TryStreamExt};
 use kvstore::frontend::stream::{Command, WatchStream};
 use kvstore::service::{ErrorKind, Scope, ServiceError};
 use kvstore::wire::request::Consistency;
@@ -20,6 +20,7 @@ use tonic::Status;
 use self::response::Writer;
 use super::errors;
 use crate::pb::etcdserverpb::WatchRequest;
+use crate::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::rpc::{Call, Encoded, Reply, Requests, Routes};
 
 /// The shortest interval of periodic progress notifications, as in etcd.
@@ -51,7 +52,22 @@ async fn watch(
     }
     let stream = WatchStream::open(call.handle(), call.caller(), event::format(call.encoding()));
     let writer = Writer::new(call.clone());
+    let requests = checking_jwt(call.clone(), requests);
     Ok(WatchCall { call, requests: requests.fuse(), stream, writer, progress: None }.right_stream())
+}
+
+/// As in etcd, a JWT that has ended creates no further watches.
+fn checking_jwt(call: Call, requests: Requests<WatchRequest>) -> Requests<WatchRequest> {
+    let checked = requests.and_then(move |request| {
+        let call = call.clone();
+        async move {
+            if matches!(request.request_union, Some(RequestUnion::CreateRequest(_))) {
+                call.check_jwt().await.map_err(stream_error)?;
+            }
+            Ok(request)
+        }
+    });
+    checked.boxed_local()
 }
 
 /// A denial ends the client's watches, so a leader must confirm that a token is invalid. A
