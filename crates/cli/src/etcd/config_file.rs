@@ -89,7 +89,12 @@ pub(super) fn parse(
         }
         ignored.push(source);
     }
+    ignored.dedup();
     if !ignored.is_empty() {
+        if file.settings.iter().next().is_none() {
+            return Err(Failure::usage(format!("{name}: no key is a setting of etcd"))
+                .hint("use the names of etcd's flags as keys; `kvctl etcd --help` lists them"));
+        }
         warnings.push(format!("these keys are ignored, as in etcd: {}", ignored.join(", ")));
     }
     Ok(file.settings)
@@ -157,8 +162,6 @@ impl File<'_> {
         let nested = SECTIONS.iter().find_map(|(name, section)| {
             section.iter().find(|(_, flag)| *flag == key).map(|(key, _)| (name, key))
         });
-        let is_map = matches!(value.content, Content::Map(_));
-        let section = closest(key, &SECTIONS.map(|(name, _)| name)).filter(|_| is_map);
         match (flags::find(key), nested) {
             (Some(flag), None) if key != "config-file" => self.set(flag, key, line, value)?,
             _ if is_empty(value) => {}
@@ -173,14 +176,17 @@ impl File<'_> {
                 let failure = failure.hint("list the members in `initial-cluster`");
                 self.skip(key, line, Some("initial-cluster"), failure);
             }
-            _ if section.is_some_and(|it| it.ends_with("security")) => {
-                return Err(self.unknown(key, line, section));
-            }
             _ => {
-                let spelled = key.replace('_', "-");
-                let is_typo = |flag: &&str| strsim::osa_distance(&spelled, flag) <= TYPO_EDITS_MAX;
-                let meant = flags::closest(&spelled).filter(is_typo);
-                self.skip(key, line, meant, self.unknown(key, line, meant));
+                let mut meant = Vec::new();
+                collect_meant(key, value, &mut meant);
+                let is_map = matches!(value.content, Content::Map(_));
+                let section = closest(key, &SECTIONS.map(|(name, _)| name)).filter(|_| is_map);
+                if !meant.is_empty() && section.is_some_and(|it| it.ends_with("security")) {
+                    return Err(self.unknown(key, line, section));
+                }
+                for flag in meant.into_iter().map(Some).chain([None]) {
+                    self.skip(key, line, flag, self.unknown(key, line, flag));
+                }
             }
         }
         Ok(())
@@ -229,6 +235,30 @@ impl File<'_> {
         let failure = failure.hint("remove one of them");
         self.skipped.push(Skipped { source: earlier.source, meant, failure });
         Ok(())
+    }
+}
+
+/// Adds the protective flags that an unknown key, or any key below it, resembles.
+fn collect_meant(key: &str, value: &Node, meant: &mut Vec<&'static str>) {
+    let key = key.to_ascii_lowercase().replace('_', "-");
+    let key = key.trim_start_matches('-').trim_start_matches("etcd-");
+    let resembles = |name: &&str| {
+        key.starts_with(name)
+            || key.contains('-') && name.ends_with(key)
+            || key.len().abs_diff(name.len()) <= TYPO_EDITS_MAX
+                && strsim::osa_distance(key, name) <= TYPO_EDITS_MAX
+    };
+    let protections = flags::all().filter(|flag| is_protection(*flag)).map(|flag| flag.name);
+    let found = match flags::find(key) {
+        Some(flag) => is_protection(flag).then_some(flag.name),
+        None => protections.filter(resembles).min_by_key(|name| name.len().abs_diff(key.len())),
+    };
+    meant.extend(found.filter(|_| !is_empty(value)));
+    let Content::Map(pairs) = &value.content else { return };
+    for (key, value) in pairs {
+        if let Content::Scalar(key) = &key.content {
+            collect_meant(key, value, meant);
+        }
     }
 }
 

@@ -68,6 +68,7 @@ pub(super) fn effective(
 /// Whether a server that lacks this flag may be less safe than its operator believes.
 pub(super) fn is_protection(flag: Flag) -> bool {
     PROTECTIONS.contains(&flag.name)
+        || matches!(flag.name, "auth-token" | "discovery-endpoints" | "host-whitelist")
 }
 
 fn listing<'a>(what: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
@@ -108,7 +109,8 @@ fn check_overridden(
             ("initial-cluster-state" | "tls-min-version", Value::Text(text))
                 if text == "new" || text == "TLS1.2"
         );
-        is_refused(setting) || is_protection(setting.flag) && setting.is_set() && !is_default
+        is_refused(setting)
+            || PROTECTIONS.contains(&setting.flag.name) && setting.is_set() && !is_default
     };
     let is_dropped = |it: &&Setting| protects(it) && !file.get(it.flag.name).is_some_and(protects);
     let path = path.display();
