@@ -95,7 +95,10 @@ pub(super) fn parse(
             return Err(Failure::usage(format!("{name}: no key is a setting of etcd"))
                 .hint("use the names of etcd's flags as keys; `kvctl etcd --help` lists them"));
         }
-        warnings.push(format!("these keys are ignored, as in etcd: {}", ignored.join(", ")));
+        warnings.push(format!(
+            "these keys are unknown or set again, and are ignored: {}",
+            ignored.join(", ")
+        ));
     }
     Ok(file.settings)
 }

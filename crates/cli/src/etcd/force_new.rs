@@ -32,8 +32,8 @@ pub(super) fn apply(translation: &Translation, config: &Config) -> Result<Option
     }
     if marker.try_exists().map_err(|error| Failure::file("read", &marker, &error))? {
         let text = format!(
-            "it is ignored, because the previous start had it too; remove it, or delete {} to \
-             force a new cluster again",
+            "it is ignored, because the previous start had it too; remove the flag, or delete {} \
+             to force a new cluster again",
             marker.display()
         );
         return Ok(Some(settings.about(FLAG, text)));
@@ -44,7 +44,7 @@ pub(super) fn apply(translation: &Translation, config: &Config) -> Result<Option
     };
     // After a crash before this step, the member is alone, so the next start changes nothing.
     create_marker(data).map_err(|error| Failure::file("create", &marker, &error))?;
-    Ok(Some(settings.about(FLAG, format!("{result}; remove it before the next start"))))
+    Ok(Some(settings.about(FLAG, format!("{result}; remove the flag before the next start"))))
 }
 
 fn recover(translation: &Translation, config: &Config) -> Result<&'static str, Failure> {

@@ -13,7 +13,17 @@ use crate::failure::Failure;
 use crate::quote::quoted;
 
 /// Phrases of the server's messages, and what replaces each. Earlier ones are replaced first.
-const PHRASES: [(&str, &str); 17] = [
+const PHRASES: [(&str, &str); 19] = [
+    (
+        "should listen; stop that program",
+        "should listen; if it is etcd, its data must be migrated first (see MIGRATION.md in the \
+         manual). Otherwise stop that program",
+    ),
+    (
+        "use its `addr`, not its `http`",
+        "if it is etcd, its data must be migrated first (see MIGRATION.md in the manual). \
+         Otherwise check that this is a peer URL",
+    ),
     (
         "a different server list or cluster name; start all servers with the same configuration",
         "a different --initial-cluster or --initial-cluster-token; start all members with the same",
@@ -81,7 +91,8 @@ impl Hints {
         }
         if record.name == "waiting" {
             record.message += "; a majority of --initial-cluster is enough once nothing has \
-                               responded at the other peer URLs for 10 s";
+                               listened at the other peer URLs for 10 s, unless this member has \
+                               been rejected there since its start";
         }
     }
 }

@@ -190,7 +190,7 @@ fn a_key_that_protects_nothing_is_ignored_with_a_warning() {
     let mut warnings = Vec::new();
     assert_eq!(config_file::parse("f", text, &mut warnings).unwrap().text("name"), Some("b"));
     let keys = "name (f:1), owner (f:3), cert-file (f:4), ca-file (f:7)";
-    assert_eq!(warnings, [format!("these keys are ignored, as in etcd: {keys}")]);
+    assert_eq!(warnings, [format!("these keys are unknown or set again, and are ignored: {keys}")]);
 }
 
 #[test]

@@ -39,6 +39,10 @@ impl Translation {
     ) -> Result<Translation, Failure> {
         let (peers, clients) = (PeerListeners::new(&settings)?, ClientUrls::new(&settings)?);
         let cluster = Cluster::new(&settings, &peers, membership)?;
+        if settings.list(ADVERTISE).len() > 1 {
+            let text = format!("the other members connect only to {}", cluster.me.url);
+            warnings.push(settings.about(ADVERTISE, text));
+        }
         let token = settings.text("initial-cluster-token");
         if cluster.start == Start::Restart
             && token.is_some_and(|token| cluster_name(token) != cluster.name)
