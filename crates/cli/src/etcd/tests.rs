@@ -92,7 +92,11 @@ fn flags_become_these_settings() {
         ("--max-request-bytes=10485760", "quota = 2147483648\n\n", 1),
         ("--auto-compaction-retention=2", "age = \"7200s\"\nsize = 2147483648", 0),
         ("--auto-compaction-retention=30m", "age = \"1800s\"", 0),
-        ("--auto-compaction-retention=9 --auto-compaction-mode=revision", "revisions = 9", 0),
+        (
+            "--auto-compaction-retention=9 --auto-compaction-mode=revision",
+            "revisions = 9\nrevisions_delay = \"5m\"",
+            0,
+        ),
         ("--auth-token=jwt,priv-key=k,ttl=3s --auth-token-ttl=9", "token_ttl = \"3s\"", 1),
         ("--cert-file=c --key-file=k --bcrypt-cost=4 --wal-dir= --proxy=off", "[auth]", 1),
         (&format!("{clients} --trusted-ca-file=ca"), "client_ca = \"ca\"\ncn_is_user = false", 0),

@@ -159,6 +159,8 @@ impl Tuning<'_> {
         self.document.set("size", quota);
         if !is_periodic {
             self.document.set("revisions", i64::try_from(retention).unwrap_or(i64::MAX));
+            // etcd compacts by revisions at this interval.
+            self.document.set("revisions_delay", "5m");
         }
         Ok(())
     }

@@ -119,6 +119,8 @@ impl Settings<'_> {
         self.add_optional("history.age", time(history.age_max));
         self.add_optional("history.size", is_auto.then_some(Size(history.bytes_max)));
         self.add_optional("history.revisions", history.revisions_max);
+        let delay = history.revisions_max.map(|_| Age(history.revisions_delay));
+        self.add_optional("history.revisions_delay", delay);
         self.add_optional("history.grace", time(history.grace));
     }
 

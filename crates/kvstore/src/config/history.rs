@@ -16,6 +16,8 @@ pub struct HistoryConfig {
     pub bytes_max: u64,
     /// How many revisions before the present one can be read; `None` for no limit.
     pub revisions_max: Option<u64>,
+    /// How long revisions beyond `revisions_max` stay readable at least.
+    pub revisions_delay: Duration,
     /// How long a large delete may exceed `bytes_max`, so that watchers can read it.
     pub grace: Duration,
     /// Whether the limits above apply.
@@ -40,6 +42,7 @@ impl Default for HistoryConfig {
             age_max: Duration::from_hours(7 * 24),
             bytes_max: 256 * MEBIBYTE,
             revisions_max: None,
+            revisions_delay: Duration::ZERO,
             grace: Duration::from_secs(30),
             compaction: Compaction::Auto,
             quota_bytes: None,

@@ -38,7 +38,8 @@ const NODE_KEYS: [&str; 5] =
     ["data", "cluster_exists", "bootstrap_majority_after", "exit_when_removed", "io_threads"];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 3] = ["segment", "disk", "dir"];
-const HISTORY_KEYS: [&str; 5] = ["compaction", "age", "size", "revisions", "grace"];
+const HISTORY_KEYS: [&str; 6] =
+    ["compaction", "age", "size", "revisions", "revisions_delay", "grace"];
 const HTTP_KEYS: [&str; 6] = [
     "watch_progress",
     "allowed_hosts",

@@ -78,6 +78,8 @@ pub struct Maintenance {
     samples: VecDeque<(Duration, Revision)>,
     /// The store was at this revision longer ago than the age limit.
     aged_out: Revision,
+    /// The next compaction for the limit of revisions, and when it is due.
+    planned: Option<(Duration, Revision)>,
     oldest_revision: OldestRevision,
 }
 
@@ -283,8 +285,24 @@ impl Maintenance {
             let oldest = current.0.checked_sub(count)?;
             (oldest > compacted.0 + count / SLACK_DIVISOR).then_some(Revision(oldest))
         });
+        let by_count = self.after_delay(state.now, compacted, by_count);
         let due = self.sample_age(state.now, current).max(by_count.unwrap_or_default());
         (due > compacted || unfreed > 0).then_some(Action::Compact(due.max(compacted)))
+    }
+
+    /// Returns a compaction that was `wanted` at least `revisions_delay` ago. Clients need that
+    /// time between a list and the start of their watch.
+    fn after_delay(
+        &mut self,
+        now: Duration,
+        compacted: Revision,
+        wanted: Option<Revision>,
+    ) -> Option<Revision> {
+        let delay = self.config.revisions_delay;
+        let earlier =
+            self.planned.filter(|(_, revision)| *revision > compacted && !delay.is_zero());
+        self.planned = earlier.or(wanted.map(|revision| (now.saturating_add(delay), revision)));
+        self.planned.filter(|(due, _)| *due <= now).map(|(_, revision)| revision)
     }
 
     /// The compaction that discards the changes of a large oldest revision, if that is due.
@@ -344,4 +362,22 @@ fn can_raise_level(state: &LeaderState<'_>) -> bool {
     (store.revision() == Revision(0) || node.followers().all(is_active))
         && node.configuration_index() <= node.commit()
         && !inputs.iter().any(|input| matches!(input, Input::Change(..)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revision_is_compacted_only_after_the_delay() {
+        let at = Duration::from_secs;
+        let config = HistoryConfig { revisions_delay: at(300), ..HistoryConfig::default() };
+        let (mut leader, mut compacted) = (Maintenance::new(config, at(1)), Revision(0));
+        let seen = [1, 300, 301, 302, 601, 602].map(|second| {
+            let due = leader.after_delay(at(second), compacted, Some(Revision(second)));
+            compacted = due.unwrap_or(compacted);
+            compacted.0
+        });
+        assert_eq!(seen, [0, 0, 1, 1, 1, 302]);
+    }
 }

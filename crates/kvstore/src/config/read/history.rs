@@ -44,6 +44,9 @@ fn automatic(history: &Table<'_>) -> Result<HistoryConfig, ConfigError> {
         age_max: history.quantity("age", age, remedy)?.unwrap_or(defaults.age_max),
         bytes_max: history.size("size", SIZE_BYTES)?.unwrap_or(defaults.bytes_max),
         revisions_max: history.number("revisions", 1..=u64::MAX)?,
+        revisions_delay: history
+            .quantity("revisions_delay", units::age, grace_remedy)?
+            .unwrap_or_default(),
         ..defaults
     })
 }
