@@ -115,3 +115,10 @@ fn a_transaction_has_as_many_operations_as_the_flag_allows() {
     assert_eq!(txn(8000)["responses"].as_array().map(Vec::len), Some(8000));
     assert_eq!(txn(8001)["message"], "etcdserver: too many operations in txn request");
 }
+
+#[test]
+fn a_lease_outlasts_an_election() {
+    let (machine, (_, flags)) = (Machine::new(), member("s1"));
+    let _member = machine.start(&format!("{flags} --election-timeout=5000")).ready();
+    assert_eq!(gateway(&flags).call("/v3/lease/grant", &json!({ "TTL": 3 }))["TTL"], "8");
+}

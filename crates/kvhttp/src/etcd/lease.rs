@@ -65,7 +65,11 @@ pub(super) async fn grant(
     if request.ttl > TTL_SECONDS_MAX {
         return Err(call.reject(Scope::AnyUser, errors::lease_ttl_too_large()).await);
     }
-    let seconds = u32::try_from(request.ttl.max(TTL_SECONDS_MIN)).ok().and_then(NonZeroU32::new);
+    // A lease must outlast an election. etcd's minimum is 1.5 times its shortest election timeout,
+    // which is half of the longest.
+    let election = (call.handle().election_timeout() * 3 / 4).as_millis().div_ceil(1000);
+    let shortest = i64::try_from(election).unwrap_or(i64::MAX).max(TTL_SECONDS_MIN);
+    let seconds = u32::try_from(request.ttl.max(shortest)).ok().and_then(NonZeroU32::new);
     let ttl = Ttl(seconds.unwrap_or(NonZeroU32::MAX));
     let response = call.write(Action::Grant(lease_id(request.id), ttl).to_bytes(None)).await?;
     let ResponseBody::Applied(_, Applied::Granted(id)) = response.body else {
