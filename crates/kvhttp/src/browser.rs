@@ -6,9 +6,12 @@
 
 use std::net::IpAddr;
 
-use http::header::{HOST, ORIGIN, USER_AGENT};
+use http::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
+    ORIGIN, USER_AGENT, VARY,
+};
 use http::request::Parts;
-use http::{Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use kvstore::config::{HttpAddress, HttpConfig};
 
 /// How a request has arrived.
@@ -77,6 +80,38 @@ impl BrowserRules {
         }
         let text = format!("requests from the origin {origin:?} are not allowed\n{hint}\n");
         Err((StatusCode::FORBIDDEN, text))
+    }
+}
+
+/// Whether `only_allowed_hosts` excludes a request.
+pub(crate) fn has_excluded_host(settings: &HttpConfig, head: &Parts, channel: Channel) -> bool {
+    let is_allowed = || {
+        let header = || head.headers.get(HOST)?.to_str().ok();
+        let host = head.uri.authority().map(|it| it.as_str()).or_else(header).map_or("", host_of);
+        [host, "*"].iter().any(|host| is_listed(&settings.allowed_hosts, host))
+    };
+    settings.only_allowed_hosts
+        && matches!(channel, Channel::Loopback | Channel::Network)
+        && !is_allowed()
+}
+
+/// The entry of `cors` that admits the origin of a request.
+pub(crate) fn cors_origin(settings: &HttpConfig, head: &Parts) -> Option<HeaderValue> {
+    let admits = |listed: &&String| {
+        head.headers.get(ORIGIN).is_some_and(|origin| *listed == "*" || origin == listed.as_str())
+    };
+    settings.cors.iter().find(admits)?.parse().ok()
+}
+
+/// Lets a page of `origin` read the response.
+pub(crate) fn allow_origin(headers: &mut HeaderMap, origin: HeaderValue) {
+    headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    for (name, value) in [
+        (ACCESS_CONTROL_ALLOW_METHODS, "POST, GET, OPTIONS, PUT, DELETE"),
+        (ACCESS_CONTROL_ALLOW_HEADERS, "accept, content-type, authorization"),
+        (VARY, "origin"),
+    ] {
+        headers.append(name, HeaderValue::from_static(value));
     }
 }
 

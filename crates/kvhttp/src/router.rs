@@ -8,7 +8,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 
-use crate::browser::{BrowserRules, Channel, may_be_from_page};
+use crate::browser::{self, BrowserRules, Channel, may_be_from_page};
 use crate::etcd::health;
 use crate::metrics::{self, Api};
 use crate::probes::Probe;
@@ -30,8 +30,30 @@ impl Router {
         channel: Channel,
     ) -> Response<ResponseBody> {
         let (head, body) = request.into_parts();
-        let admitted = self.browser.check(&head, channel);
-        if channel != Channel::MetricsOnly && rest::serves(head.uri.path()) {
+        let settings = &self.worker.shared.settings;
+        if browser::has_excluded_host(settings, &head, channel) {
+            let reason = "this host name is not allowed\nhint: use TLS, or add it to \
+                          `allowed_hosts` in [http] or to --host-whitelist\n";
+            return text(StatusCode::MISDIRECTED_REQUEST, reason);
+        }
+        // The REST API uses the browser's client certificate, so it is closed to other origins.
+        let origin =
+            browser::cors_origin(settings, &head).filter(|_| !rest::serves(head.uri.path()));
+        let admitted = if origin.is_some() { Ok(()) } else { self.browser.check(&head, channel) };
+        let mut response = self.route(head, body, channel, admitted).await;
+        origin.into_iter().for_each(|origin| browser::allow_origin(response.headers_mut(), origin));
+        response
+    }
+
+    async fn route(
+        &self,
+        head: Parts,
+        body: RequestBody,
+        channel: Channel,
+        admitted: Result<(), (StatusCode, String)>,
+    ) -> Response<ResponseBody> {
+        let serves_data = channel != Channel::MetricsOnly && self.worker.shared.settings.json_apis;
+        if serves_data && rest::serves(head.uri.path()) {
             // The box keeps the futures of all other requests small.
             let response = Box::pin(rest::serve(&self.worker, admitted, head, body)).await;
             self.worker.shared.counts.count_response(Api::Rest, response.status());
@@ -51,14 +73,12 @@ impl Router {
         if head.method == Method::OPTIONS {
             return text(StatusCode::OK, "");
         }
-        if channel != Channel::MetricsOnly && gateway::serves(head.uri.path()) {
+        if serves_data && gateway::serves(head.uri.path()) {
             let response = gateway::serve(&self.worker, &self.routes, head, body).await;
             self.worker.shared.counts.count_response(Api::Gateway, response.status());
             return response;
         }
-        if channel != Channel::MetricsOnly
-            && let Some(file) = ui::ui_file(head.uri.path())
-        {
+        if serves_data && let Some(file) = ui::ui_file(head.uri.path()) {
             let is_read = head.method == Method::GET || head.method == Method::HEAD;
             return if is_read { file.map(ResponseBody::Whole) } else { allow_only("GET, HEAD") };
         }

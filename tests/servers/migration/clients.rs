@@ -122,3 +122,26 @@ fn a_lease_outlasts_an_election() {
     let _member = machine.start(&format!("{flags} --election-timeout=5000")).ready();
     assert_eq!(gateway(&flags).call("/v3/lease/grant", &json!({ "TTL": 3 }))["TTL"], "8");
 }
+
+#[test]
+fn flags_decide_which_hosts_and_origins_reach_the_gateway() {
+    let (machine, (_, flags)) = (Machine::new(), member("s1"));
+    let (server, listed) = (gateway(&flags), "Host: kv:1\r\nOrigin: https://app\r\n");
+    let running = machine.start(&format!("{flags} --host-whitelist=kv --cors=https://app")).ready();
+    for (method, path, headers, status, origin) in [
+        ("POST", PUT.0, "Host: kv\r\n", 200, None),
+        ("POST", PUT.0, "Origin: https://app\r\n", 421, None),
+        ("POST", PUT.0, "Host: kv\r\nOrigin: https://other\r\n", 403, None),
+        ("POST", PUT.0, listed, 200, Some("https://app")),
+        ("OPTIONS", PUT.0, listed, 200, Some("https://app")),
+        ("PUT", "/v1/kv/a", listed, 403, None),
+    ] {
+        let mut response = server.send(method, path, headers, PUT.1);
+        assert_eq!(response.status(), status, "{method} {headers}");
+        assert_eq!(response.header("access-control-allow-origin").as_deref(), origin);
+    }
+    running.stop();
+    let _member = machine.start(&format!("{flags} --enable-grpc-gateway=false")).ready();
+    assert_eq!(status(server, "", PUT), 404);
+    assert_eq!(["/v1/kv/a", "/version"].map(|path| server.get(path).0), [404, 200]);
+}

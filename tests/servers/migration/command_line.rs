@@ -166,7 +166,7 @@ fn an_error_names_the_flag_and_the_alternative() {
         ("ETCD_NAME=a --name=a", 1, "ETCD_NAME and --name are both set"),
         ("ETCD_DISCOVERY_TOKEN=t", 1, "list the members"),
         ("--proxy=on", 1, "--proxy is not supported"),
-        ("--bcrypt-cost=12", 1, "cost 10"),
+        ("--bcrypt-cost=15", 1, "at most 14"),
         ("--auth-token=jwt,pub-key=k,sign-method=HS256", 1, "priv-key for HMAC"),
         ("--initial-cluster-state=existing", 1, "no other member is listed"),
         ("--initial-cluster=s1=http://h:1", 1, "\"default\", is not listed"),

@@ -90,6 +90,10 @@ pub(super) static HONORED: &[Group] = &[
         "`[http] keepalive_interval` and `keepalive_timeout`; 2 hours and 20 s by default",
     ),
     honored(&[("grpc-keepalive-min-time", Duration)], "none; clients may ping at any rate"),
+    honored(&[("enable-grpc-gateway", Bool)], "`[http] json_apis`"),
+    honored(&[("host-whitelist", Text)], "`[http] allowed_hosts` with `only_allowed_hosts`"),
+    honored(&[("cors", Text)], "`[http] cors`; without it, other origins are refused"),
+    honored(&[("bcrypt-cost", Integer)], "`[auth] bcrypt_cost`; at least 10, refused above 14"),
     honored(&[("cert-file", Text), ("key-file", Text)], "`[tls] cert` and `key`"),
     honored(&[("trusted-ca-file", Text)], "`[tls] client_ca`"),
     honored(&[("client-cert-auth", Bool)], "`[tls] cn_is_user`"),
@@ -194,7 +198,6 @@ pub(super) static IGNORED: &[Group] = &[
         "a peer's certificate must name its listed host, and is never compared with the source IP",
     ),
     ignored(&[("self-signed-cert-validity", Integer)], "the validity is fixed"),
-    ignored(&[("cors", Text)], "requests from other origins are always rejected"),
     ignored(
         &[
             ("enable-pprof", Bool),
@@ -263,21 +266,6 @@ pub(super) static REFUSED: &[Group] = &[
         "list the members in `--initial-cluster`",
     ),
     refused(&[("proxy", Text)], "off", "connect clients to the members, or use a TCP proxy"),
-    refused(
-        &[("enable-grpc-gateway", Bool)],
-        "true",
-        "the gateway is always served, with the same TLS and permissions as gRPC; remove the flag",
-    ),
-    refused(
-        &[("host-whitelist", Text)],
-        "*",
-        "use https client URLs, for which etcd does not check the host either, and remove the flag",
-    ),
-    refused(
-        &[("bcrypt-cost", Integer)],
-        "10",
-        "passwords are hashed with cost 10; remove the flag",
-    ),
 ];
 
 /// The flags that earlier versions of etcd spell with the prefix `experimental-`.

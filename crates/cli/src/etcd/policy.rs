@@ -88,8 +88,6 @@ pub(super) fn check_refused(settings: &Settings) -> Result<(), Failure> {
 fn is_refused(setting: &Setting) -> bool {
     let Treatment::Refused { unless } = setting.flag.group.treatment else { return false };
     match (&setting.value, Value::parse(setting.flag.kind, unless)) {
-        // The only such number is bcrypt's cost, and a lower one requests less protection.
-        (Value::Integer(given), Ok(Value::Integer(ours))) => *given > ours,
         (Value::Text(text), _) => !text.is_empty() && text != unless,
         (value, harmless) => Ok(value) != harmless.as_ref(),
     }

@@ -1,15 +1,17 @@
 //! Translates timeouts, limits, compaction and tokens. A value that etcd accepts but that is
 //! outside of our range is replaced with the nearest one, with a warning.
 
+use std::net::Ipv6Addr;
 use std::ops::RangeInclusive;
 
+use kvstore::config::AuthConfig;
 use kvstore::frontend::JwtKey;
 use kvstore::store::nested::NESTED_ITEMS_MAX;
 use kvstore::tls::PemFile;
 
 use super::document::Document;
 use super::settings::Settings;
-use super::values::nanoseconds;
+use super::values::{Value, nanoseconds};
 use crate::failure::Failure;
 
 const MILLISECOND_NS: i128 = 1_000_000;
@@ -47,6 +49,7 @@ impl Tuning<'_> {
         self.document.table("[http]");
         self.watch_progress();
         self.keepalive();
+        self.gateway();
         if let Some(count) = self.settings.number("max-txn-ops") {
             let count =
                 self.clamp("max-txn-ops", count, 0..=NESTED_ITEMS_MAX as i128, "operations");
@@ -179,6 +182,22 @@ impl Tuning<'_> {
         }
     }
 
+    fn gateway(&mut self) {
+        if self.settings.get("enable-grpc-gateway").is_some_and(|it| it.value == Value::Bool(false))
+        {
+            self.document.set("json_apis", false);
+        }
+        self.document.set_from("cors", "cors", self.settings.list("cors"));
+        let mut hosts = self.settings.list("host-whitelist");
+        if !hosts.is_empty() && !hosts.contains(&"*") {
+            // etcd compares names without ports, so a URL, a subnet or a pattern matches nothing.
+            hosts
+                .retain(|host| !host.contains([':', '/', '*']) || host.parse::<Ipv6Addr>().is_ok());
+            self.document.set_from("host-whitelist", "allowed_hosts", hosts);
+            self.document.set("only_allowed_hosts", true);
+        }
+    }
+
     fn keepalive(&mut self) {
         let number = |flag, seconds| self.settings.number(flag).unwrap_or(seconds * SECOND_NS);
         let interval = number("grpc-keepalive-interval", DEFAULT_KEEPALIVE_SECONDS[0]);
@@ -210,6 +229,13 @@ impl Tuning<'_> {
         let seconds = seconds.filter(|seconds| *seconds > 0).unwrap_or(DEFAULT_TOKEN_SECONDS);
         let seconds = self.clamp(flag, seconds, 1..=INTERVAL_SECONDS_MAX, "s");
         self.document.set("token_ttl", format!("{seconds}s"));
+        let cost = self.settings.number("bcrypt-cost").and_then(|it| u32::try_from(it).ok());
+        if cost > Some(AuthConfig::COST_MAX) {
+            let failure = self.settings.error("bcrypt-cost", "each login would take seconds");
+            return Err(failure.hint(format!("use at most {}", AuthConfig::COST_MAX)));
+        }
+        let cost = cost.filter(|cost| *cost > AuthConfig::COST_DEFAULT);
+        self.document.set_from("bcrypt-cost", "bcrypt_cost", cost);
         Ok(())
     }
 

@@ -20,12 +20,27 @@ pub struct AuthConfig {
     pub extend_tokens: bool,
     /// Whether this server accepts passwords.
     pub password_login: bool,
+    /// The cost of the password hashes that this server makes.
+    pub bcrypt_cost: u32,
     /// The algorithm and the key of the JWTs that this server accepts.
     pub jwt: Option<(String, PathTemplate)>,
 }
 
+impl AuthConfig {
+    /// The default and lowest `bcrypt_cost`. It is etcd's default too.
+    pub const COST_DEFAULT: u32 = 10;
+    /// A hash with a higher cost would occupy a thread for seconds with each login.
+    pub const COST_MAX: u32 = 14;
+}
+
 impl Default for AuthConfig {
     fn default() -> AuthConfig {
-        AuthConfig { token_ttl: None, extend_tokens: false, password_login: true, jwt: None }
+        AuthConfig {
+            token_ttl: None,
+            extend_tokens: false,
+            password_login: true,
+            bcrypt_cost: AuthConfig::COST_DEFAULT,
+            jwt: None,
+        }
     }
 }

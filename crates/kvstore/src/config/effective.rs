@@ -39,6 +39,9 @@ impl FullConfig {
         settings.add_limits();
         settings.add("http.watch_progress", Time(self.http.watch_progress));
         settings.add_list("http.allowed_hosts", &self.http.allowed_hosts);
+        settings.add("http.only_allowed_hosts", self.http.only_allowed_hosts);
+        settings.add_list("http.cors", &self.http.cors);
+        settings.add("http.json_apis", self.http.json_apis);
         settings.add("http.grpc_histograms", self.http.grpc_histograms);
         settings.add_optional("http.keepalive_interval", self.http.keepalive_interval.map(Time));
         settings.add("http.keepalive_timeout", Time(self.http.keepalive_timeout));
@@ -46,6 +49,7 @@ impl FullConfig {
         settings.add_optional("auth.token_ttl", self.auth.token_ttl.map(Time));
         settings.add("auth.extend_tokens", self.auth.extend_tokens);
         settings.add("auth.password_login", self.auth.password_login);
+        settings.add("auth.bcrypt_cost", self.auth.bcrypt_cost);
         settings.add_optional("auth.jwt_algorithm", self.auth.jwt.as_ref().map(|(name, _)| name));
         settings.add_path("auth.jwt_key", self.auth.jwt.as_ref().map(|(_, key)| key));
         self.tls.iter().for_each(|tls| settings.add_tls(tls));

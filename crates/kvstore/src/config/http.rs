@@ -32,6 +32,12 @@ pub struct HttpConfig {
     /// Host names that the `Host` and `Origin` headers may name, in lower case. `*` allows any
     /// `Host`.
     pub allowed_hosts: Vec<String>,
+    /// Whether the `Host` of every plaintext request must be in `allowed_hosts`.
+    pub only_allowed_hosts: bool,
+    /// The origins whose pages may use etcd's gateway, or `*`.
+    pub cors: Vec<String>,
+    /// Whether the gateway, the REST API and the web UI are served.
+    pub json_apis: bool,
     /// How long an HTTP/2 client may be silent before it gets a PING. By default, it gets none.
     pub keepalive_interval: Option<Duration>,
     /// How long a client may stay silent after a PING before its connection is closed.
@@ -143,6 +149,9 @@ impl Default for HttpConfig {
             metrics_listen: BTreeMap::new(),
             watch_progress: Duration::from_mins(10),
             allowed_hosts: Vec::new(),
+            only_allowed_hosts: false,
+            cors: Vec::new(),
+            json_apis: true,
             grpc_histograms: false,
             keepalive_interval: None,
             keepalive_timeout: Duration::from_secs(20),

@@ -9,15 +9,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::limits::Permits;
+use crate::config::AuthConfig;
 use crate::service::{ErrorKind, ServiceError};
 use crate::store::auth::{AuthError, PasswordHash};
 use crate::wire::auth::{PASSWORD_BYTES_MAX, Secret};
 
-/// The cost of new hashes, as in etcd.
-const COST: u32 = 10;
+const COST: u32 = AuthConfig::COST_DEFAULT;
 
-/// A hash with a higher cost would occupy a thread for seconds with each login.
-pub const COST_MAX: u32 = 14;
+/// The highest cost of a usable hash.
+pub const COST_MAX: u32 = AuthConfig::COST_MAX;
 
 /// The number of passwords that may wait for a thread.
 const WAITING_MAX: u32 = 1024;
@@ -32,6 +32,8 @@ const DECOY_HASH: &str = "$2b$10$......................AAAAAAAAAAAAAAAAAAAAAAAAA
 /// The password work of one server.
 #[derive(Debug)]
 pub(super) struct Passwords {
+    /// The cost of new hashes.
+    cost: u32,
     threads: Arc<Semaphore>,
     waiting: Permits,
     /// The passwords that were verified, by the index that set them. A client that logs in again
@@ -57,19 +59,18 @@ impl std::fmt::Debug for CacheKey {
     }
 }
 
-impl Default for Passwords {
-    fn default() -> Passwords {
+impl Passwords {
+    pub(super) fn new(cost: u32) -> Passwords {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Passwords {
+            cost,
             threads: Arc::new(Semaphore::new(cores.div_ceil(4))),
             waiting: Permits::new(WAITING_MAX),
             verified: Mutex::default(),
             cache_key: OnceLock::new(),
         }
     }
-}
 
-impl Passwords {
     /// Hashes a new password.
     pub(super) async fn hash(
         &self,
@@ -78,8 +79,9 @@ impl Passwords {
     ) -> Result<PasswordHash, ServiceError> {
         check_length(&password)?;
         let thread = self.wait_for_thread(wait_max).await?;
+        let cost = self.cost;
         // The permit stays with the thread, which continues if the request is cancelled.
-        on_thread(move || (hash_password(&password), thread).0).await?
+        on_thread(move || (hash_with(&password, cost), thread).0).await?
     }
 
     /// Checks a password against the one that an index has set, and returns that index. `expected`
@@ -101,7 +103,8 @@ impl Passwords {
         if let Some(index) = index.filter(|index| self.is_cached(*index, keyed, Some(&thread))) {
             return Ok(index);
         }
-        let hash = hash.map_or_else(|| DECOY_HASH.into(), |hash| hash.0);
+        let decoy = || DECOY_HASH.replacen(&COST.to_string(), &self.cost.to_string(), 1);
+        let hash = hash.map_or_else(decoy, |hash| hash.0);
         let check = move || bcrypt::verify(password, &hash).unwrap_or(false);
         // The permit is returned only after the cache is filled, for those who wait for it.
         let (is_right, _thread) = on_thread(move || (check(), thread)).await?;
@@ -194,8 +197,12 @@ fn check_length(password: &Secret) -> Result<(), ServiceError> {
 /// # Errors
 /// The password is too long.
 pub fn hash_password(password: &Secret) -> Result<PasswordHash, ServiceError> {
+    hash_with(password, COST)
+}
+
+fn hash_with(password: &Secret, cost: u32) -> Result<PasswordHash, ServiceError> {
     check_length(password)?;
-    bcrypt::hash(&password.0, COST).map(PasswordHash).map_err(internal)
+    bcrypt::hash(&password.0, cost).map(PasswordHash).map_err(internal)
 }
 
 /// The cost of a bcrypt hash, or `None` if it is not one.
@@ -222,7 +229,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_right_password_of_the_right_user_is_accepted_with_or_without_the_cache() {
-        let (passwords, wait) = (Passwords::default(), Duration::MAX);
+        let (passwords, wait) = (Passwords::new(COST), Duration::MAX);
         let hash = PasswordHash(bcrypt::hash("right", 4).unwrap());
         let verify = async |password: &str, expected| {
             let verified = passwords.verify(Secret(password.into()), expected, wait).await;
@@ -240,7 +247,7 @@ mod tests {
 
     #[tokio::test]
     async fn guesses_cannot_be_tested_while_all_threads_are_busy() {
-        let (passwords, hash) = (Passwords::default(), bcrypt::hash("right", 4).unwrap());
+        let (passwords, hash) = (Passwords::new(COST), bcrypt::hash("right", 4).unwrap());
         let verify = async |password: &str, wait| {
             let expected = Some((7, PasswordHash(hash.clone())));
             passwords.verify(Secret(password.into()), expected, wait).await.map_err(|it| it.kind)
@@ -257,5 +264,11 @@ mod tests {
     fn the_decoy_takes_the_work_of_a_real_hash() {
         assert_eq!(DECOY_HASH.parse::<bcrypt::HashParts>().unwrap().get_cost(), COST);
         assert!(!bcrypt::verify("", DECOY_HASH).unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_hash_has_the_configured_cost() {
+        let hash = Passwords::new(11).hash(Secret("a".into()), Duration::from_mins(1)).await;
+        assert_eq!(hash_cost(&hash.unwrap()), Some(11));
     }
 }

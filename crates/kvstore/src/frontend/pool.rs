@@ -13,6 +13,7 @@ use super::handle::{Handle, Shared};
 use super::http::{HttpConnection, HttpFrontEnd};
 use super::limits::Permits;
 use super::native::NewClient;
+use super::passwords::Passwords;
 use super::queue::{Outcome, ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::PublishedState;
 use super::tokens::LoginPolicy;
@@ -81,7 +82,7 @@ impl WorkerPool {
             cluster_id: OnceLock::new(),
             state: PublishedState::default(),
             stream_hubs: OnceLock::new(),
-            passwords: Default::default(),
+            passwords: Passwords::new(options.login_policy.bcrypt_cost),
             issued_tokens: Default::default(),
             login_policy: Arc::clone(&options.login_policy),
             log: options.log.clone(),

@@ -20,10 +20,13 @@ pub(super) fn read(root: &Table<'_>) -> Result<AuthConfig, ConfigError> {
         }
     };
     let duration = |text: &str| units::parse_duration(text).ok();
+    let costs = AuthConfig::COST_DEFAULT.into()..=AuthConfig::COST_MAX.into();
+    let cost = auth.number("bcrypt_cost", costs)?.and_then(|it| it.try_into().ok());
     Ok(AuthConfig {
         token_ttl: auth.quantity("token_ttl", duration, units::DURATION_REMEDY)?,
         extend_tokens: auth.flag("extend_tokens")?.unwrap_or(false),
         password_login: auth.flag("password_login")?.unwrap_or(true),
+        bcrypt_cost: cost.unwrap_or(AuthConfig::COST_DEFAULT),
         jwt,
     })
 }

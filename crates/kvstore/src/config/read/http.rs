@@ -28,6 +28,9 @@ pub(super) fn read(root: &Table<'_>, mut config: HttpConfig) -> Result<HttpConfi
     let txn_ops = http.number("txn_ops", 0..=TXN_OPS_MAX)?;
     config.txn_ops = txn_ops.and_then(|it| it.try_into().ok()).unwrap_or(config.txn_ops);
     config.allowed_hosts = allowed_hosts(&http)?;
+    config.only_allowed_hosts = http.flag("only_allowed_hosts")?.unwrap_or(false);
+    config.cors = http.list("cors")?.into_iter().map(str::to_owned).collect();
+    config.json_apis = http.flag("json_apis")?.unwrap_or(true);
     Ok(config)
 }
 

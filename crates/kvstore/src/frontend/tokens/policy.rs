@@ -16,6 +16,7 @@ pub(crate) struct LoginPolicy {
     /// How long a new token is valid if it is not used.
     pub(in crate::frontend) token_lifetime: Option<Duration>,
     pub(in crate::frontend) accepts_passwords: bool,
+    pub(in crate::frontend) bcrypt_cost: u32,
     in_use: Option<TokensInUse>,
     jwt: Option<JwtVerifier>,
 }
@@ -36,6 +37,7 @@ impl LoginPolicy {
             // The last login that gets a token must still have the whole TTL for its first use.
             token_lifetime: extension.map(|it| it + it / (REUSE_DIVISOR - 1)).or(config.token_ttl),
             accepts_passwords: config.password_login,
+            bcrypt_cost: config.bcrypt_cost,
             in_use: extension.map(TokensInUse::new),
             jwt: key.transpose()?.map(JwtVerifier::new),
         })
