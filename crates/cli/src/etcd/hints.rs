@@ -13,7 +13,11 @@ use crate::failure::Failure;
 use crate::quote::quoted;
 
 /// Phrases of the server's messages, and what replaces each. Earlier ones are replaced first.
-const PHRASES: [(&str, &str); 19] = [
+const PHRASES: [(&str, &str); 20] = [
+    (
+        "away and start it with --join ",
+        "away, run `etcdctl member add`, and start it with the printed flags, which list ",
+    ),
     (
         "should listen; stop that program",
         "should listen; if it is etcd, its data must be migrated first (see MIGRATION.md in the \
