@@ -6,10 +6,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use verify::cluster::free_addresses;
 
-use super::machine::{LIMIT, Machine, Member, member};
+use super::machine::{LIMIT, Machine, Member, gateway, member};
 
 #[test]
 fn a_cluster_bootstraps_grows_and_restarts_with_stale_flags() {
@@ -101,6 +101,18 @@ fn a_restored_directory_starts_whatever_the_list_says() {
     let _restored = machine.start(&format!("{flags} --initial-cluster-state=existing")).ready();
     let get = machine.kvctl(&format!("-e {peer} --timeout 60s get key")).expect_code(0);
     assert_eq!(get.stdout.trim(), "value");
+
+    // Lua writes numbers with 14 significant digits.
+    for _ in 0..120 {
+        let put = gateway(&flags).call("/v3/kv/put", &json!({ "key": "YQ==" }));
+        let revision = put["header"]["revision"].as_str().unwrap();
+        let rounded: f64 = format!("{:.13e}", revision.parse::<f64>().unwrap()).parse().unwrap();
+        let create = json!({ "key": "YQ==", "start_revision": rounded.to_string() });
+        let mut watch =
+            gateway(&flags).stream("/v3/watch", "", &json!({ "create_request": create }));
+        let [_created, first] = [(); 2].map(|()| watch.next().unwrap());
+        assert_eq!(first["result"]["events"][0]["kv"]["mod_revision"], revision);
+    }
 }
 
 #[test]
