@@ -151,6 +151,11 @@ fn flags_variables_and_files_give_the_same_configuration() {
     let utf16: Vec<u8> = json.encode_utf16().flat_map(u16::to_le_bytes).collect();
     fs::write(machine.path().join("a.yml"), yaml).unwrap();
     fs::write(machine.path().join("a.json"), utf16).unwrap();
+    machine.etcd(&format!("{flags} --print-config")).expect_text(1, "the file does not exist");
+    machine.kvctl("cert init").expect_code(0);
+    for (from, to) in [("s1.crt", "c"), ("s1.key", "k"), ("ca.crt", "ca")] {
+        fs::copy(machine.path().join("certs").join(from), machine.path().join(to)).unwrap();
+    }
     let expected = machine.kvctl(&format!("etcd --print-config {flags}")).expect_code(0).stdout;
     for line in ["id = \"007\"", "cn_is_user = true", "quota = 8589934592", "\"5000ms\""] {
         assert!(expected.contains(line), "{line} is not in {expected}");

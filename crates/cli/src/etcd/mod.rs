@@ -37,7 +37,7 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::Path;
 
-use kvstore::server::Record;
+use kvstore::server::{Record, check_certificates};
 
 use self::arguments::{Action, Variables};
 use self::cluster::data_directory;
@@ -83,7 +83,9 @@ fn print_config(flags: Settings) -> Result<(), Failure> {
         None
     });
     let translation = Translation::new(settings, membership, &mut warnings)?;
-    translation.configuration().map_err(|error| hints::failure(error.into(), &translation))?;
+    let config = translation.configuration().map_err(Into::into);
+    let checked = config.and_then(|config| check_certificates(&config, &translation.cluster.id));
+    warnings.extend(checked.map_err(|error| hints::failure(error, &translation))?);
     for warning in warnings {
         // If stderr is gone, the user cannot be told.
         let _ = writeln!(io::stderr(), "warning: {warning}");

@@ -51,8 +51,8 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
         warnings.extend(explicit.iter().map(|url| insecure::plaintext_url(&url.address)));
     }
     warnings.extend(base.tls().into_iter().flat_map(insecure::weak_tls));
-    if let Some((tls, id)) = base.tls().zip(id) {
-        ServerTls::load(tls, id)?;
+    if let Some(id) = id {
+        warnings.extend(check_certificates(config, id)?);
     }
     id.map(|id| crate::frontend::LoginPolicy::load(&config.auth, id)).transpose()?;
     if !exposed.is_empty() {
@@ -64,6 +64,16 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
     }
     warnings.extend((base.raft.fsync == Fsync::UnsafeNever).then(|| FSYNC_WARNING.to_owned()));
     Ok(warnings)
+}
+
+/// Loads the TLS files of the server with this ID, and returns the warnings about them.
+///
+/// # Errors
+/// The server would not start with these files.
+#[doc(hidden)]
+pub fn check_certificates(config: &FullConfig, id: &str) -> Result<Vec<String>, ServeError> {
+    let Some(tls) = config.base.tls() else { return Ok(Vec::new()) };
+    Ok(ServerTls::load(tls, id)?.credentials().warnings().map(|(_, text)| text).collect())
 }
 
 /// Servers on different machines may have the same `metrics_listen`, and others may not.

@@ -78,7 +78,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 #[doc(hidden)]
 pub use bootstrap::blocked_reason;
 #[doc(hidden)]
-pub use check::check_config;
+pub use check::{check_certificates, check_config};
 pub use error::ServeError;
 #[doc(hidden)]
 pub use etcd_data::EtcdData;

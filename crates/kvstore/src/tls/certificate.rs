@@ -3,9 +3,13 @@
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use x509_parser::asn1_rs::Tag;
 use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
 use x509_parser::time::ASN1Time;
+use x509_parser::x509::AttributeTypeAndValue;
+
+use super::verifier::chain::{Usage, allows};
 
 /// What a certificate says. Parsing it does not verify it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,28 +35,54 @@ impl CertificateInfo {
     pub fn parse(der: &[u8]) -> Option<CertificateInfo> {
         let (_, certificate) = parse_x509_certificate(der).ok()?;
         let common_name = certificate.subject().iter_common_name().last();
-        let common_name = common_name.and_then(|name| name.as_str().ok());
+        let common_name = common_name.and_then(attribute_text);
         let names = certificate.subject_alternative_name().ok().flatten();
         let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(host);
-        let usage = certificate.extended_key_usage().ok().flatten().map(|usage| usage.value);
         Some(CertificateInfo {
-            common_name: common_name.filter(|name| !name.is_empty()).map(str::to_owned),
+            common_name: common_name.filter(|name| !name.is_empty()),
             hosts: hosts.collect(),
             not_before: certificate.validity().not_before.timestamp(),
             not_after: certificate.validity().not_after.timestamp(),
-            allows_server_auth: usage.is_none_or(|usage| usage.any || usage.server_auth),
-            allows_client_auth: usage.is_none_or(|usage| usage.any || usage.client_auth),
+            allows_server_auth: allows(&certificate, Usage::Server),
+            allows_client_auth: allows(&certificate, Usage::Client),
         })
     }
 }
 
-fn host(name: &GeneralName<'_>) -> Option<String> {
+pub(super) fn host(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
-        GeneralName::IPAddress(bytes) => {
-            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
-            let address = v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
-            address.ok().map(|address| address.to_string())
+        GeneralName::IPAddress(bytes) => ip_address(bytes).map(|address| address.to_string()),
+        _ => None,
+    }
+}
+
+pub(super) fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+}
+
+/// Decodes a part of a subject. `None` if it has a character that its string type does not allow.
+pub(super) fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.as_slice();
+    let latin_1 = |is_allowed: fn(&u8) -> bool| {
+        bytes.iter().map(|it| is_allowed(it).then_some(char::from(*it))).collect()
+    };
+    match attribute.attr_value().tag() {
+        Tag::Utf8String => String::from_utf8(bytes.to_vec()).ok(),
+        // The standard has neither `&` nor `*`, but CAs use them.
+        Tag::PrintableString => {
+            latin_1(|it| it.is_ascii_alphanumeric() || b" &'()*+,-./:=?".contains(it))
+        }
+        Tag::NumericString => latin_1(|it| it.is_ascii_digit() || *it == b' '),
+        Tag::Ia5String => latin_1(u8::is_ascii),
+        Tag::T61String => latin_1(|_| true),
+        Tag::BmpString => {
+            let decode = |pair: &[u8]| match u16::from_be_bytes(pair.try_into().ok()?) {
+                0xfdd0..=0xfdef | 0xfffe.. => None,
+                code => char::from_u32(code.into()),
+            };
+            bytes.chunks(2).map(decode).collect()
         }
         _ => None,
     }

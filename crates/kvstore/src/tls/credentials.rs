@@ -1,34 +1,31 @@
 //! A certificate with its key, and the CAs that are trusted: checked, and in the form that rustls
 //! uses.
 
-use std::cmp::Reverse;
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CipherSuite, ClientConfig, Error};
-use webpki::{CertRevocationList, OwnedCertRevocationList, anchor_from_trusted_cert};
+use webpki::OwnedCertRevocationList;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
-use super::explain::certificate_problem;
+use super::ecdsa::EXTENDED_RING;
 use super::revoked::Revoked;
 use super::verifier::Verifier;
-use super::verifier::chain::check_authority;
+use super::verifier::chain::{check_authority, check_key};
 use super::{CLIENT_PROTOCOL, CertificateInfo, FileError, PemFile, unix_now};
 
 /// The cryptography of all connections. AES-128 comes first because it is the fastest.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-        // rustls prefers aws-lc-rs for its post-quantum key exchange, but that is slow to build.
-        #[allow(deprecated)]
-        let mut provider = ring::default_provider();
+        let mut provider = EXTENDED_RING.clone();
         provider
             .cipher_suites
             .sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
@@ -54,26 +51,24 @@ impl Identity {
     /// A file is invalid, or the key does not match the first certificate.
     pub fn new(cert: &PemFile, key: &PemFile) -> Result<Identity, FileError> {
         let chain = cert.certificates()?;
-        let signer =
-            provider().key_provider.load_private_key(key.private_key()?).map_err(|_| {
-                key.error(
-                "the private key is damaged or of an unsupported type; use RSA with 2048 to 4096 \
-                 bits, ECDSA with P-256 or P-384, or Ed25519",
-            )
-            })?;
-        let check = |certificate: &CertificateDer<'static>| {
-            CertifiedKey::new(vec![certificate.clone()], Arc::clone(&signer)).keys_match()
+        let Ok(signer) = provider().key_provider.load_private_key(key.private_key()?) else {
+            return Err(match parse_all(&chain).next().and_then(|it| check_key(&it).err()) {
+                Some(fault) => cert.error(format!("the certificate {fault}")),
+                None => key.error(
+                    "the private key is damaged or of an unsupported type; use RSA with 2048 to \
+                     4096 bits, ECDSA with P-256, P-384 or P-521, or Ed25519",
+                ),
+            });
         };
-        match chain.first().map_or(Err(Error::NoCertificatesPresented), check) {
-            Ok(()) => Ok(Identity(Arc::new(CertifiedKey::new(chain, signer)))),
-            Err(_) if chain.iter().any(|it| check(it).is_ok()) => Err(cert.error(
+        let position = parse_all(&chain)
+            .position(|it| Some(it.public_key().raw) == signer.public_key().as_deref());
+        match position {
+            Some(0) => Ok(Identity(Arc::new(CertifiedKey::new(chain, signer)))),
+            Some(_) => Err(cert.error(
                 "the certificates are in the wrong order; put the one that matches the key first, \
                  followed by its issuers",
             )),
-            Err(Error::InvalidCertificate(error)) => {
-                Err(cert.error(format!("the certificate {}", certificate_problem(&error))))
-            }
-            Err(_) => Err(key
+            None => Err(key
                 .error(format!("the private key does not match the certificate in {}", cert.name))),
         }
     }
@@ -124,33 +119,23 @@ impl Trust {
         mut revoked: Revoked,
     ) -> Result<Trust, FileError> {
         let trusted = ca.certificates()?;
-        let mut anchors = Vec::new();
-        for (certificate, number) in trusted.iter().zip(1..) {
-            let unusable = |_| ca.error(format!("certificate {number} cannot be used as a CA"));
-            anchors.push(anchor_from_trusted_cert(certificate).map_err(unusable)?.to_owned());
-        }
-        let mut crls = crl.map(PemFile::revocation_lists).transpose()?.unwrap_or_default();
+        let crls = crl.map(PemFile::revocation_lists).transpose()?.unwrap_or_default();
         if let Some(problem) = crls.iter().find_map(|der| crl_problem(der, &trusted)) {
             return Err(crl.unwrap_or(ca).error(format!("{problem} (CAs: {})", ca.name)));
         }
-        // webpki consults only the first CRL of an issuer, so it must be the latest.
-        crls.sort_by_cached_key(|der| {
-            let crl = parse_x509_crl(der).ok();
-            Reverse(crl.map(|(_, crl)| (crl.last_update(), crl.crl_number().cloned())))
-        });
         let unsupported = |error| {
             crl.unwrap_or(ca).error(format!(
                 "the CRL is not supported ({error}); it must be a complete CRL of version 2, \
                  which `openssl ca -gencrl` writes if `crlnumber` is configured"
             ))
         };
-        let crls = crls.iter().map(|der| OwnedCertRevocationList::from_der(der));
-        let crls = crls.map(|crl| crl.map(CertRevocationList::from).map_err(unsupported));
-        let crls = crls.collect::<Result<_, _>>()?;
+        // In a delta CRL or an indirect one, an entry does not mean what `Revoked` assumes.
+        for der in &crls {
+            OwnedCertRevocationList::from_der(der).map_err(unsupported)?;
+        }
         crl.into_iter().try_for_each(|crl| revoked.add_lists(crl, &[]))?;
         revoke_descendants(&mut revoked, &trusted);
-        let algorithms = provider().signature_verification_algorithms;
-        let verifier = Arc::new(Verifier { trusted, anchors, crls, revoked, algorithms });
+        let verifier = Arc::new(Verifier::new(parse_all(&trusted), revoked));
         Ok(Trust { servers: Arc::clone(&verifier) as _, clients: verifier })
     }
 }
@@ -176,7 +161,7 @@ fn revoke_descendants(revoked: &mut Revoked, bundle: &[CertificateDer<'_>]) {
     }
 }
 
-/// Why a CRL would make every certificate of a CA fail. A CRL is matched to a CA by name alone, so
+/// Why a CRL could revoke certificates of the wrong CA. A CRL is matched to a CA by name alone, so
 /// each CA of that name must have signed it, unless that CA has expired.
 pub(super) fn crl_problem(crl: &[u8], trusted: &[CertificateDer<'_>]) -> Option<String> {
     let ((_, crl), now) = (parse_x509_crl(crl).ok()?, unix_now());
@@ -195,7 +180,7 @@ pub(super) fn crl_problem(crl: &[u8], trusted: &[CertificateDer<'_>]) -> Option<
 }
 
 /// When a bundle stops verifying `chain`, in seconds since the Unix epoch. If it has no issuer of
-/// that chain, the result is the expiry of its last certificate.
+/// that chain, the result is the expiry of its last CA, or without CAs, of its last certificate.
 #[must_use]
 pub fn bundle_expiry(bundle: &[CertificateDer<'_>], chain: &[CertificateDer<'_>]) -> Option<i64> {
     let end = |it: X509Certificate<'_>| it.validity().not_after.timestamp();
@@ -206,7 +191,25 @@ pub fn bundle_expiry(bundle: &[CertificateDer<'_>], chain: &[CertificateDer<'_>]
         })
     };
     let last_issuer = authorities(bundle).filter(is_issuer).map(end).max();
-    last_issuer.or_else(|| parse_all(bundle).map(end).max())
+    let last_ca = last_issuer.or_else(|| authorities(bundle).map(end).max());
+    last_ca.or_else(|| parse_all(bundle).map(end).max())
+}
+
+/// Why no certificate of a bundle can issue those of clients. `None` if one can, or if the bundle
+/// evidently lists the clients themselves. Expiry is reported separately.
+#[cfg(feature = "server")]
+pub(crate) fn client_bundle_problem(bundle: &[CertificateDer<'_>]) -> Option<String> {
+    use super::verifier::chain::{Usage, check_certificate};
+    let mut problem = None;
+    for it in parse_all(bundle) {
+        let start = it.validity().not_before.timestamp();
+        let fault = check_authority(&it).and(check_certificate(&it, Usage::Client, start)).err()?;
+        let is_leaf = !it.is_ca() && matches!(it.extended_key_usage(), Ok(Some(_)));
+        if !is_leaf {
+            problem.get_or_insert_with(|| format!("{:?} {fault}", it.subject().to_string()));
+        }
+    }
+    problem
 }
 
 fn parse_all<'a>(list: &'a [CertificateDer<'_>]) -> impl Iterator<Item = X509Certificate<'a>> {

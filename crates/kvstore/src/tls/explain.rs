@@ -67,10 +67,6 @@ pub fn explain_tls(error: &Error, remote: Remote) -> String {
         Error::InvalidMessage(
             InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
         ) => format!("{other} does not use TLS: it sent plaintext"),
-        Error::InvalidCertRevocationList(error) => format!(
-            "{other}'s certificate cannot be checked: the CRL for its CA is invalid or was signed \
-             by another CA of the same name ({error:?})"
-        ),
         Error::NoApplicationProtocol => {
             format!("{other} requested a protocol (ALPN) that this address does not serve")
         }
@@ -83,7 +79,7 @@ pub fn explain_tls(error: &Error, remote: Remote) -> String {
 }
 
 /// Completes the sentence "the certificate ...".
-pub(super) fn certificate_problem(error: &CertificateError) -> String {
+fn certificate_problem(error: &CertificateError) -> String {
     let date = |time: &UnixTime| utc_time(i64::try_from(time.as_secs()).unwrap_or(i64::MAX));
     let problem = match error {
         CertificateError::ExpiredContext { not_after, .. } => {
@@ -111,23 +107,7 @@ pub(super) fn certificate_problem(error: &CertificateError) -> String {
             "has none of the names in allowed_cns or allowed_hosts"
         }
         CertificateError::BadEncoding => "is damaged",
-        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
-            "is signed with an unsupported algorithm, such as SHA-1 or ECDSA with P-521"
-        }
-        CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "is signed by an unknown CA that has the name of a trusted one, or with an unsupported \
-             algorithm"
-        }
         CertificateError::Other(other) if other.0.is::<ChainError>() => return other.0.to_string(),
-        // rustls wraps these errors of webpki without exporting their type.
-        CertificateError::Other(other) => match format!("{:?}", other.0).as_str() {
-            "UnsupportedCertVersion" => {
-                "is of X.509 version 1; issue it with an extension, such as extendedKeyUsage, to \
-                 get version 3"
-            }
-            "CaUsedAsEndEntity" => "is a CA certificate; use a certificate that the CA has issued",
-            other => return format!("is invalid: {other}"),
-        },
         other => return format!("is invalid: {other}"),
     };
     problem.to_owned()
@@ -136,15 +116,18 @@ pub(super) fn certificate_problem(error: &CertificateError) -> String {
 /// Completes the sentence "the certificate ...".
 impl fmt::Display for ChainError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.position {
-            Position::Leaf => {}
-            Position::Issuer(subject) => {
-                let subject: String = subject.chars().take(SUBJECT_CHARS_MAX).collect();
-                write!(formatter, "chains to {subject:?}, which ")?;
-            }
-            Position::SomeIntermediate => formatter.write_str("chains to an intermediate that ")?,
+        if let Position::Issuer(subject) = &self.position {
+            let subject: String = subject.chars().take(SUBJECT_CHARS_MAX).collect();
+            write!(formatter, "chains to {subject:?}, which ")?;
         }
-        let problem = match &self.fault {
+        self.fault.fmt(formatter)
+    }
+}
+
+/// Completes a sentence whose subject is the certificate that has the fault.
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let problem = match self {
             Fault::Expired { not_after } => {
                 &format!("expired at {}; renew that CA certificate", utc_time(*not_after))
             }
@@ -168,14 +151,27 @@ impl fmt::Display for ChainError {
                 "violates the name constraints of its CA; issue it with permitted names only"
             }
             Fault::Policy => {
-                "lacks a certificate policy that its chain requires, or depends on a policy \
-                 mapping; issue it with a policy of its CA"
+                "lacks a certificate policy that its chain requires; issue it with a policy \
+                 of its CA"
             }
             Fault::CriticalExtension => {
                 "has an unsupported critical extension; reissue it without that extension"
             }
             Fault::SameAsIssuer => "has the name and the key of its CA; issue it with a new key",
             Fault::Malformed => "has a damaged or repeated extension; reissue it",
+            Fault::Encoding => "is damaged or incorrectly encoded; reissue it",
+            Fault::NegativeSerial => "has a negative serial number; reissue it",
+            Fault::RsaKeySize { bits } => {
+                &format!("has an RSA key of {bits} bits; reissue it with 2048 to 4096 bits")
+            }
+            Fault::KeyType => {
+                "has an unsupported type of key; use RSA, ECDSA with P-256, P-384 or P-521, or \
+                 Ed25519"
+            }
+            Fault::SignatureAlgorithm => {
+                "has signed with an unsupported algorithm, such as SHA-1; sign with SHA-256"
+            }
+            Fault::TooComplex => "has too many intermediates or constrained names in its chain",
         };
         formatter.write_str(problem)
     }
@@ -183,13 +179,9 @@ impl fmt::Display for ChainError {
 
 impl std::error::Error for ChainError {}
 
-/// Lists names that webpki has formatted as `DnsName("a")` or `IpAddress(10.0.0.1)`.
 fn list_names(presented: &[String]) -> String {
-    let bare = |name: &String| {
-        let inner = name.split_once('(').map_or(name.as_str(), |(_, inner)| inner);
-        inner.trim_matches([')', '"']).escape_debug().take(255).collect::<String>()
-    };
-    let names: Vec<String> = presented.iter().take(NAMES_MAX).map(bare).collect();
+    let escape = |name: &String| name.escape_debug().take(255).collect::<String>();
+    let names: Vec<String> = presented.iter().take(NAMES_MAX).map(escape).collect();
     match presented.len() {
         0 => "no host in its subject alternative names".to_owned(),
         1..=NAMES_MAX => names.join(", "),

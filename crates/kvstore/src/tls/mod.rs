@@ -2,12 +2,14 @@
 //!
 //! - `file.rs` reads a file, and `pem.rs` finds the certificates, keys and CRLs in it.
 //! - `credentials.rs` checks them and builds what rustls needs.
+//! - `ecdsa.rs` adds the algorithms that ring lacks.
 //! - `verifier/` verifies the certificate of the other side.
 //! - `certificate.rs` reads the names and the validity of a certificate.
 //! - `explain.rs` names the cause of a failed handshake.
 
 mod certificate;
 mod credentials;
+mod ecdsa;
 mod explain;
 mod file;
 mod pem;
@@ -23,6 +25,12 @@ pub use credentials::{
 pub use explain::{Remote, explain, explain_tls, is_tls_record};
 pub use file::{FileError, PemFile};
 pub use verifier::valid_from;
+#[cfg(feature = "server")]
+pub(crate) use {
+    credentials::client_bundle_problem,
+    verifier::names::verify_host,
+    verifier::signature::{verify_tls12_signature, verify_tls13_signature},
+};
 
 /// The ALPN protocol of clients of the binary protocol. A client may also offer none.
 pub const CLIENT_PROTOCOL: &[u8] = b"kvctl";

@@ -13,6 +13,16 @@ use rustls::pki_types::UnixTime;
 
 use super::{Identity, PemFile, Trust, host_of, utc_time};
 
+/// The files of `testdata/generate`. The CA has a P-521 key, and `CRL` revokes `P521` and `V1`.
+pub(crate) mod openssl {
+    pub(crate) const CA: &str = include_str!("testdata/ca.pem");
+    pub(crate) const P521: &str = include_str!("testdata/p521.pem");
+    pub(crate) const V1: &str = include_str!("testdata/v1.pem");
+    pub(crate) const BELOW_V1: &str = include_str!("testdata/below-v1.pem");
+    pub(crate) const RSA_1024: &str = include_str!("testdata/rsa1024.pem");
+    pub(crate) const CRL: &str = include_str!("testdata/crl.pem");
+}
+
 /// A certificate authority.
 pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
@@ -22,6 +32,7 @@ pub(crate) enum Profile<'a> {
     Server(&'a str),
     Client,
     Expired,
+    NotValidYet,
 }
 
 /// A certificate and its key, in PEM.
@@ -68,6 +79,7 @@ impl Authority {
         match profile {
             Profile::Server(host) => params = CertificateParams::new([host.to_owned()]).unwrap(),
             Profile::Client => params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth),
+            Profile::NotValidYet => params.not_before = date_time_ymd(3000, 1, 1),
             Profile::Expired => params.not_after = date_time_ymd(2001, 1, 1),
         }
         let (key, serial) = (KeyPair::generate().unwrap(), SERIAL.fetch_add(1, Ordering::Relaxed));

@@ -4,15 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_parser::parse_x509_certificate;
 
 use crate::config::AllowedNames;
-use crate::tls::CertificateInfo;
+use crate::tls::{CertificateInfo, verify_host};
 
 /// Checks that a certificate matches each list that is not empty.
 pub(super) fn check(allowed: &AllowedNames, leaf: &CertificateDer<'_>) -> Result<(), Error> {
@@ -30,8 +28,7 @@ pub(super) fn check(allowed: &AllowedNames, leaf: &CertificateDer<'_>) -> Result
 /// host name, and matches only itself.
 fn is_valid_for(leaf: &CertificateDer<'_>, host: &str) -> bool {
     match ServerName::try_from(host) {
-        Ok(name) => ParsedCertificate::try_from(leaf)
-            .is_ok_and(|parsed| verify_server_name(&parsed, &name).is_ok()),
+        Ok(name) => verify_host(leaf, &name).is_ok(),
         Err(_) => CertificateInfo::parse(leaf)
             .is_some_and(|info| info.hosts.iter().any(|it| it.eq_ignore_ascii_case(host))),
     }

@@ -19,8 +19,8 @@ use super::paths::{Files, Paths, ProfilePaths, file_error};
 use super::peer_names::{PeerNames, PeerVerifier};
 use crate::config::{TlsProtocol, TlsVersion};
 use crate::tls::{
-    CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, bundle_expiry, provider,
-    unix_now, valid_from,
+    CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, bundle_expiry,
+    client_bundle_problem, provider, unix_now, valid_from,
 };
 use crate::wire::tls::{CertificateExpiry, CertificateUse};
 
@@ -151,6 +151,8 @@ pub(crate) struct Credentials {
     pub(crate) world_readable_keys: BTreeSet<PathBuf>,
     /// Why peers with the same CAs would reject this server's certificate.
     pub(crate) peer_problem: Option<rustls::Error>,
+    /// A warning for each CA file for clients that has no usable CA.
+    pub(crate) client_ca_warnings: BTreeSet<String>,
 }
 
 impl Credentials {
@@ -177,8 +179,9 @@ impl Credentials {
             trusted_from: trusted_from(paths, files).unwrap_or(i64::MIN),
             world_readable_keys: files.world_readable_keys.clone(),
             peer_problem: None,
+            client_ca_warnings: client_ca_warnings(paths, files),
         };
-        credentials.peer_problem = credentials.verify_own().err();
+        credentials.peer_problem = credentials.verify_as_peer(&credentials).err();
         if let Some(time) = credentials.peer_problem.as_ref().and_then(valid_from) {
             credentials.trusted_from = credentials.trusted_from.max(time);
         }
@@ -212,23 +215,42 @@ impl Credentials {
         }
     }
 
-    /// Verifies this server's certificates as its peers would, in both directions.
-    pub(super) fn verify_own(&self) -> Result<(), rustls::Error> {
-        let (Some(dialer), Some(peer)) = (&self.dialer, &self.peer) else { return Ok(()) };
-        self.verify(Purpose::Peer, dialer.identity.chain())?;
-        self.verify(Purpose::Dial, peer.identity.chain())
+    /// The certificates with which this server dials its peers, and accepts them.
+    pub(super) fn peer_identities(&self) -> [Option<&Identity>; 2] {
+        [self.dialer.as_ref().map(|it| &it.identity), self.peer.as_ref().map(|it| &it.identity)]
+    }
+
+    /// Verifies the certificates of `other` as a peer with these CAs would, in both directions.
+    pub(super) fn verify_as_peer(&self, other: &Credentials) -> Result<(), rustls::Error> {
+        let [Some(dialing), Some(accepting)] = other.peer_identities() else { return Ok(()) };
+        self.verify(Purpose::Peer, dialing.chain())?;
+        self.verify(Purpose::Dial, accepting.chain())
     }
 }
 
-/// The time from which every CA file has a valid certificate.
+fn client_ca_warnings(paths: &Paths, files: &Files) -> BTreeSet<String> {
+    let warning = |profile: &ProfilePaths| {
+        let path = profile.ca.as_ref()?;
+        let problem = client_bundle_problem(&files.get(path).ok()?.certificates().ok()?)?;
+        let path = path.display();
+        Some(format!("clients are rejected unless {path} lists their own certificate: {problem}"))
+    };
+    [&paths.client, &paths.http].into_iter().flatten().filter_map(warning).collect()
+}
+
+/// The time from which this server's certificates are valid, and one in every CA file.
 fn trusted_from(paths: &Paths, files: &Files) -> Option<i64> {
-    let bundles = [&paths.client, &paths.peer, &paths.dial, &paths.http].into_iter().flatten();
+    let profiles = [&paths.client, &paths.peer, &paths.dial, &paths.http].into_iter().flatten();
     let start = |bundle: &ProfilePaths| {
         let certificates = files.get(bundle.ca.as_ref()?).ok()?.certificates().ok()?;
         let infos = certificates.iter().filter_map(|der| CertificateInfo::parse(der));
         infos.filter(|it| it.not_after >= unix_now()).map(|it| it.not_before).min()
     };
-    bundles.filter_map(start).max()
+    let own_start = |profile: &ProfilePaths| {
+        let chain = files.get(&profile.identity.cert).ok()?.certificates().ok()?;
+        Some(CertificateInfo::parse(chain.first()?)?.not_before)
+    };
+    profiles.filter_map(|it| start(it).max(own_start(it))).max()
 }
 
 /// The expiry of each file of certificates. A chain ends with its first certificate that expires,

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use raft::node::NodeId;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_name;
-use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 
 use super::allowed_names;
 use crate::config::AllowedNames;
-use crate::tls::{CertificateInfo, provider, server_name};
+use crate::tls::{
+    CertificateInfo, provider, server_name, verify_host, verify_tls12_signature,
+    verify_tls13_signature,
+};
 
 /// `[tls.peer] names`.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ impl PeerCertificate {
 
     /// Whether a subject alternative name matches the host of `host:port`.
     pub(super) fn names_host_of(&self, address: &str) -> bool {
-        server_name(address).is_some_and(|host| self.has_alternative_name(&host))
+        server_name(address).is_some_and(|host| verify_host(&self.der, &host).is_ok())
     }
 
     /// Whether it has a name that is configured for the server with this ID.
@@ -75,11 +75,6 @@ impl PeerCertificate {
     fn has_name(&self, name: &str) -> bool {
         self.info.common_name.as_deref() == Some(name)
             || self.info.hosts.iter().any(|host| host.eq_ignore_ascii_case(name))
-    }
-
-    fn has_alternative_name(&self, name: &ServerName<'_>) -> bool {
-        let parsed = ParsedCertificate::try_from(&self.der);
-        parsed.is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
     }
 
     fn all_names(&self) -> impl Iterator<Item = &String> {
@@ -158,8 +153,7 @@ impl ServerCertVerifier for PeerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = provider().signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, &algorithms)
+        verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -168,8 +162,7 @@ impl ServerCertVerifier for PeerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = provider().signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, &algorithms)
+        verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

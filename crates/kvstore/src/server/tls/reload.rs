@@ -3,14 +3,13 @@
 //! All reading and parsing happens on helper threads.
 
 use std::io;
+use std::iter::zip;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::CertificateError::{ExpiredContext, Revoked};
-use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
-use rustls::server::ParsedCertificate;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -20,7 +19,10 @@ use super::{Credentials, Rejections, ServerTls};
 use crate::config::Config;
 use crate::server::events;
 use crate::server::state::SharedServer;
-use crate::tls::{Remote, explain_tls, host_of, unix_now, utc_time, valid_from};
+use crate::tls::{
+    CertificateInfo, Identity, PemFile, Remote, explain_tls, host_of, unix_now, utc_time,
+    valid_from, verify_host,
+};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Files are loaded only if they stay the same for this long, because they may be half written.
@@ -136,13 +138,28 @@ impl ServerTls {
 
 /// Rejects files that would cut this server off from its peers. A fault that the previous files
 /// share does not keep a new CRL or CA from being loaded, and neither does a revocation.
+/// A renewal is loaded as it would be at startup, because the previous certificate will expire.
 fn reject_if_worse(loaded: Credentials, previous: &Credentials) -> Result<Credentials, String> {
     let mut changed = loaded.expiries.iter().filter(|it| !previous.expiries.contains(it));
-    if let Some(it) = changed.find(|it| it.not_after < unix_now()) {
+    // The expiry of a bundle is that of its CAs, and it may also list valid leaves.
+    let has_valid_certificate = |file: &str| {
+        let bundle = loaded.files.get(file.as_ref()).and_then(PemFile::certificates);
+        let mut infos = bundle.iter().flatten().filter_map(|der| CertificateInfo::parse(der));
+        infos.any(|it| it.not_after >= unix_now())
+    };
+    let expired = changed.find(|it| {
+        it.not_after < unix_now() && !(it.used_as.is_ca() && has_valid_certificate(&it.file))
+    });
+    if let Some(it) = expired {
         return Err(format!("{}: the certificate expired at {}", it.file, utc_time(it.not_after)));
     }
+    let is_renewed = zip(loaded.peer_identities(), previous.peer_identities())
+        .all(|(new, old)| is_renewal(new, old));
+    if is_renewed && loaded.verify_as_peer(previous).is_ok() {
+        return Ok(loaded);
+    }
     // The previous files are verified again, because their CA may have expired since their load.
-    match loaded.peer_problem.as_ref().filter(|_| previous.verify_own().is_ok()) {
+    match loaded.peer_problem.as_ref().filter(|_| previous.verify_as_peer(previous).is_ok()) {
         None | Some(rustls::Error::InvalidCertificate(Revoked | ExpiredContext { .. })) => {
             Ok(loaded)
         }
@@ -161,16 +178,26 @@ fn reject_if_host_is_lost(
     host: &str,
 ) -> Result<Credentials, String> {
     let Ok(name) = ServerName::try_from(host) else { return Ok(loaded) };
-    let names_host = |credentials: &Credentials| {
+    let [new, old] = [&loaded, previous].map(|credentials| {
         let profile = credentials.profile(Purpose::Client).or(credentials.profile(Purpose::Peer));
-        let leaf = profile.and_then(|profile| profile.identity.chain().first());
-        let leaf = leaf.and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
-        leaf.is_some_and(|leaf| verify_server_name(&leaf, &name).is_ok())
+        profile.map(|profile| &profile.identity)
+    });
+    let names_host = |identity: Option<&Identity>| {
+        identity.and_then(|it| it.chain().first()).is_some_and(|it| verify_host(it, &name).is_ok())
     };
-    if names_host(previous) && !names_host(&loaded) {
+    if names_host(old) && !names_host(new) && !is_renewal(new, old) {
         return Err(format!("the new certificate is not valid for this server's host, {host}"));
     }
     Ok(loaded)
+}
+
+/// Whether two certificates are for the same server: they have the same common name, or share a
+/// host other than those that every machine has.
+fn is_renewal(new: Option<&Identity>, old: Option<&Identity>) -> bool {
+    let [Some(new), Some(old)] = [new, old].map(|it| it?.info()) else { return false };
+    let mut shared = new.hosts.iter().filter(|host| old.hosts.contains(host));
+    new.common_name == old.common_name
+        || shared.any(|host| !["localhost", "127.0.0.1", "::1"].contains(&host.as_str()))
 }
 
 /// Reads the servers' addresses from the configuration file again. They decide which certificates

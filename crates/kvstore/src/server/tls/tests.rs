@@ -20,7 +20,7 @@ use super::{Port, Rejections, ServerTls};
 use crate::config::Config;
 use crate::server::events::Logger;
 use crate::service::Caller;
-use crate::tls::tests::{Authority, Issued, Profile};
+use crate::tls::tests::{Authority, Issued, Profile, openssl};
 use crate::tls::{PemFile, Remote, Trust, client_config, explain, provider, server_name, unix_now};
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
 
@@ -177,7 +177,7 @@ async fn an_invalid_set_of_files_leaves_the_previous_one_in_use() {
     fails_with("does not match").await;
     install(directory, &ca.issue("s1", Profile::Expired));
     fails_with("expired").await;
-    install(directory, &Authority::new("theirs").issue("s1", Profile::Server(HOST)));
+    install(directory, &Authority::new("theirs").issue("s2", Profile::Server(HOST)));
     fails_with("unknown CA").await;
     server.tls.own_host.replace(HOST.into());
     install(directory, &ca.issue("s2", Profile::Server("other.test")));
@@ -356,4 +356,76 @@ async fn a_dialed_peer_needs_its_host_or_a_configured_name() {
     assert!(wrong.ends_with("not valid for the host 127.0.0.1: it names other.test"), "{wrong}");
     let unsigned = dial(foreign.issue("any", Profile::Server("s2.example"))).await.unwrap_err();
     assert!(unsigned.contains("unknown CA"), "{unsigned}");
+}
+
+/// A server with this configuration and these files.
+fn server_with(config: &str, files: &[(&str, &str)]) -> Fixture {
+    let directory = TempDir::new().unwrap();
+    files.iter().for_each(|(name, text)| fs::write(directory.path().join(name), text).unwrap());
+    let config = Config::parse(&directory.path().join("kv.toml"), config).unwrap();
+    Fixture { tls: ServerTls::load(config.tls().unwrap(), "s1").unwrap(), directory }
+}
+
+#[tokio::test]
+async fn peers_can_use_p521_and_version_1_until_they_are_revoked() {
+    use openssl::{CA, CRL, P521, V1};
+    let no_revocations = Authority::new("other").revoke(&[]);
+    for (version, own) in [("1.2", P521), ("1.3", P521), ("1.2", V1), ("1.3", V1)] {
+        let config = format!("{CONFIG}\nmax_version = '{version}'").replace("{id}.example", "v1");
+        let [server, strict] = [no_revocations.as_str(), CRL].map(|crl| {
+            server_with(
+                &config,
+                &[("s1.crt", own), ("s1.key", own), ("ca.crt", CA), ("crl.pem", crl)],
+            )
+        });
+        let rejection = async |from: &Fixture, to: &Fixture| {
+            let (dialed, accepted) = sockets().await;
+            let accept = to.tls.accept(&accepted, Port::Native, accepted.peer_addr().unwrap());
+            tokio::join!(from.tls.connect(&dialed, "127.0.0.1:1"), accept).1.err()
+        };
+        assert_eq!(rejection(&server, &server).await, None);
+        assert!(rejection(&server, &strict).await.unwrap().contains("revoked"));
+        assert!(rejection(&strict, &server).await.unwrap().contains("revoked"));
+    }
+}
+
+#[tokio::test]
+async fn a_renewal_is_loaded_even_with_other_hosts_usages_or_issuers() {
+    let ca = Authority::new("ours");
+    for (renewal, warnings) in [
+        (ca.issue("s1", Profile::Server("other.test")), 0),
+        (ca.issue("s1", Profile::Client), 1),
+        (Authority::new("next").issue("s1", Profile::Server(HOST)), 1),
+    ] {
+        let server = server_of(&ca);
+        server.tls.own_host.replace(HOST.into());
+        install(server.directory.path(), &renewal);
+        assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Loaded);
+        assert_eq!(server.tls.credentials().warnings().count(), warnings);
+    }
+}
+
+#[tokio::test]
+async fn files_that_would_lock_clients_out_are_postponed_or_reported() {
+    let ca = Authority::new("ours");
+    let own = ca.issue("s1", Profile::Server(HOST));
+    let config = CONFIG.split("\nca = ").next().unwrap().to_owned();
+    let server = server_with(
+        &(config + "\nca = 'ca.crt'\nclient_ca = 'ca.crt'\npeer.mode = 'off'"),
+        &[("s1.crt", &own.cert), ("s1.key", &own.key), ("ca.crt", &ca.pem())],
+    );
+    let warnings_with = async |bundle: &str| {
+        fs::write(server.directory.path().join("ca.crt"), bundle).unwrap();
+        assert_eq!(server.tls.reload(false).await.unwrap(), Outcome::Loaded);
+        server.tls.credentials().warnings().map(|(_, text)| text).collect::<String>()
+    };
+    let listed = ca.issue("ana", Profile::Client).cert;
+    assert_eq!(warnings_with(&listed).await, "");
+    assert!(warnings_with(&own.cert).await.contains("\"CN=s1\" is not a CA"));
+    let expiring = ca.pem_until("ours", unix_now() + 3600) + &listed;
+    assert!(warnings_with(&expiring).await.contains("expires soon"));
+
+    install(server.directory.path(), &ca.issue("s1", Profile::NotValidYet));
+    let outcome = server.tls.reload(false).await.unwrap();
+    assert!(matches!(&outcome, Outcome::Failed(it) if it.contains("not valid before 3000")));
 }

@@ -75,12 +75,10 @@ impl Server {
     /// The kind and the text of each warning.
     fn tls_warnings(&self) -> Vec<(&'static str, String)> {
         let Some(tls) = &self.tls else { return Vec::new() };
-        let (credentials, now) = (tls.credentials(), unix_now());
+        let credentials = tls.credentials();
         let transition = tls.config.transition.map(|it| ("tls-transition", transition_warning(it)));
         let mut warnings = Vec::from_iter(transition);
-        let expiries = credentials.expiries.iter().filter_map(|it| expiry_warning(it, now));
-        warnings.extend(expiries.map(|text| ("certificate-expiry", text)));
-        warnings.extend(peer_warning(&credentials).map(|text| ("peer-certificate", text)));
+        warnings.extend(credentials.warnings());
         warnings.extend(credentials.world_readable_keys.iter().map(|key| {
             let key = key.display();
             let text =
@@ -88,6 +86,17 @@ impl Server {
             ("key-permissions", text)
         }));
         warnings
+    }
+}
+
+impl Credentials {
+    /// The kind and the text of each warning about certificates that do not work, or soon will not.
+    pub(in crate::server) fn warnings(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let expiries = self.expiries.iter().filter_map(|it| expiry_warning(it, unix_now()));
+        expiries
+            .map(|text| ("certificate-expiry", text))
+            .chain(peer_warning(self).map(|text| ("peer-certificate", text)))
+            .chain(self.client_ca_warnings.iter().map(|text| ("client-ca", text.clone())))
     }
 }
 

@@ -1,52 +1,60 @@
 //! Verifies the certificate of a server, a client or a peer against a CA file.
 //!
 //! A certificate in that file is trusted in two ways. It is accepted as a leaf, and it may issue
-//! other certificates if it is a CA. webpki finds the chains and checks their signatures, name
-//! constraints and CRLs. `chain.rs` then checks each chain, including its trusted certificate.
+//! other certificates if it is a CA.
+//!
+//! - `syntax.rs` refuses malformed certificates.
+//! - `search.rs` finds the chains, and `signature.rs` verifies their signatures.
+//! - `chain.rs` checks each of them, with `names.rs` and `policies.rs`.
+//!
+//! The suite `certificates` of `tests/interop` compares the results with those of Go.
 
 pub(super) mod chain;
+pub(super) mod names;
+mod policies;
+mod search;
+pub(super) mod signature;
+mod syntax;
 #[cfg(test)]
 mod tests;
 
-use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{iter, ptr};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_name;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
-use rustls::server::ParsedCertificate;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
-    CertRevocationListError, CertificateError, DigitallySignedStruct, DistinguishedName, Error,
-    ExtendedKeyPurpose, OtherError, SignatureScheme,
-};
-use webpki::{
-    CertRevocationList, EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter,
-    RevocationOptionsBuilder, UnknownStatusPolicy, VerifiedPath,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, ExtendedKeyPurpose,
+    OtherError, SignatureScheme,
 };
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 
+use super::provider;
 use super::revoked::Revoked;
-use chain::{ChainError, Fault, Position, Usage, check_certificate, check_issuers};
+use chain::{ChainError, Fault, Usage, check_certificate, check_issuers};
+use signature::{verify_tls12_signature, verify_tls13_signature};
 
 /// The certificates of a CA file, and the CRLs.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    pub(super) trusted: Vec<CertificateDer<'static>>,
-    /// What webpki keeps of each certificate in `trusted`, in the same order. Those that are not
-    /// CAs are included, so that a rejection can name them.
-    pub(super) anchors: Vec<TrustAnchor<'static>>,
-    pub(super) crls: Vec<CertRevocationList<'static>>,
-    /// webpki consults only one list for each issuer, and none for a trusted certificate.
-    pub(super) revoked: Revoked,
-    pub(super) algorithms: WebPkiSupportedAlgorithms,
+    /// Each certificate with its subject, so that a handshake parses only those that it needs.
+    /// Certificates that are not CAs are tried as issuers too, so that a rejection can name them.
+    trusted: Vec<(Vec<u8>, CertificateDer<'static>)>,
+    revoked: Revoked,
 }
 
 impl Verifier {
+    pub(super) fn new<'a>(
+        trusted: impl Iterator<Item = X509Certificate<'a>>,
+        revoked: Revoked,
+    ) -> Verifier {
+        let trusted =
+            trusted.map(|it| (it.subject().as_raw().to_vec(), it.as_raw().to_vec().into()));
+        Verifier { trusted: trusted.collect(), revoked }
+    }
+
     /// Verifies everything except the host and the possession of the key. This is the only place
     /// that decides which certificates may be leaves.
     fn verify(
@@ -56,82 +64,35 @@ impl Verifier {
         usage: Usage,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let (end_entity, leaf) = (EndEntityCert::try_from(der).map_err(convert)?, parse(der)?);
+        let leaf = parse(der)?;
         check_certificate(&leaf, usage, seconds(now)).map_err(|fault| leaf_error(fault, now))?;
-        let is_revoked =
-            |der: &CertificateDer<'_>| parse(der).is_ok_and(|it| self.revoked.contains_issuer(&it));
-        if self.revoked.contains(&leaf) || intermediates.iter().any(is_revoked) {
+        let issuers = intermediates.iter().map(|it| parse(it)).collect::<Result<Vec<_>, _>>()?;
+        for issuer in &issuers {
+            syntax::check(issuer).map_err(|fault| ChainError::in_issuer(issuer, fault))?;
+        }
+        if self.revoked.contains(&leaf) || issuers.iter().any(|it| self.revoked.contains_issuer(it))
+        {
             return Err(CertificateError::Revoked.into());
         }
-        if self.trusted.contains(der) {
+        if self.trusted.iter().any(|(_, trusted)| trusted == der) {
             return Ok(());
         }
-        self.find_chain(&end_entity, intermediates, usage, now)
+        let named = self.trusted.iter().filter(|(subject, _)| {
+            issuers.iter().chain([&leaf]).any(|it| it.issuer().as_raw() == subject)
+        });
+        let roots = named.map(|(_, der)| parse(der)).collect::<Result<Vec<_>, _>>()?;
+        search::find_chain(&leaf, &issuers, &roots, &|chain| {
+            check_issuers(chain, usage, seconds(now))?;
+            if self.is_revoked(chain) { Err(CertificateError::Revoked.into()) } else { Ok(()) }
+        })
     }
 
-    /// Tries the chains to all trusted certificates, so an expired CA does not hide its renewal.
-    fn find_chain(
-        &self,
-        leaf: &EndEntityCert<'_>,
-        intermediates: &[CertificateDer<'_>],
-        usage: Usage,
-        now: UnixTime,
-    ) -> Result<(), Error> {
-        // The callback can return only errors of webpki, so the cause is kept here.
-        let rejection = RefCell::new(None);
-        let check_path = |path: &VerifiedPath<'_>| {
-            self.check_path(path, usage, now).map_err(|error| {
-                rejection.borrow_mut().get_or_insert(error);
-                webpki::Error::UnknownIssuer
-            })
-        };
-        let crls: Vec<_> = self.crls.iter().collect();
-        let revocation = RevocationOptionsBuilder::new(&crls).ok();
-        let outcome = leaf.verify_for_usage(
-            self.algorithms.all,
-            &self.anchors,
-            intermediates,
-            now,
-            AnyUsage,
-            revocation.map(|it| it.with_status_policy(UnknownStatusPolicy::Allow).build()),
-            Some(&check_path),
-        );
-        match outcome {
-            Ok(_) => Ok(()),
-            Err(webpki::Error::CertRevoked) => Err(CertificateError::Revoked.into()),
-            Err(error) => Err(rejection.take().unwrap_or_else(|| convert_for_chain(error))),
-        }
-    }
-
-    fn check_path(
-        &self,
-        path: &VerifiedPath<'_>,
-        usage: Usage,
-        now: UnixTime,
-    ) -> Result<(), Error> {
-        // Anchors are compared by address, because a CA and its renewal have equal ones.
-        let mut roots = self.anchors.iter().zip(&self.trusted);
-        let root = roots.find(|(anchor, _)| ptr::eq(*anchor, path.anchor()));
-        let (_, root) = root.ok_or(CertificateError::UnknownIssuer)?;
-        let intermediates = path.intermediate_certificates().map(|it| it.der());
-        let issued: Vec<_> = iter::once(path.end_entity().der()).chain(intermediates).collect();
-        let chain = issued.iter().chain([root]).map(|der| parse(der));
-        let chain = chain.collect::<Result<Vec<_>, _>>()?;
-        check_issuers(&chain, usage, seconds(now))?;
-        // The CA file may contain an intermediate that its own issuer has revoked.
-        if chain.last().is_some_and(|root| self.revoked.contains_issuer(root)) {
-            return Err(CertificateError::Revoked.into());
-        }
-        Ok(())
-    }
-}
-
-/// Leaves the extended key usage to `chain.rs`, which applies one rule to leaves and all issuers.
-struct AnyUsage;
-
-impl ExtendedKeyUsageValidator for AnyUsage {
-    fn validate(&self, _: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
-        Ok(())
+    /// The CA file may contain an intermediate that its own issuer has revoked, and a presented
+    /// intermediate may look like a root.
+    fn is_revoked(&self, chain: &[&X509Certificate<'_>]) -> bool {
+        chain.split_last().is_some_and(|(root, issued)| {
+            self.revoked.contains_issuer(root) || issued.iter().any(|it| self.revoked.contains(it))
+        })
     }
 }
 
@@ -145,7 +106,7 @@ macro_rules! handshake_signature_methods {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, certificate, signature, &self.algorithms)
+            verify_tls12_signature(message, certificate, signature)
         }
 
         fn verify_tls13_signature(
@@ -154,11 +115,11 @@ macro_rules! handshake_signature_methods {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, certificate, signature, &self.algorithms)
+            verify_tls13_signature(message, certificate, signature)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.algorithms.supported_schemes()
+            provider().signature_verification_algorithms.supported_schemes()
         }
     };
 }
@@ -174,7 +135,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         self.verify(leaf, intermediates, Usage::Server, now)?;
         // The host must be checked last, because a server may ignore that error for a peer.
-        verify_server_name(&ParsedCertificate::try_from(leaf)?, host)?;
+        names::verify_host(leaf, host)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -220,7 +181,10 @@ pub fn valid_from(error: &Error) -> Option<i64> {
 }
 
 fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
-    parse_x509_certificate(der).map(|(_, it)| it).map_err(|_| CertificateError::BadEncoding)
+    match parse_x509_certificate(der) {
+        Ok(([], certificate)) => Ok(certificate),
+        _ => Err(CertificateError::BadEncoding),
+    }
 }
 
 fn seconds(time: UnixTime) -> i64 {
@@ -250,59 +214,7 @@ fn leaf_error(fault: Fault, time: UnixTime) -> Error {
             };
             CertificateError::InvalidPurposeContext { required, presented: Vec::new() }
         }
-        fault => return ChainError { position: Position::Leaf, fault }.into(),
+        fault => return ChainError::in_leaf(fault).into(),
     };
     error.into()
-}
-
-/// Converts an error of the search for a chain. The leaf has been checked before that search, so
-/// these faults are those of an intermediate.
-fn convert_for_chain(error: webpki::Error) -> Error {
-    let fault = match error {
-        webpki::Error::CertExpired { not_after, .. } => {
-            Fault::Expired { not_after: seconds(not_after) }
-        }
-        webpki::Error::CertNotValidYet { not_before, .. } => {
-            Fault::NotValidYet { not_before: seconds(not_before) }
-        }
-        webpki::Error::EndEntityUsedAsCa => Fault::NotCa,
-        webpki::Error::PathLenConstraintViolated => Fault::PathLength,
-        webpki::Error::UnsupportedCriticalExtension => Fault::CriticalExtension,
-        error => return convert(error),
-    };
-    ChainError { position: Position::SomeIntermediate, fault }.into()
-}
-
-/// Converts an error of webpki. rustls does not export its own conversion.
-fn convert(error: webpki::Error) -> Error {
-    use webpki::Error as Pki;
-    let in_leaf = |fault| ChainError { position: Position::Leaf, fault }.into();
-    match error {
-        Pki::BadDer | Pki::BadDerTime | Pki::TrailingData(_) => {
-            CertificateError::BadEncoding.into()
-        }
-        Pki::UnknownIssuer => CertificateError::UnknownIssuer.into(),
-        Pki::InvalidSignatureForPublicKey => CertificateError::BadSignature.into(),
-        Pki::NameConstraintViolation => in_leaf(Fault::NameConstraints),
-        Pki::UnsupportedCriticalExtension => in_leaf(Fault::CriticalExtension),
-        Pki::UnsupportedSignatureAlgorithmContext(it) => {
-            Error::from(CertificateError::UnsupportedSignatureAlgorithmContext {
-                signature_algorithm_id: it.signature_algorithm_id,
-                supported_algorithms: it.supported_algorithms,
-            })
-        }
-        Pki::UnsupportedSignatureAlgorithmForPublicKeyContext(it) => {
-            Error::from(CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext {
-                signature_algorithm_id: it.signature_algorithm_id,
-                public_key_algorithm_id: it.public_key_algorithm_id,
-            })
-        }
-        Pki::IssuerNotCrlSigner => CertRevocationListError::IssuerInvalidForCrl.into(),
-        Pki::InvalidCrlSignatureForPublicKey
-        | Pki::UnsupportedCrlSignatureAlgorithmContext(_)
-        | Pki::UnsupportedCrlSignatureAlgorithmForPublicKeyContext(_) => {
-            CertRevocationListError::BadSignature.into()
-        }
-        error => CertificateError::Other(OtherError(Arc::new(error))).into(),
-    }
 }

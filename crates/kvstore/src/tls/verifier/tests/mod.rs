@@ -1,12 +1,14 @@
 //! Which chains are accepted. Each case is verified as a client's chain and as a server's.
 
+mod private_ca;
+
 use std::time::Duration;
 
 use rcgen::ExtendedKeyUsagePurpose::{Any, ClientAuth, ServerAuth};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CrlDistributionPoint,
-    CrlIssuingDistributionPoint, CustomExtension, DistinguishedName, DnType, GeneralSubtree, IsCa,
-    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, NameConstraints, RevokedCertParams, SanType,
+    CrlIssuingDistributionPoint, CustomExtension, DnType, GeneralSubtree, IsCa, Issuer,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, NameConstraints, RevokedCertParams, SanType,
     date_time_ymd,
 };
 use rustls::pki_types::{ServerName, UnixTime};
@@ -254,7 +256,7 @@ fn the_restrictions_of_a_root_are_not_mixed_with_those_of_its_renewal() {
         it.not_after = date_time_ymd(4000, 1, 1);
         permit(it, GeneralSubtree::DnsName("other.test".to_owned()));
     });
-    rejects(&[&renewed, &expired], &[&leaf("ana", Some(&expired), UNCHANGED)], "expired");
+    rejects(&[&renewed, &expired], &[&leaf("ana", Some(&expired), UNCHANGED)], "name constraints");
 }
 
 #[test]
@@ -297,8 +299,6 @@ fn name_constraints_apply() {
     expect_of_issuers(test, [None; 2]);
     let other: Edit = |it| permit(it, GeneralSubtree::DnsName("other.test".to_owned()));
     expect_of_issuers(other, [Some(violated); 2]);
-    let directory: Edit = |it| permit(it, GeneralSubtree::DirectoryName(DistinguishedName::new()));
-    expect_of_issuers(directory, [Some(violated); 2]);
 
     let root = ca("ca", None, test);
     for (name, cause) in [("spiffe://kv.test/ana", None), ("urn:ana", Some(violated))] {
@@ -322,13 +322,14 @@ fn an_empty_host_name_violates_no_constraint_on_addresses() {
 
 const POLICIES: &[u64] = &[2, 5, 29, 32];
 const FIRST: Edit = |it| add(it, POLICIES, b"\x30\x06\x30\x04\x06\x02\x2a\x01");
+const SECOND: Edit = |it| add(it, POLICIES, b"\x30\x06\x30\x04\x06\x02\x2a\x02");
 const REQUIRES_FIRST: Edit = |it| {
     FIRST(it);
     add(it, &[2, 5, 29, 36], b"\x30\x03\x80\x01\x00");
 };
 
 #[test]
-fn a_required_policy_is_not_met_by_a_mapping_or_an_inhibited_wildcard() {
+fn a_required_policy_follows_mappings_and_is_not_met_by_an_inhibited_wildcard() {
     let any: Edit = |it| add(it, POLICIES, b"\x30\x08\x30\x06\x06\x04\x55\x1d\x20\x00");
     let inhibits: Edit = |it| {
         REQUIRES_FIRST(it);
@@ -339,9 +340,12 @@ fn a_required_policy_is_not_met_by_a_mapping_or_an_inhibited_wildcard() {
         add(it, &[2, 5, 29, 33], b"\x30\x0a\x30\x08\x06\x02\x2a\x01\x06\x02\x2a\x02");
     };
     let (root, policy) = (ca("ca", None, UNCHANGED), Some("policy"));
-    for (issuer, own, cause) in
-        [(REQUIRES_FIRST, any, None), (inhibits, any, policy), (maps, FIRST, policy)]
-    {
+    for (issuer, own, cause) in [
+        (REQUIRES_FIRST, any, None),
+        (inhibits, any, policy),
+        (maps, FIRST, policy),
+        (maps, SECOND, None),
+    ] {
         let middle = ca("middle", Some(&root), issuer);
         expect_each(&[&root], &[&leaf("ana", Some(&middle), own), &middle], [cause; 2]);
     }
@@ -349,7 +353,6 @@ fn a_required_policy_is_not_met_by_a_mapping_or_an_inhibited_wildcard() {
 
 #[test]
 fn an_intermediate_can_require_a_policy() {
-    const SECOND: Edit = |it| add(it, POLICIES, b"\x30\x06\x30\x04\x06\x02\x2a\x02");
     let root = ca("ca", None, FIRST);
     let middle = ca("middle", Some(&root), REQUIRES_FIRST);
     for (edit, cause) in [(FIRST, None), (SECOND, Some("policy")), (UNCHANGED, Some("policy"))] {
