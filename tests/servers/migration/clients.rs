@@ -8,7 +8,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use rcgen::{KeyPair, PKCS_ED25519, SigningKey};
 use serde_json::{Value, json};
 use verify::cluster::eventually;
-use verify::http::{Gateway, Request, base64};
+use verify::http::{Gateway, Request};
 
 use super::machine::{LIMIT, Machine, gateway, member};
 
@@ -101,19 +101,6 @@ fn clients_use_a_unix_socket_or_a_port_that_the_system_chooses() {
     assert!(!socket.exists());
     fs::write(&socket, "not a socket").unwrap();
     machine.etcd(&second).expect_text(1, "in use");
-}
-
-#[test]
-fn a_transaction_has_as_many_operations_as_the_flag_allows() {
-    let (machine, (_, flags)) = (Machine::new(), member("s1"));
-    let _member = machine.start(&format!("{flags} --max-txn-ops=8000")).ready();
-    let txn = |count: u32| {
-        let put = |key: u32| json!({ "request_put": { "key": base64(key.to_string()) } });
-        let request = json!({ "success": Vec::from_iter((0..count).map(put)) });
-        gateway(&flags).post("/v3/kv/txn", &request).1
-    };
-    assert_eq!(txn(8000)["responses"].as_array().map(Vec::len), Some(8000));
-    assert_eq!(txn(8001)["message"], "etcdserver: too many operations in txn request");
 }
 
 #[test]

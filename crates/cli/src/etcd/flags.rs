@@ -78,7 +78,6 @@ pub(super) static HONORED: &[Group] = &[
     honored(&[("election-timeout", Integer)], "`[raft] election`, from this value to twice that"),
     honored(&[("unsafe-no-fsync", Bool)], "`[raft] fsync = \"unsafe-never\"`"),
     honored(&[("quota-backend-bytes", Integer)], "`[limits] quota`; 2 GiB by default"),
-    honored(&[("max-txn-ops", Integer)], "`[http] txn_ops`; at most 8,192 in one transaction"),
     honored(&[("max-request-bytes", Integer)], "`[limits] request`; at most 1.5 MiB"),
     honored(
         &[("auto-compaction-mode", Text), ("auto-compaction-retention", Text)],
@@ -174,8 +173,8 @@ pub(super) static IGNORED: &[Group] = &[
         "always enabled",
     ),
     ignored(
-        &[("max-concurrent-streams", Integer), ("max-learners", Integer)],
-        "the limits are fixed",
+        &[("max-txn-ops", Integer), ("max-concurrent-streams", Integer), ("max-learners", Integer)],
+        "the limits are fixed; a transaction has at most 128 operations in each list",
     ),
     ignored(
         &[

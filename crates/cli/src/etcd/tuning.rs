@@ -6,7 +6,6 @@ use std::ops::RangeInclusive;
 
 use kvstore::config::AuthConfig;
 use kvstore::frontend::JwtKey;
-use kvstore::store::nested::NESTED_ITEMS_MAX;
 use kvstore::tls::PemFile;
 
 use super::document::Document;
@@ -50,11 +49,6 @@ impl Tuning<'_> {
         self.watch_progress();
         self.keepalive();
         self.gateway();
-        if let Some(count) = self.settings.number("max-txn-ops") {
-            let count =
-                self.clamp("max-txn-ops", count, 0..=NESTED_ITEMS_MAX as i128, "operations");
-            self.document.set("txn_ops", count);
-        }
         self.tokens()
     }
 

@@ -42,8 +42,6 @@ pub struct HttpConfig {
     pub keepalive_interval: Option<Duration>,
     /// How long a client may stay silent after a PING before its connection is closed.
     pub keepalive_timeout: Duration,
-    /// The most comparisons or operations in one list of a transaction of etcd's API.
-    pub txn_ops: usize,
 }
 
 /// The HTTP addresses of one server.
@@ -155,7 +153,6 @@ impl Default for HttpConfig {
             grpc_histograms: false,
             keepalive_interval: None,
             keepalive_timeout: Duration::from_secs(20),
-            txn_ops: crate::store::txn::TXN_LIST_MAX,
         }
     }
 }

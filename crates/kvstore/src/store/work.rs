@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::command::{LogBody, LogCommand, Operation};
 use super::nested::{NestedTxn, Step};
-use super::txn::{TXN_LIST_MAX, Transaction, TxnOperation};
+use super::txn::{Transaction, TxnOperation};
 use super::{Action, EntryRef, Extension, KeyRange, Keys, LeaseId, Store, View};
 
 const PAGE_BYTES: usize = 4096;
@@ -50,9 +50,8 @@ impl Store {
             _ => None,
         });
         let entries = compared.chain(written).flat_map(|range| self.keyspace.range(&range));
-        let is_short = txn.nested.is_empty()
-            && txn.root.then.len() + txn.root.otherwise.len() <= 2 * TXN_LIST_MAX;
-        let named = if is_short { 0 } else { txn.steps().count() as u64 };
+        // Only nesting lets a transaction name more than a few hundred keys.
+        let named = if txn.nested.is_empty() { 0 } else { txn.steps().count() as u64 };
         named + sum_work(entries, limit)
     }
 

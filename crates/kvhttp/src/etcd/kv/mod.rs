@@ -97,7 +97,7 @@ async fn delete_range(call: Call, delete: DeleteRangeRequest) -> Result<KvReply,
 async fn single_operation(call: Call, operation: Op) -> Result<KvReply, Status> {
     let success = vec![RequestOp { request: Some(operation) }];
     let request = TxnRequest { success, ..TxnRequest::default() };
-    let txn = request::translate_txn(&request, 1)?;
+    let txn = request::translate_txn(&request)?;
     Ok(write_txn(&call, request, txn).await?.into_only_operation())
 }
 
@@ -106,7 +106,7 @@ async fn txn(call: Call, request: TxnRequest) -> Result<KvReply, Status> {
     if request::operation_count(&request) > 2 * TXN_LIST_MAX {
         call.take_turn().await;
     }
-    let txn = request::translate_txn(&request, call.settings().txn_ops)?;
+    let txn = request::translate_txn(&request)?;
     if !txn.is_read_only() {
         return write_txn(&call, request, txn).await;
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kvstore::service::Scope;
 use kvstore::store::command::Invalid;
 use kvstore::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
-use kvstore::store::txn::Relation;
+use kvstore::store::txn::{Relation, TXN_LIST_MAX};
 use kvstore::store::{Keys, LeaseId, Order, Selector, SortKey};
 use tonic::Status;
 
@@ -139,9 +139,9 @@ pub(super) fn previous_keys(txn: &TxnRequest) -> Vec<Keys> {
     found
 }
 
-pub(super) fn translate_txn(request: &TxnRequest, list_max: usize) -> Result<NestedTxn, Status> {
+pub(super) fn translate_txn(request: &TxnRequest) -> Result<NestedTxn, Status> {
     let mut txn = NestedTxn::default();
-    txn.root = block(&mut txn, request, list_max)?;
+    txn.root = block(&mut txn, request, TXN_LIST_MAX)?;
     match txn.check_structure() {
         Ok(()) => Ok(txn),
         Err(Invalid::WrittenTwice { .. }) => Err(errors::duplicate_key()),
@@ -149,8 +149,8 @@ pub(super) fn translate_txn(request: &TxnRequest, list_max: usize) -> Result<Nes
     }
 }
 
-/// The longest list of a block is deducted from `list_max` for the blocks within it. The decoder
-/// has already limited the depth.
+/// The longest list of a block is deducted from `list_max` for the blocks within it, which also
+/// bounds the recursion.
 fn block(txn: &mut NestedTxn, request: &TxnRequest, list_max: usize) -> Result<Block, Status> {
     let TxnRequest { compare, success, failure } = request;
     let longest = compare.len().max(success.len()).max(failure.len());

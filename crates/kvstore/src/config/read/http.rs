@@ -9,8 +9,6 @@ use crate::config::{
     TlsMode, units,
 };
 
-const TXN_OPS_MAX: u64 = 100_000;
-
 /// The HTTP addresses by server ID.
 type Addresses = BTreeMap<String, HttpAddress>;
 
@@ -25,8 +23,6 @@ pub(super) fn read(root: &Table<'_>, mut config: HttpConfig) -> Result<HttpConfi
     config.keepalive_interval = duration("keepalive_interval")?;
     config.keepalive_timeout = duration("keepalive_timeout")?.unwrap_or(config.keepalive_timeout);
     config.grpc_histograms = http.flag("grpc_histograms")?.unwrap_or(config.grpc_histograms);
-    let txn_ops = http.number("txn_ops", 0..=TXN_OPS_MAX)?;
-    config.txn_ops = txn_ops.and_then(|it| it.try_into().ok()).unwrap_or(config.txn_ops);
     config.allowed_hosts = allowed_hosts(&http)?;
     config.only_allowed_hosts = http.flag("only_allowed_hosts")?.unwrap_or(false);
     config.cors = http.list("cors")?.into_iter().map(str::to_owned).collect();
