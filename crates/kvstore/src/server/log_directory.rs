@@ -29,13 +29,9 @@ const PREFIX: &str = "kvctl-log-";
 /// Puts the log of the data directory `data`, which is open as `disk`, below `directory`.
 pub(super) fn place(disk: &dyn Disk, data: &Path, directory: &Path) -> Result<(), ServeError> {
     let failed = |source| ServeError::Data { path: data.to_owned(), source };
-    let _lock = match disk.lock("LOCK") {
-        // Opening the data directory reports that it is in use.
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-        lock => lock.map_err(failed)?,
-    };
     let report = DataDirReport::read(&*ReadOnlyDisk::open(data).map_err(failed)?)?;
     let recovery = report.and_then(|it| it.identity).map(|identity| identity.recovery);
+    let _lock = disk.lock("LOCK").map_err(failed)?;
     let name = format!("{PREFIX}{:016x}", getrandom::u64()?);
     let placed = std::path::absolute(directory).and_then(|directory| match recovery {
         None => refuse_other_logs(&directory).and_then(|()| link(data, &directory, &name)),
