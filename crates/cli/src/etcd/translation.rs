@@ -39,21 +39,7 @@ impl Translation {
     ) -> Result<Translation, Failure> {
         let (peers, clients) = (PeerListeners::new(&settings)?, ClientUrls::new(&settings)?);
         let cluster = Cluster::new(&settings, &peers, membership)?;
-        if settings.list(ADVERTISE).len() > 1 {
-            let text = format!("the other members connect only to {}", cluster.me.url);
-            warnings.push(settings.about(ADVERTISE, text));
-        }
-        let token = settings.text("initial-cluster-token");
-        if cluster.start == Start::Restart
-            && token.is_some_and(|token| cluster_name(token) != cluster.name)
-        {
-            let problem = format!(
-                "it is ignored, because the data directory belongs to the cluster {0:?}; a new \
-                 member needs --initial-cluster-token={0} or --initial-cluster-state=existing",
-                cluster.name
-            );
-            warnings.push(settings.about("initial-cluster-token", problem));
-        }
+        warn_of_unused(&settings, &cluster, warnings);
         let data = data_directory(&settings);
         let path = data.to_string_lossy();
         if path.trim() != path {
@@ -157,5 +143,23 @@ impl Translation {
              #   kvctl serve --config kv.toml --id {id}{options}\n{}",
             self.document.text()
         )
+    }
+}
+
+fn warn_of_unused(settings: &Settings, cluster: &Cluster, warnings: &mut Vec<String>) {
+    if settings.list(ADVERTISE).len() > 1 {
+        let text = format!("the other members connect only to {}", cluster.me.url);
+        warnings.push(settings.about(ADVERTISE, text));
+    }
+    let token = settings.text("initial-cluster-token");
+    if cluster.start == Start::Restart
+        && token.is_some_and(|token| cluster_name(token) != cluster.name)
+    {
+        let problem = format!(
+            "it is ignored, because the data directory belongs to the cluster {0:?}; a new \
+                 member needs --initial-cluster-token={0} or --initial-cluster-state=existing",
+            cluster.name
+        );
+        warnings.push(settings.about("initial-cluster-token", problem));
     }
 }

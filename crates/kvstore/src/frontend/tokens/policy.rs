@@ -1,13 +1,12 @@
-//! Decides which caller a presented token stands for.
+//! Which logins and tokens a server accepts.
 
 use std::time::Duration;
 
-use super::in_use::{TokensInUse, Use};
+use super::in_use::TokensInUse;
+use super::issued::REUSE_DIVISOR;
 use super::jwt::JwtVerifier;
-use super::{JwtKey, REUSE_DIVISOR, digest_of, since_1970, token_caller};
+use super::jwt_key::JwtKey;
 use crate::config::{AuthConfig, ConfigError, ConfigLocation};
-use crate::frontend::Handle;
-use crate::service::{Caller, Scope, ServiceError};
 use crate::tls::PemFile;
 
 /// `[auth]`, with its key loaded and the state that it needs.
@@ -17,8 +16,8 @@ pub(crate) struct LoginPolicy {
     pub(in crate::frontend) token_lifetime: Option<Duration>,
     pub(in crate::frontend) accepts_passwords: bool,
     pub(in crate::frontend) bcrypt_cost: u32,
-    in_use: Option<TokensInUse>,
-    jwt: Option<JwtVerifier>,
+    pub(super) in_use: Option<TokensInUse>,
+    pub(super) jwt: Option<JwtVerifier>,
 }
 
 impl LoginPolicy {
@@ -41,39 +40,5 @@ impl LoginPolicy {
             in_use: extension.map(TokensInUse::new),
             jwt: key.transpose()?.map(JwtVerifier::new),
         })
-    }
-}
-
-impl Handle {
-    /// Returns the caller that presents `token`, which is [`Caller::INVALID`] if it has expired.
-    ///
-    /// # Errors
-    /// The token is a JWT, and no leader has confirmed the auth revision in time.
-    pub async fn token_caller(&self, token: &[u8]) -> Result<Caller, ServiceError> {
-        let policy = self.login_policy();
-        // The boxes keep the future of every call small.
-        if let Some(jwt) = &policy.jwt
-            && token.split(|byte| *byte == b'.').count() == 3
-        {
-            return Box::pin(self.jwt_caller(jwt, token)).await;
-        }
-        let Some(in_use) = &policy.in_use else { return Ok(token_caller(token)) };
-        let digest = digest_of(token);
-        Ok(match in_use.extend(digest, since_1970()) {
-            Use::Recent(caller) => caller,
-            Use::None if token_caller(token) == Caller::INVALID => Caller::INVALID,
-            Use::None | Use::LookupDue => match Box::pin(self.applied_view()).await {
-                Some(view) => in_use.look_up(digest, view.auth(), since_1970()),
-                None => Caller::Token(digest),
-            },
-        })
-    }
-
-    /// A change of users or roles revokes earlier JWTs, so the auth revision must be current.
-    async fn jwt_caller(&self, jwt: &JwtVerifier, token: &[u8]) -> Result<Caller, ServiceError> {
-        let Some(claims) = jwt.claims(token).await else { return Ok(Caller::INVALID) };
-        let timeout = 3 * self.election_timeout();
-        let (view, ..) = self.read_auth(Caller::Server, Scope::Root, timeout).await?;
-        Ok(claims.caller(since_1970(), view.auth().revision()))
     }
 }

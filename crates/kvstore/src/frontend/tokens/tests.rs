@@ -1,8 +1,13 @@
 //! Tests of expiry, extension and JWTs.
 
+use std::time::Duration;
+
 use super::in_use::{TokensInUse, Use};
+use super::issued::token_caller;
 use super::*;
-use crate::store::auth::{AuthChange, Envelope, PasswordHash, TOKENS_PER_USER_MAX};
+use crate::store::auth::{
+    AuthChange, Caller, Envelope, PasswordHash, TOKENS_PER_USER_MAX, TokenDigest,
+};
 use crate::store::{Action, Extension, FeatureLevel, Store, StoreLimits};
 use crate::tls::PemFile;
 

@@ -1,0 +1,91 @@
+//! The tokens that a server issues for a password.
+//!
+//! A token is 32 random bytes in hex, a dot, and its expiry in milliseconds since 1970, or 0. The
+//! store keeps only a hash of that text, so every member can verify a token, and neither a log nor
+//! a backup reveals one.
+
+use std::collections::HashMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::frontend::passwords::random_bytes;
+use crate::service::{Caller, ServiceError};
+use crate::store::View;
+use crate::store::auth::TokenDigest;
+use crate::wire::auth::Secret;
+
+/// A token with a lifetime is handed out again during this fraction of it.
+pub(super) const REUSE_DIVISOR: u32 = 16;
+
+/// A token that this server has made.
+#[derive(Clone, Debug)]
+pub(in crate::frontend) struct Token {
+    pub(in crate::frontend) text: Secret,
+    /// Until when it is handed out again, since 1970.
+    reuse_until: Duration,
+}
+
+impl Token {
+    pub(in crate::frontend) fn new(lifetime: Option<Duration>) -> Result<Token, ServiceError> {
+        let random = blake3::Hash::from_bytes(random_bytes()?).to_hex();
+        let now = since_1970();
+        let expiry_ms = lifetime.map_or(0, |lifetime| now.saturating_add(lifetime).as_millis());
+        let reuse_until =
+            lifetime.map_or(Duration::MAX, |it| now.saturating_add(it / REUSE_DIVISOR));
+        Ok(Token { text: Secret(format!("{random}.{expiry_ms}")), reuse_until })
+    }
+
+    pub(in crate::frontend) fn digest(&self) -> TokenDigest {
+        digest_of(self.text.0.as_bytes())
+    }
+}
+
+/// The last token that this server has made for each password, with the index that recorded it. A
+/// further login gets the same token, so logins neither write to the log nor displace the tokens of
+/// long-running clients.
+#[derive(Debug, Default)]
+pub(in crate::frontend) struct IssuedTokens(HashMap<u64, (u64, Token)>);
+
+impl IssuedTokens {
+    /// The token for the password that `login` has set, unless `view` shows that it has ended.
+    pub(in crate::frontend) fn reusable(&self, login: u64, view: &View) -> Option<Token> {
+        let (index, token) = self.0.get(&login)?;
+        let is_usable = is_valid(*index, token, view) && since_1970() < token.reuse_until;
+        is_usable.then(|| token.clone())
+    }
+
+    pub(in crate::frontend) fn insert(
+        &mut self,
+        login: u64,
+        (index, token): (u64, Token),
+        view: &View,
+    ) {
+        // Removing ended tokens only when the table would grow takes constant time on average.
+        if self.0.len() == self.0.capacity() {
+            self.0.retain(|_, (index, token)| is_valid(*index, token, view));
+        }
+        self.0.insert(login, (index, token));
+    }
+}
+
+fn is_valid(index: u64, token: &Token, view: &View) -> bool {
+    view.applied() < index || view.auth().user_of(&Caller::Token(token.digest())).is_ok()
+}
+
+/// The caller that presents this token, if it was not extended.
+pub(super) fn token_caller(token: &[u8]) -> Caller {
+    let expiry = token.rsplit(|byte| *byte == b'.').next();
+    match expiry.and_then(|expiry| str::from_utf8(expiry).ok()?.parse::<u128>().ok()) {
+        Some(expiry_ms) if expiry_ms == 0 || since_1970().as_millis() < expiry_ms => {
+            Caller::Token(digest_of(token))
+        }
+        _ => Caller::INVALID,
+    }
+}
+
+pub(super) fn digest_of(token: &[u8]) -> TokenDigest {
+    TokenDigest(blake3::hash(token).as_bytes().first_chunk().copied().unwrap_or_default())
+}
+
+pub(super) fn since_1970() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
