@@ -125,6 +125,7 @@ pub(super) static HONORED: &[Group] = &[
         &[("auth-token", Text), ("auth-token-ttl", Integer)],
         "the keys of `[auth]`; `token_ttl` is 5 minutes by default",
     ),
+    honored(&[("metrics", Text)], "`extensive` sets `[http] grpc_histograms`"),
     honored(&[("log-level", Text), ("log-format", Text)], "the same options of `kvctl serve`"),
     honored(&[("log-outputs", Text), ("log-output", Text)], "`stderr`, `stdout` or files"),
 ];
@@ -200,14 +201,13 @@ pub(super) static IGNORED: &[Group] = &[
     ignored(
         &[
             ("enable-pprof", Bool),
-            ("metrics", Text),
             ("enable-distributed-tracing", Bool),
             ("distributed-tracing-address", Text),
             ("distributed-tracing-instance-id", Text),
             ("distributed-tracing-sampling-rate", Integer),
             ("distributed-tracing-service-name", Text),
         ],
-        "there is one set of metrics, and no profiling or tracing",
+        "there is no profiling or tracing",
     ),
     ignored(
         &[

@@ -88,6 +88,7 @@ fn flags_become_these_settings() {
         ("--heartbeat-interval=1 --election-timeout=5", "election = \"50ms..100ms\"", 2),
         ("--quota-backend-bytes=5120", "quota = 65536", 1),
         ("--quota-backend-bytes=-1", "quota = 1099511627776", 0),
+        ("--metrics=extensive", "grpc_histograms = true", 0),
         ("--bcrypt-cost=12", "bcrypt_cost = 12", 0),
         ("--max-request-bytes=1000", "request = 1000", 0),
         ("--max-request-bytes=10485760", "quota = 2147483648\n\n", 1),

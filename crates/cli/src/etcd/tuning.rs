@@ -49,6 +49,9 @@ impl Tuning<'_> {
         self.watch_progress();
         self.keepalive();
         self.gateway();
+        if self.settings.text("metrics") == Some("extensive") {
+            self.document.set("grpc_histograms", true);
+        }
         self.tokens()
     }
 
