@@ -83,10 +83,7 @@ pub(crate) fn check_certificate(
 ) -> Result<(), Fault> {
     syntax::check(certificate)?;
     check_key(certificate)?;
-    let extensions = certificate.extensions();
-    if extensions.iter().any(|it| it.critical && !may_be_critical(it)) {
-        return Err(Fault::CriticalExtension);
-    }
+    check_critical(certificate)?;
     let validity = certificate.validity();
     let (not_before, not_after) = (validity.not_before.timestamp(), validity.not_after.timestamp());
     if now < not_before {
@@ -96,6 +93,12 @@ pub(crate) fn check_certificate(
         return Err(Fault::Expired { not_after });
     }
     if allows(certificate, usage) { Ok(()) } else { Err(Fault::Usage(usage)) }
+}
+
+/// Refuses a critical extension that verification would not take into account.
+pub(crate) fn check_critical(certificate: &X509Certificate<'_>) -> Result<(), Fault> {
+    let is_unknown = certificate.extensions().iter().any(|it| it.critical && !may_be_critical(it));
+    if is_unknown { Err(Fault::CriticalExtension) } else { Ok(()) }
 }
 
 /// Whether the extended key usage allows a use. As in Go, an empty list restricts nothing.
@@ -154,6 +157,9 @@ pub(crate) fn check_issuers(
             check_path_length(issuer, index - 1)
         };
         check().map_err(|fault| ChainError::in_issuer(issuer, fault))?;
+    }
+    // Name constraints can be expensive, so they count only once every issuer is known to be a CA.
+    for (index, issuer) in chain.iter().enumerate().skip(1) {
         check_constraints(issuer, chain.split_at(index).0).map_err(in_leaf)?;
     }
     if issued.iter().any(|it| is_same_entity(it, root)) {

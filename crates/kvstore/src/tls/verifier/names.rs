@@ -57,7 +57,15 @@ pub(super) fn check_constraints(
     let subjects: Vec<_> = subjects.cloned().map(DirectoryName).collect();
     let names: Vec<_> =
         below.iter().flat_map(|it| alternative_names(it)).chain(&subjects).collect();
-    if names.len().saturating_mul(permitted.len() + excluded.len()) > COMPARISONS_MAX {
+    // Each comparison of directory names normalizes both of them.
+    let size = |name: &GeneralName<'_>| match name {
+        DirectoryName(name) => Some(name.as_raw().len()),
+        _ => None,
+    };
+    let own = Vec::from_iter(names.iter().filter_map(|name| size(name)));
+    let bases = Vec::from_iter(permitted.iter().chain(excluded).filter_map(|it| size(&it.base)));
+    let bytes = own.iter().sum::<usize>() * bases.len() + bases.iter().sum::<usize>() * own.len();
+    if names.len().saturating_mul(permitted.len() + excluded.len()).max(bytes) > COMPARISONS_MAX {
         return Err(Fault::TooComplex);
     }
     let is_allowed = |name: &GeneralName<'_>| {
