@@ -18,7 +18,7 @@ use x509_parser::{parse_x509_certificate, parse_x509_crl};
 use super::ecdsa::EXTENDED_RING;
 use super::revoked::Revoked;
 use super::verifier::Verifier;
-use super::verifier::chain::{check_authority, check_key};
+use super::verifier::chain::{check_authority, check_critical, check_key};
 use super::{CLIENT_PROTOCOL, CertificateInfo, FileError, PemFile, unix_now};
 
 /// The cryptography of all connections. AES-128 comes first because it is the fastest.
@@ -60,6 +60,9 @@ impl Identity {
                 ),
             });
         };
+        if let Some(fault) = parse_all(&chain).next().and_then(|it| check_critical(&it).err()) {
+            return Err(cert.error(format!("the certificate {fault}")));
+        }
         let position = parse_all(&chain)
             .position(|it| Some(it.public_key().raw) == signer.public_key().as_deref());
         match position {

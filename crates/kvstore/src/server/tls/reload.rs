@@ -196,7 +196,7 @@ fn reject_if_host_is_lost(
 fn is_renewal(new: Option<&Identity>, old: Option<&Identity>) -> bool {
     let [Some(new), Some(old)] = [new, old].map(|it| it?.info()) else { return false };
     let mut shared = new.hosts.iter().filter(|host| old.hosts.contains(host));
-    new.common_name == old.common_name
+    new.common_name.is_some() && new.common_name == old.common_name
         || shared.any(|host| !["localhost", "127.0.0.1", "::1"].contains(&host.as_str()))
 }
 
