@@ -108,8 +108,8 @@ pub(crate) fn serve(
     let served = served.map_err(|error| {
         // A server that fails to start prints only the error, as any other command does.
         // etcd's startup scripts wait for `fatal`. They then replace the member and its data, which
-        // must not happen to data of etcd that has yet to be migrated.
-        let is_awaited = is_etcd_json && EtcdData::in_error(&error).is_none();
+        // must not happen to etcd's data before a migration, or because a disk is not mounted.
+        let is_awaited = is_etcd_json && !matches!(error, ServeError::Data { .. });
         if is_awaited || *observer.has_listened.borrow() {
             let text = error.to_string();
             logger.log(Record::new(Level::Error, "fatal", &text).field("reason", text));

@@ -118,6 +118,11 @@ pub(super) fn floor(server: Option<&DataDirReport>, path: &Path) -> Result<Optio
 /// The directory that the arguments name.
 pub(crate) fn path(global: &Global, args: &LogLocationArgs) -> Result<PathBuf, Failure> {
     if let Some(data) = &args.data {
+        // Without its snapshots, a repair could take committed entries for an incomplete write.
+        if data.file_name().is_some_and(|name| name.to_string_lossy().starts_with("kvctl-log-")) {
+            let problem = format!("{} is only the log of a server", data.display());
+            return Err(Failure::usage(problem).hint("pass the data directory that links to it"));
+        }
         return Ok(data.clone());
     }
     let Some(id) = &args.id else {
@@ -134,7 +139,11 @@ pub(crate) fn path(global: &Global, args: &LogLocationArgs) -> Result<PathBuf, F
 /// The directory of the server whose log's directory this is: the one around it or, since a
 /// recovery, the one around that.
 fn server_around(path: &Path) -> Option<PathBuf> {
-    let whole = fs::canonicalize(path).ok()?;
+    // With `[wal] dir`, the log is a link that leads out of the server's directory.
+    let whole = match path.ends_with(LOG) {
+        true => fs::canonicalize(std::path::absolute(path).ok()?.parent()?).ok()?.join(LOG),
+        false => fs::canonicalize(path).ok()?,
+    };
     let around = |path: &Path| {
         let typed = path.parent().filter(|typed| !typed.as_os_str().is_empty());
         typed.map(Path::to_path_buf)

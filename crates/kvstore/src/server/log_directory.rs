@@ -71,23 +71,37 @@ fn link(parent: &Path, directory: &Path, name: &str) -> io::Result<()> {
     if old.exists() {
         return Err(io::Error::other(format!("{} is in the way; move it", old.display())));
     }
-    if let Ok(incomplete) = fs::read_link(&new) {
-        ignore_missing(fs::remove_dir_all(incomplete))?;
-        fs::remove_file(&new)?;
-    }
+    // The target of a leftover link stays: in a copied data directory, it is the original's log.
+    ignore_missing(fs::remove_file(&new))?;
     let target = directory.join(name);
     symlink(&target, &new)?;
     sync(parent)?;
-    RealDisk::open(&log)?;
-    RealDisk::open(&target)?;
-    for entry in fs::read_dir(&log)? {
-        let name = entry?.file_name();
-        fs::copy(log.join(&name), target.join(&name))?;
-        sync(&target.join(name))?;
-    }
-    sync(&target)?;
+    copy_files(&log, &target).inspect_err(|_| drop(fs::remove_dir_all(&target)))?;
     fs::rename(log, old)?;
     finish_move(parent)
+}
+
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    RealDisk::open(from)?;
+    RealDisk::open(to)?;
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        fs::copy(from.join(&name), to.join(&name))?;
+        sync(&to.join(name))?;
+    }
+    sync(to)
+}
+
+/// Fails if a move was interrupted before its last step, so that the log seems to be missing.
+pub(super) fn refuse_interrupted_move(data: &Path) -> io::Result<()> {
+    let inner = fs::read_dir(data)?.flatten().map(|entry| entry.path());
+    if inner.chain([data.to_owned()]).any(|it| it.join(NEW).is_symlink() && it.join(OLD).exists()) {
+        return Err(io::Error::other(
+            "the move of its log was interrupted\nhint: start the server once with its usual \
+             settings, stop it, and try again",
+        ));
+    }
+    Ok(())
 }
 
 fn finish_move(parent: &Path) -> io::Result<()> {
@@ -148,10 +162,11 @@ mod tests {
                 &|| fs::rename(data.join(NEW), data.join(LOG)),
             ];
             steps[..completed].iter().for_each(|step| step().unwrap());
+            assert_eq!(refuse_interrupted_move(&data).is_err(), completed == 5);
             link(&data, &wal, "second").unwrap();
             assert_eq!(fs::read(data.join("log/1.wal")).unwrap(), b"entries");
             assert!(data.join(LOG).is_symlink());
-            assert_eq!([data, wal].map(|it| fs::read_dir(it).unwrap().count()), [1, 1]);
+            assert_eq!(fs::read_dir(data).unwrap().count(), 1);
         }
     }
 }

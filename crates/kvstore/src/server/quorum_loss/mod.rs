@@ -71,6 +71,7 @@ pub fn prepare_recovery_at(
     if !fs::metadata(directory).map_err(failed)?.is_dir() {
         return Err(failed(io::ErrorKind::NotADirectory.into()).into());
     }
+    super::log_directory::refuse_interrupted_move(directory).map_err(failed)?;
     let disk = wal::RealDisk::open(directory).map_err(failed)?;
     let options = offline_log_options(config)?;
     let drawn = getrandom::u64().map_err(ServeError::from)?;
