@@ -32,7 +32,7 @@ pub(crate) enum Channel {
 pub(crate) struct BrowserRules {
     /// `[http] allowed_hosts`.
     allowed: Vec<String>,
-    /// The hosts of this server's HTTP addresses.
+    /// The hosts of this server's HTTP addresses, and `required_hosts`.
     own: Vec<String>,
     /// The last line of a rejection.
     hint: &'static str,
@@ -50,7 +50,8 @@ pub fn check_loopback_request(head: &Parts) -> Result<(), (StatusCode, String)> 
 
 impl BrowserRules {
     pub(crate) fn new(settings: &HttpConfig, address: &HttpAddress) -> BrowserRules {
-        let own = address.all().map(|address| host_of(address).to_owned()).collect();
+        let own = address.all().map(|address| host_of(address).to_owned());
+        let own = own.chain(settings.required_hosts.iter().cloned()).collect();
         let hint = "hint: to allow it, add the host to `allowed_hosts` in [http]";
         BrowserRules { allowed: settings.allowed_hosts.clone(), own, hint }
     }
@@ -83,14 +84,14 @@ impl BrowserRules {
     }
 }
 
-/// Whether `only_allowed_hosts` excludes a request.
+/// Whether `required_hosts` excludes a request.
 pub(crate) fn has_excluded_host(settings: &HttpConfig, head: &Parts, channel: Channel) -> bool {
     let is_allowed = || {
         let header = || head.headers.get(HOST)?.to_str().ok();
         let host = head.uri.authority().map(|it| it.as_str()).or_else(header).map_or("", host_of);
-        [host, "*"].iter().any(|host| is_listed(&settings.allowed_hosts, host))
+        is_listed(&settings.required_hosts, host)
     };
-    settings.only_allowed_hosts
+    !settings.required_hosts.is_empty()
         && matches!(channel, Channel::Loopback | Channel::Network)
         && !is_allowed()
 }

@@ -33,12 +33,12 @@ impl Router {
         let settings = &self.worker.shared.settings;
         if browser::has_excluded_host(settings, &head, channel) {
             let reason = "this host name is not allowed\nhint: use TLS, or add it to \
-                          `allowed_hosts` in [http] or to --host-whitelist\n";
+                          `required_hosts` in [http] or to --host-whitelist\n";
             return text(StatusCode::MISDIRECTED_REQUEST, reason);
         }
-        // The REST API uses the browser's client certificate, so it is closed to other origins.
-        let origin =
-            browser::cors_origin(settings, &head).filter(|_| !rest::serves(head.uri.path()));
+        // REST and gRPC use the browser's client certificate, so they are closed to other origins.
+        let origin = browser::cors_origin(settings, &head)
+            .filter(|_| gateway::serves(head.uri.path()) || is_etcd_request(&head));
         let admitted = if origin.is_some() { Ok(()) } else { self.browser.check(&head, channel) };
         let mut response = self.route(head, body, channel, admitted).await;
         origin.into_iter().for_each(|origin| browser::allow_origin(response.headers_mut(), origin));

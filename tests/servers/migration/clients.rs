@@ -118,9 +118,10 @@ fn flags_decide_which_hosts_and_origins_reach_the_gateway() {
     for (method, path, headers, status, origin) in [
         ("POST", PUT.0, "Host: kv\r\n", 200, None),
         ("POST", PUT.0, "Origin: https://app\r\n", 421, None),
-        ("POST", PUT.0, "Host: kv\r\nOrigin: https://other\r\n", 403, None),
+        ("POST", PUT.0, "Host: kv\r\nOrigin: http://kv:3000\r\n", 403, None),
         ("POST", PUT.0, listed, 200, Some("https://app")),
         ("OPTIONS", PUT.0, listed, 200, Some("https://app")),
+        ("OPTIONS", "/etcdserverpb.KV/Put", listed, 403, None),
         ("PUT", "/v1/kv/a", listed, 403, None),
     ] {
         let mut response = server.send(method, path, headers, PUT.1);

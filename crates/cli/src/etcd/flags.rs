@@ -90,7 +90,7 @@ pub(super) static HONORED: &[Group] = &[
     ),
     honored(&[("grpc-keepalive-min-time", Duration)], "none; clients may ping at any rate"),
     honored(&[("enable-grpc-gateway", Bool)], "`[http] json_apis`"),
-    honored(&[("host-whitelist", Text)], "`[http] allowed_hosts` with `only_allowed_hosts`"),
+    honored(&[("host-whitelist", Text)], "`[http] required_hosts`"),
     honored(&[("cors", Text)], "`[http] cors`; without it, other origins are refused"),
     honored(&[("bcrypt-cost", Integer)], "`[auth] bcrypt_cost`; at least 10, refused above 14"),
     honored(&[("cert-file", Text), ("key-file", Text)], "`[tls] cert` and `key`"),

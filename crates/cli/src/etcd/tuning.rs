@@ -1,7 +1,6 @@
 //! Translates timeouts, limits, compaction and tokens. A value that etcd accepts but that is
 //! outside of our range is replaced with the nearest one, with a warning.
 
-use std::net::Ipv6Addr;
 use std::ops::RangeInclusive;
 
 use kvstore::config::AuthConfig;
@@ -185,14 +184,8 @@ impl Tuning<'_> {
             self.document.set("json_apis", false);
         }
         self.document.set_from("cors", "cors", self.settings.list("cors"));
-        let mut hosts = self.settings.list("host-whitelist");
-        if !hosts.is_empty() && !hosts.contains(&"*") {
-            // etcd compares names without ports, so a URL, a subnet or a pattern matches nothing.
-            hosts
-                .retain(|host| !host.contains([':', '/', '*']) || host.parse::<Ipv6Addr>().is_ok());
-            self.document.set_from("host-whitelist", "allowed_hosts", hosts);
-            self.document.set("only_allowed_hosts", true);
-        }
+        let hosts = Some(self.settings.list("host-whitelist")).filter(|it| !it.contains(&"*"));
+        self.document.set_from("host-whitelist", "required_hosts", hosts);
     }
 
     fn keepalive(&mut self) {

@@ -39,7 +39,7 @@ impl FullConfig {
         settings.add_limits();
         settings.add("http.watch_progress", Time(self.http.watch_progress));
         settings.add_list("http.allowed_hosts", &self.http.allowed_hosts);
-        settings.add("http.only_allowed_hosts", self.http.only_allowed_hosts);
+        settings.add_list("http.required_hosts", &self.http.required_hosts);
         settings.add_list("http.cors", &self.http.cors);
         settings.add("http.json_apis", self.http.json_apis);
         settings.add("http.grpc_histograms", self.http.grpc_histograms);

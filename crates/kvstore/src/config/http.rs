@@ -32,8 +32,8 @@ pub struct HttpConfig {
     /// Host names that the `Host` and `Origin` headers may name, in lower case. `*` allows any
     /// `Host`.
     pub allowed_hosts: Vec<String>,
-    /// Whether the `Host` of every plaintext request must be in `allowed_hosts`.
-    pub only_allowed_hosts: bool,
+    /// If set, the `Host` of every plaintext request must be one of these.
+    pub required_hosts: Vec<String>,
     /// The origins whose pages may use etcd's gateway, or `*`.
     pub cors: Vec<String>,
     /// Whether the gateway, the REST API and the web UI are served.
@@ -147,7 +147,7 @@ impl Default for HttpConfig {
             metrics_listen: BTreeMap::new(),
             watch_progress: Duration::from_mins(10),
             allowed_hosts: Vec::new(),
-            only_allowed_hosts: false,
+            required_hosts: Vec::new(),
             cors: Vec::new(),
             json_apis: true,
             grpc_histograms: false,

@@ -43,7 +43,7 @@ const HISTORY_KEYS: [&str; 6] =
 const HTTP_KEYS: [&str; 8] = [
     "watch_progress",
     "allowed_hosts",
-    "only_allowed_hosts",
+    "required_hosts",
     "cors",
     "json_apis",
     "keepalive_interval",

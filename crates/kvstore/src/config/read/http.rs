@@ -24,7 +24,7 @@ pub(super) fn read(root: &Table<'_>, mut config: HttpConfig) -> Result<HttpConfi
     config.keepalive_timeout = duration("keepalive_timeout")?.unwrap_or(config.keepalive_timeout);
     config.grpc_histograms = http.flag("grpc_histograms")?.unwrap_or(config.grpc_histograms);
     config.allowed_hosts = allowed_hosts(&http)?;
-    config.only_allowed_hosts = http.flag("only_allowed_hosts")?.unwrap_or(false);
+    config.required_hosts = http.list("required_hosts")?.into_iter().map(str::to_owned).collect();
     config.cors = http.list("cors")?.into_iter().map(str::to_owned).collect();
     config.json_apis = http.flag("json_apis")?.unwrap_or(true);
     Ok(config)
