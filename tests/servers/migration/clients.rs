@@ -72,9 +72,10 @@ fn another_service_signs_jwts_until_the_auth_revision_changes() {
         assert_eq!(watch.next().unwrap()["result"]["created"], true);
         assert_eq!(status(server, &early, ("/v3/auth/role/add", r#"{"name": "r"}"#)), 200);
         watch.write(&create.to_string());
-        assert!(watch.next().unwrap().to_string().contains("no longer authorized"));
+        assert!(watch.next().unwrap().to_string().contains("invalid auth token"));
         let tokens = [early, sign(&key, "root"), sign(&other, "root"), sign(&key, "unknown")];
         assert_eq!(tokens.map(|token| status(server, &token, PUT)), [401, 200, 401, 403]);
+        assert!(watch.next().unwrap()["result"]["events"].is_array());
     }
 }
 

@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::stream::{Fuse, Stream, StreamExt, TryStreamExt};
-use kvstore::frontend::stream::{Command, WatchStream};
+use kvstore::frontend::stream::{Command, Refused, WatchStream};
 use kvstore::service::{ErrorKind, Scope, ServiceError};
 use kvstore::wire::request::Consistency;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
@@ -20,7 +20,6 @@ use tonic::Status;
 use self::response::Writer;
 use super::errors;
 use crate::pb::etcdserverpb::WatchRequest;
-use crate::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::rpc::{Call, Encoded, Reply, Requests, Routes};
 
 /// The shortest interval of periodic progress notifications, as in etcd.
@@ -52,22 +51,25 @@ async fn watch(
     }
     let stream = WatchStream::open(call.handle(), call.caller(), event::format(call.encoding()));
     let writer = Writer::new(call.clone());
-    let requests = checking_jwt(call.clone(), requests);
+    let requests = commands(call.clone(), requests);
     Ok(WatchCall { call, requests: requests.fuse(), stream, writer, progress: None }.right_stream())
 }
 
-/// As in etcd, a JWT that has ended creates no further watches.
-fn checking_jwt(call: Call, requests: Requests<WatchRequest>) -> Requests<WatchRequest> {
-    let checked = requests.and_then(move |request| {
-        let call = call.clone();
-        async move {
-            if matches!(request.request_union, Some(RequestUnion::CreateRequest(_))) {
-                call.check_jwt().await.map_err(stream_error)?;
+/// Translates the requests. As in etcd, a JWT that has ended creates no further watches.
+fn commands(call: Call, requests: Requests<WatchRequest>) -> Requests<Option<Command>> {
+    const REASON: &str = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
+    let translate = async |call: Call, request| {
+        let command = request::command(request, call.handle().limits());
+        let Some(Command::Create(_)) = command else { return Ok(command) };
+        match call.check_jwt().await {
+            Ok(()) => Ok(command),
+            Err(error) if matches!(error.kind, ErrorKind::Auth(_)) => {
+                Ok(Some(Command::Refuse(Refused::Invalid(REASON), None)))
             }
-            Ok(request)
+            Err(error) => Err(stream_error(error)),
         }
-    });
-    checked.boxed_local()
+    };
+    requests.and_then(move |request| translate(call.clone(), request)).boxed_local()
 }
 
 /// A denial ends the client's watches, so a leader must confirm that a token is invalid. A
@@ -97,7 +99,7 @@ fn stream_error(error: ServiceError) -> Status {
 /// The responses of one call. It continues after the client has closed its side.
 struct WatchCall {
     call: Call,
-    requests: Fuse<Requests<WatchRequest>>,
+    requests: Fuse<Requests<Option<Command>>>,
     stream: WatchStream,
     writer: Writer,
     /// Started by the first watch that asks for periodic progress.
@@ -118,7 +120,7 @@ impl WatchCall {
             let Poll::Ready(Some(request)) = self.requests.poll_next_unpin(context) else {
                 return Ok(());
             };
-            let Some(command) = request::command(request?, self.call.handle().limits()) else {
+            let Some(command) = request? else {
                 continue;
             };
             if matches!(&command, Command::Create(options) if options.wants_ticks) {
