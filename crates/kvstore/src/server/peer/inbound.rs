@@ -330,6 +330,14 @@ impl Server {
                 if let Message::HeartbeatAck { heartbeat_seq } = message {
                     self.peers.connections.on_heartbeat_ack(from, term, heartbeat_seq);
                 }
+                // A server that has missed its removal campaigns; this status informs it.
+                if matches!(message, Message::PreVoteRequest { .. })
+                    && self.knows_members()
+                    && !self.is_member(from)
+                    && let Some(status) = self.bootstrap_status()
+                {
+                    connection.send_bootstrap_status(&status);
+                }
                 // A server that is added to a cluster learns it by the first part of its log.
                 let is_member = !matches!(self.phase, Phase::Bootstrapping(_));
                 if is_member || self.join_by_append(&connection.session, &message)? {

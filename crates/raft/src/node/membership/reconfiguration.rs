@@ -277,8 +277,10 @@ impl Node {
             catch_up.ticks = catch_up.ticks.saturating_add(1);
         }
         if let Some(removal_notice) = &mut reconfiguration.removal_notice {
-            removal_notice.ticks += 1;
-            if removal_notice.ticks >= ticks_max {
+            removal_notice.ticks = removal_notice.ticks.saturating_add(1);
+            if removal_notice.ticks >= ticks_max
+                && reconfiguration.finished == self.membership.index()
+            {
                 // They are down or cut off. If they come back and do not know that they are
                 // removed, they disturb nobody: leader stickiness.
                 reconfiguration.removal_notice = None;
@@ -305,7 +307,9 @@ impl Node {
         let knows = |progress: &Progress| {
             progress.matched() >= finished && progress.seq_acked() > removal_notice.heartbeat_seq
         };
-        if !self.membership.current().contains(from)
+        // The notice of an earlier removal says nothing about one that is still in progress.
+        if finished == self.membership.index()
+            && !self.membership.current().contains(from)
             && leader.progress.get(&from).is_some_and(knows)
         {
             leader.progress.remove(&from);
