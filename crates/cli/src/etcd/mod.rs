@@ -83,8 +83,9 @@ fn print_config(flags: Settings) -> Result<(), Failure> {
         None
     });
     let translation = Translation::new(settings, membership, &mut warnings)?;
-    let config = translation.configuration().map_err(Into::into);
-    let checked = config.and_then(|config| check_certificates(&config, &translation.cluster.id));
+    let config = translation.configuration();
+    let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
+    let checked = check_certificates(&config, &translation.cluster.id);
     warnings.extend(checked.map_err(|error| hints::failure(error, &translation))?);
     for warning in warnings {
         // If stderr is gone, the user cannot be told.
