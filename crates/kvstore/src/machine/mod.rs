@@ -135,7 +135,7 @@ pub fn write_imported(
     let mut counter = SnapshotCounter::default();
     state.records(keys.len() as u64, keys, |record| {
         if let Some(key) = counter.take_key(record).map_err(malformed)?
-            && (key.state.mod_revision >= state.revision()
+            && (!state.is_before_history(key.state.mod_revision)
                 || key.lease.is_some_and(|id| state.leases().get(id).is_none()))
         {
             return Err(malformed("an imported key has an invalid revision or lease"));

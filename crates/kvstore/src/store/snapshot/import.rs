@@ -47,6 +47,11 @@ impl ImportedState {
         self.store.revision()
     }
 
+    /// Whether the changes of `revision` precede the history, as those of every imported key must.
+    pub(crate) fn is_before_history(&self, revision: Revision) -> bool {
+        revision < self.store.keyspace.history_start().changes_from
+    }
+
     /// The log index that the state claims to have applied. It is at least the revision.
     #[must_use]
     pub fn applied(&self) -> u64 {

@@ -140,3 +140,21 @@ fn the_hash_tells_states_apart() {
     assert_ne!(hash, build(&[("a", "1"), ("b", "3")]), "another value");
     assert_ne!(hash, build(&[("a", "1")]), "a key less");
 }
+
+#[test]
+fn an_import_without_a_gap_keeps_the_key_of_its_last_revision() {
+    use crate::store::{ImportedState, KeyVersion};
+    let mut imported = ImportedState::default();
+    imported.raise_revision(Revision(5));
+    imported.skip_ahead(100, 0);
+    let write = |at| {
+        let state = KeyState { create_revision: at, mod_revision: at, version: 1 };
+        let key = KeyVersion { key: "a".into(), value: "b".into(), state, lease: None };
+        let mut bytes = Vec::new();
+        crate::write_imported(&imported, [Ok(key)].into_iter(), &mut bytes).map(|()| bytes)
+    };
+    assert!(write(Revision(6)).is_err());
+    let bytes = write(Revision(5)).unwrap();
+    let store = <Store as raft::StateMachine>::restore(&mut &bytes[..]).unwrap();
+    assert_eq!(store.get(b"a").unwrap().state.mod_revision, store.revision());
+}
