@@ -188,9 +188,9 @@ fn status_version_and_snapshots_name_the_feature_level() {
     assert_eq!(status["members"][2]["feature_level_max"], Value::Null);
     let text = done(&cluster, "status").stdout;
     assert!(text.contains("cannot be downgraded") && text.contains("oldest revision 3"), "{text}");
-    assert!(done(&cluster, "version").stdout.ends_with("feature level 3\n"));
+    assert!(done(&cluster, "version").stdout.ends_with("feature level 4\n"));
     done(&cluster, "snapshot save saved");
-    assert_eq!(done(&cluster, "snapshot inspect saved -o json").json()["feature_level"], 3);
+    assert_eq!(done(&cluster, "snapshot inspect saved -o json").json()["feature_level"], 4);
 }
 
 const QUOTA: &str = "[history]\ncompaction = \"clients\"\n[limits]\nquota = \"256KiB\"\n";

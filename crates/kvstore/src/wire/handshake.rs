@@ -5,7 +5,7 @@
 //! two builds that share no version can still tell each other so.
 
 use super::frame::{Kind, Message};
-use super::{PROTOCOL_VERSION_FORWARDING, PROTOCOL_VERSION_LEVELS};
+use super::{PROTOCOL_VERSION_FORWARDING, PROTOCOL_VERSION_LARGE, PROTOCOL_VERSION_LEVELS};
 use crate::store::FeatureLevel;
 use crate::store::codec::{self, DecodeError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -170,7 +170,7 @@ pub fn level_of_version(version: u16) -> FeatureLevel {
         PROTOCOL_VERSION_LEVELS => FeatureLevel::LEASES,
         PROTOCOL_VERSION_FORWARDING => FeatureLevel::ETCD,
         // A version that this build does not know has at least the level of the previous one.
-        _ => FeatureLevel::ETCD,
+        PROTOCOL_VERSION_LARGE.. => FeatureLevel::LARGE,
     }
 }
 

@@ -8,8 +8,9 @@ use serde::de::DeserializeOwned;
 use super::history::HistoryLoader;
 use super::{
     ATTRIBUTES, AUTH, BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS, EMPTY_COMPACTION,
-    END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE,
-    OLDER, OWNED_SESSION, Older, ROLE, RestoreError, SESSION, Session, TOMBSTONE, USER,
+    END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, LARGE_VERSION, LEASE, LEASE_CLOCK,
+    LEASES_VERSION, MINUTE, OLDER, OWNED_SESSION, Older, ROLE, RestoreError, SESSION, Session,
+    TOMBSTONE, USER,
 };
 use crate::store::auth::{Permission, User};
 use crate::store::codec::{self, DecodeError};
@@ -363,7 +364,7 @@ impl SnapshotLoader {
 fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
     let (head, start): (Head, Option<HistoryStart>) = match codec::take("the header", body)?.0 {
         BASE_VERSION => (codec::exact("the header", body)?, None),
-        HISTORY_VERSION | LEASES_VERSION | CHECKPOINTS_VERSION => {
+        HISTORY_VERSION | LEASES_VERSION | CHECKPOINTS_VERSION | LARGE_VERSION => {
             codec::exact("the header", body).map(|(head, it)| (head, Some(it)))?
         }
         version => return Err(RestoreError::Version(version)),
@@ -392,7 +393,8 @@ fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
         store.level = match head.version {
             HISTORY_VERSION => FeatureLevel::HISTORY,
             LEASES_VERSION => FeatureLevel::LEASES,
-            _ => FeatureLevel::ETCD,
+            CHECKPOINTS_VERSION => FeatureLevel::ETCD,
+            _ => FeatureLevel::LARGE,
         };
         store.keyspace.begin_history(start);
     }

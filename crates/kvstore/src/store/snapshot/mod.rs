@@ -67,6 +67,7 @@ const BASE_VERSION: u16 = 1;
 const HISTORY_VERSION: u16 = 2;
 const LEASES_VERSION: u16 = 3;
 const CHECKPOINTS_VERSION: u16 = 4;
+const LARGE_VERSION: u16 = 5;
 
 /// No record is longer: the largest value there may be, or a session with all its replies.
 pub const RECORD_BYTES_MAX: u32 = 16 << 20;
@@ -157,7 +158,8 @@ impl Store {
             let version = match self.level {
                 FeatureLevel::HISTORY => HISTORY_VERSION,
                 FeatureLevel::LEASES => LEASES_VERSION,
-                _ => CHECKPOINTS_VERSION,
+                FeatureLevel::ETCD => CHECKPOINTS_VERSION,
+                _ => LARGE_VERSION,
             };
             out.write(HEAD, &(self.head(version), history.start()))?;
             self.leases().granted_after(None).try_for_each(|lease| out.write(LEASE, &lease))?;

@@ -78,9 +78,9 @@ pub(super) fn add(golden: &mut Golden) {
     }
 }
 
-/// The handshakes of the second and third release, whose welcomes contain a feature level.
+/// The handshakes from the second release on, whose welcomes contain a feature level.
 pub(super) fn add_with_levels(golden: &mut Golden) {
-    for version in [4, 5] {
+    for version in [4, 5, 6] {
         let versions = VersionRange { min: 3, max: version };
         let hello = Hello { versions, role: Role::Peer(peer(None, None)) };
         let name = format!("version-{version}/hello");
