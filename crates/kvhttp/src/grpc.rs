@@ -16,8 +16,8 @@ use tonic::{Code, Status};
 use crate::etcd::errors;
 use crate::metrics::CallCounts;
 use crate::rpc::{
-    Chunks, Credentials, Encoded, Encoding, MESSAGE_BYTES_MAX, Metadata, Output, RequestSource,
-    Reservation, ResponseAborted, Routes, Worker, dispatch, message_too_large,
+    Chunks, Credentials, Encoded, Encoding, Metadata, Output, RequestSource, Reservation,
+    ResponseAborted, Routes, Worker, dispatch, message_too_large,
 };
 use crate::transport::{RequestBody, Responder, Sender};
 
@@ -185,12 +185,13 @@ struct Messages {
     unread: Bytes,
     /// Covers `unread` and the message that is being read.
     reservation: Reservation,
+    bytes_max: usize,
 }
 
 impl Messages {
     fn new(worker: &Worker, body: RequestBody) -> Messages {
         let reservation = worker.shared.requests.empty();
-        Messages { body, unread: Bytes::new(), reservation }
+        Messages { body, unread: Bytes::new(), reservation, bytes_max: worker.message_bytes_max }
     }
 
     /// Reads a message whose first bytes are due. It is copied, because a handler may keep a part
@@ -203,8 +204,8 @@ impl Messages {
         }
         let [flags, length @ ..] = prefix;
         let length = u32::from_be_bytes(length) as usize;
-        if length > MESSAGE_BYTES_MAX {
-            return Err(message_too_large(length, MESSAGE_BYTES_MAX));
+        if length > self.bytes_max {
+            return Err(message_too_large(length, self.bytes_max));
         }
         if flags != 0 {
             return Err(Status::internal(

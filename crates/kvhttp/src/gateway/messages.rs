@@ -7,13 +7,8 @@ use prost_reflect::MessageDescriptor;
 use tonic::{Code, Status};
 
 use super::transcode::to_protobuf;
-use crate::rpc::{
-    Encoding, MESSAGE_BYTES_MAX, RequestSource, Reservation, Worker, message_too_large,
-};
+use crate::rpc::{Encoding, RequestSource, Reservation, Worker, message_too_large};
 use crate::transport::RequestBody;
-
-/// The largest JSON object. Base64 makes the largest message a third larger.
-const JSON_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 
 /// etcd reports deeper JSON as invalid.
 const JSON_DEPTH_MAX: usize = 10_000;
@@ -55,15 +50,18 @@ impl Messages {
             let text = format!("invalid character '{first}' looking for beginning of an object");
             return Err(Status::invalid_argument(text));
         }
+        let bytes_max = self.worker.message_bytes_max;
+        // Base64 makes the largest message a third larger.
+        let json_bytes_max = 2 * bytes_max;
         let (mut scanner, mut json) = (Scanner::default(), Vec::new());
         loop {
             let end = scanner.find_end(&self.unread)?;
             json.extend_from_slice(&self.unread.split_to(end.unwrap_or(self.unread.len())));
-            if json.len() > JSON_BYTES_MAX {
+            if json.len() > json_bytes_max {
                 let length = std::mem::take(&mut json).len() + self.unread.len();
-                return Err(message_too_large(length + self.discard().await, JSON_BYTES_MAX));
+                return Err(message_too_large(length + self.discard().await, json_bytes_max));
             }
-            self.reservation.resize(json.capacity().min(JSON_BYTES_MAX) + self.unread.len())?;
+            self.reservation.resize(json.capacity().min(json_bytes_max) + self.unread.len())?;
             if end.is_some() {
                 break;
             }
@@ -75,8 +73,8 @@ impl Messages {
         self.reservation.resize(self.unread.len())?;
         let message = to_protobuf(&self.descriptor, &json)?;
         match message.len() {
-            ..=MESSAGE_BYTES_MAX => Ok(message.into()),
-            length => Err(message_too_large(length, MESSAGE_BYTES_MAX)),
+            length if length > bytes_max => Err(message_too_large(length, bytes_max)),
+            _ => Ok(message.into()),
         }
     }
 

@@ -10,9 +10,6 @@ use tonic::Status;
 
 use crate::etcd::errors;
 
-/// The largest request message: etcd's request limit of 1.5 MiB, plus the same margin as etcd.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
-
 /// The deepest nesting of messages. Each level of a transaction takes two.
 pub(crate) const DEPTH_MAX: usize = 2 * NESTED_DEPTH_MAX + 16;
 

@@ -17,6 +17,12 @@ const REQUEST_BYTES_MAX: usize = 256 << 20;
 /// The memory for responses that have been encoded and not yet sent, on all workers together.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
+/// The default limit on a request message: etcd's request limit of 1.5 MiB, plus the margin.
+const MESSAGE_BYTES_DEFAULT: usize = 2 << 20;
+
+/// As in etcd, a message may exceed the request limit by this much. Its handler then rejects it.
+const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
+
 /// What all workers of a server share.
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -34,6 +40,8 @@ pub(crate) struct Worker {
     pub(crate) handle: Handle,
     pub(crate) shared: Arc<Shared>,
     pub(crate) pacer: Rc<Pacer>,
+    /// The largest request message, as uncompressed protobuf.
+    pub(crate) message_bytes_max: usize,
 }
 
 impl Shared {
@@ -56,6 +64,10 @@ impl Shared {
 
 impl Worker {
     pub(crate) fn new(handle: Handle, shared: Arc<Shared>) -> Worker {
-        Worker { handle, shared, pacer: Rc::default() }
+        let message_bytes_max = match handle.limits().command_bytes_max as usize {
+            ..=MESSAGE_BYTES_DEFAULT => MESSAGE_BYTES_DEFAULT,
+            raised => raised + MESSAGE_MARGIN_BYTES,
+        };
+        Worker { handle, shared, pacer: Rc::default(), message_bytes_max }
     }
 }
