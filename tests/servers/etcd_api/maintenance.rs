@@ -54,7 +54,7 @@ fn every_member_reports_the_alarm_until_keys_are_deleted() {
         assert!(status["errors"][0].as_str().unwrap().ends_with("alarm:NOSPACE"), "{status}");
     }
     let disarm = json!({ "action": "DEACTIVATE", "alarm": "NOSPACE" });
-    assert_eq!(gateways[0].post(ALARM, &disarm).1["code"], 9);
+    assert_eq!(gateways[0].call(ALARM, &disarm)["alarms"][0]["alarm"], "NOSPACE");
     let activate = json!({ "action": "ACTIVATE", "alarm": "CORRUPT" });
     assert_eq!(gateways[0].post(ALARM, &activate).1["code"], 12);
 

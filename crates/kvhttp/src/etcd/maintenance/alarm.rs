@@ -1,5 +1,5 @@
 //! The Alarm call. kvctl has one alarm, NOSPACE, which is active exactly while the leader refuses
-//! writes for lack of space. Clients can neither raise nor clear it.
+//! writes for lack of space. Clients cannot raise it, and clearing it has no lasting effect.
 
 use kvstore::service::Scope;
 use kvstore::wire::request::Consistency;
@@ -26,12 +26,8 @@ pub(super) async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResp
         AlarmAction::Activate if !names_no_type => {
             return Err(Status::unimplemented("kvctl does not let clients activate alarms"));
         }
-        AlarmAction::Deactivate if active.is_some() && request.alarm == alarm => {
-            return Err(Status::failed_precondition(
-                "the cluster still lacks space; delete keys, raise the quota or free disk space, \
-                 and the alarm clears itself",
-            ));
-        }
+        // etcd reports success too, and raises the alarm again at the next write.
+        AlarmAction::Deactivate if request.alarm == alarm => active,
         AlarmAction::Activate | AlarmAction::Deactivate => None,
     };
     let header = call.header(report.term, report.revision);
