@@ -138,9 +138,10 @@ fn a_second_process_on_the_same_directory_is_refused() {
 #[test]
 fn a_key_or_value_over_the_limit_is_refused_with_the_limit() {
     let cluster = Cluster::started(KVCTL, 1);
-    let long_key = "k".repeat(4097);
-    let run = cluster.kvctl(&["set", &long_key, "1"]).expect_code(6);
-    assert!(run.stderr.contains("4096") || run.stderr.contains("4 KiB"), "{}", run.stderr);
+    let long_key = "k".repeat(1536 * 1024 + 1);
+    let script = |key: &str| format!("set {key} 1\n");
+    let run = cluster.kvctl_with_input(&["shell"], script(&long_key).as_bytes()).expect_code(6);
+    assert!(run.stderr.contains("1572864") || run.stderr.contains("1.5 MiB"), "{}", run.stderr);
     let long_value = vec![b'v'; 1536 * 1024 + 1];
     let run = cluster.kvctl_with_input(&["set", "k", "-"], &long_value).expect_code(6);
     assert!(run.stderr.contains("1572864"), "{}", run.stderr);
@@ -148,7 +149,7 @@ fn a_key_or_value_over_the_limit_is_refused_with_the_limit() {
     assert!(run.stderr.contains("/dev/zero: the value is too large"), "{}", run.stderr);
     cluster.kvctl(&["get", "k"]).expect_code(4);
 
-    cluster.kvctl(&["set", &long_key[..4096], "1"]).expect_code(0);
+    cluster.kvctl_with_input(&["shell"], script(&long_key[1..]).as_bytes()).expect_code(0);
     cluster.kvctl_with_input(&["set", "k", "-"], &long_value[1..]).expect_code(0);
     let run = cluster.kvctl(&["get", "k", "-o", "value"]).expect_code(0);
     assert_eq!(run.stdout.len(), 1536 * 1024, "a value of exactly the limit is kept whole");

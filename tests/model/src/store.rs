@@ -7,6 +7,7 @@ mod access;
 mod leases;
 mod nested;
 mod read_txn;
+mod uploads;
 mod users;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use raft::node::Index;
 use self::access::{ModelAuth, without_privilege};
 use self::leases::{ModelLeases, NewLeases};
 use self::nested::ModelNested;
+use self::uploads::ModelUploads;
 use crate::{Coverage, Mismatch};
 
 pub use self::access::{DENIED_STAYS, Right, rights_of};
@@ -109,6 +111,8 @@ pub struct StoreModel {
     pub leases: ModelLeases,
     /// The results of nested transactions.
     pub nested: ModelNested,
+    /// The parts of large transactions.
+    pub uploads: ModelUploads,
     /// The users, the roles and the owners of sessions.
     pub auth: ModelAuth,
     /// The index of the present command, and the nonce of its session.
@@ -147,7 +151,10 @@ impl StoreModel {
         }
         self.counts.commands += 1;
         self.index = index.0;
-        let decoded = LogCommand::from_bytes(command).expect("the store has decoded it");
+        let mut decoded = LogCommand::from_bytes(command).expect("the store has decoded it");
+        if self.bounds.level() >= FeatureLevel::LARGE {
+            self.uploads.join(&mut decoded);
+        }
         self.nonce = decoded.session.map_or(0, |tag| tag.session.nonce);
         let (invariant, expected) = self.decide(&decoded, got);
         self.timeline.push((index, self.bounds));
@@ -250,7 +257,13 @@ impl StoreModel {
                 _ if level < FeatureLevel::ETCD => Applied::Rejected(Rejection::LevelTooLow),
                 Extension::Txn(txn) => self.transact_nested(txn),
                 Extension::Compact(revision) => self.compact_strictly(*revision),
-                Extension::SetClientUrls(..)
+                Extension::UploadPart(part) => {
+                    self.uploads.add(part);
+                    Applied::Recorded
+                }
+                // It lacks a part, or it would have been replaced.
+                Extension::LargeTxn(_)
+                | Extension::SetClientUrls(..)
                 | Extension::SetAttributes(..)
                 | Extension::Auth(_) => Applied::Recorded,
                 other => unreachable!("the model does not have `{other}`"),
@@ -335,6 +348,7 @@ impl StoreModel {
             Action::MarkMinute(minute) => {
                 self.counts.minutes += 1;
                 self.minute = Some(*minute);
+                self.uploads.on_minute(*minute);
             }
         }
         Applied::Recorded

@@ -24,16 +24,18 @@ use super::happening::Happening;
 use super::host::Waiter;
 use super::plan::NEVER;
 use super::rng::{RandomExt, Single};
+use super::uploads::Uploads;
 use super::world::World;
 
 /// They lie among the keys of the holders, which the linearizable history does not cover.
-const KEYS: [&[u8]; 3] = [b"c0", b"c1", b"c2"];
+pub(super) const KEYS: [&[u8]; 3] = [b"c0", b"c1", b"c2"];
 
 #[derive(Default)]
 pub(super) struct Forwarders {
     writes: u64,
     /// The flag that cancels the latest write.
     latest: Rc<Cell<bool>>,
+    uploads: Uploads,
 }
 
 impl World {
@@ -50,6 +52,13 @@ impl World {
         let server = rng.place(self.servers.len());
         // Below their level, servers refuse nested transactions, so clients seldom try.
         let is_raised = self.checks.model.bounds().raised_at.is_some();
+        // A small store has no room to spare.
+        if is_raised && !self.plan.store.is_small() {
+            let mut own = self.rng.single(Single::Forwarder, [write, 1, 0]);
+            if let Some(command) = self.forwarders.uploads.draw(write, &mut own) {
+                return self.forward(server, (write, command), rng);
+            }
+        }
         if !rng.permille(if is_raised { 500 } else { 100 }) {
             let command = self.draw_forwarded(write, &mut rng, true);
             return self.forward(server, (write, command), rng);
@@ -158,6 +167,7 @@ impl World {
             Err(error) => format!("forwarded write {write}: {told:?}: {}", error.message),
         });
         self.end_nested(write, told);
+        self.forwarders.uploads.on_told(write, told);
         let (it, checks) = (&self.servers[server], &mut self.checks);
         let process = it.process.as_ref().expect("only a running server responds");
         // The store is ahead of the node while the rest of a portion waits for a slow command.

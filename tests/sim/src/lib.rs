@@ -75,6 +75,7 @@ mod schedule;
 pub mod script;
 mod server;
 mod trace;
+mod uploads;
 mod users;
 mod watchers;
 mod wire;

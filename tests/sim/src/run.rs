@@ -197,6 +197,7 @@ impl World {
                 .chain(self.checks.watches.named())
                 .chain(self.checks.forwarding.named())
                 .chain(self.checks.model.nested.named())
+                .chain(self.checks.model.uploads.named())
                 .chain(self.checks.selections.named())
                 .chain(self.checks.quota.named())
                 .chain(self.checks.client_urls.named())

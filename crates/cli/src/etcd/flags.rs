@@ -78,7 +78,11 @@ pub(super) static HONORED: &[Group] = &[
     honored(&[("election-timeout", Integer)], "`[raft] election`, from this value to twice that"),
     honored(&[("unsafe-no-fsync", Bool)], "`[raft] fsync = \"unsafe-never\"`"),
     honored(&[("quota-backend-bytes", Integer)], "`[limits] quota`; 2 GiB by default"),
-    honored(&[("max-request-bytes", Integer)], "`[limits] request`; at most 1.5 MiB"),
+    honored(
+        &[("max-request-bytes", Integer)],
+        "`[http] request_size`, up to 32 MiB; below 1.5 MiB, `[limits] request`",
+    ),
+    honored(&[("max-txn-ops", Integer)], "`[http] txn_ops`, up to 100,000"),
     honored(
         &[("auto-compaction-mode", Text), ("auto-compaction-retention", Text)],
         "`[history] age` or `revisions`; by default, `compaction = \"clients\"`",
@@ -174,8 +178,8 @@ pub(super) static IGNORED: &[Group] = &[
         "always enabled",
     ),
     ignored(
-        &[("max-txn-ops", Integer), ("max-concurrent-streams", Integer), ("max-learners", Integer)],
-        "the limits are fixed; a transaction has at most 128 operations in each list",
+        &[("max-concurrent-streams", Integer), ("max-learners", Integer)],
+        "the limits are fixed",
     ),
     ignored(
         &[

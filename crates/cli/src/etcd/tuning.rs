@@ -4,7 +4,9 @@
 use std::ops::RangeInclusive;
 
 use kvstore::config::AuthConfig;
+use kvstore::config::HttpConfig;
 use kvstore::frontend::JwtKey;
+use kvstore::store::upload::REQUEST_BYTES_MAX;
 use kvstore::tls::PemFile;
 
 use super::document::Document;
@@ -42,12 +44,13 @@ pub(super) struct Tuning<'a> {
 impl Tuning<'_> {
     pub(super) fn write(&mut self) -> Result<(), Failure> {
         self.raft()?;
-        let quota = self.limits()?;
+        let (quota, request) = self.limits()?;
         self.history(quota)?;
         self.document.table("[http]");
         self.watch_progress();
         self.keepalive();
         self.gateway();
+        self.raised_limits(request);
         if self.settings.text("metrics") == Some("extensive") {
             self.document.set("grpc_histograms", true);
         }
@@ -96,8 +99,8 @@ impl Tuning<'_> {
         Ok(())
     }
 
-    /// Returns the quota.
-    fn limits(&mut self) -> Result<u64, Failure> {
+    /// Returns the quota and the size of the largest request.
+    fn limits(&mut self) -> Result<(u64, u64), Failure> {
         const QUOTA: &str = "quota-backend-bytes";
         const REQUEST: &str = "max-request-bytes";
         let quota = match self.settings.number(QUOTA).unwrap_or(0) {
@@ -110,12 +113,24 @@ impl Tuning<'_> {
         self.document.table("[limits]");
         self.document.set("quota", quota);
         let request = self.positive(REQUEST, DEFAULT_REQUEST_BYTES)?;
-        let request = self.clamp(REQUEST, request, 1..=DEFAULT_REQUEST_BYTES, "bytes");
+        let request = self.clamp(REQUEST, request, 1..=REQUEST_BYTES_MAX.into(), "bytes");
         // etcd's API has the default as a limit of its own.
         if i128::from(request) < DEFAULT_REQUEST_BYTES {
             self.document.set("request", request);
         }
-        Ok(quota)
+        Ok((quota, request))
+    }
+
+    fn raised_limits(&mut self, request: u64) {
+        const OPERATIONS: &str = "max-txn-ops";
+        if i128::from(request) > DEFAULT_REQUEST_BYTES {
+            self.document.set("request_size", request);
+        }
+        if let Some(count) = self.settings.number(OPERATIONS) {
+            let counts = 0..=HttpConfig::TXN_OPS_MAX as i128;
+            let count = self.clamp(OPERATIONS, count, counts, "operations");
+            self.document.set("txn_ops", count);
+        }
     }
 
     fn history(&mut self, quota: u64) -> Result<(), Failure> {

@@ -2,6 +2,8 @@
 
 use kvstore::service::{Effect, ErrorKind, MemberError, ServiceError};
 use kvstore::store::auth::AuthError;
+use kvstore::store::nested::NESTED_COMPARED_KEYS_MAX;
+use kvstore::store::txn::COMPARED_KEYS_MAX;
 use kvstore::store::{Refusal, Rejection};
 use tonic::{Code, Status};
 
@@ -171,9 +173,11 @@ pub(crate) fn rejection(rejection: Rejection) -> Status {
         Rejection::NoLeaseToKeep => key_not_found(),
         Rejection::LeaseExists(_) => lease_exists(),
         Rejection::LevelTooLow => level_too_low(),
-        Rejection::TooManyLeases | Rejection::TooManyKeysCompared => {
-            Status::resource_exhausted(rejection.to_string())
-        }
+        Rejection::TooManyLeases => Status::resource_exhausted(rejection.to_string()),
+        Rejection::TooManyKeysCompared => Status::resource_exhausted(format!(
+            "the comparisons cover more than {NESTED_COMPARED_KEYS_MAX} keys ({COMPARED_KEYS_MAX} \
+             below feature level 4); compare smaller ranges"
+        )),
         Rejection::FenceFailed(_) => Status::failed_precondition(rejection.to_string()),
     }
 }

@@ -10,6 +10,9 @@ use super::transcode::to_protobuf;
 use crate::rpc::{Encoding, RequestSource, Reservation, Worker, message_too_large};
 use crate::transport::RequestBody;
 
+/// Larger JSON is converted on another thread.
+const INLINE_BYTES_MAX: usize = 256 << 10;
+
 /// etcd reports deeper JSON as invalid.
 const JSON_DEPTH_MAX: usize = 10_000;
 
@@ -70,8 +73,14 @@ impl Messages {
         }
         self.worker.pacer.pace(json.len()).await;
         self.body.end_message();
+        let message = if json.len() <= INLINE_BYTES_MAX {
+            to_protobuf(&self.descriptor, &json)
+        } else {
+            let descriptor = self.descriptor.clone();
+            self.worker.shared.off_thread(move || to_protobuf(&descriptor, &json)).await
+        };
         self.reservation.resize(self.unread.len())?;
-        let message = to_protobuf(&self.descriptor, &json)?;
+        let message = message?;
         match message.len() {
             length if length > bytes_max => Err(message_too_large(length, bytes_max)),
             _ => Ok(message.into()),

@@ -9,7 +9,7 @@ use std::fmt;
 use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use kvstore::store::nested::NESTED_ITEMS_MAX;
+use kvstore::store::nested::LARGE_ITEMS_MAX;
 use prost::encoding::{WireType, encode_key, encode_varint, key_len};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -18,7 +18,7 @@ use tonic::Status;
 use crate::rpc::{DEPTH_MAX, too_many_items};
 
 /// The most fields and list elements in a request. It bounds the time for the conversion.
-const VALUES_MAX: usize = 16 * NESTED_ITEMS_MAX;
+const VALUES_MAX: usize = 8 * LARGE_ITEMS_MAX;
 
 pub(crate) fn to_protobuf(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, Status> {
     let mut output = Output { bytes: Vec::with_capacity(json.len() * 3 / 4), depth: 0, values: 0 };

@@ -8,7 +8,7 @@ use std::fmt;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use kvstore::Revision;
-use kvstore::store::command::CommandLimits;
+use kvstore::store::command::{CommandLimits, SHORT_KEY_BYTES_MAX};
 use kvstore::store::{HistoryPosition, Keys};
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,34 @@ pub(super) enum Position {
     Change { from: HistoryPosition, skip: usize },
     /// In a list with a delimiter, at this key.
     AtKey { key: Bytes, delimiter: Delimiter },
+}
+
+/// A cursor must fit in a URL, so it holds only as much of a long key as it needs.
+impl Position {
+    /// The position between two neighboring keys of a list.
+    pub(super) fn after(last: &[u8], next: &[u8]) -> Position {
+        let rest = last.iter().enumerate().skip(common_length(last, next) + 1);
+        let mut raised =
+            rest.filter_map(|(at, byte)| Some((last.get(..at)?, byte.checked_add(1)?)));
+        Position::AfterKey(match raised.next().filter(|_| is_long(last)) {
+            Some((start, byte)) => [start, &[byte]].concat().into(),
+            None => Bytes::copy_from_slice(last),
+        })
+    }
+
+    /// The same for a list with a delimiter, where `last` may stand for all keys with a prefix.
+    pub(super) fn at(last: &[u8], next: &[u8], delimiter: Delimiter) -> Position {
+        let start = next.get(..=common_length(last, next)).filter(|_| is_long(next));
+        Position::AtKey { key: Bytes::copy_from_slice(start.unwrap_or(next)), delimiter }
+    }
+}
+
+fn is_long(key: &[u8]) -> bool {
+    key.len() > SHORT_KEY_BYTES_MAX as usize
+}
+
+fn common_length(first: &[u8], second: &[u8]) -> usize {
+    first.iter().zip(second).take_while(|(first, second)| first == second).count()
 }
 
 impl Cursor {

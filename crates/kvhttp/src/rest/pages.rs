@@ -56,10 +56,8 @@ pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Er
                 && (step.entry.is_some() && page.is_full() || page.is_overdue())
             {
                 return page.finish(Some(match delimiter {
-                    Some(delimiter) => {
-                        Position::AtKey { key: Bytes::copy_from_slice(step.key), delimiter }
-                    }
-                    None => Position::AfterKey(Bytes::copy_from_slice(key)),
+                    Some(delimiter) => Position::at(key, step.key, delimiter),
+                    None => Position::after(key, step.key),
                 }));
             }
             previous = Some(step.key);

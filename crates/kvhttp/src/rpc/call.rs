@@ -100,6 +100,14 @@ impl Call {
         self.worker.pacer.pace(BYTES_PER_TURN).await;
     }
 
+    /// Runs work on a large request on another thread.
+    pub(crate) async fn off_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Status> + Send + 'static,
+    ) -> Result<T, Status> {
+        self.worker.shared.off_thread(work).await
+    }
+
     /// The `header` field of a response.
     pub(crate) fn header(&self, term: Term, revision: Revision) -> Option<ResponseHeader> {
         let state = self.handle().state();

@@ -14,10 +14,11 @@ use kvstore::store::FeatureLevel;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Status;
 
+use super::budget::Reservation;
 use super::call::Call;
 use super::credentials::Credentials;
 use super::reply::{Encoded, Encoding};
-use super::routes::{Handler, Replies, Requests, Route};
+use super::routes::{Checked, Handler, Replies, Requests, Route};
 use super::shape;
 use super::worker::Worker;
 use crate::etcd::errors;
@@ -97,16 +98,18 @@ pub(crate) async fn dispatch<S: RequestSource>(
     let mut reservation = worker.shared.requests.reserve(CALL_BYTES).map_err(overloaded)?;
     let deadline = metadata.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let call = Call::new(Rc::clone(worker), S::ENCODING, metadata.timeout).with_caller(caller);
-    let mut check = |message: Bytes| {
+    let mut check = async |message: Bytes| {
         route.counts.count_request(&message);
-        let decoded_bytes = shape::check(&route.request, &message)?;
+        let Ok(decoded_bytes) = shape::check(&route.request, &message) else {
+            return Box::pin(check_large(worker, route, message, &mut reservation)).await;
+        };
         reservation.resize(CALL_BYTES + message.len() + decoded_bytes)?;
-        Ok::<_, Status>(message)
+        Ok(Checked::Small(message))
     };
     // A handler does nothing until its future is polled.
     let start = match &route.handler {
         Handler::Unary(handler) => {
-            let response = handler(call, check(source.only().await?)?);
+            let response = handler(call, check(source.only().await?).await?);
             let response = async {
                 admit(&worker.handle, route, metadata).await?;
                 response.await.inspect(|it| count_response::<S>(route, it))
@@ -119,7 +122,7 @@ pub(crate) async fn dispatch<S: RequestSource>(
                 () = stopping(&worker.handle, STOP_GRACE) => Err(errors::timed_out()),
             };
         }
-        Handler::ServerStream(handler) => handler(call, check(source.only().await?)?),
+        Handler::ServerStream(handler) => handler(call, check(source.only().await?).await?),
         Handler::Bidirectional(handler) => handler(call, requests(route, source)),
     };
     let counted_route = Rc::clone(route);
@@ -149,6 +152,22 @@ pub(crate) async fn dispatch<S: RequestSource>(
         Poll::Ready(reply)
     });
     Ok(Output::Many(replies.boxed_local()))
+}
+
+/// Checks a request that is invalid, or too large for a worker's own thread.
+async fn check_large(
+    worker: &Worker,
+    route: &Route,
+    message: Bytes,
+    reservation: &mut Reservation,
+) -> Result<Checked, Status> {
+    reservation.resize(CALL_BYTES + message.len())?;
+    let (descriptor, checked) = (route.request.clone(), message.clone());
+    let txn_ops_max = worker.shared.settings.txn_ops_max;
+    let check = move || shape::check_large(&descriptor, &checked, txn_ops_max);
+    let decoded_bytes = worker.shared.off_thread(check).await?;
+    reservation.resize(CALL_BYTES + message.len() + decoded_bytes)?;
+    Ok(Checked::Large(message))
 }
 
 fn count_response<S: RequestSource>(route: &Route, response: &Encoded) {

@@ -27,10 +27,18 @@ pub(crate) type Replies = LocalBoxStream<'static, Result<Encoded, Status>>;
 type Erased<Input, Output> =
     Box<dyn Fn(Call, Input) -> LocalBoxFuture<'static, Result<Output, Status>>>;
 
+/// The only request of a call, after its shape was checked.
+pub(crate) enum Checked {
+    /// The worker decodes it.
+    Small(Bytes),
+    /// Another thread decodes it.
+    Large(Bytes),
+}
+
 /// A handler that takes protobuf bytes and returns encoded messages.
 pub(crate) enum Handler {
-    Unary(Erased<Bytes, Encoded>),
-    ServerStream(Erased<Bytes, Replies>),
+    Unary(Erased<Checked, Encoded>),
+    ServerStream(Erased<Checked, Replies>),
     Bidirectional(Erased<Requests<Bytes>, Replies>),
 }
 
@@ -80,7 +88,8 @@ impl Routes {
         let handler = Handler::Unary(Box::new(move |call, request| {
             Box::pin(async move {
                 let encoding = call.encoding();
-                handler(call, decode(request)?).await?.encode(encoding)
+                let request = request.decode(&call).await?;
+                handler(call, request).await?.encode(encoding)
             })
         }));
         self.add::<M>(method, gateway, handler);
@@ -101,7 +110,8 @@ impl Routes {
         let handler = Handler::ServerStream(Box::new(move |call, request| {
             Box::pin(async move {
                 let encoding = call.encoding();
-                let replies = handler(call, decode(request)?).await?;
+                let request = request.decode(&call).await?;
+                let replies = handler(call, request).await?;
                 Ok(replies.map(move |reply| reply?.encode(encoding)).boxed_local())
             })
         }));
@@ -170,6 +180,15 @@ impl Routes {
 
     pub(crate) fn gateway(&self, path: &str) -> Option<&Rc<Route>> {
         self.gateway.get(path)
+    }
+}
+
+impl Checked {
+    async fn decode<M: Message + Default + 'static>(self, call: &Call) -> Result<M, Status> {
+        match self {
+            Checked::Small(message) => decode(message),
+            Checked::Large(message) => call.off_thread(move || decode(message)).await,
+        }
     }
 }
 

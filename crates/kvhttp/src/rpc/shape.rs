@@ -3,7 +3,8 @@
 
 use std::fmt::Display;
 
-use kvstore::store::nested::{NESTED_DEPTH_MAX, NESTED_ITEMS_MAX};
+use kvstore::store::nested::{LARGE_ITEMS_MAX, NESTED_DEPTH_MAX, NESTED_ITEMS_MAX};
+use kvstore::store::txn::TXN_LIST_MAX;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_reflect::{Kind, MessageDescriptor};
 use tonic::Status;
@@ -16,14 +17,47 @@ pub(crate) const DEPTH_MAX: usize = 2 * NESTED_DEPTH_MAX + 16;
 /// etcd reports a deeper message as undecodable.
 const ETCD_DEPTH_MAX: usize = 10_000;
 
-/// The most nested messages and list elements. Each operation of a transaction takes two.
+/// The most nested messages and list elements in a request that a worker's own thread decodes.
 const ITEMS_MAX: usize = 4 * NESTED_ITEMS_MAX;
+
+/// The size of the largest such request.
+const BYTES_MAX: usize = 2 << 20;
+
+/// The most items in a transaction. Each of its operations takes two.
+const TXN_ITEMS_MAX: usize = 2 * LARGE_ITEMS_MAX;
 
 /// The memory of one decoded item, with the spare capacity of its list.
 const ITEM_BYTES: usize = 256;
 
-/// Returns the memory that decoding `message` takes in addition to the message itself.
+/// Returns the memory that decoding `message` takes in addition to the message itself. It accepts
+/// only messages that a worker's own thread can decode.
 pub(crate) fn check(descriptor: &MessageDescriptor, message: &[u8]) -> Result<usize, Status> {
+    if message.len() > BYTES_MAX {
+        return Err(message_too_large(message.len(), BYTES_MAX));
+    }
+    check_within(descriptor, message, ITEMS_MAX)
+}
+
+/// Like [`check`], for a message that another thread checks and decodes.
+/// Decoding precedes authorization, so many items are allowed only if `txn_ops_max` was raised.
+pub(super) fn check_large(
+    descriptor: &MessageDescriptor,
+    message: &[u8],
+    txn_ops_max: usize,
+) -> Result<usize, Status> {
+    let may_be_long = is_txn(descriptor) && txn_ops_max > TXN_LIST_MAX;
+    check_within(descriptor, message, if may_be_long { TXN_ITEMS_MAX } else { ITEMS_MAX })
+}
+
+fn is_txn(request: &MessageDescriptor) -> bool {
+    request.name() == "TxnRequest"
+}
+
+fn check_within(
+    descriptor: &MessageDescriptor,
+    message: &[u8],
+    items_max: usize,
+) -> Result<usize, Status> {
     // Each level and each item takes at least two bytes.
     if message.len() < 2 * DEPTH_MAX {
         return Ok(0);
@@ -31,7 +65,7 @@ pub(crate) fn check(descriptor: &MessageDescriptor, message: &[u8]) -> Result<us
     let (mut items, mut depth) = (0, 0);
     let mut outer = Vec::new();
     let (mut current, mut rest) = (descriptor.clone(), message);
-    while items <= ITEMS_MAX {
+    while items <= items_max {
         if rest.is_empty() {
             let Some(parent) = outer.pop() else { break };
             (current, rest) = parent;
@@ -59,7 +93,7 @@ pub(crate) fn check(descriptor: &MessageDescriptor, message: &[u8]) -> Result<us
             return Err(undecodable("proto: exceeded maximum recursion depth"));
         }
     }
-    match items > ITEMS_MAX || depth > DEPTH_MAX {
+    match items > items_max || depth > DEPTH_MAX {
         true => Err(too_many_items(descriptor)),
         false => Ok(items * ITEM_BYTES),
     }
@@ -68,10 +102,7 @@ pub(crate) fn check(descriptor: &MessageDescriptor, message: &[u8]) -> Result<us
 /// The error for a request of this type that is nested too deeply or has too many items.
 #[cold]
 pub(crate) fn too_many_items(request: &MessageDescriptor) -> Status {
-    match request.name() {
-        "TxnRequest" => errors::too_many_ops(),
-        _ => errors::request_too_large(),
-    }
+    if is_txn(request) { errors::too_many_ops() } else { errors::request_too_large() }
 }
 
 #[cold]
@@ -120,7 +151,10 @@ mod tests {
     #[test]
     fn empty_operations_are_counted_before_they_are_decoded() {
         assert_eq!(check_txn(&[0x12, 0].repeat(1000)).unwrap(), 1000 * ITEM_BYTES);
-        let error = check_txn(&[0x12, 0].repeat(1 << 20)).unwrap_err();
+        let (long, txn) = ([0x12, 0].repeat(100_000), descriptor::<TxnRequest>().unwrap());
+        assert!(check_txn(&long).is_err() && check_large(&txn, &long, TXN_LIST_MAX).is_err());
+        assert!(check_large(&txn, &long, 1000).is_ok());
+        let error = check_large(&txn, &[0x12, 0].repeat(1 << 20), 1000).unwrap_err();
         assert_eq!(error.message(), errors::too_many_ops().message());
     }
 }

@@ -4,11 +4,16 @@ use std::any::Any;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures_util::future::LocalBoxFuture;
 use kvstore::config::HttpConfig;
 use kvstore::frontend::Handle;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tonic::Status;
 
 use super::budget::Budget;
 use super::pacer::Pacer;
+use crate::etcd::errors;
 use crate::metrics::RequestCounts;
 
 /// The memory for calls in flight and their requests, on all workers together.
@@ -17,11 +22,8 @@ const REQUEST_BYTES_MAX: usize = 256 << 20;
 /// The memory for responses that have been encoded and not yet sent, on all workers together.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
-/// The default limit on a request message: etcd's request limit of 1.5 MiB, plus the margin.
-const MESSAGE_BYTES_DEFAULT: usize = 2 << 20;
-
-/// As in etcd, a message may exceed the request limit by this much. Its handler then rejects it.
-const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
+/// The number of large requests that are parsed or validated at a time, each on a thread.
+const HELPER_THREADS_MAX: usize = 2;
 
 /// What all workers of a server share.
 #[derive(Debug)]
@@ -30,6 +32,7 @@ pub(crate) struct Shared {
     pub(crate) requests: Budget,
     pub(crate) responses: Budget,
     pub(crate) counts: Arc<RequestCounts>,
+    helper_threads: Arc<Semaphore>,
     /// The state of the services, at most one value of each type.
     states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
 }
@@ -48,7 +51,24 @@ impl Shared {
     pub(crate) fn new(settings: HttpConfig) -> Shared {
         let (requests, responses) =
             (Budget::new(REQUEST_BYTES_MAX), Budget::new(RESPONSE_BYTES_MAX));
-        Shared { settings, requests, responses, counts: Arc::default(), states: Mutex::default() }
+        let helper_threads = Arc::new(Semaphore::new(HELPER_THREADS_MAX));
+        let (counts, states) = Default::default();
+        Shared { settings, requests, responses, counts, helper_threads, states }
+    }
+
+    /// Runs work on a large request on another thread, because a worker may share its thread with
+    /// the event loop. The future is boxed to keep that of every call small.
+    pub(crate) fn off_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Status> + Send + 'static,
+    ) -> LocalBoxFuture<'static, Result<T, Status>> {
+        let permit = Arc::clone(&self.helper_threads).acquire_owned();
+        Box::pin(async move {
+            // The permit stays with the thread, which goes on if the call is cancelled.
+            let permit = permit.await.map_err(|_| errors::stopped())?;
+            let running = spawn_blocking(move || (work(), permit).0);
+            running.await.map_err(|_| errors::stopped())?
+        })
     }
 
     pub(super) fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
@@ -64,10 +84,7 @@ impl Shared {
 
 impl Worker {
     pub(crate) fn new(handle: Handle, shared: Arc<Shared>) -> Worker {
-        let message_bytes_max = match handle.limits().command_bytes_max as usize {
-            ..=MESSAGE_BYTES_DEFAULT => MESSAGE_BYTES_DEFAULT,
-            raised => raised + MESSAGE_MARGIN_BYTES,
-        };
+        let message_bytes_max = shared.settings.message_bytes_max();
         Worker { handle, shared, pacer: Rc::default(), message_bytes_max }
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Writes.
 impl Client {
-    /// Sets the value of a key. A key is 1 byte to 4 KiB and a value at most 1.5 MiB, unless the
+    /// Sets the value of a key. A key and a value have at most 1.5 MiB each, unless the
     /// server configuration sets lower limits.
     pub fn set(&self, key: impl IntoBytes, value: impl IntoBytes) -> Set {
         Set::new(self, key.into_bytes(), value.into_bytes())

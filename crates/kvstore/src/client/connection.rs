@@ -2,7 +2,7 @@
 //! callers leave in one write and their answers come back in one read: a caller pays for a place
 //! in a buffer and for being woken, not for a task or a system call of its own.
 
-use crate::wire::frame::{FRAME_BYTES_MAX, Frame};
+use crate::wire::frame::{Frame, RESPONSE_FRAME_BYTES_MAX};
 use crate::wire::{FrameError, Welcome};
 use bytes::BytesMut;
 use slab::Slab;
@@ -213,4 +213,4 @@ impl Drop for PendingAnswer {
 }
 
 /// The longest frame that a server sends.
-pub(super) const ANSWER_BYTES_MAX: u32 = FRAME_BYTES_MAX;
+pub(super) const ANSWER_BYTES_MAX: u32 = RESPONSE_FRAME_BYTES_MAX;

@@ -45,6 +45,8 @@ impl FullConfig {
         settings.add("http.grpc_histograms", self.http.grpc_histograms);
         settings.add_optional("http.keepalive_interval", self.http.keepalive_interval.map(Time));
         settings.add("http.keepalive_timeout", Time(self.http.keepalive_timeout));
+        settings.add("http.request_size", Size(self.http.request_bytes_max as u64));
+        settings.add("http.txn_ops", self.http.txn_ops_max);
         settings.add_optional("auth.token_ttl", self.auth.token_ttl.map(Time));
         settings.add("auth.extend_tokens", self.auth.extend_tokens);
         settings.add("auth.password_login", self.auth.password_login);

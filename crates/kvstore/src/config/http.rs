@@ -6,6 +6,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{InvalidAddress, parse_address};
+use crate::store::nested::LARGE_ITEMS_MAX;
+use crate::store::txn::TXN_LIST_MAX;
 
 /// What can precede an address, its scheme, and whether it is that of a Unix socket.
 const PREFIXES: [(&str, Scheme, bool); 6] = [
@@ -42,6 +44,10 @@ pub struct HttpConfig {
     pub keepalive_interval: Option<Duration>,
     /// How long a client may stay silent after a PING before its connection is closed.
     pub keepalive_timeout: Duration,
+    /// The size of the largest write of etcd's API, in protobuf.
+    pub request_bytes_max: usize,
+    /// The most comparisons or operations in one list of a transaction of etcd's API.
+    pub txn_ops_max: usize,
 }
 
 /// The HTTP addresses of one server.
@@ -140,6 +146,20 @@ impl fmt::Display for HttpUrl {
     }
 }
 
+impl HttpConfig {
+    /// etcd's default for the size of a write. It is also the lowest setting.
+    pub const DEFAULT_REQUEST_BYTES: usize = 1536 << 10;
+
+    /// The highest setting for the length of a list in a transaction.
+    pub const TXN_OPS_MAX: usize = LARGE_ITEMS_MAX / 3;
+
+    /// The size of the largest gRPC request. As in etcd, it exceeds that of the largest write.
+    #[must_use]
+    pub fn message_bytes_max(&self) -> usize {
+        self.request_bytes_max + (512 << 10)
+    }
+}
+
 impl Default for HttpConfig {
     fn default() -> HttpConfig {
         HttpConfig {
@@ -153,6 +173,8 @@ impl Default for HttpConfig {
             grpc_histograms: false,
             keepalive_interval: None,
             keepalive_timeout: Duration::from_secs(20),
+            request_bytes_max: HttpConfig::DEFAULT_REQUEST_BYTES,
+            txn_ops_max: TXN_LIST_MAX,
         }
     }
 }

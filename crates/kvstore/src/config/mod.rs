@@ -38,7 +38,7 @@
 //! allowed_hosts = []
 //!
 //! [limits]
-//! key = "4KiB"
+//! key = "1536KiB"
 //! value = "1536KiB"
 //! request = "2MiB"
 //! connections = 4096

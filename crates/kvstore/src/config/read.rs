@@ -40,7 +40,7 @@ const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapsh
 const WAL_KEYS: [&str; 3] = ["segment", "disk", "dir"];
 const HISTORY_KEYS: [&str; 6] =
     ["compaction", "age", "size", "revisions", "revisions_delay", "grace"];
-const HTTP_KEYS: [&str; 8] = [
+const HTTP_KEYS: [&str; 10] = [
     "watch_progress",
     "allowed_hosts",
     "required_hosts",
@@ -49,6 +49,8 @@ const HTTP_KEYS: [&str; 8] = [
     "keepalive_interval",
     "keepalive_timeout",
     "grpc_histograms",
+    "request_size",
+    "txn_ops",
 ];
 const AUTH_KEYS: [&str; 6] =
     ["token_ttl", "extend_tokens", "password_login", "bcrypt_cost", "jwt_algorithm", "jwt_key"];

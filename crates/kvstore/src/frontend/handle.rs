@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 
 use super::limits::Permits;
 use super::passwords::Passwords;
@@ -31,6 +31,8 @@ pub(super) struct Shared {
     pub(super) limits: CommandLimits,
     pub(super) election_timeout: Duration,
     pub(super) snapshot_downloads: Permits,
+    /// One permit for each byte of the large writes in flight.
+    pub(super) uploading: Semaphore,
     pub(super) cluster_id: OnceLock<[u8; 16]>,
     pub(super) state: PublishedState,
     /// The hubs of all workers.
@@ -193,6 +195,10 @@ impl Handle {
 
     pub(super) fn snapshot_downloads(&self) -> &Permits {
         &self.shared.snapshot_downloads
+    }
+
+    pub(super) fn uploading(&self) -> &Semaphore {
+        &self.shared.uploading
     }
 
     pub(super) fn passwords(&self) -> &Passwords {

@@ -7,6 +7,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `handle.rs`, `queue.rs` | the way to the event loop |
+//! | `large_txn.rs` | writes that take several log entries |
 //! | `admin.rs`, `backup.rs` | the calls for operators, and the download of a backup |
 //! | `auth.rs`, `passwords.rs`, `tokens.rs` | logins, and the management of users and roles |
 //! | `pool.rs`, `worker.rs` | the workers, and the way back from the event loop |
@@ -22,6 +23,7 @@ mod backup;
 mod handle;
 mod http;
 mod http_stream;
+mod large_txn;
 mod limits;
 mod native;
 mod passwords;

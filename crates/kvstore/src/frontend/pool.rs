@@ -7,10 +7,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::LocalRuntime;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
 use super::handle::{Handle, Shared};
 use super::http::{HttpConnection, HttpFrontEnd};
+use super::large_txn::UPLOADING_BYTES_MAX;
 use super::limits::Permits;
 use super::native::NewClient;
 use super::passwords::Passwords;
@@ -79,6 +80,7 @@ impl WorkerPool {
             limits: options.limits,
             election_timeout: options.election_timeout,
             snapshot_downloads: Permits::new(SNAPSHOT_DOWNLOADS_MAX),
+            uploading: Semaphore::new(UPLOADING_BYTES_MAX as usize),
             cluster_id: OnceLock::new(),
             state: PublishedState::default(),
             stream_hubs: OnceLock::new(),

@@ -96,6 +96,8 @@ impl StateMachine for Store {
             },
             LogBody::Extension(extension) => match &*extension {
                 Extension::Txn(txn) => txn.only_deletes(),
+                Extension::LargeTxn(txn) => txn.only_deletes(),
+                Extension::UploadPart(_) => false,
                 // Keep-alives wait for resets, and for the checkpoints before them in the log.
                 Extension::CheckpointLeases(_) | Extension::Compact(_) => true,
                 // A server is not ready for clients, who may delete keys, until it has published.

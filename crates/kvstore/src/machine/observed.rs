@@ -150,7 +150,7 @@ impl Observer {
                 _ => {}
             },
             LogBody::Extension(extension) => match **extension {
-                Extension::Txn(_) => self.has_unpinned_txn = true,
+                Extension::Txn(_) | Extension::LargeTxn(_) => self.has_unpinned_txn = true,
                 Extension::Compact(_) => self.pin_view(store),
                 _ => {}
             },

@@ -177,10 +177,9 @@ impl<R: Requester> Service<R> {
                 return Err(refusal::level_too_low(host, request.operation.level()));
             }
             if let Operation::Propose(proposal) = &request.operation
-                && host.level() < FeatureLevel::ETCD
-                && let Err(invalid) = proposal.check_old_limits()
+                && let Err((invalid, level)) = proposal.check_old_limits(host.level())
             {
-                return Err(refusal::value_needs_level(&invalid));
+                return Err(refusal::size_needs_level(&invalid, level));
             }
         }
         // The entries of earlier leaders have no reservations, so they must be applied first.

@@ -49,6 +49,8 @@ pub(super) fn serve(host: &mut impl Host, subject: &LeaseSubject, now: Duration)
             }
         },
         LeaseSubject::Show(id, after) => match leases.get(id) {
+            // This request was authorized without regard to the keys.
+            Some(lease) if subject.is_without_keys() => Ok(page_of(timers, leases, [lease])),
             Some(lease) => {
                 Ok(with_keys(page_of(timers, leases, [lease]), leases.keys_after(id, after)))
             }

@@ -37,7 +37,7 @@ impl<R: Requester> Service<R> {
         else {
             return Ok(true);
         };
-        let (quota, copied) = (host.quota(), proposal.copied_bytes_max());
+        let (quota, copied) = (host.quota(), proposal.copied_bytes_max(store));
         if quota.is_none() && copied == 0 {
             return Ok(true);
         }

@@ -126,13 +126,12 @@ pub(super) fn level_too_low(host: &impl Host, needed: FeatureLevel) -> ServiceEr
     ServiceError::not_applied(ErrorKind::Unsupported, message)
 }
 
-/// A value exceeds the limit of the older releases that some members may still run.
+/// A key or a value exceeds the limit of the older releases that some members may still run.
 #[cold]
-pub(super) fn value_needs_level(invalid: &Invalid) -> ServiceError {
+pub(super) fn size_needs_level(invalid: &Invalid, level: FeatureLevel) -> ServiceError {
     let message = format!(
-        "{invalid}\nlarger values need feature level {}: upgrade the members that `kvctl status` \
-         lists",
-        FeatureLevel::ETCD
+        "{invalid}\nlarger ones need feature level {level}: upgrade the members that `kvctl \
+         status` lists"
     );
     ServiceError::not_applied(ErrorKind::TooLarge, message)
 }

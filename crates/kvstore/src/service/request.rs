@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{Effect, Outage, ServiceError};
 use crate::store::auth::Caller;
-use crate::store::command::{self, CommandLimits, Invalid, LogBody};
+use crate::store::command::{self, CommandLimits, Invalid, LogBody, SHORT_KEY_BYTES_MAX};
 use crate::store::growth::growth_max;
 use crate::store::nested::NESTED_ITEMS_MAX;
-use crate::store::{Extension, FeatureLevel, Keys, Revision};
+use crate::store::{Extension, FeatureLevel, Keys, Revision, Store};
 use crate::wire::admin::MemberChange;
 use crate::wire::lease::LeaseSubject;
 use crate::wire::request::Consistency;
@@ -178,7 +178,9 @@ pub struct Proposal {
     level: FeatureLevel,
     /// The number of keys that it may create, at most.
     set_count: u32,
-    kept_values: u16,
+    kept_values: u32,
+    /// The size of the parts that it joins.
+    uploaded_bytes: u32,
     reads: Option<Box<[Keys]>>,
 }
 
@@ -190,6 +192,7 @@ impl Proposal {
             level: command.level(),
             set_count: 0,
             kept_values: 0,
+            uploaded_bytes: 0,
             reads: None,
         }
     }
@@ -209,8 +212,9 @@ impl Proposal {
             LogBody::Operation(_) => 1,
             _ => u32::try_from(body.set_count()).unwrap_or(u32::MAX),
         };
-        let kept_values = u16::try_from(body.kept_value_count()).unwrap_or(u16::MAX);
-        Ok(Proposal { command, level, set_count, kept_values, reads: None })
+        let kept_values = u32::try_from(body.kept_value_count()).unwrap_or(u32::MAX);
+        let uploaded_bytes = u32::try_from(body.uploaded_bytes()).unwrap_or(u32::MAX);
+        Ok(Proposal { command, level, set_count, kept_values, uploaded_bytes, reads: None })
     }
 
     /// Declares that the response will contain the previous values of these keys. The command is
@@ -238,26 +242,41 @@ impl Proposal {
 
     /// An upper bound of the values that it copies without containing them. Their current size is
     /// no bound, because writes in flight can change it.
-    pub(super) fn copied_bytes_max(&self) -> u64 {
-        u64::from(self.kept_values) * u64::from(CommandLimits::default().value_bytes_max)
+    pub(super) fn copied_bytes_max(&self, store: &Store) -> u64 {
+        u64::from(self.kept_values) * store.value_bytes_max()
     }
 
     /// An upper bound of the memory that it adds to the current keys.
     pub(super) fn growth_max(&self) -> u64 {
-        growth_max(self.command.len(), self.set_count.into())
+        growth_max(self.command.len() + self.uploaded_bytes as usize, self.set_count.into())
     }
 
-    /// Checks the limits that apply until the cluster has [`FeatureLevel::ETCD`].
-    pub(super) fn check_old_limits(&self) -> Result<(), Invalid> {
-        if self.command.len() <= OLD_VALUE_BYTES_MAX as usize {
-            return Ok(());
-        }
-        let limits = CommandLimits {
+    /// Checks the limits of the releases that a cluster at `level` may still run. The error has the
+    /// level that lifts the limit.
+    pub(super) fn check_old_limits(
+        &self,
+        level: FeatureLevel,
+    ) -> Result<(), (Invalid, FeatureLevel)> {
+        let none = CommandLimits {
             key_bytes_max: u32::MAX,
-            value_bytes_max: OLD_VALUE_BYTES_MAX,
+            value_bytes_max: u32::MAX,
             command_bytes_max: u32::MAX,
         };
-        command::validate(&self.command, &limits)
+        let old_limits = [
+            (FeatureLevel::LARGE, CommandLimits { key_bytes_max: SHORT_KEY_BYTES_MAX, ..none }),
+            (FeatureLevel::ETCD, CommandLimits { value_bytes_max: OLD_VALUE_BYTES_MAX, ..none }),
+        ];
+        for (lifted_at, limits) in old_limits {
+            let lowest = limits.key_bytes_max.min(limits.value_bytes_max);
+            if level < lifted_at
+                && self.command.len() > lowest as usize
+                && let Err(it @ Invalid::TooLarge { .. }) =
+                    command::validate(&self.command, &limits)
+            {
+                return Err((it, lifted_at));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -318,8 +337,11 @@ impl Operation {
             Operation::Read { level, .. } => *level,
             Operation::Propose(proposal) => proposal.level,
             Operation::Lease(_) => FeatureLevel::LEASES,
-            Operation::Admin(_) if self.numbered_change().is_some() => FeatureLevel::ETCD,
-            Operation::WaitForRevision(_) | Operation::Admin(_) => FeatureLevel::BASE,
+            Operation::WaitForRevision(_) => FeatureLevel::BASE,
+            Operation::Admin(_) => match self.numbered_change() {
+                Some(_) => FeatureLevel::ETCD,
+                None => FeatureLevel::BASE,
+            },
         }
     }
 

@@ -124,7 +124,11 @@ pub enum Undecodable {
 }
 
 /// The longest key that any server lets in; its configuration may only be stricter.
-pub const KEY_BYTES_MAX: u32 = 4 * 1024;
+pub const KEY_BYTES_MAX: u32 = 1536 * 1024;
+
+/// The longest key below [`FeatureLevel::LARGE`], and the longest key of a permission.
+#[doc(hidden)]
+pub const SHORT_KEY_BYTES_MAX: u32 = 4 * 1024;
 
 /// How large the parts of a command may be. A server enforces these at its door, so servers may
 /// differ in them without ever disagreeing about the state.
@@ -355,6 +359,9 @@ fn decode_envelope(input: &[u8]) -> Result<(Option<Box<Envelope>>, &[u8]), Decod
 fn decode_extension(input: &[u8]) -> Result<Box<Extension>, DecodeError> {
     let extension = codec::exact("a command", input)?;
     if let Extension::Txn(txn) = &extension {
+        if !txn.has_short_lists() {
+            return Err(DecodeError::malformed("a transaction", "it has too many operations"));
+        }
         txn.check_tree()?;
     }
     Ok(Box::new(extension))
@@ -466,6 +473,8 @@ pub(crate) fn decode_valid<'a>(
             | Extension::SetClientUrls(..)
             | Extension::SetAttributes(..)
             | Extension::Compact(_) => {}
+            // The store validates the transaction when it has joined the parts.
+            Extension::UploadPart(_) | Extension::LargeTxn(_) => {}
         },
     }
     check_size("request", input, limits.command_bytes_max)?;

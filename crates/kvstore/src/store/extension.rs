@@ -22,6 +22,7 @@ use super::level::FeatureLevel;
 use super::member_attributes::{MemberAttributes, MemberKey, UrlList};
 use super::nested::NestedTxn;
 use super::reply::Revision;
+use super::upload::{LargeTxn, UploadPart};
 
 /// What a command of version 3 does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +42,10 @@ pub enum Extension {
     Auth(AuthChange),
     /// Replaces the attributes of a member. Only a leader proposes it.
     SetAttributes(MemberKey, MemberAttributes),
+    /// Stores a piece of a large transaction.
+    UploadPart(UploadPart),
+    /// Executes a large transaction like [`Txn`](Extension::Txn).
+    LargeTxn(LargeTxn),
 }
 
 impl Extension {
@@ -62,6 +67,7 @@ impl Extension {
             | Extension::SetClientUrls(..)
             | Extension::Auth(_)
             | Extension::SetAttributes(..) => FeatureLevel::ETCD,
+            Extension::UploadPart(_) | Extension::LargeTxn(_) => FeatureLevel::LARGE,
         }
     }
 
@@ -91,6 +97,8 @@ impl fmt::Display for Extension {
             Extension::CheckpointLeases(checkpoint) => checkpoint.fmt(formatter),
             Extension::Txn(txn) => txn.fmt(formatter),
             Extension::Auth(change) => change.fmt(formatter),
+            Extension::UploadPart(part) => part.fmt(formatter),
+            Extension::LargeTxn(txn) => txn.fmt(formatter),
             Extension::Compact(revision) => write!(formatter, "compact {revision}"),
             Extension::SetClientUrls(member, urls) => {
                 write!(formatter, "client URLs of {}: {urls}", Words(member.id.as_bytes()))

@@ -1,10 +1,11 @@
 //! What the current keys take in memory, and what a command may add to that. The leader's quota
 //! uses these numbers; they are not part of the replicated state.
 
-use super::command::{LogBody, LogCommand, Operation};
+use super::command::{CommandLimits, LogBody, LogCommand, Operation};
 use super::history::{History, KEY_OVERHEAD_BYTES};
 use super::nested::Step;
 use super::txn::TxnOperation;
+use super::upload::{LargeTxn, REQUEST_BYTES_MAX};
 use super::{Action, Extension, Store};
 
 impl Store {
@@ -18,10 +19,17 @@ impl Store {
         self.key_bytes() + self.keyspace.history().map_or(0, History::memory_bytes)
     }
 
+    /// An upper bound of the size of a value, now and after the writes that are in flight.
+    pub(crate) fn value_bytes_max(&self) -> u64 {
+        let in_one_entry = CommandLimits::default().value_bytes_max;
+        self.large_value_bytes_max.clamp(in_one_entry.into(), REQUEST_BYTES_MAX.into())
+    }
+
     /// Whether a command, in any of its branches, creates a key or makes a value longer. A retry of
     /// a command that was applied does not.
     pub(crate) fn would_grow(&self, command: &LogCommand<'_>) -> bool {
-        let mut grows = false;
+        // The keys of a large transaction are not known before it is applied.
+        let mut grows = command.body.large_txn().is_some_and(|txn| txn.set_count > 0);
         command.body.for_each_set(|key, value| {
             grows |= self.get(key).is_none_or(|entry| entry.value.len() < value.len());
         });
@@ -32,7 +40,7 @@ impl Store {
 impl LogBody<'_> {
     /// The number of keys to which it may give a value.
     pub(crate) fn set_count(&self) -> u64 {
-        let mut count = 0;
+        let mut count = self.large_txn().map_or(0, |txn| txn.set_count.into());
         self.for_each_set(|_, _| count += 1);
         count
     }
@@ -40,8 +48,23 @@ impl LogBody<'_> {
     /// The number of puts that keep the value of their key. Each adds a copy of it to the history.
     pub(crate) fn kept_value_count(&self) -> usize {
         let LogBody::Extension(extension) = self else { return 0 };
-        let Extension::Txn(txn) = &**extension else { return 0 };
-        txn.steps().filter(|step| matches!(step, Step::Put { value: None, .. })).count()
+        match &**extension {
+            Extension::Txn(txn) => {
+                txn.steps().filter(|step| matches!(step, Step::Put { value: None, .. })).count()
+            }
+            Extension::LargeTxn(txn) => txn.kept_value_count as usize,
+            _ => 0,
+        }
+    }
+
+    /// The size of the parts that it joins, in addition to its own bytes.
+    pub(crate) fn uploaded_bytes(&self) -> u64 {
+        self.large_txn().map_or(0, |txn| txn.last.offset)
+    }
+
+    fn large_txn(&self) -> Option<&LargeTxn> {
+        let LogBody::Extension(extension) = self else { return None };
+        if let Extension::LargeTxn(txn) = &**extension { Some(txn) } else { None }
     }
 
     fn for_each_set(&self, mut visit: impl FnMut(&[u8], &[u8])) {

@@ -7,8 +7,8 @@
 //! Reading order: [`command`] is what comes in, [`Reply`] what comes out, and clients know no more
 //! than these. [`Action`] and [`txn`] are the commands that need a [`FeatureLevel`]. `keyspace`
 //! holds the keys, `history` their past, `lease` which of them expire, `session` makes retries
-//! safe, `auth` and `admission` decide who may do what, `snapshot` writes all of it down, and
-//! `state` ties them together.
+//! safe, `upload` joins the parts of large transactions, `auth` and `admission` decide who may do
+//! what, `snapshot` writes all of it down, and `state` ties them together.
 
 mod action;
 #[doc(hidden)]
@@ -28,6 +28,8 @@ pub mod nested;
 mod range;
 mod reply;
 pub mod txn;
+#[doc(hidden)]
+pub mod upload;
 mod version;
 pub mod watch;
 

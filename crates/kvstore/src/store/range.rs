@@ -60,8 +60,8 @@ impl Keys {
     }
 
     /// The length of the byte strings that name them.
-    #[cfg(feature = "service")]
-    pub(crate) fn bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn bytes(&self) -> usize {
         self.lowest().len() + if let Keys::Range(_, Some(to)) = self { to.len() } else { 0 }
     }
 

@@ -9,6 +9,7 @@ use super::keyspace::Keyspace;
 use super::member_attributes::MemberTable;
 use super::session::Sessions;
 use super::tree::{PREFETCHED_MAX, TreePath};
+use super::upload::{LargeTxn, PART_BYTES, TxnPayload, Uploads};
 use super::{
     Action, Applied, EntryRef, Extension, FeatureLevel, LeaseSeed, Leases, Operation, Outcome,
     Rejection, Revision, SessionTag, StoreLimits, View,
@@ -30,6 +31,10 @@ pub struct Store {
     pub(super) sessions: Sessions,
     pub(super) members: MemberTable,
     pub(super) auth: Arc<Auth>,
+    pub(super) uploads: Uploads,
+    /// No value that came from an upload or a snapshot is larger, and neither is one that a
+    /// transaction with the present uploads can write. This is not replicated state.
+    pub(super) large_value_bytes_max: u64,
 }
 
 /// What a store holds, in numbers.
@@ -56,6 +61,8 @@ impl Store {
             sessions: Sessions::new(limits.sessions),
             members: MemberTable::default(),
             auth: Arc::default(),
+            uploads: Uploads::default(),
+            large_value_bytes_max: 0,
         }
     }
 
@@ -103,6 +110,11 @@ impl Store {
         decoded: &LogCommand<'_>,
         path: &TreePath,
     ) -> Verdict {
+        if let LogBody::Extension(extension) = &decoded.body
+            && let Some(verdict) = self.apply_large_txn(index, decoded, extension)
+        {
+            return verdict;
+        }
         self.advance(index);
         let Admission { denial, new_owner } = match self.admit(decoded) {
             Ok(admission) => admission,
@@ -122,14 +134,23 @@ impl Store {
                     Applied::Reply(keyspace.execute(it, path, live_bytes_max))
                 }
                 LogBody::Action(action) => {
+                    if let Action::MarkMinute(minute) = **action {
+                        self.uploads.on_minute(minute);
+                    }
                     execute_action(keyspace, level, seed(), action, live_bytes_max)
                 }
                 LogBody::Extension(it) if *level < it.level() => {
                     Applied::Rejected(Rejection::LevelTooLow)
                 }
+                LogBody::Extension(it) if let Extension::UploadPart(part) = &**it => {
+                    self.uploads.add(part);
+                    let bytes = part.offset.saturating_add((part.bytes.len() + PART_BYTES) as u64);
+                    self.large_value_bytes_max = self.large_value_bytes_max.max(bytes);
+                    Applied::Recorded
+                }
                 LogBody::Extension(extension) => {
                     let state = (&mut *keyspace, &mut self.members, &mut self.auth);
-                    execute_extension(state, index, extension, live_bytes_max)?
+                    execute_extension(state, (index, *level), extension, live_bytes_max)?
                 }
             })
         };
@@ -141,6 +162,28 @@ impl Store {
             self.sessions.set_owner(tag.session, owner);
         }
         answer.unwrap_or_else(|it| Ok(Applied::Reply(self.keyspace.reply(Outcome::Refused(it)))))
+    }
+
+    /// Applies a [`LargeTxn`] whose parts are complete as the transaction that it stands for, with
+    /// the same caller and session. Returns `None` for every other command.
+    #[inline(never)]
+    fn apply_large_txn(
+        &mut self,
+        index: u64,
+        decoded: &LogCommand<'_>,
+        extension: &Extension,
+    ) -> Option<Verdict> {
+        let large: &LargeTxn = match extension {
+            Extension::LargeTxn(large) if self.level >= extension.level() => large,
+            _ => return None,
+        };
+        let TxnPayload { txn, reads } = self.uploads.finish(large)?;
+        let mut envelope = decoded.envelope.clone().unwrap_or_default();
+        envelope.reads = reads;
+        let body = LogBody::Extension(Box::new(Extension::Txn(txn)));
+        // The session recognizes a retry by the bytes of the entry, also once the parts are gone.
+        let command = LogCommand { envelope: Some(envelope), body, ..*decoded };
+        Some(self.apply_decoded(index, &command, &TreePath::default()))
     }
 
     /// The users and roles.
@@ -183,6 +226,7 @@ impl Store {
     pub(crate) fn skip_entries(&mut self, gap: u64) {
         Arc::make_mut(&mut self.auth).drop_tokens();
         self.members = MemberTable::default();
+        self.uploads = Uploads::default();
         self.keyspace.leases_mut().drop_checkpoints();
         self.applied += gap;
     }
@@ -298,6 +342,7 @@ impl Store {
         }
         Arc::make_mut(&mut self.auth).drop_tokens();
         self.members = MemberTable::default();
+        self.uploads = Uploads::default();
         self.keyspace.leases_mut().drop_checkpoints();
         if self.level < FeatureLevel::LEASES {
             self.keyspace.remove_all_leases();
@@ -347,6 +392,7 @@ impl Store {
         self.sessions.digest(&mut digest);
         self.members.digest(&mut digest);
         self.auth.digest(&mut digest);
+        self.uploads.digest(&mut digest);
         digest.finish()
     }
 }
@@ -404,17 +450,19 @@ fn execute_action(
 /// Executes a command of version 3.
 fn execute_extension(
     (keyspace, members, auth): (&mut Keyspace, &mut MemberTable, &mut Arc<Auth>),
-    index: u64,
+    (index, level): (u64, FeatureLevel),
     extension: &Extension,
     live_bytes_max: u64,
 ) -> Verdict {
     match extension {
-        Extension::Txn(txn) => return Ok(keyspace.transact_nested(txn, live_bytes_max)),
+        Extension::Txn(txn) => return Ok(keyspace.transact_nested(txn, level, live_bytes_max)),
         Extension::Compact(revision) => return Ok(compact_strictly(keyspace, *revision)),
         Extension::CheckpointLeases(it) => keyspace.leases_mut().apply_checkpoint(it),
         Extension::SetClientUrls(member, urls) => members.set(member, urls.clone().into()),
         Extension::SetAttributes(member, attributes) => members.set(member, attributes.clone()),
         Extension::Auth(change) => Arc::make_mut(auth).apply(index, change)?,
+        // The caller stores parts, and executes the transactions that are complete.
+        Extension::UploadPart(_) | Extension::LargeTxn(_) => {}
     }
     Ok(Applied::Recorded)
 }

@@ -15,6 +15,9 @@ const PAGE_BYTES: usize = 4096;
 /// A compaction frees a bounded amount of memory.
 const COMPACTION_WORK: u64 = 1024;
 
+/// The work of a large transaction is unknown until it is decoded, which is itself slow.
+const LARGE_TXN_WORK: u64 = 1 << 20;
+
 impl Store {
     /// The work of a command beyond what its size implies. Counting stops above `limit`.
     #[inline]
@@ -35,6 +38,7 @@ impl Store {
             LogBody::Extension(extension) => match &**extension {
                 Extension::Txn(txn) => self.nested_work(txn, limit),
                 Extension::Compact(_) => COMPACTION_WORK,
+                Extension::LargeTxn(_) => LARGE_TXN_WORK,
                 _ => 0,
             },
         }

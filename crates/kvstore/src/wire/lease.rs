@@ -1,7 +1,7 @@
 //! What only the leader knows of leases: their time. Grants and revokes are writes.
 
 use super::request::Route;
-use crate::store::command::KEY_BYTES_MAX;
+use crate::store::command::SHORT_KEY_BYTES_MAX;
 use crate::store::{Grant, LeaseId, Ttl};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -30,8 +30,8 @@ pub enum LeaseSubject {
     List(Option<Grant>),
 }
 
-/// No key comes after this one.
-static LAST_KEY: [u8; KEY_BYTES_MAX as usize] = [u8::MAX; KEY_BYTES_MAX as usize];
+/// Requests no keys. No key comes after this one in the releases that have only short keys.
+static LAST_KEY: [u8; SHORT_KEY_BYTES_MAX as usize] = [u8::MAX; SHORT_KEY_BYTES_MAX as usize];
 
 impl LeaseSubject {
     /// Shows a lease without its keys, which needs no permission on them.

@@ -255,6 +255,7 @@ pub fn rights_of(body: &LogBody<'_>, reads: &[Keys]) -> Option<Vec<Right>> {
         },
         LogBody::Extension(extension) => match &**extension {
             Extension::Txn(txn) => add_block(txn, &txn.root, &mut rights),
+            Extension::UploadPart(_) | Extension::LargeTxn(_) => {}
             Extension::Auth(AuthChange::AddToken(..)) => rights.push(Right::Server),
             Extension::Auth(_) | Extension::Compact(_) => rights.push(Right::Root),
             _ => return None,

@@ -58,7 +58,6 @@ fn invalid_requests_get_a_clear_error_and_write_nothing() {
     assert_eq!(get_failure(server, "/v1/watch?key="), "400 usage");
     assert_eq!(get_failure(server, "/v1/kv/k%00"), "404 not_found");
     assert_eq!(get_failure(server, "/v1/../v1/kv/k"), "404 usage");
-    assert_eq!(write(&format!("/v1/kv/{}", "k".repeat(4097)), ""), "413 refused");
     assert_eq!(write("/v1/kv/k", "Content-Range: bytes 0-2/9\r\n"), "400 usage");
     assert_eq!(write("/v1/kv/k", "Host: other.test\r\n"), "421 refused");
     assert_eq!(write("/v1/kv/k", "Origin: http://other.test\r\n"), "403 refused");

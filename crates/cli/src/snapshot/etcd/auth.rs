@@ -8,7 +8,7 @@ use kvstore::store::ImportedState;
 use kvstore::store::auth::{
     NAME_BYTES_MAX, Password, PasswordHash, ROLE_BYTES_MAX, ROLES_PER_USER_MAX,
 };
-use kvstore::store::command::KEY_BYTES_MAX;
+use kvstore::store::command::SHORT_KEY_BYTES_MAX;
 use kvstore::{Permission, PermissionKind};
 
 use super::bolt::{Entry, Error, corrupt};
@@ -94,7 +94,7 @@ pub(super) fn add_role(
     let permissions = merge_equal_ranges(valid);
     let has_long_key = |permission: &Permission| {
         let (key, end) = permission.etcd_range();
-        key.len() > KEY_BYTES_MAX as usize || end.len() > KEY_BYTES_MAX as usize + 1
+        key.len() > SHORT_KEY_BYTES_MAX as usize || end.len() > SHORT_KEY_BYTES_MAX as usize + 1
     };
     let bytes: usize = permissions.iter().map(Permission::bytes).sum();
     if bytes > ROLE_BYTES_MAX as usize || permissions.iter().any(has_long_key) {

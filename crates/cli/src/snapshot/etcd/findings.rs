@@ -6,7 +6,8 @@ use kvstore::frontend::HASH_COST_MAX;
 use kvstore::store::auth::{
     NAME_BYTES_MAX, ROLE_BYTES_MAX, ROLES_MAX, ROLES_PER_USER_MAX, USERS_MAX,
 };
-use kvstore::store::command::CommandLimits;
+use kvstore::store::command::{KEY_BYTES_MAX, SHORT_KEY_BYTES_MAX};
+use kvstore::store::upload::REQUEST_BYTES_MAX;
 use kvstore::store::{LEASES_MAX, StoreLimits};
 use serde_json::{Value, json};
 
@@ -49,9 +50,9 @@ impl Kind {
 
     /// The name in JSON, and the description.
     fn describe(self) -> (&'static str, String) {
-        let CommandLimits { key_bytes_max, value_bytes_max, .. } = CommandLimits::default();
-        let [key_max, value_max, role_max] =
-            [key_bytes_max, value_bytes_max, ROLE_BYTES_MAX].map(|bytes| size(bytes.into()));
+        let [key_max, short_key_max, value_max, role_max] =
+            [KEY_BYTES_MAX, SHORT_KEY_BYTES_MAX, REQUEST_BYTES_MAX, ROLE_BYTES_MAX]
+                .map(|bytes| size(bytes.into()));
         let data_max = size(StoreLimits::default().live_bytes_max);
         let fixed = |name, text: &str| (name, text.to_owned());
         match self {
@@ -71,7 +72,9 @@ impl Kind {
             }
             Kind::RoleSize => (
                 "role_size",
-                format!("roles with over {role_max} of permissions, or with a key over {key_max}"),
+                format!(
+                    "roles with over {role_max} of permissions, or with a key over {short_key_max}"
+                ),
             ),
             Kind::HashCost => {
                 ("hash_cost", format!("passwords with a bcrypt cost above {HASH_COST_MAX}"))

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
 
-use kvstore::store::command::CommandLimits;
+use kvstore::store::command::KEY_BYTES_MAX;
+use kvstore::store::upload::REQUEST_BYTES_MAX;
 use kvstore::store::{ImportedState, KeyState, KeyVersion, LeaseId, Revision, StoreLimits};
 
 use super::bolt::{Entry, Error, Source, corrupt};
@@ -110,11 +111,10 @@ impl KeyIndex {
 
     /// Checks the current keys against the limits. Earlier versions are not restored.
     pub(super) fn check(&self, findings: &mut Findings) {
-        let limits = CommandLimits::default();
         for (key, newest) in &self.keys {
             let checks = [
-                (Kind::KeySize, key.len() > limits.key_bytes_max as usize),
-                (Kind::ValueSize, newest.value_bytes > limits.value_bytes_max),
+                (Kind::KeySize, key.len() > KEY_BYTES_MAX as usize),
+                (Kind::ValueSize, newest.value_bytes > REQUEST_BYTES_MAX),
                 (Kind::KeyVersion, !newest.has_possible_version),
                 (Kind::MissingLease, newest.lacks_lease),
             ];

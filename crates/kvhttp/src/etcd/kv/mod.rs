@@ -7,11 +7,15 @@ mod request;
 
 use futures_util::{Stream, stream};
 use kvstore::Revision;
+use kvstore::config::HttpConfig;
 use kvstore::service::{Response, ResponseBody, Scope};
-use kvstore::store::command::Command;
-use kvstore::store::nested::NestedTxn;
+use kvstore::store::command::{Command, SHORT_KEY_BYTES_MAX};
+use kvstore::store::nested::{NESTED_ITEMS_MAX, NestedTxn};
 use kvstore::store::txn::TXN_LIST_MAX;
-use kvstore::store::{Applied, Condition, Extension, Operation, Outcome, Reply};
+use kvstore::store::upload::TxnPayload;
+use kvstore::store::{
+    Applied, Condition, Extension, Keys, Operation, Outcome, ReadError, Reply, Work,
+};
 use kvstore::wire::request::Consistency;
 use prost::Message;
 use tonic::Status;
@@ -28,8 +32,11 @@ use crate::pb::etcdserverpb::{
 };
 use crate::rpc::{Call, Routes};
 
-/// etcd's default limit for a request that writes.
-const WRITE_BYTES_MAX: usize = 1536 * 1024;
+/// A transaction with this many comparisons and operations is handled without any pause.
+const SMALL_TXN_ITEMS: usize = 3 * TXN_LIST_MAX;
+
+/// The room in one log entry for a request and the keys whose previous values it requests.
+const ENTRY_BYTES_MAX: usize = (2 << 20) - (128 << 10);
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.unary("/etcdserverpb.KV/Range", &["/v3/kv/range"], range);
@@ -61,10 +68,10 @@ async fn range_stream(
 
 async fn put(call: Call, put: PutRequest) -> Result<KvReply, Status> {
     request::check_put(&put)?;
-    if put.lease != 0 || put.prev_kv || put.ignore_value || put.ignore_lease {
+    let is_large = put.encoded_len() > HttpConfig::DEFAULT_REQUEST_BYTES;
+    if put.lease != 0 || put.prev_kv || put.ignore_value || put.ignore_lease || is_large {
         return single_operation(call, Op::RequestPut(put)).await;
     }
-    check_size(&put)?;
     let operation = Operation::Set { key: &put.key, value: &put.value, condition: Condition::None };
     let response = call.write(Command { session: None, operation }.to_bytes()).await?;
     let ResponseBody::Applied(_, Applied::Reply(Reply { revision, outcome: Outcome::Set(_) })) =
@@ -79,7 +86,8 @@ async fn put(call: Call, put: PutRequest) -> Result<KvReply, Status> {
 async fn delete_range(call: Call, delete: DeleteRangeRequest) -> Result<KvReply, Status> {
     request::check_key(&delete.key)?;
     let DeleteRangeRequest { key, range_end, prev_kv } = &delete;
-    let key_bytes_max = call.handle().limits().key_bytes_max;
+    // Only a transaction may name a key that exceeds a limit.
+    let key_bytes_max = call.handle().limits().key_bytes_max.min(SHORT_KEY_BYTES_MAX);
     if *prev_kv || !range_end.is_empty() || key.len() > key_bytes_max as usize {
         return single_operation(call, Op::RequestDeleteRange(delete)).await;
     }
@@ -97,22 +105,28 @@ async fn delete_range(call: Call, delete: DeleteRangeRequest) -> Result<KvReply,
 async fn single_operation(call: Call, operation: Op) -> Result<KvReply, Status> {
     let success = vec![RequestOp { request: Some(operation) }];
     let request = TxnRequest { success, ..TxnRequest::default() };
-    let txn = request::translate_txn(&request)?;
+    let txn = request::translate_txn(&request, 1)?;
     Ok(write_txn(&call, request, txn).await?.into_only_operation())
 }
 
 async fn txn(call: Call, request: TxnRequest) -> Result<KvReply, Status> {
+    let (items, list_max) = (request::operation_count(&request), call.settings().txn_ops_max);
     // Validating a large transaction takes milliseconds, here and on the leader.
-    if request::operation_count(&request) > 2 * TXN_LIST_MAX {
+    if items > SMALL_TXN_ITEMS {
         call.take_turn().await;
     }
-    let txn = request::translate_txn(&request)?;
+    let translate = move || request::translate_txn(&request, list_max).map(|txn| (request, txn));
+    let (request, txn) = match items > NESTED_ITEMS_MAX {
+        true => call.off_thread(translate).await?,
+        false => translate()?,
+    };
     if !txn.is_read_only() {
         return write_txn(&call, request, txn).await;
     }
     let scope = request::read_scope(&txn);
     let (view, header) = call.read(consistency(request::is_serializable(&request)), scope).await?;
     let read = evaluate(&call, Output::entry_count, move |work| {
+        spend_on_items(&txn, work)?;
         let outcome = view.read_only_outcome(&txn, work)?;
         Output::txn(header, &request, view.nested_results(&txn, outcome, work)?, work)
     });
@@ -120,12 +134,27 @@ async fn txn(call: Call, request: TxnRequest) -> Result<KvReply, Status> {
 }
 
 async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<KvReply, Status> {
-    check_size(&request)?;
-    let response = call.write_and_read(txn.to_command(), request::previous_keys(&request)).await?;
+    let bytes = request.encoded_len();
+    if bytes > call.settings().request_bytes_max {
+        return Err(errors::request_too_large());
+    }
+    let reads = request::previous_keys(&request);
+    let fits_one_entry = txn.has_short_lists()
+        && bytes <= HttpConfig::DEFAULT_REQUEST_BYTES
+        && bytes + reads.iter().map(Keys::bytes).sum::<usize>() <= ENTRY_BYTES_MAX;
+    let response = match fits_one_entry {
+        true => call.write_and_read(txn.to_command(), reads).await?,
+        false => {
+            let payload = (TxnPayload { txn: txn.clone(), reads }, bytes);
+            let written = call.handle().write_large(call.caller(), payload, call.timeout());
+            Box::pin(written).await.map_err(errors::service)?
+        }
+    };
     let ResponseBody::Txn(_, results) = response.body else { return Err(not_applied(&response)) };
     let (outcome, view) = (results.outcome, results.view);
     let header = call.header(response.term, outcome.revision);
     let read = evaluate(call, Output::entry_count, move |work| {
+        spend_on_items(&txn, work)?;
         Output::txn(header, &request, view.nested_results(&txn, outcome, work)?, work)
     });
     // The transaction was applied, which any other error would deny.
@@ -150,8 +179,9 @@ fn consistency(is_serializable: bool) -> Consistency {
     if is_serializable { Consistency::Stale } else { Consistency::Linearizable }
 }
 
-fn check_size(request: &impl Message) -> Result<(), Status> {
-    if request.encoded_len() > WRITE_BYTES_MAX { Err(errors::request_too_large()) } else { Ok(()) }
+/// Moves a long transaction off the worker's thread before any of its steps is evaluated.
+fn spend_on_items(txn: &NestedTxn, work: &mut Work) -> Result<(), ReadError> {
+    work.spend(txn.item_count().saturating_sub(SMALL_TXN_ITEMS) as u64)
 }
 
 /// The error for a write whose response is not its result.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kvstore::service::Scope;
 use kvstore::store::command::Invalid;
 use kvstore::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
-use kvstore::store::txn::{Relation, TXN_LIST_MAX};
+use kvstore::store::txn::Relation;
 use kvstore::store::{Keys, LeaseId, Order, Selector, SortKey};
 use tonic::Status;
 
@@ -104,13 +104,13 @@ fn revisions(min: i64, max: i64) -> RangeInclusive<u64> {
     u64::try_from(min).unwrap_or(0)..=max
 }
 
-/// The number of operations at all depths.
+/// The number of comparisons and operations at all depths.
 pub(super) fn operation_count(txn: &TxnRequest) -> usize {
     let count = |operation: &RequestOp| match &operation.request {
         Some(Op::RequestTxn(nested)) => 1 + operation_count(nested),
         _ => 1,
     };
-    txn.success.iter().chain(&txn.failure).map(count).sum()
+    txn.compare.len() + txn.success.iter().chain(&txn.failure).map(count).sum::<usize>()
 }
 
 /// What a read-only transaction can reveal, in both branches at every depth.
@@ -139,9 +139,9 @@ pub(super) fn previous_keys(txn: &TxnRequest) -> Vec<Keys> {
     found
 }
 
-pub(super) fn translate_txn(request: &TxnRequest) -> Result<NestedTxn, Status> {
+pub(super) fn translate_txn(request: &TxnRequest, list_max: usize) -> Result<NestedTxn, Status> {
     let mut txn = NestedTxn::default();
-    txn.root = block(&mut txn, request, TXN_LIST_MAX)?;
+    txn.root = block(&mut txn, request, list_max)?;
     match txn.check_structure() {
         Ok(()) => Ok(txn),
         Err(Invalid::WrittenTwice { .. }) => Err(errors::duplicate_key()),
@@ -149,8 +149,8 @@ pub(super) fn translate_txn(request: &TxnRequest) -> Result<NestedTxn, Status> {
     }
 }
 
-/// The longest list of a block is deducted from `list_max` for the blocks within it, which also
-/// bounds the recursion.
+/// The longest list of a block is deducted from `list_max` for the blocks within it. The decoder
+/// has already limited the depth.
 fn block(txn: &mut NestedTxn, request: &TxnRequest, list_max: usize) -> Result<Block, Status> {
     let TxnRequest { compare, success, failure } = request;
     let longest = compare.len().max(success.len()).max(failure.len());

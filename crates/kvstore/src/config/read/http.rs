@@ -8,6 +8,7 @@ use crate::config::{
     ConfigError, FullConfig, HttpAddress, HttpConfig, HttpUrl, InvalidAddress, Scheme, ServerEntry,
     TlsMode, units,
 };
+use crate::store::upload::REQUEST_BYTES_MAX;
 
 /// The HTTP addresses by server ID.
 type Addresses = BTreeMap<String, HttpAddress>;
@@ -23,6 +24,11 @@ pub(super) fn read(root: &Table<'_>, mut config: HttpConfig) -> Result<HttpConfi
     config.keepalive_interval = duration("keepalive_interval")?;
     config.keepalive_timeout = duration("keepalive_timeout")?.unwrap_or(config.keepalive_timeout);
     config.grpc_histograms = http.flag("grpc_histograms")?.unwrap_or(config.grpc_histograms);
+    let sizes = HttpConfig::DEFAULT_REQUEST_BYTES as u64..=REQUEST_BYTES_MAX.into();
+    let or = |read: Option<u64>, default| read.and_then(|it| it.try_into().ok()).unwrap_or(default);
+    config.request_bytes_max = or(http.size("request_size", sizes)?, config.request_bytes_max);
+    let counts = 0..=HttpConfig::TXN_OPS_MAX as u64;
+    config.txn_ops_max = or(http.number("txn_ops", counts)?, config.txn_ops_max);
     config.allowed_hosts = allowed_hosts(&http)?;
     config.required_hosts = http.list("required_hosts")?.into_iter().map(str::to_owned).collect();
     config.cors = http.list("cors")?.into_iter().map(str::to_owned).collect();

@@ -14,7 +14,7 @@ use crate::service::{ErrorKind, ServiceError};
 use crate::store::auth::Need;
 use crate::store::txn::{ResultsPosition, Transaction};
 use crate::store::{PageBudget, View};
-use crate::wire::frame::{self, FRAME_BYTES_MAX};
+use crate::wire::frame::{self, RESPONSE_FRAME_BYTES_MAX};
 use crate::wire::query::StoreAnswer;
 
 impl Native {
@@ -75,7 +75,7 @@ async fn respond_from_thread(
         Err(error) => Err(error),
     };
     let encoded = client.socket.append(|out| match &result {
-        Ok(answer) => frame::encode(out, request_id, answer, FRAME_BYTES_MAX),
+        Ok(answer) => frame::encode(out, request_id, answer, RESPONSE_FRAME_BYTES_MAX),
         Err(error) => encode_error(out, (request_id, client.level), error),
     });
     match encoded {

@@ -149,6 +149,9 @@ impl Native {
     #[inline]
     fn send_value(&self, client: &Rc<ClientConnection>, id: u64, key: &[u8], view: &View) {
         let found = view.get(key);
+        if found.is_some_and(|entry| !self.clients.admit(client, id, entry.value.len())) {
+            return;
+        }
         if let Some(entry) = found
             && entry.lease.is_some()
             && client.level >= FeatureLevel::LEASES

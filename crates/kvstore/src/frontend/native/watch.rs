@@ -14,7 +14,7 @@ use crate::frontend::watch::subscription::{PageRequest, Readiness, SharedPage, S
 use crate::service::ServiceError;
 use crate::store::watch::{WatchFilter, WatchPage};
 use crate::store::{HistoryPosition, Revision, View};
-use crate::wire::frame::{self, FRAME_BYTES_MAX, Message};
+use crate::wire::frame::{self, Message, RESPONSE_FRAME_BYTES_MAX};
 use crate::wire::query::StoreAnswer;
 
 #[derive(Debug)]
@@ -68,8 +68,11 @@ impl Subscriber for NativeSubscriber {
             answer.encode_body(&mut body);
             body.freeze()
         });
+        if !self.clients.admit(&client, id, body.len()) {
+            return;
+        }
         self.clients.respond_with(&client, |out| {
-            frame::encode_with(out, StoreAnswer::KIND, id, FRAME_BYTES_MAX, |out| {
+            frame::encode_with(out, StoreAnswer::KIND, id, RESPONSE_FRAME_BYTES_MAX, |out| {
                 out.put_slice(body)
             })
         });

@@ -120,7 +120,7 @@ pub fn restore_imported(
     state.skip_ahead(index_gap, gap);
     let streamed = StreamedState {
         index: Index(state.applied()),
-        version: FeatureLevel::ETCD.0,
+        version: FeatureLevel::LARGE.0,
         write: |out: &mut dyn Write| write_imported(&state, keys, out),
     };
     let cluster_id =

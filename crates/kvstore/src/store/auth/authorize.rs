@@ -149,6 +149,9 @@ impl Rights<'_> {
             },
             LogBody::Extension(extension) => match &**extension {
                 Extension::Txn(txn) => self.nested_txn(txn),
+                // Neither reads or changes a key. The store replaces a complete `LargeTxn` with its
+                // transaction before it authorizes that.
+                Extension::UploadPart(_) | Extension::LargeTxn(_) => Ok(()),
                 Extension::CheckpointLeases(_)
                 | Extension::SetClientUrls(..)
                 | Extension::SetAttributes(..)

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::caller::TokenDigest;
 use super::permission::{Permission, PermissionKind};
-use crate::store::command::{Invalid, KEY_BYTES_MAX, Words, check_size};
+use crate::store::command::{Invalid, SHORT_KEY_BYTES_MAX, Words, check_size};
 
 /// The name of the user that administers a cluster, and of the role that may do everything.
 pub const ROOT: &str = "root";
@@ -68,8 +68,8 @@ impl AuthChange {
         let hash =
             |hash: &PasswordHash| check_size("password hash", hash.0.as_bytes(), HASH_BYTES_MAX);
         let range = |(key, end): (&Bytes, &Bytes)| {
-            check_size("key", key, KEY_BYTES_MAX)?;
-            check_size("range end", end, KEY_BYTES_MAX + 1)
+            check_size("key", key, SHORT_KEY_BYTES_MAX)?;
+            check_size("range end", end, SHORT_KEY_BYTES_MAX + 1)
         };
         match self {
             Self::Enable | Self::Disable | Self::AddToken(..) => Ok(()),

@@ -2,13 +2,13 @@
 //! rejected transaction changes nothing.
 
 use super::path::Evaluator;
-use super::{NestedTxn, PutLease, Step};
+use super::{NESTED_COMPARED_KEYS_MAX, NestedTxn, PutLease, Step};
 use crate::store::keyspace::Keyspace;
 use crate::store::reading::{ReadError, Work};
 use crate::store::record::Record;
 use crate::store::tree::TreePath;
-use crate::store::txn::{Branch, TxnOutcome};
-use crate::store::{Applied, Outcome, Refusal, Rejection, Revision, View};
+use crate::store::txn::{Branch, COMPARED_KEYS_MAX, TxnOutcome};
+use crate::store::{Applied, FeatureLevel, Outcome, Refusal, Rejection, Revision, View};
 
 impl View {
     /// Evaluates a [read-only](NestedTxn::is_read_only) transaction without a log entry.
@@ -21,7 +21,7 @@ impl View {
         work: &mut Work,
     ) -> Result<TxnOutcome, ReadError> {
         assert!(txn.is_read_only(), "a transaction that writes must go through the log");
-        let (branch, _) = self.keyspace.checked_path(txn, work)?;
+        let (branch, _) = self.keyspace.checked_path(txn, u64::MAX, work)?;
         Ok(TxnOutcome { revision: self.keyspace.revision(), branch, wrote: false })
     }
 }
@@ -30,9 +30,12 @@ impl Keyspace {
     pub(in crate::store) fn transact_nested(
         &mut self,
         txn: &NestedTxn,
+        level: FeatureLevel,
         live_bytes_max: u64,
     ) -> Applied {
-        let (branch, steps) = match self.checked_path(txn, &mut Work::unlimited()) {
+        let compared_max =
+            if level < FeatureLevel::LARGE { COMPARED_KEYS_MAX } else { NESTED_COMPARED_KEYS_MAX };
+        let (branch, steps) = match self.checked_path(txn, compared_max, &mut Work::unlimited()) {
             Ok(path) => path,
             Err(ReadError::Rejected(rejection)) => return Applied::Rejected(rejection),
             // The work is unlimited, so only the limit on compared keys can end the evaluation.
@@ -65,9 +68,11 @@ impl Keyspace {
     fn checked_path<'t>(
         &self,
         txn: &'t NestedTxn,
+        compared_max: u64,
         work: &mut Work,
     ) -> Result<(Branch, Vec<&'t Step>), ReadError> {
-        let (branch, steps) = Evaluator::new(self.present(), work).path(txn)?;
+        let evaluator = Evaluator::new(self.present(), work).comparing_at_most(compared_max);
+        let (branch, steps) = evaluator.path(txn)?;
         steps.iter().try_for_each(|step| self.check_step(step))?;
         Ok((branch, steps))
     }

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::{NESTED_DEPTH_MAX, NESTED_ITEMS_MAX, NestedTxn, Step};
+use super::{Block, LARGE_ITEMS_MAX, NESTED_DEPTH_MAX, NESTED_ITEMS_MAX, NestedTxn, Step};
 use crate::store::Keys;
 use crate::store::codec::DecodeError;
 use crate::store::command::{CommandLimits, Invalid, Undecodable, Words, check_size};
+use crate::store::txn::TXN_LIST_MAX;
 
 impl NestedTxn {
     /// Checks a transaction that was decoded. Keys that are only read, compared or deleted may have
@@ -18,6 +19,27 @@ impl NestedTxn {
             Keys::Key(key.clone()).validate(limits)?;
             value.iter().try_for_each(|value| check_size("value", value, limits.value_bytes_max))
         })
+    }
+
+    /// Checks a transaction that need not fit in one log entry.
+    pub(in crate::store) fn validate_large(&self, limits: &CommandLimits) -> Result<(), Invalid> {
+        self.check_tree().map_err(Undecodable::Body)?;
+        self.validate(limits)
+    }
+
+    /// Whether its lists are short enough for one log entry. The limits are part of a released
+    /// format.
+    #[must_use]
+    pub fn has_short_lists(&self) -> bool {
+        let lengths = |it: &Block| [it.conditions.len(), it.then.len(), it.otherwise.len()];
+        self.blocks().flat_map(lengths).all(|length| length <= TXN_LIST_MAX)
+            && self.item_count() <= NESTED_ITEMS_MAX
+    }
+
+    /// The number of conditions and steps at all depths.
+    #[must_use]
+    pub fn item_count(&self) -> usize {
+        self.blocks().map(|it| it.conditions.len() + it.then.len() + it.otherwise.len()).sum()
     }
 
     /// Checks that the blocks form a tree within the limits, and that no choice of branches puts a
@@ -36,9 +58,9 @@ impl NestedTxn {
     }
 
     fn check_references(&self) -> Result<(), String> {
-        let items = self.conditions().count() + self.steps().count();
-        if items > NESTED_ITEMS_MAX {
-            return Err(format!("it has {items} operations (limit {NESTED_ITEMS_MAX})"));
+        let items = self.item_count();
+        if items > LARGE_ITEMS_MAX {
+            return Err(format!("it has {items} operations (limit {LARGE_ITEMS_MAX})"));
         }
         // The depth of each block so far, until a step has referenced it.
         let mut depths: Vec<Option<usize>> = Vec::with_capacity(self.nested.len());

@@ -24,13 +24,21 @@ use super::command::Words;
 use super::extension::Extension;
 use super::lease::LeaseId;
 use super::range::Keys;
-use super::txn::{Branch, Relation, TXN_LIST_MAX};
+use super::txn::{Branch, Relation};
 
-/// The maximum number of conditions and steps in a transaction, at all depths together.
+/// The maximum number of conditions and steps in a transaction that is one log entry, at all depths
+/// together. Each of its lists has at most [`TXN_LIST_MAX`](super::txn::TXN_LIST_MAX).
 pub const NESTED_ITEMS_MAX: usize = 8192;
+
+/// The same for a transaction that only reads, or is [uploaded](super::upload) in parts.
+pub const LARGE_ITEMS_MAX: usize = 300_000;
 
 /// The maximum number of blocks that enclose a step.
 pub const NESTED_DEPTH_MAX: usize = 32;
+
+/// The maximum number of keys that the conditions of a write may cover, from
+/// [`FeatureLevel::LARGE`](super::FeatureLevel::LARGE) on. Every later write waits for them.
+pub const NESTED_COMPARED_KEYS_MAX: u64 = 32_000_000;
 
 /// A transaction. The conditions at every depth see the state before the transaction. A step sees
 /// the writes of the steps before it.
@@ -39,7 +47,7 @@ pub struct NestedTxn {
     /// The outermost block.
     pub root: Block,
     /// The other blocks. Each is referenced once, by the root or by a later block.
-    #[serde(deserialize_with = "codec::at_most::<NESTED_ITEMS_MAX, _, _>")]
+    #[serde(deserialize_with = "codec::at_most::<LARGE_ITEMS_MAX, _, _>")]
     pub nested: Vec<Block>,
 }
 
@@ -47,13 +55,13 @@ pub struct NestedTxn {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Block {
     /// What must hold for `then` to run.
-    #[serde(deserialize_with = "codec::at_most::<TXN_LIST_MAX, _, _>")]
+    #[serde(deserialize_with = "codec::at_most::<LARGE_ITEMS_MAX, _, _>")]
     pub conditions: Vec<Condition>,
     /// The steps that run if all conditions hold.
-    #[serde(deserialize_with = "codec::at_most::<TXN_LIST_MAX, _, _>")]
+    #[serde(deserialize_with = "codec::at_most::<LARGE_ITEMS_MAX, _, _>")]
     pub then: Vec<Step>,
     /// The steps that run otherwise.
-    #[serde(deserialize_with = "codec::at_most::<TXN_LIST_MAX, _, _>")]
+    #[serde(deserialize_with = "codec::at_most::<LARGE_ITEMS_MAX, _, _>")]
     pub otherwise: Vec<Step>,
 }
 

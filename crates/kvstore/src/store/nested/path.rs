@@ -5,19 +5,25 @@
 
 use super::{Block, Condition, NestedTxn, Step, Target};
 use crate::store::reading::{ReadError, Reading, Work};
-use crate::store::txn::{Branch, COMPARED_KEYS_MAX, Relation};
+use crate::store::txn::{Branch, Relation};
 use crate::store::{EntryRef, Rejection};
 
 /// Evaluates the conditions of one transaction.
 pub(super) struct Evaluator<'a, 'w> {
     before: Reading<'a>,
     compared: u64,
+    compared_max: u64,
     work: &'w mut Work,
 }
 
 impl<'a, 'w> Evaluator<'a, 'w> {
     pub(super) fn new(before: Reading<'a>, work: &'w mut Work) -> Evaluator<'a, 'w> {
-        Evaluator { before, compared: 0, work }
+        Evaluator { before, compared: 0, compared_max: u64::MAX, work }
+    }
+
+    /// Limits the number of compared keys. Unlike the work, that number is the same on all servers.
+    pub(super) fn comparing_at_most(self, compared_max: u64) -> Evaluator<'a, 'w> {
+        Evaluator { compared_max, ..self }
     }
 
     /// Returns the outermost branch, and the gets, puts and deletes that run, in order.
@@ -61,7 +67,7 @@ impl<'a, 'w> Evaluator<'a, 'w> {
             }
             is_empty = false;
             self.compared += 1;
-            if self.compared > COMPARED_KEYS_MAX {
+            if self.compared > self.compared_max {
                 return Err(Rejection::TooManyKeysCompared.into());
             }
             if !condition.holds_for(Some(record.entry())) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::{AUTH, CHECKPOINTS_VERSION, END, End, HEAD, KEY, Key, LEASE, ROLE, RecordWriter, USER};
+use super::{AUTH, END, End, HEAD, KEY, Key, LARGE_VERSION, LEASE, ROLE, RecordWriter, USER};
 use crate::store::auth::{Auth, Password, Permission};
 use crate::store::history::{FIRST_REVISION, HistoryStart, KEY_OVERHEAD_BYTES};
 use crate::store::{
@@ -15,7 +15,7 @@ use crate::store::{
 
 /// The leases, users and roles of an imported state. The caller enforces the limits on them.
 ///
-/// The state is at [`FeatureLevel::ETCD`], and has no history and no sessions.
+/// The state is at [`FeatureLevel::LARGE`], and has no history and no sessions.
 #[derive(Clone, Debug)]
 pub struct ImportedState {
     /// A store without keys.
@@ -25,7 +25,7 @@ pub struct ImportedState {
 impl Default for ImportedState {
     fn default() -> ImportedState {
         let mut store = Store::new(StoreLimits::default());
-        store.level = FeatureLevel::ETCD;
+        store.level = FeatureLevel::LARGE;
         store.skip_ahead(FIRST_REVISION.0);
         ImportedState { store }
     }
@@ -128,7 +128,7 @@ impl ImportedState {
         /// The place in the history of a change that is compacted.
         const COMPACTED: u64 = 0;
         let (store, mut out) = (&self.store, RecordWriter { record: BytesMut::new(), sink });
-        out.write(HEAD, &(store.head(CHECKPOINTS_VERSION), store.keyspace.history_start()))?;
+        out.write(HEAD, &(store.head(LARGE_VERSION), store.keyspace.history_start()))?;
         store.leases().granted_after(None).try_for_each(|lease| out.write(LEASE, &lease))?;
         let mut digest = store.digest_before_keys(count);
         for version in keys {

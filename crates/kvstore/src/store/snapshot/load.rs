@@ -10,7 +10,7 @@ use super::{
     ATTRIBUTES, AUTH, BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS, EMPTY_COMPACTION,
     END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, LARGE_VERSION, LEASE, LEASE_CLOCK,
     LEASES_VERSION, MINUTE, OLDER, OWNED_SESSION, Older, ROLE, RestoreError, SESSION, Session,
-    TOMBSTONE, USER,
+    TOMBSTONE, UPLOAD, USER,
 };
 use crate::store::auth::{Permission, User};
 use crate::store::codec::{self, DecodeError};
@@ -19,6 +19,7 @@ use crate::store::keyspace::Keyspace;
 use crate::store::record::Record;
 use crate::store::session::SessionRecord;
 use crate::store::tree::Records;
+use crate::store::upload::{PART_BYTES, UploadRecord};
 use crate::store::{
     Applied, EntryRef, FeatureLevel, Grant, KeyState, LeaseId, LeaseRecord, MemberAttributes,
     MemberKey, Revision, SessionLimits, Store, StoreLimits, UrlList,
@@ -52,6 +53,7 @@ enum Parsed<'a> {
     EmptyCompaction(Revision),
     Attributes(MemberKey, MemberAttributes),
     Auth(AuthRecord),
+    Upload(UploadRecord),
     Session(SessionRecord),
     End(End),
 }
@@ -155,6 +157,9 @@ impl SnapshotCounter {
                 }
                 self.is_complete = true;
                 Ok(Parsed::End(end))
+            }
+            (UPLOAD, Some(_)) if level >= FeatureLevel::LARGE => {
+                Ok(Parsed::Upload(codec::exact("an upload", body)?))
             }
             (_, Some(_)) if level >= FeatureLevel::ETCD => read_version_4_record(kind, body),
             _ => contradiction("unexpected record kind"),
@@ -309,6 +314,8 @@ impl SnapshotLoader {
                     }
                     keyspace.leases_mut().move_key(key, None, lease);
                 }
+                let bytes = entry.value.len() as u64;
+                store.large_value_bytes_max = store.large_value_bytes_max.max(bytes);
                 let record = Record::new(entry, change);
                 start.map_or(Ok(()), |start| self.history.take(&record, start))?;
                 if self.keys.is_full() || record.is_tombstone() {
@@ -333,6 +340,10 @@ impl SnapshotLoader {
             }
             (Parsed::Attributes(member, attributes), _) => store.members.set(&member, attributes),
             (Parsed::Auth(record), _) => restore_auth(store, record),
+            (Parsed::Upload(record), _) => {
+                let bytes = store.uploads.restore(&record) + PART_BYTES as u64;
+                store.large_value_bytes_max = store.large_value_bytes_max.max(bytes);
+            }
             (Parsed::Session(session), _) => {
                 if !store.sessions.restore(session) {
                     return contradiction("a session is duplicated");

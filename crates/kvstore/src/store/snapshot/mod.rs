@@ -41,6 +41,12 @@
 //!  16 attributes   like 11 with name and peer scheme     instead of 11, if there is no short form
 //! ```
 //!
+//! Version 5 adds:
+//!
+//! ```text
+//!  17 upload       id, offset, piece, minute since which it is idle   after all users, in order
+//! ```
+//!
 //! Versions 1 to 4 are released. A new kind of record needs a new version and a new feature level,
 //! because released servers reject a snapshot with an unknown kind.
 
@@ -70,7 +76,7 @@ const CHECKPOINTS_VERSION: u16 = 4;
 const LARGE_VERSION: u16 = 5;
 
 /// No record is longer: the largest value there may be, or a session with all its replies.
-pub const RECORD_BYTES_MAX: u32 = 16 << 20;
+pub const RECORD_BYTES_MAX: u32 = 48 << 20;
 
 const HEAD: u8 = 0;
 const KEY: u8 = 1;
@@ -89,6 +95,7 @@ const ROLE: u8 = 13;
 const USER: u8 = 14;
 const OWNED_SESSION: u8 = 15;
 const ATTRIBUTES: u8 = 16;
+const UPLOAD: u8 = 17;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -178,6 +185,7 @@ impl Store {
             self.auth.head().iter().try_for_each(|head| out.write(AUTH, head))?;
             self.auth.roles().try_for_each(|role| out.write(ROLE, &role))?;
             self.auth.users().try_for_each(|user| out.write(USER, user))?;
+            self.uploads.records().try_for_each(|record| out.write(UPLOAD, &record))?;
         } else {
             out.write(HEAD, &self.head(BASE_VERSION))?;
             for EntryRef { key, value, state, .. } in self.keyspace.iter() {
@@ -281,7 +289,7 @@ impl Store {
         // Of a key: the record's length and kind, the lengths of key and value, and three numbers
         // of which none is above the revision.
         let revision_bytes = u64::from((64 - self.revision().0.leading_zeros()) / 7 + 1);
-        let key_bytes = 4 + 1 + 2 + 4 + 3 * revision_bytes;
+        let key_bytes = 4 + 1 + 3 + 4 + 3 * revision_bytes;
         let keys = self.keyspace.len().saturating_mul(key_bytes);
         // Sessions and changes take less than in memory. With a history, a key has one byte more.
         let history = self.keyspace.history().map_or(0, |history| {
@@ -292,7 +300,9 @@ impl Store {
         let leases = self.leases();
         let checkpoints = leases.checkpoints().len() as u64 * CHECKPOINT_BYTES_MAX;
         let leases = leases.count() * LEASE_BYTES_MAX + leases.key_count() * LEASE_ID_BYTES_MAX;
-        let other = self.members.records_bytes_max() + self.auth.records_bytes_max();
+        let other = self.members.records_bytes_max()
+            + self.auth.records_bytes_max()
+            + self.uploads.records_bytes_max();
         [keys, history, leases, checkpoints, other, self.size().live_bytes, self.sessions.bytes()]
             .into_iter()
             .fold(HEAD_AND_END_BYTES_MAX, u64::saturating_add)

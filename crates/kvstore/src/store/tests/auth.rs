@@ -12,7 +12,9 @@ use crate::store::auth::{
     TOKENS_PER_USER_MAX, TokenDigest, Verdict,
 };
 use crate::store::command::{self, Command, CommandLimits, Invalid};
+use crate::store::nested::{Block, NestedTxn, PutLease, Step};
 use crate::store::txn::{Transaction, TxnOperation};
+use crate::store::upload::{TxnPayload, UploadId};
 use crate::store::{
     Action, Applied, Content, Extension, FeatureLevel, Keys, LeaseId, Order, Outcome, Refusal,
     SessionId, SessionTag, SetLease, Store, StoreLimits, Ttl,
@@ -267,4 +269,33 @@ proptest! {
         let allowed = store.authorize(&user("ana"), Need::Read(&[requested])).is_ok();
         prop_assert_eq!(allowed, expected);
     }
+}
+
+#[test]
+fn a_large_transaction_needs_the_permissions_of_its_steps_and_previous_values() {
+    let mut store = store();
+    let raise = Action::RaiseLevel(FeatureLevel::LARGE).to_bytes(None);
+    store.apply(store.applied() + 1, &raise).unwrap();
+    grant(&mut store, "ana", &Keys::Key("a".into()));
+    let mut transact = |key: &'static str, read: &'static str| {
+        let put = Step::Put { key: key.into(), value: Some("1".into()), lease: PutLease::None };
+        let txn = NestedTxn::new(Block { then: vec![put], ..Block::default() });
+        let (parts, last) =
+            TxnPayload { txn, reads: vec![read.into()] }.split(UploadId([1; 16]), 4);
+        assert_eq!(
+            forward(&mut store, Caller::Anonymous, &parts[0].to_bytes(None)),
+            Err(LoginRequired)
+        );
+        for part in parts {
+            assert_eq!(
+                forward(&mut store, user("ana"), &part.to_bytes(None)),
+                Ok(Applied::Recorded)
+            );
+        }
+        forward(&mut store, user("ana"), &last.to_bytes(None))
+    };
+    assert_eq!(transact("b", "a"), Err(PermissionDenied(Privilege::Write)));
+    assert_eq!(transact("a", "b"), Err(PermissionDenied(Privilege::Read)));
+    assert!(matches!(transact("a", "a"), Ok(Applied::Txn(_))));
+    assert_eq!(store.size().keys, 1);
 }

@@ -11,6 +11,7 @@ mod member_attributes;
 mod nested;
 mod selections;
 mod sessions;
+mod uploads;
 
 use super::command::Command;
 use super::*;

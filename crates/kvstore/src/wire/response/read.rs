@@ -3,7 +3,7 @@
 
 use crate::store::codec::{self, DecodeError, Raw};
 use crate::store::{EntryRef, FeatureLevel, KeyState, KeyVersion, PageBudget, Revision, ScanStep};
-use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError, Kind, Message};
+use crate::wire::frame::{self, FrameError, Kind, Message, RESPONSE_FRAME_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +53,7 @@ pub fn encode_value(
     found: Option<(KeyState, &[u8])>,
 ) -> Result<(), FrameError> {
     let found = found.map(|(state, value)| FoundBody { state, value: Raw(value) });
-    frame::encode_with(out, Kind::VALUE, request_id, FRAME_BYTES_MAX, |out| {
+    frame::encode_with(out, Kind::VALUE, request_id, RESPONSE_FRAME_BYTES_MAX, |out| {
         codec::append(out, &ValueBody { revision, found });
     })
 }
@@ -191,7 +191,7 @@ pub fn encode_scan_steps<'e>(
     let mut skips_left = PageBudget::default().steps;
     let mut progress = ChunkProgress { end: ChunkEnd::Complete, entries: 0, last_key: None };
     let limit = limit.unwrap_or(u64::MAX);
-    frame::encode_with(out, kind, request_id, FRAME_BYTES_MAX, |out| {
+    frame::encode_with(out, kind, request_id, RESPONSE_FRAME_BYTES_MAX, |out| {
         let start = out.len();
         codec::append(out, &ChunkHead { end: ChunkEnd::Complete, revision, count: None });
         for ScanStep { key, entry, later_versions } in steps {
@@ -236,7 +236,7 @@ pub fn encode_scan_count(
     count: u64,
 ) -> Result<(), FrameError> {
     let head = ChunkHead { end: ChunkEnd::Complete, revision, count: Some(count) };
-    frame::encode_with(out, Kind::SCAN_CHUNK, request_id, FRAME_BYTES_MAX, |out| {
+    frame::encode_with(out, Kind::SCAN_CHUNK, request_id, RESPONSE_FRAME_BYTES_MAX, |out| {
         codec::append(out, &head);
     })
 }

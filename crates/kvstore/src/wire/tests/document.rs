@@ -242,6 +242,7 @@ fn the_limits_in_the_document_are_the_ones_enforced() {
     for limit in [
         format!("| frame during the handshake | {} bytes |", frame::HANDSHAKE_FRAME_BYTES_MAX),
         format!("| frame after the handshake | {} bytes |", FRAME_BYTES_MAX),
+        format!("| response with keys | {} bytes |", frame::RESPONSE_FRAME_BYTES_MAX),
         format!("| server id | {} bytes |", handshake::NODE_ID_BYTES_MAX),
         format!("| address | {} bytes |", handshake::ADDRESS_BYTES_MAX),
         format!("| key in a get | {KEY_BYTES_MAX} bytes |"),

@@ -101,11 +101,11 @@ fn kinds<'a>(findings: impl Iterator<Item = &'a Finding>) -> Vec<String> {
 fn everything_beyond_a_limit_is_counted_and_nothing_at_it() {
     for excess in [0, 1] {
         let mut etcd = Etcd::default();
-        (0..7).for_each(|n| etcd.put(&vec![n; 4096 + excess], 0, 1, 0));
-        etcd.put(b"value", (1536 << 10) + excess, 1, 0);
+        (0..7).for_each(|n| etcd.put(&vec![n; (1536 << 10) + excess], 0, 1, 0));
+        etcd.put(b"value", (32 << 20) + excess, 1, 0);
         etcd.put(b"version", 0, 9 + excess as u64, 0);
-        etcd.put(&[9; 5000], 0, 1, 0);
-        etcd.delete(&[9; 5000]);
+        etcd.put(&vec![9; 2 << 20], 0, 1, 0);
+        etcd.delete(&vec![9; 2 << 20]);
         etcd.user(&vec![b'n'; 200 + excess], "", 256 + excess);
         etcd.user(b"slow", &format!("$2a${}${}", 14 + excess, ".".repeat(53)), 0);
         (2..8192 + excess).for_each(|n| etcd.user(n.to_string().as_bytes(), "", 0));

@@ -34,7 +34,7 @@ fn all_keys(limit: i64, keys_only: bool) -> RangeRequest {
 }
 
 fn apply(store: &mut Store, request: &TxnRequest) -> TxnOutcome {
-    let command = translate_txn(request).unwrap().to_command();
+    let command = translate_txn(request, 128).unwrap().to_command();
     match store.apply(store.applied() + 1, &command).unwrap() {
         Applied::Txn(outcome) => outcome,
         other => panic!("{other:?}"),
@@ -86,7 +86,7 @@ fn every_kind_of_response_is_encoded_as_the_generated_code_does() {
     for value_bytes in [1, VALUE_PIECE_BYTES, VALUE_PIECE_BYTES + 1, 200_000] {
         let mut store = store(value_bytes);
         let outcome = apply(&mut store, &request);
-        let (view, nested) = (store.view(), translate_txn(&request).unwrap());
+        let (view, nested) = (store.view(), translate_txn(&request, 128).unwrap());
         let response: TxnResponse = decode(|| {
             let work = &mut Work::unlimited();
             let results = view.nested_results(&nested, outcome, work).unwrap();

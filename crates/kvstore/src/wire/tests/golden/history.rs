@@ -259,6 +259,8 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
             "set-client-urls" Extension::SetClientUrls(..) => super::forwarding::set_client_urls(),
             "auth" Extension::Auth(_) => Extension::Auth(AuthChange::Enable),
             "set-attributes" Extension::SetAttributes(..) => super::forwarding::set_attributes(),
+            "upload-part" Extension::UploadPart(_) => super::nested::uploaded().0.remove(0),
+            "large-txn" Extension::LargeTxn(_) => super::nested::uploaded().1,
         });
         for (name, command) in commands {
             // The name contains the level, so the level of a released command cannot change.
@@ -284,6 +286,7 @@ pub(super) fn add(golden: &mut Golden) {
     state(golden, FeatureLevel::LEASES);
     state(golden, FeatureLevel::ETCD);
     super::nested::add_snapshot(golden);
+    super::nested::add_snapshot_with_upload(golden);
 }
 
 #[test]

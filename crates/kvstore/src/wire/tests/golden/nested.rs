@@ -5,6 +5,7 @@ use raft::StateMachine;
 use super::Golden;
 use crate::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
 use crate::store::txn::Relation;
+use crate::store::upload::{TxnPayload, UploadId};
 use crate::store::{Action, Extension, FeatureLevel, Keys, LeaseId, Revision, Store, StoreLimits};
 
 pub(super) fn txn() -> NestedTxn {
@@ -37,4 +38,22 @@ pub(super) fn add_snapshot(golden: &mut Golden) {
     let restored = <Store as StateMachine>::restore(&mut &state[..]).unwrap();
     assert_eq!(restored.view().last_compaction(), Some(Revision(1)));
     golden.add("level-3/snapshot-after-empty-compaction".to_string(), &state);
+}
+
+/// The parts and the last command of a large transaction.
+pub(super) fn uploaded() -> (Vec<Extension>, Extension) {
+    TxnPayload { txn: txn(), reads: vec!["a".into()] }.split(UploadId([9; 16]), 32)
+}
+
+pub(super) fn add_snapshot_with_upload(golden: &mut Golden) {
+    let mut commands = vec![Action::RaiseLevel(FeatureLevel::LARGE).to_bytes(None)];
+    commands.extend(uploaded().0.iter().map(|part| part.to_bytes(None)));
+    commands.push(Action::MarkMinute(5).to_bytes(None));
+    let mut store = Store::new(StoreLimits::default());
+    for (index, command) in (1..).zip(&commands) {
+        store.apply(index, command).unwrap();
+    }
+    let mut state = Vec::new();
+    <Store as StateMachine>::write(store, &mut state).unwrap();
+    golden.add("level-4/snapshot-with-upload", &state);
 }
