@@ -127,7 +127,10 @@ fn invalid_changes_get_the_errors_of_etcd() {
     }
     assert_refused(first, REMOVE, json!({ "ID": id }), "not enough started members");
     first.call(UPDATE, &json!({ "ID": id, "peerURLs": [own] }));
-    assert_refused(first, UPDATE, json!({ "ID": reserved, "peerURLs": [own] }), "remove it");
+    assert_refused(first, UPDATE, json!({ "ID": reserved, "peerURLs": [own] }), "already exists");
+    let elsewhere = json!([format!("https://{}", address(&cluster, 3))]);
+    first.call(UPDATE, &json!({ "ID": reserved, "peerURLs": elsewhere }));
+    assert_eq!(member(first, &reserved)["peerURLs"], elsewhere);
     assert_eq!(listed(first).len(), 2);
 }
 

@@ -6,5 +6,6 @@ mod import;
 mod lifecycle;
 mod listeners;
 mod machine;
+mod member_update;
 mod members;
 mod snapshot;

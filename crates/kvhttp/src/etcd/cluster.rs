@@ -7,6 +7,7 @@ use kvstore::config::{parse_address, peer_url_rank};
 use kvstore::service::{
     Admin, ClusterReport, MemberReport, NumberedChange, Reservation, ReservedRole, Scope,
 };
+use kvstore::store::FeatureLevel;
 use kvstore::wire::request::Consistency;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -85,20 +86,26 @@ async fn promote(
     Ok(MemberPromoteResponse { header: header(&call, &report), members: members(report) })
 }
 
-/// A server moves by restarting with its new address, and publishes the scheme of its URL itself.
 async fn update(call: Call, request: MemberUpdateRequest) -> Result<MemberUpdateResponse, Status> {
+    let deadline = Instant::now() + call.timeout();
     call.authorize(Scope::Root).await?;
-    let (wanted, _) = choose_peer_url(&request.peer_ur_ls)?;
-    let report = report(&call, Consistency::Linearizable).await?;
-    let reserved = report.reservations.iter().find(|it| it.id == request.id);
-    let (address, instead) = match (find(&report, request.id), reserved) {
-        (Some(it), _) => (&it.address, "restart it with the new --initial-advertise-peer-urls"),
-        (None, Some(it)) => (&it.address, "remove it, and add it with the new URL"),
-        (None, None) => return Err(errors::member_not_found()),
+    let (address, has_tls) = choose_peer_url(&request.peer_ur_ls)?;
+    let mut report = report(&call, Consistency::Linearizable).await?;
+    let is_updated = |report: &ClusterReport| {
+        find(report, request.id).is_some_and(|it| it.address.eq_ignore_ascii_case(&address))
+            || (report.reservations.iter())
+                .any(|it| it.id == request.id && it.is_at(&address) && it.has_tls == has_tls)
     };
-    if !address.eq_ignore_ascii_case(&wanted) {
-        let text = format!("kvctl does not move a member through etcd's API; {instead}");
-        return Err(Status::unimplemented(text));
+    if !is_updated(&report) {
+        // An older leader could not decode the request.
+        if report.level < FeatureLevel::LARGE {
+            return Err(Status::failed_precondition(
+                "a new peer URL needs feature level 4; upgrade all members, and see `kvctl status`",
+            ));
+        }
+        let update = NumberedChange::Update(request.id, address.clone(), has_tls);
+        change(&call, update, deadline).await?;
+        report = wait_until(&call, deadline, is_updated).await?;
     }
     Ok(MemberUpdateResponse { header: header(&call, &report), members: members(report) })
 }

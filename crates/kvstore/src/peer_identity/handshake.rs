@@ -64,6 +64,13 @@ impl PeerSession {
         self.accepts_forwarding
     }
 
+    /// Whether a dial has looked for it at this address in vain.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn was_missing_at(&self, address: &str) -> bool {
+        self.failed_address.borrow().as_ref().is_some_and(|it| it.address == address)
+    }
+
     /// The recipient that messages to it must name.
     #[must_use]
     pub fn recipient(&self) -> Recipient {

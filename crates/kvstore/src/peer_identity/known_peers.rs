@@ -254,19 +254,33 @@ impl KnownPeers {
         }
     }
 
+    /// A member was not found at the address in this server's log, and its own log lists it at
+    /// another one. This server may have missed an update, so it dials that address too.
+    #[doc(hidden)]
+    pub fn add_updated_address(&mut self, member: Member, address: &str) {
+        self.reached.remove(&member);
+        self.add_address(member, address);
+    }
+
     /// Whether an address was learned since the last call, so that there is another peer to dial.
     #[must_use]
     pub fn take_new_addresses(&mut self) -> bool {
         std::mem::take(&mut self.has_new_addresses)
     }
 
-    /// Forgets the addresses of peers that the log lists, and of those that are not heard any more.
+    /// Forgets the addresses of peers that are where the log lists them, and of those that are not
+    /// heard any more.
     pub fn forget_learned_addresses(
         &mut self,
         local: &LocalServer<'_>,
         is_heard: impl Fn(NodeId) -> bool,
     ) {
-        self.learned_addresses.retain(|member, _| !local.contains(*member) && is_heard(member.id));
+        self.learned_addresses.retain(|member, learned| {
+            let listed = local.members().and_then(|members| members.address_of_member(*member));
+            let reached = self.reached.get(member).map(|it| it.address.as_str());
+            listed.is_none_or(|listed| listed != learned.as_str() && Some(listed) != reached)
+                && is_heard(member.id)
+        });
     }
 
     /// Whether there is a peer to dial that the log does not list.

@@ -266,6 +266,7 @@ impl Server {
         }
         events.into_iter().for_each(|event| self.emit(&Event::Raft { event, tick }));
         if have_members_changed {
+            self.follow_own_address();
             self.peers.on_members_changed();
             self.answer_join_requests();
             self.forget_peer_warnings();

@@ -26,7 +26,7 @@ const LEARNER_LAG_ENTRIES_MAX: u64 = 4096;
 enum Plan {
     Members(Change),
     Reservations(ReservationChange),
-    /// The learner is already going to vote.
+    /// The learner is already going to vote, or the address is the same.
     Nothing,
 }
 
@@ -121,6 +121,16 @@ impl MemberChanges {
                 Err(MemberError::LearnerNotReady.into())
             }
             NumberedChange::Promote(number) => Ok(plan_promotion(node, member(number)?)?),
+            NumberedChange::Update(number, ref address, has_tls) => {
+                let reserved = configuration.reservations().iter().find(|it| it.id == number);
+                Ok(match reserved {
+                    Some(old) => {
+                        let new = Reservation::new(number, address, has_tls, old.role);
+                        plan_reservation_update(configuration, old, new)?
+                    }
+                    None => plan_address(configuration, member(number)?, address)?,
+                })
+            }
         }
     }
 
@@ -167,13 +177,38 @@ impl MemberChanges {
 }
 
 fn plan_reservation(node: &Node, reservation: &Reservation) -> Result<Plan, MemberError> {
-    let configuration = node.configuration();
-    if configuration.addresses().any(|(_, address)| reservation.is_at(address))
-        || configuration.reservation_at(&reservation.address).is_some()
-    {
-        return Err(MemberError::AddressInUse);
-    }
+    check_unused(node.configuration(), &reservation.address)?;
     Ok(Plan::Reservations(ReservationChange::Reserve(reservation.clone())))
+}
+
+fn plan_reservation_update(
+    configuration: &Configuration,
+    old: &Reservation,
+    new: Reservation,
+) -> Result<Plan, MemberError> {
+    if !old.is_at(&new.address) {
+        check_unused(configuration, &new.address)?;
+    }
+    Ok(if new == *old { Plan::Nothing } else { Plan::Reservations(ReservationChange::Update(new)) })
+}
+
+/// A member publishes the scheme of its URL itself, so only the address can change.
+fn plan_address(
+    configuration: &Configuration,
+    member: Member,
+    address: &str,
+) -> Result<Plan, MemberError> {
+    if configuration.address_of_member(member).is_some_and(|it| it.eq_ignore_ascii_case(address)) {
+        return Ok(Plan::Nothing);
+    }
+    check_unused(configuration, address)?;
+    Ok(Plan::Reservations(ReservationChange::SetAddress(member, address.to_owned())))
+}
+
+fn check_unused(configuration: &Configuration, address: &str) -> Result<(), MemberError> {
+    let is_used = configuration.addresses().any(|(_, it)| it.eq_ignore_ascii_case(address))
+        || configuration.reservation_at(address).is_some();
+    if is_used { Err(MemberError::AddressInUse) } else { Ok(()) }
 }
 
 fn plan_promotion(node: &Node, member: Member) -> Result<Plan, MemberError> {

@@ -134,6 +134,9 @@ pub enum NumberedChange {
     Remove(u64),
     /// Makes the learner with this number a voter.
     Promote(u64),
+    /// Gives the member or the reservation with this number an address, with or without TLS. It
+    /// needs [`FeatureLevel::LARGE`].
+    Update(u64, String, bool),
 }
 
 /// What a server can report about itself.
@@ -339,6 +342,7 @@ impl Operation {
             Operation::Lease(_) => FeatureLevel::LEASES,
             Operation::WaitForRevision(_) => FeatureLevel::BASE,
             Operation::Admin(_) => match self.numbered_change() {
+                Some(NumberedChange::Update(..)) => FeatureLevel::LARGE,
                 Some(_) => FeatureLevel::ETCD,
                 None => FeatureLevel::BASE,
             },

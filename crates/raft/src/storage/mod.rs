@@ -13,6 +13,7 @@
 //! accused     only after another server took this directory for an older copy: who, and why
 //! suspect     only after a read of the log failed: segments that the next start reads in full
 //! lost-history    only after a lossy repair: the server must not start with what is left
+//! stale-address   only after the cluster has changed this server's address: the configured one
 //! restoring   only while a snapshot is restored: no server starts; it becomes the identity
 //! snapshots/  the state machine at some indexes, each a file of its own
 //! ```
@@ -43,6 +44,7 @@ mod snapshot_file;
 mod snapshot_reader;
 mod snapshot_store;
 mod snapshot_stream;
+mod stale_address;
 mod startup;
 mod unreadable_segments;
 

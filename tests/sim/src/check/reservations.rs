@@ -264,6 +264,7 @@ impl Reservations {
             NumberedChange::Reserve(reservation) => self.reserved.contains_key(&reservation.id),
             NumberedChange::Remove(number) => self.removed.contains(number),
             NumberedChange::Promote(number) => self.promoted.contains(number),
+            NumberedChange::Update(..) => unreachable!("simulated servers have fixed addresses"),
         }
     }
 

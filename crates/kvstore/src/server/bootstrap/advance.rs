@@ -183,6 +183,7 @@ impl Server {
         let clock = clock_since(self.started.into_std());
         let running = RunningReplica::start(data_dir, cluster, recovered, &self.settings, clock)?;
         self.phase = Phase::Running(Box::new(running));
+        self.load_own_address();
         self.leaderless_since = Instant::now();
         self.peers.on_members_changed();
         // Connections made before have not said which cluster this server belongs to.

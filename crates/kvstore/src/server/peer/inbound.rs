@@ -231,11 +231,32 @@ async fn accept(
             result.map_err(|error| server.borrow().failures.report(error)).is_ok()
         }
         Verdict::Ignore => true,
-        Verdict::Close => false,
+        Verdict::Close => {
+            server.borrow_mut().look_for_updated_address(session, &message);
+            false
+        }
     }
 }
 
 impl Server {
+    /// The address that a member claims is dialed only after a dial to its listed address has
+    /// failed. A program that poses as a running member therefore cannot redirect its peers.
+    fn look_for_updated_address(&mut self, from: &PeerSession, message: &PeerMessage) {
+        let PeerMessage::BootstrapStatus(BootstrapStatus::Member(cluster)) = message else {
+            return;
+        };
+        let listed = self.members().and_then(|members| members.address_of_member(from.member));
+        if let (Some(listed), Some(claimed)) =
+            (listed, cluster.members.address_of_member(from.member))
+            && listed != claimed
+            && from.was_missing_at(listed)
+        {
+            self.record_contact(from.member.id);
+            self.peers.known.add_updated_address(from.member, claimed);
+            self.peers.on_members_changed();
+        }
+    }
+
     /// Checks the hello of another server. An event or a warning says what it did wrong.
     pub(crate) fn check_hello(
         &mut self,

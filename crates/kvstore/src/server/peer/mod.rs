@@ -31,6 +31,7 @@ mod open_connection;
 mod other_program;
 pub(super) mod outbound;
 mod overview;
+mod own_address;
 pub(super) mod relocate;
 mod relocation;
 mod report_cache;
@@ -79,6 +80,7 @@ pub(super) struct Peers {
     snapshot_connection_count: u32,
     /// Whether this server and its cluster find each other.
     relocation: Relocation,
+    own_address: own_address::OwnAddress,
     reports: ReportCache,
     /// The sockets that are read, whichever side has connected.
     sockets: Vec<Weak<BufferedSocket>>,

@@ -36,7 +36,7 @@ pub enum ReservedRole {
     Learner,
 }
 
-/// A requested change of the reservations.
+/// A requested change of the reservations or addresses, which leaves the members as they are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReservationChange {
@@ -44,6 +44,11 @@ pub enum ReservationChange {
     Reserve(Reservation),
     /// Removes the open reservation with this ID.
     Cancel(u64),
+    /// Replaces the open reservation that has the same ID.
+    Update(Reservation),
+    /// Gives a member another address. It remains the same member, so the caller must ensure that
+    /// no copy of its directory runs at one of the two addresses while it runs at the other.
+    SetAddress(Member, String),
 }
 
 /// The part of a [`Configuration`] that concerns reservations.
@@ -192,12 +197,36 @@ impl Configuration {
         match change {
             ReservationChange::Reserve(reservation) => reservations.open.push(reservation.clone()),
             ReservationChange::Cancel(id) => reservations.open.retain(|it| it.id != *id),
+            ReservationChange::Update(new) => {
+                let same = reservations.open.iter_mut().filter(|it| it.id == new.id);
+                same.for_each(|it| it.clone_from(new));
+            }
+            ReservationChange::SetAddress(member, address) => {
+                return self.joint_with_address(*member, address);
+            }
         }
         if reservations == self.reservations {
             let text = "there is no such reservation".to_owned();
             return Err(ConfigurationError::Malformed(text).into());
         }
         Ok(self.joint_with(self.clone().into_parts())?.with_reservations(reservations)?)
+    }
+
+    fn joint_with_address(&self, member: Member, address: &str) -> Result<Self, ChangeError> {
+        let bytes_max = Configuration::ADDRESS_BYTES_MAX;
+        if address.is_empty() || address.len() > bytes_max as usize {
+            return Err(ChangeError::Address { bytes_max });
+        }
+        // The member would otherwise claim that reservation.
+        if self.reservation_at(address).is_some() {
+            return Err(ConfigurationError::Malformed("the address is reserved".to_owned()).into());
+        }
+        let mut parts = self.clone().into_parts();
+        let voters = parts.voters.iter_mut().map(|it| (it.member, &mut it.address));
+        let learners = parts.learners.iter_mut().map(|it| (it.member, &mut it.address));
+        let found = voters.chain(learners).find(|(listed, _)| *listed == member);
+        address.clone_into(found.ok_or(ChangeError::Unknown(member.id))?.1);
+        self.joint_with(parts)
     }
 }
 

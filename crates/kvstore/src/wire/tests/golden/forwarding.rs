@@ -71,6 +71,9 @@ fn messages() -> Vec<(&'static str, ForwardMessage)> {
         "promote" M::Request { operation: O::Members(NumberedChange::Promote(_)), .. } => {
             request(O::Members(NumberedChange::Promote(7)))
         },
+        "update" M::Request { operation: O::Members(NumberedChange::Update(..)), .. } => {
+            request(O::Members(NumberedChange::Update(7, "a:1".into(), true)))
+        },
         "members-changed" M::MembersChanged(..) => M::MembersChanged(ATTEMPT, 9),
         "failed" M::Failed(..) => M::Failed(ATTEMPT, ServiceError::unknown(ErrorKind::Busy, "why")),
         "lease-result" M::Lease(..) => M::Lease(ATTEMPT, Ok(LeasePage::default())),

@@ -130,3 +130,30 @@ fn the_encoding_is_stable_and_every_damaged_byte_is_handled() {
         }
     }
 }
+
+#[test]
+fn a_new_address_changes_neither_the_member_nor_its_id() {
+    let added = add(&reserve(&alone(), 7, "s2:1").unwrap(), "s2").final_configuration();
+    let reserved = reserve(&added, 8, "s3:1").unwrap();
+    let set = |name, address: &str| {
+        reserved.joint_reserving(&ReservationChange::SetAddress(member(name), address.into()))
+    };
+    for name in ["s1", "s2"] {
+        let joint = set(name, "new:1").unwrap();
+        for changed in [joint.final_configuration(), joint] {
+            assert_eq!(changed.address_of_member(member(name)), Some("new:1"));
+            assert!(changed.members().eq(reserved.members()));
+            assert_eq!(changed.claimed_id(member("s2")), Some(7));
+            assert_eq!(changed.reservations(), reserved.reservations());
+        }
+    }
+    assert!(set("s3", "new:1").is_err() && set("s1", "S3:1").is_err() && set("s1", "").is_err());
+}
+
+#[test]
+fn an_updated_reservation_keeps_its_id() {
+    let reserved = reserve(&alone(), 7, "s2:1").unwrap();
+    let update = |id, at| reserved.joint_reserving(&ReservationChange::Update(reservation(id, at)));
+    assert_eq!(update(7, "new:1").unwrap().reservations(), [reservation(7, "new:1")]);
+    assert!(update(8, "new:1").is_err() && update(7, "s1:1").is_err());
+}
