@@ -1,4 +1,7 @@
 //! gRPC over an HTTP/2 stream: messages with a length prefix, and a status in the trailers.
+//!
+//! Requests may be compressed with gzip. Responses never are, which gRPC always allows: their
+//! length precedes them, so a large one could no longer be encoded as the client reads it.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -16,7 +19,7 @@ use tonic::{Code, Status};
 use crate::etcd::errors;
 use crate::metrics::CallCounts;
 use crate::rpc::{
-    Chunks, Credentials, Encoded, Encoding, Metadata, Output, RequestSource, Reservation,
+    Chunks, Credentials, Encoded, Encoding, Gzip, Metadata, Output, RequestSource, Reservation,
     ResponseAborted, Routes, Worker, dispatch, message_too_large,
 };
 use crate::transport::{RequestBody, Responder, Sender};
@@ -50,14 +53,15 @@ pub(crate) async fn serve(
     let mut count_as = |code| counted.iter_mut().for_each(|call| call.code = code);
     let call = async {
         let route = route.ok_or_else(|| unknown(routes, head.uri.path()))?;
-        let (metadata, token, certificate) = metadata(&head, &route.counts)?;
+        let Headers { metadata, token, certificate, is_gzip } = headers(&head, &route.counts)?;
         let caller = match token {
             Some(token) => Credentials::presented(worker, token).await?,
             None => certificate.cloned().unwrap_or_default().into(),
         };
         let is_login = head.uri.path() == "/etcdserverpb.Auth/Authenticate";
         drop(head);
-        match dispatch(worker, route, (metadata, caller), Messages::new(worker, body)).await {
+        let gzip = is_gzip.then(|| worker.gzip.clone());
+        match dispatch(worker, route, (metadata, caller), Messages::new(worker, body, gzip)).await {
             Err(status) if is_login => Err(errors::resumable_login(status, metadata)),
             result => result,
         }
@@ -105,14 +109,18 @@ pub(crate) async fn serve(
     sender.end_with(trailers)
 }
 
-/// Returns the metadata of a call, its token, and the holder of its client certificate.
-fn metadata<'a>(
-    head: &'a Parts,
-    counts: &CallCounts,
-) -> Result<(Metadata, Option<&'a HeaderValue>, Option<&'a Caller>), Status> {
+struct Headers<'a> {
+    metadata: Metadata,
+    token: Option<&'a HeaderValue>,
+    /// The holder of the client certificate.
+    certificate: Option<&'a Caller>,
+    is_gzip: bool,
+}
+
+fn headers<'a>(head: &'a Parts, counts: &CallCounts) -> Result<Headers<'a>, Status> {
     let (mut timeout, mut has_leader, mut token, mut authorization) = (None, None, None, None);
     let mut certificate = head.extensions.get::<Caller>();
-    let mut version = None;
+    let (mut version, mut is_gzip) = (None, false);
     // One pass is faster than hashing each name.
     for (name, value) in &head.headers {
         match name.as_str() {
@@ -126,6 +134,7 @@ fn metadata<'a>(
                 return Err(errors::invalid_client_api_version());
             }
             "client-api-version" => version = Some(value.as_bytes()),
+            "grpc-encoding" if value == "gzip" => is_gzip = true,
             "grpc-encoding" if value != "identity" => {
                 let text =
                     format!("grpc: Decompressor is not installed for grpc-encoding {value:?}");
@@ -137,7 +146,7 @@ fn metadata<'a>(
     counts.count_client(version);
     let metadata = Metadata::parse(timeout, has_leader);
     let metadata = metadata.ok_or_else(|| Status::internal("malformed grpc-timeout"))?;
-    Ok((metadata, token.or(authorization), certificate))
+    Ok(Headers { metadata, token: token.or(authorization), certificate, is_gzip })
 }
 
 #[cold]
@@ -148,6 +157,14 @@ fn unknown(routes: &Routes, path: &str) -> Status {
         }
         Some((service, _)) => format!("unknown service {service}"),
         None => format!("malformed method name: {path:?}"),
+    })
+}
+
+#[cold]
+fn invalid_flags(flags: u8) -> Status {
+    Status::internal(match flags {
+        1 => "grpc: compressed flag set with identity or empty encoding".to_owned(),
+        _ => format!("grpc: received unexpected payload format {flags}"),
     })
 }
 
@@ -186,12 +203,20 @@ struct Messages {
     /// Covers `unread` and the message that is being read.
     reservation: Reservation,
     bytes_max: usize,
+    /// Present if the call has announced gzip. Each message says whether it is compressed.
+    gzip: Option<Gzip>,
 }
 
 impl Messages {
-    fn new(worker: &Worker, body: RequestBody) -> Messages {
+    fn new(worker: &Worker, body: RequestBody, gzip: Option<Gzip>) -> Messages {
         let reservation = worker.shared.requests.empty();
-        Messages { body, unread: Bytes::new(), reservation, bytes_max: worker.message_bytes_max }
+        Messages {
+            body,
+            unread: Bytes::new(),
+            reservation,
+            bytes_max: worker.message_bytes_max,
+            gzip,
+        }
     }
 
     /// Reads a message whose first bytes are due. It is copied, because a handler may keep a part
@@ -207,10 +232,8 @@ impl Messages {
         if length > self.bytes_max {
             return Err(message_too_large(length, self.bytes_max));
         }
-        if flags != 0 {
-            return Err(Status::internal(
-                "grpc: compressed flag set with identity or empty encoding",
-            ));
+        if flags > u8::from(self.gzip.is_some()) {
+            return Err(invalid_flags(flags));
         }
         let mut message = Vec::new();
         while message.len() < length {
@@ -232,7 +255,14 @@ impl Messages {
             self.unread = Bytes::new();
         }
         self.reservation.resize(self.unread.len())?;
-        Ok(message.into())
+        match &self.gzip {
+            Some(gzip) if flags == 1 => {
+                let memory = self.reservation.budget().empty();
+                // The box keeps the futures of uncompressed calls small.
+                Box::pin(gzip.decompress(message.into(), self.bytes_max, memory)).await
+            }
+            _ => Ok(message.into()),
+        }
     }
 
     /// Makes `unread` non-empty.

@@ -24,8 +24,7 @@
 //! | `transport/` | HTTP/1.1 and HTTP/2 connections |
 //! | `pb.rs` | the messages, generated from `proto/` |
 //!
-//! The server completes the TLS handshake before it passes a connection on. There is no
-//! compression or WebSocket support.
+//! The server completes the TLS handshake before it passes a connection on.
 
 mod browser;
 mod etcd;

@@ -14,7 +14,7 @@ use crate::http_cluster::{Gateway, LIMIT, started};
 /// A `RangeRequest` or `PutRequest` for the key "a".
 const KEY_A: &[u8] = b"\x0a\x01a";
 
-async fn connect(gateway: Gateway) -> SendRequest<Bytes> {
+pub(super) async fn connect(gateway: Gateway) -> SendRequest<Bytes> {
     http2::connect(TcpStream::connect(gateway.address).await.unwrap()).await.unwrap()
 }
 

@@ -5,6 +5,7 @@ mod cluster;
 mod connections;
 mod gateway;
 mod grpc;
+mod gzip;
 mod kv;
 mod large_requests;
 mod lease;

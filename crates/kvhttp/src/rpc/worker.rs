@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::budget::Budget;
+use super::gzip::Gzip;
 use super::pacer::Pacer;
 use crate::etcd::errors;
 use crate::metrics::RequestCounts;
@@ -43,6 +44,7 @@ pub(crate) struct Worker {
     pub(crate) handle: Handle,
     pub(crate) shared: Arc<Shared>,
     pub(crate) pacer: Rc<Pacer>,
+    pub(crate) gzip: Gzip,
     /// The largest request message, as uncompressed protobuf.
     pub(crate) message_bytes_max: usize,
 }
@@ -85,6 +87,6 @@ impl Shared {
 impl Worker {
     pub(crate) fn new(handle: Handle, shared: Arc<Shared>) -> Worker {
         let message_bytes_max = shared.settings.message_bytes_max();
-        Worker { handle, shared, pacer: Rc::default(), message_bytes_max }
+        Worker { handle, shared, pacer: Rc::default(), gzip: Gzip::default(), message_bytes_max }
     }
 }
