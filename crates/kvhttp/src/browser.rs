@@ -116,8 +116,9 @@ pub(crate) fn allow_origin(headers: &mut HeaderMap, origin: HeaderValue) {
     }
 }
 
-/// Whether a web page can have made a request. Browsers add `Origin` to every POST, and a page
-/// cannot remove it. For other methods the result is only a guess, which must not protect keys.
+/// Whether a web page can have made a request. Browsers add `Origin` to every POST and every
+/// WebSocket handshake, and a page cannot remove it. For other requests the result is only a guess,
+/// which must not protect keys.
 pub(crate) fn may_be_from_page(head: &Parts) -> bool {
     let is_browser =
         head.headers.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"Mozilla/"));

@@ -8,7 +8,7 @@ use crate::gateway::to_protobuf;
 use crate::pb::descriptor;
 use crate::pb::etcdserverpb::TxnRequest;
 use crate::rpc::check_shape;
-use crate::transport::AuthorityFilter;
+use crate::transport::{AuthorityFilter, Received, WebSocketReader};
 
 /// Parses `data` as a transaction in JSON and in protobuf. Returns whether the JSON is valid.
 ///
@@ -49,6 +49,28 @@ pub fn filter_http2(data: &[u8]) {
     assert_eq!(filtered(&output), output, "a replacement must be valid");
 }
 
+/// Reads `data` as the frames of a WebSocket client. Returns the messages, each with a line feed.
+///
+/// # Panics
+/// The reader has a bug.
+pub fn read_websocket(data: &[u8]) -> Vec<u8> {
+    let read_split_at = |at: usize| {
+        let (first, second) = data.split_at(at);
+        let (mut reader, mut messages) = (WebSocketReader::new(first.chain(second)), Vec::new());
+        loop {
+            match reader.next().now_or_never() {
+                Some(Ok(Received::Data(chunk))) => messages.extend_from_slice(&chunk),
+                Some(Ok(Received::Ping(payload))) => assert!(payload.len() <= 125),
+                _ => return messages,
+            }
+        }
+    };
+    let messages = read_split_at(0);
+    assert!(messages.len() <= data.len(), "no message may grow");
+    assert_eq!(read_split_at(data.len() / 2), messages, "the size of reads must not matter");
+    messages
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -69,7 +91,28 @@ mod tests {
         data
     }
 
+    /// A client's frame with a payload of less than 64 KiB.
+    fn frame(first: u8, mask: [u8; 4], payload: &[u8]) -> Vec<u8> {
+        let length = u16::try_from(payload.len()).unwrap().to_be_bytes();
+        let masked = payload.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask);
+        [first, 0x80 | 126].into_iter().chain(length).chain(mask).chain(masked).collect()
+    }
+
     proptest! {
+        #[test]
+        fn websocket_fragments_are_joined_and_corruption_is_survived(
+            fragments in [(); 3].map(|()| prop::collection::vec(any::<u8>(), 0..3000)),
+            mask in any::<[u8; 4]>(),
+            (at, byte) in any::<(Index, u8)>(),
+        ) {
+            let frames = [0x01, 0x00, 0x80].into_iter().zip(&fragments);
+            let frames: Vec<_> = frames.map(|(first, it)| frame(first, mask, it)).collect();
+            let mut data = frames.join(frame(0x89, mask, b"ping").as_slice());
+            prop_assert_eq!(read_websocket(&data), [fragments.concat(), b"\n".into()].concat());
+            data[at.index(8)] = byte;
+            read_websocket(&data);
+        }
+
         #[test]
         fn a_corrupted_request_is_rejected_or_decodes(edits in prop::collection::vec(
             (any::<Index>(), 0..3_usize, select(vec![

@@ -21,7 +21,7 @@
 //! | `rest/`, `json.rs` | the REST API, and the JSON objects that it shares with `kvctl` |
 //! | `probes.rs`, `metrics/` | `/livez`, `/readyz` and `/metrics` |
 //! | `ui.rs` | the web UI's files, embedded from `ui/` |
-//! | `transport/` | HTTP/1.1 and HTTP/2 connections |
+//! | `transport/` | HTTP/1.1, HTTP/2 and WebSocket connections |
 //! | `pb.rs` | the messages, generated from `proto/` |
 //!
 //! The server completes the TLS handshake before it passes a connection on.

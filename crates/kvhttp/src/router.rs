@@ -74,7 +74,10 @@ impl Router {
             return text(StatusCode::OK, "");
         }
         if serves_data && gateway::serves(head.uri.path()) {
-            let response = gateway::serve(&self.worker, &self.routes, head, body).await;
+            let response = match gateway::is_upgrade(&head) {
+                true => gateway::handshake(head),
+                false => gateway::serve(&self.worker, &self.routes, head, body).await,
+            };
             self.worker.shared.counts.count_response(Api::Gateway, response.status());
             return response;
         }
@@ -150,7 +153,8 @@ fn canonical_location(uri: &Uri) -> Option<HeaderValue> {
 
 fn is_etcd_request(head: &Parts) -> bool {
     let path = head.uri.path();
-    head.method == Method::POST && gateway::serves(path) || PublicPath::parse(path).is_some()
+    let is_call = head.method == Method::POST || gateway::is_upgrade(head);
+    is_call && gateway::serves(path) || PublicPath::parse(path).is_some()
 }
 
 enum PublicPath {
@@ -178,7 +182,7 @@ fn allow_only(methods: &'static str) -> Response<ResponseBody> {
     response
 }
 
-fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<ResponseBody> {
+pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::Whole(text.into()));
     *response.status_mut() = status;
     let headers = response.headers_mut();

@@ -13,3 +13,4 @@ mod locks;
 mod maintenance;
 mod watch;
 mod watch_limits;
+mod websocket;

@@ -1,8 +1,10 @@
 //! etcd's JSON gateway: each call is a `POST` with JSON in place of protobuf. A streaming call has
-//! one line for each response, and takes any number of concatenated requests.
+//! one line for each response, and takes any number of concatenated requests. A call can also use
+//! a WebSocket.
 
 mod messages;
 mod transcode;
+mod upgrade;
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -18,6 +20,7 @@ use tonic::{Code, Status};
 
 use self::messages::Messages;
 pub(crate) use self::transcode::to_protobuf;
+pub(crate) use self::upgrade::{Upgrade, handshake, is_upgrade};
 use crate::metrics::CountedCall;
 use crate::rpc::{
     Chunks, Credentials, Encoded, Metadata, Output, Replies, ResponseAborted, Route, Routes,

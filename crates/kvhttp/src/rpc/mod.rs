@@ -16,7 +16,7 @@ mod routes;
 mod shape;
 mod worker;
 
-pub(crate) use budget::Reservation;
+pub(crate) use budget::{Budget, Reservation};
 pub(crate) use call::Call;
 pub(crate) use chunks::{Chunks, ResponseAborted};
 pub(crate) use credentials::Credentials;

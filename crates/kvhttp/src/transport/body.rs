@@ -1,4 +1,4 @@
-//! The bodies of requests and responses, for both versions of HTTP.
+//! The bodies of requests and responses, for both versions of HTTP and for WebSockets.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -11,6 +11,7 @@ use futures_util::stream::LocalBoxStream;
 use h2::RecvStream;
 use http_body::Body;
 use hyper::body::Incoming;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
@@ -37,6 +38,7 @@ pub(crate) struct RequestBody {
 enum Source {
     Http1(Incoming),
     Http2(Rc<RefCell<Inbound>>),
+    WebSocket(mpsc::Receiver<Bytes>),
 }
 
 /// The receiving half of an HTTP/2 stream.
@@ -69,6 +71,10 @@ impl RequestBody {
         let inbound = Rc::new(RefCell::new(inbound));
         let backlog = Backlog(Rc::downgrade(&inbound));
         (RequestBody::new(worker, Source::Http2(inbound)), backlog)
+    }
+
+    pub(super) fn websocket(worker: &Worker, chunks: mpsc::Receiver<Bytes>) -> RequestBody {
+        RequestBody::new(worker, Source::WebSocket(chunks))
     }
 
     /// Waits without limit for the first chunk of a message. Returns `None` at the end of the body.
@@ -105,6 +111,7 @@ impl RequestBody {
         match &self.source {
             Source::Http1(body) => body.is_end_stream(),
             Source::Http2(inbound) => inbound.borrow().stream.is_end_stream(),
+            Source::WebSocket(_) => false,
         }
     }
 
@@ -116,6 +123,10 @@ impl RequestBody {
     /// Discards the rest of the body, up to a limit, and returns its length. Many HTTP/1.1 clients
     /// read no response until they have sent their whole request.
     pub(crate) async fn discard(&mut self) -> usize {
+        // The body of a WebSocket ends only with its connection.
+        if let Source::WebSocket(chunks) = &mut self.source {
+            chunks.close();
+        }
         while self.discarded < DISCARDED_BYTES_MAX
             && let Ok(Some(chunk)) = self.next_chunk().await
         {
@@ -130,6 +141,7 @@ impl RequestBody {
                 Ok(frame.transpose().map_err(broken)?.and_then(|frame| frame.into_data().ok()))
             }),
             Source::Http2(inbound) => inbound.borrow_mut().poll_chunk(context),
+            Source::WebSocket(chunks) => chunks.poll_recv(context).map(Ok),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! An HTTP/1.1 connection.
 
+use std::cell::Cell;
 use std::convert::Infallible;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
@@ -19,36 +20,48 @@ use super::HEADER_BYTES_MAX;
 use super::body::{RequestBody, ResponseBody};
 use super::connection::{Connection, InFlight};
 use super::socket::Socket;
+use super::websocket;
+use crate::gateway::Upgrade;
 use crate::rpc::ResponseAborted;
 
 pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin + 'static>(
     connection: &Rc<Connection>,
     socket: Socket<T>,
 ) {
+    let (upgrade, socket) = (&Cell::new(None), &socket);
     let service = service_fn(|mut request: Request<Incoming>| {
         connection.identify(&mut request);
         let in_flight = connection.begin_request();
         async move {
             let Connection { router, channel, .. } = &*in_flight.0;
             let request = request.map(|body| RequestBody::http1(&router.worker, body));
-            let response = router.respond(request, *channel).await;
+            let mut response = router.respond(request, *channel).await;
+            if let Some(call) = response.extensions_mut().remove::<Upgrade>() {
+                socket.ignore_shutdown();
+                upgrade.set(Some(Box::new((call, in_flight.0.begin_request()))));
+            }
             Ok::<_, Infallible>(response.map(|body| Http1Body { body, _in_flight: in_flight }))
         }
     });
     let protocol = async {
-        let mut protocol = pin!(
-            Builder::new()
-                .max_buf_size(HEADER_BYTES_MAX as usize)
-                .writev(true)
-                .serve_connection(TokioIo::new(socket.share()), service)
-        );
+        let mut protocol = Builder::new()
+            .max_buf_size(HEADER_BYTES_MAX as usize)
+            .writev(true)
+            .serve_connection(TokioIo::new(socket.share()), service);
         // An error concerns only this client, and hyper has responded if that was possible.
         tokio::select! {
             biased;
-            _ = protocol.as_mut() => return,
-            () = connection.stopping() => protocol.as_mut().graceful_shutdown(),
+            _ = &mut protocol => {}
+            () = connection.stopping() => {
+                Pin::new(&mut protocol).graceful_shutdown();
+                let _ = (&mut protocol).await;
+            }
         }
-        let _ = protocol.await;
+        if let Some((call, _in_flight)) = upgrade.take().map(|upgrade| *upgrade) {
+            // The copy frees hyper's buffer.
+            let unread = protocol.into_parts().read_buf.to_vec();
+            Box::pin(websocket::serve(&connection.router, call, socket, &unread)).await;
+        }
     };
     tokio::select! {
         biased;

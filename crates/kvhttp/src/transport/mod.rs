@@ -9,6 +9,7 @@ mod http2;
 mod probe_delay;
 mod sender;
 mod socket;
+mod websocket;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ pub(crate) use self::body::{RequestBody, ResponseBody};
 use self::connection::Connection;
 pub(crate) use self::sender::{Responder, Sender};
 use self::socket::Socket;
+pub(crate) use self::websocket::{Reader as WebSocketReader, Received};
 use crate::browser::Channel;
 use crate::router::Router;
 

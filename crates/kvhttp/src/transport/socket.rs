@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::SLOW_CLIENT_TIMEOUT;
@@ -38,6 +38,8 @@ struct State<T> {
     stall: Option<Pin<Box<Sleep>>>,
     /// Counts the output of a paused client. Without it, such a client is disconnected.
     paused: Option<Reservation>,
+    /// Whether the connection continues after the HTTP library has shut it down.
+    ignores_shutdown: bool,
 }
 
 impl<T: AsyncWrite + Unpin> Socket<T> {
@@ -51,6 +53,7 @@ impl<T: AsyncWrite + Unpin> Socket<T> {
             written: 0,
             stall: None,
             paused: None,
+            ignores_shutdown: false,
         };
         Socket(Rc::new(RefCell::new(state)))
     }
@@ -63,6 +66,17 @@ impl<T: AsyncWrite + Unpin> Socket<T> {
     /// Keeps waiting for a client that does not read, while the budget of `memory` is mostly free.
     pub(super) fn allow_pauses(&self, memory: Reservation) {
         self.0.borrow_mut().paused = Some(memory);
+    }
+
+    /// Keeps the connection open after an upgrade, which hyper does not do for HTTP/1.0.
+    pub(super) fn ignore_shutdown(&self) {
+        self.0.borrow_mut().ignores_shutdown = true;
+    }
+
+    /// Ends a connection that ignores shutdowns, once its output has been written.
+    pub(super) async fn close(&self) {
+        self.0.borrow_mut().ignores_shutdown = false;
+        let _ = self.share().shutdown().await;
     }
 
     /// Returns when the client last sent anything.
@@ -165,6 +179,9 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Socket<T> {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let state = &mut *self.0.borrow_mut();
+        if state.ignores_shutdown {
+            return Poll::Ready(Ok(()));
+        }
         ready!(state.poll_output(context))?;
         Pin::new(&mut state.stream).poll_shutdown(context)
     }
