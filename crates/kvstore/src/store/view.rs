@@ -11,7 +11,7 @@ use super::keyspace::Keyspace;
 use super::range::{KeyRange, Keys};
 use super::reply::{EntryRef, Revision};
 use super::version::{HistoryPage, HistoryPosition, PageBudget, ScanStep};
-use crate::store::Order;
+use crate::store::{Leases, Order};
 
 /// The keys of a store as they were at one revision. Later writes and compactions do not show in
 /// it.
@@ -36,6 +36,12 @@ impl View {
     #[inline]
     pub fn authorize(&self, caller: &Caller, need: Need<'_>) -> Result<(), AuthError> {
         authorize(&self.auth, self.keyspace.leases(), caller, need).map(drop)
+    }
+
+    /// The leases, without their timers, which only the leader has.
+    #[doc(hidden)]
+    pub fn leases(&self) -> &Leases {
+        self.keyspace.leases()
     }
 
     /// The index of the last entry that the store had applied.
