@@ -157,7 +157,7 @@ fn parse_peer_url(url: &str) -> Result<(String, bool), Status> {
 
 /// Clients replace their endpoints with the listed URLs. If a member has none, it may have
 /// published them a moment ago, so this server first tries to catch up with the leader.
-async fn local_report(call: &Call) -> Result<ClusterReport, Status> {
+pub(super) async fn local_report(call: &Call) -> Result<ClusterReport, Status> {
     let local = report(call, Consistency::Stale).await?;
     if local.leader.is_none() || local.members.iter().all(|it| !it.client_urls.is_empty()) {
         return Ok(local);
@@ -176,7 +176,7 @@ fn header(call: &Call, report: &ClusterReport) -> Option<ResponseHeader> {
     call.header(report.term, Revision(0))
 }
 
-fn members(report: ClusterReport) -> Vec<Member> {
+pub(super) fn members(report: ClusterReport) -> Vec<Member> {
     let reserved = report.reservations.iter().map(reserved_member);
     let mut members: Vec<Member> = report.members.into_iter().map(member).chain(reserved).collect();
     members.sort_by_key(|member| member.id);
