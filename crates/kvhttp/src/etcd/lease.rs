@@ -1,16 +1,21 @@
-//! etcd's Lease service. Grants and revokes are writes. The leader serves the other calls.
+//! etcd's Lease service. Grants and revokes are writes. The leader serves the other calls,
+//! except that any server lists the leases if no leader responds.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, future};
 use kvstore::service::{Operation, ResponseBody, Scope};
+use kvstore::store::auth::{LEASE_PAGE_MAX, Need};
 use kvstore::store::{Action, Applied, LeaseId, Rejection, Ttl};
 use kvstore::wire::lease::{LeasePage, LeaseSubject};
 use kvstore::wire::request::Consistency;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tonic::Status;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tonic::{Code, Status};
 
 use super::errors;
 use super::kv::not_applied;
@@ -32,6 +37,9 @@ const KEEP_ALIVES_IN_FLIGHT_MAX: usize = 256;
 
 /// The number of responses with more than one page of leases or keys that are built at a time.
 const LONG_LISTS_MAX: usize = 2;
+
+/// How long a list waits for a page from the leader, which may not know that it has no quorum.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 struct LongLists(Arc<Semaphore>);
 
@@ -146,15 +154,50 @@ async fn time_to_live(call: Call, request: LeaseTimeToLiveRequest) -> Result<Enc
 }
 
 async fn leases(call: Call, _: LeaseLeasesRequest) -> Result<Encoded, Status> {
+    match leases_of_leader(&call).await {
+        Err(status) if status.code() == Code::Unavailable => local_leases(&call).await,
+        result => result,
+    }
+}
+
+/// Lists the leases in this server's store, as etcd always does. They may be out of date.
+async fn local_leases(call: &Call) -> Result<Encoded, Status> {
+    let mut permit = None;
+    admit_long_list(call, &mut permit).await;
+    let ((view, header), caller) =
+        (call.read(Consistency::Stale, Scope::AnyUser).await?, call.caller());
+    // The check looks at every key of every lease.
+    let listed = spawn_blocking(move || {
+        let (mut leases, mut after) = (Vec::new(), None);
+        for (number, lease) in view.leases().granted_after(None).enumerate() {
+            if number % LEASE_PAGE_MAX == 0 {
+                view.authorize(&caller, Need::ListLeases(after)).map_err(errors::auth)?;
+            }
+            after = Some(lease.grant);
+            leases.push(LeaseStatus { id: lease.grant.id.get().cast_signed() });
+        }
+        Ok::<_, Status>((leases, permit))
+    });
+    let (leases, permit) = listed.await.map_err(|_| errors::stopped())??;
+    encode(call, permit, move || LeaseLeasesResponse { header, leases }).await
+}
+
+/// Lists the current leases. Fails with `Unavailable` soon if there is no quorum.
+async fn leases_of_leader(call: &Call) -> Result<Encoded, Status> {
+    let wait = LEADER_WAIT_MAX.min(call.timeout() / 2);
     let (mut all, mut after, mut permit) = (Vec::new(), None, None);
     let header = loop {
-        let (header, page) = query(&call, LeaseSubject::List(after)).await?;
+        if !call.handle().state().has_leader {
+            return Err(errors::no_leader());
+        }
+        let queried = timeout(wait, query(call, LeaseSubject::List(after))).await;
+        let (header, page) = queried.map_err(|_| errors::timed_out())??;
         after = page.leases.last().map(|lease| lease.grant);
         all.extend(page.leases.iter().map(|lease| (lease.remaining_ms, lease.grant.id)));
         if !page.has_more {
             break header;
         }
-        admit_long_list(&call, &mut permit).await;
+        admit_long_list(call, &mut permit).await;
     };
     let response = move || {
         // etcd lists leases in the order in which they expire.
@@ -162,7 +205,7 @@ async fn leases(call: Call, _: LeaseLeasesRequest) -> Result<Encoded, Status> {
         let leases = all.iter().map(|(_, id)| LeaseStatus { id: id.get().cast_signed() });
         LeaseLeasesResponse { header, leases: leases.collect() }
     };
-    encode(&call, permit, response).await
+    encode(call, permit, response).await
 }
 
 async fn admit_long_list(call: &Call, permit: &mut Option<OwnedSemaphorePermit>) {
@@ -179,7 +222,7 @@ async fn encode<R: prost::Message + prost::Name + 'static>(
 ) -> Result<Encoded, Status> {
     let encoding = call.encoding();
     let Some(permit) = long_list else { return Reply::encode(response(), encoding) };
-    let encoded = tokio::task::spawn_blocking(move || {
+    let encoded = spawn_blocking(move || {
         let _permit = permit;
         match encoding {
             Encoding::Protobuf => Ok(response().encode_to_vec()),
