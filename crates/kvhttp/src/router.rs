@@ -5,16 +5,18 @@ use std::rc::Rc;
 use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 
 use crate::browser::{self, BrowserRules, Channel, may_be_from_page};
-use crate::etcd::health;
+use crate::etcd::{health, peer_port};
 use crate::metrics::{self, Api};
 use crate::probes::Probe;
 use crate::rpc::{Call, Encoding, Routes, Worker};
 use crate::transport::{RequestBody, ResponseBody};
 use crate::{gateway, rest, ui};
+
+const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
 /// Everything that one worker needs to serve requests.
 pub(crate) struct Router {
@@ -86,6 +88,38 @@ impl Router {
             return if is_read { file.map(ResponseBody::Whole) } else { allow_only("GET, HEAD") };
         }
         self.serve_public(&head).await
+    }
+
+    /// Serves the two paths that etcd's peer port has for other programs.
+    pub(crate) async fn respond_at_peer_port(
+        &self,
+        head: &Parts,
+        channel: Channel,
+    ) -> Response<ResponseBody> {
+        if let Err((status, reason)) = self.browser.check(head, channel)
+            && may_be_from_page(head)
+        {
+            return text(status, reason);
+        }
+        let json = |body: String| gateway::json(StatusCode::OK, ResponseBody::Whole(body.into()));
+        match head.uri.path() {
+            "/members" | "/version" if head.method != Method::GET => allow_only("GET"),
+            "/version" => json(health::version()),
+            "/members" => {
+                let call = Call::new(Rc::clone(&self.worker), Encoding::Json, None);
+                let Ok(members) = peer_port::member_list(call).await else {
+                    return text(
+                        StatusCode::SERVICE_UNAVAILABLE,
+                        "the members are not known yet\n",
+                    );
+                };
+                let id = format!("{:x}", self.worker.handle.state().cluster_id).try_into().ok();
+                let mut response = json(members);
+                response.headers_mut().extend(id.map(|id| (CLUSTER_ID, id)));
+                response
+            }
+            _ => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+        }
     }
 
     /// Serves the paths that need no login.

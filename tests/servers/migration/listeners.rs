@@ -104,7 +104,7 @@ impl Site {
             }
             None => builder.with_no_client_auth(),
         };
-        config.alpn_protocols = vec![protocol.into()];
+        config.alpn_protocols = protocol.split_whitespace().map(Vec::from).collect();
         config
     }
 }
@@ -251,6 +251,59 @@ fn the_peer_port_is_as_strict_as_the_policy_for_each_side() {
             });
         }
     });
+}
+
+/// The clients that can read the member list at the peer port of a server with these tables.
+fn member_list_readers(client_keys: &str, peer_keys: &str) -> String {
+    let mut site = Site::new();
+    let revoked = site.peers.issue_revoked(pki::client("revoked"));
+    site.write("crl.pem", &site.peers.crl());
+    let (address, http) = (site.addresses[0], site.addresses[1]);
+    let tables = format!("http = '{http}'\n[tls]\n{client_keys}\n[tls.peer]\n{peer_keys}");
+    let _server = site.start_alone(&tables);
+    let source = TcpStream::connect(address).unwrap().local_addr().unwrap().ip().to_string();
+    let user = site.clients.issue(pki::client("ana"));
+    let [nameless, here, elsewhere] =
+        [pki::client("ana"), pki::server(&source), pki::server("127.255.255.254")]
+            .map(|params| site.peers.issue(params));
+    let clients = [
+        ("plaintext", None),
+        ("anonymous", site.tls("h2 http/1.1", None)),
+        ("user", site.tls("http/1.1", Some(&user))),
+        ("peer", site.tls("http/1.1", Some(&here))),
+        ("nameless", site.tls("http/1.1", Some(&nameless))),
+        ("elsewhere", site.tls("http/1.1", Some(&elsewhere))),
+        ("revoked", site.tls("http/1.1", Some(&revoked))),
+        ("no-alpn-anonymous", site.tls("", None)),
+        ("no-alpn-user", site.tls("", Some(&user))),
+        ("no-alpn-peer", site.tls("", Some(&here))),
+    ];
+    let as_client = Role::Client(ClusterClaim::Any);
+    hello(address, site.tls("http/1.1", Some(&here)), as_client).unwrap_err();
+    let readers = clients
+        .into_iter()
+        .filter(|(_, tls)| get(address, tls.clone(), "localhost", "/members") == Ok(200));
+    Vec::from_iter(readers.map(|(name, _)| name)).join(" ")
+}
+
+#[test]
+fn the_member_list_at_the_peer_port_needs_the_settings_of_peers() {
+    const ANY_TLS: &str = "anonymous user peer nameless elsewhere revoked";
+    let mutual = format!("{CLIENT_FILES}\nclient_ca = 'clients-ca.crt'");
+    let one_way = format!("{PEER_FILES}\nclient_auth = false");
+    let verified = format!("{PEER_FILES}\ncrl = 'crl.pem'");
+    let any_tls = format!("{ANY_TLS} no-alpn-anonymous no-alpn-user no-alpn-peer");
+    for (client_keys, peer_keys, expected) in [
+        (mutual.as_str(), "mode = 'off'", "plaintext"),
+        ("mode = 'off'", "mode = 'auto'", &any_tls),
+        (CLIENT_FILES, &one_way, &any_tls),
+        ("mode = 'off'", &verified, "peer nameless no-alpn-peer"),
+        (CLIENT_FILES, &verified, "peer nameless"),
+        (&mutual, &verified, "peer nameless"),
+    ] {
+        let readers = member_list_readers(client_keys, peer_keys);
+        assert_eq!(readers, expected, "{client_keys}\n{peer_keys}");
+    }
 }
 
 #[test]

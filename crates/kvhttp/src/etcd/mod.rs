@@ -9,6 +9,7 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+pub(crate) mod peer_port;
 mod queue;
 mod watch;
 mod work;

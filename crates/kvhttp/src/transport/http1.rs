@@ -15,12 +15,13 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::timeout;
 
-use super::HEADER_BYTES_MAX;
 use super::body::{RequestBody, ResponseBody};
 use super::connection::{Connection, InFlight};
 use super::socket::Socket;
 use super::websocket;
+use super::{HEADER_BYTES_MAX, SLOW_CLIENT_TIMEOUT};
 use crate::gateway::Upgrade;
 use crate::rpc::ResponseAborted;
 
@@ -40,7 +41,9 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin + 'static>(
                 socket.ignore_shutdown();
                 upgrade.set(Some(Box::new((call, in_flight.0.begin_request()))));
             }
-            Ok::<_, Infallible>(response.map(|body| Http1Body { body, _in_flight: in_flight }))
+            Ok::<_, Infallible>(
+                response.map(|body| Http1Body { body, _in_flight: Some(in_flight) }),
+            )
         }
     });
     let protocol = async {
@@ -70,9 +73,32 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin + 'static>(
     }
 }
 
+/// Serves one request at the peer port. The connection counts as idle, so it keeps no client out.
+pub(super) async fn serve_peer_port<T: AsyncRead + AsyncWrite + Unpin + 'static>(
+    connection: &Connection,
+    socket: Socket<T>,
+) {
+    let service = service_fn(|request: Request<Incoming>| async {
+        let (head, _) = request.into_parts();
+        let response = connection.router.respond_at_peer_port(&head, connection.channel).await;
+        Ok::<_, Infallible>(response.map(|body| Http1Body { body, _in_flight: None }))
+    });
+    // A reload verifies some of these connections only as clients, so none may last.
+    let protocol = Builder::new()
+        .keep_alive(false)
+        .half_close(true)
+        .max_buf_size(HEADER_BYTES_MAX as usize)
+        .serve_connection(TokioIo::new(socket.share()), service);
+    tokio::select! {
+        _ = timeout(SLOW_CLIENT_TIMEOUT, socket.drive(protocol)) => {}
+        () = connection.evicted() => {}
+        () = connection.stopping() => {}
+    }
+}
+
 struct Http1Body {
     body: ResponseBody,
-    _in_flight: InFlight,
+    _in_flight: Option<InFlight>,
 }
 
 impl Body for Http1Body {

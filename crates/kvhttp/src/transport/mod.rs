@@ -35,7 +35,9 @@ const HEADER_BYTES_MAX: u32 = 64 << 10;
 
 /// Serves a connection until it closes.
 pub(crate) async fn serve(router: Rc<Router>, accepted: HttpConnection) {
-    let HttpConnection { stream, caller, is_loopback, is_metrics_only, slot, .. } = accepted;
+    let HttpConnection {
+        stream, caller, is_loopback, is_metrics_only, peer_port_input, slot, ..
+    } = accepted;
     let channel = match (stream.is_tls(), is_loopback) {
         _ if is_metrics_only => Channel::MetricsOnly,
         (true, _) => Channel::Tls,
@@ -43,8 +45,12 @@ pub(crate) async fn serve(router: Rc<Router>, accepted: HttpConnection) {
         (false, false) => Channel::Network,
     };
     let connection = Rc::new(Connection::new(router, channel, caller, slot));
-    if let Ok(stream) = stream.attach() {
-        serve_stream(&connection, stream).await;
+    let Ok(stream) = stream.attach() else { return };
+    match peer_port_input {
+        None => serve_stream(&connection, stream).await,
+        Some(input) => {
+            Box::pin(http1::serve_peer_port(&connection, Socket::new(stream, &input))).await;
+        }
     }
 }
 

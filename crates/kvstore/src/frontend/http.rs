@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
 use tokio::sync::{Notify, oneshot};
 
 use super::handle::Handle;
@@ -35,6 +36,9 @@ pub struct HttpConnection {
     pub is_loopback: bool,
     /// Whether the listener serves only health checks and metrics. It must not reach any data.
     pub is_metrics_only: bool,
+    /// Set if the connection has arrived at `addr`, to the bytes that were read from it. It must
+    /// reach only the member list and the version.
+    pub peer_port_input: Option<Bytes>,
     /// The front end keeps this until it has closed the socket.
     pub slot: ConnectionSlot,
 }

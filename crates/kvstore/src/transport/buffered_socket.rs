@@ -123,6 +123,18 @@ impl BufferedSocket {
         self.socket
     }
 
+    /// The certificates of the other side, or `None` for a plaintext connection.
+    #[cfg(feature = "server")]
+    pub(crate) fn tls_chain(&self) -> Option<Vec<rustls::pki_types::CertificateDer<'static>>> {
+        Some(self.tls.as_ref()?.borrow().chain().to_vec())
+    }
+
+    /// Gives up a connection to which nothing was written, so that another protocol can use it.
+    #[cfg(feature = "server")]
+    pub(crate) fn into_parts(self) -> (TcpStream, Option<Box<TlsSession>>) {
+        (self.socket, self.tls.map(RefCell::into_inner))
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.get()
     }

@@ -92,6 +92,12 @@ impl TlsSession {
         Box::new(session)
     }
 
+    /// The certificates that the other side has presented.
+    #[cfg(feature = "server")]
+    pub(crate) fn chain(&self) -> &[rustls::pki_types::CertificateDer<'static>] {
+        self.connection.peer_certificates().unwrap_or_default()
+    }
+
     /// Whether the next read reports the end, whatever the state of the socket.
     pub(crate) fn has_ended(&self) -> bool {
         self.has_ended

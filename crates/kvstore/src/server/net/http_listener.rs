@@ -258,6 +258,7 @@ impl Acceptor {
                 caller,
                 is_loopback,
                 is_metrics_only,
+                peer_port_input: None,
                 slot,
             });
         }

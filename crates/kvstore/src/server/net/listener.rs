@@ -12,6 +12,7 @@ use tokio::task::{JoinSet, spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
 use super::connection_limits::{ConnectionKind, ConnectionLimits, PendingHandshake};
+use super::peer_http;
 use crate::frontend::{NewClient, Permit, WorkerPool};
 use crate::peer_identity::{PeerSession, read_hello};
 use crate::server::peer::{self, PeerCredential};
@@ -119,6 +120,8 @@ enum Credential {
     Peer(PeerCredential),
     /// It has used TLS as a peer, and this server does not verify peers.
     UnverifiedPeer,
+    /// It has used TLS as an HTTP client, which gives no access to the binary protocol.
+    PeerHttp,
 }
 
 /// A connection that has sent its first frame, or bytes that are no frame.
@@ -149,6 +152,7 @@ async fn open(server: &SharedServer, socket: TcpStream, remote: SocketAddr) -> i
             (session, input) = (Some(established.session), established.input);
             match established.peer {
                 Some(peer) => Credential::Peer(PeerCredential::new(peer, remote)),
+                None if established.purpose == Purpose::PeerHttp => Credential::PeerHttp,
                 None if established.purpose != Purpose::Peer => {
                     Credential::Client(established.caller)
                 }
@@ -175,10 +179,19 @@ async fn shake_hands(
     limits: &ConnectionLimits,
     pending: &Rc<PendingHandshake>,
 ) -> io::Result<()> {
-    let opened = tokio::select! {
-        opened = open(server, socket, remote) => opened?,
+    let opening = async {
+        let opened = open(server, socket, remote).await?;
+        let is_http = opened.first.is_err()
+            && peer_http::admits(server, &opened.socket, &opened.input, remote).await;
+        io::Result::Ok((opened, is_http))
+    };
+    let (opened, is_http) = tokio::select! {
+        opened = opening => opened?,
         () = pending.evicted.notified() => return Ok(()),
     };
+    if is_http {
+        return peer_http::serve(workers, limits, opened.socket, opened.input).await;
+    }
     let accepted = match identify(server, &opened, remote) {
         Ok((version, accepted)) => {
             limits.handshake_done(pending);
@@ -208,7 +221,9 @@ async fn shake_hands(
         .map_err(io::Error::other)?;
     socket.flush();
     let (caller, certificate) = match credential {
-        Credential::Plaintext { .. } | Credential::UnverifiedPeer => (Caller::Anonymous, None),
+        Credential::Plaintext { .. } | Credential::UnverifiedPeer | Credential::PeerHttp => {
+            (Caller::Anonymous, None)
+        }
         Credential::Client(caller) => (caller, None),
         Credential::Peer(certificate) => (Caller::Server, Some(certificate)),
     };
@@ -289,6 +304,10 @@ fn authorize(
                 .to_owned())
         }
         (Credential::Peer(certificate), role) => server.authorize_hello(certificate, role),
+        (Credential::PeerHttp, _) => {
+            Err("the connection has the TLS settings of HTTP; offer the ALPN protocol \"kvctl\""
+                .to_owned())
+        }
         (Credential::Client(_), _) => {
             Err("a client connection claims to be a peer; peers need a peer certificate".to_owned())
         }

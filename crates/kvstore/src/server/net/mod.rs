@@ -8,6 +8,7 @@ mod http_connections;
 pub(super) mod http_listener;
 pub(super) mod listener;
 pub(super) mod metrics_listener;
+mod peer_http;
 mod plaintext_http;
 pub(super) mod process_limits;
 mod stream_listener;

@@ -24,6 +24,9 @@ use crate::tls::{
 };
 use crate::wire::tls::{CertificateExpiry, CertificateUse};
 
+/// The ALPN protocols of HTTP/1.
+pub(super) const HTTP1_PROTOCOLS: [&[u8]; 2] = [b"http/1.1", b"http/1.0"];
+
 /// A kind of connection. Each may have its own certificate and CAs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
@@ -36,6 +39,8 @@ pub(crate) enum Purpose {
     Http,
     /// Like `Http`, but without HTTP/2.
     Metrics,
+    /// An HTTP/1 client at `addr`. It gets the settings of `Peer`.
+    PeerHttp,
 }
 
 /// What a server uses for one kind of connection that it accepts.
@@ -72,9 +77,9 @@ impl Profile {
         Ok(Profile { config: Arc::new(config), identity, verifier })
     }
 
-    fn without_http2(&self) -> Profile {
+    fn for_http1(&self) -> Profile {
         let mut config = ServerConfig::clone(&self.config);
-        config.alpn_protocols.retain(|protocol| protocol != b"h2");
+        config.alpn_protocols = HTTP1_PROTOCOLS.map(Vec::from).into();
         let (identity, verifier) = (self.identity.clone(), self.verifier.clone());
         Profile { config: Arc::new(config), identity, verifier }
     }
@@ -141,6 +146,7 @@ pub(crate) struct Credentials {
     peer: Option<Profile>,
     http: Option<Profile>,
     metrics: Option<Profile>,
+    peer_http: Option<Profile>,
     pub(crate) dialer: Option<Dialer>,
     /// The files from which they were built.
     pub(super) files: Files,
@@ -170,8 +176,9 @@ impl Credentials {
         let dialer = paths.dial.as_ref().map(|own| Dialer::new(own, files, &paths.protocol, names));
         let mut credentials = Credentials {
             client,
+            peer_http: peer.as_ref().map(Profile::for_http1),
             peer,
-            metrics: http.as_ref().map(Profile::without_http2),
+            metrics: http.as_ref().map(Profile::for_http1),
             http,
             dialer: dialer.transpose()?,
             files: files.clone(),
@@ -196,6 +203,7 @@ impl Credentials {
             Purpose::Dial => None,
             Purpose::Http => self.http.as_ref(),
             Purpose::Metrics => self.metrics.as_ref(),
+            Purpose::PeerHttp => self.peer_http.as_ref(),
         }
     }
 

@@ -13,12 +13,12 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::credentials::{Credentials, Purpose};
+use super::credentials::{Credentials, HTTP1_PROTOCOLS, Purpose};
 use super::peer_names::PeerCertificate;
 use super::port::Port;
 use super::state::ServerTls;
 use crate::service::Caller;
-use crate::tls::{CertificateInfo, PEER_PROTOCOL, Remote, explain, server_name};
+use crate::tls::{CLIENT_PROTOCOL, CertificateInfo, PEER_PROTOCOL, Remote, explain, server_name};
 use crate::transport::tls_session::{NonBlocking, TlsSession, tls_error};
 
 /// How long an accepted connection may take for its handshake, including the time in the queue.
@@ -77,8 +77,8 @@ impl ServerTls {
         let mut other = Remote::Client;
         let handshake = async {
             let hello = read_hello(socket).await?;
-            let purpose = purpose_of(&hello, port);
-            if purpose == Purpose::Peer {
+            let purpose = purpose_of(&hello, port, &self.credentials());
+            if matches!(purpose, Purpose::Peer | Purpose::PeerHttp) {
                 other = Remote::Peer;
             }
             let (credentials, lane) = (self.credentials(), self.lanes.of(purpose));
@@ -158,19 +158,26 @@ impl ServerTls {
         match purpose {
             Purpose::Client => self.config.cn_is_user && !self.config.treats_clients_as_peers(),
             Purpose::Http => self.config.cn_is_user,
-            Purpose::Peer | Purpose::Dial | Purpose::Metrics => false,
+            Purpose::Peer | Purpose::Dial | Purpose::Metrics | Purpose::PeerHttp => false,
         }
     }
 }
 
 /// Peers and clients share a port, and may have different certificates and CAs.
-fn purpose_of(hello: &Accepted, port: Port) -> Purpose {
+fn purpose_of(hello: &Accepted, port: Port, credentials: &Credentials) -> Purpose {
     let hello = hello.client_hello();
-    let is_peer = hello.alpn().is_some_and(|mut offered| offered.any(|it| it == PEER_PROTOCOL));
+    let offers = |wanted| hello.alpn().is_some_and(|mut offered| offered.any(|it| it == wanted));
+    let has = |purpose| credentials.profile(purpose).is_some();
+    // A client without ALPN may speak either protocol, and gets the clients' settings if it can.
+    let is_http = match hello.alpn() {
+        Some(_) => !offers(CLIENT_PROTOCOL) && HTTP1_PROTOCOLS.into_iter().any(offers),
+        None => !has(Purpose::Client) && has(Purpose::PeerHttp),
+    };
     match port {
         Port::Http => Purpose::Http,
         Port::Metrics => Purpose::Metrics,
-        Port::Native if is_peer => Purpose::Peer,
+        Port::Native if offers(PEER_PROTOCOL) => Purpose::Peer,
+        Port::Native if is_http => Purpose::PeerHttp,
         Port::Native => Purpose::Client,
     }
 }

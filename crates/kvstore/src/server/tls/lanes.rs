@@ -48,7 +48,7 @@ impl Lanes {
     pub(super) fn of(&self, purpose: Purpose) -> &Lane {
         match purpose {
             Purpose::Peer | Purpose::Dial => &self.peers,
-            Purpose::Client | Purpose::Http | Purpose::Metrics => &self.clients,
+            Purpose::Client | Purpose::Http | Purpose::Metrics | Purpose::PeerHttp => &self.clients,
         }
     }
 }

@@ -8,6 +8,7 @@
 //! | `self_signed.rs` | the certificate of `mode = "auto"` |
 //! | `allowed_names.rs` | whether a certificate has one of the allowed names |
 //! | `peer_names.rs` | whether a certificate names a server |
+//! | `peer_http.rs` | whether a client may make HTTP requests at `addr` |
 //! | `handshake.rs`, `lanes.rs` | handshakes, whose cryptography runs on other threads |
 //! | `sessions.rs` | the established connections, which are verified again after a reload |
 //! | `reload.rs` | the task that watches the files |
@@ -20,6 +21,7 @@ mod credentials;
 mod handshake;
 mod lanes;
 mod paths;
+mod peer_http;
 mod peer_names;
 mod port;
 mod rejections;

@@ -38,7 +38,7 @@ impl Session {
         let Err(error) = credentials.verify(self.purpose, &self.chain) else { return };
         revocation.revoke();
         let (port, other) = match self.purpose {
-            Purpose::Client => (Port::Native, Remote::Client),
+            Purpose::Client | Purpose::PeerHttp => (Port::Native, Remote::Client),
             Purpose::Peer | Purpose::Dial => (Port::Native, Remote::Peer),
             Purpose::Http => (Port::Http, Remote::Client),
             Purpose::Metrics => (Port::Metrics, Remote::Client),
