@@ -11,6 +11,7 @@ mod large_requests;
 mod lease;
 mod locks;
 mod maintenance;
+mod paused_clients;
 mod peer_port;
 mod watch;
 mod watch_limits;

@@ -1,5 +1,5 @@
 //! Calls of the gateway over a WebSocket. The expected results are those of etcd 3.7.4, except for
-//! foreign origins and for calls with one request.
+//! foreign origins, and for calls with one request, to which etcd never responds.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -12,11 +12,15 @@ use tungstenite::{Error, HandshakeError, Message, WebSocket};
 
 use crate::http_cluster::{Gateway, base64, started};
 
-struct Client(WebSocket<TcpStream>);
+pub(super) struct Client(WebSocket<TcpStream>);
 
 impl Client {
     /// Returns the status of a refused handshake as the error.
-    fn open(gateway: Gateway, path: &str, headers: &[(&str, &str)]) -> Result<Client, u16> {
+    pub(super) fn open(
+        gateway: Gateway,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Client, u16> {
         let url = format!("ws://{}{path}", gateway.address).parse().unwrap();
         let add = |request: ClientRequestBuilder, (name, value): &(&str, &str)| {
             request.with_header(*name, *value)
@@ -36,12 +40,12 @@ impl Client {
         client
     }
 
-    fn call(&mut self, request: &Value) -> Value {
+    pub(super) fn call(&mut self, request: &Value) -> Value {
         self.0.send(Message::text(request.to_string())).unwrap();
         self.next()
     }
 
-    fn next(&mut self) -> Value {
+    pub(super) fn next(&mut self) -> Value {
         let Message::Text(text) = self.0.read().unwrap() else { panic!("not a text message") };
         assert!(!text.ends_with('\n'));
         serde_json::from_str(&text).unwrap()

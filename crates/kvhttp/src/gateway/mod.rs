@@ -26,7 +26,7 @@ use crate::rpc::{
     Chunks, Credentials, Encoded, Metadata, Output, Replies, ResponseAborted, Route, Routes,
     Worker, dispatch,
 };
-use crate::transport::{RequestBody, ResponseBody};
+use crate::transport::{MayPause, RequestBody, ResponseBody};
 
 /// The headers that can contain a token, in the order of their precedence.
 const TOKEN_HEADERS: [&str; 3] =
@@ -53,7 +53,15 @@ pub(crate) async fn serve(
             counted.code = Code::Ok;
             json(StatusCode::OK, one(worker, message).await)
         }
-        Ok(Output::Many(replies)) => many(worker, count_end(replies, counted)).await,
+        Ok(Output::Many(replies)) => {
+            let mut response = many(worker, count_end(replies, counted)).await;
+            // Other responses can keep an old version of the store in memory, which the budget does
+            // not count.
+            if route.request.name() == "WatchRequest" {
+                response.extensions_mut().insert(MayPause);
+            }
+            response
+        }
         Err(status) => {
             counted.code = status.code();
             return error(&status);

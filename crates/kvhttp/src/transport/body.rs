@@ -27,6 +27,11 @@ pub(crate) enum ResponseBody {
     Stream(LocalBoxStream<'static, Result<Bytes, ResponseAborted>>),
 }
 
+/// The extension of a response whose client may stop reading for any time, unless the memory for
+/// responses runs short.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MayPause;
+
 pub(crate) struct RequestBody {
     source: Source,
     pacer: Rc<Pacer>,

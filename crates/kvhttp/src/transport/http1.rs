@@ -17,7 +17,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-use super::body::{RequestBody, ResponseBody};
+use super::body::{MayPause, RequestBody, ResponseBody};
 use super::connection::{Connection, InFlight};
 use super::socket::Socket;
 use super::websocket;
@@ -37,6 +37,10 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin + 'static>(
             let Connection { router, channel, .. } = &*in_flight.0;
             let request = request.map(|body| RequestBody::http1(&router.worker, body));
             let mut response = router.respond(request, *channel).await;
+            match response.extensions().get() {
+                Some(MayPause) => socket.allow_pauses(router.worker.shared.responses.empty()),
+                None => socket.forbid_pauses(),
+            }
             if let Some(call) = response.extensions_mut().remove::<Upgrade>() {
                 socket.ignore_shutdown();
                 upgrade.set(Some(Box::new((call, in_flight.0.begin_request()))));

@@ -18,13 +18,13 @@ use tokio::time::{sleep, timeout};
 
 use super::HEADER_BYTES_MAX;
 use super::authority::AuthorityFilter;
-use super::body::{RequestBody, ResponseBody};
+use super::body::{MayPause, RequestBody, ResponseBody};
 use super::connection::{Connection, InFlight};
 use super::probe_delay::ProbeDelay;
 use super::sender::Responder;
 use super::socket::Socket;
 use crate::grpc;
-use crate::rpc::ResponseAborted;
+use crate::rpc::{Budget, ResponseAborted};
 
 /// The most streams of one connection. gRPC clients put all their calls on one connection, and
 /// make further calls wait.
@@ -140,7 +140,7 @@ async fn serve_stream(
         }
         let has_body = head.method != Method::HEAD;
         let response = router.respond(Request::from_parts(head, body), *channel);
-        Box::pin(send(response, has_body, responder)).await
+        Box::pin(send(response, has_body, responder, &router.worker.shared.responses)).await
     });
     // Dropping a response that is not complete resets its stream.
     poll_fn(|context| {
@@ -157,15 +157,17 @@ async fn send(
     response: impl Future<Output = Response<ResponseBody>>,
     has_body: bool,
     mut responder: Responder,
+    budget: &Budget,
 ) -> Result<(), ResponseAborted> {
     let (head, body) = responder.unless_reset(pin!(response)).await?.into_parts();
+    let may_pause = head.extensions.get::<MayPause>().is_some();
     let mut sender = responder.start(Response::from_parts(head, ()))?;
     match body {
         _ if !has_body => {}
         ResponseBody::Whole(data) => sender.send(data, || false).await?,
         ResponseBody::Stream(mut chunks) => {
             while let Some(chunk) = sender.unless_reset(pin!(chunks.next())).await? {
-                sender.send(chunk?, || false).await?;
+                sender.send(chunk?, || may_pause && budget.is_mostly_free()).await?;
             }
         }
     }

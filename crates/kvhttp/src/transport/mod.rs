@@ -18,7 +18,7 @@ use kvstore::frontend::HttpConnection;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 pub(crate) use self::authority::AuthorityFilter;
-pub(crate) use self::body::{RequestBody, ResponseBody};
+pub(crate) use self::body::{MayPause, RequestBody, ResponseBody};
 use self::connection::Connection;
 pub(crate) use self::sender::{Responder, Sender};
 use self::socket::Socket;

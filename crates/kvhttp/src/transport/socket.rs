@@ -68,6 +68,11 @@ impl<T: AsyncWrite + Unpin> Socket<T> {
         self.0.borrow_mut().paused = Some(memory);
     }
 
+    /// Disconnects a client that does not read, which is the default.
+    pub(super) fn forbid_pauses(&self) {
+        self.0.borrow_mut().paused = None;
+    }
+
     /// Keeps the connection open after an upgrade, which hyper does not do for HTTP/1.0.
     pub(super) fn ignore_shutdown(&self) {
         self.0.borrow_mut().ignores_shutdown = true;

@@ -14,7 +14,7 @@ use tungstenite::protocol::frame::coding::{Control, OpCode};
 
 pub(crate) use self::reader::{Reader, Received};
 use self::writer::Writer;
-use super::body::RequestBody;
+use super::body::{MayPause, RequestBody};
 use super::socket::Socket;
 use crate::gateway::{self, Upgrade};
 use crate::router::Router;
@@ -35,6 +35,9 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
     let respond = async {
         let body = RequestBody::websocket(worker, body);
         let response = gateway::serve(worker, routes, head, body).await;
+        if let Some(MayPause) = response.extensions().get() {
+            socket.allow_pauses(worker.shared.responses.empty());
+        }
         // The client has gone or is too slow, so it cannot be told about an error.
         let _ = writer.send_lines(response.into_body(), &worker.shared.responses).await;
     };
