@@ -134,3 +134,17 @@ fn a_proxy_may_send_any_host_for_the_paths_of_etcd() {
         assert_eq!(statuses, expected, "{path}");
     }
 }
+
+#[test]
+fn only_successful_calls_have_grpc_metadata() {
+    let cluster = started(1, "");
+    let gateway = Gateway::of(cluster.server("s1"));
+    for (path, body, expected) in [
+        ("/v3/kv/range", r#"{"key":"YQ=="}"#, Some("application/grpc")),
+        ("/v3/lease/keepalive", r#"{"ID":7}"#, Some("application/grpc")),
+        ("/v3/kv/range", "{}", None),
+    ] {
+        let header = gateway.send("POST", path, "", body).header("grpc-metadata-content-type");
+        assert_eq!(header.as_deref(), expected, "{path} {body}");
+    }
+}

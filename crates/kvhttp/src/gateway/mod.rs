@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use http::{HeaderValue, Method, Response, StatusCode};
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -32,6 +32,9 @@ use crate::transport::{MayPause, RequestBody, ResponseBody};
 const TOKEN_HEADERS: [&str; 3] =
     ["grpc-metadata-token", "authorization", "grpc-metadata-authorization"];
 
+/// The only response metadata of etcd's calls, which its gateway passes on as a header.
+const METADATA_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
+
 pub(crate) fn serves(path: &str) -> bool {
     path.starts_with("/v3/") || path.starts_with("/v3beta/")
 }
@@ -48,7 +51,7 @@ pub(crate) async fn serve(
     };
     let mut counted = route.counts.start();
     route.counts.count_client(None);
-    let response = match call(worker, route, head, body).await {
+    let mut response = match call(worker, route, head, body).await {
         Ok(Output::One(message)) => {
             counted.code = Code::Ok;
             json(StatusCode::OK, one(worker, message).await)
@@ -67,6 +70,10 @@ pub(crate) async fn serve(
             return error(&status);
         }
     };
+    if response.status() == StatusCode::OK {
+        let content_type = HeaderValue::from_static("application/grpc");
+        response.headers_mut().insert(METADATA_CONTENT_TYPE, content_type);
+    }
     response.map(|body| count_bytes(body, Rc::clone(route)))
 }
 
