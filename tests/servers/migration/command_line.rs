@@ -84,7 +84,8 @@ fn no_server_starts_on_etcds_data() {
     // The operator has migrated, and then gone back to etcd in the same directory.
     fs::remove_dir_all(data.join("member")).unwrap();
     machine.start(&flags).ready().stop();
-    fs::create_dir(data.join("member")).unwrap();
+    fs::remove_file(data.join("member/snap")).unwrap();
+    fs::create_dir(data.join("member/snap")).unwrap();
     machine.etcd(&flags).expect_text(1, "both etcd's `member` directory and kvctl's data");
 }
 
@@ -121,7 +122,7 @@ fn paths_are_literal_and_the_log_goes_where_it_is_sent() {
     let (_, flags) = member("s1");
     let line = format!("{flags} --data-dir={{id}}/$x\"'\\ --log-outputs=stderr,etcd.log");
     machine.start(&line).ready().stop();
-    assert!(machine.path().join("{id}/$x\"'\\/identity").exists());
+    assert!(machine.path().join("{id}/$x\"'\\/member/kvctl/identity").exists());
     let log = fs::read_to_string(machine.path().join("etcd.log")).unwrap();
     let last: Value = serde_json::from_str(log.lines().last().unwrap()).unwrap();
     assert_eq!(last["event"], "stopped");

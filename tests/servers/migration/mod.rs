@@ -6,6 +6,7 @@ mod import;
 mod lifecycle;
 mod listeners;
 mod machine;
+mod member_directory;
 mod member_update;
 mod members;
 mod snapshot;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, HttpUrl, Source, is_loopback};
 use kvstore::frontend::Handle;
+use kvstore::server::layout::Layout;
 use kvstore::server::{
     self, EtcdData, Event, Exposure, HttpLaunch, Launch, Level, Logger, MetricsLaunch, Record,
     ServeError, ServeOptions, TurnRunner,
@@ -37,6 +38,7 @@ pub(crate) const DEFAULT_HTTP_ADDRESS: &str = "127.0.0.1:2379";
 pub(crate) struct Server {
     pub(crate) args: ServeArgs,
     pub(crate) config: FullConfig,
+    pub(crate) layout: Layout,
     /// Where the server requests to join. With any list, even an empty one, it never bootstraps.
     pub(crate) join: Option<Vec<String>>,
     pub(crate) log_output: LogOutput,
@@ -69,6 +71,7 @@ pub(crate) fn run(
     let of_log = invocation.clone();
     let server = Server {
         config,
+        layout: Layout::Flat,
         join: Some(args.join.clone()).filter(|join| !join.is_empty()),
         log_output: LogOutput::stderr(),
         reword: Box::new(move |record| record.message = of_log.typed(&record.message)),
@@ -87,8 +90,7 @@ pub(crate) fn serve(
     explain: impl FnOnce(ServeError) -> Failure,
 ) -> Result<(), Failure> {
     abort_on_panic();
-    let Server { args, config, join, log_output, reword, warnings, started_when, turn_runner } =
-        server;
+    let Server { args, config, join, log_output, reword, warnings, started_when, .. } = server;
     let is_etcd_json = log_output.is_etcd && log_output.format(&args) == LogFormat::Json;
     let (logger, event_writer) = EventWriter::for_server(&args, log_output, reword);
     warnings.into_iter().for_each(|warning| logger.log(warning));
@@ -98,7 +100,8 @@ pub(crate) fn serve(
     let on_reload = reload_handler(&launch, &logger, &observer);
     let shutdown = shutdown(early, on_reload, &has_hung_up);
     launch.logger = Some(logger.clone());
-    launch.turn_runner = turn_runner.map(|new| new(logger.clone(), &launch.options.config));
+    launch.layout = server.layout;
+    launch.turn_runner = server.turn_runner.map(|new| new(logger.clone(), &launch.options.config));
     if started_when == StartedWhen::Ready {
         let announce = Arc::clone(&observer).announcing_readiness(logger.clone());
         launch.on_start = Some(Box::new(announce));

@@ -4,6 +4,8 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
+use kvstore::server::ServeError;
+use kvstore::server::layout::Layout;
 use raft::node::{Configuration, EntryKind, Member};
 use raft::storage::{DataDirError, DataDirReport, SnapshotFile, Stage, entry_kind};
 use wal::{Disk, Inspector, Item, Payload, ReadOnlyDisk, Record};
@@ -18,7 +20,11 @@ pub(super) struct Membership {
 }
 
 /// Returns `None` if the directory is missing or empty, or if its bootstrap is incomplete.
-pub(super) fn membership(path: &Path) -> Result<Option<Membership>, DataDirError> {
+pub(super) fn membership(data: &Path) -> Result<Option<Membership>, ServeError> {
+    Ok(read(&Layout::Member.locate(data)?)?)
+}
+
+fn read(path: &Path) -> Result<Option<Membership>, DataDirError> {
     // The server creates a missing directory, and reports one that it cannot open.
     let Ok(disk) = ReadOnlyDisk::open(path) else { return Ok(None) };
     let Some(mut report) = DataDirReport::read(&*disk)? else { return Ok(None) };

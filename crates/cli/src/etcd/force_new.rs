@@ -8,6 +8,7 @@ use std::io;
 use std::path::Path;
 
 use kvstore::config::Config;
+use kvstore::server::layout::Layout;
 use kvstore::server::{ServeError, prepare_recovery};
 use raft::storage::{QuorumLossError, RecoveryOptions};
 
@@ -23,7 +24,8 @@ const MARKER: &str = "force-new-cluster.done";
 /// Acts on the flag before the server starts, and returns a warning about what it has done.
 pub(super) fn apply(translation: &Translation, config: &Config) -> Result<Option<String>, Failure> {
     let Translation { settings, cluster, data, .. } = translation;
-    let marker = data.join(MARKER);
+    let failed = |error| hints::failure(error, translation);
+    let marker = Layout::Member.locate(data).map_err(failed)?.join(MARKER);
     if !settings.is_set(FLAG) {
         if marker.exists() {
             fs::remove_file(&marker).map_err(|error| Failure::file("remove", &marker, &error))?;
@@ -38,12 +40,13 @@ pub(super) fn apply(translation: &Translation, config: &Config) -> Result<Option
         );
         return Ok(Some(settings.about(FLAG, text)));
     }
+    let state = Layout::Member.prepare(data).map_err(failed)?.state;
     let result = match cluster.start {
         Start::Restart => recover(translation, config)?,
         Start::Bootstrap | Start::Join => "it has no effect on an empty data directory",
     };
     // After a crash before this step, the member is alone, so the next start changes nothing.
-    create_marker(data).map_err(|error| Failure::file("create", &marker, &error))?;
+    create_marker(&state).map_err(|error| Failure::file("create", &marker, &error))?;
     Ok(Some(settings.about(FLAG, format!("{result}; remove the flag before the next start"))))
 }
 
@@ -67,9 +70,7 @@ fn recover(translation: &Translation, config: &Config) -> Result<&'static str, F
     Ok("this member now forms a new cluster, which lacks any writes that only the others received")
 }
 
-fn create_marker(data: &Path) -> io::Result<()> {
-    // This creates a missing directory as the server would.
-    wal::RealDisk::open(data)?;
-    File::create(data.join(MARKER))?.sync_all()?;
-    File::open(data)?.sync_all()
+fn create_marker(state: &Path) -> io::Result<()> {
+    File::create(state.join(MARKER))?.sync_all()?;
+    File::open(state)?.sync_all()
 }

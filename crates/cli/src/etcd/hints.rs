@@ -1,7 +1,6 @@
 //! Rewords the server's advice for an operator who uses etcd's flags and `etcdctl`.
 
 use kvstore::server::{EtcdData, Field, Record, ServeError};
-use raft::storage::DataDirError;
 
 use super::cluster::{Cluster, data_directory};
 use super::names::{DEFAULT_NAME, server_id};
@@ -116,9 +115,9 @@ pub(super) fn failure(error: ServeError, translation: &Translation) -> Failure {
 }
 
 /// An error of the data directory, before the cluster is known.
-pub(super) fn directory_failure(error: DataDirError, settings: &Settings) -> Failure {
+pub(super) fn directory_failure(error: ServeError, settings: &Settings) -> Failure {
     let id = server_id(settings.text("name").unwrap_or(DEFAULT_NAME));
-    serve::explain(error.into(), &data_directory(settings), &id)
+    serve::explain(error, &data_directory(settings), &id)
 }
 
 fn migration_steps(failure: Failure, translation: &Translation) -> Failure {

@@ -37,6 +37,7 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::Path;
 
+use kvstore::server::layout::{self, Layout};
 use kvstore::server::{Record, check_certificates};
 
 use self::arguments::{Action, Variables};
@@ -97,8 +98,9 @@ fn print_config(flags: Settings) -> Result<(), Failure> {
 fn start(flags: Settings) -> Result<(), Failure> {
     let mut warnings = Vec::new();
     let settings = policy::effective(flags, &Variables::new(std::env::vars_os()), &mut warnings)?;
-    let membership = directory::membership(&data_directory(&settings));
-    let membership = membership.map_err(|error| hints::directory_failure(error, &settings))?;
+    let (data, failed) = (data_directory(&settings), |it| hints::directory_failure(it, &settings));
+    warnings.extend(layout::finish_move(&data).map_err(failed)?);
+    let membership = directory::membership(&data).map_err(failed)?;
     let mut translation = Translation::new(settings, membership, &mut warnings)?;
     let config = translation.configuration();
     let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
@@ -109,6 +111,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
     args.io_threads = io_threads()?;
     let server = Server {
         config,
+        layout: Layout::Member,
         join: translation.join_addresses(),
         log_output: log::output(&translation.settings)?,
         reword: Box::new(move |record| hints.reword(record)),

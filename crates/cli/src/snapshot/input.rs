@@ -5,6 +5,7 @@ use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use kvstore::server::layout::Layout;
 use raft::storage::{SnapshotError, SnapshotFile};
 use wal::{Disk, ReadOnlyDisk};
 
@@ -143,9 +144,10 @@ fn directory_failure(path: &Path) -> Failure {
         let file = path.is_file().then(|| File::open(path).ok()).flatten();
         file.is_some_and(|mut it| it.read_exact(&mut head).is_ok() && etcd::is_database(&head, &it))
     };
+    let is_ours = Layout::Flat.locate(path).is_ok_and(|state| state.join("identity").exists());
     match databases.find(|it| is_database(it)) {
         Some(database) => with_etcd_advice(failure("a data directory of etcd"), &quoted(database)),
-        None if path.join("identity").exists() => failure("a data directory of kvctl")
+        None if is_ours => failure("a data directory of kvctl")
             .hint("to create a snapshot, run: kvctl snapshot save FILE")
             .hint("if the cluster cannot run any more, see: kvctl help recover"),
         None => failure("a directory").hint("specify a file that `snapshot save` has created"),

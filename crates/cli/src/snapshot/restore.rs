@@ -1,13 +1,13 @@
 //! `snapshot restore`: a new cluster from a snapshot of kvctl or of etcd. Arguments, directory,
 //! file and running servers are all checked before the directory is touched.
 
-use std::path::{self, Path};
+use std::path::{self, Path, PathBuf};
 
 use kvstore::Endpoint;
 use kvstore::config::Source;
 use kvstore::server::{
-    self, FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan,
-    Restored, ServeError,
+    self, EtcdData, FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress,
+    RestorePlan, Restored, ServeError,
 };
 use raft::storage::{DataDirError, QuorumLossError};
 
@@ -60,7 +60,7 @@ async fn restore(
     console: Console,
 ) -> Result<RestoreReport, Failure> {
     let target = Target::new(global, &args)?;
-    check_directory(&target.data)?;
+    let state = check_directory(&target)?;
     let (piped, path, hash_check) =
         (piped_command(global, &args), args.file.clone(), args.hash_check);
     let quota = target.config.base.history().quota_bytes;
@@ -80,7 +80,8 @@ async fn restore(
     }
     let next = NextSteps::for_target(&global.invocation, &target);
     on_thread(move || {
-        let restored = write(&snapshot, &saved, &target, &args, &console)?;
+        let restored = write(&snapshot, &saved, (&target, &state), &args, &console)?;
+        target.layout().prepare(&target.data)?;
         if let Some(warning) = server::long_revision_warning(saved.revision + restored.gap) {
             console.warn(&warning);
         }
@@ -97,13 +98,15 @@ async fn on_thread<T: Send + 'static>(
     result.map_err(|error| Failure::new(Exit::Unexpected, error.to_string()))
 }
 
-fn check_directory(data: &Path) -> Result<(), Failure> {
-    let member = data.join("member");
-    if !member.is_dir() {
-        return server::check_restore_directory(data).map_err(|error| failure(error, UNCHANGED));
+/// Returns the directory that receives the state.
+fn check_directory(target: &Target) -> Result<PathBuf, Failure> {
+    let (data, member) = (&target.data, target.data.join("member"));
+    match target.layout().locate_for_restore(data) {
+        Err(error) if EtcdData::in_error(&error).is_some() && member.is_dir() => {}
+        located => return located.map_err(|error| failure(error, UNCHANGED)),
     }
     // The directory itself may be a mount point, so only its content is moved.
-    let absolute: path::PathBuf = path::absolute(data).unwrap_or_default().components().collect();
+    let absolute: PathBuf = path::absolute(data).unwrap_or_default().components().collect();
     let mut backup = absolute.into_os_string();
     backup.push("-member.old");
     Err(Failure::new(Exit::Refused, format!("{} contains etcd's data", data.display()))
@@ -156,7 +159,7 @@ fn open(
 fn write(
     snapshot: &Snapshot,
     saved: &Saved,
-    target: &Target,
+    (target, state): (&Target, &Path),
     args: &RestoreArgs,
     console: &Console,
 ) -> Result<Restored, Failure> {
@@ -174,17 +177,17 @@ fn write(
             (_, minimum) => FirstRevision::Clock(minimum.max(bumped)),
         },
     };
-    let (data, config) = (&target.data, &target.config.base);
+    let config = &target.config.base;
     let restored = match snapshot {
         Snapshot::Kvctl(file) => {
-            server::restore(data, config, file, kvstore::Revision(saved.revision), &plan)
+            server::restore(state, config, file, kvstore::Revision(saved.revision), &plan)
         }
         Snapshot::Etcd(etcd) => {
             let progress = console.progress("writing", etcd.live_bytes());
             let keys = etcd.keys().inspect(|key| {
                 progress.inc(key.as_ref().map_or(0, |it| (it.key.len() + it.value.len()) as u64));
             });
-            server::restore_imported(data, config, etcd.state(), keys, &plan)
+            server::restore_imported(state, config, etcd.state(), keys, &plan)
         }
     };
     restored.map_err(|error| match error {

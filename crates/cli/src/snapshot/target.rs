@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use kvstore::config::{Config, FullConfig, Source};
 use kvstore::server::ServeError;
+use kvstore::server::layout::Layout;
 use raft::node::NodeId;
 use raft::storage::RestoreOptions;
 
@@ -72,6 +73,10 @@ impl Target {
             }
         };
         Ok(Target { config, data, first, others, etcd_flags })
+    }
+
+    pub(super) fn layout(&self) -> Layout {
+        if self.etcd_flags.is_some() { Layout::Member } else { Layout::Flat }
     }
 }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use kvstore::server::layout::Layout;
 use raft::node::NodeId;
 use raft::storage::{DataDirError, DataDirReport, check_data_loss_marker};
 use wal::{Disk, Inspector, OpenError, ReadOnlyDisk, Wal};
@@ -36,7 +37,7 @@ impl LogLocation {
     /// Finds the directory and makes sure that no server runs on it.
     pub(super) fn find(global: &Global, args: &LogLocationArgs) -> Result<LogLocation, Failure> {
         let given = path(global, args)?;
-        let path = server_around(&given).unwrap_or(given);
+        let path = Layout::Flat.locate(&server_around(&given).unwrap_or(given))?;
         let disk = ReadOnlyDisk::open(&path).map_err(|error| {
             let what = match error.kind() {
                 io::ErrorKind::NotFound => "no such directory".to_owned(),

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 
 use super::error::ServeError;
+use super::layout::listing::has_extension;
 
 /// How a data directory contains etcd's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,7 +17,8 @@ pub enum EtcdData {
     /// Both programs have used the directory, so either one may have the latest writes.
     #[error(
         "it contains both etcd's `member` directory and kvctl's data\nhint: if etcd has run since \
-         kvctl did, migrate again into an empty directory; otherwise move `member` away"
+         kvctl did, migrate again into an empty directory; otherwise move etcd's files out of \
+         `member`"
     )]
     WithOurs,
 }
@@ -34,7 +36,13 @@ impl EtcdData {
 pub(super) fn refuse(directory: &Path) -> Result<(), ServeError> {
     // A link counts even if its target is not mounted.
     let has = |name: &str| directory.join(name).symlink_metadata().is_ok();
-    let found = match (has("member") || has("snap/db"), has("identity")) {
+    let member = directory.join("member");
+    // In a `member` directory of kvctl, `snap` is a regular file.
+    let is_etcds = has("member") && !member.is_dir()
+        || has("member/snap") && !member.join("snap").is_file()
+        || has_extension(&member.join("wal"), &["wal"])
+        || has("snap/db");
+    let found = match (is_etcds, has("identity") || has("member/kvctl/identity")) {
         (false, _) => return Ok(()),
         (true, false) => EtcdData::Only,
         (true, true) => EtcdData::WithOurs,

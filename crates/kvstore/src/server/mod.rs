@@ -34,6 +34,8 @@ mod failover;
 mod free_memory;
 mod host;
 mod inbox;
+#[doc(hidden)]
+pub mod layout;
 mod log;
 mod log_directory;
 mod loop_timer;
@@ -72,7 +74,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::Notify;
-use tokio::task::{JoinSet, spawn_local};
+use tokio::task::{JoinHandle, JoinSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 #[doc(hidden)]
@@ -338,6 +340,7 @@ async fn run_server(
     server.borrow_mut().advance_bootstrap()?;
     spawn_tasks(&server, &workers, &failures, discovery_time, reload);
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server), failures));
+    let moving = spawn_local(layout::schedule::run(Rc::clone(&server)));
     tokio::select! {
         error = event_loop.run() => return Err(error),
         Some(error) = rarely_ready(failed.recv()) => return Err(error),
@@ -347,7 +350,7 @@ async fn run_server(
     accepting.abort_all();
     scrubbing.abort();
     workers.state().set_stopping();
-    stop(&server, &mut event_loop, &limits).await
+    stop(&server, &mut event_loop, &limits, moving).await
 }
 
 /// Starts the tasks that run next to the event loop until the server ends.
@@ -376,6 +379,7 @@ async fn stop(
     server: &SharedServer,
     event_loop: &mut EventLoop,
     limits: &ConnectionLimits,
+    moving: JoinHandle<()>,
 ) -> Result<(), ServeError> {
     server.borrow().emit(&Event::Stopping);
     event_loop.transfer_leadership().await?;
@@ -392,6 +396,8 @@ async fn stop(
         result?;
     }
     server.borrow_mut().close()?;
+    // The task reports its own errors, and the next start completes its work.
+    let _ = moving.await;
     server.borrow().emit(&Event::Stopped);
     Ok(())
 }

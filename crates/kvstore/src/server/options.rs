@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use super::error::ServeError;
 use super::events::Logger;
+use super::layout::{Layout, Prepared};
 use super::warnings::insecure;
 use crate::config::{
     AuthConfig, Config, Fsync, HistoryConfig, HttpAddress, HttpUrl, MembershipConfig, RaftConfig,
@@ -57,6 +58,8 @@ pub struct Launch {
     pub wal_mode: WalMode,
     /// `[wal] dir`.
     pub wal_dir: Option<PathBuf>,
+    /// The layout of a new data directory.
+    pub layout: Layout,
     /// How the server enters and leaves its cluster.
     pub membership: MembershipConfig,
     /// `[auth]`.
@@ -122,6 +125,7 @@ impl From<ServeOptions> for Launch {
             membership: MembershipConfig::default(),
             auth: AuthConfig::default(),
             wal_dir: None,
+            layout: Layout::Flat,
             on_start: None,
             http: None,
             metrics: None,
@@ -186,6 +190,9 @@ pub(super) struct Settings {
     /// Where a server that only joins announces itself.
     pub(super) join: Option<Vec<String>>,
     pub(super) data: PathBuf,
+    pub(super) layout: Layout,
+    /// The directory of the state: `data` or one below it. It is known once that is open.
+    pub(super) state: PathBuf,
     pub(super) tick: Duration,
     pub(super) timing: Timing,
     /// The shortest and the longest election timeout.
@@ -247,7 +254,9 @@ impl Settings {
             config_file: file,
             initial_servers,
             join: options.join.clone(),
+            state: data.clone(),
             data,
+            layout: launch.layout,
             tick,
             timing: timing(raft),
             election_ticks: (ticks(*raft.election.start()), ticks(*raft.election.end())),
@@ -304,12 +313,14 @@ impl Settings {
     }
 
     /// Opens and locks the data directory, or makes a new one.
-    pub(super) fn open_data_dir(&self) -> Result<DataDir, ServeError> {
-        super::etcd_data::refuse(&self.data)?;
+    pub(super) fn open_data_dir(&mut self) -> Result<DataDir, ServeError> {
+        let Prepared { state, warning } = self.layout.prepare(&self.data)?;
+        self.state = state;
+        warning.into_iter().for_each(|text| self.add_warning("data-directory", text));
         let failed = |source| ServeError::Data { path: self.data.clone(), source };
-        let disk = wal::RealDisk::open(&self.data).map_err(failed)?;
+        let disk = wal::RealDisk::open(&self.state).map_err(failed)?;
         if let Some(directory) = &self.wal_dir {
-            super::log_directory::place(&*disk, &self.data, directory)?;
+            super::log_directory::place(&*disk, &self.state, directory)?;
         }
         let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();
         let name = Some(self.cluster.as_str()).filter(|name| !name.is_empty());

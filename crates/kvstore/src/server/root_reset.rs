@@ -96,7 +96,8 @@ impl ResetRequest {
 
 /// Applies the requests that appear in the data directory.
 pub(super) async fn run(server: SharedServer, handle: Handle) {
-    let data = server.borrow().settings.data_path();
+    let data = server.borrow().settings.state.clone();
+    let data = std::path::absolute(&data).unwrap_or(data);
     let warn = |text: String| server.borrow().warn("root-reset", text);
     let mut last_problem = None;
     loop {

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
+use kvstore::server::layout::Layout;
 use kvstore::server::root_reset::{REQUEST_FILE, REQUEST_LIFETIME, ResetRequest, ResetState};
 use serde_json::json;
 
@@ -21,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// `kvctl auth reset-root`.
 pub(crate) fn reset_root(global: &Global, args: &LogLocationArgs) -> Result<(), Failure> {
-    let data = wal::data_directory(global, args)?;
+    let data = Layout::Flat.locate(&wal::data_directory(global, args)?)?;
     // The server has created this file, so the server can read a file that has the same owner.
     let identity = fs::metadata(data.join("identity")).map_err(|error| {
         Failure::usage(format!("cannot read {}/identity: {error}", data.display()))

@@ -26,7 +26,7 @@ impl Server {
             leases: store.leases().count(),
             usage: StorageUsage::of(store, self.maintenance.quota()),
         });
-        let disk = rustix::fs::statvfs(&self.settings.data).ok().map(|disk| DiskMetrics {
+        let disk = rustix::fs::statvfs(&self.settings.state).ok().map(|disk| DiskMetrics {
             free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
             size_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
         });

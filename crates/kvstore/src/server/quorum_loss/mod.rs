@@ -17,6 +17,7 @@ use raft::storage::{
 };
 
 use super::error::ServeError;
+use super::layout::Layout;
 use crate::config::Config;
 use crate::store::{Revision, Store, StoreLimits};
 
@@ -66,7 +67,8 @@ pub fn prepare_recovery_at(
     wanted: &RecoveryOptions,
     min_revision: Option<u64>,
 ) -> Result<Recovery, NewClusterError> {
-    let failed = |source| ServeError::Data { path: directory.to_path_buf(), source };
+    let directory = &Layout::Flat.locate(directory)?;
+    let failed = |source| ServeError::Data { path: directory.clone(), source };
     // To open a disk makes its directory, and here that would hide a mistake.
     if !fs::metadata(directory).map_err(failed)?.is_dir() {
         return Err(failed(io::ErrorKind::NotADirectory.into()).into());
@@ -85,7 +87,7 @@ pub fn prepare_recovery_at(
         |store: &Store| choose_gap(store.revision(), min_revision),
     );
     match recovery {
-        Ok(recovery) => Ok(Recovery { recovery, directory: directory.to_path_buf() }),
+        Ok(recovery) => Ok(Recovery { recovery, directory: directory.clone() }),
         Err(error) => {
             // A server that runs on the directory is left alone.
             match &error {
