@@ -126,8 +126,6 @@ fn paths_are_literal_and_the_log_goes_where_it_is_sent() {
     let log = fs::read_to_string(machine.path().join("etcd.log")).unwrap();
     let last: Value = serde_json::from_str(log.lines().last().unwrap()).unwrap();
     assert_eq!(last["event"], "stopped");
-    let other = line.replace("--name s1", "--name s2");
-    machine.etcd(&other).expect_text(1, "belongs to the member s1, not \"s2\"");
     let https = "--listen-client-urls=https://127.0.0.1:1 --cert-file={id}.crt --key-file=k";
     machine.etcd(&format!("{line} {https}")).expect_text(1, "--cert-file: {id}.crt: ");
 }

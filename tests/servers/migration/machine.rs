@@ -1,14 +1,17 @@
 //! Runs servers through a link named `etcd`.
 
+use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
 use tempfile::TempDir;
 use verify::cluster::{EventStream, Run, clean_command, eventually, free_addresses, run};
 use verify::http::Gateway;
+use verify::pki::{self, Ca, Pair};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 pub(super) const LIMIT: Duration = Duration::from_secs(60);
@@ -31,6 +34,15 @@ impl Machine {
 
     pub(super) fn path(&self) -> &Path {
         self.0.path()
+    }
+
+    /// Writes `NAME.crt` and `NAME.key`, and returns those names.
+    pub(super) fn install(&self, name: &str, pair: &Pair) -> [String; 2] {
+        [("crt", &pair.cert), ("key", &pair.key)].map(|(extension, text)| {
+            let file = format!("{name}.{extension}");
+            fs::write(self.path().join(&file), text).unwrap();
+            file
+        })
     }
 
     /// Leading words of the form `NAME=VALUE` are variables, as in a shell.
@@ -114,4 +126,26 @@ pub(super) fn gateway(flags: &str) -> Gateway {
     let mut words = flags.split_whitespace();
     let address = words.find_map(|word| word.strip_prefix("--advertise-client-urls=http://"));
     Gateway { address: address.unwrap().parse().unwrap() }
+}
+
+/// Like [`member`], with mutual TLS among the peers. Its certificate names only its host.
+pub(super) fn member_with_tls(machine: &Machine, ca: &Ca, name: &str) -> (String, String) {
+    let (peer, flags) = member(name);
+    let host = peer.split(':').next().unwrap();
+    let files = machine.install(host, &ca.issue(pki::server(host)));
+    fs::write(machine.path().join("ca.crt"), &ca.root).unwrap();
+    let flags = flags.replace("--listen-peer-urls=http:", "--listen-peer-urls=https:");
+    let [cert, key] = files;
+    let tls =
+        format!("--peer-cert-file={cert} --peer-key-file={key} --peer-trusted-ca-file=ca.crt");
+    (peer, format!("{flags} {tls}"))
+}
+
+/// The sorted names of the members that have started.
+pub(super) fn member_names(flags: &str) -> Vec<String> {
+    let (_, list) = gateway(flags).post("/v3/cluster/member/list", &json!({}));
+    let members = list["members"].as_array().into_iter().flatten();
+    let mut names = Vec::from_iter(members.filter_map(|it| Some(it["name"].as_str()?.to_owned())));
+    names.sort();
+    names
 }

@@ -9,4 +9,5 @@ mod machine;
 mod member_directory;
 mod member_update;
 mod members;
+mod names;
 mod snapshot;

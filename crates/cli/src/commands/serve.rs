@@ -11,7 +11,7 @@ use kvstore::frontend::Handle;
 use kvstore::server::layout::Layout;
 use kvstore::server::{
     self, EtcdData, Event, Exposure, HttpLaunch, Launch, Level, Logger, MetricsLaunch, Record,
-    ServeError, ServeOptions, TurnRunner,
+    ServeError, ServeOptions, TakenId, TurnRunner,
 };
 use raft::node::RestoreError;
 use raft::storage::DataDirError;
@@ -39,6 +39,8 @@ pub(crate) struct Server {
     pub(crate) args: ServeArgs,
     pub(crate) config: FullConfig,
     pub(crate) layout: Layout,
+    /// The caller starts the server again with another ID if a member has this one.
+    pub(crate) may_change_id: bool,
     /// Where the server requests to join. With any list, even an empty one, it never bootstraps.
     pub(crate) join: Option<Vec<String>>,
     pub(crate) log_output: LogOutput,
@@ -72,6 +74,7 @@ pub(crate) fn run(
     let server = Server {
         config,
         layout: Layout::Flat,
+        may_change_id: false,
         join: Some(args.join.clone()).filter(|join| !join.is_empty()),
         log_output: LogOutput::stderr(),
         reword: Box::new(move |record| record.message = of_log.typed(&record.message)),
@@ -100,7 +103,7 @@ pub(crate) fn serve(
     let on_reload = reload_handler(&launch, &logger, &observer);
     let shutdown = shutdown(early, on_reload, &has_hung_up);
     launch.logger = Some(logger.clone());
-    launch.layout = server.layout;
+    (launch.layout, launch.stops_if_id_is_taken) = (server.layout, server.may_change_id);
     launch.turn_runner = server.turn_runner.map(|new| new(logger.clone(), &launch.options.config));
     if started_when == StartedWhen::Ready {
         let announce = Arc::clone(&observer).announcing_readiness(logger.clone());
@@ -113,7 +116,7 @@ pub(crate) fn serve(
         // etcd's startup scripts wait for `fatal`. They then replace the member and its data, which
         // must not happen to etcd's data before a migration, or because a disk is not mounted.
         let is_awaited = is_etcd_json && !matches!(error, ServeError::Data { .. });
-        if is_awaited || *observer.has_listened.borrow() {
+        if (is_awaited || *observer.has_listened.borrow()) && !TakenId::is_cause_of(&error) {
             let text = error.to_string();
             logger.log(Record::new(Level::Error, "fatal", &text).field("reason", text));
         }

@@ -4,7 +4,7 @@
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 
-use super::directory::Membership;
+use super::directory::{Contents, Membership};
 use super::names::{
     DEFAULT_NAME, DEFAULT_TOKEN, InitialMember, Url, cluster_name, parse_initial_cluster, server_id,
 };
@@ -46,7 +46,7 @@ impl Cluster {
     pub(super) fn new(
         settings: &Settings,
         listeners: &PeerListeners,
-        membership: Option<Membership>,
+        contents: Contents,
     ) -> Result<Cluster, Failure> {
         let start = match settings.text("initial-cluster-state") {
             None | Some("new") => Start::Bootstrap,
@@ -59,9 +59,12 @@ impl Cluster {
         };
         let mut advertised = settings.urls(ADVERTISE)?;
         advertised.sort_by_cached_key(Url::rank);
-        let cluster = match membership {
-            Some(membership) => restart(settings, listeners, &advertised, membership)?,
-            None => first_start(settings, listeners, &advertised, start)?,
+        let cluster = match contents {
+            Contents::Member(membership) => restart(settings, listeners, &advertised, membership)?,
+            Contents::Waiting { id } => {
+                first_start(settings, listeners, &advertised, start)?.waiting_as(id)
+            }
+            Contents::Nothing => first_start(settings, listeners, &advertised, start)?,
         };
         if cluster.me.url.has_tls != listeners.has_tls {
             let flag = if settings.is_set(ADVERTISE) { ADVERTISE } else { LIST };
@@ -71,6 +74,18 @@ impl Cluster {
                 .hint("use either http or https in all peer URLs"));
         }
         Ok(cluster)
+    }
+
+    /// A server that waits to join keeps its ID, under which the cluster may have added it.
+    fn waiting_as(self, id: String) -> Cluster {
+        let is_free = self.others.iter().all(|other| server_id(&other.name) != id);
+        if self.start == Start::Join && is_free { Cluster { id, ..self } } else { self }
+    }
+
+    /// The ID that this server takes if a member has the one that follows from its name.
+    pub(super) fn spare_id(&self) -> Option<String> {
+        let id = server_id(&format!("{} {}", self.me.name, self.me.url.address));
+        Some(id).filter(|id| self.start == Start::Join && *id != self.id)
     }
 }
 
@@ -82,15 +97,8 @@ fn restart(
     advertised: &[Url],
     Membership { id, cluster, address }: Membership,
 ) -> Result<Cluster, Failure> {
-    let name = settings.text("name").unwrap_or(&id).to_owned();
-    // A member that was found in DNS has an ID that does not depend on its name.
-    if server_id(&name) != id && !id.starts_with(discovery::ID_PREFIX) {
-        let directory = data_directory(settings);
-        let problem = format!("{} belongs to the member {id}, not {name:?}", directory.display());
-        return Err(settings
-            .error("name", problem)
-            .hint("use that member's name, or another --data-dir"));
-    }
+    // The name is only an attribute, which the server publishes again. Its ID never changes.
+    let name = settings.text("name").unwrap_or(DEFAULT_NAME).to_owned();
     let listed = address.map(|address| Url { has_tls: listeners.has_tls, address });
     // Another spelling of the listed address must not move the member.
     let mut advertised =

@@ -19,27 +19,42 @@ pub(super) struct Membership {
     pub(super) address: Option<String>,
 }
 
-/// Returns `None` if the directory is missing or empty, or if its bootstrap is incomplete.
-pub(super) fn membership(data: &Path) -> Result<Option<Membership>, ServeError> {
+/// What a data directory contains.
+#[derive(Clone, Debug)]
+pub(super) enum Contents {
+    /// It is missing or empty.
+    Nothing,
+    /// The identity of a server whose bootstrap or join is incomplete.
+    Waiting {
+        id: String,
+    },
+    Member(Membership),
+}
+
+#[allow(clippy::result_large_err, reason = "a process reads the directory only at its start")]
+pub(super) fn contents(data: &Path) -> Result<Contents, ServeError> {
     Ok(read(&Layout::Member.locate(data)?)?)
 }
 
-fn read(path: &Path) -> Result<Option<Membership>, DataDirError> {
+fn read(path: &Path) -> Result<Contents, DataDirError> {
     // The server creates a missing directory, and reports one that it cannot open.
-    let Ok(disk) = ReadOnlyDisk::open(path) else { return Ok(None) };
-    let Some(mut report) = DataDirReport::read(&*disk)? else { return Ok(None) };
+    let Ok(disk) = ReadOnlyDisk::open(path) else { return Ok(Contents::Nothing) };
+    let Some(mut report) = DataDirReport::read(&*disk)? else { return Ok(Contents::Nothing) };
+    let waiting = report.identity.as_ref().map(|it| it.member.id.to_string());
+    let waiting = waiting.map_or(Contents::Nothing, |id| Contents::Waiting { id });
     let (Some(identity), Some(cluster)) = (&report.identity, &report.initial_cluster) else {
-        return report.lost.pop().map_or(Ok(None), Err);
+        return report.lost.pop().map_or(Ok(waiting), Err);
     };
     if matches!(identity.stage, Stage::New | Stage::Agreed(_)) {
-        return Ok(None);
+        return Ok(waiting);
     }
     // A member that moves gets a new incarnation, so any list that has this one is current.
     let member = identity.member;
     let address = address_in(&cluster.configuration, member)
         .or_else(|| in_snapshots(report.active_dir.as_deref().unwrap_or(&*disk), member))
         .or_else(|| in_log(report.log.as_ref()?, member));
-    Ok(Some(Membership { id: member.id.to_string(), cluster: cluster.name.clone(), address }))
+    let (id, cluster) = (member.id.to_string(), cluster.name.clone());
+    Ok(Contents::Member(Membership { id, cluster, address }))
 }
 
 fn address_in(configuration: &Configuration, member: Member) -> Option<String> {

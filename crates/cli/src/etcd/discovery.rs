@@ -10,7 +10,7 @@ use crate::failure::Failure;
 pub(super) const FLAG: &str = "discovery-srv";
 
 /// How the ID of a member that was found in DNS begins.
-pub(super) const ID_PREFIX: &str = "srv_";
+const ID_PREFIX: &str = "srv_";
 
 /// Returns this member and the others. `look_up` returns the `HOST:PORT` of each record of a name.
 ///

@@ -59,8 +59,9 @@ pub(super) struct Hints(Vec<(String, String)>);
 impl Hints {
     pub(super) fn new(cluster: &Cluster) -> Hints {
         let mut phrases = Vec::new();
-        for member in [&cluster.me].into_iter().chain(&cluster.others) {
-            let (id, address) = (server_id(&member.name), &member.url.address);
+        let others = cluster.others.iter().map(|other| (server_id(&other.name), other));
+        for (id, member) in [(cluster.id.clone(), &cluster.me)].into_iter().chain(others) {
+            let address = &member.url.address;
             let (name, url) = (quoted(&member.name), quoted(member.url.to_string()));
             let add = format!("etcdctl member add {name} --peer-urls={url}");
             for address in [quoted(address), format!("'{address}'"), address.clone()] {

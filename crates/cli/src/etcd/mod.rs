@@ -38,11 +38,12 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use kvstore::server::layout::{self, Layout};
-use kvstore::server::{Record, check_certificates};
+use kvstore::server::{Record, TakenId, check_certificates};
 
 use self::arguments::{Action, Variables};
 use self::cluster::data_directory;
 pub(crate) use self::cluster::is_same_endpoint;
+use self::directory::Contents;
 use self::hints::Hints;
 use self::settings::Settings;
 use self::translation::Translation;
@@ -79,11 +80,11 @@ pub(crate) fn run(words: &[OsString]) -> Result<(), Failure> {
 fn print_config(flags: Settings) -> Result<(), Failure> {
     let mut warnings = Vec::new();
     let settings = policy::effective(flags, &Variables::new(std::env::vars_os()), &mut warnings)?;
-    let membership = directory::membership(&data_directory(&settings)).unwrap_or_else(|error| {
+    let contents = directory::contents(&data_directory(&settings)).unwrap_or_else(|error| {
         warnings.push(format!("the cluster's name and members are those of the flags: {error}"));
-        None
+        Contents::Nothing
     });
-    let translation = Translation::new(settings, membership, &mut warnings)?;
+    let translation = Translation::new(settings, contents, &mut warnings)?;
     let config = translation.configuration();
     let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
     let checked = check_certificates(&config, &translation.cluster.id);
@@ -97,11 +98,12 @@ fn print_config(flags: Settings) -> Result<(), Failure> {
 
 fn start(flags: Settings) -> Result<(), Failure> {
     let mut warnings = Vec::new();
-    let settings = policy::effective(flags, &Variables::new(std::env::vars_os()), &mut warnings)?;
+    let variables = Variables::new(std::env::vars_os());
+    let settings = policy::effective(flags.clone(), &variables, &mut warnings)?;
     let (data, failed) = (data_directory(&settings), |it| hints::directory_failure(it, &settings));
     warnings.extend(layout::finish_move(&data).map_err(failed)?);
-    let membership = directory::membership(&data).map_err(failed)?;
-    let mut translation = Translation::new(settings, membership, &mut warnings)?;
+    let contents = directory::contents(&data).map_err(failed)?;
+    let mut translation = Translation::new(settings, contents, &mut warnings)?;
     let config = translation.configuration();
     let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
     warnings.extend(force_new::apply(&translation, &config.base)?);
@@ -109,9 +111,11 @@ fn start(flags: Settings) -> Result<(), Failure> {
     let hints = Hints::new(&translation.cluster);
     let mut args = std::mem::take(&mut translation.args);
     args.io_threads = io_threads()?;
+    let spare_id = translation.cluster.spare_id();
     let server = Server {
         config,
         layout: Layout::Member,
+        may_change_id: spare_id.is_some(),
         join: translation.join_addresses(),
         log_output: log::output(&translation.settings)?,
         reword: Box::new(move |record| hints.reword(record)),
@@ -120,7 +124,15 @@ fn start(flags: Settings) -> Result<(), Failure> {
         turn_runner: None,
         args,
     };
-    serve::serve(server, early, |error| hints::failure(error, &translation))
+    let mut is_id_taken = false;
+    let served = serve::serve(server, early, |error| {
+        is_id_taken = TakenId::is_cause_of(&error);
+        hints::failure(error, &translation)
+    });
+    let Some(id) = spare_id.filter(|_| is_id_taken) else { return served };
+    TakenId::replace_identity(&data, &id).map_err(|error| hints::failure(error, &translation))?;
+    // This happens once, because a server with its spare ID has no other.
+    start(flags)
 }
 
 fn io_threads() -> Result<Option<u64>, Failure> {

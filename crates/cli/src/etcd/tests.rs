@@ -12,7 +12,7 @@ use raft::bootstrap::BootstrapError;
 use raft::node::NodeId;
 
 use super::arguments::{self, Variables};
-use super::directory::Membership;
+use super::directory::{Contents, Membership};
 use super::flags::{self, Group, Kind, Treatment};
 use super::hints::Hints;
 use super::names::{cluster_name, server_id};
@@ -30,7 +30,7 @@ fn parse(words: &[impl AsRef<str>]) -> Result<Settings, Failure> {
 fn translate(settings: Settings) -> Result<(Translation, Vec<String>), Failure> {
     let mut warnings = Vec::new();
     policy::check_refused(&settings)?;
-    let translation = Translation::new(settings, None, &mut warnings)?;
+    let translation = Translation::new(settings, Contents::Nothing, &mut warnings)?;
     translation.configuration().map_err(|error| translation.explain(&error))?;
     Ok((translation, warnings))
 }
@@ -135,7 +135,8 @@ fn a_restart_keeps_the_listed_address_unless_the_member_has_moved() {
         let settings = parse(&["--initial-cluster=?", "--initial-advertise-peer-urls", advertised]);
         let address = Some("127.0.0.1:2380".to_owned());
         let membership = Membership { id: "s1".to_owned(), cluster: "c".to_owned(), address };
-        let translation = Translation::new(settings.unwrap(), Some(membership), &mut Vec::new());
+        let translation =
+            Translation::new(settings.unwrap(), Contents::Member(membership), &mut Vec::new());
         assert_eq!(translation.unwrap().cluster.me.url.to_string(), format!("http://{expected}"));
     }
 }

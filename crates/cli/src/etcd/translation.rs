@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use kvstore::config::{ConfigError, FullConfig, Source};
 
 use super::cluster::{ADVERTISE, Cluster, Start, data_directory};
-use super::directory::Membership;
+use super::directory::Contents;
 use super::document::Document;
 use super::log;
 use super::names::{cluster_name, server_id};
@@ -31,14 +31,14 @@ pub(super) struct Translation {
 }
 
 impl Translation {
-    /// `membership` is what the data directory says.
+    /// `contents` are those of the data directory.
     pub(super) fn new(
         settings: Settings,
-        membership: Option<Membership>,
+        contents: Contents,
         warnings: &mut Vec<String>,
     ) -> Result<Translation, Failure> {
         let (peers, clients) = (PeerListeners::new(&settings)?, ClientUrls::new(&settings)?);
-        let cluster = Cluster::new(&settings, &peers, membership)?;
+        let cluster = Cluster::new(&settings, &peers, contents)?;
         warn_of_unused(&settings, &cluster, warnings);
         let data = data_directory(&settings);
         let path = data.to_string_lossy();

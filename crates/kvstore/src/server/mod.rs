@@ -57,6 +57,7 @@ mod snapshot_jobs;
 mod state;
 mod status;
 mod sync_policy;
+mod taken_id;
 mod text;
 mod tls;
 mod unapplied_auth;
@@ -96,6 +97,8 @@ pub use quorum_loss::{
     check_restore_directory, long_revision_warning, prepare_recovery_at, restore, restore_imported,
 };
 pub use quorum_loss::{Recovery, prepare_recovery};
+#[doc(hidden)]
+pub use taken_id::TakenId;
 
 use self::error::Failures;
 use self::event_loop::EventLoop;

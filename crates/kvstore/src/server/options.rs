@@ -60,6 +60,8 @@ pub struct Launch {
     pub wal_dir: Option<PathBuf>,
     /// The layout of a new data directory.
     pub layout: Layout,
+    /// A server that waits to join stops with [`TakenId`](super::TakenId) if it needs another ID.
+    pub stops_if_id_is_taken: bool,
     /// How the server enters and leaves its cluster.
     pub membership: MembershipConfig,
     /// `[auth]`.
@@ -126,6 +128,7 @@ impl From<ServeOptions> for Launch {
             auth: AuthConfig::default(),
             wal_dir: None,
             layout: Layout::Flat,
+            stops_if_id_is_taken: false,
             on_start: None,
             http: None,
             metrics: None,
@@ -190,6 +193,7 @@ pub(super) struct Settings {
     /// Where a server that only joins announces itself.
     pub(super) join: Option<Vec<String>>,
     pub(super) data: PathBuf,
+    pub(super) stops_if_id_is_taken: bool,
     pub(super) layout: Layout,
     /// The directory of the state: `data` or one below it. It is known once that is open.
     pub(super) state: PathBuf,
@@ -257,6 +261,7 @@ impl Settings {
             state: data.clone(),
             data,
             layout: launch.layout,
+            stops_if_id_is_taken: launch.stops_if_id_is_taken,
             tick,
             timing: timing(raft),
             election_ticks: (ticks(*raft.election.start()), ticks(*raft.election.end())),

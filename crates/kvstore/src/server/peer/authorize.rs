@@ -125,8 +125,9 @@ impl Server {
             None if matches!(self.phase, Phase::Running(_)) => Ok(Permission::Applicant),
             None => Err(not_a_member(certificate, id)),
             Some((_, address)) => Err(format!(
-                "the peer's certificate does not name {id} or its host {}; if {id} has moved, \
-                 update the configuration file of every server. It names {}",
+                "{}{}; if {id} has moved, update the configuration file of every server. It names \
+                 {}",
+                host_refusal(id),
                 host_of(address),
                 certificate.describe()
             )),
@@ -225,6 +226,18 @@ impl Server {
             certificate.describe()
         ))
     }
+}
+
+/// How a refusal begins if the certificate lacks the host of `id`. That host and a `;` follow.
+/// Servers of other releases recognize this text, so it must not change.
+fn host_refusal(id: NodeId) -> String {
+    format!("the peer's certificate does not name {id} or its host ")
+}
+
+/// Whether a member has refused the server `id` at `address` because it knows `id` on another host.
+pub(crate) fn is_refusal_of_host(refusal: &str, id: NodeId, address: &str) -> bool {
+    let listed = refusal.strip_prefix(&host_refusal(id)).and_then(|rest| rest.split_once(';'));
+    listed.is_some_and(|(host, _)| !host.eq_ignore_ascii_case(host_of(address)))
 }
 
 fn not_a_member(certificate: &PeerCertificate, id: NodeId) -> String {

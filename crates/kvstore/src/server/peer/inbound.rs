@@ -387,6 +387,7 @@ impl Server {
                 runner.record_status(from, status.clone());
                 self.peers.join_requests.record(connection, &status);
                 if let BootstrapStatus::Member(cluster) = status {
+                    self.check_id_is_free(&cluster)?;
                     self.learn_address(connection, &cluster);
                 }
                 self.advance_bootstrap()?;

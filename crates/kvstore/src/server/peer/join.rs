@@ -99,6 +99,10 @@ async fn announce(server: SharedServer, address: String) {
             () = joined.notified() => return,
             refusal = announce_once(&server, &address) => {
                 if let Some(refusal) = refusal.filter(|refusal| *refusal != last_refusal) {
+                    let checked = server.borrow().check_refusal_for_taken_id(&refusal);
+                    if let Err(error) = checked {
+                        return server.borrow().failures.report(error);
+                    }
                     let text = format!("{address}: {refusal}");
                     server.borrow().warn("join-refused", text);
                     last_refusal = refusal;

@@ -16,7 +16,7 @@
 //! - `overview.rs` exchanges the reports of the cluster overview (`report_cache.rs`).
 //! - `snapshots.rs` has the connections for snapshots (`snapshot_channel.rs`).
 
-mod authorize;
+pub(super) mod authorize;
 pub(super) mod claims;
 mod connections;
 mod crash_check;
