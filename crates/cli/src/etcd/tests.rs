@@ -89,6 +89,7 @@ fn flags_become_these_settings() {
         ("--quota-backend-bytes=5120", "quota = 65536", 1),
         ("--quota-backend-bytes=-1", "quota = 1099511627776", 0),
         ("--metrics=extensive", "grpc_histograms = true", 0),
+        ("--bcrypt-cost=16", "bcrypt_cost = 14", 1),
         ("--bcrypt-cost=12", "bcrypt_cost = 12", 0),
         ("--max-request-bytes=1000", "request = 1000", 0),
         ("--max-request-bytes=10485760", "quota = 2147483648\n\n", 1),
@@ -114,6 +115,9 @@ fn flags_become_these_settings() {
             "cipher_suites = [\"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256\"]",
             0,
         ),
+        (&format!("{clients} --client-crl-file=r --peer-client-cert-auth"), "key = \"k\"\n\n", 2),
+        (&format!("{peers} --peer-cert-allowed-cn=a --peer-crl-file=r"), "client_auth = false", 1),
+        (&format!("{peers} --client-cert-auth --trusted-ca-file=ca"), "mode = \"off\"\n\n", 1),
         (peers, "ca = \"{system}\"\nclient_auth = false", 0),
         (&format!("{peers} --peer-trusted-ca-file=ca"), "ca = \"ca\"\nclient_auth = true", 0),
     ] {
@@ -162,10 +166,24 @@ fn a_bad_file_is_refused_with_its_line() {
         |at: usize| format!("k{at}: &a{at} [{}]\n", vec![format!("*a{}", at - 1); 9].join(","));
     let aliases = format!("k0: &a0 x\n{}", (1..30).map(level).collect::<String>());
     for (text, expected) in [
-        ("# nothing\n", "f: the file has no settings"),
         ("ETCD_NAME=s1", "f:1: expected `key: value`"),
+        ("name: a\n\0\nwal-dir: b", "f:2: the file contains a NUL byte"),
+        ("\nheartbeat-interval: 1.5", "heartbeat-interval (f:2): invalid value"),
+        ("name: &a [*a]", "inside its anchor"),
+        (&"- ".repeat(100_000), "nested too deeply"),
+        (&aliases, "too many values"),
+    ] {
+        let error = config_file::parse("f", text, &mut Vec::new()).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_file_that_etcd_starts_with_causes_only_warnings() {
+    for (text, expected) in [
+        ("# nothing\n", "f: the file has no settings"),
         ("data-dir: a\nDATA-DIR: ''", "f:2: data-dir is already set by data-dir (f:1)"),
-        ("owner: ops", "no key is a setting"),
+        ("owner: ops", "are ignored: owner"),
         ("name: a\nETCD_DATA_DIR: a", "did you mean `data-dir`?"),
         ("name: a\netcd:\n  data-directory: a", "did you mean `data-dir`?"),
         ("name: a\ntls:\n  client-cert-auth: true", "did you mean `client-cert-auth`?"),
@@ -175,18 +193,14 @@ fn a_bad_file_is_refused_with_its_line() {
         ("client-transport-security:\n  ca-file: a", "did you mean `trusted-ca-file`?"),
         ("peer-transport-security:\n  peer-client-cert-auth: true", "mean `client-cert-auth`?"),
         ("peer-transport-security:\n  crl-file: a", "unknown key `crl-file`"),
-        ("name: a\n---\nname: b", "f:3: the file contains a second YAML document"),
-        ("name: a\n\0\nwal-dir: b", "f:2: the file contains a NUL byte"),
+        ("name: a\n---\nname: b", "f:3: a second YAML document is ignored"),
         ("client-cert-auth: true", "below `client-transport-security:`"),
         ("peer-transport-securty:\n  auto-tls: true", "did you mean `peer-transport-security`?"),
         ("client-transport-security:\n  allowed: [a]", "f:2: unknown key `allowed`"),
-        ("\nheartbeat-interval: 1.5", "heartbeat-interval (f:2): invalid value"),
-        ("name: &a [*a]", "inside its anchor"),
-        (&"- ".repeat(100_000), "nested too deeply"),
-        (&aliases, "too many values"),
     ] {
-        let error = config_file::parse("f", text, &mut Vec::new()).unwrap_err().to_string();
-        assert!(error.contains(expected), "{error}");
+        let mut warnings = Vec::new();
+        config_file::parse("f", text, &mut warnings).unwrap();
+        assert!(warnings.iter().any(|it| it.contains(expected)), "{text}: {warnings:?}");
     }
 }
 

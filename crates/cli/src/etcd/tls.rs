@@ -5,8 +5,7 @@
 //!   the system's CAs.
 //! - The common name is a user only with `--client-cert-auth`.
 //! - Certificate files take precedence over auto-TLS.
-//!
-//! etcd starts even if a flag that verifies the other side can have no effect. That is refused.
+//! - A flag that verifies the other side may have no effect. Unlike etcd, kvctl warns about that.
 
 use kvstore::config::CIPHER_SUITES;
 
@@ -82,14 +81,18 @@ pub(super) fn write(
     }
     document.table("[tls]");
     CLIENTS.write_identity(settings, clients, document);
-    if CLIENTS.requires_certificates(settings) {
+    let (verifies_clients, verifies_peers) =
+        (CLIENTS.verifies(settings, clients), PEERS.verifies(settings, peers));
+    if verifies_clients {
         CLIENTS.write_ca(settings, "client_ca", document);
         document.set("cn_is_user", settings.is_set(CLIENTS.cert_auth));
         write_path(settings, "client-crl-file", "client_crl", document);
         write_list(settings, "client-cert-allowed-cn", "allowed_cns", document);
         write_list(settings, "client-cert-allowed-hostname", "allowed_hosts", document);
     }
-    if settings.is_set("client-crl-file") || settings.is_set("peer-crl-file") {
+    if verifies_clients && settings.is_set("client-crl-file")
+        || verifies_peers && settings.is_set("peer-crl-file")
+    {
         document.set("crl_any_issuer", true);
     }
     write_protocol(settings, versions, document, warnings)?;
@@ -107,6 +110,10 @@ impl Side {
         settings.is_set(self.ca) || settings.is_set(self.cert_auth)
     }
 
+    fn verifies(&self, settings: &Settings, mode: Mode) -> bool {
+        mode == Mode::On && self.requires_certificates(settings)
+    }
+
     fn mode(
         &self,
         settings: &Settings,
@@ -114,37 +121,34 @@ impl Side {
         warnings: &mut Vec<String>,
     ) -> Result<Mode, Failure> {
         let Side { name, cert, key, auto, ca, .. } = *self;
-        let first_set =
-            |flags: &[&'static str]| flags.iter().copied().find(|it| settings.is_set(it));
-        let restriction = first_set(self.restrictions);
-        let verification = first_set(&[self.cert_auth, ca]).or(restriction);
+        let mut warn = |flags: &[&str], problem: String| {
+            let set = flags.iter().filter(|flag| settings.is_set(flag));
+            let sources = Vec::from_iter(set.map(|flag| settings.source(flag))).join(", ");
+            warnings.extend((!sources.is_empty()).then(|| format!("{sources}: {problem}")));
+        };
+        let verification = [&[self.cert_auth, ca], self.restrictions].concat();
+        let unverified = format!("no effect, so {name}s are NOT verified");
         let Some(https) = https else {
-            let problem = format!("it has no effect, because no {name} listener has an https URL");
-            if let Some(flag) = verification {
-                let hint = format!("use https in --listen-{name}-urls, or remove this setting");
-                return Err(settings.error(flag, problem).hint(hint));
-            }
-            warnings.extend(first_set(&[cert, key, auto]).map(|it| settings.about(it, problem)));
+            let cause = format!("no {name} listener has an https URL");
+            warn(&verification, format!("{unverified}: {cause}"));
+            warn(&[cert, key, auto], format!("no effect, because {cause}"));
             return Ok(Mode::Off);
         };
         if check_pair(settings, cert, key)? {
-            if let Some(flag) = restriction.filter(|_| !self.requires_certificates(settings)) {
-                let problem = format!("it has no effect, because {name}s need no certificate");
-                return Err(settings.error(flag, problem).hint(format!("add --{ca}")));
+            if !self.requires_certificates(settings) {
+                warn(self.restrictions, format!("{unverified}; add --{ca}"));
             }
-            let overridden = format!("ignored, because {} is set", settings.source(cert));
-            warnings.extend(first_set(&[auto]).map(|it| settings.about(it, overridden)));
+            warn(&[auto], format!("ignored, because {} is set", settings.source(cert)));
             return Ok(Mode::On);
         }
-        match (settings.is_set(auto), verification) {
-            (true, None) => Ok(Mode::Auto),
-            (true, Some(flag)) => Err(settings
-                .error(flag, format!("it has no effect with {}", settings.source(auto)))
-                .hint(format!("use --{cert} and --{key}, or remove this setting"))),
-            (false, _) => Err(settings
+        if !settings.is_set(auto) {
+            return Err(settings
                 .error(https, "an https URL requires a certificate")
-                .hint(format!("add --{cert} and --{key}, or --{auto}"))),
+                .hint(format!("add --{cert} and --{key}, or --{auto}")));
         }
+        let remedy = format!("use --{cert} and --{key} instead of {}", settings.source(auto));
+        warn(&verification, format!("{unverified}; {remedy}"));
+        Ok(Mode::Auto)
     }
 
     fn write_identity(&self, settings: &Settings, mode: Mode, document: &mut Document) {
@@ -191,15 +195,19 @@ fn write_list(settings: &Settings, flag: &'static str, key: &'static str, docume
 fn write_peer_verification(settings: &Settings, document: &mut Document) -> Result<(), Failure> {
     const ALLOWED: [&str; 2] = ["peer-cert-allowed-cn", "peer-cert-allowed-hostname"];
     PEERS.write_ca(settings, "ca", document);
-    document.set("client_auth", PEERS.requires_certificates(settings));
-    write_path(settings, "peer-crl-file", "crl", document);
-    write_list(settings, ALLOWED[0], "allowed_cns", document);
-    write_list(settings, ALLOWED[1], "allowed_hosts", document);
+    let verifies = PEERS.requires_certificates(settings);
+    document.set("client_auth", verifies);
+    if verifies {
+        write_path(settings, "peer-crl-file", "crl", document);
+        write_list(settings, ALLOWED[0], "allowed_cns", document);
+        write_list(settings, ALLOWED[1], "allowed_hosts", document);
+    }
     if check_pair(settings, "peer-client-cert-file", "peer-client-key-file")? {
         write_path(settings, "peer-client-cert-file", "client_cert", document);
         write_path(settings, "peer-client-key-file", "client_key", document);
         // A certificate that is used only for dialing often names no host.
-        let names = ALLOWED.map(|flag| settings.list(flag)).concat();
+        let mut names = ALLOWED.map(|flag| settings.list(flag)).concat();
+        names.retain(|_| verifies);
         document.set_from("peer-client-cert-file", "names", names);
     }
     Ok(())
