@@ -132,6 +132,10 @@ pub(super) static HONORED: &[Group] = &[
     honored(&[("metrics", Text)], "`extensive` sets `[http] grpc_histograms`"),
     honored(&[("log-level", Text), ("log-format", Text)], "the same options of `kvctl serve`"),
     honored(&[("log-outputs", Text), ("log-output", Text)], "`stderr`, `stdout` or files"),
+    honored(
+        &[("enable-log-rotation", Bool), ("log-rotation-config-json", Text)],
+        "rotates those files; the names of backups always have the time in UTC",
+    ),
 ];
 
 pub(super) static IGNORED: &[Group] = &[
@@ -218,8 +222,6 @@ pub(super) static IGNORED: &[Group] = &[
             ("logger", Text),
             ("debug", Bool),
             ("log-package-levels", Text),
-            ("enable-log-rotation", Bool),
-            ("log-rotation-config-json", Text),
             ("warning-apply-duration", Duration),
             ("warning-unary-request-duration", Duration),
         ],

@@ -4,6 +4,7 @@ use std::fs::OpenOptions;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
+use super::log_rotation::{RotatingFile, Rotation};
 use super::settings::Settings;
 use crate::args::{LogFormat, LogLevel};
 use crate::commands::serve::LogOutput;
@@ -31,6 +32,14 @@ pub(super) fn format(settings: &Settings) -> Result<Option<LogFormat>, Failure> 
     }
 }
 
+fn rotation(settings: &Settings) -> Result<Option<Rotation>, Failure> {
+    const FLAG: &str = "log-rotation-config-json";
+    let parse = || Rotation::parse(settings.text(FLAG).unwrap_or("{}"));
+    settings.is_set("enable-log-rotation").then(parse).transpose().map_err(|problem| {
+        settings.error(FLAG, problem).hint(r#"use JSON such as {"maxsize": 100, "maxbackups": 5}"#)
+    })
+}
+
 /// Opens the targets of `--log-outputs`.
 pub(super) fn output(settings: &Settings) -> Result<LogOutput, Failure> {
     let flag = if settings.is_set("log-output") { "log-output" } else { "log-outputs" };
@@ -48,14 +57,19 @@ pub(super) fn output(settings: &Settings) -> Result<LogOutput, Failure> {
         ["stdout"] => io::stdout().is_terminal(),
         _ => false,
     };
+    let rotation = rotation(settings)?;
+    let open_file = |path: &Path| -> io::Result<Box<dyn Write + Send>> {
+        Ok(match rotation {
+            Some(rotation) => Box::new(RotatingFile::open(path, rotation)?),
+            None => Box::new(OpenOptions::new().append(true).create(true).open(path)?),
+        })
+    };
     let open = |target| -> Result<Box<dyn Write + Send>, Failure> {
         match target {
             "stderr" => Ok(Box::new(io::stderr())),
             "stdout" => Ok(Box::new(io::stdout())),
-            path => match OpenOptions::new().append(true).create(true).open(Path::new(path)) {
-                Ok(file) => Ok(Box::new(file)),
-                Err(error) => Err(settings.error(flag, format!("cannot open {path:?}: {error}"))),
-            },
+            path => open_file(Path::new(path))
+                .map_err(|error| settings.error(flag, format!("cannot open {path:?}: {error}"))),
         }
     };
     let targets = targets.into_iter().map(open).collect::<Result<_, _>>()?;

@@ -21,6 +21,7 @@ mod force_new;
 mod help;
 mod hints;
 mod log;
+mod log_rotation;
 pub(crate) mod names;
 mod policy;
 mod settings;

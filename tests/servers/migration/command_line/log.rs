@@ -1,6 +1,7 @@
 //! etcd's fields in the log, and the messages from which Bitnami's startup script learns whether a
 //! server is still a member.
 
+use std::fs;
 use std::net::TcpListener;
 
 use serde_json::Value;
@@ -70,4 +71,33 @@ fn a_server_that_cannot_start_logs_the_level_fatal() {
     let _taken = TcpListener::bind(&peer).unwrap();
     let server = machine.start(&format!("{flags} --initial-cluster=a=http://{peer}"));
     assert_eq!(first_message(&server), FATAL);
+}
+
+#[test]
+fn a_full_log_file_is_rotated_and_its_backups_are_limited() {
+    let (machine, (_, flags)) = (Machine::new(), member("s1"));
+    let logs = machine.path().join("logs");
+    fs::create_dir(&logs).unwrap();
+    fs::write(logs.join("etcd.log"), vec![b'\n'; (1 << 20) - 10]).unwrap();
+    let [expired, surplus, kept] = ["2001", "2998", "2999"]
+        .map(|year| logs.join(format!("etcd-{year}-01-01T00-00-00.000.log")));
+    let unrelated = logs.join("etcd-notes.log");
+    let start = |limits: &str| {
+        let rotation = format!("--enable-log-rotation --log-rotation-config-json={{{limits}}}");
+        machine.start(&format!("{flags} --log-outputs=stderr,logs/etcd.log {rotation}")).ready()
+    };
+    let count = |extension: &str| {
+        let paths = fs::read_dir(&logs).unwrap().map(|entry| entry.unwrap().path());
+        paths.filter(|path| path.extension().unwrap() == extension).count()
+    };
+    [&expired, &unrelated].iter().for_each(|path| fs::write(path, "old").unwrap());
+    let server = start(r#""maxsize":1,"maxage":7,"compress":true"#);
+    eventually("the backup", LIMIT, || ([count("log"), count("gz")] == [2, 1]).then_some(()));
+    server.stop();
+    assert!(fs::read_to_string(logs.join("etcd.log")).unwrap().starts_with('{'));
+
+    [&surplus, &kept].iter().for_each(|path| fs::write(path, "old").unwrap());
+    let _server = start(r#""MaxBackups":1"#);
+    eventually("the cleanup", LIMIT, || ([count("log"), count("gz")] == [3, 0]).then_some(()));
+    assert!(kept.exists() && unrelated.exists());
 }
