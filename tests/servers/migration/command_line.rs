@@ -225,3 +225,12 @@ fn the_log_moves_to_its_own_directory_and_is_never_replaced_by_an_empty_one() {
     write_with("");
     machine.kvctl("wal verify --data s1.etcd").expect_code(0);
 }
+
+#[test]
+fn two_servers_share_a_port_only_if_both_allow_it() {
+    let (machine, [(_, a), (_, b)]) = (Machine::new(), ["a", "b"].map(member));
+    let shared = format!("--listen-metrics-urls=http://{}", free_addresses(1)[0]);
+    let _first = machine.start(&format!("{a} {shared} --socket-reuse-port")).ready();
+    machine.etcd(&format!("{b} {shared} --socket-reuse-address")).expect_text(1, "in use");
+    machine.start(&format!("{b} {shared} --socket-reuse-port")).ready().stop();
+}

@@ -39,6 +39,7 @@ pub(crate) struct Server {
     pub(crate) args: ServeArgs,
     pub(crate) config: FullConfig,
     pub(crate) layout: Layout,
+    pub(crate) shares_ports: bool,
     /// The caller starts the server again with another ID if a member has this one.
     pub(crate) may_change_id: bool,
     /// Where the server requests to join. With any list, even an empty one, it never bootstraps.
@@ -74,6 +75,7 @@ pub(crate) fn run(
     let server = Server {
         config,
         layout: Layout::Flat,
+        shares_ports: false,
         may_change_id: false,
         join: Some(args.join.clone()).filter(|join| !join.is_empty()),
         log_output: LogOutput::stderr(),
@@ -104,6 +106,7 @@ pub(crate) fn serve(
     let shutdown = shutdown(early, on_reload, &has_hung_up);
     launch.logger = Some(logger.clone());
     (launch.layout, launch.stops_if_id_is_taken) = (server.layout, server.may_change_id);
+    launch.shares_ports = server.shares_ports;
     launch.turn_runner = server.turn_runner.map(|new| new(logger.clone(), &launch.options.config));
     if started_when == StartedWhen::Ready {
         let announce = Arc::clone(&observer).announcing_readiness(logger.clone());

@@ -116,6 +116,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
     let server = Server {
         config,
         layout: Layout::Member,
+        shares_ports: translation.settings.is_set("socket-reuse-port"),
         may_change_id: spare_id.is_some(),
         join: translation.join_addresses(),
         log_output: log::output(&translation.settings)?,

@@ -105,7 +105,7 @@ use self::event_loop::EventLoop;
 use self::events::EventSink;
 pub(crate) use self::events::LogFeed;
 use self::loop_timer::LoopTimer;
-use self::net::bind::Bound;
+use self::net::bind::{Bound, SHARES_PORTS};
 use self::net::connection_limits::ConnectionLimits;
 use self::net::http_listener::BoundHttp;
 use self::net::metrics_listener::BoundMetrics;
@@ -285,7 +285,9 @@ async fn run(
     let default = || events::warnings_to(Arc::clone(&events), &launch.options.id);
     let logger = launch.logger.take().unwrap_or_else(default);
     spawn_local(logger.clone().log_summaries());
-    let result = run_server(launch, (events, logger.clone()), shutdown).await;
+    let shares_ports = launch.shares_ports;
+    let server = run_server(launch, (events, logger.clone()), shutdown);
+    let result = SHARES_PORTS.scope(shares_ports, server).await;
     logger.close();
     result
 }

@@ -62,6 +62,8 @@ pub struct Launch {
     pub layout: Layout,
     /// A server that waits to join stops with [`TakenId`](super::TakenId) if it needs another ID.
     pub stops_if_id_is_taken: bool,
+    /// Other programs may listen on the same ports, with `SO_REUSEPORT`.
+    pub shares_ports: bool,
     /// How the server enters and leaves its cluster.
     pub membership: MembershipConfig,
     /// `[auth]`.
@@ -129,6 +131,7 @@ impl From<ServeOptions> for Launch {
             wal_dir: None,
             layout: Layout::Flat,
             stops_if_id_is_taken: false,
+            shares_ports: false,
             on_start: None,
             http: None,
             metrics: None,

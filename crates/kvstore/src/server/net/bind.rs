@@ -14,6 +14,11 @@ use crate::server::platform::{self, ReservedAddress};
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 1024;
 
+tokio::task_local! {
+    /// Whether the listeners of the server that runs in this task set `SO_REUSEPORT`.
+    pub(crate) static SHARES_PORTS: bool;
+}
+
 /// The settings that a warning about an address refers to.
 struct Names {
     address_key: &'static str,
@@ -31,7 +36,7 @@ const HTTP_NAMES: Names =
 pub(crate) struct Bound {
     /// The `host:port` that was resolved.
     listen: String,
-    sockets: Vec<(TcpSocket, ReservedAddress)>,
+    sockets: Vec<(TcpSocket, Option<ReservedAddress>)>,
     addresses: Vec<SocketAddr>,
     /// Addresses of the same name that other programs use.
     taken: Vec<SocketAddr>,
@@ -117,12 +122,16 @@ impl Bound {
     }
 }
 
-fn bind(address: SocketAddr) -> io::Result<(TcpSocket, ReservedAddress)> {
+fn bind(address: SocketAddr) -> io::Result<(TcpSocket, Option<ReservedAddress>)> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // What the last process left in the kernel does not keep this server from starting.
     socket.set_reuseaddr(true)?;
+    let is_shared = SHARES_PORTS.try_with(|shares| *shares).unwrap_or(false);
+    if is_shared {
+        socket.set_reuseport(true)?;
+    }
     socket.bind(address)?;
-    let reserved = platform::reserve(socket.local_addr()?)?;
+    let reserved = if is_shared { None } else { Some(platform::reserve(socket.local_addr()?)?) };
     Ok((socket, reserved))
 }
 
