@@ -8,8 +8,9 @@ use std::os::unix::net::UnixDatagram;
 
 use serde_json::{Value, json};
 use verify::cluster::free_addresses;
+use verify::pki::{self, Ca};
 
-use super::machine::{LIMIT, Machine, Member, gateway, member};
+use super::machine::{LIMIT, Machine, Member, gateway, member, member_with_tls};
 
 #[test]
 fn a_cluster_bootstraps_grows_and_restarts_with_stale_flags() {
@@ -233,4 +234,22 @@ fn two_servers_share_a_port_only_if_both_allow_it() {
     let _first = machine.start(&format!("{a} {shared} --socket-reuse-port")).ready();
     machine.etcd(&format!("{b} {shared} --socket-reuse-address")).expect_text(1, "in use");
     machine.start(&format!("{b} {shared} --socket-reuse-port")).ready().stop();
+}
+
+#[test]
+fn peers_dial_with_certificates_for_other_hosts_only_if_that_check_is_skipped() {
+    let (machine, ca) = (Machine::new(), Ca::new("peers"));
+    let [(peer_a, a), (peer_b, b)] = ["a", "b"].map(|name| member_with_tls(&machine, &ca, name));
+    let elsewhere = pki::for_clients_only(pki::server("192.0.2.1"));
+    let [cert, key] = machine.install("dial", &ca.issue(elsewhere));
+    let start = |flags: &str, extra: &str| {
+        machine.start(&format!(
+            "{flags} --initial-cluster=a=https://{peer_a},b=https://{peer_b} \
+             --peer-client-cert-file={cert} --peer-client-key-file={key} {extra}"
+        ))
+    };
+    let refused = [&a, &b].map(|flags| start(flags, ""));
+    assert!(refused[0].story("tls-rejected").contains("does not name b"));
+    drop(refused);
+    drop([&a, &b].map(|it| start(it, "--peer-skip-client-san-verification")).map(Member::ready));
 }

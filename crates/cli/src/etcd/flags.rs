@@ -121,6 +121,10 @@ pub(super) static HONORED: &[Group] = &[
         &[("peer-cert-allowed-cn", Text), ("peer-cert-allowed-hostname", Text)],
         "`[tls.peer] allowed_cns` and `allowed_hosts`",
     ),
+    honored(
+        &[("peer-skip-client-san-verification", Bool)],
+        "`[tls.peer] names = [\"*\"]`, if peers dial with `--peer-client-cert-file`",
+    ),
     honored(&[("peer-auto-tls", Bool)], "`[tls.peer] mode = \"auto\"`"),
     honored(
         &[("tls-min-version", Text), ("tls-max-version", Text)],
@@ -200,10 +204,6 @@ pub(super) static IGNORED: &[Group] = &[
     ignored(
         &[("client-cert-file", Text), ("client-key-file", Text)],
         "the gateway does not connect to its own server",
-    ),
-    ignored(
-        &[("peer-skip-client-san-verification", Bool)],
-        "a peer's certificate must name its listed host, and is never compared with the source IP",
     ),
     ignored(&[("self-signed-cert-validity", Integer)], "the validity is fixed"),
     ignored(

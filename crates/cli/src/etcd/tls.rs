@@ -207,6 +207,7 @@ fn write_peer_verification(settings: &Settings, document: &mut Document) -> Resu
         write_path(settings, "peer-client-key-file", "client_key", document);
         // A certificate that is used only for dialing often names no host.
         let mut names = ALLOWED.map(|flag| settings.list(flag)).concat();
+        names.extend(settings.is_set("peer-skip-client-san-verification").then_some("*"));
         names.retain(|_| verifies);
         document.set_from("peer-client-cert-file", "names", names);
     }

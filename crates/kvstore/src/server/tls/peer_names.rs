@@ -15,6 +15,10 @@ use crate::tls::{
     verify_tls13_signature,
 };
 
+/// Accepts any certificate of a peer that connects. `PeerVerifier` does not know this name, so a
+/// peer that is dialed must still have a certificate for its host.
+const ANY_NAME: &str = "*";
+
 /// `[tls.peer] names`.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerNames(Arc<[String]>);
@@ -46,7 +50,9 @@ impl PeerCertificate {
 
     /// Whether it names the server `id` at `address`, by its host or by a configured name.
     pub(crate) fn names(&self, id: NodeId, address: &str) -> bool {
-        self.has_configured_name(id) || self.names_host_of(address)
+        self.configured.0.iter().any(|name| name == ANY_NAME)
+            || self.has_configured_name(id)
+            || self.names_host_of(address)
     }
 
     /// Whether a subject alternative name matches the host of `host:port`.
