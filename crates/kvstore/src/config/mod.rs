@@ -88,7 +88,7 @@ pub use read::{check_cluster_name, closest};
 #[doc(hidden)]
 pub use tls::{
     AllowedNames, CIPHER_SUITES, KeyPairPaths, PathTemplate, PeerPolicy, TlsConfig, TlsMode,
-    TlsOverrides, TlsProtocol, TlsVersion, Transition,
+    TlsOverrides, TlsProtocol, TlsVersion, Transition, system_ca_file,
 };
 #[doc(hidden)]
 pub use units::{parse_duration, parse_ttl};

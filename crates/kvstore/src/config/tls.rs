@@ -261,7 +261,8 @@ impl PathTemplate {
 }
 
 /// If there is no bundle, the error of reading the file names the most common place.
-fn system_ca_file() -> PathBuf {
+#[must_use]
+pub fn system_ca_file() -> PathBuf {
     let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
     let found = || SYSTEM_CA_FILES.into_iter().map(PathBuf::from).find(|path| path.exists());
     named.map(PathBuf::from).or_else(found).unwrap_or_else(|| SYSTEM_CA_FILES[0].into())
