@@ -181,7 +181,7 @@ fn an_error_names_the_flag_and_the_alternative() {
         ("--election-timeout=5s", 2, "--election-timeout: invalid value \"5s\""),
         ("grpc-proxy start", 2, "not supported"),
         ("ETCD_NAME=a --name=a", 1, "ETCD_NAME and --name are both set"),
-        ("ETCD_DISCOVERY_TOKEN=t", 1, "list the members"),
+        ("ETCD_DISCOVERY_TOKEN=t", 1, "only when the server starts"),
         ("--proxy=on", 1, "--proxy is not supported"),
         ("--auth-token=jwt,pub-key=k,sign-method=HS256", 1, "priv-key for HMAC"),
         ("--initial-cluster-state=existing", 1, "no other member is listed"),

@@ -2,6 +2,7 @@
 
 mod clients;
 mod command_line;
+mod discovery;
 mod import;
 mod lifecycle;
 mod listeners;

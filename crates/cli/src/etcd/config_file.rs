@@ -58,6 +58,23 @@ const SECTIONS: [(&str, Section); 3] = [
     ),
 ];
 
+/// The paths below `discovery-config`.
+const DISCOVERY: Section = &[
+    (".token", "discovery-token"),
+    (".client.endpoints", "discovery-endpoints"),
+    (".client.dial-timeout", "discovery-dial-timeout"),
+    (".client.request-timeout", "discovery-request-timeout"),
+    (".client.keepalive-time", "discovery-keepalive-time"),
+    (".client.keepalive-timeout", "discovery-keepalive-timeout"),
+    (".client.secure.cacert", "discovery-cacert"),
+    (".client.secure.cert", "discovery-cert"),
+    (".client.secure.key", "discovery-key"),
+    (".client.secure.insecure-transport", "discovery-insecure-transport"),
+    (".client.secure.insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify"),
+    (".client.auth.username", "discovery-user"),
+    (".client.auth.password", "discovery-password"),
+];
+
 pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Settings, Failure> {
     let text = read_text(path).map_err(|error| match error {
         ConfigError::Unreadable { source, .. } => Failure::file("read", path, &source),
@@ -175,11 +192,7 @@ impl File<'_> {
                     .hint(format!("write it as `{nested}`, indented below `{section}:`"));
                 self.skip(key, line, Some(key), failure);
             }
-            _ if key == "discovery-config" => {
-                let failure = self.error(line, "v3 discovery is not supported");
-                let failure = failure.hint("list the members in `initial-cluster`");
-                self.skip(key, line, Some("initial-cluster"), failure);
-            }
+            _ if key == "discovery-config" => self.discovery("", line, value)?,
             _ => {
                 let mut meant = Vec::new();
                 collect_meant(key, value, &mut meant);
@@ -190,6 +203,23 @@ impl File<'_> {
                     self.skip(key, line, flag, self.unknown(key, line, section.or(flag)));
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Reads the value at `path` below `discovery-config`.
+    fn discovery(&mut self, path: &str, line: usize, node: &Node) -> Result<(), Failure> {
+        let key = format!("discovery-config{path}");
+        let found = DISCOVERY.iter().find(|(known, _)| *known == path);
+        match (found.and_then(|(_, flag)| flags::find(flag)), &node.content) {
+            (Some(flag), _) => self.set(flag, &key, line, node)?,
+            (None, Content::Map(_)) => {
+                for (key, line, value) in self.entries(node)? {
+                    self.discovery(&format!("{path}.{key}"), line, value)?;
+                }
+            }
+            _ if is_empty(node) => {}
+            _ => self.skip(&key, line, None, self.unknown(&key, line, None)),
         }
         Ok(())
     }

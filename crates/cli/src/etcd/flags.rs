@@ -75,6 +75,22 @@ pub(super) static HONORED: &[Group] = &[
         &[("discovery-srv", Text), ("discovery-srv-name", Text)],
         "one `[[server]]` for each SRV record",
     ),
+    honored(
+        &[
+            ("discovery-endpoints", Text),
+            ("discovery-token", Text),
+            ("discovery-cacert", Text),
+            ("discovery-cert", Text),
+            ("discovery-key", Text),
+            ("discovery-insecure-transport", Bool),
+            ("discovery-insecure-skip-tls-verify", Bool),
+            ("discovery-user", Text),
+            ("discovery-password", Text),
+            ("discovery-dial-timeout", Duration),
+            ("discovery-request-timeout", Duration),
+        ],
+        "one `[[server]]` for each member that registers with the discovery service",
+    ),
     honored(&[("force-new-cluster", Bool)], "runs `kvctl recover` once before the start"),
     honored(&[("heartbeat-interval", Integer)], "`[raft] heartbeat`; at least 10 ms"),
     honored(&[("election-timeout", Integer)], "`[raft] election`, from this value to twice that"),
@@ -240,37 +256,34 @@ pub(super) static IGNORED: &[Group] = &[
         "there is no v2 API",
     ),
     ignored(
+        &[("discovery-keepalive-time", Duration), ("discovery-keepalive-timeout", Duration)],
+        "harmless: discovery keeps no connection open",
+    ),
+    ignored(
         &[
-            ("discovery-cacert", Text),
-            ("discovery-cert", Text),
-            ("discovery-dial-timeout", Duration),
             ("discovery-fallback", Text),
-            ("discovery-insecure-skip-tls-verify", Bool),
-            ("discovery-insecure-transport", Bool),
-            ("discovery-keepalive-time", Duration),
-            ("discovery-keepalive-timeout", Duration),
-            ("discovery-key", Text),
-            ("discovery-password", Text),
             ("discovery-proxy", Text),
-            ("discovery-request-timeout", Duration),
-            ("discovery-user", Text),
             ("proxy-dial-timeout", Integer),
             ("proxy-failure-wait", Integer),
             ("proxy-read-timeout", Integer),
             ("proxy-refresh-interval", Integer),
             ("proxy-write-timeout", Integer),
         ],
-        "they have no effect without v3 discovery or the proxy, which are refused",
+        "internal: v2 discovery and the v2 proxy",
     ),
 ];
 
 pub(super) static REFUSED: &[Group] = &[
     refused(
-        &[("discovery", Text), ("discovery-endpoints", Text), ("discovery-token", Text)],
+        &[("discovery", Text)],
         "",
-        "list the members in `--initial-cluster`",
+        "it needs etcd's v2 API; use `--discovery-endpoints` or `--initial-cluster`",
     ),
-    refused(&[("proxy", Text)], "off", "connect clients to the members, or use a TCP proxy"),
+    refused(
+        &[("proxy", Text)],
+        "off",
+        "it serves etcd's v2 API; connect clients to the members, or use a TCP proxy",
+    ),
 ];
 
 /// The flags that earlier versions of etcd spell with the prefix `experimental-`.

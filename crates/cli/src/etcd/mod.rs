@@ -6,7 +6,8 @@
 //!
 //! 1. `flags` lists every flag as honored, ignored or refused.
 //! 2. `arguments` and `config_file` read the `settings`, and `policy` decides which of them count.
-//! 3. `translation` builds the configuration from `cluster`, `urls`, `tuning` and `tls`.
+//! 3. `translation` builds the configuration from `cluster`, `urls`, `tuning` and `tls`. The
+//!    initial members may come from DNS (`discovery`) or from another cluster (`registry`).
 //! 4. `hints` rewords the server's advice.
 
 mod arguments;
@@ -24,6 +25,7 @@ mod log;
 mod log_rotation;
 pub(crate) mod names;
 mod policy;
+mod registry;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -42,8 +44,8 @@ use kvstore::server::layout::{self, Layout};
 use kvstore::server::{Record, TakenId, check_certificates};
 
 use self::arguments::{Action, Variables};
-use self::cluster::data_directory;
 pub(crate) use self::cluster::is_same_endpoint;
+use self::cluster::{Start, data_directory};
 use self::directory::Contents;
 use self::hints::Hints;
 use self::settings::Settings;
@@ -86,6 +88,11 @@ fn print_config(flags: Settings) -> Result<(), Failure> {
         Contents::Nothing
     });
     let translation = Translation::new(settings, contents, &mut warnings)?;
+    if needs_registry(&translation) {
+        let problem = "the members are known only when the server starts";
+        let failure = translation.settings.error(registry::ENDPOINTS, problem);
+        return Err(failure.hint("to check the other settings, omit those for discovery"));
+    }
     let config = translation.configuration();
     let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
     let checked = check_certificates(&config, &translation.cluster.id);
@@ -104,7 +111,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
     let (data, failed) = (data_directory(&settings), |it| hints::directory_failure(it, &settings));
     warnings.extend(layout::finish_move(&data).map_err(failed)?);
     let contents = directory::contents(&data).map_err(failed)?;
-    let mut translation = Translation::new(settings, contents, &mut warnings)?;
+    let mut translation = translate(settings, &contents, &mut warnings)?;
     let config = translation.configuration();
     let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
     warnings.extend(force_new::apply(&translation, &config.base)?);
@@ -135,6 +142,29 @@ fn start(flags: Settings) -> Result<(), Failure> {
     TakenId::replace_identity(&data, &id).map_err(|error| hints::failure(error, &translation))?;
     // This happens once, because a server with its spare ID has no other.
     start(flags)
+}
+
+fn needs_registry(translation: &Translation) -> bool {
+    translation.cluster.start == Start::Bootstrap && registry::is_used(&translation.settings)
+}
+
+/// Translates the settings, after completing them with the members in the registry.
+fn translate(
+    mut settings: Settings,
+    contents: &Contents,
+    warnings: &mut Vec<String>,
+) -> Result<Translation, Failure> {
+    if registry::is_used(&settings) {
+        let alone = Translation::new(settings.clone(), contents.clone(), &mut Vec::new())?;
+        if needs_registry(&alone) {
+            // A server that cannot start must not take the place of a member.
+            let failed = |error| hints::failure(error, &alone);
+            alone.configuration().map_err(|error| failed(error.into()))?;
+            Layout::Member.prepare(&alone.data).map_err(failed)?;
+            registry::resolve(&mut settings, &alone.cluster.me)?;
+        }
+    }
+    Translation::new(settings, contents.clone(), warnings)
 }
 
 fn io_threads() -> Result<Option<u64>, Failure> {

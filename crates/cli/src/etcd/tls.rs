@@ -172,7 +172,7 @@ impl Side {
 }
 
 /// Returns whether a certificate and its key are set.
-fn check_pair(settings: &Settings, cert: &str, key: &str) -> Result<bool, Failure> {
+pub(super) fn check_pair(settings: &Settings, cert: &str, key: &str) -> Result<bool, Failure> {
     match (settings.is_set(cert), settings.is_set(key)) {
         (true, false) => Err(settings.error(cert, format!("it requires --{key}"))),
         (false, true) => Err(settings.error(key, format!("it requires --{cert}"))),
