@@ -173,7 +173,7 @@ pub(super) static IGNORED: &[Group] = &[
             ("experimental-stop-grpc-service-on-defrag", Bool),
             ("experimental-txn-mode-write-with-shared-buffer", Bool),
         ],
-        "kvctl keeps its data in memory and does not use bbolt",
+        "internal: kvctl keeps its data in memory and does not use bbolt",
     ),
     ignored(
         &[
@@ -183,7 +183,7 @@ pub(super) static IGNORED: &[Group] = &[
             ("max-snapshots", Integer),
             ("max-wals", Integer),
         ],
-        "snapshots follow the size of the log, and old files are removed automatically",
+        "internal: etcd's log and snapshot files; kvctl removes its old files automatically",
     ),
     ignored(
         &[
@@ -192,56 +192,64 @@ pub(super) static IGNORED: &[Group] = &[
             ("experimental-compact-hash-check-enabled", Bool),
             ("experimental-initial-corrupt-check", Bool),
         ],
-        "the checksums of the log and of snapshots are always verified",
+        "missing: checksums are always verified, but members do not compare their data",
+    ),
+    ignored(
+        &[
+            ("experimental-enable-lease-checkpoint", Bool),
+            ("experimental-enable-lease-checkpoint-persist", Bool),
+        ],
+        "harmless: leases always have checkpoints",
+    ),
+    ignored(
+        &[("strict-reconfig-check", Bool)],
+        "harmless: kvctl refuses only a removal after which the cluster would have no quorum",
+    ),
+    ignored(
+        &[("max-concurrent-streams", Integer)],
+        "missing above 16,384, which is the limit of each connection",
+    ),
+    ignored(
+        &[("max-learners", Integer)],
+        "harmless: learners are limited only by the 64 members of a cluster",
     ),
     ignored(
         &[
             ("pre-vote", Bool),
-            ("strict-reconfig-check", Bool),
-            ("experimental-enable-lease-checkpoint", Bool),
-            ("experimental-enable-lease-checkpoint-persist", Bool),
-        ],
-        "always enabled",
-    ),
-    ignored(
-        &[("max-concurrent-streams", Integer), ("max-learners", Integer)],
-        "the limits are fixed",
-    ),
-    ignored(
-        &[
             ("initial-election-tick-advance", Bool),
             ("raft-read-timeout", Duration),
             ("raft-write-timeout", Duration),
-            ("experimental-set-member-localaddr", Bool),
             ("experimental-wait-cluster-ready-timeout", Duration),
         ],
-        "kvctl uses its own timeouts and socket options",
+        "internal: the peer protocol and its timeouts",
     ),
     ignored(
         &[("client-cert-file", Text), ("client-key-file", Text)],
-        "the gateway does not connect to its own server",
+        "internal: kvctl's gateway does not connect to its own server",
     ),
-    ignored(&[("self-signed-cert-validity", Integer)], "the validity is fixed"),
+    ignored(&[("self-signed-cert-validity", Integer)], "harmless: the certificate never expires"),
+    ignored(&[("enable-pprof", Bool)], "internal: Go's runtime"),
     ignored(
         &[
-            ("enable-pprof", Bool),
             ("enable-distributed-tracing", Bool),
             ("distributed-tracing-address", Text),
             ("distributed-tracing-instance-id", Text),
             ("distributed-tracing-sampling-rate", Integer),
             ("distributed-tracing-service-name", Text),
         ],
-        "there is no profiling or tracing",
+        "missing: no traces are exported",
     ),
     ignored(
-        &[
-            ("logger", Text),
-            ("debug", Bool),
-            ("log-package-levels", Text),
-            ("warning-apply-duration", Duration),
-            ("warning-unary-request-duration", Duration),
-        ],
-        "kvctl has its own log events; rotate a log file with logrotate's `copytruncate`",
+        &[("logger", Text), ("debug", Bool), ("log-package-levels", Text)],
+        "internal: Go's logging libraries",
+    ),
+    ignored(
+        &[("warning-apply-duration", Duration), ("warning-unary-request-duration", Duration)],
+        "missing: an apply counts as slow after 100 ms, and a request after 500 ms",
+    ),
+    ignored(
+        &[("experimental-set-member-localaddr", Bool)],
+        "missing, like the gate `SetMemberLocalAddr`: the route decides a peer's source address",
     ),
     ignored(
         &[
@@ -249,11 +257,11 @@ pub(super) static IGNORED: &[Group] = &[
             ("downgrade-check-time", Duration),
             ("next-cluster-version-compatible", Bool),
         ],
-        "they concern etcd's own features and versions",
+        "internal: etcd's own features and versions",
     ),
     ignored(
         &[("enable-v2", Bool), ("experimental-enable-v2v3", Text), ("v2-deprecation", Text)],
-        "there is no v2 API",
+        "internal: the v2 API",
     ),
     ignored(
         &[("discovery-keepalive-time", Duration), ("discovery-keepalive-timeout", Duration)],
