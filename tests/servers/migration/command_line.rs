@@ -191,7 +191,7 @@ fn an_error_names_the_flag_and_the_alternative() {
         (https, 1, "add --cert-file and --key-file, or --auto-tls"),
         (&format!("{https} --auto-tls --trusted-ca-file=ca"), 0, "clients are NOT verified"),
         ("--advertise-client-urls=http://localhost:2380", 1, "--advertise-client-urls"),
-        ("ETCD_PEER_CLIENT_CERT_AUTH=true --config-file=a.yml", 0, "protects data or access"),
+        ("ETCD_PEER_CLIENT_CERT_AUTH=true --config-file=a.yml", 1, "protects data or access"),
         ("--peer-cert-allowed-cn=,", 1, "only commas and spaces"),
         ("--config-file=b.yml", 1, "must not be empty or contain a comma"),
         ("--config-file=/dev/zero", 1, "too large"),

@@ -1,7 +1,7 @@
 //! Reads etcd's `--config-file`. Most of its keys are the names of flags.
 //!
 //! etcd skips keys that it does not know. Here they cause a warning. A misspelled or misplaced key
-//! gets its own if it was meant to protect the server, and the file lacks that protection.
+//! is an error if it was meant to protect the server, and the file lacks that protection.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -90,12 +90,9 @@ pub(super) fn parse(
     warnings: &mut Vec<String>,
 ) -> Result<Settings, Failure> {
     let mut file = File { name, settings: Settings::default(), skipped: Vec::new() };
-    let (root, second) = yaml::parse(text).map_err(|(line, problem)| file.error(line, problem))?;
-    warnings.extend(second.map(|line| format!("{name}:{line}: a second YAML document is ignored")));
-    let Some(root) = root else {
-        warnings.push(format!("{name}: the file has no settings, so the defaults are used"));
-        return Ok(file.settings);
-    };
+    let root = yaml::parse(text).map_err(|(line, problem)| file.error(line, problem))?;
+    // With etcd's defaults, the server would start empty in the working directory.
+    let root = root.ok_or_else(|| Failure::usage(format!("{name}: the file has no settings")))?;
     for (key, line, value) in file.entries(&root)? {
         match SECTIONS.iter().find(|(name, _)| *name == key) {
             Some((name, section)) => file.section(name, section, value)?,
@@ -105,14 +102,16 @@ pub(super) fn parse(
     let mut ignored = Vec::new();
     for Skipped { source, meant, failure } in file.skipped {
         if meant.is_some_and(|flag| is_protection(flag) && !file.settings.is_set(flag.name)) {
-            let problem = Vec::from_iter(failure.to_string().lines().map(str::trim)).join("; ");
-            warnings.push(format!("a protection of data or access is NOT in effect: {problem}"));
-        } else {
-            ignored.push(source);
+            return Err(failure);
         }
+        ignored.push(source);
     }
     ignored.dedup();
     if !ignored.is_empty() {
+        if file.settings.iter().next().is_none() {
+            return Err(Failure::usage(format!("{name}: no key is a setting of etcd"))
+                .hint("use the names of etcd's flags as keys; `kvctl etcd --help` lists them"));
+        }
         warnings.push(format!(
             "these keys are unknown or set again, and are ignored: {}",
             ignored.join(", ")
@@ -132,7 +131,7 @@ struct Skipped {
     source: String,
     /// The flag that it was probably meant to set.
     meant: Option<Flag>,
-    /// What is wrong, and how to correct it.
+    /// The error if it cannot be ignored.
     failure: Failure,
 }
 
@@ -198,9 +197,11 @@ impl File<'_> {
                 collect_meant(key, value, &mut meant);
                 let is_map = matches!(value.content, Content::Map(_));
                 let section = closest(key, &SECTIONS.map(|(name, _)| name)).filter(|_| is_map);
-                let section = section.filter(|it| it.ends_with("security"));
+                if !meant.is_empty() && section.is_some_and(|it| it.ends_with("security")) {
+                    return Err(self.unknown(key, line, section));
+                }
                 for flag in meant.into_iter().map(Some).chain([None]) {
-                    self.skip(key, line, flag, self.unknown(key, line, section.or(flag)));
+                    self.skip(key, line, flag, self.unknown(key, line, flag));
                 }
             }
         }

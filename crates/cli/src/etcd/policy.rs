@@ -48,7 +48,7 @@ pub(super) fn effective(
         Some(path) => {
             let settings = config_file::read(path, warnings)?;
             let overridden = flags.iter().cloned().chain(variables.overridden());
-            warn_of_overridden(overridden, &settings, path, warnings);
+            warnings.extend(check_overridden(overridden, &settings, path)?);
             settings
         }
         None => {
@@ -93,14 +93,13 @@ fn is_refused(setting: &Setting) -> bool {
     }
 }
 
-/// etcd ignores flags and variables if it has a configuration file. Each one that requests a
-/// protection which the file does not provide gets a warning of its own.
-fn warn_of_overridden(
+/// etcd ignores flags and variables if it has a configuration file. Returns the warning about that,
+/// or fails if one of them requests a protection that the file does not provide.
+fn check_overridden(
     overridden: impl Iterator<Item = Setting>,
     file: &Settings,
     path: &Path,
-    warnings: &mut Vec<String>,
-) {
+) -> Result<Option<String>, Failure> {
     let overridden: Vec<Setting> = overridden.filter(|it| it.flag.name != "config-file").collect();
     let protects = |setting: &Setting| {
         let is_default = matches!(
@@ -108,13 +107,17 @@ fn warn_of_overridden(
             ("initial-cluster-state" | "tls-min-version", Value::Text(text))
                 if text == "new" || text == "TLS1.2"
         );
-        PROTECTIONS.contains(&setting.flag.name) && setting.is_set() && !is_default
+        is_refused(setting)
+            || PROTECTIONS.contains(&setting.flag.name) && setting.is_set() && !is_default
     };
     let is_dropped = |it: &&Setting| protects(it) && !file.get(it.flag.name).is_some_and(protects);
     let path = path.display();
-    warnings.extend(overridden.iter().filter(is_dropped).map(|Setting { source, .. }| {
-        format!("{source} protects data or access, but is NOT in effect; move it into {path}")
-    }));
+    if let Some(Setting { source, .. }) = overridden.iter().find(is_dropped) {
+        return Err(Failure::usage(format!(
+            "{source} protects data or access, but only the settings in {path} would be used"
+        ))
+        .hint(format!("move it into the file, or remove {source}")));
+    }
     let what = format!("only {path} is used, as in etcd; these settings are ignored");
-    warnings.extend(listing(&what, overridden.iter().map(|setting| setting.source.as_str())));
+    Ok(listing(&what, overridden.iter().map(|setting| setting.source.as_str())))
 }

@@ -92,7 +92,9 @@ fn flags_become_these_settings() {
         ("--bcrypt-cost=16", "bcrypt_cost = 14", 1),
         ("--bcrypt-cost=12", "bcrypt_cost = 12", 0),
         ("--max-request-bytes=1000", "request = 1000", 0),
-        ("--max-request-bytes=10485760", "quota = 2147483648\n\n", 1),
+        ("--max-request-bytes=10485760", "request_size = 10485760", 0),
+        ("--max-request-bytes=104857600", "request_size = 33554432", 1),
+        ("--max-txn-ops=5000", "txn_ops = 5000", 0),
         ("--auto-compaction-retention=2", "age = \"7200s\"\nsize = 2147483648", 0),
         ("--auto-compaction-retention=30m", "age = \"1800s\"", 0),
         (
@@ -166,24 +168,10 @@ fn a_bad_file_is_refused_with_its_line() {
         |at: usize| format!("k{at}: &a{at} [{}]\n", vec![format!("*a{}", at - 1); 9].join(","));
     let aliases = format!("k0: &a0 x\n{}", (1..30).map(level).collect::<String>());
     for (text, expected) in [
-        ("ETCD_NAME=s1", "f:1: expected `key: value`"),
-        ("name: a\n\0\nwal-dir: b", "f:2: the file contains a NUL byte"),
-        ("\nheartbeat-interval: 1.5", "heartbeat-interval (f:2): invalid value"),
-        ("name: &a [*a]", "inside its anchor"),
-        (&"- ".repeat(100_000), "nested too deeply"),
-        (&aliases, "too many values"),
-    ] {
-        let error = config_file::parse("f", text, &mut Vec::new()).unwrap_err().to_string();
-        assert!(error.contains(expected), "{error}");
-    }
-}
-
-#[test]
-fn a_file_that_etcd_starts_with_causes_only_warnings() {
-    for (text, expected) in [
         ("# nothing\n", "f: the file has no settings"),
+        ("ETCD_NAME=s1", "f:1: expected `key: value`"),
         ("data-dir: a\nDATA-DIR: ''", "f:2: data-dir is already set by data-dir (f:1)"),
-        ("owner: ops", "are ignored: owner"),
+        ("owner: ops", "no key is a setting"),
         ("name: a\nETCD_DATA_DIR: a", "did you mean `data-dir`?"),
         ("name: a\netcd:\n  data-directory: a", "did you mean `data-dir`?"),
         ("name: a\ntls:\n  client-cert-auth: true", "did you mean `client-cert-auth`?"),
@@ -193,14 +181,18 @@ fn a_file_that_etcd_starts_with_causes_only_warnings() {
         ("client-transport-security:\n  ca-file: a", "did you mean `trusted-ca-file`?"),
         ("peer-transport-security:\n  peer-client-cert-auth: true", "mean `client-cert-auth`?"),
         ("peer-transport-security:\n  crl-file: a", "unknown key `crl-file`"),
-        ("name: a\n---\nname: b", "f:3: a second YAML document is ignored"),
+        ("name: a\n---\nname: b", "f:3: the file contains a second YAML document"),
+        ("name: a\n\0\nwal-dir: b", "f:2: the file contains a NUL byte"),
         ("client-cert-auth: true", "below `client-transport-security:`"),
         ("peer-transport-securty:\n  auto-tls: true", "did you mean `peer-transport-security`?"),
         ("client-transport-security:\n  allowed: [a]", "f:2: unknown key `allowed`"),
+        ("\nheartbeat-interval: 1.5", "heartbeat-interval (f:2): invalid value"),
+        ("name: &a [*a]", "inside its anchor"),
+        (&"- ".repeat(100_000), "nested too deeply"),
+        (&aliases, "too many values"),
     ] {
-        let mut warnings = Vec::new();
-        config_file::parse("f", text, &mut warnings).unwrap();
-        assert!(warnings.iter().any(|it| it.contains(expected)), "{text}: {warnings:?}");
+        let error = config_file::parse("f", text, &mut Vec::new()).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
     }
 }
 

@@ -35,8 +35,8 @@ pub(super) enum Content {
 /// A line, and what is wrong there.
 pub(super) type Error = (usize, String);
 
-/// Returns the first document of `text` that is not empty, and the line of a second one.
-pub(super) fn parse(text: &str) -> Result<(Option<Node>, Option<usize>), Error> {
+/// Returns the only document of `text` that is not empty.
+pub(super) fn parse(text: &str) -> Result<Option<Node>, Error> {
     // The parser would take this character for the end of the text.
     if let Some((before, _)) = text.split_once('\0') {
         return Err((before.split('\n').count(), "the file contains a NUL byte".to_owned()));
@@ -46,12 +46,12 @@ pub(super) fn parse(text: &str) -> Result<(Option<Node>, Option<usize>), Error> 
     let mut document = None;
     loop {
         match reader.next()? {
-            (Event::StreamEnd, _) => return Ok((document, None)),
+            (Event::StreamEnd, _) => return Ok(document),
             (Event::StreamStart | Event::DocumentStart | Event::DocumentEnd, _) => {}
             (event, line) => match reader.node(event, line, 0)? {
                 Node { content: Content::Null, .. } => {}
                 node if document.is_none() => document = Some(node),
-                _ => return Ok((document, Some(line))),
+                _ => return Err((line, "the file contains a second YAML document".to_owned())),
             },
         }
     }
