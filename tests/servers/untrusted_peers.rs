@@ -3,7 +3,7 @@
 //! program, or of a copy of a server, for as long as it runs.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddrV4, TcpStream};
+use std::net::{SocketAddrV4, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,10 +14,11 @@ use kvstore::service::{Attempt, Caller, ForwardMessage, ForwardedOperation};
 use kvstore::store::command::{Command, Condition, Operation};
 use kvstore::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use kvstore::wire::handshake::{Epoch, PeerHello, Refused, Timing, VersionRange, Welcome};
-use kvstore::wire::peer::Recipient;
+use kvstore::wire::peer::{self, Recipient};
 use kvstore::wire::{Answer, ClusterClaim, Hello, RefusedReason, Role, forward};
-use raft::node::{Boot, Incarnation};
-use verify::cluster::{Cluster, Listener, Raw, Settings, eventually};
+use raft::bootstrap::{BootstrapStatus, ClusterInfo, InitialCluster};
+use raft::node::{Boot, Configuration, Incarnation, Member, NodeId, Voter};
+use verify::cluster::{Cluster, Listener, Raw, Settings, eventually, free_addresses};
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(20);
@@ -90,6 +91,29 @@ fn a_boot_that_somebody_made_up_does_not_keep_its_server_out() {
         cluster.wait_until_level(LIMIT);
         assert!(!cluster.server(&victim).data().join("lost-history").exists());
     }
+}
+
+#[test]
+fn a_claim_of_another_address_does_not_displace_a_running_member() {
+    let cluster = Cluster::started(KVCTL, 2);
+    let said = welcome(&cluster, "s2");
+    let elsewhere = TcpListener::bind(free_addresses(1)[0]).unwrap();
+    let id = NodeId::new("s2").unwrap();
+    let member = Member { id, incarnation: Incarnation(said.incarnation) };
+    let address = elsewhere.local_addr().unwrap().to_string();
+    let members = Configuration::new(vec![Voter { member, address }]).unwrap();
+    let initial_cluster =
+        InitialCluster { name: said.cluster.clone(), configuration: members.clone() };
+    let status = ClusterInfo { initial_cluster, members, config_index: None };
+    let mut bytes = BytesMut::new();
+    peer::encode_bootstrap_status(&mut bytes, &BootstrapStatus::Member(status)).unwrap();
+    let mut raw = introduce(&cluster, "s1", Role::Peer(forged(&said, "s1", said.epoch.boot + 1)));
+    assert!(matches!(raw.answer(), Some(Answer::Welcome(_))));
+    raw.send(&bytes);
+    assert!(raw.next_frame().is_none(), "s1 closes the connection");
+    cluster.kvctl(&["set", "a", "1", "--timeout", "20s"]).expect_code(0);
+    elsewhere.set_nonblocking(true).unwrap();
+    assert!(elsewhere.accept().is_err(), "s1 has dialed the claimed address");
 }
 
 #[test]

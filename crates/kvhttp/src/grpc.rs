@@ -20,7 +20,7 @@ use crate::etcd::errors;
 use crate::metrics::CallCounts;
 use crate::rpc::{
     Chunks, Credentials, Encoded, Encoding, Gzip, Metadata, Output, RequestSource, Reservation,
-    ResponseAborted, Routes, Worker, dispatch, message_too_large,
+    ResponseAborted, Routes, STREAM_MESSAGE_BYTES_MAX, Worker, dispatch, message_too_large,
 };
 use crate::transport::{RequestBody, Responder, Sender};
 
@@ -289,6 +289,7 @@ impl RequestSource for Messages {
             let Some(chunk) = self.body.first_chunk().await? else { return Ok(None) };
             self.unread = chunk;
         }
+        self.bytes_max = STREAM_MESSAGE_BYTES_MAX;
         self.read().await.map(Some)
     }
 }

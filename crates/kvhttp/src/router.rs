@@ -31,7 +31,7 @@ impl Router {
         request: Request<RequestBody>,
         channel: Channel,
     ) -> Response<ResponseBody> {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
         let settings = &self.worker.shared.settings;
         if browser::has_excluded_host(settings, &head, channel) {
             let reason = "this host name is not allowed\nhint: use TLS, or add it to \
@@ -41,6 +41,12 @@ impl Router {
         // REST and gRPC use the browser's client certificate, so they are closed to other origins.
         let origin = browser::cors_origin(settings, &head)
             .filter(|_| gateway::serves(head.uri.path()) || is_etcd_request(&head));
+        // A browser adds the visitor's cookies to the WebSocket of any page.
+        if origin.as_ref().is_some_and(|origin| origin == "*")
+            && self.browser.check(&head, channel).is_err()
+        {
+            head.headers.remove(http::header::COOKIE);
+        }
         let admitted = if origin.is_some() { Ok(()) } else { self.browser.check(&head, channel) };
         let mut response = self.route(head, body, channel, admitted).await;
         origin.into_iter().for_each(|origin| browser::allow_origin(response.headers_mut(), origin));

@@ -97,7 +97,7 @@ async fn unusual_and_invalid_messages_get_etcds_status() {
 
 #[tokio::test]
 async fn messages_that_expand_to_gigabytes_cost_bounded_memory_and_no_election() {
-    let cluster = started(3, "");
+    let cluster = started(3, "[raft]\nelection = \"4s..5s\"");
     let leader = cluster.server(&cluster.leader());
     let (gateway, memory) = (Gateway::of(leader), leader.resident_bytes());
     let term = || gateway.call("/v3/maintenance/status", &json!({}))["raftTerm"].clone();

@@ -179,7 +179,7 @@ fn the_handshake_is_checked_like_any_request_of_the_gateway() {
 
 #[test]
 fn clients_that_never_read_cost_bounded_memory_and_no_election() {
-    let cluster = started(3, "");
+    let cluster = started(3, "[raft]\nelection = \"4s..5s\"");
     let leader = cluster.server(&cluster.leader());
     let gateway = Gateway::of(leader);
     let term = || gateway.call("/v3/maintenance/status", &json!({}))["raftTerm"].clone();

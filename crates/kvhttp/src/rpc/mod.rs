@@ -26,5 +26,8 @@ pub(crate) use pacer::Pacer;
 pub(crate) use reply::{Encoded, Encoding, Reply, to_json};
 pub use routes::CallDescription;
 pub(crate) use routes::{Replies, Requests, Route, Routes};
-pub(crate) use shape::{DEPTH_MAX, check as check_shape, message_too_large, too_many_items};
+pub(crate) use shape::{
+    BYTES_MAX as STREAM_MESSAGE_BYTES_MAX, DEPTH_MAX, check as check_shape, message_too_large,
+    too_many_items,
+};
 pub(crate) use worker::{Shared, Worker};

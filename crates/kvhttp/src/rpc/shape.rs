@@ -20,8 +20,8 @@ const ETCD_DEPTH_MAX: usize = 10_000;
 /// The most nested messages and list elements in a request that a worker's own thread decodes.
 const ITEMS_MAX: usize = 4 * NESTED_ITEMS_MAX;
 
-/// The size of the largest such request.
-const BYTES_MAX: usize = 2 << 20;
+/// The size of the largest such request, and of the largest message of a stream.
+pub(crate) const BYTES_MAX: usize = 2 << 20;
 
 /// The most items in a transaction. Each of its operations takes two.
 const TXN_ITEMS_MAX: usize = 2 * LARGE_ITEMS_MAX;

@@ -64,7 +64,7 @@ impl PeerSession {
         self.accepts_forwarding
     }
 
-    /// Whether a dial has looked for it at this address in vain.
+    /// Whether its verification has failed at this address.
     #[doc(hidden)]
     #[must_use]
     pub fn was_missing_at(&self, address: &str) -> bool {

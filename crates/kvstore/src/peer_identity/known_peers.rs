@@ -41,7 +41,7 @@ struct ReachedPeer {
 #[derive(Debug, Default)]
 pub struct KnownPeers {
     reached: BTreeMap<Member, ReachedPeer>,
-    /// Where peers listen that the log does not list.
+    /// Where peers listen that the log does not list, or lists at an outdated address.
     learned_addresses: BTreeMap<Member, String>,
     /// An address was learned since [`take_new_addresses`](Self::take_new_addresses) was called.
     has_new_addresses: bool,

@@ -239,8 +239,8 @@ async fn accept(
 }
 
 impl Server {
-    /// The address that a member claims is dialed only after a dial to its listed address has
-    /// failed. A program that poses as a running member therefore cannot redirect its peers.
+    /// The address that a member claims is dialed only if this server cannot reach that member at
+    /// its listed address. A program that poses as a running member therefore redirects no peer.
     fn look_for_updated_address(&mut self, from: &PeerSession, message: &PeerMessage) {
         let PeerMessage::BootstrapStatus(BootstrapStatus::Member(cluster)) = message else {
             return;
@@ -250,6 +250,7 @@ impl Server {
             (listed, cluster.members.address_of_member(from.member))
             && listed != claimed
             && from.was_missing_at(listed)
+            && !self.peers.is_connected_to(from.member)
         {
             self.record_contact(from.member.id);
             self.peers.known.add_updated_address(from.member, claimed);
