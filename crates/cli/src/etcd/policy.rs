@@ -10,11 +10,13 @@ use super::values::Value;
 use crate::failure::Failure;
 
 /// The honored flags that protect data or access.
-const PROTECTIONS: [&str; 23] = [
+const PROTECTIONS: [&str; 25] = [
     "data-dir",
     "initial-cluster",
     "initial-cluster-state",
     "discovery-srv",
+    "discovery-endpoints",
+    "discovery-token",
     "cert-file",
     "key-file",
     "trusted-ca-file",

@@ -123,6 +123,9 @@ async fn advance(client: &mut Client, token: &str, me: &InitialMember) -> io::Re
         Progress::Failed(failure.hint(hint))
     } else if entries.len() < size {
         Progress::Waiting(format!("{} of {size} members have registered", entries.len()))
+    } else if parse_initial_cluster(&entries.join(",")).is_ok_and(|it| it.len() < size) {
+        let failure = Failure::usage("two members have registered with the same name");
+        Progress::Failed(failure.hint("give each member its own --name, and use a new token"))
     } else {
         Progress::Complete(entries.join(","))
     })

@@ -36,7 +36,7 @@ const NOTE: &str = "kvctl moves its files into member/kvctl when it next stops o
 /// The server's files. Others belong to the operator and stay, and so does the certificate of
 /// auto-TLS, which clients may read.
 fn is_state(name: &str) -> bool {
-    const NAMES: [&str; 16] = [
+    const NAMES: [&str; 17] = [
         IDENTITY,
         "founding",
         "founded-at",
@@ -45,6 +45,7 @@ fn is_state(name: &str) -> bool {
         "suspect",
         "lost-history",
         "restoring",
+        "stale-address",
         "snapshots",
         "log",
         "log.link",
@@ -131,7 +132,8 @@ pub(super) fn finish(data: &Path) -> io::Result<Option<String>> {
         move_state(data, &removed)?;
         warning = Some(format!(
             "`member` was deleted or replaced before the server had moved its files there; they \
-             are now in {}, which you can delete",
+             are now in {}, and may be the only copy of this member's data. To use them again, \
+             stop the server and put them in place of the contents of member/kvctl",
             removed.display()
         ));
     }

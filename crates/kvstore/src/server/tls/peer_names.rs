@@ -79,8 +79,10 @@ impl PeerCertificate {
     }
 
     fn has_name(&self, name: &str) -> bool {
-        self.info.common_name.as_deref() == Some(name)
-            || self.info.hosts.iter().any(|host| host.eq_ignore_ascii_case(name))
+        // The wildcard concerns only the peers that connect, and is not a name.
+        name != ANY_NAME
+            && (self.info.common_name.as_deref() == Some(name)
+                || self.info.hosts.iter().any(|host| host.eq_ignore_ascii_case(name)))
     }
 
     fn all_names(&self) -> impl Iterator<Item = &String> {
