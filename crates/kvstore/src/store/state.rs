@@ -9,7 +9,7 @@ use super::keyspace::Keyspace;
 use super::member_attributes::MemberTable;
 use super::session::Sessions;
 use super::tree::{PREFETCHED_MAX, TreePath};
-use super::upload::{LargeTxn, PART_BYTES, TxnPayload, Uploads};
+use super::upload::{LargeTxn, TxnPayload, Uploads};
 use super::{
     Action, Applied, EntryRef, Extension, FeatureLevel, LeaseSeed, Leases, Operation, Outcome,
     Rejection, Revision, SessionTag, StoreLimits, View,
@@ -144,7 +144,7 @@ impl Store {
                 }
                 LogBody::Extension(it) if let Extension::UploadPart(part) = &**it => {
                     self.uploads.add(part);
-                    let bytes = part.offset.saturating_add((part.bytes.len() + PART_BYTES) as u64);
+                    let bytes = part.value_bytes_max();
                     self.large_value_bytes_max = self.large_value_bytes_max.max(bytes);
                     Applied::Recorded
                 }

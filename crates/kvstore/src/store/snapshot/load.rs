@@ -19,7 +19,7 @@ use crate::store::keyspace::Keyspace;
 use crate::store::record::Record;
 use crate::store::session::SessionRecord;
 use crate::store::tree::Records;
-use crate::store::upload::{PART_BYTES, UploadRecord};
+use crate::store::upload::UploadRecord;
 use crate::store::{
     Applied, EntryRef, FeatureLevel, Grant, KeyState, LeaseId, LeaseRecord, MemberAttributes,
     MemberKey, Revision, SessionLimits, Store, StoreLimits, UrlList,
@@ -282,8 +282,22 @@ pub struct SnapshotLoader {
 impl SnapshotLoader {
     /// Takes the next record. After one that was refused there is no store to be had.
     pub fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
-        let taken = self.counter.read(record).and_then(|parsed| self.add(parsed));
+        let taken = self.counter.read(record).and_then(|parsed| {
+            self.note_value_size(&parsed);
+            self.add(parsed)
+        });
         taken.inspect_err(|_| self.store = None)
+    }
+
+    fn note_value_size(&mut self, parsed: &Parsed<'_>) {
+        let bytes = match parsed {
+            Parsed::Key(entry, _) => entry.value.len() as u64,
+            Parsed::Upload(record) => record.part.value_bytes_max(),
+            _ => return,
+        };
+        if let Some(store) = &mut self.store {
+            store.large_value_bytes_max = store.large_value_bytes_max.max(bytes);
+        }
     }
 
     fn add(&mut self, parsed: Parsed<'_>) -> Result<(), RestoreError> {
@@ -314,8 +328,6 @@ impl SnapshotLoader {
                     }
                     keyspace.leases_mut().move_key(key, None, lease);
                 }
-                let bytes = entry.value.len() as u64;
-                store.large_value_bytes_max = store.large_value_bytes_max.max(bytes);
                 let record = Record::new(entry, change);
                 start.map_or(Ok(()), |start| self.history.take(&record, start))?;
                 if self.keys.is_full() || record.is_tombstone() {
@@ -340,10 +352,7 @@ impl SnapshotLoader {
             }
             (Parsed::Attributes(member, attributes), _) => store.members.set(&member, attributes),
             (Parsed::Auth(record), _) => restore_auth(store, record),
-            (Parsed::Upload(record), _) => {
-                let bytes = store.uploads.restore(&record) + PART_BYTES as u64;
-                store.large_value_bytes_max = store.large_value_bytes_max.max(bytes);
-            }
+            (Parsed::Upload(record), _) => store.uploads.restore(&record),
             (Parsed::Session(session), _) => {
                 if !store.sessions.restore(session) {
                     return contradiction("a session is duplicated");
@@ -358,9 +367,7 @@ impl SnapshotLoader {
                     return contradiction("digest mismatch");
                 }
             }
-            (Parsed::Head(_), _) | (Parsed::Older(..), None) => {
-                return contradiction("unexpected record kind");
-            }
+            (Parsed::Head(_) | Parsed::Older(..), _) => contradiction("unexpected record kind")?,
         }
         Ok(())
     }

@@ -104,11 +104,11 @@ impl TxnPayload {
             parts.push(Extension::UploadPart(UploadPart { upload, offset: last.offset, bytes }));
             last.offset += part_bytes as u64;
         }
-        let count_puts = |has_value: bool| {
-            let is_counted = |step: &&Step| matches!(step, Step::Put { value, .. } if value.is_some() == has_value);
-            u32::try_from(self.txn.steps().filter(is_counted).count()).unwrap_or(u32::MAX)
-        };
-        let (set_count, kept_value_count) = (count_puts(true), count_puts(false));
+        let (mut set_count, mut kept_value_count) = (0, 0);
+        for step in self.txn.steps() {
+            set_count += u32::from(matches!(step, Step::Put { value: Some(_), .. }));
+            kept_value_count += u32::from(matches!(step, Step::Put { value: None, .. }));
+        }
         (parts, Extension::LargeTxn(LargeTxn { last, set_count, kept_value_count }))
     }
 
@@ -122,6 +122,14 @@ impl TxnPayload {
             command_bytes_max: u32::MAX,
         };
         payload.txn.validate_large(&limits).is_ok().then_some(payload)
+    }
+}
+
+#[cfg(feature = "service")]
+impl UploadPart {
+    /// An upper bound of the size of a value, if only the last piece follows this one.
+    pub(super) fn value_bytes_max(&self) -> u64 {
+        self.offset.saturating_add((self.bytes.len() + PART_BYTES) as u64)
     }
 }
 

@@ -41,7 +41,7 @@ struct Upload {
 /// One part in a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::store) struct UploadRecord {
-    part: UploadPart,
+    pub(in crate::store) part: UploadPart,
     idle_since: Option<u32>,
 }
 
@@ -99,12 +99,12 @@ impl Uploads {
         })
     }
 
-    /// Adds the next record of a snapshot, and returns the size of its upload so far.
-    pub(in crate::store) fn restore(&mut self, record: &UploadRecord) -> u64 {
+    /// Adds the next record of a snapshot.
+    pub(in crate::store) fn restore(&mut self, record: &UploadRecord) {
         self.add(&record.part);
-        let Some(upload) = Arc::make_mut(&mut self.list).last_mut() else { return 0 };
-        upload.idle_since = record.idle_since;
-        upload.bytes
+        if let Some(upload) = Arc::make_mut(&mut self.list).last_mut() {
+            upload.idle_since = record.idle_since;
+        }
     }
 
     pub(in crate::store) fn records_bytes_max(&self) -> u64 {
