@@ -183,7 +183,7 @@ fn status_version_and_snapshots_name_the_feature_level() {
     cluster.server_mut("s3").kill();
     done(&cluster, "compact 3");
     let status = done(&cluster, "status -o json").json();
-    assert_eq!((&status["feature_level"], &status["held_back_by"]), (&json!(3), &json!([])));
+    assert_eq!((&status["feature_level"], &status["held_back_by"]), (&json!(4), &json!([])));
     assert_eq!([&status["history"]["oldest_revision"], &status["history"]["changes"]], [3, 4]);
     assert_eq!(status["members"][2]["feature_level_max"], Value::Null);
     let text = done(&cluster, "status").stdout;

@@ -57,7 +57,7 @@ fn answers_that_nobody_takes_are_not_made() {
 fn a_key_that_cannot_exist_is_refused_before_it_is_held() {
     let cluster = Cluster::started(KVCTL, 1);
     let mut raw = Raw::welcomed(cluster.server("s1").address());
-    let long = "x".repeat(1 << 20);
+    let long = "x".repeat((1536 << 10) + 2);
     let scan = Request::Scan(Scan {
         timeout_ms: 60_000,
         consistency: Consistency::Linearizable,
@@ -71,7 +71,7 @@ fn a_key_that_cannot_exist_is_refused_before_it_is_held() {
     for request in [get(&long), scan] {
         raw.send_requests(&[request]);
         let answer = Response::decode(&raw.next_frame().unwrap()).unwrap();
-        let Response::Error(error) = answer else { panic!("{answer:?} to a key of a MiB") };
+        let Response::Error(error) = answer else { panic!("{answer:?} to a key over the limit") };
         assert_eq!(error.code, ErrorCode::TooLarge, "{error}");
     }
 }

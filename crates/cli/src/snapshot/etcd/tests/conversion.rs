@@ -142,7 +142,7 @@ fn what_is_changed_is_reported_and_allows_no_more_than_etcd_did() {
     assert_eq!(kinds(contents.findings.warnings()).join(", "), expected);
 
     let store = load(&file, &contents);
-    assert_eq!((store.revision(), store.level()), (Revision(71), FeatureLevel::ETCD));
+    assert_eq!((store.revision(), store.level()), (Revision(71), FeatureLevel::LARGE));
     let leases = [b"leased", b"orphan"].map(|key| store.get(key).unwrap().lease);
     assert_eq!(leases, [LeaseId::new(u64::MAX), None]);
     assert_eq!(store.auth().user("ana").unwrap().password(), &Password::Removed);
