@@ -133,7 +133,7 @@ fn follow_moved_log(link: &Path, directory: &Path) -> io::Result<()> {
     Err(io::Error::other(format!("{} {problem}", target.display())))
 }
 
-fn sync(path: &Path) -> io::Result<()> {
+pub(super) fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 

@@ -26,6 +26,7 @@ use wal::RealDisk;
 
 use self::listing::{has_extension, has_name};
 use super::error::ServeError;
+use super::log_directory::sync;
 use super::{check_restore_directory, etcd_data};
 use crate::config::check_directory;
 
@@ -182,8 +183,4 @@ fn create_note(directory: &Path, name: &str, text: &str) -> io::Result<()> {
         let _ = file.write_all(text.as_bytes());
     }
     sync(directory)
-}
-
-fn sync(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
 }
