@@ -76,8 +76,12 @@ impl Service {
         kill_process(Pid::from_child(&self.child), signal).expect("it runs");
     }
 
+    /// Waits until the server has exited and all of its output has been read.
     fn wait(&mut self) -> ExitStatus {
-        eventually("the server's end", LIMIT, || self.child.try_wait().expect("it is ours"))
+        let exited = || self.child.try_wait().expect("it is ours");
+        let status = eventually("the server's end", LIMIT, exited);
+        self.story.wait_for_end();
+        status
     }
 
     /// Asks it to end, which it does in good order.

@@ -96,6 +96,7 @@ impl Member {
 
     pub(super) fn exits(mut self) {
         let status = eventually("the member to exit", LIMIT, || self.child.try_wait().unwrap());
+        self.events.wait_for_end();
         assert_eq!(status.code(), Some(0));
     }
 
