@@ -54,7 +54,14 @@ fn commands(write: u64, rng: &mut Random) -> Remaining {
         true => Step::Put { key: key.into(), value: Some(value.clone()), lease: PutLease::None },
         false => Step::Delete(Keys::Key(key.into())),
     };
-    let txn = NestedTxn::new(Block { then: KEYS.map(step).into(), ..Block::default() });
+    let block = |then| Block { then, ..Block::default() };
+    let mut txn = NestedTxn::new(block(KEYS.map(step).into()));
+    // A later block may delete a key that an earlier one has put in the same revision.
+    if rng.permille(300) {
+        let delete = vec![Step::Delete(Keys::Key(rng.pick(&KEYS).into()))];
+        let blocks = [std::mem::take(&mut txn.root.then), delete];
+        txn.root.then = blocks.map(|steps| txn.nest(block(steps))).into();
+    }
     let id = UploadId(u128::from(write).to_be_bytes());
     let payload = TxnPayload { txn, reads: Vec::new() };
     let (mut parts, last) = payload.split(id, rng.pick(&[10, 16, 64]));

@@ -141,7 +141,8 @@ async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<K
     let reads = request::previous_keys(&request);
     let fits_one_entry = txn.has_short_lists()
         && bytes <= HttpConfig::DEFAULT_REQUEST_BYTES
-        && bytes + reads.iter().map(Keys::bytes).sum::<usize>() <= ENTRY_BYTES_MAX;
+        && bytes + reads.iter().map(Keys::bytes).sum::<usize>() <= ENTRY_BYTES_MAX
+        && !txn.may_change_a_key_twice();
     let response = match fits_one_entry {
         true => call.write_and_read(txn.to_command(), reads).await?,
         false => {

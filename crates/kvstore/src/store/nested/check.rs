@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::{Block, LARGE_ITEMS_MAX, NESTED_DEPTH_MAX, NESTED_ITEMS_MAX, NestedTxn, Step};
+use super::{
+    Block, LARGE_ITEMS_MAX, NESTED_DEPTH_MAX, NESTED_ITEMS_MAX, NestedTxn, PutLease, Step,
+};
 use crate::store::Keys;
 use crate::store::codec::DecodeError;
 use crate::store::command::{CommandLimits, Invalid, Undecodable, Words, check_size};
@@ -13,7 +15,11 @@ impl NestedTxn {
     /// Checks a transaction that was decoded. Keys that are only read, compared or deleted may have
     /// any length, because they simply match nothing.
     pub(in crate::store) fn validate(&self, limits: &CommandLimits) -> Result<(), Invalid> {
-        self.check_written_once()?;
+        self.check_writes(Conflicts::All, |_| true)?;
+        self.check_sizes(limits)
+    }
+
+    fn check_sizes(&self, limits: &CommandLimits) -> Result<(), Invalid> {
         self.steps().try_for_each(|step| {
             let Step::Put { key, value, .. } = step else { return Ok(()) };
             Keys::Key(key.clone()).validate(limits)?;
@@ -23,8 +29,8 @@ impl NestedTxn {
 
     /// Checks a transaction that need not fit in one log entry.
     pub(in crate::store) fn validate_large(&self, limits: &CommandLimits) -> Result<(), Invalid> {
-        self.check_tree().map_err(Undecodable::Body)?;
-        self.validate(limits)
+        self.check_structure()?;
+        self.check_sizes(limits)
     }
 
     /// Whether its lists are short enough for one log entry. The limits are part of a released
@@ -42,14 +48,26 @@ impl NestedTxn {
         self.blocks().map(|it| it.conditions.len() + it.then.len() + it.otherwise.len()).sum()
     }
 
-    /// Checks that the blocks form a tree within the limits, and that no choice of branches puts a
-    /// key twice, or puts and deletes it. The history has at most one change of a key per revision.
+    /// Whether some choice of branches puts a key and also deletes it. Only an
+    /// [uploaded](crate::store::upload) transaction may do that, because a store below feature
+    /// level 4 has at most one change of a key per revision.
+    #[must_use]
+    pub fn may_change_a_key_twice(&self) -> bool {
+        self.steps().any(|step| matches!(step, Step::Delete(_)))
+            && self.check_writes(Conflicts::All, |_| true).is_err()
+    }
+
+    /// Checks that the blocks form a tree within the limits, and that the writes have none of the
+    /// conflicts that etcd rejects. A put that keeps a part of its key must have no conflict at all.
     ///
     /// # Errors
     /// [`Invalid::WrittenTwice`], or [`Invalid::Undecodable`] with the limit that is exceeded.
     pub fn check_structure(&self) -> Result<(), Invalid> {
         self.check_tree().map_err(Undecodable::Body)?;
-        self.check_written_once()
+        self.check_writes(Conflicts::OfEtcd, |_| true)?;
+        self.check_writes(Conflicts::All, |put| {
+            matches!(put, Step::Put { value: None, .. } | Step::Put { lease: PutLease::Keep, .. })
+        })
     }
 
     /// Checks what every walk through the blocks relies on.
@@ -84,19 +102,23 @@ impl NestedTxn {
         }
     }
 
-    fn check_written_once(&self) -> Result<(), Invalid> {
+    /// Looks for conflicts on the keys of the puts that `is_checked` selects.
+    fn check_writes(&self, kind: Conflicts, is_checked: fn(&Step) -> bool) -> Result<(), Invalid> {
         if self.steps().filter(|step| step.is_write()).nth(1).is_none() {
             return Ok(());
         }
         let put_keys = self.steps().filter_map(|step| match step {
-            Step::Put { key, .. } => Some(&**key),
+            Step::Put { key, .. } if is_checked(step) => Some(&**key),
             _ => None,
         });
         let mut keys: Vec<&[u8]> = put_keys.collect();
         keys.sort_unstable();
         keys.dedup();
+        if keys.is_empty() {
+            return Ok(());
+        }
         [&self.root.then, &self.root.otherwise].into_iter().try_for_each(|steps| {
-            self.writes_of(steps, &keys).map(drop).map_err(|rank| Invalid::WrittenTwice {
+            self.writes_of(steps, &keys, kind).map(drop).map_err(|rank| Invalid::WrittenTwice {
                 key: Words(keys.get(rank).copied().unwrap_or_default()).to_string(),
             })
         })
@@ -104,12 +126,17 @@ impl NestedTxn {
 
     /// Everything that these steps may write, or else a key that they may write twice. Only the
     /// keys that the transaction puts matter, and each is represented by its rank in `keys`.
-    fn writes_of(&self, steps: &[Step], keys: &[&[u8]]) -> Result<Writes, usize> {
+    fn writes_of(&self, steps: &[Step], keys: &[&[u8]], kind: Conflicts) -> Result<Writes, usize> {
         let mut all = Writes::default();
-        for step in steps {
+        // In etcd's order, each put meets exactly the deletes that etcd compares it with.
+        let deletes = steps.iter().filter(|step| matches!(step, Step::Delete(_)));
+        let blocks = steps.iter().filter(|step| matches!(step, Step::Txn(_)));
+        let puts = steps.iter().filter(|step| matches!(step, Step::Put { .. }));
+        for step in deletes.chain(blocks).chain(puts) {
             let mut own = Writes::default();
             match (step, self.block_of(step)) {
                 (Step::Put { key, .. }, _) => own.puts.extend(keys.binary_search(&&**key)),
+                (Step::Delete(Keys::Range(_, None)), _) if kind == Conflicts::OfEtcd => continue,
                 (Step::Delete(deleted), _) => {
                     let start = keys.partition_point(|key| *key < deleted.lowest());
                     let later = keys.get(start..).unwrap_or_default();
@@ -117,18 +144,30 @@ impl NestedTxn {
                 }
                 // Only one branch runs, so the two cannot conflict.
                 (_, Some(block)) => {
-                    let then = self.writes_of(&block.then, keys)?;
-                    own = then.union(self.writes_of(&block.otherwise, keys)?);
+                    let then = self.writes_of(&block.then, keys, kind)?;
+                    own = then.union(self.writes_of(&block.otherwise, keys, kind)?);
                 }
                 (_, None) => continue,
             }
-            if let Some(rank) = all.conflict(&own) {
+            let deleted_later = || own.deletes_one_of(&all.puts).filter(|_| kind == Conflicts::All);
+            let conflict = all.puts_one_of(&own.puts).or_else(|| all.deletes_one_of(&own.puts));
+            if let Some(rank) = conflict.or_else(deleted_later) {
                 return Err(rank);
             }
             all = all.union(own);
         }
         Ok(all)
     }
+}
+
+/// Which writes of one key in one choice of branches are conflicts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Conflicts {
+    /// Two puts, or a put and a delete.
+    All,
+    /// The same, except for a delete that has no upper bound, or whose block follows that of the
+    /// put in the same list. Programs rely on the first, to replace all keys in one transaction.
+    OfEtcd,
 }
 
 /// Operations on two of these iterate over the smaller one, so that no shape of a transaction takes
@@ -166,19 +205,18 @@ impl Writes {
         large
     }
 
-    /// A key that one puts and the other writes.
-    fn conflict(&self, other: &Writes) -> Option<usize> {
-        let (small, large) = if self.len() < other.len() { (self, other) } else { (other, self) };
-        let is_written = |rank: &&usize| {
-            let deleted = large.deletes.range(..=**rank).next_back();
-            large.puts.contains(rank) || deleted.is_some_and(|(_, end)| *rank < end)
+    fn puts_one_of(&self, keys: &BTreeSet<usize>) -> Option<usize> {
+        self.puts.intersection(keys).next().copied()
+    }
+
+    fn deletes_one_of(&self, keys: &BTreeSet<usize>) -> Option<usize> {
+        let is_deleted = |rank: &&usize| {
+            self.deletes.range(..=**rank).next_back().is_some_and(|(_, end)| *rank < end)
         };
-        let deleted = |(&start, &end): (&usize, &usize)| large.puts.range(start..end).next();
-        small
-            .puts
-            .iter()
-            .find(is_written)
-            .or_else(|| small.deletes.iter().find_map(deleted))
-            .copied()
+        let found = match keys.len() < self.deletes.len() {
+            true => keys.iter().find(is_deleted),
+            false => self.deletes.iter().find_map(|(&start, &end)| keys.range(start..end).next()),
+        };
+        found.copied()
     }
 }

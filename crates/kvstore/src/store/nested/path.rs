@@ -26,6 +26,11 @@ impl<'a, 'w> Evaluator<'a, 'w> {
         Evaluator { compared_max, ..self }
     }
 
+    /// The work that remains.
+    pub(super) fn work(&mut self) -> &mut Work {
+        self.work
+    }
+
     /// Returns the outermost branch, and the gets, puts and deletes that run, in order.
     pub(super) fn path(mut self, txn: &NestedTxn) -> Result<(Branch, Vec<&Step>), ReadError> {
         let mut steps = Vec::new();

@@ -49,7 +49,9 @@ impl View {
         let revision = Revision(outcome.revision.0.saturating_sub(outcome.wrote.into()));
         let before = self.keyspace.reading_unchecked(revision);
         let evaluator = Evaluator::new(before, work);
-        let mut replay = Replay { view: self, txn, outcome, evaluator, seen: before, revision };
+        let (seen, repeats_keys) = (before, txn.may_change_a_key_twice());
+        let mut replay =
+            Replay { view: self, txn, repeats_keys, outcome, evaluator, seen, revision };
         replay.block(&txn.root, outcome.branch)
     }
 }
@@ -58,6 +60,8 @@ impl View {
 struct Replay<'a, 't> {
     view: &'a View,
     txn: &'t NestedTxn,
+    /// Whether the revision may have several changes of one key.
+    repeats_keys: bool,
     outcome: TxnOutcome,
     evaluator: Evaluator<'a, 't>,
     /// The store and its revision after the steps so far.
@@ -82,6 +86,9 @@ impl<'a> Replay<'a, '_> {
             }
             Step::Get { .. } | Step::Txn(_) => (self.seen, 0),
             Step::Put { .. } => (self.seen, 1),
+            Step::Delete(keys) if self.repeats_keys => {
+                (self.seen, self.seen.count(keys, self.evaluator.work())?)
+            }
             Step::Delete(keys) => (self.seen, self.seen.next_deletes(keys, self.outcome.revision)),
         };
         if changed > 0 {

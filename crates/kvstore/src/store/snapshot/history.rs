@@ -44,7 +44,9 @@ impl HistoryLoader {
         start: HistoryStart,
     ) -> Result<(), RestoreError> {
         let last = self.changes.last_mut().filter(|(_, newer, _)| {
-            self.expects_older && state.mod_revision < newer.state().mod_revision
+            // One revision can put a key and delete it.
+            self.expects_older
+                && (state.mod_revision, change) < (newer.state().mod_revision, newer.change())
         });
         let Some((_, newer, before)) = last else {
             return Err(RestoreError::Contradiction("the versions of a key are out of order"));

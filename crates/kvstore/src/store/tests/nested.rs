@@ -209,8 +209,8 @@ proptest! {
         }));
         let mut txn = NestedTxn::default();
         txn.root.otherwise = build(&mut txn, &shapes);
-        match txn.check_structure() {
-            Ok(()) => prop_assert!(!has_conflict),
+        match txn.validate(&CommandLimits::default()) {
+            Ok(()) => prop_assert!(!has_conflict && txn.check_structure().is_ok()),
             Err(Invalid::WrittenTwice { .. }) => prop_assert!(has_conflict),
             Err(other) => prop_assert!(false, "{other}"),
         }

@@ -2,7 +2,7 @@
 
 use raft::StateMachine;
 
-use super::super::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
+use super::super::nested::{Block, Condition, NestedTxn, PutLease, Step, StepResult, Target};
 use super::super::txn::{COMPARED_KEYS_MAX, Relation, TXN_LIST_MAX};
 use super::super::upload::{PART_BYTES, TxnPayload, UPLOADS_MAX, UploadId};
 use super::{Log, *};
@@ -156,4 +156,55 @@ fn the_bound_on_values_covers_an_upload_before_it_is_executed() {
     assert!(log.store.value_bytes_max() >= 3 << 20 && log.finishes(&last));
     log.reload();
     assert_eq!(log.store.value_bytes_max(), 3 << 20);
+}
+
+#[test]
+fn only_the_conflicts_that_etcd_overlooks_are_valid() {
+    let put = |lease| Step::Put { key: "1".into(), value: Some("v".into()), lease };
+    let (all, one) = (Keys::Range("0".into(), None), Keys::Key("1".into()));
+    let is_valid = |steps: [Step; 2], is_nested: bool| {
+        let mut txn = NestedTxn::default();
+        let nest = |step| match is_nested {
+            true => txn.nest(Block { then: vec![step], ..Block::default() }),
+            false => step,
+        };
+        txn.root.then = steps.map(nest).into();
+        txn.check_structure().is_ok()
+    };
+    for is_nested in [false, true] {
+        assert!(is_valid([Step::Delete(all.clone()), put(PutLease::None)], is_nested));
+        assert!(is_valid([put(PutLease::None), Step::Delete(all.clone())], is_nested));
+        assert!(!is_valid([Step::Delete(all.clone()), put(PutLease::Keep)], is_nested));
+        assert!(!is_valid([Step::Delete(one.clone()), put(PutLease::None)], is_nested));
+        assert!(!is_valid([put(PutLease::None), put(PutLease::None)], is_nested));
+        let delete_later = [put(PutLease::None), Step::Delete(one.clone())];
+        assert_eq!(is_valid(delete_later, is_nested), is_nested);
+    }
+}
+
+#[test]
+fn a_revision_can_delete_a_key_put_it_and_delete_it_again() {
+    let mut log = at_level_4();
+    assert!(log.finishes(&split(puts(3), 1, PART_BYTES).1));
+    let (mut txn, all) = (puts(2), Keys::Range("0".into(), None));
+    txn.root.then.insert(0, Step::Delete(all.clone()));
+    txn.root.then.push(Step::Delete(Keys::Range("1".into(), None)));
+    assert!(txn.may_change_a_key_twice());
+    let Applied::Txn(outcome) = log.run(&split(txn.clone(), 2, PART_BYTES).1.to_bytes(None)) else {
+        panic!("the transaction was not executed");
+    };
+    log.reload();
+    let view = log.store.view();
+    let results = view.nested_results(&txn, outcome, &mut Work::unlimited()).unwrap().steps;
+    let changed = results.iter().map(|result| match result {
+        StepResult::Keys { changed, .. } => *changed,
+        StepResult::Txn(_) => unreachable!(),
+    });
+    assert_eq!(Vec::from_iter(changed), [3, 1, 1, 1]);
+    let from = Some(HistoryPosition::start_of(outcome.revision));
+    let changes = view.changes(&all, from, PageBudget::default()).unwrap().changes;
+    let changes = changes.iter().map(|(it, _)| (it.key[0] - b'0', it.state.version));
+    assert_eq!(Vec::from_iter(changes), [(0, 0), (1, 0), (2, 0), (0, 1), (1, 1), (1, 0)]);
+    assert_eq!(view.count(&all.to_range()), 1);
+    assert_eq!(view.at(Revision(2)).unwrap().count(&all.to_range()), 3);
 }

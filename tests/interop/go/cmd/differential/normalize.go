@@ -209,10 +209,10 @@ func normalizeTies(request any, response doc) {
 // request header, whose size depends on the member and the time.
 const sizeMargin = 64
 
-// avoidUndetectedDuplicates empties the deletes that cover a put of the same transaction unnoticed
-// by etcd: deletes to the end of the key space, and deletes in a nested transaction that follows
-// the nested transaction of the put. etcd then changes one key twice in a revision, and panics on
-// all members if the put has ignore_value. kvctl rejects them like any other duplicate key.
+// avoidUndetectedDuplicates empties the deletes that cover a put with ignore_value or ignore_lease
+// unnoticed by etcd: deletes to the end of the key space, and deletes in a nested transaction that
+// follows the nested transaction of the put. etcd can then panic on all members. kvctl rejects them
+// like any other duplicate key.
 func avoidUndetectedDuplicates(request *pb.TxnRequest) {
 	for _, branch := range [][]*pb.RequestOp{request.GetSuccess(), request.GetFailure()} {
 		for i, first := range branch {
@@ -234,7 +234,9 @@ func separate(puts, deletes []*pb.RequestOp, siblings bool) {
 			continue
 		}
 		if slices.ContainsFunc(puts, func(put *pb.RequestOp) bool {
-			return contains(span.Key, span.RangeEnd, put.GetRequestPut().GetKey())
+			request := put.GetRequestPut()
+			return (request.GetIgnoreValue() || request.GetIgnoreLease()) &&
+				contains(span.Key, span.RangeEnd, request.GetKey())
 		}) {
 			span.Key, span.RangeEnd = []byte("none"), nil
 		}
