@@ -203,10 +203,10 @@ fn a_key_whose_lease_is_missing_is_kept_with_a_warning() {
 
 #[test]
 fn what_exceeds_a_limit_is_listed_before_anything_is_written() {
-    let site = Site::with(&replaced(b"$2a$04$", b"$2a$15$"));
+    let site = Site::with(&replaced(b"ana", b"an\xff"));
     for command in ["verify", "restore --data-dir restored --force"] {
         let done = site.sh(&format!("kvctl snapshot {command} backup --skip-hash-check"));
-        done.expect_text(6, "passwords with a bcrypt cost above 14 (2): ana, root");
+        done.expect_text(6, "user or role names that are not 1 to 200 bytes of UTF-8");
     }
     assert!(!site.0.path().join("restored").exists());
 }

@@ -114,7 +114,7 @@ pub(super) static HONORED: &[Group] = &[
     honored(&[("enable-grpc-gateway", Bool)], "`[http] json_apis`"),
     honored(&[("host-whitelist", Text)], "`[http] required_hosts`"),
     honored(&[("cors", Text)], "`[http] cors`; without it, other origins are refused"),
-    honored(&[("bcrypt-cost", Integer)], "`[auth] bcrypt_cost`; from 10 to 14"),
+    honored(&[("bcrypt-cost", Integer)], "`[auth] bcrypt_cost`; at least 10"),
     honored(&[("cert-file", Text), ("key-file", Text)], "`[tls] cert` and `key`"),
     honored(&[("trusted-ca-file", Text)], "`[tls] client_ca`"),
     honored(&[("client-cert-auth", Bool)], "`[tls] cn_is_user`"),

@@ -89,7 +89,7 @@ fn flags_become_these_settings() {
         ("--quota-backend-bytes=5120", "quota = 65536", 1),
         ("--quota-backend-bytes=-1", "quota = 1099511627776", 0),
         ("--metrics=extensive", "grpc_histograms = true", 0),
-        ("--bcrypt-cost=16", "bcrypt_cost = 14", 1),
+        ("--bcrypt-cost=16", "bcrypt_cost = 16", 0),
         ("--bcrypt-cost=12", "bcrypt_cost = 12", 0),
         ("--max-request-bytes=1000", "request = 1000", 0),
         ("--max-request-bytes=10485760", "request_size = 10485760", 0),

@@ -32,7 +32,6 @@ const DEFAULT_REQUEST_BYTES: i128 = 1536 << 10;
 const DEFAULT_TOKEN_SECONDS: i128 = 300;
 /// The interval and the timeout.
 const DEFAULT_KEEPALIVE_SECONDS: [i128; 2] = [2 * HOUR_SECONDS, 20];
-const BCRYPT_COST_MAX: i128 = 31;
 const ELECTION_MS_MAX: i128 = 50_000;
 const ELECTION_HEARTBEATS_MIN: i128 = 5;
 
@@ -236,10 +235,9 @@ impl Tuning<'_> {
         let seconds = self.clamp(flag, seconds, 1..=INTERVAL_SECONDS_MAX, "s");
         self.document.set("token_ttl", format!("{seconds}s"));
         // etcd uses its default in place of a cost that bcrypt does not have.
-        let valid = i128::from(AuthConfig::COST_DEFAULT) + 1..=BCRYPT_COST_MAX;
-        let cost = self.settings.number("bcrypt-cost").filter(|cost| valid.contains(cost));
-        let range = 0..=i128::from(AuthConfig::COST_MAX);
-        let cost = cost.map(|cost| self.clamp("bcrypt-cost", cost, range, "as the cost"));
+        let valid = u64::from(AuthConfig::COST_DEFAULT) + 1..=AuthConfig::COST_MAX.into();
+        let cost = self.settings.number("bcrypt-cost").and_then(|cost| u64::try_from(cost).ok());
+        let cost = cost.filter(|cost| valid.contains(cost));
         self.document.set_from("bcrypt-cost", "bcrypt_cost", cost);
         Ok(())
     }

@@ -29,8 +29,8 @@ pub struct AuthConfig {
 impl AuthConfig {
     /// The default and lowest `bcrypt_cost`. It is etcd's default too.
     pub const COST_DEFAULT: u32 = 10;
-    /// A hash with a higher cost would occupy a thread for seconds with each login.
-    pub const COST_MAX: u32 = 14;
+    /// The highest cost that bcrypt has.
+    pub const COST_MAX: u32 = 31;
 }
 
 impl Default for AuthConfig {

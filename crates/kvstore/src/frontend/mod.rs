@@ -44,7 +44,7 @@ pub(crate) use http_stream::Layer;
 pub use http_stream::{DetachedHttpStream, HttpStream};
 pub(crate) use limits::{Permit, Permits};
 pub(crate) use native::NewClient;
-pub use passwords::{COST_MAX as HASH_COST_MAX, hash_cost, hash_password};
+pub use passwords::{hash_cost, hash_password};
 pub(crate) use pool::{PoolOptions, WorkerPool};
 pub(crate) use queue::{ReplyTo, Submission};
 pub use raft::node::Term;

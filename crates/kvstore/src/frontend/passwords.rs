@@ -16,8 +16,8 @@ use crate::wire::auth::{PASSWORD_BYTES_MAX, Secret};
 
 const COST: u32 = AuthConfig::COST_DEFAULT;
 
-/// The highest cost of a usable hash.
-pub const COST_MAX: u32 = AuthConfig::COST_MAX;
+/// A hash with a higher cost occupies a thread for seconds, or even days.
+const QUICK_COST_MAX: u32 = 14;
 
 /// The number of passwords that may wait for a thread.
 const WAITING_MAX: u32 = 1024;
@@ -35,6 +35,8 @@ pub(super) struct Passwords {
     /// The cost of new hashes.
     cost: u32,
     threads: Arc<Semaphore>,
+    /// Verifies the hashes that are slower than new ones, so that they block no other login.
+    slow_thread: Arc<Semaphore>,
     waiting: Permits,
     /// The passwords that were verified, by the index that set them. A client that logs in again
     /// then needs no bcrypt, and wrong logins as other users do not delay it.
@@ -65,6 +67,7 @@ impl Passwords {
         Passwords {
             cost,
             threads: Arc::new(Semaphore::new(cores.div_ceil(4))),
+            slow_thread: Arc::new(Semaphore::new(1)),
             waiting: Permits::new(WAITING_MAX),
             verified: Mutex::default(),
             cache_key: OnceLock::new(),
@@ -78,7 +81,7 @@ impl Passwords {
         wait_max: Duration,
     ) -> Result<PasswordHash, ServiceError> {
         check_length(&password)?;
-        let thread = self.wait_for_thread(wait_max).await?;
+        let thread = self.wait_for_thread(self.cost, wait_max).await?;
         let cost = self.cost;
         // The permit stays with the thread, which continues if the request is cancelled.
         on_thread(move || (hash_with(&password, cost), thread).0).await?
@@ -99,7 +102,8 @@ impl Passwords {
         if let Some(index) = index.filter(|index| self.is_cached(*index, keyed, None)) {
             return Ok(index);
         }
-        let thread = self.wait_for_thread(wait_max).await?;
+        let cost = hash.as_ref().and_then(hash_cost).unwrap_or(self.cost);
+        let thread = self.wait_for_thread(cost, wait_max).await?;
         if let Some(index) = index.filter(|index| self.is_cached(*index, keyed, Some(&thread))) {
             return Ok(index);
         }
@@ -144,6 +148,7 @@ impl Passwords {
 
     async fn wait_for_thread(
         &self,
+        cost: u32,
         wait_max: Duration,
     ) -> Result<OwnedSemaphorePermit, ServiceError> {
         let busy = || {
@@ -153,7 +158,9 @@ impl Passwords {
             ServiceError::not_applied(ErrorKind::Overloaded, message)
         };
         let _waiting = self.waiting.try_acquire().ok_or_else(busy)?;
-        let thread = timeout(wait_max, Arc::clone(&self.threads).acquire_owned()).await;
+        let is_slow = cost > self.cost.max(QUICK_COST_MAX);
+        let threads = if is_slow { &self.slow_thread } else { &self.threads };
+        let thread = timeout(wait_max, Arc::clone(threads).acquire_owned()).await;
         thread.map_err(|_| busy())?.map_err(|_| stopped())
     }
 }
@@ -208,19 +215,14 @@ fn hash_with(password: &Secret, cost: u32) -> Result<PasswordHash, ServiceError>
 /// The cost of a bcrypt hash, or `None` if it is not one.
 #[must_use]
 pub fn hash_cost(hash: &PasswordHash) -> Option<u32> {
-    hash.0.parse::<bcrypt::HashParts>().ok().map(|parts| parts.get_cost())
+    let cost = hash.0.parse::<bcrypt::HashParts>().ok()?.get_cost();
+    (cost <= AuthConfig::COST_MAX).then_some(cost)
 }
 
 /// Checks a hash that was not made here.
 pub(super) fn check_hash(hash: &PasswordHash) -> Result<(), ServiceError> {
-    match hash_cost(hash) {
-        Some(cost) if cost <= COST_MAX => Ok(()),
-        _ => {
-            let message =
-                format!("the password hash is not bcrypt with a cost of up to {COST_MAX}");
-            Err(ServiceError::not_applied(ErrorKind::Invalid, message))
-        }
-    }
+    let invalid = || ServiceError::not_applied(ErrorKind::Invalid, "the password hash is not bcrypt");
+    hash_cost(hash).map(drop).ok_or_else(invalid)
 }
 
 #[cfg(test)]
@@ -258,6 +260,18 @@ mod tests {
         for guess in ["wrong", "right"] {
             assert_eq!(verify(guess, Duration::ZERO).await, Err(ErrorKind::Overloaded));
         }
+    }
+
+    #[tokio::test]
+    async fn a_slow_hash_waits_for_a_thread_of_its_own() {
+        let (passwords, quick) = (Passwords::new(COST), bcrypt::hash("right", 4).unwrap());
+        let verify = async |hash: String| {
+            let (password, expected) = (Secret("right".into()), Some((7, PasswordHash(hash))));
+            passwords.verify(password, expected, Duration::ZERO).await.map_err(|it| it.kind)
+        };
+        passwords.slow_thread.forget_permits(1);
+        assert_eq!(verify(quick.replacen("$04$", "$31$", 1)).await, Err(ErrorKind::Overloaded));
+        assert_eq!(verify(quick).await, Ok(7));
     }
 
     #[test]

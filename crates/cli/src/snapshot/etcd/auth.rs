@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
 
-use kvstore::frontend::{HASH_COST_MAX, hash_cost};
+use kvstore::frontend::hash_cost;
 use kvstore::store::ImportedState;
 use kvstore::store::auth::{
     NAME_BYTES_MAX, Password, PasswordHash, ROLE_BYTES_MAX, ROLES_PER_USER_MAX,
@@ -62,12 +62,9 @@ fn password(user: &records::User, findings: &mut Findings) -> Password {
     // A client can send etcd any bytes as the hash.
     let text = str::from_utf8(&user.password_hash).ok().filter(|text| text.len() == HASH_BYTES);
     let hash = PasswordHash(text.unwrap_or_default().to_owned());
-    let Some(cost) = hash_cost(&hash) else {
+    if hash_cost(&hash).is_none() {
         findings.add(Kind::InvalidHash, &user.name);
         return Password::Removed;
-    };
-    if cost > HASH_COST_MAX {
-        findings.add(Kind::HashCost, &user.name);
     }
     Password::Set(0, hash)
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use kvstore::frontend::HASH_COST_MAX;
 use kvstore::store::auth::{
     NAME_BYTES_MAX, ROLE_BYTES_MAX, ROLES_MAX, ROLES_PER_USER_MAX, USERS_MAX,
 };
@@ -29,7 +28,6 @@ pub(super) enum Kind {
     Name,
     RolesPerUser,
     RoleSize,
-    HashCost,
     NoRoot,
     MissingLease,
     LeaseTtl,
@@ -76,9 +74,6 @@ impl Kind {
                     "roles with over {role_max} of permissions, or with a key over {short_key_max}"
                 ),
             ),
-            Kind::HashCost => {
-                ("hash_cost", format!("passwords with a bcrypt cost above {HASH_COST_MAX}"))
-            }
             Kind::NoRoot => fixed("no_root", "auth is enabled, but no user root has the role root"),
             Kind::MissingLease => fixed(
                 "missing_lease",
