@@ -216,6 +216,8 @@ pub mod node;
 pub mod replica;
 mod state_machine;
 pub mod storage;
+#[doc(hidden)]
+pub mod takeover;
 pub mod wire;
 
 pub use bootstrap::{BootstrapRunner, ClusterId};

@@ -43,7 +43,7 @@ mod snapshot_export;
 mod snapshot_file;
 mod snapshot_reader;
 mod snapshot_store;
-mod snapshot_stream;
+mod snapshot_trailer;
 mod stale_address;
 mod startup;
 mod unreadable_segments;
@@ -69,14 +69,12 @@ pub use quorum_loss::{
     check_restore_target, restore_snapshot, restore_snapshot_reserving,
 };
 #[doc(hidden)]
-pub use quorum_loss::{StreamedState, restore_edited, restore_streamed};
+pub use quorum_loss::{StreamedState, restore_edited, restore_member, restore_streamed};
 pub use rollback_reports::{RollbackReport, RollbackReports};
 pub use snapshot_export::{
     CORRUPT_RANGES_MAX, CorruptRange, SnapshotFile, SnapshotMetadata, SnapshotWriter,
 };
 pub use snapshot_file::{SnapshotError, StateHasher, StopFlag};
 pub use snapshot_store::{SnapshotOptions, SnapshotStore};
-#[doc(hidden)]
-pub use snapshot_stream::SnapshotStream;
 pub use startup::{SnapshotFindings, StartupState};
 pub use wal::{Disk, RealDisk};

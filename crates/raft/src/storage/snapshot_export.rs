@@ -13,7 +13,7 @@ use super::snapshot_file::{
 };
 use super::snapshot_reader::StateReader;
 use super::snapshot_store::SnapshotOptions;
-use super::snapshot_stream::{bytes_before_trailer, check_trailer};
+use super::snapshot_trailer::{bytes_before_trailer, check_trailer};
 use crate::node::{Configuration, Position, SnapshotId, SnapshotPoint};
 
 /// A snapshot that is being saved to a file. The file has its name once it is whole and durable;
@@ -156,7 +156,7 @@ pub struct SnapshotFile {
     file: Box<dyn File>,
     path: String,
     header: SnapshotHeader,
-    /// Whether the file ends with the trailer of a [`SnapshotStream`](super::SnapshotStream).
+    /// Whether the file ends with the trailer that etcd's clients expect.
     has_trailer: bool,
     file_bytes: u64,
 }
@@ -299,7 +299,6 @@ mod tests {
 
     use super::*;
     use crate::node::{Incarnation, Index, Member, NodeId, Term, Voter};
-    use crate::storage::SnapshotStream;
 
     fn point() -> SnapshotPoint {
         let member = Member { id: NodeId::new("s1").unwrap(), incarnation: Incarnation(3) };
@@ -406,12 +405,15 @@ mod tests {
     }
 
     fn streamed(state: &[u8]) -> SimDisk {
-        let write_state =
-            |out: &mut dyn Write| state.chunks(999).try_for_each(|it| out.write_all(it));
-        let stream = SnapshotStream::measure(point(), 0, write_state, || true).unwrap();
-        let mut bytes = Vec::new();
-        stream.write(write_state, &mut bytes).unwrap();
-        assert_eq!((bytes.len() as u64, bytes.len() % 512), (stream.bytes(), 32));
+        let (saved, point) = (SimDisk::new(), point());
+        let mut hasher = StateHasher::new(point.position, &point.configuration);
+        hasher.update(state);
+        let mut saving = SnapshotWriter::begin(saved.disk(), "file", 1, point).unwrap();
+        saving.write(state).unwrap();
+        let mut bytes = vec![0; saving.finish(hasher.finish()).unwrap().bytes as usize];
+        read_exact_at(saved.disk().open("file").unwrap().as_ref(), &mut bytes, 0).unwrap();
+        bytes.resize(bytes.len().next_multiple_of(512), 0);
+        bytes.extend(<sha2::Sha256 as sha2::Digest>::digest(&bytes));
         let disk = SimDisk::new();
         wal::disk::write_all_at(disk.disk().create("file").unwrap().as_ref(), &bytes, 0).unwrap();
         disk

@@ -173,6 +173,18 @@ impl Configuration {
         self.clone().with_reservations(Reservations { open, claimed: Vec::new(), voters_required })
     }
 
+    /// This configuration, whose members have the IDs that they had in another cluster.
+    ///
+    /// # Errors
+    /// An ID is 0 or is used twice, or a server is not a member.
+    #[doc(hidden)]
+    pub fn with_claimed_ids(
+        &self,
+        claimed: Vec<(Member, u64)>,
+    ) -> Result<Self, ConfigurationError> {
+        self.clone().with_reservations(Reservations { claimed, ..Reservations::NONE })
+    }
+
     /// The change by which `member` takes the place that is reserved at `address`, if it may.
     ///
     /// A restored cluster that awaits its members accepts no requests, so an operator cannot

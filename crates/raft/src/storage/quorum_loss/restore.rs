@@ -134,7 +134,28 @@ pub fn restore_streamed(
     })
 }
 
-/// Performs the three steps of a restore. `write` is the second.
+/// Makes the data directory of `me`, one of several members that start `cluster` with the same
+/// `state`. A member without the state receives it from the leader. A majority of the voters must
+/// have it, or the others could elect a leader that lacks it.
+///
+/// # Errors
+/// As for [`restore_streamed`].
+#[doc(hidden)]
+pub fn restore_member(
+    disk: &Arc<dyn Disk>,
+    (cluster, me): (&InitialCluster, Member),
+    state: Option<(SnapshotPoint, StreamedState<impl FnOnce(&mut dyn Write) -> io::Result<()>>)>,
+    options: &LogOptions,
+) -> Result<(), QuorumLossError> {
+    write_directory(disk, me, |target, lock| match state {
+        Some((point, state)) => {
+            target.write_streamed(cluster, &point, point.position.term, state, lock, options)
+        }
+        None => target.write_without_state(cluster, me, options),
+    })
+}
+
+/// Restores a cluster of one server. `write` is the second step.
 fn restore_with(
     disk: &Arc<dyn Disk>,
     wanted: &RestoreOptions,
@@ -147,10 +168,20 @@ fn restore_with(
         &Arc<wal::Lock>,
     ) -> Result<Stage, QuorumLossError>,
 ) -> Result<ClusterId, QuorumLossError> {
-    let io = |source| DataDirError::Io { path: disk.path(""), source };
     let server = Member { id: wanted.id, incarnation };
     let initial_cluster = cluster_of_one(&wanted.cluster, server, &wanted.address)?;
     let members = initial_cluster.configuration.awaiting(reserved)?;
+    write_directory(disk, server, |target, lock| write(target, &initial_cluster, members, lock))?;
+    Ok(initial_cluster.cluster_id())
+}
+
+/// Performs the three steps of a restore. `write` is the second.
+fn write_directory(
+    disk: &Arc<dyn Disk>,
+    server: Member,
+    write: impl FnOnce(&RecoveryTarget, &Arc<wal::Lock>) -> Result<Stage, QuorumLossError>,
+) -> Result<(), QuorumLossError> {
+    let io = |source| DataDirError::Io { path: disk.path(""), source };
     let lock = Arc::new(lock_data_dir(disk.as_ref())?);
     let names = [disk.list().map_err(io)?, disk.subdirectories().map_err(io)?].concat();
     check_restore_target(&disk.path(""), &names)?;
@@ -158,12 +189,11 @@ fn restore_with(
 
     let target = RecoveryTarget::at(Arc::clone(disk)).map_err(io)?;
     target.clear_subdirectories()?;
-    let stage = write(&target, &initial_cluster, members, &lock).inspect_err(|_| {
+    let stage = write(&target, &lock).inspect_err(|_| {
         // A full disk gets its space back. If this fails too, the next restore clears it.
         let _ = target.clear_subdirectories();
     })?;
-    commit(disk.as_ref(), &first_identity(server, stage, 0)).map_err(io)?;
-    Ok(initial_cluster.cluster_id())
+    Ok(commit(disk.as_ref(), &first_identity(server, stage, 0)).map_err(io)?)
 }
 
 fn read_state<M: StateMachine>(

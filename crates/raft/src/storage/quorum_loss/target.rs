@@ -183,6 +183,26 @@ impl RecoveryTarget {
         write_initial_cluster(self.active_dir.as_ref(), initial_cluster)?;
         Ok(Stage::Member { cluster: initial_cluster.cluster_id(), log: log_id })
     }
+
+    /// Writes the log of a member that has received nothing yet. A voter knows the other voters,
+    /// because the first leader may need its vote.
+    pub(super) fn write_without_state(
+        &self,
+        cluster: &InitialCluster,
+        me: Member,
+        options: &LogOptions,
+    ) -> Result<Stage, QuorumLossError> {
+        let log = match cluster.configuration.is_voter(me) {
+            true => LogStore::create_with_members(
+                Arc::clone(&self.log),
+                options,
+                &cluster.configuration,
+            )?,
+            false => LogStore::create(Arc::clone(&self.log), options)?,
+        };
+        write_initial_cluster(self.active_dir.as_ref(), cluster)?;
+        Ok(Stage::Member { cluster: cluster.cluster_id(), log })
+    }
 }
 
 fn empty(disk: &Arc<dyn Disk>) -> Result<(), DataDirError> {
