@@ -53,7 +53,7 @@ use self::browser::BrowserRules;
 #[doc(hidden)]
 pub use self::browser::check_loopback_request;
 #[doc(hidden)]
-pub use self::etcd::VERSION as ETCD_VERSION;
+pub use self::etcd::{VERSION as ETCD_VERSION, replay};
 #[doc(hidden)]
 pub use self::rest::RestRoute;
 use self::router::Router;
@@ -82,6 +82,7 @@ pub fn rest_routes() -> &'static [RestRoute] {
 pub struct FrontEnd {
     shared: Arc<Shared>,
     browser: BrowserRules,
+    takeover: bytes::Bytes,
 }
 
 impl FrontEnd {
@@ -89,7 +90,14 @@ impl FrontEnd {
     #[must_use]
     pub fn new(settings: HttpConfig, address: &HttpAddress) -> FrontEnd {
         let browser = BrowserRules::new(&settings, address);
-        FrontEnd { shared: Arc::new(Shared::new(settings)), browser }
+        FrontEnd { shared: Arc::new(Shared::new(settings)), browser, takeover: "null".into() }
+    }
+
+    /// Sets the JSON with which the peer port tells members of etcd how their cluster has continued.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_takeover(self, json: Option<String>) -> FrontEnd {
+        FrontEnd { takeover: json.map_or(self.takeover, Into::into), ..self }
     }
 }
 
@@ -99,7 +107,7 @@ impl HttpFrontEnd for FrontEnd {
         let browser = self.browser.clone();
         let routes = etcd::routes();
         self.shared.counts.register(routes.counts());
-        let router = Rc::new(Router { worker, routes, browser });
+        let router = Rc::new(Router { worker, routes, browser, takeover: self.takeover.clone() });
         Box::new(move |connection| {
             tokio::task::spawn_local(transport::serve(Rc::clone(&router), connection));
         })

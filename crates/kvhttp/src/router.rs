@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use kvstore::server::TAKEOVER_PATH;
 use percent_encoding::percent_decode_str;
 
 use crate::browser::{self, BrowserRules, Channel, may_be_from_page};
@@ -23,6 +24,8 @@ pub(crate) struct Router {
     pub(crate) worker: Rc<Worker>,
     pub(crate) routes: Routes,
     pub(crate) browser: BrowserRules,
+    /// The response at `TAKEOVER_PATH`.
+    pub(crate) takeover: Bytes,
 }
 
 impl Router {
@@ -96,7 +99,7 @@ impl Router {
         self.serve_public(&head).await
     }
 
-    /// Serves the two paths that etcd's peer port has for other programs.
+    /// Serves the two paths that etcd's peer port has for other programs, and that of a takeover.
     pub(crate) async fn respond_at_peer_port(
         &self,
         head: &Parts,
@@ -111,6 +114,9 @@ impl Router {
         match head.uri.path() {
             "/members" | "/version" if head.method != Method::GET => allow_only("GET"),
             "/version" => json(health::version()),
+            TAKEOVER_PATH if head.method == Method::GET => {
+                gateway::json(StatusCode::OK, ResponseBody::Whole(self.takeover.clone()))
+            }
             "/members" => {
                 let call = Call::new(Rc::clone(&self.worker), Encoding::Json, None);
                 let Ok(members) = peer_port::member_list(call).await else {

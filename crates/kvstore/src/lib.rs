@@ -68,6 +68,9 @@ mod compat;
 pub mod config;
 #[cfg(feature = "server")]
 #[doc(hidden)]
+pub mod etcd_file;
+#[cfg(feature = "server")]
+#[doc(hidden)]
 pub mod frontend;
 #[cfg(feature = "service")]
 #[doc(hidden)]

@@ -51,7 +51,7 @@ pub(crate) use lease::{ExpiryArgs, FENCE_VARIABLE, LeaseArgs, LeaseCommand, inhe
 pub(crate) use lock::{ContenderArgs, ElectArgs, LockArgs};
 pub(crate) use recovery::{
     HashCheckArgs, RecoverArgs, RestoreArgs, SaveArgs, SnapshotArgs, SnapshotCommand,
-    SnapshotFileArgs, SnapshotShowArgs,
+    SnapshotFileArgs, SnapshotFormat, SnapshotShowArgs,
 };
 pub(crate) use target::{Target, target_of};
 pub(crate) use values::{ValueSource, io_threads as parse_io_threads, ttl as parse_ttl};

@@ -122,6 +122,7 @@ impl SnapshotCommand {
 Examples:
   kvctl snapshot save monday.snapshot
   kvctl snapshot save monday.snapshot -o json
+  kvctl snapshot save monday.db --format etcd
   kvctl snapshot save - | gzip > monday.snapshot.gz
   kvctl -e 127.0.0.1:10001 snapshot save old.snapshot --stale
 
@@ -137,6 +138,19 @@ pub(crate) struct SaveArgs {
     /// Save the state of any server, even if it is stale
     #[arg(long)]
     pub(crate) stale: bool,
+    /// Format of the file
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) format: SnapshotFormat,
+}
+
+/// The format of a saved snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum SnapshotFormat {
+    /// The current keys, for kvctl
+    #[default]
+    Kvctl,
+    /// Also the history, for kvctl, etcd and etcdutl
+    Etcd,
 }
 
 /// `snapshot restore`.

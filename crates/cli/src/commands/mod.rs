@@ -23,6 +23,7 @@ mod readiness;
 pub(crate) mod recover;
 pub(crate) mod serve;
 mod service_manager;
+pub(crate) mod startup;
 pub(crate) mod status;
 mod status_table;
 mod txn;

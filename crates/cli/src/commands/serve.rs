@@ -51,6 +51,8 @@ pub(crate) struct Server {
     pub(crate) warnings: Vec<Record>,
     pub(crate) started_when: StartedWhen,
     pub(crate) turn_runner: Option<NewTurnRunner>,
+    /// What the server tells members that still have etcd's data, as JSON.
+    pub(crate) takeover: Option<String>,
 }
 
 /// Creates what runs the turns of a server in a demo.
@@ -83,6 +85,7 @@ pub(crate) fn run(
         warnings: Vec::new(),
         started_when: StartedWhen::Listening,
         turn_runner,
+        takeover: None,
         args,
     };
     serve(server, early, |error| explain(error, &data, &id).typed_as(&invocation))
@@ -101,7 +104,7 @@ pub(crate) fn serve(
     warnings.into_iter().for_each(|warning| logger.log(warning));
     let observer = Arc::new(Observer::new(&logger, started_when));
     let has_hung_up = Cell::new(false);
-    let mut launch = launch(args, config, join);
+    let mut launch = launch(args, config, join, server.takeover);
     let on_reload = reload_handler(&launch, &logger, &observer);
     let shutdown = shutdown(early, on_reload, &has_hung_up);
     launch.logger = Some(logger.clone());
@@ -137,12 +140,17 @@ pub(crate) fn serve(
     }
 }
 
-fn launch(args: ServeArgs, config: FullConfig, join: Option<Vec<String>>) -> Launch {
+fn launch(
+    args: ServeArgs,
+    config: FullConfig,
+    join: Option<Vec<String>>,
+    takeover: Option<String>,
+) -> Launch {
     let FullConfig { base: config, io_threads, membership, wal_mode, wal_dir, http, auth, .. } =
         config;
     let metrics_listen = args.metrics_listen.clone().map(|address| vec![address.into()]);
     let metrics_listen = metrics_listen.or_else(|| http.metrics_listen.get(&args.id).cloned());
-    let http = http_launch(&args, &config, http);
+    let http = http_launch(&args, &config, http, takeover);
     let metrics = metrics_listen.map(|listen| metrics_launch(listen, http.as_ref()));
     let mut launch = Launch::from(ServeOptions {
         id: args.id,
@@ -172,10 +180,10 @@ pub(crate) fn explain(error: ServeError, data: &Path, id: &str) -> Failure {
         Exit::Damaged if is_lost => what_to_do(failure, data).way_back(id),
         Exit::Damaged => what_to_do(failure, data),
         _ if is_etcds => failure
-            .hint("while etcd is running, save a snapshot: etcdctl snapshot save FILE")
+            .hint("to take the data over, run `kvctl etcd` with the flags that etcd had")
             .hint(format!(
-                "stop etcd, move the directory away, and run on one server: kvctl snapshot \
-                 restore FILE --data {} --id {id}",
+                "or save a snapshot with etcdctl, move the directory away, and run on one server: \
+                 kvctl snapshot restore FILE --data {} --id {id}",
                 quoted(data)
             )),
         _ => failure,
@@ -183,7 +191,12 @@ pub(crate) fn explain(error: ServeError, data: &Path, id: &str) -> Failure {
 }
 
 /// Returns how the server serves its HTTP address, if it has one.
-fn http_launch(args: &ServeArgs, config: &Config, http: HttpConfig) -> Option<HttpLaunch> {
+fn http_launch(
+    args: &ServeArgs,
+    config: &Config,
+    http: HttpConfig,
+    takeover: Option<String>,
+) -> Option<HttpLaunch> {
     let chosen = match args.http.clone() {
         Some(advertised) => Some(HttpAddress::single(advertised, args.http_listen.clone())),
         None => http.addresses.get(&args.id).cloned(),
@@ -194,7 +207,7 @@ fn http_launch(args: &ServeArgs, config: &Config, http: HttpConfig) -> Option<Ht
     let has_default = config.source == Source::Default && is_local;
     let default = || HttpAddress::single(DEFAULT_HTTP_ADDRESS.to_owned(), None);
     let address = chosen.or_else(|| has_default.then(default))?;
-    let front_end = Arc::new(kvhttp::FrontEnd::new(http, &address));
+    let front_end = Arc::new(kvhttp::FrontEnd::new(http, &address).with_takeover(takeover));
     Some(HttpLaunch { address, is_optional, front_end })
 }
 

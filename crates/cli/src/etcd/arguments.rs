@@ -13,6 +13,8 @@ use crate::output::visible_short;
 pub(super) enum Action {
     Serve,
     PrintConfig,
+    Check,
+    Unfence,
     Version,
     Help,
 }
@@ -35,8 +37,10 @@ pub(super) fn parse(words: &[OsString]) -> Result<(Action, Settings), Failure> {
         match (name, attached.map(|text| Value::parse(Kind::Bool, text))) {
             ("h" | "help", _) => return Ok((Action::Help, settings)),
             ("version", None | Some(Ok(Value::Bool(true)))) => action = Action::Version,
-            ("print-config", None) if action == Action::Version => {}
+            ("print-config" | "check" | "unfence", None) if action == Action::Version => {}
             ("print-config", None) => action = Action::PrintConfig,
+            ("check", None) => action = Action::Check,
+            ("unfence", None) => action = Action::Unfence,
             ("version", Some(Ok(_))) => {}
             _ => {
                 let (flag, source) =

@@ -12,6 +12,14 @@ Usage: kvctl etcd [FLAGS]
 Each flag can also be set as a variable, such as ETCD_DATA_DIR for --data-dir. With --config-file,
 other flags and variables are not used. See ETCD_FLAGS.md in the manual.
 
+If the data directory is etcd's, the server takes it over once a majority of the members runs kvctl.
+Until then, etcd can be started on it again. See MIGRATION.md in the manual.
+
+  --check
+      report whether etcd's data can be taken over, and exit; etcd may be running
+  --unfence
+      let etcd start again after a takeover that has not finished, and exit; first stop kvctl on
+      all members, and then run this on each of them before you start any
   --print-config
       print the equivalent configuration for `kvctl serve`, and exit
   --version

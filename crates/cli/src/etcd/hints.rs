@@ -19,13 +19,13 @@ const PHRASES: [(&str, &str); 20] = [
     ),
     (
         "should listen; stop that program",
-        "should listen; if it is etcd, its data must be migrated first (see MIGRATION.md in the \
-         manual). Otherwise stop that program",
+        "should listen; if it is a member with etcd's data, check --data-dir of this one. \
+         Otherwise stop that program",
     ),
     (
         "use its `addr`, not its `http`",
-        "if it is etcd, its data must be migrated first (see MIGRATION.md in the manual). \
-         Otherwise check that this is a peer URL",
+        "if it is a member with etcd's data, check --data-dir of this one. Otherwise check that \
+         this is a peer URL",
     ),
     (
         "a different server list or cluster name; start all servers with the same configuration",
@@ -107,8 +107,11 @@ pub(super) fn failure(error: ServeError, translation: &Translation) -> Failure {
     let failure = match &error {
         ServeError::Config(error) => translation.explain(error),
         ServeError::Listen { .. } => Failure::usage(translation.with_flags(&error.to_string())),
+        // A takeover has not found etcd's database where etcd keeps it.
         _ if EtcdData::in_error(&error) == Some(EtcdData::Only) => {
-            return migration_steps(Failure::usage(error.to_string()), translation);
+            Failure::usage(error.to_string())
+                .detail(format!("{} is missing", data.join("member/snap/db").display()))
+                .hint("check --data-dir, and that its disk is mounted")
         }
         _ => serve::explain(error, data, &cluster.id),
     };
@@ -119,21 +122,4 @@ pub(super) fn failure(error: ServeError, translation: &Translation) -> Failure {
 pub(super) fn directory_failure(error: ServeError, settings: &Settings) -> Failure {
     let id = server_id(settings.text("name").unwrap_or(DEFAULT_NAME));
     serve::explain(error, &data_directory(settings), &id)
-}
-
-fn migration_steps(failure: Failure, translation: &Translation) -> Failure {
-    let Translation { settings, cluster, data, .. } = translation;
-    let mut restore = format!(
-        "kvctl snapshot restore FILE --data-dir {} --name {} --initial-advertise-peer-urls {}",
-        quoted(data),
-        quoted(&cluster.me.name),
-        quoted(cluster.me.url.to_string()),
-    );
-    for flag in ["initial-cluster", "initial-cluster-token"] {
-        restore.extend(settings.text(flag).map(|value| format!(" --{flag} {}", quoted(value))));
-    }
-    failure
-        .hint("while etcd is running, save a snapshot: etcdctl snapshot save FILE")
-        .hint("stop etcd, and move its data directory away on every member")
-        .verbatim(format!("hint: on one member only, run: {restore}"))
 }

@@ -9,6 +9,8 @@
 //! 3. `translation` builds the configuration from `cluster`, `urls`, `tuning` and `tls`. The
 //!    initial members may come from DNS (`discovery`) or from another cluster (`registry`).
 //! 4. `hints` rewords the server's advice.
+//!
+//! If the data directory is etcd's, `takeover` converts it first.
 
 mod arguments;
 mod cluster;
@@ -27,6 +29,7 @@ pub(crate) mod names;
 mod policy;
 mod registry;
 mod settings;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -72,12 +75,29 @@ pub(crate) fn run(words: &[OsString]) -> Result<(), Failure> {
         Action::Help => return crate::print(&help::help()),
         Action::Version => return crate::print(&help::version()),
         Action::PrintConfig => print_config(flags),
+        Action::Check => effective(flags).and_then(|settings| takeover::check(&settings)),
+        Action::Unfence => effective(flags).and_then(|settings| takeover::unfence(&settings)),
         Action::Serve => start(flags),
     };
     result.map_err(|failure| match failure.exit() {
         Exit::Ok | Exit::Interrupted => failure,
         _ => failure.with_exit(Exit::Unexpected),
     })
+}
+
+/// The settings that count, after printing the warnings about them.
+fn effective(flags: Settings) -> Result<Settings, Failure> {
+    let mut warnings = Vec::new();
+    let settings = policy::effective(flags, &Variables::new(std::env::vars_os()), &mut warnings)?;
+    print_warnings(&warnings);
+    Ok(settings)
+}
+
+fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        // If stderr is gone, the user cannot be told.
+        let _ = writeln!(io::stderr(), "warning: {warning}");
+    }
 }
 
 fn print_config(flags: Settings) -> Result<(), Failure> {
@@ -97,10 +117,7 @@ fn print_config(flags: Settings) -> Result<(), Failure> {
     let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
     let checked = check_certificates(&config, &translation.cluster.id);
     warnings.extend(checked.map_err(|error| hints::failure(error, &translation))?);
-    for warning in warnings {
-        // If stderr is gone, the user cannot be told.
-        let _ = writeln!(io::stderr(), "warning: {warning}");
-    }
+    print_warnings(&warnings);
     crate::print(&translation.printed())
 }
 
@@ -108,6 +125,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
     let mut warnings = Vec::new();
     let variables = Variables::new(std::env::vars_os());
     let settings = policy::effective(flags.clone(), &variables, &mut warnings)?;
+    let takeover::Outcome::Serve(takeover) = takeover::run(&settings)? else { return Ok(()) };
     let (data, failed) = (data_directory(&settings), |it| hints::directory_failure(it, &settings));
     warnings.extend(layout::finish_move(&data).map_err(failed)?);
     let contents = directory::contents(&data).map_err(failed)?;
@@ -131,6 +149,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
         warnings: warnings.iter().map(|text| Record::warning("etcd-flags", text)).collect(),
         started_when: StartedWhen::Ready,
         turn_runner: None,
+        takeover,
         args,
     };
     let mut is_id_taken = false;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use kvstore::config::{ConfigError, FullConfig, Source};
+use kvstore::server::etcd_cluster_id;
 
 use super::cluster::{ADVERTISE, Cluster, Start, data_directory};
 use super::directory::Contents;
@@ -153,6 +154,7 @@ fn warn_of_unused(settings: &Settings, cluster: &Cluster, warnings: &mut Vec<Str
     }
     let token = settings.text("initial-cluster-token");
     if cluster.start == Start::Restart
+        && etcd_cluster_id(&cluster.name).is_none()
         && token.is_some_and(|token| cluster_name(token) != cluster.name)
     {
         let problem = format!(

@@ -46,9 +46,12 @@ impl PeerListeners {
         Ok(PeerListeners { has_tls, addresses, any_port: None })
     }
 
+    pub(super) fn bound_addresses(&self) -> Vec<String> {
+        self.addresses.iter().map(|address| bound_address(address)).collect()
+    }
+
     pub(super) fn write(&self, document: &mut Document) {
-        let addresses = Vec::from_iter(self.addresses.iter().map(|it| bound_address(it)));
-        document.set_from("listen-peer-urls", "listen", addresses);
+        document.set_from("listen-peer-urls", "listen", self.bound_addresses());
     }
 }
 

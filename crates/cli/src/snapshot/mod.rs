@@ -2,7 +2,7 @@
 //! saving needs a server. The other commands also read etcd's snapshots (`etcd/`).
 
 mod console;
-mod etcd;
+pub(crate) mod etcd;
 mod etcd_steps;
 mod file;
 mod input;

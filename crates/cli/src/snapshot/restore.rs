@@ -182,6 +182,12 @@ fn write(
         Snapshot::Kvctl(file) => {
             server::restore(state, config, file, kvstore::Revision(saved.revision), &plan)
         }
+        Snapshot::Etcd(etcd)
+            if plan.revision == FirstRevision::Bump(0)
+                && let Some(store) = etcd.with_history(console)? =>
+        {
+            server::restore_with_history(state, config, store, &plan)
+        }
         Snapshot::Etcd(etcd) => {
             let progress = console.progress("writing", etcd.live_bytes());
             let keys = etcd.keys().inspect(|key| {

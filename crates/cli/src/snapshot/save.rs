@@ -1,17 +1,21 @@
 //! `snapshot save`: the state of a running cluster, part by part into a file.
 
+use std::fs::File;
 use std::io::{self, IsTerminal};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use kvstore::client::SnapshotStream;
 use kvstore::wire::Consistency;
 use raft::storage::{SnapshotError, SnapshotFile, SnapshotWriter};
 use wal::{Disk, RealDisk};
 
 use super::Described;
+use super::etcd::EtcdSnapshot;
 use super::file::split;
 use super::unnamed::{self, Unnamed};
-use crate::args::SaveArgs;
+use crate::args::{HashCheckArgs, SaveArgs, SnapshotFormat};
 use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -19,8 +23,9 @@ use crate::failure::Failure;
 /// `kvctl snapshot save`.
 pub(super) async fn save(context: &CommandContext, args: SaveArgs) -> Result<(), Failure> {
     let path = args.file;
+    let consistency = if args.stale { Consistency::Stale } else { Consistency::Linearizable };
     if unnamed::is_meant(&path) {
-        return save_to_stdout(context, args.stale).await;
+        return save_to_stdout(context, consistency, args.format).await;
     }
     let (parent, name) = split(&path)?;
     // To open a disk makes its directory, which is more than was asked for.
@@ -33,21 +38,36 @@ pub(super) async fn save(context: &CommandContext, args: SaveArgs) -> Result<(),
     if std::fs::symlink_metadata(&path).is_ok() {
         return Err(taken(&path));
     }
+    if args.format == SnapshotFormat::Etcd {
+        return save_for_etcd(context, consistency, (parent, &path)).await;
+    }
     let disk = RealDisk::open(parent).map_err(|error| Failure::file("write to", parent, &error))?;
-    context.confirm(&receive(context, disk, name, &path, args.stale).await?)
+    context.confirm(&receive(context, disk, name, &path, consistency).await?)
 }
 
 /// What it is goes to stderr, since the snapshot itself goes to stdout.
-async fn save_to_stdout(context: &CommandContext, stale: bool) -> Result<(), Failure> {
+async fn save_to_stdout(
+    context: &CommandContext,
+    consistency: Consistency,
+    format: SnapshotFormat,
+) -> Result<(), Failure> {
     if io::stdout().is_terminal() {
         return Err(Failure::usage(
             "cannot write a binary snapshot to a terminal; nothing was saved",
         )
         .hint("redirect the output: kvctl snapshot save - | gzip > FILE"));
     }
+    if format == SnapshotFormat::Etcd {
+        let no_room = |error| unnamed::no_room(&std::env::temp_dir(), &error);
+        let file = tempfile::tempfile().map_err(no_room)?;
+        let saved = receive_for_etcd(context, consistency, &file, Path::new(unnamed::NAME)).await?;
+        Unnamed::of(file).print().await?;
+        return context.confirm_on_stderr(&saved.description());
+    }
     let file = Unnamed::new()?;
     let disk = Arc::clone(&file);
-    let saved = receive(context, disk, unnamed::NAME, Path::new(unnamed::NAME), stale).await?;
+    let saved =
+        receive(context, disk, unnamed::NAME, Path::new(unnamed::NAME), consistency).await?;
     file.print().await?;
     context.confirm_on_stderr(&saved)
 }
@@ -58,28 +78,19 @@ async fn receive(
     disk: Arc<dyn Disk>,
     name: &str,
     path: &Path,
-    stale: bool,
+    consistency: Consistency,
 ) -> Result<Described, Failure> {
-    let consistency = match stale {
-        true => Consistency::Stale,
-        false => Consistency::Linearizable,
-    };
     let mut stream = context.client().cluster().snapshot(consistency).await?;
     let point = stream.point().clone();
     let writer = SnapshotWriter::begin(disk.clone(), name, std::process::id(), point);
     let mut writer = writer.map_err(|error| failure(path, error))?;
-    let mut told = 0;
     let mut bytes: u64 = 0;
     while let Some(state) = stream.next().await? {
         if bytes == 0 {
             writer.set_state_version(kvstore::read_state_version(&state));
         }
         writer.write(&state).map_err(|error| failure(path, error))?;
-        bytes += state.len() as u64;
-        if bytes >> 28 > told {
-            told = bytes >> 28;
-            context.note(&format!("received {} MiB from {}", bytes >> 20, stream.server()));
-        }
+        bytes = count_received(context, &stream, bytes, &state);
     }
     writer.finish(stream.hash().unwrap_or_default()).map_err(|error| failure(path, error))?;
     let file = SnapshotFile::open(&*disk, name).map_err(|error| failure(path, error))?;
@@ -87,6 +98,52 @@ async fn receive(
     let summary = Some(summary.map_err(|error| failure(path, error))?);
     let path = path.display().to_string();
     Ok(Described { path, metadata: file.metadata(), summary })
+}
+
+/// Returns the size after `chunk`, and reports each 256 MiB.
+fn count_received(
+    context: &CommandContext,
+    from: &SnapshotStream,
+    before: u64,
+    chunk: &[u8],
+) -> u64 {
+    let bytes = before + chunk.len() as u64;
+    if bytes >> 28 > before >> 28 {
+        context.note(&format!("received {} MiB from {}", bytes >> 20, from.server()));
+    }
+    bytes
+}
+
+/// The file gets its name only when it is complete and verified.
+async fn save_for_etcd(
+    context: &CommandContext,
+    consistency: Consistency,
+    (parent, path): (&Path, &Path),
+) -> Result<(), Failure> {
+    let failed = |source| failure(path, SnapshotError::Write { path: String::new(), source });
+    let partial = tempfile::Builder::new().suffix(".part").tempfile_in(parent).map_err(failed)?;
+    let saved = receive_for_etcd(context, consistency, partial.as_file(), path).await?;
+    partial.as_file().sync_all().map_err(failed)?;
+    partial.persist_noclobber(path).map_err(|it| failed(it.error))?;
+    File::open(parent).and_then(|directory| directory.sync_all()).map_err(failed)?;
+    context.confirm(&saved.description())
+}
+
+/// Writes the state to `file` in etcd's format, and reads it back. Messages call it `path`.
+async fn receive_for_etcd(
+    context: &CommandContext,
+    consistency: Consistency,
+    file: &File,
+    path: &Path,
+) -> Result<EtcdSnapshot, Failure> {
+    let failed = |source| failure(path, SnapshotError::Write { path: String::new(), source });
+    let (mut stream, mut bytes) = (context.client().cluster().etcd_snapshot(consistency).await?, 0);
+    while let Some(chunk) = stream.next().await? {
+        file.write_all_at(&chunk, bytes).map_err(failed)?;
+        bytes = count_received(context, &stream, bytes, &chunk);
+    }
+    let check = HashCheckArgs { skip_hash_check: false };
+    EtcdSnapshot::open(file.try_clone().map_err(failed)?, path, check, &context.into())
 }
 
 fn taken(path: &Path) -> Failure {

@@ -204,7 +204,7 @@ async fn grant_permission(
 }
 
 /// etcd stores a permission of an unknown type, which then allows nothing. Here it is an error.
-fn parse(permission: authpb::Permission) -> Result<Permission, Status> {
+pub(super) fn parse(permission: authpb::Permission) -> Result<Permission, Status> {
     let authpb::Permission { perm_type, key, range_end } = permission;
     let kind = match Type::try_from(perm_type) {
         Ok(Type::Read) => PermissionKind::Read,

@@ -11,6 +11,7 @@ mod lock;
 mod maintenance;
 pub(crate) mod peer_port;
 mod queue;
+pub mod replay;
 mod watch;
 mod work;
 

@@ -127,6 +127,19 @@ impl Cluster {
         &self,
         consistency: crate::wire::Consistency,
     ) -> Result<crate::client::SnapshotStream, Error> {
-        Ok(self.transport.snapshot(consistency).await?)
+        Ok(self.transport.snapshot(consistency, crate::client::SnapshotFormat::Kvctl).await?)
+    }
+
+    /// Like [`snapshot`](Self::snapshot), but the chunks make up one of etcd's snapshot files, with
+    /// the history.
+    ///
+    /// # Errors
+    /// No server could respond, or the servers are too old.
+    #[cfg(feature = "server")]
+    pub async fn etcd_snapshot(
+        &self,
+        consistency: crate::wire::Consistency,
+    ) -> Result<crate::client::SnapshotStream, Error> {
+        Ok(self.transport.snapshot(consistency, crate::client::SnapshotFormat::Etcd).await?)
     }
 }

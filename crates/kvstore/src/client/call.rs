@@ -12,6 +12,7 @@ use crate::store::txn::Transaction;
 use crate::store::{Action, Operation};
 use crate::wire::auth::AuthRequest;
 use crate::wire::request::Request;
+use crate::wire::snapshot::SnapshotRequest;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -43,6 +44,9 @@ pub(super) enum CallKind<'a> {
     Read(Request),
     /// A linearizable transaction that changes nothing.
     ReadTxn(&'a Transaction),
+    /// A snapshot in etcd's format.
+    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "only servers have snapshots"))]
+    EtcdSnapshot(SnapshotRequest),
     /// A write, perhaps one that was tried before under this name.
     Write(WriteBody<'a>, Option<RequestId>),
     /// Something for the leader that no session makes safe to repeat.
@@ -62,7 +66,7 @@ impl CallKind<'_> {
     /// Whether the call changes nothing, so that it can always be retried.
     pub(super) fn is_read(&self) -> bool {
         match self {
-            CallKind::Read(_) | CallKind::ReadTxn(_) => true,
+            CallKind::Read(_) | CallKind::ReadTxn(_) | CallKind::EtcdSnapshot(_) => true,
             CallKind::Write(..) | CallKind::Admin(_) => false,
             CallKind::Auth(request) => matches!(
                 request,

@@ -86,6 +86,8 @@ pub use options::{Redirect, WriteOptions};
 pub use scan::Scan;
 pub use session::{RequestId, RequestIdError};
 #[cfg(feature = "server")]
+pub(crate) use snapshot::SnapshotFormat;
+#[cfg(feature = "server")]
 pub use snapshot::SnapshotStream;
 pub use status::{ClusterStatus, ServerStatus};
 

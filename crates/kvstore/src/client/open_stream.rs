@@ -3,9 +3,10 @@
 use super::attempts::Retry;
 use super::call::Call;
 use super::connect::{self, ConnectError};
+use super::retry::Draft;
 use super::server_pool::{CONNECT_TIMEOUT, PooledConnection};
 use super::stream_link::{Interrupted, StreamLink};
-use crate::wire::{Request, Response};
+use crate::wire::Response;
 use bytes::BytesMut;
 use tokio::time::Instant;
 
@@ -15,7 +16,7 @@ impl Call<'_> {
     pub(super) async fn open_stream(
         &self,
         pooled: &PooledConnection,
-        mut request: Request,
+        mut request: Draft<'_>,
     ) -> Result<Response, Retry> {
         let Some((endpoint, expected)) = self.inner.pool.target(pooled.index) else {
             return Err(Retry::OtherServer);
@@ -28,9 +29,9 @@ impl Call<'_> {
                 self.lost()
             })?,
         };
-        request.set_timeout_ms(self.patience_ms(pooled));
         let mut out = BytesMut::new();
-        request.encode(&mut out, 1).map_err(|error| Retry::too_long(&error))?;
+        let encoded = request.encode(&mut out, 1, self.patience_ms(pooled));
+        encoded.map_err(|error| Retry::too_long(&error))?;
 
         self.attempts().in_flight = Some(pooled.server());
         let sent = link.link.send(&out).await;

@@ -84,7 +84,10 @@ impl Call<'_> {
                 response @ Response::Store(_),
             )
             | (CallKind::ReadTxn(_), response @ Response::Store(_))
-            | (CallKind::Read(Request::Snapshot(_)), response @ Response::SnapshotPart(_)) => {
+            | (
+                CallKind::Read(Request::Snapshot(_)) | CallKind::EtcdSnapshot(_),
+                response @ Response::SnapshotPart(_),
+            ) => {
                 pool.note_answer(pooled.index);
                 Retry::Stop(CallResult::Answered(response))
             }
@@ -219,7 +222,9 @@ impl Call<'_> {
             CallKind::Read(Request::ScanAt(at)) => at.scan.consistency == Consistency::Stale,
             CallKind::Read(Request::Query(query)) => query.consistency == Consistency::Stale,
             CallKind::Read(Request::Watch(watch)) => watch.consistency == Consistency::Stale,
-            CallKind::Read(Request::Snapshot(save)) => save.consistency == Consistency::Stale,
+            CallKind::Read(Request::Snapshot(save)) | CallKind::EtcdSnapshot(save) => {
+                save.consistency == Consistency::Stale
+            }
             _ => false,
         }
     }

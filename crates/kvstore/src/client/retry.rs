@@ -16,6 +16,7 @@ use crate::wire::auth::{AuthCall, AuthRequest, AuthResponse};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, FrameError};
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{self, Request};
+use crate::wire::snapshot::{EtcdSnapshotRequest, SnapshotRequest};
 use crate::wire::{Consistency, Response, Route};
 use bytes::BytesMut;
 use std::pin::pin;
@@ -47,15 +48,21 @@ enum Answer {
 }
 
 /// What an attempt sends. A write stays a command until it is encoded into the connection's buffer.
-enum Draft<'a> {
+pub(super) enum Draft<'a> {
     Request(Request),
     ReadTxn(ReadTxn),
+    EtcdSnapshot(SnapshotRequest),
     Auth(&'a AuthRequest),
     Write(Route, SessionTag, WriteBody<'a>),
 }
 
 impl Draft<'_> {
-    fn encode(&mut self, out: &mut BytesMut, id: u64, timeout_ms: u32) -> Result<(), FrameError> {
+    pub(super) fn encode(
+        &mut self,
+        out: &mut BytesMut,
+        id: u64,
+        timeout_ms: u32,
+    ) -> Result<(), FrameError> {
         match self {
             Draft::Request(request) => {
                 request.set_timeout_ms(timeout_ms);
@@ -64,6 +71,10 @@ impl Draft<'_> {
             Draft::ReadTxn(request) => {
                 request.timeout_ms = timeout_ms;
                 frame::encode(out, id, request, FRAME_BYTES_MAX)
+            }
+            Draft::EtcdSnapshot(request) => {
+                let request = EtcdSnapshotRequest(SnapshotRequest { timeout_ms, ..*request });
+                frame::encode(out, id, &request, FRAME_BYTES_MAX)
             }
             Draft::Auth(request) => {
                 let call = AuthCall { timeout_ms, request: request.clone() };
@@ -76,6 +87,13 @@ impl Draft<'_> {
                     WriteBody::Action(action) => action.encode(session, out),
                 })
             }
+        }
+    }
+
+    fn is_streamed(&self) -> bool {
+        match self {
+            Draft::Request(request) => is_streamed(request),
+            other => matches!(other, Draft::EtcdSnapshot(_)),
         }
     }
 }
@@ -178,9 +196,13 @@ impl<'a> Call<'a> {
                 Redirect::Follow,
                 CallKind::Write(..) | CallKind::Admin(_) | CallKind::Read(Request::Lease(_)),
             ) => ServerChoice::Leader,
-            (Redirect::Follow, CallKind::Read(_) | CallKind::ReadTxn(_) | CallKind::Auth(_)) => {
-                ServerChoice::Any
-            }
+            (
+                Redirect::Follow,
+                CallKind::Read(_)
+                | CallKind::ReadTxn(_)
+                | CallKind::EtcdSnapshot(_)
+                | CallKind::Auth(_),
+            ) => ServerChoice::Any,
         }
     }
 
@@ -241,12 +263,10 @@ impl<'a> Call<'a> {
             }
             retry = match self.prepare(&pooled).await {
                 Err(error) => Retry::Stop(CallResult::Failed(error)),
-                Ok(Draft::Request(request)) if is_streamed(&request) => {
-                    match self.open_stream(&pooled, request).await {
-                        Ok(response) => self.classify(&pooled, response),
-                        Err(retry) => retry,
-                    }
-                }
+                Ok(draft) if draft.is_streamed() => match self.open_stream(&pooled, draft).await {
+                    Ok(response) => self.classify(&pooled, response),
+                    Err(retry) => retry,
+                },
                 Ok(draft) => match self.send(&pooled, draft).await {
                     Ok(pending) => self.await_answer(&pooled, Instant::now(), pending).await,
                     Err(retry) => retry,
@@ -260,6 +280,7 @@ impl<'a> Call<'a> {
         match &self.kind {
             _ if self.is_unverified(pooled) || !self.is_understood_by(pooled) => None,
             CallKind::Read(request) if is_streamed(request) => None,
+            CallKind::EtcdSnapshot(_) => None,
             CallKind::Read(request) | CallKind::Admin(request) => {
                 Some(Draft::Request(request.clone()))
             }
@@ -282,6 +303,7 @@ impl<'a> Call<'a> {
                 Ok(Draft::Request(request.clone()))
             }
             CallKind::Auth(request) => Ok(Draft::Auth(request)),
+            CallKind::EtcdSnapshot(request) => Ok(Draft::EtcdSnapshot(*request)),
             CallKind::ReadTxn(txn) => Ok(self.read_txn(txn)),
             CallKind::Write(operation, Some(request)) => {
                 Ok(self.write(operation, self.named_tag(request)))

@@ -26,6 +26,15 @@ pub struct SnapshotStream {
     timeout: Duration,
 }
 
+/// What a [`SnapshotStream`] contains.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SnapshotFormat {
+    /// The state of a snapshot file.
+    Kvctl,
+    /// One of etcd's snapshot files.
+    Etcd,
+}
+
 impl Transport {
     /// Reads the whole state.
     ///
@@ -34,11 +43,16 @@ impl Transport {
     pub(crate) async fn snapshot(
         &self,
         consistency: Consistency,
+        format: SnapshotFormat,
     ) -> Result<SnapshotStream, ClientError> {
         let timeout = self.inner.options.timeout;
         let route = self.inner.route();
-        let request = Request::Snapshot(SnapshotRequest { timeout_ms: 0, consistency, route });
-        let call = Call::new(&self.inner, CallKind::Read(request), timeout);
+        let request = SnapshotRequest { timeout_ms: 0, consistency, route };
+        let kind = match format {
+            SnapshotFormat::Kvctl => CallKind::Read(Request::Snapshot(request)),
+            SnapshotFormat::Etcd => CallKind::EtcdSnapshot(request),
+        };
+        let call = Call::new(&self.inner, kind, timeout);
         let response = call.run().await?;
         match (response, call.take_stream()) {
             (

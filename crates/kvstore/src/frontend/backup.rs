@@ -1,20 +1,19 @@
-//! A backup as a stream of bytes that a client can write straight to a file. A helper thread
+//! A backup in etcd's format, as a stream that a client writes straight to a file. A helper thread
 //! encodes the state, and waits whenever the client has not read the previous chunks.
 
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::StateMachine;
 use raft::node::SnapshotPoint;
-use raft::storage::SnapshotStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::limits::Permit;
+use crate::etcd_file::EtcdBackup;
 use crate::service::{ErrorKind, ServiceError};
-use crate::store::{FeatureLevel, Store};
+use crate::store::Store;
 
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 
@@ -91,14 +90,10 @@ fn encode(
     size: oneshot::Sender<u64>,
     chunks: mpsc::Sender<Bytes>,
 ) -> io::Result<()> {
-    let store = store.into_backup(FeatureLevel::SUPPORTED);
-    let write_state = |out: &mut dyn Write| <Store as StateMachine>::write(store.clone(), out);
-    let is_wanted = || !chunks.is_closed();
-    let stream =
-        SnapshotStream::measure(point, Store::state_version(&store), write_state, is_wanted)?;
-    size.send(stream.bytes()).map_err(|_| io::ErrorKind::BrokenPipe)?;
+    let backup = EtcdBackup::new(&point, &store)?;
+    size.send(backup.bytes()).map_err(|_| io::ErrorKind::BrokenPipe)?;
     let mut out = BufWriter::with_capacity(CHUNK_BYTES_MAX, ChunkWriter(chunks));
-    stream.write(write_state, &mut out)?;
+    backup.write(&mut out)?;
     out.flush()
 }
 

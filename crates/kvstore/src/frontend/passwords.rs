@@ -221,7 +221,8 @@ pub fn hash_cost(hash: &PasswordHash) -> Option<u32> {
 
 /// Checks a hash that was not made here.
 pub(super) fn check_hash(hash: &PasswordHash) -> Result<(), ServiceError> {
-    let invalid = || ServiceError::not_applied(ErrorKind::Invalid, "the password hash is not bcrypt");
+    let invalid =
+        || ServiceError::not_applied(ErrorKind::Invalid, "the password hash is not bcrypt");
     hash_cost(hash).map(drop).ok_or_else(invalid)
 }
 

@@ -124,9 +124,10 @@ impl WorkerPool {
         self.handle.clone()
     }
 
-    pub(crate) fn set_identity(&self, cluster_id: [u8; 16], member_number: u64) {
-        let cluster_id = *self.shared.cluster_id.get_or_init(|| cluster_id);
-        self.shared.state.set_identity(cluster_id, member_number);
+    pub(crate) fn set_identity(&self, (id, etcd_id): ([u8; 16], Option<u64>), member_number: u64) {
+        // The full ID is a hash, so any part of it identifies the cluster.
+        let part = u128::from_be_bytes(*self.shared.cluster_id.get_or_init(|| id)) as u64;
+        self.shared.state.set_identity(etcd_id.unwrap_or(part).max(1), member_number);
     }
 
     /// The state of the server, as the front ends see it.

@@ -76,9 +76,8 @@ impl PublishedState {
         }
     }
 
-    pub(super) fn set_identity(&self, cluster: [u8; 16], member_number: u64) {
-        // The full ID is a hash, so any part of it identifies the cluster.
-        self.cluster_id.store((u128::from_be_bytes(cluster) as u64).max(1), Release);
+    pub(super) fn set_identity(&self, cluster_number: u64, member_number: u64) {
+        self.cluster_id.store(cluster_number, Release);
         self.member_id.store(member_number, Release);
     }
 

@@ -1,5 +1,5 @@
-//! Keeps a server from starting in a directory that contains etcd's data. The server would
-//! bootstrap an empty cluster there, which looks like the loss of all data.
+//! What a server knows of etcd's data. The `kvctl` program takes such data over before it starts a
+//! server. A server that found it would bootstrap an empty cluster, so it refuses the directory.
 
 use std::io;
 use std::path::Path;
@@ -7,12 +7,31 @@ use std::path::Path;
 use super::error::ServeError;
 use super::layout::listing::has_extension;
 
+/// Where the members of a takeover ask each other for its state, at their peer ports.
+pub const TAKEOVER_PATH: &str = "/kvctl/takeover";
+
+const CLUSTER_PREFIX: &str = "etcd-id-";
+
+/// The name of the cluster that continues etcd's cluster with this ID. Every member learns the
+/// name when it joins, so all of them can report that ID to etcd's clients.
+#[must_use]
+pub fn takeover_cluster_name(id: u64) -> String {
+    format!("{CLUSTER_PREFIX}{id:016x}")
+}
+
+/// The reverse of [`takeover_cluster_name`].
+#[must_use]
+pub fn etcd_cluster_id(name: &str) -> Option<u64> {
+    let digits = name.strip_prefix(CLUSTER_PREFIX).filter(|digits| digits.len() == 16)?;
+    u64::from_str_radix(digits, 16).ok()
+}
+
 /// How a data directory contains etcd's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EtcdData {
     /// The directory is etcd's.
-    #[error("it contains etcd's data, which must be converted with `kvctl snapshot restore`")]
+    #[error("it contains etcd's data")]
     Only,
     /// Both programs have used the directory, so either one may have the latest writes.
     #[error(

@@ -223,7 +223,8 @@ impl EventLoop {
     /// A new server learns its number from the entry that has added it.
     fn publish_identity(&self, server: &Server) {
         if let Some((cluster_id, node)) = server.cluster_id().zip(server.node()) {
-            self.workers.set_identity(cluster_id, member_number(node.configuration(), node.me()));
+            let number = member_number(node.configuration(), node.me());
+            self.workers.set_identity((cluster_id, server.etcd_cluster_id()), number);
         }
     }
 }

@@ -84,7 +84,7 @@ pub use bootstrap::blocked_reason;
 pub use check::{check_certificates, check_config};
 pub use error::ServeError;
 #[doc(hidden)]
-pub use etcd_data::EtcdData;
+pub use etcd_data::{EtcdData, TAKEOVER_PATH, etcd_cluster_id, takeover_cluster_name};
 pub use events::{EVENT_NAMES, Event, Field};
 #[doc(hidden)]
 pub use events::{Level, LogSubscription, Logger, Record};
@@ -95,10 +95,13 @@ pub use options::{HttpLaunch, Launch, MetricsLaunch, TurnRunner};
 pub use quorum_loss::{
     FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,
     check_restore_directory, long_revision_warning, prepare_recovery_at, restore, restore_imported,
+    restore_member, restore_with_history,
 };
 pub use quorum_loss::{Recovery, prepare_recovery};
 #[doc(hidden)]
 pub use taken_id::TakenId;
+#[doc(hidden)]
+pub use tls::StandaloneTls;
 
 use self::error::Failures;
 use self::event_loop::EventLoop;

@@ -269,6 +269,40 @@ impl Keyspace {
         self.records.append(records);
     }
 
+    /// Adds a version that another store has made, and returns whether its key existed. The
+    /// revision stays, and the version's lease may be missing until
+    /// [`finish_import`](Self::finish_import).
+    pub(super) fn import(&mut self, version: EntryRef<'_>) -> bool {
+        let replaced = self.records.remove(version.key);
+        self.live_bytes -= replaced.as_ref().map_or(0, Record::live_bytes);
+        let leases = [replaced.as_ref().and_then(Record::lease), version.lease];
+        let [from, to] = leases.map(|lease| lease.filter(|id| self.leases.get(*id).is_some()));
+        if from != to {
+            self.leases_mut().move_key(version.key, from, to);
+        }
+        let record = Record::new(version, self.history().map_or(0, History::next_change));
+        if !record.is_tombstone() {
+            self.live_bytes += record.live_bytes();
+            self.records.insert(record.clone());
+        }
+        let existed = replaced.is_some();
+        if let Some(history) = self.history_mut() {
+            history.record_imported(record, replaced);
+        }
+        existed
+    }
+
+    /// Takes the keys off the leases that do not exist.
+    pub(super) fn finish_import(&mut self) {
+        let lacks_lease = |it: &&Record| it.lease().is_some_and(|id| self.leases.get(id).is_none());
+        for record in Vec::from_iter(self.records.iter().filter(lacks_lease).cloned()) {
+            self.records.remove(record.key());
+            let entry = EntryRef { lease: None, ..record.entry() };
+            self.records.insert(Record::new(entry, record.change()));
+        }
+        self.leases_mut().remove_unused();
+    }
+
     /// The entries of a range, by ascending keys from the front, descending from the back.
     pub(super) fn range(
         &self,

@@ -36,6 +36,8 @@ pub mod watch;
 #[cfg(feature = "service")]
 mod admission;
 #[cfg(feature = "service")]
+mod conversion;
+#[cfg(feature = "service")]
 mod digest;
 #[cfg(feature = "service")]
 pub(crate) mod growth;
@@ -91,7 +93,12 @@ pub use crate::compat::server::{Contents, Counting, Restoring};
 pub(crate) use command::LogCommand;
 #[cfg(feature = "service")]
 #[doc(hidden)]
+pub use conversion::{Conversion, ConversionError, HistoryImport};
+#[cfg(feature = "service")]
+#[doc(hidden)]
 pub use history::EventRef;
+#[cfg(feature = "server")]
+pub(crate) use history::VersionLog;
 #[cfg(feature = "service")]
 pub use history::{HistorySize, WatchReader};
 #[cfg(feature = "service")]

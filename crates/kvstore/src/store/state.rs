@@ -467,7 +467,7 @@ fn execute_extension(
     Ok(Applied::Recorded)
 }
 
-fn compact_strictly(keyspace: &mut Keyspace, revision: Revision) -> Applied {
+pub(super) fn compact_strictly(keyspace: &mut Keyspace, revision: Revision) -> Applied {
     if let Some(last) = keyspace.last_compaction().filter(|last| revision <= *last) {
         return Applied::Rejected(Rejection::Compacted { revision, oldest: Revision(last.0 + 1) });
     }

@@ -90,6 +90,8 @@ impl Kind {
     pub const CERTIFICATES: Kind = Kind(0x30);
     /// Read the server's version, free disk space and settings. From version 5 on.
     pub const DETAILS: Kind = Kind(0x31);
+    /// A request for the whole state in etcd's format. It needs version 6.
+    pub const ETCD_SNAPSHOT: Kind = Kind(0x32);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);

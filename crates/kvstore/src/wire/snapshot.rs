@@ -33,6 +33,23 @@ impl Message for SnapshotRequest {
     }
 }
 
+/// Requests the whole state as one of etcd's snapshot files, which the parts then contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct EtcdSnapshotRequest(pub SnapshotRequest);
+
+impl Message for EtcdSnapshotRequest {
+    const KIND: Kind = Kind::ETCD_SNAPSHOT;
+
+    fn encode_body(&self, out: &mut BytesMut) {
+        self.0.encode_body(out);
+    }
+
+    fn decode_body(body: &Bytes) -> Result<EtcdSnapshotRequest, DecodeError> {
+        SnapshotRequest::decode_body(body).map(EtcdSnapshotRequest)
+    }
+}
+
 /// One part of the answer: a beginning, parts of the state, an end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotPart {

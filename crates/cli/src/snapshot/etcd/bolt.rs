@@ -127,9 +127,10 @@ pub(crate) struct Meta {
     pub(crate) page_bytes: u64,
     /// Whether the other meta page is invalid. If it was the newer one, its transaction is lost.
     pub(crate) is_only_copy: bool,
+    /// The number of the transaction.
+    pub(crate) transaction: u64,
     root: u64,
     pages: u64,
-    transaction: u64,
 }
 
 impl Meta {
@@ -197,7 +198,7 @@ pub(crate) struct Entry<'a> {
     pub(crate) value: &'a [u8],
     /// The offset of the value in the file.
     pub(crate) offset: u64,
-    is_bucket: bool,
+    pub(crate) is_bucket: bool,
 }
 
 /// A page with its overflow pages, or an inline page.
@@ -210,6 +211,18 @@ struct Page {
     is_inline: bool,
 }
 
+impl Page {
+    /// The key of this element of a branch, if it has one that is buffered.
+    fn branch_key(&self, number: u64) -> Option<&[u8]> {
+        let count = u64::from(u16::from_le_bytes(field(&self.buffer, 10)));
+        let at = HEADER_BYTES + number * ELEMENT_BYTES;
+        let element = slice(&self.buffer, at, ELEMENT_BYTES).filter(|_| number < count)?;
+        let key =
+            slice(&self.buffer, at + u64::from(u32_at(element, 0)), u32_at(element, 4).into());
+        key.filter(|key| !key.is_empty())
+    }
+}
+
 /// The state of the traversal of one bucket.
 struct Walk<'a> {
     visit: &'a mut dyn FnMut(Entry<'_>) -> Result<(), Error>,
@@ -217,6 +230,8 @@ struct Walk<'a> {
     last_key: Vec<u8>,
     /// The highest branch key so far. bbolt would not find a later key that is lower.
     lower_bound: Vec<u8>,
+    /// The pages whose keys are all at or below this one are not read.
+    after: &'a [u8],
 }
 
 /// A database that is being read.
@@ -247,7 +262,7 @@ impl<'a> Database<'a> {
     pub(crate) fn buckets(&mut self) -> Result<BTreeMap<Vec<u8>, Bucket>, Error> {
         let mut buckets = BTreeMap::new();
         let root = self.read_page(self.meta.root, 0)?;
-        self.walk(&root, &mut |Entry { key, value, offset, is_bucket }| {
+        self.walk(&root, &[], &mut |Entry { key, value, offset, is_bucket }| {
             let bytes = value.len() as u64;
             if !is_bucket || bytes < BUCKET_BYTES || buckets.len() == BUCKETS_MAX {
                 return corrupt(offset, "invalid bucket");
@@ -262,6 +277,16 @@ impl<'a> Database<'a> {
     pub(crate) fn for_each(
         &mut self,
         bucket: Bucket,
+        visit: impl FnMut(Entry<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        self.for_each_after(bucket, &[], visit)
+    }
+
+    /// The same for the keys above `after`.
+    pub(crate) fn for_each_after(
+        &mut self,
+        bucket: Bucket,
+        after: &[u8],
         mut visit: impl FnMut(Entry<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let root = match u64_at(&self.source.bytes_at(bucket.offset, BUCKET_BYTES)?, 0) {
@@ -272,8 +297,9 @@ impl<'a> Database<'a> {
             }
             id => self.read_page(id, bucket.offset)?,
         };
-        self.walk(&root, &mut |entry| match entry.is_bucket {
+        self.walk(&root, after, &mut |entry| match entry.is_bucket {
             true => corrupt(entry.offset, "unexpected nested bucket"),
+            false if entry.key <= after => Ok(()),
             false => visit(entry),
         })
     }
@@ -281,9 +307,14 @@ impl<'a> Database<'a> {
     fn walk(
         &mut self,
         root: &Page,
+        after: &[u8],
         visit: &mut dyn FnMut(Entry<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        self.walk_page(root, 1, &mut Walk { visit, last_key: Vec::new(), lower_bound: Vec::new() })
+        self.walk_page(
+            root,
+            1,
+            &mut Walk { visit, last_key: Vec::new(), lower_bound: Vec::new(), after },
+        )
     }
 
     fn walk_page(&mut self, page: &Page, depth: usize, walk: &mut Walk<'_>) -> Result<(), Error> {
@@ -331,6 +362,9 @@ impl<'a> Database<'a> {
                 (walk.visit)(Entry { key, value, offset, is_bucket })?;
             } else {
                 key.clone_into(&mut walk.lower_bound);
+                if page.branch_key(number + 1).is_some_and(|next| next <= walk.after) {
+                    continue;
+                }
                 let child = self.read_page(u64_at(element, 8), page.offset + at)?;
                 self.walk_page(&child, depth + 1, walk)?;
             }

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use kvstore::store::auth::{ROLES_MAX, ROOT, USERS_MAX};
-use kvstore::store::{ImportedState, LEASES_MAX, LeaseId, Ttl};
+use kvstore::store::{
+    Conversion, ConversionError, EntryRef, HistoryImport, ImportedState, LEASES_MAX, LeaseId,
+    Revision, Ttl,
+};
 use serde::Deserialize;
 
 use super::bolt::{Bucket, Database, Entry, Error, corrupt};
 use super::findings::{Findings, Kind};
-use super::keys::{KeyIndex, parse_revision};
+use super::keys::{KeyIndex, decode_version, key_state, parse_revision};
 use super::{auth, records};
 use crate::output::visible_short;
 
@@ -20,46 +23,96 @@ const VERSION_MAX: (u32, u32) = (3, 7);
 const MEMBERS_MAX: usize = 64;
 const MEMBER_BYTES_MAX: usize = 64 << 10;
 
-/// A member of the etcd cluster. It is only displayed.
-#[derive(Debug, Default, Deserialize)]
+/// A member of the etcd cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-pub(super) struct Member {
-    pub(super) name: String,
+pub(crate) struct Member {
+    pub(crate) id: u64,
+    /// It is empty until the member has started.
+    pub(crate) name: String,
     #[serde(rename = "peerURLs")]
-    pub(super) peer_urls: Vec<String>,
+    pub(crate) peer_urls: Vec<String>,
+    #[serde(rename = "clientURLs")]
+    pub(crate) client_urls: Vec<String>,
     #[serde(rename = "isLearner")]
-    pub(super) is_learner: bool,
+    pub(crate) is_learner: bool,
 }
 
 /// Everything in an etcd database, except the values of its keys.
 #[derive(Debug, Default)]
-pub(super) struct Contents {
-    pub(super) state: ImportedState,
-    pub(super) keys: KeyIndex,
-    pub(super) findings: Findings,
+pub(crate) struct Contents {
+    pub(crate) state: ImportedState,
+    pub(crate) keys: KeyIndex,
+    pub(crate) findings: Findings,
     /// The last log entry that etcd had applied. etcd 3.4 does not store its term.
-    pub(super) index: Option<u64>,
+    pub(crate) index: Option<u64>,
     pub(super) term: Option<u64>,
+    /// The revision of the last compaction, even if that is unfinished.
+    compacted: Option<Revision>,
     /// The version of the cluster, such as `3.7`.
-    pub(super) version: Option<String>,
-    pub(super) members: Vec<Member>,
+    pub(crate) version: Option<String>,
+    pub(crate) members: Vec<Member>,
+    pub(crate) has_alarm: bool,
 }
 
-/// The buckets of a database that have not been read yet.
-struct Buckets<'a> {
+/// Receives the entries of a bucket.
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(Entry<'_>) -> Result<(), Error>;
+
+/// The buckets of a database. Each is read at most once.
+pub(crate) trait Tables {
+    /// Whether the database has this bucket.
+    fn has(&self, name: &str) -> bool;
+    /// Visits the entries of a bucket in ascending order. A missing bucket is empty.
+    fn read(&mut self, name: &str, visit: Visit<'_>) -> Result<(), Error>;
+}
+
+/// The buckets of a database that no program is writing.
+pub(crate) struct Buckets<'a> {
     database: Database<'a>,
-    unread: BTreeMap<Vec<u8>, Bucket>,
+    buckets: BTreeMap<Vec<u8>, Bucket>,
 }
 
-impl Buckets<'_> {
-    fn read(
-        &mut self,
-        name: &str,
-        visit: impl FnMut(Entry<'_>) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let bucket = self.unread.remove(name.as_bytes());
+impl<'a> Buckets<'a> {
+    pub(crate) fn new(mut database: Database<'a>) -> Result<Buckets<'a>, Error> {
+        Ok(Buckets { buckets: database.buckets()?, database })
+    }
+}
+
+impl Tables for Buckets<'_> {
+    fn has(&self, name: &str) -> bool {
+        self.buckets.contains_key(name.as_bytes())
+    }
+
+    fn read(&mut self, name: &str, visit: Visit<'_>) -> Result<(), Error> {
+        let bucket = self.buckets.remove(name.as_bytes());
         bucket.map_or(Ok(()), |bucket| self.database.for_each(bucket, visit))
     }
+}
+
+/// Why the history cannot be read into a store.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HistoryError {
+    #[error(transparent)]
+    Database(#[from] Error),
+    #[error(transparent)]
+    Conversion(#[from] ConversionError),
+}
+
+/// Whether kvctl knows everything that a cluster of this version, such as `3.6.0`, can contain.
+pub(crate) fn is_known_version(version: &str) -> bool {
+    version_numbers(version) <= Some(VERSION_MAX)
+}
+
+pub(crate) fn version_numbers(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.split('.').map(|part| part.parse().unwrap_or(0));
+    numbers.next().zip(numbers.next())
+}
+
+/// The last log entry that a database has applied.
+pub(crate) fn applied_index(tables: &mut dyn Tables) -> Result<u64, Error> {
+    let mut contents = Contents::default();
+    tables.read("meta", &mut |entry| contents.add_meta(&entry))?;
+    Ok(contents.index.unwrap_or(0))
 }
 
 fn number(entry: &Entry<'_>) -> Result<u64, Error> {
@@ -69,12 +122,11 @@ fn number(entry: &Entry<'_>) -> Result<u64, Error> {
 
 impl Contents {
     /// Returns `None` if the database is not etcd's. `on_read` gets the size of each key record.
-    pub(super) fn read(
-        mut database: Database<'_>,
+    pub(crate) fn read(
+        buckets: &mut dyn Tables,
         mut on_read: impl FnMut(u64),
     ) -> Result<Option<Contents>, Error> {
-        let unread = database.buckets()?;
-        let has_all = |names: &[&str]| names.iter().all(|it| unread.contains_key(it.as_bytes()));
+        let has_all = |names: &[&str]| names.iter().all(|name| buckets.has(name));
         if !has_all(&["key", "meta"]) {
             return Ok(None);
         }
@@ -82,27 +134,49 @@ impl Contents {
         if !has_all(&["lease", "auth", "authUsers", "authRoles"]) {
             return corrupt(0, "missing bucket of leases, users or roles");
         }
-        let (mut contents, mut buckets) = (Contents::default(), Buckets { database, unread });
-        buckets.read("meta", |entry| contents.add_meta(&entry))?;
-        buckets.read("lease", |entry| contents.add_lease(&entry))?;
+        let mut contents = Contents::default();
+        buckets.read("meta", &mut |entry| contents.add_meta(&entry))?;
+        buckets.read("lease", &mut |entry| contents.add_lease(&entry))?;
         let Contents { state, keys, findings, .. } = &mut contents;
         findings.check_count(Kind::LeaseCount, state.leases().count(), LEASES_MAX);
-        buckets.read("key", |entry| {
+        buckets.read("key", &mut |entry| {
             on_read(entry.value.len() as u64);
             keys.add(&entry, state)
         })?;
         state.raise_revision(keys.revision);
         keys.check(findings);
-        contents.read_auth(&mut buckets)?;
-        contents.read_cluster(&mut buckets)?;
+        contents.read_auth(buckets)?;
+        contents.read_cluster(buckets)?;
         Ok(Some(contents))
+    }
+
+    /// Reads the bucket `key` again, into a store with the history.
+    pub(crate) fn read_history(
+        &self,
+        buckets: &mut dyn Tables,
+    ) -> Result<Conversion, HistoryError> {
+        let (mut import, mut result) =
+            (HistoryImport::new(self.state.clone(), self.compacted), Ok(()));
+        buckets.read("key", &mut |entry| {
+            if result.is_ok()
+                && let Some(record) = decode_version(&entry, self.state.revision())?
+            {
+                let (state, lease) = (key_state(&record), LeaseId::new(record.lease));
+                result =
+                    import.add(EntryRef { key: &record.key, value: &record.value, state, lease });
+            }
+            Ok(())
+        })?;
+        Ok(result.map(|()| import.finish())?)
     }
 
     fn add_meta(&mut self, entry: &Entry<'_>) -> Result<(), Error> {
         match entry.key {
             // A compaction may have removed the last revision, if that was a delete.
             b"finishedCompactRev" | b"scheduledCompactRev" => {
-                self.state.raise_revision(parse_revision(entry.value, entry.offset)?.0);
+                let (revision, _) = parse_revision(entry.value, entry.offset)?;
+                self.state.raise_revision(revision);
+                self.compacted = self.compacted.max(Some(revision));
             }
             b"consistent_index" => self.index = Some(number(entry)?),
             b"term" => self.term = Some(number(entry)?),
@@ -128,18 +202,18 @@ impl Contents {
         Ok(())
     }
 
-    fn read_auth(&mut self, buckets: &mut Buckets<'_>) -> Result<(), Error> {
+    fn read_auth(&mut self, buckets: &mut dyn Tables) -> Result<(), Error> {
         let Contents { state, findings, .. } = self;
         let (mut users, mut roles, mut is_enabled, mut revision) = (0, 0, false, 0);
-        buckets.read("authUsers", |entry| {
+        buckets.read("authUsers", &mut |entry| {
             users += 1;
             auth::add_user(&entry, state, findings)
         })?;
-        buckets.read("authRoles", |entry| {
+        buckets.read("authRoles", &mut |entry| {
             roles += 1;
             auth::add_role(&entry, state, findings)
         })?;
-        buckets.read("auth", |entry| {
+        buckets.read("auth", &mut |entry| {
             match (entry.key, entry.value) {
                 (b"authEnabled", [flag @ (0 | 1)]) => is_enabled = *flag == 1,
                 (b"authRevision", _) => revision = number(&entry)?,
@@ -158,27 +232,27 @@ impl Contents {
         Ok(())
     }
 
-    /// Reads what describes the old cluster. None of it is restored.
-    fn read_cluster(&mut self, buckets: &mut Buckets<'_>) -> Result<(), Error> {
-        buckets.read("cluster", |entry| {
+    /// Reads what describes the old cluster. A restore keeps none of it.
+    fn read_cluster(&mut self, buckets: &mut dyn Tables) -> Result<(), Error> {
+        buckets.read("cluster", &mut |entry| {
             if entry.key == b"clusterVersion" {
                 let version = visible_short(entry.value.strip_suffix(b".0").unwrap_or(entry.value));
-                let mut numbers = version.split('.').map(|part| part.parse().unwrap_or(0));
-                if numbers.next().zip(numbers.next()) > Some(VERSION_MAX) {
+                if !is_known_version(&version) {
                     self.findings.set(Kind::NewerVersion, Some(format!("etcd {version}")));
                 }
                 self.version = Some(version);
             }
             Ok(())
         })?;
-        buckets.read("members", |entry| {
+        buckets.read("members", &mut |entry| {
             if self.members.len() < MEMBERS_MAX && entry.value.len() <= MEMBER_BYTES_MAX {
                 self.members.extend(serde_json::from_slice(entry.value).ok());
             }
             Ok(())
         })?;
-        buckets.read("alarm", |entry| {
+        buckets.read("alarm", &mut |entry| {
             let alarm: records::Alarm = records::decode(entry.key, entry.offset)?;
+            self.has_alarm = true;
             if alarm.kind == records::Alarm::CORRUPT {
                 let member = format!("member {:x}", alarm.member);
                 self.findings.add(Kind::CorruptionAlarm, member.as_bytes());

@@ -112,7 +112,7 @@ impl Kind {
 
 /// All findings of one kind.
 #[derive(Debug)]
-pub(in crate::snapshot) struct Finding {
+pub(crate) struct Finding {
     kind: Kind,
     count: u64,
     examples: Vec<String>,
@@ -122,7 +122,7 @@ pub(in crate::snapshot) struct Finding {
 
 impl Finding {
     /// One line with the count and the examples.
-    pub(in crate::snapshot) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let ((_, what), examples) = (self.kind.describe(), self.examples.join(", "));
         match self.count - self.examples.len() as u64 {
             _ if examples.is_empty() => what,
@@ -132,7 +132,7 @@ impl Finding {
         }
     }
 
-    pub(in crate::snapshot) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let (kind, what) = self.kind.describe();
         json!({ "kind": kind, "what": what, "count": self.count, "examples": self.examples })
     }
@@ -140,7 +140,7 @@ impl Finding {
 
 /// The findings of one snapshot. Their memory is bounded.
 #[derive(Debug, Default)]
-pub(in crate::snapshot) struct Findings(BTreeMap<Kind, Finding>);
+pub(crate) struct Findings(BTreeMap<Kind, Finding>);
 
 impl Findings {
     /// Counts one key, lease, user or role.
@@ -167,12 +167,12 @@ impl Findings {
     }
 
     /// The findings that prevent a restore.
-    pub(in crate::snapshot) fn problems(&self) -> impl Iterator<Item = &Finding> {
+    pub(crate) fn problems(&self) -> impl Iterator<Item = &Finding> {
         self.0.values().filter(|finding| finding.kind.prevents_restore())
     }
 
     /// The other findings.
-    pub(in crate::snapshot) fn warnings(&self) -> impl Iterator<Item = &Finding> {
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = &Finding> {
         self.0.values().filter(|finding| !finding.kind.prevents_restore())
     }
 }

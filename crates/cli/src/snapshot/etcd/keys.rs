@@ -44,13 +44,46 @@ struct Newest {
 
 /// The keys that exist, without their values.
 #[derive(Debug, Default)]
-pub(super) struct KeyIndex {
+pub(crate) struct KeyIndex {
     keys: BTreeMap<Box<[u8]>, Newest>,
     /// The revision of the last version that was added.
     pub(super) revision: Revision,
+    /// The number of all versions, and the size of their records.
+    pub(crate) versions: u64,
+    pub(crate) version_bytes: u64,
 }
 
-fn key_state(record: &KeyValue) -> KeyState {
+/// Decodes an entry of the bucket `key`. A tombstone gets its revision, and has the version 0.
+/// `known` is a revision that is at least that of the last compaction.
+pub(super) fn decode_version(
+    entry: &Entry<'_>,
+    known: Revision,
+) -> Result<Option<KeyValue>, Error> {
+    let (revision, is_tombstone) = parse_revision(entry.key, entry.offset)?;
+    // `etcdutl snapshot restore --bump-revision` writes a compacted revision without a record.
+    if entry.value.is_empty() && !is_tombstone && revision <= known {
+        return Ok(None);
+    }
+    let record: KeyValue = records::decode(entry.value, entry.offset)?;
+    if record.key.is_empty() {
+        return corrupt(entry.offset, "record without a key");
+    }
+    if is_tombstone {
+        return Ok(Some(KeyValue {
+            key: record.key,
+            mod_revision: revision.0,
+            ..KeyValue::default()
+        }));
+    }
+    let has_revisions =
+        record.mod_revision == revision.0 && (1..=revision.0).contains(&record.create_revision);
+    match has_revisions && record.version > 0 {
+        true => Ok(Some(record)),
+        false => corrupt(entry.offset, "record with inconsistent revisions"),
+    }
+}
+
+pub(super) fn key_state(record: &KeyValue) -> KeyState {
     KeyState {
         create_revision: Revision(record.create_revision),
         mod_revision: Revision(record.mod_revision),
@@ -70,23 +103,13 @@ impl KeyIndex {
     /// An unfinished compaction does not matter: etcd removes versions oldest first, so it never
     /// removes a tombstone before the versions that the tombstone hides.
     pub(super) fn add(&mut self, entry: &Entry<'_>, state: &ImportedState) -> Result<(), Error> {
-        let (revision, is_tombstone) = parse_revision(entry.key, entry.offset)?;
-        self.revision = revision;
-        // `etcdutl snapshot restore --bump-revision` writes a compacted revision without a record.
-        if entry.value.is_empty() && !is_tombstone && revision <= state.revision() {
-            return Ok(());
-        }
-        let record: KeyValue = records::decode(entry.value, entry.offset)?;
-        if record.key.is_empty() {
-            return corrupt(entry.offset, "record without a key");
-        }
-        if is_tombstone {
+        self.revision = parse_revision(entry.key, entry.offset)?.0;
+        let Some(record) = decode_version(entry, state.revision())? else { return Ok(()) };
+        self.versions += 1;
+        self.version_bytes += entry.value.len() as u64;
+        if record.version == 0 {
             self.keys.remove(record.key.as_slice());
             return Ok(());
-        }
-        if record.mod_revision != revision.0 || !(1..=revision.0).contains(&record.create_revision)
-        {
-            return corrupt(entry.offset, "record with inconsistent revisions");
         }
         let newest = Newest {
             offset: entry.offset,
@@ -100,12 +123,12 @@ impl KeyIndex {
     }
 
     /// The number of keys.
-    pub(super) fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.keys.len() as u64
     }
 
     /// The total size of all keys and values.
-    pub(super) fn live_bytes(&self) -> u64 {
+    pub(crate) fn live_bytes(&self) -> u64 {
         self.keys.iter().map(|(key, newest)| key.len() as u64 + u64::from(newest.value_bytes)).sum()
     }
 

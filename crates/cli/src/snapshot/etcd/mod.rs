@@ -1,7 +1,8 @@
 //! etcd's snapshot files: a bbolt database, followed by its SHA-256.
 //!
 //! Opening a file verifies all of it and builds an index of the current keys. Values stay in the
-//! file until they are printed or restored. See `docs/decisions/etcd-snapshots.md`.
+//! file until they are printed or restored. A takeover reads etcd's database with the same code.
+//! See `docs/decisions/etcd-snapshots.md`.
 //!
 //! | file | contents |
 //! |---|---|
@@ -12,8 +13,8 @@
 //! | `report.rs` | the output of `inspect` and `verify` |
 
 mod auth;
-mod bolt;
-mod contents;
+pub(crate) mod bolt;
+pub(crate) mod contents;
 mod findings;
 mod keys;
 mod records;
@@ -27,12 +28,12 @@ use std::iter;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use kvstore::store::{ImportedState, KeyVersion};
+use kvstore::store::{ImportedState, KeyVersion, Store};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use serde_json::Value;
 
 use self::bolt::{Database, Meta, Source};
-use self::contents::Contents;
+use self::contents::{Buckets, Contents, HistoryError};
 use self::findings::{Finding, Kind};
 use super::console::Console;
 use crate::args::HashCheckArgs;
@@ -100,7 +101,8 @@ impl EtcdSnapshot {
             }
         };
         let progress = console.progress("reading", meta.database_bytes());
-        let contents = Contents::read(database, |bytes| progress.inc(bytes)).map_err(failed)?;
+        let mut buckets = Buckets::new(database).map_err(failed)?;
+        let contents = Contents::read(&mut buckets, |bytes| progress.inc(bytes)).map_err(failed)?;
         let mut contents = contents.ok_or_else(|| not_of_etcd(path))?;
         if checksum.is_none() {
             if !check.skip_hash_check {
@@ -179,6 +181,26 @@ impl EtcdSnapshot {
             true => self.check_unmodified().and(key),
             false => key,
         })
+    }
+
+    /// Reads all versions of the keys into a store. Returns `None` if a store cannot hold them.
+    pub(super) fn with_history(&self, console: &Console) -> Result<Option<Store>, Failure> {
+        let failed = |error| failure(&self.path, error);
+        let mut buckets =
+            Database::open(&self.file, self.bytes).and_then(Buckets::new).map_err(failed)?;
+        match self.contents.read_history(&mut buckets) {
+            Ok(conversion) => {
+                self.check_unmodified().map_err(|error| failed(error.into()))?;
+                Ok(Some(conversion.finish(0)))
+            }
+            Err(HistoryError::Database(error)) => Err(failed(error)),
+            Err(HistoryError::Conversion(error)) => {
+                console.warn(&format!(
+                    "only the current keys are restored, without their history: {error}"
+                ));
+                Ok(None)
+            }
+        }
     }
 
     /// The values are read after the checksum was verified, so the file must not have changed.

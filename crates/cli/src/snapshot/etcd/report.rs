@@ -18,7 +18,11 @@ impl EtcdSnapshot {
     pub(in crate::snapshot) fn inspect(mut self, console: &Console) -> Result<(), Failure> {
         self.check_quota(None);
         self.warn(console);
-        console.print(&Description(&self))
+        console.print(&self.description())
+    }
+
+    pub(in crate::snapshot) fn description(&self) -> impl Answer {
+        Description(self)
     }
 
     /// `kvctl snapshot verify`.

@@ -3,7 +3,7 @@
 
 mod encode;
 mod output;
-mod request;
+pub(super) mod request;
 
 use futures_util::{Stream, stream};
 use kvstore::Revision;

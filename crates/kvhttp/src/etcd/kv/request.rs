@@ -58,7 +58,7 @@ pub(super) fn is_serializable(txn: &TxnRequest) -> bool {
 }
 
 /// An empty end selects one key, and a zero byte selects all keys from `key` on.
-pub(super) fn keys(key: &Bytes, range_end: &Bytes) -> Keys {
+pub(in crate::etcd) fn keys(key: &Bytes, range_end: &Bytes) -> Keys {
     match **range_end {
         [] => Keys::Key(key.clone()),
         [0] => Keys::Range(key.clone(), None),
@@ -139,7 +139,10 @@ pub(super) fn previous_keys(txn: &TxnRequest) -> Vec<Keys> {
     found
 }
 
-pub(super) fn translate_txn(request: &TxnRequest, list_max: usize) -> Result<NestedTxn, Status> {
+pub(in crate::etcd) fn translate_txn(
+    request: &TxnRequest,
+    list_max: usize,
+) -> Result<NestedTxn, Status> {
     let mut txn = NestedTxn::default();
     txn.root = block(&mut txn, request, list_max)?;
     match txn.check_structure() {

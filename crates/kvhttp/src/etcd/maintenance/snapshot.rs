@@ -1,4 +1,4 @@
-//! The Snapshot call. It streams a backup in kvctl's format, which `kvctl snapshot` reads.
+//! The Snapshot call. It streams a backup in etcd's format, which `kvctl snapshot` reads too.
 
 use futures_util::{Stream, stream};
 use kvstore::frontend::Backup;

@@ -25,9 +25,11 @@ use crate::wire::handshake::level_of_version;
 use crate::wire::query::{PinnedRevision, QuerySubject, ScanAt, Watch};
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{Consistency, Request, Route, Scan, Selection, Write};
+use crate::wire::snapshot::{EtcdSnapshotRequest, SnapshotRequest};
 use crate::wire::tls::Certificates;
 use crate::wire::{
-    DecodeError, PROTOCOL_VERSION_DETAILS, PROTOCOL_VERSION_READ_TXN, PROTOCOL_VERSION_TLS,
+    DecodeError, PROTOCOL_VERSION_DETAILS, PROTOCOL_VERSION_LARGE, PROTOCOL_VERSION_READ_TXN,
+    PROTOCOL_VERSION_TLS,
 };
 
 /// A key up to this length is stored without an allocation.
@@ -39,6 +41,8 @@ const INLINE_KEY_BYTES_MAX: usize = 52;
 pub(super) enum Query {
     /// The request is not a read of the store.
     None,
+    /// The request is for a snapshot in etcd's format.
+    EtcdSnapshot,
     ShortKey(ArrayVec<u8, INLINE_KEY_BYTES_MAX>),
     Key(Box<[u8]>),
     Scan(Option<PinnedRevision>, Box<Scan>),
@@ -91,6 +95,7 @@ pub(super) fn decode(
         Kind::READ_TXN if speaks(PROTOCOL_VERSION_READ_TXN) => return read_txn(frame),
         Kind::CERTIFICATES if speaks(PROTOCOL_VERSION_TLS) => return certificates(frame),
         Kind::DETAILS if speaks(PROTOCOL_VERSION_DETAILS) => return details(frame),
+        Kind::ETCD_SNAPSHOT if speaks(PROTOCOL_VERSION_LARGE) => return etcd_snapshot(frame),
         _ => {}
     }
     let request = Request::decode(frame).map_err(|error| undecodable(&error))?;
@@ -142,6 +147,13 @@ fn details(frame: &Frame) -> Result<Decoded, ServiceError> {
     let Details { timeout_ms } =
         Details::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
     Ok(inspection(Inspection::Details, timeout_ms))
+}
+
+fn etcd_snapshot(frame: &Frame) -> Result<Decoded, ServiceError> {
+    let EtcdSnapshotRequest(SnapshotRequest { timeout_ms, consistency, route }) =
+        EtcdSnapshotRequest::decode_body(&frame.body).map_err(|error| undecodable(&error))?;
+    let operation = Operation::Admin(Box::new(Admin::Snapshot(consistency)));
+    Ok(Decoded { operation, query: Query::EtcdSnapshot, route, timeout_ms })
 }
 
 fn inspection(inspection: Inspection, timeout_ms: u32) -> Decoded {
@@ -210,7 +222,7 @@ impl Query {
     pub(super) fn authorize(&self, caller: &Caller, view: &View) -> Result<(), AuthError> {
         let scanned;
         let need = match self {
-            Query::None => Need::Root,
+            Query::None | Query::EtcdSnapshot => Need::Root,
             Query::ShortKey(key) => Need::ReadKey(key),
             Query::Key(key) => Need::ReadKey(key),
             // The cursor only narrows the selection.
@@ -236,7 +248,7 @@ impl Query {
     #[inline]
     pub(super) fn bytes(&self) -> u64 {
         match self {
-            Query::None | Query::ShortKey(_) => 0,
+            Query::None | Query::EtcdSnapshot | Query::ShortKey(_) => 0,
             Query::Key(key) => key.len() as u64,
             Query::Scan(_, scan) => (size_of::<Scan>() + scan.bytes()) as u64,
             Query::History(subject) => history_query_bytes(subject) as u64,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::connection::{ClientConnection, Deferred, DeferredResponse};
 use super::decode::Query;
 use super::errors::mismatch;
+use super::snapshot::Format;
 use super::state::{Native, Pending};
 use crate::frontend::limits::Reservation;
 use crate::frontend::queue::Outcome;
@@ -56,6 +57,9 @@ impl Native {
                 DeferredResponse::Body(ResponseBody::Txn(index, txn))
             }
             body @ ResponseBody::Lease(_) if !client.has_room() => DeferredResponse::Body(body),
+            ResponseBody::Snapshot(state) if matches!(query, Query::EtcdSnapshot) => {
+                return self.send_snapshot(client, id, *state, Format::Etcd);
+            }
             other => return self.send_other(client, id, other),
         };
         client.defer(Deferred { request_id: id, response, deadline, memory });
@@ -136,7 +140,7 @@ impl Native {
             Query::Watch(filter, from, wait) => {
                 self.begin_watch(client, id, (*filter, from, wait), view, memory);
             }
-            Query::None => self.clients.fail(client, id, &mismatch()),
+            Query::None | Query::EtcdSnapshot => self.clients.fail(client, id, &mismatch()),
         }
     }
 
@@ -229,7 +233,9 @@ impl Native {
                 // No frame requests them.
                 Report::Metrics(_) | Report::Overview(_) => return,
             },
-            ResponseBody::Snapshot(snapshot) => return self.send_snapshot(client, id, *snapshot),
+            ResponseBody::Snapshot(snapshot) => {
+                return self.send_snapshot(client, id, *snapshot, Format::Kvctl(client.level));
+            }
             ResponseBody::MembersChanged(commit) => {
                 return clients.respond(client, id, &Changed { commit: commit.0 });
             }

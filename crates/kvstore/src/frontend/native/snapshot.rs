@@ -15,11 +15,20 @@ use tokio::task::{spawn_blocking, spawn_local};
 
 use super::connection::ClientConnection;
 use super::state::Native;
+use crate::etcd_file::EtcdBackup;
 use crate::frontend::admin::too_many_downloads;
-use crate::store::Store;
+use crate::store::{FeatureLevel, Store};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::response::{ErrorCode, ErrorReply};
 use crate::wire::snapshot::{SNAPSHOT_PART_BYTES_MAX, SnapshotPart};
+
+/// How a state is encoded.
+#[derive(Clone, Copy)]
+pub(super) enum Format {
+    /// For a program that has this feature level.
+    Kvctl(FeatureLevel),
+    Etcd,
+}
 
 impl Native {
     /// Begins to send a state.
@@ -27,7 +36,8 @@ impl Native {
         &self,
         client: &Rc<ClientConnection>,
         request_id: u64,
-        (point, image): (SnapshotPoint, Store),
+        state: (SnapshotPoint, Store),
+        format: Format,
     ) {
         let Some(permit) = self.snapshot_downloads.try_acquire().filter(|_| client.begin_stream())
         else {
@@ -35,14 +45,19 @@ impl Native {
         };
         let client = Rc::clone(client);
         spawn_local(async move {
-            send(&client, request_id, point, image).await;
+            send(&client, request_id, state, format).await;
             client.end_stream();
             drop(permit);
         });
     }
 }
 
-async fn send(client: &ClientConnection, request_id: u64, point: SnapshotPoint, image: Store) {
+async fn send(
+    client: &ClientConnection,
+    request_id: u64,
+    (point, image): (SnapshotPoint, Store),
+    format: Format,
+) {
     let begin = SnapshotPart::Begin {
         index: point.position.index.0,
         term: point.position.term.0,
@@ -50,8 +65,7 @@ async fn send(client: &ClientConnection, request_id: u64, point: SnapshotPoint, 
     };
     // Its writer waits for room, so no more than two parts wait for the client.
     let (sender, mut parts) = mpsc::channel(1);
-    let level = client.level;
-    spawn_blocking(move || write(&point, image.into_backup(level), sender));
+    spawn_blocking(move || write(&point, image, format, sender));
     let mut next = Some(Ok(begin));
     while let Some(part) = next {
         let is_last = !matches!(part, Ok(SnapshotPart::Begin { .. } | SnapshotPart::State(_)));
@@ -81,13 +95,17 @@ async fn send(client: &ClientConnection, request_id: u64, point: SnapshotPoint, 
 fn write(
     point: &SnapshotPoint,
     image: Store,
+    format: Format,
     parts: mpsc::Sender<Result<SnapshotPart, ErrorReply>>,
 ) {
     let hash = StateHasher::new(point.position, &point.configuration);
     let buffer = BytesMut::new();
     let mut out = PartWriter { parts, hash, state_bytes: 0, buffer };
-    let written = <Store as StateMachine>::write(image, &mut out).and_then(|()| out.flush());
-    let last = match written {
+    let written = match format {
+        Format::Kvctl(level) => <Store as StateMachine>::write(image.into_backup(level), &mut out),
+        Format::Etcd => EtcdBackup::new(point, &image).and_then(|it| it.write(&mut out)),
+    };
+    let last = match written.and_then(|()| out.flush()) {
         Ok(()) => {
             let (state_bytes, hash) = (out.state_bytes, out.hash.finish());
             Ok(SnapshotPart::End { state_bytes, hash })

@@ -8,6 +8,7 @@ use bytes::BytesMut;
 
 use super::connection_limits::ConnectionLimits;
 use crate::frontend::{DetachedHttpStream, HttpConnection, Layer, WorkerPool};
+use crate::server::TAKEOVER_PATH;
 use crate::server::state::SharedServer;
 use crate::server::tls::Port;
 use crate::service::Caller;
@@ -29,7 +30,10 @@ pub(super) async fn admits(
     }
     let Some(tls) = server.borrow().tls.clone() else { return true };
     let Some(chain) = socket.tls_chain() else { return tls.accepts_plaintext_peers() };
-    let checked = tls.check_peer_http(chain, remote.ip()).await;
+    // The members of a takeover are peers, whose source address is not checked.
+    let is_takeover =
+        input.strip_prefix(b"GET ").is_some_and(|it| it.starts_with(TAKEOVER_PATH.as_bytes()));
+    let checked = tls.check_peer_http(chain, remote.ip(), !is_takeover).await;
     checked
         .map_err(|reason| server.borrow().rejections.report(Port::Native, remote, reason))
         .is_ok()

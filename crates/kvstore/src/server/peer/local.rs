@@ -58,6 +58,12 @@ impl Server {
         }
     }
 
+    /// The ID of etcd's cluster, if this one has taken it over.
+    pub(crate) fn etcd_cluster_id(&self) -> Option<u64> {
+        let Phase::Running(running) = &self.phase else { return None };
+        crate::server::etcd_cluster_id(&running.data_dir().initial_cluster()?.name)
+    }
+
     /// How far this server's data directory has come.
     pub(super) fn epoch(&self) -> DirEpoch {
         let term = match &self.phase {

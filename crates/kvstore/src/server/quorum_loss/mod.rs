@@ -26,6 +26,7 @@ pub use self::new_cluster::NewClusterError;
 use self::new_cluster::offline_log_options;
 pub use self::restore::{
     ReservedAddress, RestorePlan, Restored, check_restore_directory, restore, restore_imported,
+    restore_member, restore_with_history,
 };
 
 fn choose_gap(saved: Revision, min_revision: Option<u64>) -> Result<Gap<Store>, NewClusterError> {

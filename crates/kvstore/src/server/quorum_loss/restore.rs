@@ -5,8 +5,9 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use raft::bootstrap::ClusterId;
-use raft::node::{Incarnation, Index, Reservation, ReservedRole};
+use raft::StateMachine;
+use raft::bootstrap::{ClusterId, InitialCluster};
+use raft::node::{Incarnation, Index, Member, Reservation, ReservedRole, SnapshotPoint};
 use raft::storage::{
     Disk, Gap, LogOptions, RestoreOptions, SnapshotFile, StreamedState, check_restore_target,
     restore_edited, restore_streamed,
@@ -128,7 +129,51 @@ pub fn restore_imported(
     Ok(Restored { cluster_id, gap, index_gap })
 }
 
-/// What both kinds of restore need.
+/// Like [`restore`], for a store with its history. The revision of `plan` must not skip any.
+///
+/// # Errors
+/// The same as for `restore`.
+pub fn restore_with_history(
+    directory: &Path,
+    config: &Config,
+    mut store: Store,
+    plan: &RestorePlan,
+) -> Result<Restored, NewClusterError> {
+    let Prepared { disk, options, incarnation, reserved, gap, index_gap } =
+        Prepared::new(directory, config, store.revision(), plan)?;
+    assert_eq!(gap, 0, "a history must reach the current revision");
+    store.skip_entries(index_gap);
+    let streamed = StreamedState {
+        index: Index(store.applied()),
+        version: store.level().0,
+        write: |out: &mut dyn Write| <Store as StateMachine>::write(store, out),
+    };
+    let cluster_id =
+        restore_streamed(&disk, streamed, &plan.first, &options, incarnation, reserved)?;
+    Ok(Restored { cluster_id, gap, index_gap })
+}
+
+/// Creates the directory of a member of `cluster`, with or without the state at a point. See
+/// [`raft::storage::restore_member`].
+///
+/// # Errors
+/// The directory is in use or not empty, or the disk failed.
+pub fn restore_member(
+    directory: &Path,
+    config: &Config,
+    member: (&InitialCluster, Member),
+    state: Option<(SnapshotPoint, impl FnOnce(&mut dyn Write) -> io::Result<()>)>,
+) -> Result<(), ServeError> {
+    let failed = |source| ServeError::Data { path: directory.to_path_buf(), source };
+    let disk: Arc<dyn Disk> = wal::RealDisk::open(directory).map_err(failed)?;
+    let state = state.map(|(point, write)| {
+        let index = point.position.index;
+        (point, StreamedState { index, version: FeatureLevel::LARGE.0, write })
+    });
+    Ok(raft::storage::restore_member(&disk, member, state, &offline_log_options(config)?)?)
+}
+
+/// What the restores of one server need.
 struct Prepared {
     disk: Arc<dyn Disk>,
     options: LogOptions,

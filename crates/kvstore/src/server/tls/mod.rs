@@ -12,6 +12,7 @@
 //! | `handshake.rs`, `lanes.rs` | handshakes, whose cryptography runs on other threads |
 //! | `sessions.rs` | the established connections, which are verified again after a reload |
 //! | `reload.rs` | the task that watches the files |
+//! | `standalone.rs` | the same settings for a takeover, before the server starts |
 //! | `rejections.rs` | the log of rejected connections |
 //!
 //! Which server a peer's certificate may speak for is decided in `peer/authorize.rs`.
@@ -28,6 +29,7 @@ mod rejections;
 pub(super) mod reload;
 mod self_signed;
 mod sessions;
+mod standalone;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -39,4 +41,5 @@ pub(super) use self::peer_names::PeerCertificate;
 pub(super) use self::peer_names::PeerNames;
 pub(super) use self::port::Port;
 pub(super) use self::rejections::Rejections;
+pub use self::standalone::StandaloneTls;
 pub(super) use self::state::ServerTls;

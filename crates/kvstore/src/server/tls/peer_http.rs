@@ -13,11 +13,13 @@ use crate::tls::{CertificateInfo, Remote, explain_tls};
 
 impl ServerTls {
     /// Checks the certificates of a client, or returns why it is refused. A client that offers no
-    /// ALPN protocol has met only the clients' settings in its handshake.
+    /// ALPN protocol has met only the clients' settings in its handshake. With
+    /// `checks_source`, the certificate must also name the address `source`.
     pub(in crate::server) async fn check_peer_http(
         &self,
         chain: Vec<CertificateDer<'static>>,
         source: IpAddr,
+        checks_source: bool,
     ) -> Result<(), String> {
         let credentials = self.credentials();
         let profile = credentials.profile(Purpose::PeerHttp);
@@ -34,6 +36,9 @@ impl ServerTls {
         let verified = verified.map_err(|error| error.to_string())?;
         let certificate = verified.map_err(|error| explain_tls(&error, Remote::Client))?;
         let hosts = certificate.ok_or("the certificate of an HTTP client is malformed")?.hosts;
+        if !checks_source {
+            return Ok(());
+        }
         match timeout(HANDSHAKE_TIMEOUT, allows_source(&hosts, source.to_canonical())).await {
             Ok(true) => Ok(()),
             _ => {

@@ -34,6 +34,8 @@ pub enum Need<'a> {
     ReadKey(&'a [u8]),
     /// It reads, watches or compares all of these keys.
     Read(&'a [Keys]),
+    /// It puts or deletes these keys, without a lease.
+    Write(&'a Keys),
     /// It evaluates a transaction, or reads the results of one, without changing anything. The
     /// client names the transaction, so this reads every key in it, even those that it writes.
     Results(&'a Transaction),
@@ -117,6 +119,7 @@ impl Rights<'_> {
             Need::Root => self.root(),
             Need::ReadKey(key) => self.read_key(key),
             Need::Read(keys) => keys.iter().try_for_each(|keys| self.read(keys)),
+            Need::Write(keys) => self.write(keys),
             Need::Results(txn) => self.txn_keys(txn, READ, Privilege::Read),
             Need::Command(command, reads) => {
                 self.command(command)?;

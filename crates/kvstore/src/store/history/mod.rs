@@ -12,10 +12,14 @@ mod events;
 mod log;
 mod position;
 mod read;
+#[cfg(feature = "server")]
+mod version_log;
 mod watch;
 
 pub use self::events::EventRef;
 pub(super) use self::log::KEY_OVERHEAD_BYTES;
+#[cfg(feature = "server")]
+pub(crate) use self::version_log::VersionLog;
 pub use self::watch::WatchReader;
 
 use self::log::{Change, ChangeLog, DELETE_OVERHEAD_BYTES};
@@ -144,6 +148,15 @@ impl History {
         let tombstone = Record::tombstone(deleted.key(), revision, self.next_change());
         self.tombstones.insert(tombstone.clone());
         self.record(tombstone, Some(deleted));
+    }
+
+    /// Appends a change of another store, which may have compacted the version that it replaced.
+    pub(super) fn record_imported(&mut self, after: Record, replaced: Option<Record>) {
+        let tombstone = self.tombstones.remove(after.key());
+        if after.is_tombstone() {
+            self.tombstones.insert(after.clone());
+        }
+        self.record(after, replaced.or(tombstone));
     }
 
     /// Adds a tombstone from a snapshot.

@@ -168,6 +168,12 @@ impl Leases {
         (*lease == id).then_some(key)
     }
 
+    /// All leases, by ascending ID.
+    #[cfg(feature = "server")]
+    pub(crate) fn by_id(&self) -> impl Iterator<Item = &LeaseRecord> {
+        self.by_id.values()
+    }
+
     /// Adds a lease without keys. False if its id is taken.
     pub(in crate::store) fn insert(&mut self, lease: LeaseRecord) -> bool {
         let is_new = !self.by_id.contains_key(&lease.grant.id);

@@ -41,6 +41,10 @@ impl ImportedState {
         state.is_possible()
     }
 
+    pub(in crate::store) fn into_store(self) -> Store {
+        self.store
+    }
+
     /// The revision.
     #[must_use]
     pub fn revision(&self) -> Revision {

@@ -13,7 +13,7 @@ use raft::StateMachine;
 use super::builder::{Entries, database};
 use super::seeded;
 use crate::snapshot::etcd::bolt::Database;
-use crate::snapshot::etcd::contents::Contents;
+use crate::snapshot::etcd::contents::{Buckets, Contents};
 use crate::snapshot::etcd::findings::Finding;
 use crate::snapshot::etcd::records::{self, KeyValue};
 
@@ -77,7 +77,8 @@ impl Etcd {
 }
 
 fn read(file: &[u8]) -> Option<Contents> {
-    Contents::read(Database::open(&file, file.len() as u64).ok()?, |_| {}).ok()?
+    let mut buckets = Database::open(&file, file.len() as u64).and_then(Buckets::new).ok()?;
+    Contents::read(&mut buckets, |_| {}).ok()?
 }
 
 /// The store that a server loads after a restore.

@@ -1,0 +1,251 @@
+//! Serves this member's ports until its server starts: the takeover at the peer port, probes at
+//! the listeners for metrics, and relays at those for clients.
+
+use std::convert::Infallible;
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::header::ORIGIN;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use kvstore::config::{FullConfig, HttpAddress, HttpUrl, Scheme};
+use kvstore::server::{StandaloneTls, TAKEOVER_PATH};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{JoinSet, spawn_blocking, spawn_local};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+use super::messages::Checksum;
+use super::peers::{MESSAGE_BYTES_MAX, Peers};
+use super::plan::Summed;
+use super::relay;
+use super::voter::Voter;
+use super::waiting::etcd_has_quorum;
+use crate::etcd::translation::Translation;
+use crate::etcd::urls::PeerListeners;
+use crate::exit::Exit;
+use crate::failure::Failure;
+
+/// The connections of one listener. A further one waits.
+const CONNECTIONS_MAX: usize = 8192;
+/// How long the other side may be silent during a handshake or a request.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause after an error such as too many open files.
+const ACCEPT_DELAY: Duration = Duration::from_millis(100);
+
+type Reply = Response<Full<Bytes>>;
+
+/// The addresses at which the server will listen, except for Unix sockets.
+pub(super) struct Ports {
+    peer: Vec<String>,
+    clients: Vec<HttpUrl>,
+    metrics: Vec<HttpUrl>,
+    tls: Rc<StandaloneTls>,
+    /// Whether the certificate of a peer must name the address that it connects from.
+    checks_source: bool,
+}
+
+impl Ports {
+    pub(super) fn new(
+        translation: &Translation,
+        config: &FullConfig,
+        tls: StandaloneTls,
+    ) -> Result<Ports, Failure> {
+        let id = &translation.cluster.id;
+        let tcp =
+            |urls: &[HttpUrl]| Vec::from_iter(urls.iter().filter(|url| !url.is_unix).cloned());
+        Ok(Ports {
+            peer: PeerListeners::new(&translation.settings)?.bound_addresses(),
+            clients: tcp(config.http.addresses.get(id).map_or(&[], HttpAddress::listeners)),
+            metrics: tcp(config.http.metrics_listen.get(id).map_or(&[], Vec::as_slice)),
+            tls: Rc::new(tls),
+            checks_source: !translation.settings.is_set("peer-skip-client-san-verification"),
+        })
+    }
+
+    /// Starts the listeners, and returns the tasks of the relays. The others end with the runtime.
+    pub(super) async fn serve(
+        &self,
+        voter: &Rc<Voter>,
+        peers: &Rc<Peers>,
+    ) -> Result<JoinSet<()>, Failure> {
+        let mut relays = JoinSet::new();
+        relay::raise_file_limit();
+        for url in &self.clients {
+            let (peers, has_tls) = (Rc::clone(peers), url.scheme == Some(Scheme::Https));
+            let serve = move |socket, _| relay::relay(socket, has_tls, Rc::clone(&peers));
+            relays.spawn_local(accept_all(bind(&url.address).await?, serve));
+        }
+        for address in &self.peer {
+            let (voter, tls, checks_source) =
+                (Rc::clone(voter), Rc::clone(&self.tls), self.checks_source);
+            let serve = move |socket, source| {
+                serve_peer(socket, (source, checks_source), Rc::clone(&tls), Rc::clone(&voter))
+            };
+            spawn_local(accept_all(bind(address).await?, serve));
+        }
+        for url in &self.metrics {
+            let tls = self
+                .tls
+                .for_metrics()
+                .filter(|_| url.scheme == Some(Scheme::Https))
+                .map(TlsAcceptor::from);
+            let (voter, peers) = (Rc::clone(voter), Rc::clone(peers));
+            let serve = move |socket, _| {
+                serve_probes(socket, tls.clone(), (Rc::clone(&voter), Rc::clone(&peers)))
+            };
+            spawn_local(accept_all(bind(&url.address).await?, serve));
+        }
+        Ok(relays)
+    }
+}
+
+async fn bind(address: &str) -> Result<TcpListener, Failure> {
+    let bound = TcpListener::bind(address).await;
+    bound.map_err(|error| {
+        Failure::new(Exit::Unexpected, format!("cannot listen on {address}: {error}"))
+    })
+}
+
+/// The connections end with this task. An error of one of them concerns only its other side.
+async fn accept_all<F>(listener: TcpListener, serve: impl Fn(TcpStream, SocketAddr) -> F)
+where
+    F: Future<Output = io::Result<()>> + 'static,
+{
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            Some(_) = connections.join_next() => {}
+            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                Ok((socket, source)) => drop(connections.spawn_local(serve(socket, source))),
+                Err(_) => sleep(ACCEPT_DELAY).await,
+            },
+        }
+    }
+}
+
+async fn serve_http<F>(
+    socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    respond: impl Fn(Request<Incoming>) -> F,
+) -> io::Result<()>
+where
+    F: Future<Output = Reply>,
+{
+    let respond = &respond;
+    let service =
+        service_fn(move |request| async move { Ok::<_, Infallible>(respond(request).await) });
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT);
+    builder.serve_connection(TokioIo::new(socket), service).await.map_err(io::Error::other)
+}
+
+fn reply(status: StatusCode, body: impl Into<Bytes>) -> Reply {
+    let mut response = Response::new(Full::new(body.into()));
+    *response.status_mut() = status;
+    response
+}
+
+/// The other side must be one that etcd would accept as a peer.
+async fn serve_peer(
+    socket: TcpStream,
+    (source, checks_source): (SocketAddr, bool),
+    tls: Rc<StandaloneTls>,
+    voter: Rc<Voter>,
+) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    let respond = async |request| match respond_to_peer(request, &voter).await {
+        Ok(Some(json)) => reply(StatusCode::OK, json),
+        // etcd's members send their messages here. 403 or 410 would tell them that they are removed.
+        Ok(None) => reply(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this member is waiting to take over etcd's data\n",
+        ),
+        Err(error) => reply(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    };
+    let Some(config) = tls.for_accepting_peers() else { return serve_http(socket, &respond).await };
+    let socket = timeout(READ_TIMEOUT, TlsAcceptor::from(config).accept(socket)).await??;
+    let chain = socket.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    match !checks_source || tls.admits_peer(chain, source.ip()).await {
+        true => serve_http(socket, &respond).await,
+        false => {
+            let text = format!("the peer certificate does not name {}", source.ip());
+            serve_http(socket, async |_| reply(StatusCode::UNAUTHORIZED, text.clone())).await
+        }
+    }
+}
+
+/// Returns `None` for a request that does not belong to a takeover.
+async fn respond_to_peer(request: Request<Incoming>, voter: &Voter) -> io::Result<Option<Vec<u8>>> {
+    let (head, body) = request.into_parts();
+    // A web page must not reach a peer port on a loopback address.
+    let rest =
+        head.uri.path().strip_prefix(TAKEOVER_PATH).filter(|_| !head.headers.contains_key(ORIGIN));
+    let plan = rest.and_then(|rest| u64::from_str_radix(rest.strip_prefix('/')?, 16).ok());
+    Ok(Some(match (head.method, rest, plan) {
+        (Method::GET, Some(""), _) => serde_json::to_vec(&voter.record().report())?,
+        (Method::PUT, Some(""), _) => {
+            let body =
+                timeout(READ_TIMEOUT, Limited::new(body, MESSAGE_BYTES_MAX).collect()).await?;
+            let call = serde_json::from_slice(&body.map_err(io::Error::other)?.to_bytes())?;
+            serde_json::to_vec(
+                &voter.respond(call).map_err(|it| io::Error::other(it.to_string()))?,
+            )?
+        }
+        (Method::PUT, _, Some(plan)) if voter.is_fenced() => {
+            serde_json::to_vec(&receive_state(body, plan, voter).await?)?
+        }
+        _ => return Ok(None),
+    }))
+}
+
+async fn receive_state(mut body: Incoming, plan: u64, voter: &Voter) -> io::Result<()> {
+    let mut file = Summed { out: voter.directory.temporary_file()?, sum: Checksum::default() };
+    while let Some(frame) = timeout(READ_TIMEOUT, body.frame()).await? {
+        let Ok(chunk) = frame.map_err(io::Error::other)?.into_data() else { continue };
+        file = spawn_blocking(move || file.write_all(&chunk).map(|()| file)).await??;
+    }
+    let Summed { out, sum } =
+        spawn_blocking(move || file.out.as_file().sync_all().map(|()| file)).await??;
+    // The file of an accepted plan was verified, and must stay as it is.
+    if voter.accepted() != Some(plan) {
+        voter.directory.publish(out, &voter.directory.state(plan))?;
+        voter.on_received(plan, sum);
+    }
+    Ok(())
+}
+
+/// This member is ready while etcd has a quorum to which it can relay. Restarting it never helps.
+async fn serve_probes(
+    socket: TcpStream,
+    tls: Option<TlsAcceptor>,
+    (voter, peers): (Rc<Voter>, Rc<Peers>),
+) -> io::Result<()> {
+    let respond = async |request: Request<Incoming>| {
+        let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+        let is_liveness = path.starts_with("/livez") || query.contains("serializable=true");
+        let is_healthy = is_liveness || etcd_has_quorum(&voter, &peers);
+        let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        match path.split('/').nth(1) {
+            Some("health") => reply(status, format!(r#"{{"health":"{is_healthy}","reason":""}}"#)),
+            Some("livez" | "readyz") => {
+                reply(status, if is_healthy { "ok\n" } else { "etcd has no quorum\n" })
+            }
+            _ => reply(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this member is waiting to take over etcd's data\n",
+            ),
+        }
+    };
+    match tls {
+        Some(tls) => serve_http(timeout(READ_TIMEOUT, tls.accept(socket)).await??, &respond).await,
+        None => serve_http(socket, &respond).await,
+    }
+}

@@ -1,0 +1,141 @@
+//! What the members of a takeover store and send to each other, as JSON.
+//!
+//! | request at the peer port | body | response |
+//! |---|---|---|
+//! | `GET /kvctl/takeover` | | a [`Report`]; a server that has joined later sends `null`, and etcd 404 |
+//! | `PUT /kvctl/takeover` | a [`Call`] | a [`Vote`] |
+//! | `PUT /kvctl/takeover/ID` | the state of that plan | `null` |
+//!
+//! Members of different releases may take over together, so fields can only be added.
+
+use raft::takeover::{Acceptor, Ballot, MemberId, Quorums, Rank, Status, Value};
+use serde::{Deserialize, Serialize};
+
+/// The data that a member's log continues. Only members of one origin may be compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Origin {
+    /// etcd's ID of the cluster.
+    pub(super) cluster: u64,
+    /// The digest of the data, if no leader has written to this log. `etcdutl snapshot restore`
+    /// gives every directory the same position, whatever file it has restored.
+    pub(super) restored: Option<u64>,
+}
+
+impl Origin {
+    /// How a member or a cluster of another origin differs from this one.
+    pub(super) fn conflict_with(self, other: Origin) -> &'static str {
+        match (self.restored, other.restored) {
+            _ if self.cluster != other.cluster => "has another cluster ID",
+            (Some(_), Some(_)) => "was restored from another snapshot",
+            (Some(_), None) => "has data that was not restored, unlike this member's",
+            (None, _) => "has data that was just restored, unlike this member's",
+        }
+    }
+}
+
+/// One of etcd's members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Peer {
+    pub(super) id: MemberId,
+    pub(super) name: String,
+    /// `HOST:PORT` of its peer URL.
+    pub(super) address: String,
+    pub(super) client_urls: Vec<String>,
+    pub(super) is_learner: bool,
+}
+
+/// The cluster that continues etcd's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Plan {
+    /// It is random, and gives the members their incarnations. Two takeovers of the same cluster
+    /// thus make servers that refuse each other.
+    pub(super) id: u64,
+    pub(super) origin: Origin,
+    pub(super) members: Vec<Peer>,
+    pub(super) quorums: Quorums,
+    /// The last of etcd's entries that the state includes.
+    pub(super) etcd_index: u64,
+    /// The position of the state in the new log.
+    pub(super) index: u64,
+    pub(super) term: u64,
+    pub(super) state: Checksum,
+}
+
+impl Value for Plan {
+    fn quorums(&self) -> &Quorums {
+        &self.quorums
+    }
+}
+
+/// The size and the CRC-32C of a state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Checksum {
+    pub(super) bytes: u64,
+    crc: u32,
+}
+
+impl Checksum {
+    pub(super) fn add(&mut self, bytes: &[u8]) {
+        self.bytes += bytes.len() as u64;
+        self.crc = crc32c::crc32c_append(self.crc, bytes);
+    }
+}
+
+/// What a member knows. It is durable once the member is fenced.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) origin: Origin,
+    /// The members by its own log.
+    pub(super) members: Vec<Peer>,
+    /// The last of etcd's entries that it knows to be committed.
+    pub(super) committed: u64,
+    pub(super) acceptor: Acceptor<Plan>,
+    pub(super) decided: Option<Plan>,
+    /// The server's directory was created. It must never be created again, because the server
+    /// would forget its votes.
+    pub(super) is_installed: bool,
+}
+
+impl Record {
+    pub(super) fn me(&self) -> MemberId {
+        self.acceptor.status().member
+    }
+
+    pub(super) fn report(&self) -> Report {
+        match &self.decided {
+            Some(plan) => Report::Decided(plan.clone()),
+            None => Report::Waiting(self.origin, self.acceptor.status()),
+        }
+    }
+}
+
+/// What a member says about itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Report {
+    Waiting(Origin, Status),
+    Decided(Plan),
+}
+
+/// A request to one member.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Call {
+    pub(super) origin: Origin,
+    pub(super) to: MemberId,
+    pub(super) request: Request,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    Prepare(Ballot, Rank),
+    /// The member must have the state of the plan.
+    Accept(Ballot, Plan),
+    Decided(Plan),
+}
+
+/// The response to a [`Call`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Vote {
+    pub(super) is_granted: bool,
+    /// The ID of the plan whose state the member has.
+    pub(super) accepted: Option<u64>,
+}

@@ -1,0 +1,56 @@
+//! Passes the connections of clients to a member that still runs etcd, byte for byte. etcd checks
+//! their certificates and their logins as before.
+
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use kvstore::config::is_loopback;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::io::copy_bidirectional;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::messages::Peer;
+use super::peers::{Peers, Seen};
+use crate::etcd::names::parse_url;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Closes the connection if no member has a client URL with the same scheme.
+pub(super) async fn relay(
+    mut client: TcpStream,
+    has_tls: bool,
+    peers: Rc<Peers>,
+) -> io::Result<()> {
+    let running = |(peer, seen): &(Peer, Seen)| {
+        (*seen == Seen::Etcd && !peer.is_learner).then(|| targets(peer, has_tls))
+    };
+    let addresses = Vec::from_iter(peers.seen.borrow().values().filter_map(running).flatten());
+    for address in addresses {
+        if let Ok(Ok(mut etcd)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            client.set_nodelay(true).and(etcd.set_nodelay(true))?;
+            return copy_bidirectional(&mut client, &mut etcd).await.map(drop);
+        }
+    }
+    Ok(())
+}
+
+/// A URL that names no other machine would lead back to this one.
+pub(super) fn targets(peer: &Peer, has_tls: bool) -> Vec<String> {
+    let urls = peer.client_urls.iter().filter_map(|url| parse_url(url).ok());
+    let target = |address: String| match address.parse::<SocketAddr>() {
+        Ok(any) if any.ip().is_unspecified() => {
+            Some(format!("{}:{}", peer.address.rsplit_once(':')?.0, any.port()))
+        }
+        _ => (is_loopback(&peer.address) || !is_loopback(&address)).then_some(address),
+    };
+    urls.filter(|url| url.has_tls == has_tls).filter_map(|url| target(url.address)).collect()
+}
+
+/// Each relayed connection needs two files. The server reports a limit that stays low.
+pub(super) fn raise_file_limit() {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+}

@@ -1,0 +1,215 @@
+//! Finds every reason to refuse a takeover, before anything is changed.
+
+use std::fs;
+use std::num::NonZeroU32;
+
+use kvstore::config::FullConfig;
+use kvstore::server::{check_certificates, takeover_cluster_name};
+use kvstore::store::{Conversion, Ttl};
+use raft::takeover::{Acceptor, LogEnd, Quorums};
+
+use super::directory::Directory;
+use super::messages::{Origin, Peer, Record};
+use super::plan::server_id_of;
+use super::source::{DRAIN, Lock, Source};
+use crate::etcd::cluster::{ADVERTISE, is_same_endpoint};
+use crate::etcd::directory::{Contents, Membership};
+use crate::etcd::hints;
+use crate::etcd::names::{Url, parse_url};
+use crate::etcd::settings::Settings;
+use crate::etcd::translation::Translation;
+use crate::etcd::urls::PeerListeners;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::{size, visible_short};
+use crate::snapshot::etcd::contents::Member;
+
+/// What a server needs with an empty store: its buffers, and the segments of its log.
+const BASE_BYTES: u64 = 128 << 20;
+
+/// What a version of a key takes in memory, besides its record.
+const VERSION_OVERHEAD_BYTES: u64 = 160;
+
+/// The amount of a resource that is needed, and the amount that there is if that is known.
+pub(super) type Need = (u64, Option<u64>);
+
+/// A member's data, checked against its flags and its machine.
+pub(super) struct Survey {
+    pub(super) source: Source,
+    pub(super) record: Record,
+    /// `None` if etcd is running, or if there is a problem.
+    pub(super) conversion: Option<Conversion>,
+    pub(super) memory: Need,
+    pub(super) disk: Need,
+}
+
+impl Survey {
+    pub(super) fn new(
+        settings: &Settings,
+        directory: &Directory,
+        lock: &Lock,
+    ) -> Result<Survey, Failure> {
+        let mut source = Source::read(directory, lock)?;
+        let me = source.log.metadata.member;
+        if settings.is_set("force-new-cluster") {
+            source.members.retain(|member| member.id == me);
+            source.members.iter_mut().for_each(|member| member.is_learner = false);
+            source.quorums = Quorums(vec![[me].into()]);
+        }
+        let has_tls = PeerListeners::new(settings)?.has_tls;
+        let peers = source.members.iter().map(|member| peer(member, has_tls));
+        let peers = Vec::from_iter(
+            peers.filter_map(|it| it.map_err(|problem| source.problems.push(problem)).ok()),
+        );
+        let (term, index) = source.log.end();
+        let record = Record {
+            // A leader's first entry has term 2 or higher.
+            origin: Origin {
+                cluster: source.log.metadata.cluster,
+                restored: (term < 2).then_some(0),
+            },
+            members: peers,
+            committed: source.log.state.commit.max(source.contents.index.unwrap_or(0)),
+            acceptor: Acceptor::new(me, LogEnd { term, index }, source.quorums.clone()),
+            decided: None,
+            is_installed: false,
+        };
+        let keys = &source.contents.keys;
+        let memory = BASE_BYTES + keys.version_bytes + keys.versions * VERSION_OVERHEAD_BYTES;
+        // The state is on the disk twice while it is installed.
+        let disk = (BASE_BYTES + 2 * keys.version_bytes, free_disk_bytes(directory));
+        let mut survey =
+            Survey { source, record, conversion: None, memory: (memory, memory_bytes()), disk };
+        survey.check_flags(settings, has_tls)?;
+        survey.check_machine(directory, lock);
+        if survey.source.problems.is_empty() && !lock.is_etcd_running {
+            match survey.source.convert(ttl_min(settings))? {
+                Ok(conversion) => {
+                    if let Some(digest) = &mut survey.record.origin.restored {
+                        *digest = conversion.store().hash();
+                    }
+                    survey.conversion = Some(conversion);
+                }
+                Err(problem) => survey.source.problems.push(problem),
+            }
+        }
+        Ok(survey)
+    }
+
+    fn check_flags(&mut self, settings: &Settings, has_tls: bool) -> Result<(), Failure> {
+        let Survey { source: Source { members, problems, .. }, record, .. } = self;
+        let Some(me) = record.members.iter().find(|peer| peer.id == record.me()) else {
+            if members.iter().all(|member| member.id != record.me()) {
+                problems.push(format!("this member is not in its own list of members; if it was removed, delete its data, and if it is new, {DRAIN}"));
+            }
+            return Ok(());
+        };
+        // etcd ignores this flag after its first start, but a server would move to that URL.
+        let (listed, advertised) =
+            (Url { has_tls, address: me.address.clone() }, settings.urls(ADVERTISE)?);
+        let is_listed = |url: &Url| is_same_endpoint(&Url { has_tls, ..url.clone() }, &listed);
+        if !advertised.is_empty() && !advertised.iter().any(is_listed) {
+            problems.push(settings.about(
+                ADVERTISE,
+                format!("the cluster lists this member at {listed}; set the flag to that URL"),
+            ));
+        }
+        let checked = configure(settings, record).and_then(|(translation, config)| {
+            let checked = check_certificates(&config, &translation.cluster.id);
+            checked.map_err(|error| hints::failure(error, &translation))
+        });
+        problems.extend(checked.err().map(|failure| failure.to_string().replace('\n', ";")));
+        Ok(())
+    }
+
+    fn check_machine(&mut self, directory: &Directory, lock: &Lock) {
+        for (resource, (needed, found)) in [("memory", self.memory), ("free disk space", self.disk)]
+        {
+            if let Some(found) = found.filter(|found| *found < needed) {
+                let (needed, found) = (size(needed), size(found));
+                self.source.problems.push(format!("the data needs {needed} of {resource}, and there is {found}; add some, or run `etcdctl compact`"));
+            }
+        }
+        // A check changes nothing next to a running etcd.
+        if let Some(Err(error)) = (!lock.is_etcd_running).then(|| directory.try_fence()) {
+            let path = directory.member.display();
+            self.source.problems.push(format!("cannot create and atomically exchange files in {path}: {error}; check its permissions and its file system"));
+        }
+    }
+
+    /// Fails with all problems.
+    pub(super) fn verdict(&self, directory: &Directory) -> Result<(), Failure> {
+        let what = format!("cannot take over etcd's data in {}", directory.member.display());
+        match self.source.problems.as_slice() {
+            [] => Ok(()),
+            problems => {
+                Err(problems.iter().fold(Failure::new(Exit::Refused, what), Failure::verbatim))
+            }
+        }
+    }
+}
+
+fn peer(member: &Member, has_tls: bool) -> Result<Peer, String> {
+    let Member { id, name, peer_urls, client_urls, is_learner } = member.clone();
+    if name.is_empty() {
+        return Err(format!(
+            "member {id:x} was added but has not started; start it, or run `etcdctl member remove {id:x}`"
+        ));
+    }
+    let urls = peer_urls.iter().filter_map(|url| parse_url(url).ok());
+    let url = urls.filter(|url| url.has_tls == has_tls).min_by_key(Url::rank).ok_or_else(|| {
+        let (name, scheme) = (visible_short(name.as_bytes()), if has_tls { "https" } else { "http" });
+        format!("{name} has no {scheme} peer URL, as this member has; use `etcdctl member update` to give all members one scheme")
+    })?;
+    Ok(Peer { id, name, address: url.address, client_urls, is_learner })
+}
+
+/// The settings that the server of this member will have.
+pub(super) fn configure(
+    settings: &Settings,
+    record: &Record,
+) -> Result<(Translation, FullConfig), Failure> {
+    let me = record.members.iter().find(|peer| peer.id == record.me());
+    let membership = Membership {
+        id: me.map(|me| server_id_of(me, &record.members)).unwrap_or_default(),
+        cluster: takeover_cluster_name(record.origin.cluster),
+        address: me.map(|me| me.address.clone()),
+    };
+    // The start of the server repeats the warnings.
+    let translation =
+        Translation::new(settings.clone(), Contents::Member(membership), &mut Vec::new())?;
+    let config = translation.configuration();
+    let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
+    Ok((translation, config))
+}
+
+/// etcd's shortest TTL is one and a half election timeouts, in whole heartbeats.
+fn ttl_min(settings: &Settings) -> Ttl {
+    let number = |flag, default| {
+        settings
+            .number(flag)
+            .and_then(|it| u32::try_from(it).ok())
+            .filter(|it| *it > 0)
+            .unwrap_or(default)
+    };
+    let (heartbeat_ms, election_ms) =
+        (number("heartbeat-interval", 100), number("election-timeout", 1000));
+    let ttl_ms = ((election_ms / heartbeat_ms).saturating_mul(3) / 2).saturating_mul(heartbeat_ms);
+    Ttl(NonZeroU32::new(ttl_ms.div_ceil(1000)).unwrap_or(NonZeroU32::MIN))
+}
+
+fn free_disk_bytes(directory: &Directory) -> Option<u64> {
+    rustix::fs::statvfs(&directory.member).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
+}
+
+/// The memory of the machine, or the limit of this process's control group if that is lower.
+fn memory_bytes() -> Option<u64> {
+    let read = |path: &str| fs::read_to_string(path).ok();
+    let kilobytes: u64 = read("/proc/meminfo")?.split_whitespace().nth(1)?.parse().ok()?;
+    let limit = || {
+        let groups = read("/proc/self/cgroup")?;
+        let group = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
+        read(&format!("/sys/fs/cgroup{group}/memory.max"))?.trim().parse().ok()
+    };
+    Some(limit().unwrap_or(u64::MAX).min(kilobytes << 10))
+}

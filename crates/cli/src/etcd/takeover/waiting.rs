@@ -1,0 +1,122 @@
+//! Follows the other members until a plan is decided, and says what this member waits for.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvstore::server::Level;
+use raft::takeover::MemberId;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::EVENT;
+use super::candidate::Candidate;
+use super::listeners::Ports;
+use super::messages::{Peer, Plan};
+use super::peers::{Peers, Seen, decision};
+use super::plan::OwnPlan;
+use super::voter::Voter;
+use crate::commands::startup::Reporter;
+use crate::failure::Failure;
+use crate::output::visible_short;
+
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+pub(super) async fn until_decided(
+    (voter, peers): (&Rc<Voter>, &Rc<Peers>),
+    own: Option<OwnPlan>,
+    ports: &Ports,
+    reporter: &Reporter,
+) -> Result<Plan, Failure> {
+    let mut relays = ports.serve(voter, peers).await?;
+    let (mut own, mut probed, mut reported) = (own.map(Arc::new), BTreeSet::new(), String::new());
+    loop {
+        voter.check()?;
+        let learned = decision(peers.seen.borrow().values());
+        learned.map_or(Ok(()), |plan| voter.learn(&plan))?;
+        if let Some(plan) = voter.record().decided.clone() {
+            return Ok(plan);
+        }
+        if voter.is_fenced() {
+            relays.abort_all();
+        }
+        own.take_if(|_| voter.accepted().is_some());
+        for peer in others(voter).into_iter().filter(|peer| probed.insert(peer.id)) {
+            spawn_local(follow(peer, Rc::clone(voter), Rc::clone(peers)));
+        }
+        // A member that has not been probed yet may have conflicting data.
+        let is_complete = peers.seen.borrow().len() == probed.len();
+        let has_conflict =
+            peers.seen.borrow().values().any(|(_, seen)| matches!(seen, Seen::Conflict(_)));
+        let statuses = Vec::from_iter(peers.waiting().into_iter().map(|(_, status)| status));
+        let campaign = voter.update(|it| {
+            (is_complete && !has_conflict).then(|| it.acceptor.campaign(&statuses))?
+        })?;
+        if let Some(campaign) = campaign {
+            relays.abort_all();
+            reporter.log(Level::Info, EVENT, "a majority runs kvctl, and this member has the latest data; etcd can no longer start here");
+            if let Err(why) = (Candidate { voter, peers, campaign }).run(own.clone()).await? {
+                reporter.log(Level::Warn, EVENT, &format!("the takeover will be retried: {why}"));
+                sleep(RETRY_DELAY).await;
+            }
+            continue;
+        }
+        let text = describe(voter, peers, has_conflict);
+        if is_complete && text != reported {
+            reporter.log(Level::Warn, EVENT, &text);
+            if etcd_has_quorum(voter, peers) {
+                reporter.on_ready("relaying clients to etcd until a majority runs kvctl");
+            }
+            reported = text;
+        }
+        voter.changed.notified().await;
+    }
+}
+
+/// The other members by the accepted plan, and by this member's log.
+fn others(voter: &Voter) -> Vec<Peer> {
+    let record = voter.record();
+    let planned = record.acceptor.accepted().into_iter().flat_map(|plan| &plan.members);
+    planned.chain(&record.members).filter(|peer| peer.id != record.me()).cloned().collect()
+}
+
+async fn follow(peer: Peer, voter: Rc<Voter>, peers: Rc<Peers>) {
+    let origin = voter.record().origin;
+    loop {
+        let seen = peers.probe(&peer, origin).await;
+        peers.seen.borrow_mut().insert(peer.id, (peer.clone(), seen));
+        voter.changed.notify_one();
+        sleep(PROBE_INTERVAL).await;
+    }
+}
+
+/// Whether the members that run etcd can still serve the clients of this one.
+pub(super) fn etcd_has_quorum(voter: &Voter, peers: &Peers) -> bool {
+    let seen = peers.seen.borrow();
+    let running = seen.iter().filter(|(_, (_, seen))| *seen == Seen::Etcd).map(|(id, _)| *id);
+    !voter.is_fenced()
+        && voter.record().acceptor.quorums().is_met_by(&BTreeSet::<MemberId>::from_iter(running))
+}
+
+fn describe(voter: &Voter, peers: &Peers, has_conflict: bool) -> String {
+    let seen = peers.seen.borrow();
+    let members = seen
+        .values()
+        .map(|(peer, seen)| format!("{} {}", visible_short(peer.name.as_bytes()), seen.describe()));
+    let members = Vec::from_iter(members).join("; ");
+    let state = match (has_conflict, voter.is_fenced(), etcd_has_quorum(voter, peers)) {
+        (true, ..) => {
+            "Restore all members from one snapshot, or start etcd again until all have caught up"
+        }
+        (_, true, _) => "The takeover has begun, so etcd can no longer start here",
+        (_, _, true) => {
+            "Until then, etcd has one member less, clients are relayed to it, and it can be started here again"
+        }
+        (_, _, false) => {
+            "etcd has no quorum, so the cluster is unavailable; etcd can be started here again"
+        }
+    };
+    format!("waiting until a majority of the voters runs kvctl ({members}). {state}")
+}

@@ -1,0 +1,95 @@
+//! The entries that a replay refuses. The interop suite `takeover` compares the results of all
+//! others with a real etcd.
+
+use kvstore::store::{HistoryImport, ImportedState};
+
+use super::*;
+use crate::pb::authpb;
+
+const OLD: Rules = Rules { is_current: false, ttl_min: Ttl(NonZeroU32::MIN) };
+const CURRENT: Rules = Rules { is_current: true, ..OLD };
+
+fn replay(
+    to: &mut Conversion,
+    user: (&str, u64),
+    body: Body,
+    rules: Rules,
+) -> Result<(), ReplayError> {
+    let header = Some(Header { username: user.0.to_owned(), auth_revision: user.1 });
+    match Logged::decode(&RaftRequest { header, body: Some(body) }.encode_to_vec().into())? {
+        Logged::Request(request) => request.apply(to, rules),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// A store in which `ana` may write `a`, and its auth revision.
+fn with_auth() -> (Conversion, u64) {
+    let mut store = HistoryImport::new(ImportedState::default(), None).finish();
+    let permission = authpb::Permission { perm_type: 1, key: "a".into(), range_end: Bytes::new() };
+    let permission = crate::etcd::auth::parse(permission).unwrap();
+    for change in [
+        AuthChange::AddUser("root".into(), None),
+        AuthChange::GrantRole("root".into(), "root".into()),
+        AuthChange::AddUser("ana".into(), None),
+        AuthChange::AddRole("writer".into()),
+        AuthChange::GrantPermission("writer".into(), permission),
+        AuthChange::GrantRole("ana".into(), "writer".into()),
+        AuthChange::Enable,
+    ] {
+        store.change_auth(&change).unwrap();
+    }
+    let revision = store.store().auth().revision();
+    (store, revision)
+}
+
+fn put(key: &'static str) -> pb::PutRequest {
+    pb::PutRequest { key: key.into(), ..Default::default() }
+}
+
+fn txn(operation: Op) -> TxnRequest {
+    TxnRequest { success: vec![RequestOp { request: Some(operation) }], ..Default::default() }
+}
+
+#[test]
+fn a_write_needs_its_permission_and_the_current_auth_revision() {
+    let (mut store, current) = with_auth();
+    for (user, key, revision) in [
+        (("ana", current), "b", 1),
+        (("ana", current - 1), "a", 1),
+        (("root", current - 1), "a", 1),
+        (("", 0), "a", 1),
+        (("ana", current), "a", 2),
+        (("root", current), "b", 3),
+    ] {
+        replay(&mut store, user, Body::Put(put(key)), OLD).unwrap();
+        assert_eq!(store.store().revision(), Revision(revision), "{user:?} {key}");
+    }
+}
+
+#[test]
+fn a_request_that_only_some_releases_permit_is_not_guessed() {
+    let (mut store, current) = with_auth();
+    let nested = || Body::Txn(txn(Op::RequestTxn(txn(Op::RequestPut(put("b"))))));
+    assert_eq!(replay(&mut store, ("ana", current), nested(), OLD), Err(ReplayError::Ambiguous));
+    assert_eq!(replay(&mut store, ("ana", current), nested(), CURRENT), Ok(()));
+    assert_eq!(store.store().revision(), Revision(1));
+}
+
+#[test]
+fn unknown_requests_alarms_and_v2_writes_are_errors() {
+    let v2 = |method: &'static str, path: &'static str| {
+        V2Request { method: method.into(), path: path.into(), value: "{}".into() }.encode_to_vec()
+    };
+    let alarm = pb::AlarmRequest { action: AlarmAction::Activate.into(), member_id: 1, alarm: 1 };
+    let alarm = RaftRequest { header: None, body: Some(Body::Alarm(alarm)) }.encode_to_vec();
+    for (data, error) in [
+        (vec![0x62, 0], Some(ReplayError::Unknown)),
+        (vec![0xff], Some(ReplayError::Unknown)),
+        (alarm, Some(ReplayError::Alarm)),
+        (v2("PUT", "/1/key"), Some(ReplayError::V2Write)),
+        (v2("PUT", "/0/members/8e9e05c52164694d/attributes"), None),
+        (v2("SYNC", ""), None),
+    ] {
+        assert_eq!(Logged::decode(&data.into()).err(), error);
+    }
+}

@@ -1,0 +1,64 @@
+//! A server's TLS settings, for a program that uses its ports before the server starts.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::pki_types::CertificateDer;
+use rustls::{ClientConfig, ServerConfig};
+
+use super::credentials::Purpose;
+use super::state::ServerTls;
+use crate::config::FullConfig;
+use crate::server::error::ServeError;
+
+/// The configurations for HTTP/1 between peers, and for the listeners of metrics.
+#[derive(Debug)]
+pub struct StandaloneTls(Option<ServerTls>);
+
+impl StandaloneTls {
+    /// Loads the files of the server `id`. The certificate of `mode = "auto"` is created in `data`,
+    /// which the caller has locked.
+    ///
+    /// # Errors
+    /// The server would not start with these files.
+    pub fn load(config: &FullConfig, id: &str, data: &Path) -> Result<StandaloneTls, ServeError> {
+        let Some(tls) = config.base.tls() else { return Ok(StandaloneTls(None)) };
+        let mut addresses = vec![config.base.server(id)?.address.as_str()];
+        addresses.extend(config.http.addresses.get(id).into_iter().flat_map(|http| http.all()));
+        Ok(StandaloneTls(Some(ServerTls::load(tls, id)?.add_self_signed(id, data, &addresses)?)))
+    }
+
+    /// `None` if peers use plaintext.
+    #[must_use]
+    pub fn for_dialing_peers(&self) -> Option<Arc<ClientConfig>> {
+        let mut config =
+            ClientConfig::clone(&self.0.as_ref()?.credentials().dialer.as_ref()?.config);
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Some(Arc::new(config))
+    }
+
+    /// `None` if peers use plaintext.
+    #[must_use]
+    pub fn for_accepting_peers(&self) -> Option<Arc<ServerConfig>> {
+        self.server_config(Purpose::PeerHttp)
+    }
+
+    /// `None` if clients use plaintext.
+    #[must_use]
+    pub fn for_metrics(&self) -> Option<Arc<ServerConfig>> {
+        self.server_config(Purpose::Metrics)
+    }
+
+    /// Whether etcd's peer port would accept these certificates from this address.
+    pub async fn admits_peer(&self, chain: Vec<CertificateDer<'static>>, source: IpAddr) -> bool {
+        match &self.0 {
+            Some(tls) => tls.check_peer_http(chain, source, true).await.is_ok(),
+            None => false,
+        }
+    }
+
+    fn server_config(&self, purpose: Purpose) -> Option<Arc<ServerConfig>> {
+        Some(Arc::clone(&self.0.as_ref()?.credentials().profile(purpose)?.config))
+    }
+}

@@ -1,0 +1,184 @@
+//! Builds a store from everything that etcd has on disk: first the versions in its database, then
+//! the requests in its log. No request is authorized here.
+
+use std::sync::Arc;
+
+use super::auth::{AuthChange, AuthError};
+use super::command::{CommandLimits, KEY_BYTES_MAX};
+use super::history::{FIRST_REVISION, HistoryStart};
+use super::nested::NestedTxn;
+use super::state::compact_strictly;
+use super::upload::REQUEST_BYTES_MAX;
+use super::{
+    Applied, EntryRef, ImportedState, LeaseId, LeaseSeed, MemberAttributes, MemberKey, Outcome,
+    Rejection, Reply, Revision, Store, Ttl,
+};
+
+/// Why the result would differ from etcd's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConversionError {
+    /// A version does not follow from the one before.
+    #[error("the history of a key is inconsistent at revision {0}")]
+    History(Revision),
+    /// etcd has accepted something that the store does not.
+    #[error("it exceeds a limit of kvctl: {0}")]
+    Limit(String),
+}
+
+/// A store that is receiving the versions of its keys.
+#[derive(Debug)]
+pub struct HistoryImport {
+    store: Store,
+    compacted: Option<Revision>,
+}
+
+/// A store that is replaying requests. One that fails in etcd has no effect here either.
+#[derive(Debug)]
+pub struct Conversion {
+    store: Store,
+}
+
+fn limit(what: impl ToString) -> ConversionError {
+    ConversionError::Limit(what.to_string())
+}
+
+impl HistoryImport {
+    /// `compacted` is the revision of the last compaction, and at most that of `state`.
+    #[must_use]
+    pub fn new(state: ImportedState, compacted: Option<Revision>) -> HistoryImport {
+        let mut store = state.into_store();
+        store.keyspace.end_history();
+        HistoryImport { store, compacted }
+    }
+
+    /// Adds the next version in the order of changes. A delete has the version 0.
+    ///
+    /// # Errors
+    /// The version is too large, or cannot follow the previous one of its key.
+    pub fn add(&mut self, version: EntryRef<'_>) -> Result<(), ConversionError> {
+        let (state, oldest) = (version.state, self.oldest());
+        if version.key.len() > KEY_BYTES_MAX as usize
+            || version.value.len() > REQUEST_BYTES_MAX as usize
+        {
+            return Err(limit(format!("a key or value of revision {}", state.mod_revision)));
+        }
+        if state.mod_revision >= oldest {
+            self.begin_history();
+        }
+        let existed = self.store.keyspace.import(version);
+        // Up to the compacted revision, earlier versions may be gone.
+        let is_continuous = state.mod_revision <= oldest || existed == (state.version != 1);
+        let is_valid = state.version == 0 || state.is_possible();
+        match is_continuous && is_valid && state.mod_revision <= self.store.revision() {
+            true => Ok(()),
+            false => Err(ConversionError::History(state.mod_revision)),
+        }
+    }
+
+    /// Ends the history. A key whose lease is missing stays without one.
+    #[must_use]
+    pub fn finish(mut self) -> Conversion {
+        self.begin_history();
+        self.store.keyspace.finish_import();
+        let empty_compaction = self.compacted.filter(|it| *it <= FIRST_REVISION);
+        if let Some((history, revision)) = self.store.keyspace.history_mut().zip(empty_compaction) {
+            history.note_empty_compaction(revision);
+        }
+        Conversion { store: self.store }
+    }
+
+    fn oldest(&self) -> Revision {
+        self.compacted.unwrap_or_default().max(FIRST_REVISION)
+    }
+
+    fn begin_history(&mut self) {
+        if self.store.keyspace.history().is_none() {
+            self.store.keyspace.begin_history(HistoryStart::at(self.oldest()));
+        }
+    }
+}
+
+impl Conversion {
+    /// The state so far.
+    #[must_use]
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Executes a transaction.
+    ///
+    /// # Errors
+    /// It exceeds a limit.
+    pub fn transact(&mut self, txn: &NestedTxn) -> Result<(), ConversionError> {
+        let limits = CommandLimits {
+            key_bytes_max: KEY_BYTES_MAX,
+            value_bytes_max: REQUEST_BYTES_MAX,
+            command_bytes_max: u32::MAX,
+        };
+        txn.validate_large(&limits).map_err(limit)?;
+        self.next_index();
+        let Store { keyspace, level, limits, .. } = &mut self.store;
+        check(keyspace.transact_nested(txn, *level, limits.live_bytes_max))
+    }
+
+    /// Compacts the history.
+    pub fn compact(&mut self, revision: Revision) {
+        compact_strictly(&mut self.store.keyspace, revision);
+    }
+
+    /// Grants a lease.
+    ///
+    /// # Errors
+    /// There are too many leases.
+    pub fn grant(&mut self, id: LeaseId, ttl: Ttl) -> Result<(), ConversionError> {
+        let seed = LeaseSeed { index: self.next_index(), nonce: 0 };
+        check(self.store.keyspace.grant(seed, Some(id), ttl))
+    }
+
+    /// Revokes a lease.
+    pub fn revoke(&mut self, id: LeaseId) {
+        self.next_index();
+        self.store.keyspace.revoke(id);
+    }
+
+    /// Changes users or roles.
+    ///
+    /// # Errors
+    /// The change exceeds a limit.
+    pub fn change_auth(&mut self, change: &AuthChange) -> Result<(), ConversionError> {
+        change.validate().map_err(limit)?;
+        let index = self.next_index();
+        match Arc::make_mut(&mut self.store.auth).apply(index, change) {
+            Err(error @ AuthError::LimitReached(_)) => Err(limit(error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Sets what a member would publish about itself.
+    pub fn set_attributes(&mut self, member: &MemberKey, attributes: MemberAttributes) {
+        self.store.members.set(member, attributes);
+    }
+
+    /// The store, with an applied index of at least `index`.
+    #[must_use]
+    pub fn finish(mut self, index: u64) -> Store {
+        self.store.applied = self.store.applied.max(index);
+        self.store
+    }
+
+    fn next_index(&mut self) -> u64 {
+        self.store.applied += 1;
+        self.store.applied
+    }
+}
+
+/// Fails for the results that etcd does not have.
+fn check(applied: Applied) -> Result<(), ConversionError> {
+    match applied {
+        Applied::Rejected(why @ (Rejection::TooManyLeases | Rejection::TooManyKeysCompared)) => {
+            Err(limit(why))
+        }
+        Applied::Reply(Reply { outcome: Outcome::Refused(why), .. }) => Err(limit(why)),
+        _ => Ok(()),
+    }
+}
