@@ -56,13 +56,29 @@ build_go_module() {
     go build -o "$3" "$1"
 }
 
-# install_etcd etcd|etcdctl|etcdutl: prints the path of that program.
+# install_etcd etcd|etcdctl|etcdutl [VERSION]: prints the path of that program.
 install_etcd() {
-    local module=$1 dir
+    local module=$1 version=${2:-$ETCD_VERSION} dir
     if [ "$1" = etcd ]; then module=server; fi
-    dir=$(cached "$1-$ETCD_VERSION" \
-        build_go_module "go.etcd.io/etcd/$module/v3" "v$ETCD_VERSION" "$1") || return
+    dir=$(cached "$1-$version" \
+        build_go_module "go.etcd.io/etcd/$module/v3" "v$version" "$1") || return
     echo "$dir/$1"
+}
+
+# etcd_3_4: prints the path of etcd 3.4, which cannot be built as a Go module.
+etcd_3_4() {
+    local program=${OLD_ETCD_BIN:-/usr/bin/etcd}
+    [[ $("$program" --version 2>&1) == "etcd Version: 3.4."* ]] ||
+        die "$program is not etcd 3.4" "install etcd-server from Debian 12, or set OLD_ETCD_BIN"
+    echo "$program"
+}
+
+# all_etcds: prints a program of each release that kvctl takes over, separated by commas.
+all_etcds() {
+    local programs version
+    programs=$(etcd_3_4) || return
+    for version in 3.5.36 3.6.17; do programs+=,$(install_etcd etcd "$version") || return; done
+    echo "$programs,$ETCD_BIN"
 }
 
 build_venv() {

@@ -1,6 +1,7 @@
 // Command etcd-snapshots runs random workloads on etcd, restores etcd's snapshots with kvctl, and
 // compares keys, leases, users and permissions on both sides.
 //
+// With -takeover, kvctl takes over etcd's data directory instead, and etcd restores its backup.
 // With -generate, it only writes a large snapshot for benches/etcd-snapshot.
 package main
 
@@ -52,6 +53,9 @@ func main() {
 func run() error {
 	if *generate != "" {
 		return generateSnapshot(*generate, *size)
+	}
+	if *etcds != "" {
+		return runTakeovers()
 	}
 	if *oldEtcd == "" {
 		return fmt.Errorf("-old-etcd is not set: run the suite with tests/interop/run")

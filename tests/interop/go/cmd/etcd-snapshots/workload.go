@@ -136,7 +136,7 @@ func (w *workload) step() (err error) {
 // grant chooses the ID itself, so that half of the IDs are negative.
 func (w *workload) grant() error {
 	request := &pb.LeaseGrantRequest{ID: int64(w.random.Uint64()), TTL: 3600 + w.random.Int64N(1e6)}
-	_, err := pb.NewLeaseClient(w.client.ActiveConnection()).LeaseGrant(w.ctx, request)
+	_, err := clientv3.RetryLeaseClient(w.client).LeaseGrant(w.ctx, request)
 	w.leases = append(w.leases, clientv3.LeaseID(request.ID))
 	return err
 }

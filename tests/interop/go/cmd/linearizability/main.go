@@ -27,17 +27,43 @@ var (
 func main() {
 	flag.Parse()
 	suite.Main(func(system cluster.System) error {
+		if *etcds != "" {
+			return runTakeovers()
+		}
 		links := newNetwork()
 		defer links.close()
 		options := cluster.Options{System: system, ClientCompaction: true, PeerProxy: links.proxy}
 		return suite.WithCluster(options, func(c *cluster.Cluster) error {
 			links.attach(c)
-			return run(c, links)
+			return runFaults(c, links)
 		})
 	})
 }
 
-func run(c *cluster.Cluster, links *network) error {
+func runFaults(c *cluster.Cluster, links *network) error {
+	injector := injector{cluster: c, links: links, random: rand.New(rand.NewPCG(*seed, 0))}
+	faults := 0
+	recorded, term, err := record(c, func() (err error) {
+		faults, err = injector.run(*duration)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	summary.Printf("%s: %v, %d faults, final term %d, %s", c.System(), *duration, faults,
+		term, recorded.counts())
+	if err := recorded.check(filepath.Join(c.Dir(), "history.html")); err != nil {
+		return err
+	}
+	if err := recorded.checkTampered(); err != nil {
+		return err
+	}
+	summary.Printf("linearizable, no gaps in %d watches", len(recorded.watches))
+	return nil
+}
+
+// record runs the workload during disturb, and returns its history and the final term.
+func record(c *cluster.Cluster, disturb func() error) (recorded history, term uint64, err error) {
 	// One client is tied to each member, so that partitioned members keep receiving requests.
 	// The last client uses all members.
 	var endpoints [][]string
@@ -47,7 +73,7 @@ func run(c *cluster.Cluster, links *network) error {
 	endpoints = append(endpoints, c.Endpoints())
 	load, err := newWorkload(endpoints)
 	if err != nil {
-		return err
+		return recorded, 0, err
 	}
 	defer load.close()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -58,33 +84,22 @@ func run(c *cluster.Cluster, links *network) error {
 	}
 
 	stop := load.start()
-	injector := injector{cluster: c, links: links, random: rand.New(rand.NewPCG(*seed, 0))}
-	faults, err := injector.run(*duration)
+	err = disturb()
 	stop()
 	if err != nil {
-		return err
+		return recorded, 0, err
 	}
 	last, err := load.finish()
 	if err != nil {
-		return err
+		return recorded, 0, err
 	}
-	recorded := history{operations: load.operations}
+	recorded.operations = load.operations
 	for _, w := range watchers {
 		events, err := w.wait(last)
 		if err != nil {
-			return err
+			return recorded, 0, err
 		}
 		recorded.watches = append(recorded.watches, watched{w.name, events})
 	}
-
-	summary.Printf("%s: %v, %d faults, final term %d, %s", c.System(), *duration, faults,
-		load.term, recorded.counts())
-	if err := recorded.check(filepath.Join(c.Dir(), "history.html")); err != nil {
-		return err
-	}
-	if err := recorded.checkTampered(); err != nil {
-		return err
-	}
-	summary.Printf("linearizable, no gaps in %d watches", len(watchers))
-	return nil
+	return recorded, load.term, nil
 }

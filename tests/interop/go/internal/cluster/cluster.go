@@ -37,8 +37,10 @@ type member struct {
 	client         string
 	peerListen     string
 	peerAdvertised string
-	process        atomic.Pointer[process.Process]
-	paused         atomic.Bool
+	// program replaces Options.Binary, if it is set.
+	program []string
+	process atomic.Pointer[process.Process]
+	paused  atomic.Bool
 	// earlierCPUTime is the CPU time of the member's earlier processes, in nanoseconds.
 	earlierCPUTime atomic.Int64
 }
@@ -140,6 +142,9 @@ func (c *Cluster) ConfigFile() string { return filepath.Join(c.dir, "kvctl.toml"
 // LogFile returns the path of the output of member i.
 func (c *Cluster) LogFile(i int) string { return filepath.Join(c.dir, c.members[i].name+".log") }
 
+// DataDir returns the data directory of member i.
+func (c *Cluster) DataDir(i int) string { return filepath.Join(c.dir, c.members[i].name) }
+
 // Host returns an address in the cluster's network for the caller's own servers.
 func (c *Cluster) Host() string { return c.reservation.Addr().(*net.TCPAddr).IP.String() }
 
@@ -218,6 +223,15 @@ func (c *Cluster) Resume(i int) error {
 	c.members[i].paused.Store(false)
 	return c.members[i].process.Load().Signal(syscall.SIGCONT)
 }
+
+// Replace restarts member i with another program and the same arguments.
+func (c *Cluster) Replace(i int, program ...string) error {
+	c.members[i].program = program
+	return c.Restart(i)
+}
+
+// TakeOver restarts member i of an etcd cluster with kvctl.
+func (c *Cluster) TakeOver(i int) error { return c.Replace(i, os.Getenv("KVCTL_BIN"), "etcd") }
 
 // Restart starts member i with its existing data, after killing it if it is running. It does
 // not wait for the member to become healthy; see WaitHealthy.

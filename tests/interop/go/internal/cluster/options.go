@@ -87,7 +87,11 @@ func (o Options) withDefaults() (Options, error) {
 }
 
 func (c *Cluster) command(m *member) *exec.Cmd {
-	words := slices.Concat(c.options.Wrapper, []string{c.options.Binary}, c.arguments(m))
+	program := m.program
+	if program == nil {
+		program = []string{c.options.Binary}
+	}
+	words := slices.Concat(c.options.Wrapper, program, c.arguments(m))
 	return exec.Command(words[0], words[1:]...)
 }
 
