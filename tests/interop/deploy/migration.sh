@@ -6,32 +6,26 @@ set -euo pipefail
 # shellcheck source=tests/interop/deploy/boot.sh
 . "$(dirname "$0")/boot.sh"
 
-# These replace the manual's block of settings.
-# shellcheck disable=SC2034
-first=kv1 others="kv2 kv3" data=/var/lib/etcd/default token=production
 peers=kv1=http://192.0.2.1:2380,kv2=http://192.0.2.2:2380,kv3=http://192.0.2.3:2380
 endpoints=http://192.0.2.1:2379,http://192.0.2.2:2379,http://192.0.2.3:2379
 
-ssh() { on "${1#kv}" "${*:2}"; }
-kvctl() { "$KVCTL_BIN" "$@"; }
 etcdctl() { env -u ETCDCTL_BIN "$ETCDCTL_BIN" "$@"; }
 client() { etcdctl --endpoints "$endpoints" --command-timeout 60s "$@"; }
 
-# follow STEP...: runs command blocks of the manual.
+# follow NUMBER STEP: runs a command block of the manual on a machine.
 follow() {
-    local step block
-    for step; do
-        block=$(sed -n "/^<!-- step: $step -->/,/^\`\`\`$/p" "$REPOSITORY/docs/MIGRATION.md" |
-            sed '1,2d; $d')
-        eval "${block:?the manual has no step $step}" >>"$work/manual.log" 2>&1
-    done
+    local block
+    block=$(sed -n "/^<!-- step: $2 -->/,/^\`\`\`$/p" "$REPOSITORY/docs/MIGRATION.md" |
+        sed '1,2d; $d')
+    on "$1" "data=/var/lib/etcd/default name=kv$1 url=http://192.0.2.$1:2380 peers=$peers
+        cd /mnt; ${block:?the manual has no step $2}" >>"$work/manual.log" 2>&1
 }
 
 start_etcd() {
     local n
     for n in 1 2 3; do
         on $n 'dpkg-deb --fsys-tarfile /mnt/etcd-server.deb | tar -x -C / --keep-directory-symlink
-            install /mnt/kvctl /usr/bin/
+            install /mnt/kvctl /mnt/etcdutl /usr/bin/
             useradd --system --user-group etcd
             install -d -o etcd -g etcd -m 700 /var/lib/etcd
             cat >/etc/default/etcd
@@ -39,7 +33,7 @@ start_etcd() {
             systemctl start --no-block etcd' <<END
 ETCD_INITIAL_CLUSTER=$peers
 ETCD_INITIAL_CLUSTER_STATE=new
-ETCD_INITIAL_CLUSTER_TOKEN=$token
+ETCD_INITIAL_CLUSTER_TOKEN=production
 ETCD_INITIAL_ADVERTISE_PEER_URLS=http://192.0.2.$n:2380
 ETCD_LISTEN_PEER_URLS=http://192.0.2.$n:2380
 ETCD_ADVERTISE_CLIENT_URLS=http://192.0.2.$n:2379
@@ -68,8 +62,22 @@ expect() {
     keys | diff "$work/keys" -
 }
 
+use_etcd() {
+    on "$1" 'rm /etc/systemd/system/etcd.service.d/kvctl.conf; systemctl daemon-reload'
+}
+
+return_from_minority() {
+    follow 1 systemd
+    eventually etcdctl --endpoints "${endpoints%%,*}" endpoint health
+    use_etcd 1
+    on 1 'systemctl restart etcd'
+    expect etcd
+}
+
 migrate() {
-    follow systemd check stop-followers snapshot switch restore start
+    local n
+    for n in 1 2 3; do follow $n check; done
+    for n in 1 2 3; do follow $n systemd; done
     expect kvctl
 }
 
@@ -81,12 +89,17 @@ restart_all() {
 }
 
 return_to_etcd() {
-    follow stop-kvctl old-directories
+    local n
+    client put ana 5
+    keys >"$work/keys"
+    etcdctl --endpoints "${endpoints%%,*}" snapshot save "$work/dist/back.db"
+    for n in 1 2 3; do on $n 'systemctl stop etcd' && use_etcd $n && follow $n restore; done
+    for n in 1 2 3; do on $n 'systemctl start --no-block etcd'; done
     expect etcd
 }
 
 cd "$work"
-for check in start_etcd migrate restart_all return_to_etcd; do
+for check in start_etcd return_from_minority migrate restart_all return_to_etcd; do
     echo "-- $check"
     $check
 done

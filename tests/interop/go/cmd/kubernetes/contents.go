@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -23,7 +22,7 @@ import (
 const migrated = "/api/v1/namespaces/migrated"
 
 // changingKeys are the prefixes that an idle control plane rewrites.
-var changingKeys = []string{"/registry/leases/", "/registry/masterleases/", "compact_rev_key"}
+var changingKeys = []string{"/registry/leases/", "/registry/masterleases/"}
 
 // document is an object with all of its fields.
 type document = map[string]any
@@ -69,7 +68,19 @@ func (m *migration) populate() error {
 		}
 	}
 	_, err = m.create(migrated+"/configmaps", configMap("watched", "0"))
-	return err
+	return errors.Join(err, m.addBallast())
+}
+
+func (m *migration) addBallast() error {
+	value := strings.Repeat("x", 20_000)
+	return m.withStore(cp1, func(_ context.Context, client *clientv3.Client) error {
+		return inParallel(*ballast*50, func(i int) error {
+			return m.eventually(func() error {
+				_, err := client.Put(client.Ctx(), fmt.Sprint("ballast/", i), value)
+				return err
+			})
+		})
+	})
 }
 
 // collections returns the path of every stored kind of object, except leader elections.
@@ -122,11 +133,11 @@ func (m *migration) withStore(n node, use func(context.Context, *clientv3.Client
 	return use(ctx, client)
 }
 
-// readKeys reads all keys from one member, and checks that their leases exist.
+// readKeys reads Kubernetes' keys from one member, and checks that their leases exist.
 func (m *migration) readKeys(n node) (c contents, err error) {
 	c.keys = map[string]*mvccpb.KeyValue{}
 	err = m.withStore(n, func(ctx context.Context, client *clientv3.Client) error {
-		response, err := client.Get(ctx, "", clientv3.WithPrefix())
+		response, err := client.Get(ctx, "/", clientv3.WithPrefix())
 		if err != nil {
 			return err
 		}
@@ -181,7 +192,7 @@ func (m *migration) record() (err error) {
 	if m.before.objects, err = m.readObjects(); err != nil {
 		return err
 	}
-	// watchExpires changes this object.
+	// watchContinues changes this object.
 	delete(m.before.keys, "/registry/configmaps/migrated/watched")
 	delete(m.before.objects, "/api/v1/configmaps migrated/watched")
 	return m.listAndWatch()
@@ -199,35 +210,25 @@ func (m *migration) listAndWatch() (err error) {
 
 const watchedOnly = "fieldSelector=metadata.name%3Dwatched"
 
-// watchExpires does what an informer does when its watch ends.
-func (m *migration) watchExpires() error {
-	if e, err := m.watch.next(); err == nil || strings.Contains(err.Error(), "no event") {
-		return fmt.Errorf("expected that the watch ends, got %+v and error %v", e, err)
-	}
-	m.watch.Close()
-	err := m.eventually(func() error {
-		w, err := m.api.watch(migrated+"/configmaps", watchedOnly, m.watchedFrom)
-		if err != nil {
-			return err
-		}
-		defer w.Close()
-		if e, err := w.next(); e.Object.Code != 410 {
-			return fmt.Errorf("expected the status 410, got %+v and error %v", e, err)
-		}
-		return nil
-	})
+// watchContinues expects a change on the watch that record has opened, and on a new watch of the
+// store that starts at the revision of that time.
+func (m *migration) watchContinues() error {
+	defer m.watch.Close()
+	_, err := m.patch(migrated+"/configmaps/watched", configMap("watched", m.watchedFrom))
 	if err != nil {
 		return err
 	}
-	if err := m.listAndWatch(); err != nil {
+	if _, err := m.watch.expect("MODIFIED"); err != nil {
 		return err
 	}
-	defer m.watch.Close()
-	_, err = m.patch(migrated+"/configmaps/watched", configMap("watched", m.watchedFrom))
-	if err == nil {
-		_, err = m.watch.expect("MODIFIED")
-	}
-	return err
+	return m.withStore(cp3, func(ctx context.Context, client *clientv3.Client) error {
+		response := <-client.Watch(ctx, "/registry/configmaps/migrated/watched",
+			clientv3.WithRev(m.before.revision))
+		if len(response.Events) != 1 {
+			return fmt.Errorf("expected one event, got %+v", response)
+		}
+		return nil
+	})
 }
 
 func (m *migration) expectPreserved() error {
@@ -251,36 +252,11 @@ func (m *migration) expectPreserved() error {
 		return errors.New("no key has a lease")
 	}
 	fmt.Printf("     compared %d keys on each member, %d with a lease\n", len(m.before.keys), leased)
-	return m.compareObjects(func(string, document, document) error { return nil })
+	return m.compareObjects()
 }
 
-// expectCopied checks the table at the end of the manual's section on the return to etcd.
-func (m *migration) expectCopied() error {
-	for name := range m.before.objects {
-		if strings.HasPrefix(name, "/api/v1/events ") {
-			delete(m.before.objects, name)
-		}
-	}
-	// The API server removed its own address when it stopped.
-	delete(m.before.objects, "/api/v1/endpoints default/kubernetes")
-	delete(m.before.objects, "/apis/discovery.k8s.io/v1/endpointslices default/kubernetes")
-	var events object
-	if err := m.get(migrated+"/events", &events); err != nil || len(events.Items) > 0 {
-		return fmt.Errorf("%d Events were copied without a lease (error: %v)", len(events.Items), err)
-	}
-	return m.compareObjects(func(name string, before, after document) error {
-		version, _ := strconv.ParseInt(fmt.Sprint(metadata(after)["resourceVersion"]), 10, 64)
-		if version <= m.before.revision {
-			return fmt.Errorf("%s has the resourceVersion %d, and kvctl was at %d",
-				name, version, m.before.revision)
-		}
-		metadata(after)["resourceVersion"] = metadata(before)["resourceVersion"]
-		return nil
-	})
-}
-
-// compareObjects requires that each recorded object is unchanged, after adjust has seen it.
-func (m *migration) compareObjects(adjust func(string, document, document) error) error {
+// compareObjects requires that each recorded object is unchanged.
+func (m *migration) compareObjects() error {
 	objects, err := m.readObjects()
 	if err != nil {
 		return err
@@ -289,9 +265,6 @@ func (m *migration) compareObjects(adjust func(string, document, document) error
 		after, exists := objects[name]
 		if !exists {
 			return fmt.Errorf("%s is missing", name)
-		}
-		if err := adjust(name, before, after); err != nil {
-			return err
 		}
 		if !reflect.DeepEqual(before, after) {
 			both, _ := json.Marshal([]any{before, after})

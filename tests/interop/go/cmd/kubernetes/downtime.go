@@ -1,4 +1,4 @@
-// This file measures the downtime of a migration with writes through the API server.
+// This file measures the pause of a migration with writes through the API server.
 
 package main
 
@@ -60,24 +60,21 @@ func (w *probeWriter) write(ctx context.Context, name string) {
 // acknowledgedAfter returns a condition for eventually.
 func (w *probeWriter) acknowledgedAfter(moment time.Time) func() error {
 	return func() error {
-		if _, next := w.gapAround(moment); next.IsZero() {
+		w.mutex.Lock()
+		defer w.mutex.Unlock()
+		if len(w.writes) == 0 || w.writes[len(w.writes)-1].at.Before(moment) {
 			return errors.New("no write was acknowledged")
 		}
 		return nil
 	}
 }
 
-// gapAround returns the times of the last write before a moment and of the first write after it.
-func (w *probeWriter) gapAround(moment time.Time) (previous, next time.Time) {
-	w.mutex.Lock()
-	defer w.mutex.Unlock()
-	for _, write := range w.writes {
-		if write.at.After(moment) {
-			return previous, write.at
-		}
-		previous = write.at
+// longestPause returns the longest time between two writes. The writer must have stopped.
+func (w *probeWriter) longestPause() (longest time.Duration) {
+	for i := 1; i < len(w.writes); i++ {
+		longest = max(longest, w.writes[i].at.Sub(w.writes[i-1].at))
 	}
-	return previous, next
+	return longest
 }
 
 // verify requires that every acknowledged write exists. The writer must have stopped.

@@ -24,6 +24,7 @@ var (
 	kubeadm = flag.Bool("kubeadm", false, "use mutual TLS with kubeadm's certificates")
 
 	scenario = flag.String("scenario", "", "manifest or migration; see kubernetes/nodes.sh")
+	ballast  = flag.Int("ballast-mb", 0, "megabytes of other keys for the migration")
 	kubelet  = flag.String("kubelet", "", "run the static Pods of the node with this directory")
 )
 

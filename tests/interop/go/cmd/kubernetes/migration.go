@@ -1,15 +1,21 @@
-// This file follows docs/MIGRATION.md: first with a few keys, and then under Kubernetes.
+// This file follows docs/MIGRATION.md under a running control plane.
 
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
-	"strings"
+	"slices"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"kvctl/interop/internal/summary"
 )
@@ -17,95 +23,232 @@ import (
 // migration is the state that the checks of this scenario share.
 type migration struct {
 	*site
-	// finished has the time at which each step of the manual last ended.
-	finished map[string]time.Time
-	before   contents
+	before contents
 	// watch was opened at the revision watchedFrom, before the store was replaced.
 	watch       *watch
 	watchedFrom string
-	writer      *probeWriter
 }
 
 func migrationChecks(s *site) []siteCheck {
-	m := &migration{site: s, finished: map[string]time.Time{}}
+	m := &migration{site: s}
 	return []siteCheck{
 		{"etcd runs on the first node", s.initFirstNode},
 		{"etcd grows to three members", s.grow},
-		{"members that were all restored serve no client, and log why", m.restoreEverywhere},
-		{"they form one cluster after two of them are emptied", m.emptyOthers},
-		{"the old directories bring etcd back", m.returnToOldDirectories},
 		{"Kubernetes runs on etcd", m.startKubernetes},
 		{"its objects are created", m.populate},
-		{"the migration loses no acknowledged write", m.migrate},
-		{"a watch from before gets 410, and continues after a list", m.watchExpires},
+		{"the check passes on every member", m.check},
+		{"the rollout loses no acknowledged write, and disturbs no client", m.rollOut},
+		{"watches from before continue", m.watchContinues},
 		{"every key and object is unchanged", m.expectPreserved},
 		{"the controllers continue", func() error { return m.controllersWork(5) }},
-		{"make-mirror brings etcd back", m.returnWithMirror},
-		{"a watch from before gets 410, and continues after a list", m.watchExpires},
-		{"every object has its content and a higher resourceVersion", m.expectCopied},
+		{"a backup causes no election", m.measureBackup},
+		{"etcd starts from a backup", func() error { return m.restore("etcd") }},
+		{"every key and object is unchanged", m.expectPreserved},
 		{"the controllers continue", func() error { return m.controllersWork(7) }},
+		{"kvctl starts on what etcdutl restores", func() error { return m.restore("kvctl") }},
+		{"every key and object is unchanged", m.expectPreserved},
+		{"members that kvctl has all restored serve no client, and log why", m.restoreEverywhere},
+		{"they form one cluster after two of them are emptied", m.emptyOthers},
 	}
 }
 
-var stepPattern = regexp.MustCompile("(?s)<!-- step: (\\S+) -->\n```sh\n(.*?)```")
+var initialCluster = fmt.Sprintf("cp1=%s,cp2=%s,cp3=%s", cp1.peerURL(), cp2.peerURL(), cp3.peerURL())
 
-// follow runs command blocks of the manual in one shell.
-func (m *migration) follow(steps ...string) error {
+// follow runs a command block of the manual on a node.
+func (m *migration) follow(n node, step string) error {
 	page, err := os.ReadFile(filepath.Join(os.Getenv("REPOSITORY"), "docs/MIGRATION.md"))
 	if err != nil {
 		return err
 	}
-	blocks := map[string]string{}
-	for _, match := range stepPattern.FindAllStringSubmatch(string(page), -1) {
-		blocks[match[1]] = match[2]
+	block := regexp.MustCompile("(?s)<!-- step: " + step + " -->\n```sh\n(.*?)```").FindSubmatch(page)
+	if block == nil {
+		return fmt.Errorf("docs/MIGRATION.md has no step %q", step)
 	}
-	script := "exec 3>&1 >>manual.log 2>&1\n" + blocks["settings"] + blocks["kubeadm"]
-	for _, step := range steps {
-		if blocks[step] == "" {
-			return fmt.Errorf("docs/MIGRATION.md has no step %q", step)
-		}
-		script += blocks[step] + "echo " + step + " ${EPOCHREALTIME/./} >&3\n"
-	}
-	output, err := m.output(script)
-	if err != nil {
-		log, _ := m.output("tail -n 20 manual.log")
-		return fmt.Errorf("the steps %v failed: %w\n%s", steps, errors.Unwrap(err), log)
-	}
-	for line := range strings.Lines(output) {
-		var step string
-		var microseconds int64
-		if _, err := fmt.Sscan(line, &step, &microseconds); err != nil {
+	return m.on(n, fmt.Sprintf("cd %s; data=/var/lib/etcd name=%s url=%s peers=%s\n%s",
+		m.dir, n.name, n.peerURL(), initialCluster, block[1]))
+}
+
+func onAll(action func(node) error) error {
+	for _, n := range nodes {
+		if err := action(n); err != nil {
 			return err
 		}
-		m.finished[step] = time.UnixMicro(microseconds)
 	}
 	return nil
 }
 
-// restoreEverywhere follows etcd's procedure for a restore, which must not create three clusters.
-func (m *migration) restoreEverywhere() error {
-	if err := m.follow("check", "stop-followers", "snapshot", "switch", "restore"); err != nil {
+func (m *migration) check() error {
+	return onAll(func(n node) error { return m.follow(n, "check") })
+}
+
+// waitForStore waits until a node runs this program, and is ready.
+func (m *migration) waitForStore(n node, name string) error {
+	err := m.eventually(func() error {
+		return m.on(n, "test /proc/$(pgrep -x etcd)/exe -ef "+m.path("bin", name))
+	})
+	return errors.Join(err, m.waitForProbes(n))
+}
+
+func (m *migration) startKubernetes() error {
+	if err := m.startAPIServer(); err != nil {
 		return err
 	}
-	peers := fmt.Sprintf("cp1=%s,cp2=%s,cp3=%s", cp1.peerURL(), cp2.peerURL(), cp3.peerURL())
-	for _, n := range nodes[1:] {
-		err := m.run(fmt.Sprintf("ssh %[1]s kvctl snapshot restore - --data-dir /var/lib/etcd "+
-			"--name %[1]s --initial-cluster %s <etcd.db", n.name, peers))
-		if err != nil {
+	if err := m.initPhases(cp1, nil, "control-plane controller-manager"); err != nil {
+		return err
+	}
+	return m.deployment()
+}
+
+// continuity is what a disturbed control plane changes.
+type continuity struct {
+	members           []member
+	controllerManager string
+	// cacheLists counts how often each watch cache has listed its objects, which ends its watches.
+	cacheLists []string
+}
+
+func (m *migration) readContinuity() (c continuity, err error) {
+	if c.members, err = m.members(cp1); err != nil {
+		return c, err
+	}
+	if c.controllerManager, err = m.output("ssh cp1 pgrep -x kube-controller || true"); err != nil {
+		return c, err
+	}
+	response, err := m.open(context.Background(), "GET", "/metrics", "")
+	if err != nil {
+		return c, err
+	}
+	defer response.Close()
+	metrics, err := io.ReadAll(response)
+	pattern := regexp.MustCompile(`(?m)^apiserver_watch_cache_initializations_total.*`)
+	if c.cacheLists = pattern.FindAllString(string(metrics), -1); len(c.cacheLists) == 0 {
+		return c, errors.Join(err, errors.New("the API server reports no watch cache"))
+	}
+	return c, err
+}
+
+// rollOut starts with the API server's own member, which then relays.
+func (m *migration) rollOut() error {
+	if err := m.record(); err != nil {
+		return err
+	}
+	before, err := m.readContinuity()
+	if err != nil {
+		return err
+	}
+	writer := startProbeWriter(&m.api)
+	defer writer.stop()
+	written := func() error { return m.eventually(writer.acknowledgedAfter(time.Now())) }
+	if err := written(); err != nil {
+		return err
+	}
+	err = onAll(func(n node) error {
+		if err := m.follow(n, "kubeadm"); err != nil {
 			return err
 		}
+		return errors.Join(m.waitForStore(n, "kvctl"), written())
+	})
+	if err = errors.Join(err, m.expectVoters(nodes...)); err != nil {
+		return err
 	}
-	for _, n := range nodes {
-		if err := errors.Join(m.run(": >"+n.name+"/etcd.log"), m.resumePod(n, "etcd")); err != nil {
-			return err
-		}
+	writer.stop()
+	after, err := m.readContinuity()
+	if err = errors.Join(err, writer.verify()); err != nil {
+		return err
 	}
-	for _, n := range nodes {
-		if err := m.until("grep 'serves no clients until' " + n.name + "/etcd.log"); err != nil {
-			return err
-		}
+	return m.compareContinuity(before, after, writer.longestPause())
+}
+
+func (m *migration) compareContinuity(before, after continuity, pause time.Duration) error {
+	hasRestarted := before.controllerManager != after.controllerManager
+	summary.Printf("%d objects and %d MB, writes paused for %.1f s, controller manager restarted: %t",
+		len(m.before.objects), *ballast, pause.Seconds(), hasRestarted)
+	switch {
+	case !reflect.DeepEqual(before.members, after.members):
+		return fmt.Errorf("the members changed from %+v to %+v", before.members, after.members)
+	case !slices.Equal(before.cacheLists, after.cacheLists):
+		return fmt.Errorf("watch caches listed again: %v, then %v", before.cacheLists, after.cacheLists)
+	// It gives up after 10 seconds without a renewal, which it attempts every 2 seconds.
+	case hasRestarted && pause < 6*time.Second:
+		return errors.New("the controller manager has restarted")
 	}
-	for _, n := range nodes {
+	return nil
+}
+
+// backupScript prints the size of a backup, and by how much it raised the server's memory.
+var backupScript = fmt.Sprintf(`
+	kilobytes() { ssh cp1 "grep $1 /proc/\$(pgrep -x etcd)/status" | tr -dc 0-9; }
+	term() { %s | grep '"RaftTerm"'; }
+	ssh cp1 'echo 5 >/proc/$(pgrep -x etcd)/clear_refs'
+	before=$(kilobytes VmRSS) term=$(term)
+	%s >&2
+	test "$(term)" = "$term"
+	etcdutl snapshot status back.db >&2
+	echo "a backup of $(($(stat -c %%s back.db) / 1000000)) MB took" \
+		"$((($(kilobytes VmHWM) - before) / 1000)) MB of extra memory"`,
+	etcdctlAt(cp1, "endpoint status -w fields"), etcdctlAt(cp1, "snapshot save back.db"))
+
+func (m *migration) measureBackup() error {
+	line, err := m.output(backupScript)
+	summary.Printf("%s", line)
+	return err
+}
+
+// stopAfterBackup stops the store and its client.
+func (m *migration) stopAfterBackup() error {
+	if err := m.record(); err != nil {
+		return err
+	}
+	// An open watch would delay the API server's exit, at which it removes its own address.
+	m.watch.Close()
+	for _, name := range []string{"endpoints", "endpointslices"} {
+		isOwnAddress := regexp.MustCompile(name + "[ /]default/kubernetes$").MatchString
+		maps.DeleteFunc(m.before.objects, func(id string, _ document) bool { return isOwnAddress(id) })
+		maps.DeleteFunc(m.before.keys, func(id string, _ *mvccpb.KeyValue) bool { return isOwnAddress(id) })
+	}
+	err := errors.Join(m.stopPod(cp1, "kube-apiserver"), m.run(etcdctlAt(cp1, "snapshot save back.db")))
+	return errors.Join(err, onAll(func(n node) error { return m.stopPod(n, "etcd") }))
+}
+
+// restore follows etcd's procedure, and starts the program `store` on the result.
+func (m *migration) restore(store string) error {
+	if err := m.stopAfterBackup(); err != nil {
+		return err
+	}
+	err := onAll(func(n node) error {
+		// The manifests of the two programs change places.
+		return errors.Join(m.follow(n, "restore"), m.on(n, `rm -r /var/lib/etcd.old; cd /etc/kubernetes
+			mv etcd.yaml.original manifests/etcd.yaml; mv etcd.yaml etcd.yaml.original`))
+	})
+	if err == nil {
+		err = onAll(func(n node) error { return m.waitForStore(n, store) })
+	}
+	if err = errors.Join(err, m.resumePod(cp1, "kube-apiserver")); err != nil {
+		return err
+	}
+	return m.eventually(func() error { return m.get("/readyz", nil) })
+}
+
+// restoreEverywhere must not create three clusters.
+func (m *migration) restoreEverywhere() error {
+	if err := m.stopAfterBackup(); err != nil {
+		return err
+	}
+	err := onAll(func(n node) error {
+		return m.run(fmt.Sprintf(`rm -r %[1]s/lib/etcd/*; : >%[1]s/etcd.log
+			ssh %[1]s kvctl snapshot restore - --data-dir /var/lib/etcd --name %[1]s \
+				--initial-cluster %s <back.db`, n.name, initialCluster))
+	})
+	if err = errors.Join(err, onAll(func(n node) error { return m.resumePod(n, "etcd") })); err != nil {
+		return err
+	}
+	err = onAll(func(n node) error {
+		return m.until("grep 'serves no clients until' " + n.name + "/etcd.log")
+	})
+	if err != nil {
+		return err
+	}
+	return onAll(func(n node) error {
 		for _, request := range []string{"put /split brain", "get /first"} {
 			if m.run(etcdctlAt(n, "--command-timeout 2s "+request)) == nil {
 				return fmt.Errorf("%s served `%s`", n.name, request)
@@ -114,8 +257,8 @@ func (m *migration) restoreEverywhere() error {
 		if m.on(n, "curl -fsS http://127.0.0.1:2381/readyz") == nil {
 			return fmt.Errorf("%s reports that it is ready", n.name)
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 func (m *migration) emptyOthers() error {
@@ -131,101 +274,7 @@ func (m *migration) emptyOthers() error {
 	}
 	// The manual says that kvctl connects to a peer address.
 	return m.run(`test "$(kvctl -e 192.0.2.2:2380 --cacert ca.crt --cert healthcheck-client.crt \
-		--key healthcheck-client.key --timeout 60s get --prefix / --keys-only)" = /first`)
-}
-
-func (m *migration) returnToOldDirectories() error {
-	if err := m.follow("stop-kvctl", "old-directories"); err != nil {
-		return err
-	}
-	if err := errors.Join(m.expectStore("etcd"), m.expectVoters(nodes...)); err != nil {
-		return err
-	}
-	return m.run("rm -r cp?/lib/etcd.kvctl")
-}
-
-// expectStore checks which program each node runs.
-func (m *migration) expectStore(name string) (err error) {
-	for _, n := range nodes {
-		err = errors.Join(err, m.on(n, "test /proc/$(pgrep -x etcd)/exe -ef "+m.path("bin", name)))
-	}
-	return err
-}
-
-func (m *migration) startKubernetes() error {
-	if err := m.startAPIServer(); err != nil {
-		return err
-	}
-	if err := m.initPhases(cp1, nil, "control-plane controller-manager"); err != nil {
-		return err
-	}
-	return m.deployment()
-}
-
-// migrate leaves the API server and the controller manager running, as the manual does.
-func (m *migration) migrate() (err error) {
-	if err := m.follow("check"); err != nil {
-		return err
-	}
-	if err := m.record(); err != nil {
-		return err
-	}
-	m.writer = startProbeWriter(&m.api)
-	defer m.writer.stop()
-	if err := m.eventually(m.writer.acknowledgedAfter(time.Now())); err != nil {
-		return err
-	}
-	if err := m.follow("stop-followers", "snapshot", "switch", "restore", "start"); err != nil {
-		return err
-	}
-	if err := m.eventually(m.writer.acknowledgedAfter(m.finished["start"])); err != nil {
-		return err
-	}
-	m.writer.stop()
-	m.reportDowntime()
-	return errors.Join(m.expectStore("kvctl"), m.expectVoters(nodes...), m.writer.verify())
-}
-
-// reportDowntime divides the time between the last write to etcd and the first write to kvctl.
-func (m *migration) reportDowntime() {
-	start, end := m.writer.gapAround(m.finished["restore"])
-	summary.Printf("%d objects, downtime %.1f s", len(m.before.objects), end.Sub(start).Seconds())
-	for _, part := range []struct {
-		name string
-		end  time.Time
-	}{
-		{"the last follower exits", m.finished["stop-followers"]},
-		{"save and verify the snapshot", m.finished["snapshot"]},
-		{"the leader exits; move the data and change the manifests", m.finished["switch"]},
-		{"restore", m.finished["restore"]},
-		{"start, until all three members are healthy", m.finished["start"]},
-		{"the API server reconnects and writes", end},
-	} {
-		// The API server can write before the third member is healthy.
-		if part.end.After(end) {
-			part.end = end
-		}
-		fmt.Printf("     %5.1f s  %s\n", part.end.Sub(start).Seconds(), part.name)
-		start = part.end
-	}
-}
-
-func (m *migration) returnWithMirror() error {
-	if err := m.record(); err != nil {
-		return err
-	}
-	// An open watch would delay the API server's exit.
-	m.watch.Close()
-	if err := m.stopPod(cp1, "kube-apiserver"); err != nil {
-		return err
-	}
-	if err := m.follow("revoke", "bump", "mirror", "stop-kvctl", "restore-etcd"); err != nil {
-		return err
-	}
-	if err := errors.Join(m.expectStore("etcd"), m.resumePod(cp1, "kube-apiserver")); err != nil {
-		return err
-	}
-	return m.eventually(func() error { return m.get("/readyz", nil) })
+		--key healthcheck-client.key --timeout 60s get --prefix /first --keys-only)" = /first`)
 }
 
 // controllersWork scales the Deployment, and waits for a renewal of the leader election.

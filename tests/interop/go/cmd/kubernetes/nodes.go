@@ -197,6 +197,9 @@ func (s *site) on(n node, script string) error {
 // initPhases runs phases of `kubeadm init`. etcdFlags has NAME=VALUE for etcd's manifest.
 func (s *site) initPhases(n node, etcdFlags []string, phases ...string) error {
 	var args []string
+	if *ballast > 0 {
+		etcdFlags = append(etcdFlags, "quota-backend-bytes=8589934592")
+	}
 	for _, flag := range etcdFlags {
 		name, value, _ := strings.Cut(flag, "=")
 		args = append(args, fmt.Sprintf("{name: %s, value: %q}", name, value))
