@@ -7,6 +7,7 @@ mod host_names;
 mod interrupted_repair;
 mod stalls;
 mod system_calls;
+mod takeover;
 
 fn main() -> std::process::ExitCode {
     let suites = [
@@ -16,6 +17,7 @@ fn main() -> std::process::ExitCode {
         host_names::trials(),
         daemon::trials(),
         system_calls::trials(),
+        takeover::trials(),
     ];
     verify::trials::run(suites.into_iter().flatten().collect())
 }

@@ -93,7 +93,7 @@ impl FrontEnd {
         FrontEnd { shared: Arc::new(Shared::new(settings)), browser, takeover: "null".into() }
     }
 
-    /// Sets the JSON with which the peer port tells members of etcd how their cluster has continued.
+    /// Sets the JSON that tells members with etcd's data how their cluster has continued.
     #[doc(hidden)]
     #[must_use]
     pub fn with_takeover(self, json: Option<String>) -> FrontEnd {

@@ -107,10 +107,11 @@ async fn propose(
                 sleep(PRESENCE_INTERVAL).await;
             }
         };
-        tokio::select! {
-            uploaded = peers.upload(peer, plan, &path) => uploaded.map_err(|error| error.to_string())?,
-            _ = timeout(UPLOAD_TIMEOUT + limit, has_left) => return Err("it has stopped responding".to_owned()),
-        }
+        let uploaded = tokio::select! {
+            uploaded = peers.upload(peer, plan, &path) => Some(uploaded),
+            _ = timeout(UPLOAD_TIMEOUT + limit, has_left) => None,
+        };
+        uploaded.ok_or("it has stopped responding")?.map_err(|error| error.to_string())?;
     }
     match peers.call(peer, plan.origin, Request::Accept(ballot, plan.clone())).await {
         Some(vote) if vote.is_granted => Ok(()),

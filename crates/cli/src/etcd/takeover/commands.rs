@@ -72,7 +72,10 @@ pub(in crate::etcd) fn check(settings: &Settings) -> Result<(), Failure> {
             Exit::Refused,
             "this member's data can be taken over, but not every member responds as it should",
         );
-        return Err(failure.hint("repair or remove that member, or the cluster may be unavailable until more of the others run kvctl"));
+        return Err(failure.hint(
+            "repair or remove that member, or the cluster may be unavailable until more of the \
+             others run kvctl",
+        ));
     }
     crate::print("kvctl can take over this member\n")
 }
@@ -91,7 +94,10 @@ pub(in crate::etcd) fn unfence(settings: &Settings) -> Result<(), Failure> {
     let refused = |what: String| Failure::new(Exit::Refused, what).detail("nothing was changed");
     let finished = |who: &str| {
         refused(format!("the takeover has finished on {who}, so etcd's files may lack writes"))
-            .hint("start kvctl on all members; to return to etcd, use `etcdctl snapshot save` and `etcdutl snapshot restore`")
+            .hint(
+                "start kvctl on all members; to return to etcd, use `etcdctl snapshot save` and \
+                 `etcdutl snapshot restore`",
+            )
     };
     if has_server(settings) || record.as_ref().is_some_and(|record| record.decided.is_some()) {
         return Err(finished("this member"));

@@ -6,7 +6,7 @@
 //! | `snap` as a regular file | the fence; etcd's `snap/` is then in `etcd/` |
 //! | `takeover.json` | the [`Record`], from the fence on |
 //! | `takeover-ID.state` | the state of a plan, until it is installed |
-//! | `etcd/wal/` | etcd's `wal/`, once a plan is decided; with `--wal-dir`, `etcd/` in that directory |
+//! | `etcd/wal/` | etcd's `wal/`, once a plan is decided; or `etcd/` below `--wal-dir` |
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -82,8 +82,8 @@ impl Directory {
         exchange(&file, &directory)
     }
 
-    /// Durably keeps etcd from starting here. There is no moment at which `snap` is missing, because
-    /// etcd would then start with an empty database.
+    /// Durably keeps etcd from starting here. There is no moment at which `snap` is missing,
+    /// because etcd would then start with an empty database.
     fn fence(&self) -> io::Result<()> {
         if !self.is_fenced() {
             let note = self.retired().join("snap");

@@ -163,7 +163,7 @@ async fn serve_peer(
     socket.set_nodelay(true)?;
     let respond = async |request| match respond_to_peer(request, &voter).await {
         Ok(Some(json)) => reply(StatusCode::OK, json),
-        // etcd's members send their messages here. 403 or 410 would tell them that they are removed.
+        // etcd's members send their messages here. To them, 403 and 410 mean "removed".
         Ok(None) => reply(
             StatusCode::SERVICE_UNAVAILABLE,
             "this member is waiting to take over etcd's data\n",

@@ -2,7 +2,7 @@
 //!
 //! | request at the peer port | body | response |
 //! |---|---|---|
-//! | `GET /kvctl/takeover` | | a [`Report`]; a server that has joined later sends `null`, and etcd 404 |
+//! | `GET /kvctl/takeover` | | a [`Report`]; `null` from a newer member, and 404 from etcd |
 //! | `PUT /kvctl/takeover` | a [`Call`] | a [`Vote`] |
 //! | `PUT /kvctl/takeover/ID` | the state of that plan | `null` |
 //!

@@ -222,7 +222,8 @@ async fn install(
         (voter.record().clone(), voter.directory.clone(), config.base.clone());
     let has_state = record.acceptor.accepted().is_some_and(|accepted| accepted.id == plan.id);
     let message = format!(
-        "etcd's cluster continues after its entry {}; etcd's files are in {}, and can be deleted once all members run kvctl",
+        "etcd's cluster continues after its entry {}; etcd's files are in {}, and can be deleted \
+         once all members run kvctl",
         plan.etcd_index,
         directory.retired().display()
     );

@@ -104,7 +104,10 @@ impl Plan {
             None => "has removed this member",
         };
         Err(Failure::new(Exit::Refused, format!("the other members run a cluster that {problem}"))
-            .hint("to join it, move this member's data away, and run `etcdctl member remove` and `add`"))
+            .hint(
+                "to join it, move this member's data away, and run `etcdctl member remove` and \
+                 `add`",
+            ))
     }
 
     fn member(&self, peer: &Peer) -> Result<Member, Failure> {

@@ -145,7 +145,9 @@ impl Source {
         let mut conversion = match read? {
             Ok(conversion) => conversion,
             Err(error) => {
-                return Ok(Err(format!("{error}; run `etcdctl compact` with the current revision")));
+                return Ok(Err(format!(
+                    "{error}; run `etcdctl compact` with the current revision"
+                )));
             }
         };
         let version = self.contents.version.as_deref().and_then(contents::version_numbers);
@@ -252,7 +254,11 @@ fn read_snapshot_file(
     let v2_store: serde_json::Value = serde_json::from_slice(&file.v2_store).unwrap_or_default();
     let v2_keys = v2_store.pointer("/Root/Children/1/Children").and_then(|it| it.as_object());
     if v2_keys.is_some_and(|keys| !keys.is_empty()) {
-        problems.push("etcd has keys of the v2 API, which kvctl does not serve; delete them, and let etcd take a snapshot".to_owned());
+        problems.push(
+            "etcd has keys of the v2 API, which kvctl does not serve; delete them, and let etcd \
+             take a snapshot"
+                .to_owned(),
+        );
     }
     let members = members.or(file.metadata.and_then(|metadata| metadata.members));
     members.ok_or_else(|| damaged(&path, &"it lists no members"))

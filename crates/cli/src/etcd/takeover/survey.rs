@@ -100,7 +100,10 @@ impl Survey {
         let Survey { source: Source { members, problems, .. }, record, .. } = self;
         let Some(me) = record.members.iter().find(|peer| peer.id == record.me()) else {
             if members.iter().all(|member| member.id != record.me()) {
-                problems.push(format!("this member is not in its own list of members; if it was removed, delete its data, and if it is new, {DRAIN}"));
+                problems.push(format!(
+                    "this member is not in its own list of members; if it was removed, delete its \
+                     data, and if it is new, {DRAIN}"
+                ));
             }
             return Ok(());
         };
@@ -127,13 +130,19 @@ impl Survey {
         {
             if let Some(found) = found.filter(|found| *found < needed) {
                 let (needed, found) = (size(needed), size(found));
-                self.source.problems.push(format!("the data needs {needed} of {resource}, and there is {found}; add some, or run `etcdctl compact`"));
+                self.source.problems.push(format!(
+                    "the data needs {needed} of {resource}, and there is {found}; add some, or \
+                     run `etcdctl compact`"
+                ));
             }
         }
         // A check changes nothing next to a running etcd.
         if let Some(Err(error)) = (!lock.is_etcd_running).then(|| directory.try_fence()) {
             let path = directory.member.display();
-            self.source.problems.push(format!("cannot create and atomically exchange files in {path}: {error}; check its permissions and its file system"));
+            self.source.problems.push(format!(
+                "cannot create and atomically exchange files in {path}: {error}; check its \
+                 permissions and its file system"
+            ));
         }
     }
 
@@ -153,13 +162,18 @@ fn peer(member: &Member, has_tls: bool) -> Result<Peer, String> {
     let Member { id, name, peer_urls, client_urls, is_learner } = member.clone();
     if name.is_empty() {
         return Err(format!(
-            "member {id:x} was added but has not started; start it, or run `etcdctl member remove {id:x}`"
+            "member {id:x} was added but has not started; start it, or run `etcdctl member remove \
+             {id:x}`"
         ));
     }
     let urls = peer_urls.iter().filter_map(|url| parse_url(url).ok());
     let url = urls.filter(|url| url.has_tls == has_tls).min_by_key(Url::rank).ok_or_else(|| {
-        let (name, scheme) = (visible_short(name.as_bytes()), if has_tls { "https" } else { "http" });
-        format!("{name} has no {scheme} peer URL, as this member has; use `etcdctl member update` to give all members one scheme")
+        let name = visible_short(name.as_bytes());
+        let scheme = if has_tls { "https" } else { "http" };
+        format!(
+            "{name} has no {scheme} peer URL, as this member has; use `etcdctl member update` to \
+             give all members one scheme"
+        )
     })?;
     Ok(Peer { id, name, address: url.address, client_urls, is_learner })
 }

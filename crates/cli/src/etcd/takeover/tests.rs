@@ -1,4 +1,4 @@
-//! The parser of etcd's log, on generated logs. `tests/servers/migration/takeover.rs` and the
+//! The parser of etcd's log, on generated logs. `tests/system/takeover.rs` and the
 //! interop suite `takeover` use the directories of a real etcd.
 
 use proptest::collection::vec;
@@ -86,7 +86,11 @@ fn write(steps: &[(usize, usize, bool)]) -> (Writer, Vec<Vec<Entry>>) {
 
 proptest! {
     #[test]
-    fn a_torn_write_loses_only_the_end(steps in steps(), end: prop::sample::Index, is_zeroed: bool) {
+    fn a_torn_write_loses_only_the_end(
+        steps in steps(),
+        end: prop::sample::Index,
+        is_zeroed: bool,
+    ) {
         let (mut writer, logs) = write(&steps);
         prop_assert_eq!(&writer.read().unwrap().entries, logs.last().unwrap());
         let (is_first, last) = (writer.segments.len() == 1, writer.segments.last_mut().unwrap());

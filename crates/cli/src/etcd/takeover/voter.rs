@@ -65,7 +65,7 @@ impl Voter {
         self.update(|record| Some(record.decided.insert(plan.clone()).id)).map(drop)
     }
 
-    /// The file with the state of `plan` is durable. An earlier one is kept only if it was accepted.
+    /// The file with the state of `plan` is durable. An earlier one stays if it was accepted.
     pub(super) fn on_received(&self, plan: u64, checksum: Checksum) {
         if let Some((earlier, _)) = self.received.replace(Some((plan, checksum)))
             && ![Some(plan), self.accepted()].contains(&Some(earlier))

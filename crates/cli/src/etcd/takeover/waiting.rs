@@ -56,7 +56,12 @@ pub(super) async fn until_decided(
         })?;
         if let Some(campaign) = campaign {
             relays.abort_all();
-            reporter.log(Level::Info, EVENT, "a majority runs kvctl, and this member has the latest data; etcd can no longer start here");
+            reporter.log(
+                Level::Info,
+                EVENT,
+                "a majority runs kvctl, and this member has the latest data; etcd can no longer \
+                 start here",
+            );
             if let Err(why) = (Candidate { voter, peers, campaign }).run(own.clone()).await? {
                 reporter.log(Level::Warn, EVENT, &format!("the takeover will be retried: {why}"));
                 sleep(RETRY_DELAY).await;
@@ -112,7 +117,8 @@ fn describe(voter: &Voter, peers: &Peers, has_conflict: bool) -> String {
         }
         (_, true, _) => "The takeover has begun, so etcd can no longer start here",
         (_, _, true) => {
-            "Until then, etcd has one member less, clients are relayed to it, and it can be started here again"
+            "Until then, etcd has one member less, clients are relayed to it, and it can be \
+             started here again"
         }
         (_, _, false) => {
             "etcd has no quorum, so the cluster is unavailable; etcd can be started here again"

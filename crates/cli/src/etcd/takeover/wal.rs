@@ -1,7 +1,7 @@
 //! A read-only parser of etcd's write-ahead log, which trusts nothing in its files.
 //!
 //! ```text
-//! frame    u64, little endian: the size of a record; with the top bit, the top byte has its padding
+//! frame    u64, little endian: a record's size; with the top bit, the top byte is its padding
 //! record   protobuf: type, CRC-32C of the data of all records so far, data
 //! ```
 //!

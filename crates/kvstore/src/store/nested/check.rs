@@ -58,7 +58,7 @@ impl NestedTxn {
     }
 
     /// Checks that the blocks form a tree within the limits, and that the writes have none of the
-    /// conflicts that etcd rejects. A put that keeps a part of its key must have no conflict at all.
+    /// conflicts that etcd rejects. A put that keeps a part of its key must have no conflict.
     ///
     /// # Errors
     /// [`Invalid::WrittenTwice`], or [`Invalid::Undecodable`] with the limit that is exceeded.

@@ -1,0 +1,237 @@
+//! kvctl takes over the data directories of the `etcd` in `PATH`. The interop suites `takeover` and
+//! `round-trip` add load, crashes and other versions.
+
+use std::fs::{self, File};
+use std::net::SocketAddrV4;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use verify::cluster::{Background, Run, eventually, free_addresses, run, shell_command};
+use verify::http::{Gateway, base64};
+use verify::mount::{Mount, cannot_mount};
+use verify::trials::{Trial, missing, trial};
+
+const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
+const LIMIT: Duration = Duration::from_secs(60);
+const UNCHANGED: &str = "etcd's files are unchanged";
+
+pub(crate) fn trials() -> Vec<Trial> {
+    let missing = missing(&["etcd"]);
+    let etcd = missing.as_deref();
+    vec![
+        trial("takeover::a_rollout_keeps_the_history_and_the_ids", etcd, rollout),
+        trial("takeover::damage_is_refused_and_etcd_still_starts", etcd, damage),
+        trial("takeover::a_full_disk_is_refused", etcd.or(cannot_mount()), full_disk),
+        trial("takeover::a_fence_that_never_served_can_be_removed", etcd, unfence),
+    ]
+}
+
+/// The directories and addresses of a cluster whose members are called `m0`, `m1` and so on.
+struct Site {
+    directory: TempDir,
+    /// The peer address and the client address of each member.
+    addresses: Vec<[SocketAddrV4; 2]>,
+}
+
+impl Site {
+    fn new(size: usize) -> Site {
+        let addresses = Vec::from_iter((0..size).map(|_| free_addresses(2).try_into().unwrap()));
+        Site { directory: tempfile::tempdir().unwrap(), addresses }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn flags(&self, member: usize) -> String {
+        let peers = self.addresses.iter().enumerate();
+        let peers = Vec::from_iter(peers.map(|(n, [peer, _])| format!("m{n}=http://{peer}")));
+        let ([peer, client], peers) = (self.addresses[member], peers.join(","));
+        format!(
+            "--name m{member} --data-dir m{member} --initial-cluster {peers} \
+             --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer} \
+             --listen-client-urls http://{client} --advertise-client-urls http://{client}"
+        )
+    }
+
+    fn start(&self, program: &str, member: usize) -> Background {
+        let line = format!("{program} {}", self.flags(member));
+        Background::start(KVCTL, self.directory.path(), &line)
+    }
+
+    fn run(&self, program: &str, member: usize) -> Run {
+        let line = format!("{program} {}", self.flags(member));
+        run::<&str>(shell_command(KVCTL, self.directory.path(), &line), &[], b"")
+    }
+
+    /// Repeats a request until it succeeds.
+    fn call(&self, member: usize, path: &str, request: &Value) -> Value {
+        let gateway = Gateway { address: self.addresses[member][1] };
+        eventually(path, LIMIT, || {
+            std::net::TcpStream::connect(gateway.address).ok()?;
+            let (status, response) = gateway.post(path, request);
+            (status == 200).then_some(response)
+        })
+    }
+
+    /// Returns the header of the response.
+    fn put(&self, member: usize, value: &str) -> Value {
+        let request = json!({"key": base64("key"), "value": base64(value)});
+        self.call(member, "/v3/kv/put", &request)["header"].take()
+    }
+
+    fn expect(&self, member: usize, revision: &Value, value: &str) -> Value {
+        let request = json!({"key": base64("key"), "revision": revision});
+        let mut response = self.call(member, "/v3/kv/range", &request);
+        assert_eq!(response["kvs"][0]["value"], base64(value));
+        response["header"].take()
+    }
+
+    /// Starts etcd on all members, and waits until each has published its name.
+    fn start_etcd(&self) -> Vec<Background> {
+        let members = Vec::from_iter((0..self.addresses.len()).map(|n| self.start("etcd", n)));
+        members.iter().for_each(|it| drop(it.wait_for_text("ready to serve client requests")));
+        members
+    }
+
+    fn segment(&self) -> PathBuf {
+        self.path("m0/member/wal/0000000000000000-0000000000000000.wal")
+    }
+}
+
+fn end(member: &mut Background, signal: Signal) {
+    member.signal(signal);
+    member.wait();
+}
+
+fn rollout() {
+    let site = Site::new(3);
+    let mut members = site.start_etcd();
+    let first = site.put(2, "first");
+    site.call(2, "/v3/kv/range", &json!({"key": base64("key")}));
+    eventually("the check to pass", LIMIT, || {
+        site.run("kvctl etcd --check", 0).stdout.contains("kvctl can take over").then_some(())
+    });
+    site.run("kvctl etcd", 0).expect_text(6, "in use by etcd");
+
+    // A minority relays its clients, and can return.
+    for program in ["kvctl etcd", "etcd", "kvctl etcd"] {
+        end(&mut members[0], Signal::TERM);
+        members[0] = site.start(program, 0);
+        members[0].wait_for_text(if program == "etcd" { "ready to serve" } else { "are relayed" });
+        site.expect(0, &site.put(0, program)["revision"], program);
+    }
+
+    let last = site.put(1, "last");
+    end(&mut members[1], Signal::KILL);
+    members[1] = site.start("kvctl etcd", 1);
+    members[0].wait_for_text("ready to serve");
+    members[1].wait_for_text("ready to serve");
+    let number = |header: &Value| header["revision"].as_str().unwrap().parse::<u64>().unwrap();
+    assert_eq!(number(&site.expect(0, &Value::Null, "last")), number(&last));
+    site.put(0, "later");
+
+    end(&mut members[2], Signal::KILL);
+    members[2] = site.start("kvctl etcd", 2);
+    members[2].wait_for_text("ready to serve");
+    site.expect(2, &Value::Null, "later");
+    let header = site.expect(2, &first["revision"], "first");
+    assert!(["cluster_id", "member_id"].iter().all(|id| header[id] == first[id]), "{header}");
+
+    end(&mut members[0], Signal::TERM);
+    assert_ne!(site.run("etcd", 0).code, Some(0));
+    site.run("kvctl etcd --unfence", 0).expect_text(6, "has finished");
+    fs::remove_dir_all(site.path("m0/member/etcd")).unwrap();
+    members[0] = site.start("kvctl etcd", 0);
+    site.expect(0, &Value::Null, "later");
+}
+
+/// Returns the offset of the first empty frame of a segment, and the checksum up to there.
+fn end_of_log(segment: &[u8]) -> (usize, u32) {
+    let (mut offset, mut checksum) = (0, 0);
+    loop {
+        let frame = u64::from_le_bytes(segment[offset..][..8].try_into().unwrap());
+        if frame == 0 {
+            return (offset, checksum);
+        }
+        // The record starts with two bytes for its type, and the tag of its checksum.
+        let varint = &mut &segment[offset + 11..];
+        checksum = prost::encoding::decode_varint(varint).unwrap().try_into().unwrap();
+        offset += 8 + usize::try_from(frame & 0xffff_ffff).unwrap().next_multiple_of(8);
+    }
+}
+
+/// Appends a request with the field 99, which no release of etcd has, as entry `index` of term 2.
+fn append_unknown_entry(site: &Site, index: u8) {
+    let (offset, checksum) = end_of_log(&fs::read(site.segment()).unwrap());
+    let entry = [0x08, 0, 0x10, 2, 0x18, index, 0x22, 3, 0x9a, 0x06, 0];
+    let mut record = vec![0x08, 2, 0x10];
+    prost::encoding::encode_varint(crc32c::crc32c_append(checksum, &entry).into(), &mut record);
+    record.extend([0x1a, 11].iter().chain(&entry));
+    let frame = [&(record.len() as u64).to_le_bytes()[..], &record].concat();
+    let file = File::options().write(true).open(site.segment()).unwrap();
+    file.write_all_at(&frame, offset as u64).unwrap();
+}
+
+fn damage() {
+    let site = Site::new(1);
+    let mut etcd = site.start_etcd();
+    site.put(0, "value");
+    let index = site.call(0, "/v3/maintenance/status", &json!({}))["raftIndex"].take();
+    end(&mut etcd[0], Signal::TERM);
+    let database = site.path("m0/member/snap/db");
+    let refuses = |path: &PathBuf, damage: &dyn Fn(&File), code, text| {
+        let original = fs::read(path).unwrap();
+        damage(&File::options().write(true).open(path).unwrap());
+        let damaged = fs::read(path).unwrap();
+        site.run("kvctl etcd --check", 0).expect_text(code, text);
+        site.run("kvctl etcd", 0).expect_text(code, text).expect_text(code, UNCHANGED);
+        assert!(fs::read(path).unwrap() == damaged && site.path("m0/member/snap").is_dir());
+        fs::write(path, original).unwrap();
+    };
+    refuses(&site.segment(), &|it| it.write_all_at(b"x", 40).unwrap(), 10, "0.wal");
+    refuses(&database, &|it| it.set_len(9000).unwrap(), 10, "snap/db");
+    let next = index.as_str().unwrap().parse::<u8>().unwrap() + 1;
+    refuses(&site.segment(), &|_| append_unknown_entry(&site, next), 6, "cannot be replayed");
+    let _etcd = site.start_etcd();
+    site.expect(0, &Value::Null, "value");
+}
+
+fn full_disk() {
+    let site = Site::new(1);
+    let disk = Mount::of_size(&site.path("m0"), "400m");
+    let mut etcd = site.start_etcd();
+    site.put(0, "value");
+    end(&mut etcd[0], Signal::KILL);
+    disk.fill();
+    site.run("kvctl etcd", 0).expect_text(6, "free disk space").expect_text(6, UNCHANGED);
+    disk.clear();
+    let _etcd = site.start_etcd();
+    site.expect(0, &Value::Null, "value");
+}
+
+fn unfence() {
+    let site = Site::new(3);
+    let mut members = site.start_etcd();
+    site.put(0, "value");
+    (0..3).for_each(|member| drop(site.expect(member, &Value::Null, "value")));
+    members.iter_mut().for_each(|member| end(member, Signal::KILL));
+    // The second member cannot store its promise, so the first one is fenced and cannot finish.
+    let mut waiting = site.start("kvctl etcd", 1);
+    waiting.wait_for_text("etcd has no quorum");
+    fs::write(site.path("m1/member/etcd"), "").unwrap();
+    let mut first = site.start("kvctl etcd", 0);
+    waiting.wait();
+    fs::remove_file(site.path("m1/member/etcd")).unwrap();
+    end(&mut first, Signal::TERM);
+
+    for member in 0..3 {
+        site.run("kvctl etcd --unfence", member).expect_code(0);
+    }
+    let _etcd = site.start_etcd();
+    site.expect(0, &Value::Null, "value");
+}
