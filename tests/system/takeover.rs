@@ -25,6 +25,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     vec![
         trial("takeover::a_rollout_keeps_the_history_and_the_ids", etcd, rollout),
         trial("takeover::damage_is_refused_and_etcd_still_starts", etcd, damage),
+        trial("takeover::half_of_the_voters_are_ready_for_the_next", etcd, tie),
         trial("takeover::a_full_disk_is_refused", etcd.or(cannot_mount()), full_disk),
         trial("takeover::a_fence_that_never_served_can_be_removed", etcd, unfence),
     ]
@@ -135,12 +136,20 @@ fn rollout() {
     assert_eq!(number(&site.expect(0, &Value::Null, "last")), number(&last));
     site.put(0, "later");
 
-    end(&mut members[2], Signal::KILL);
+    // The first leader of the last member needs its vote.
+    members.iter_mut().for_each(|member| end(member, Signal::KILL));
+    members[0] = site.start("kvctl etcd", 0);
     members[2] = site.start("kvctl etcd", 2);
     members[2].wait_for_text("ready to serve");
     site.expect(2, &Value::Null, "later");
     let header = site.expect(2, &first["revision"], "first");
     assert!(["cluster_id", "member_id"].iter().all(|id| header[id] == first[id]), "{header}");
+
+    members[1] = site.start("kvctl etcd", 1);
+    let save = format!("kvctl -e {} snapshot save back.db --format etcd", site.addresses[2][0]);
+    let line = format!("{save} && kvctl snapshot show back.db");
+    let shown = run::<&str>(shell_command(KVCTL, site.directory.path(), &line), &[], b"");
+    assert!(shown.expect_code(0).stdout.contains("later"));
 
     end(&mut members[0], Signal::TERM);
     assert_ne!(site.run("etcd", 0).code, Some(0));
@@ -148,6 +157,24 @@ fn rollout() {
     fs::remove_dir_all(site.path("m0/member/etcd")).unwrap();
     members[0] = site.start("kvctl etcd", 0);
     site.expect(0, &Value::Null, "later");
+}
+
+fn tie() {
+    let site = Site::new(2);
+    let mut members = site.start_etcd();
+    site.put(0, "value");
+    let check = || Some(site.run("kvctl etcd --check", 0)).filter(|it| it.code == Some(0));
+    assert!(eventually("the check to pass", LIMIT, check).stdout.contains("1 of its 2 voters"));
+    let probes = Gateway { address: free_addresses(1)[0] };
+    end(&mut members[0], Signal::KILL);
+    members[0] =
+        site.start(&format!("kvctl etcd --listen-metrics-urls http://{}", probes.address), 0);
+    members[0].wait_for_text("etcd has no quorum");
+    probes.wait_until_healthy();
+    end(&mut members[1], Signal::KILL);
+    members[1] = site.start("kvctl etcd", 1);
+    members[1].wait_for_text("ready to serve");
+    site.expect(1, &Value::Null, "value");
 }
 
 /// Returns the offset of the first empty frame of a segment, and the checksum up to there.

@@ -96,7 +96,7 @@ impl FileKind {
             FileKind::EtcdSnapshot => (
                 "an etcd snapshot",
                 format!(
-                    "to replace etcd with it, see `kvctl help snapshot restore`; to import its \
+                    "to restore all of it, see `kvctl help snapshot restore`; to import its \
                      keys: kvctl snapshot show {file} | kvctl import -"
                 ),
             ),

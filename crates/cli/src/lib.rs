@@ -45,6 +45,7 @@ mod file_kind;
 mod help;
 mod invocation;
 mod lock;
+mod memory;
 mod output;
 mod password;
 mod pipeline;

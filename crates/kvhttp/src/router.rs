@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use http::header::{ALLOW, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
+use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use kvstore::server::TAKEOVER_PATH;
@@ -115,7 +115,11 @@ impl Router {
             "/members" | "/version" if head.method != Method::GET => allow_only("GET"),
             "/version" => json(health::version()),
             TAKEOVER_PATH if head.method == Method::GET => {
-                gateway::json(StatusCode::OK, ResponseBody::Whole(self.takeover.clone()))
+                let body = ResponseBody::Whole(self.takeover.clone());
+                let mut response = gateway::json(StatusCode::OK, body);
+                // The source address was not checked, so no other request may follow.
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                response
             }
             "/members" => {
                 let call = Call::new(Rc::clone(&self.worker), Encoding::Json, None);

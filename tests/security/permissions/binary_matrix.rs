@@ -21,7 +21,7 @@ use kvstore::wire::lease::{LeaseRequest, LeaseSubject};
 use kvstore::wire::query::{Features, PinnedRevision, Query, QuerySubject, ScanAt, Watch};
 use kvstore::wire::read_txn::ReadTxn;
 use kvstore::wire::request::{Log, Scan, Selection, Status};
-use kvstore::wire::snapshot::SnapshotRequest;
+use kvstore::wire::snapshot::{EtcdSnapshotRequest, SnapshotRequest};
 use kvstore::wire::tls::Certificates;
 use kvstore::wire::{
     Consistency, ErrorCode, Frame, Kind, Message, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN,
@@ -176,6 +176,7 @@ fn leases_and_cluster() -> Vec<Case> {
         case(5, Details { timeout_ms }, User),
         case(3, Log { timeout_ms, from: 1, limit: 1 }, Root),
         case(3, SnapshotRequest { timeout_ms, consistency, route }, Root),
+        case(6, EtcdSnapshotRequest(SnapshotRequest { timeout_ms, consistency, route }), Root),
         case(3, Transfer { timeout_ms, to: Some(id()) }, unknown),
         change(MemberChange::AddVoter { id: id(), address: None }),
         change(MemberChange::AddLearner { id: id(), address: None }),

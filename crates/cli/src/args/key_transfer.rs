@@ -65,7 +65,7 @@ Examples:
 The format is detected by content: the JSON Lines that export prints, such as
 `{\"key\":\"ana\",\"value\":\"4\"}`, the output of `etcdctl get -w json`, or that of
 `consul kv export`. Only keys and values are imported: keys get new revisions, and keys with a
-lease are skipped. To replace an etcd cluster, use `kvctl snapshot restore` instead. See
+lease are skipped. To replace an etcd cluster, see MIGRATION.md in the manual. See also
 `kvctl help other-stores`.
 
 Values for the same key are written in order. A file is fully validated before the first write;

@@ -170,7 +170,7 @@ Use --id for a server that starts with `kvctl serve`, and etcdutl's options for 
 with etcd's flags. Their values must match those flags.
 
 From an etcd snapshot, keys keep their revisions, versions and leases, and users keep their roles
-and passwords. Earlier revisions read as compacted.
+and passwords. The history is kept only with etcdutl's options, and if the revision stays the same.
 
 The command first contacts the configured servers, and fails if one belongs to a cluster with the
 same name. If a restore is interrupted, run it again. See `kvctl help backup`.")]
@@ -230,11 +230,11 @@ pub(crate) struct EtcdutlArgs {
     /// Raise the revision by N; with --id or --min-revision, by at least N
     #[arg(long, value_name = "N", help_heading = ETCDUTL)]
     pub(crate) bump_revision: Option<u64>,
-    /// Has no effect: earlier revisions always read as compacted
+    /// Drop the history, so that earlier revisions read as compacted
     #[arg(long, value_name = "BOOL", help_heading = ETCDUTL)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(hide_possible_values = true)]
-    mark_compacted: Option<bool>,
+    pub(crate) mark_compacted: Option<bool>,
     /// Has no effect: a server with this flag moves the log there when it starts
     #[arg(long, value_name = "DIR", help_heading = ETCDUTL)]
     pub(crate) wal_dir: Option<PathBuf>,

@@ -184,6 +184,7 @@ fn write(
         }
         Snapshot::Etcd(etcd)
             if plan.revision == FirstRevision::Bump(0)
+                && args.etcd.mark_compacted != Some(true)
                 && let Some(store) = etcd.with_history(console)? =>
         {
             server::restore_with_history(state, config, store, &plan)

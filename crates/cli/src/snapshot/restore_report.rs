@@ -106,6 +106,7 @@ impl Answer for RestoreReport {
             )?;
         }
         let clients = match self.saved.source {
+            "etcd" if self.restored.gap == 0 => "Leases restart with their full TTL.",
             "etcd" => {
                 "Earlier revisions read as compacted, and leases restart with their full TTL."
             }

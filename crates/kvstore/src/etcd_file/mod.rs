@@ -114,7 +114,13 @@ impl Contents<'_> {
             let mut key = revision_key(position);
             key.extend((version.state.version == 0).then_some(b't'));
             bucket.add(&key, &version)
-        })
+        })?;
+        // `etcdutl` takes the revision from the last record, and writes this one after a bump.
+        let revision = self.store.revision();
+        match position.0 < revision && self.versions.compacted() == Some(revision) {
+            true => bucket.add(&revision_key((revision, 0)), &[].as_slice()),
+            false => Ok(()),
+        }
     }
 
     fn fill_members(&self, bucket: &mut Bucket<'_>) -> io::Result<()> {

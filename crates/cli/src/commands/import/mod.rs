@@ -33,7 +33,7 @@ use source::Source;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const NOTHING_WRITTEN: &str = "nothing was written";
 const ETCD_NOTE: &str = "an import does not keep etcd's revisions, leases or users; to replace an \
-    etcd cluster, see `kvctl help snapshot restore`";
+    etcd cluster, see MIGRATION.md in the manual";
 
 /// `kvctl import`.
 pub(super) async fn run(

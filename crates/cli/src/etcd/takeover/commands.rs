@@ -4,10 +4,12 @@ use kvstore::server::StandaloneTls;
 
 use super::messages::{Peer, Record};
 use super::peers::{Peers, Seen};
+use super::relay::targets;
 use super::source::Lock;
 use super::survey::{Need, Survey, configure};
 use super::{directory_of, has_server};
 use crate::etcd::hints;
+use crate::etcd::names::Url;
 use crate::etcd::settings::Settings;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -65,6 +67,8 @@ pub(in crate::etcd) fn check(settings: &Settings) -> Result<(), Failure> {
             state.as_deref().unwrap_or("was not contacted")
         )
     }));
+    let warnings = survey.warnings().into_iter().chain(relay_warnings(settings, record));
+    lines.extend(warnings.map(|text| format!("warning: {text}")));
     crate::print(&(lines.join("\n") + "\n"))?;
     survey.verdict(&directory)?;
     if seen.iter().any(|(_, seen)| matches!(seen, Seen::Absent(_) | Seen::Conflict(_))) {
@@ -78,6 +82,21 @@ pub(in crate::etcd) fn check(settings: &Settings) -> Result<(), Failure> {
         ));
     }
     crate::print("kvctl can take over this member\n")
+}
+
+/// Warns of each client listener whose scheme no other voter offers.
+fn relay_warnings(settings: &Settings, record: &Record) -> Vec<String> {
+    let others = || record.members.iter().filter(|it| it.id != record.me() && !it.is_learner);
+    let is_closed = |url: &&Url| others().all(|peer| targets(peer, url.has_tls).is_empty());
+    let urls = settings.urls("listen-client-urls").unwrap_or_default();
+    let closed = urls.iter().filter(|_| others().count() > 1).filter(is_closed);
+    let warn = |url| {
+        format!(
+            "clients of {url} are not served until a majority runs kvctl, because no other member \
+             advertises a client URL to which they can be relayed"
+        )
+    };
+    closed.map(warn).collect()
 }
 
 fn describe((needed, found): Need, found_is: &str) -> String {

@@ -98,9 +98,10 @@ impl Directory {
 
     /// Forgets the takeover, and lets etcd start again.
     pub(super) fn unfence(&self) -> io::Result<()> {
-        self.remove_states(None)?;
+        // A record must never outlive the state that it has accepted.
         ignore_missing(fs::remove_file(self.member.join(RECORD)))?;
         sync(&self.member)?;
+        self.remove_states(None)?;
         let note = self.retired().join("snap");
         exchange(&note, &self.member.join("snap"))?;
         sync(&self.member)?;

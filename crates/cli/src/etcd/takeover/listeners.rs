@@ -28,7 +28,7 @@ use super::peers::{MESSAGE_BYTES_MAX, Peers};
 use super::plan::Summed;
 use super::relay;
 use super::voter::Voter;
-use super::waiting::etcd_has_quorum;
+use super::waiting::is_ready;
 use crate::etcd::translation::Translation;
 use crate::etcd::urls::PeerListeners;
 use crate::exit::Exit;
@@ -153,7 +153,7 @@ fn reply(status: StatusCode, body: impl Into<Bytes>) -> Reply {
     response
 }
 
-/// The other side must be one that etcd would accept as a peer.
+/// The other side must be one that etcd or the server would accept as a peer.
 async fn serve_peer(
     socket: TcpStream,
     (source, checks_source): (SocketAddr, bool),
@@ -173,10 +173,11 @@ async fn serve_peer(
     let Some(config) = tls.for_accepting_peers() else { return serve_http(socket, &respond).await };
     let socket = timeout(READ_TIMEOUT, TlsAcceptor::from(config).accept(socket)).await??;
     let chain = socket.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-    match !checks_source || tls.admits_peer(chain, source.ip()).await {
+    let members = Vec::from_iter(voter.record().members.iter().map(|it| it.address.clone()));
+    match !checks_source || tls.admits_peer(chain, source.ip(), &members).await {
         true => serve_http(socket, &respond).await,
         false => {
-            let text = format!("the peer certificate does not name {}", source.ip());
+            let text = format!("the peer certificate names neither a member nor {}", source.ip());
             serve_http(socket, async |_| reply(StatusCode::UNAUTHORIZED, text.clone())).await
         }
     }
@@ -222,7 +223,7 @@ async fn receive_state(mut body: Incoming, plan: u64, voter: &Voter) -> io::Resu
     Ok(())
 }
 
-/// This member is ready while etcd has a quorum to which it can relay. Restarting it never helps.
+/// This member is always live, because restarting it never helps.
 async fn serve_probes(
     socket: TcpStream,
     tls: Option<TlsAcceptor>,
@@ -231,7 +232,7 @@ async fn serve_probes(
     let respond = async |request: Request<Incoming>| {
         let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
         let is_liveness = path.starts_with("/livez") || query.contains("serializable=true");
-        let is_healthy = is_liveness || etcd_has_quorum(&voter, &peers);
+        let is_healthy = is_liveness || is_ready(&voter, &peers);
         let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         match path.split('/').nth(1) {
             Some("health") => reply(status, format!(r#"{{"health":"{is_healthy}","reason":""}}"#)),

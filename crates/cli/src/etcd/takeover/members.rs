@@ -85,6 +85,8 @@ impl Membership {
             // The database is the only record of the outcome, because the limit on learners is a
             // flag, and the URLs of the other members may have changed since.
             ADD_LEARNER if is_applied && !self.records.contains_key(&id) => {}
+            // A member that was removed later may have had these URLs.
+            ADD_VOTER if is_applied && !self.records.contains_key(&id) && self.has_unlisted() => {}
             ADD_VOTER | ADD_LEARNER if is_member || is_taken && !self.records.contains_key(&id) => {
             }
             ADD_VOTER | ADD_LEARNER => {
@@ -125,7 +127,7 @@ impl Membership {
         let unlisted =
             self.voters.union(&self.learners).filter(|id| !self.records.contains_key(id));
         let is_wrong = |it: &&Member| {
-            !self.voters.contains(&it.id) && !(it.is_learner && self.learners.contains(&it.id))
+            !(self.voters.contains(&it.id) || it.is_learner && self.learners.contains(&it.id))
         };
         let wrong = unlisted.copied().chain(self.records.values().filter(is_wrong).map(|it| it.id));
         problems.extend(wrong.map(|id| {
@@ -142,6 +144,10 @@ impl Membership {
 
     fn contains(&self, id: MemberId) -> bool {
         self.voters.contains(&id) || self.learners.contains(&id)
+    }
+
+    fn has_unlisted(&self) -> bool {
+        self.voters.union(&self.learners).any(|id| !self.records.contains_key(id))
     }
 
     fn has_other_at(&self, id: MemberId, urls: &[String]) -> bool {
@@ -190,6 +196,8 @@ mod tests {
             change(13, ADD_VOTER, 6, r#"{"peerURLs":["u3"]}"#),
         ];
         assert_eq!(replay(&all, &rejected), (vec![vec![1, 2]], 0));
+        let then_removed = [rejected[0].clone(), change(9, REMOVE, 1, "")];
+        assert_eq!(replay(&all[1..], &then_removed), (vec![vec![2]], 0));
     }
 
     #[test]

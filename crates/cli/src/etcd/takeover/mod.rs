@@ -132,12 +132,13 @@ fn take_over(
     let accepted = stored.as_ref().and_then(|record| record.acceptor.accepted());
     let removed = directory.remove_states(accepted.map(|plan| plan.id));
     removed.map_err(|error| Failure::file("write to", &directory.member, &error))?;
-    let (record, own) = prepare(settings, directory, &lock, stored)?;
+    let (record, own, warnings) = prepare(settings, directory, &lock, stored)?;
     let (translation, config, tls) = match (configure_with_tls(settings, &record), &own) {
         (Err(_), Err(refusal)) => return Err(refusal.clone()),
         (configured, _) => configured?,
     };
     let reporter = Reporter::new(&translation.args, log::output(settings)?);
+    warnings.iter().for_each(|text| reporter.log(Level::Warn, EVENT, text));
     let (peers, voter) =
         (Rc::new(Peers::new(&tls)), Rc::new(Voter::new(directory.clone(), record)));
     let ports = listeners::Ports::new(&translation, &config, tls)?;
@@ -167,12 +168,13 @@ fn take_over(
 /// This member's own plan, which it no longer needs once it has accepted one, or why it has none.
 type Own = Result<Option<OwnPlan>, Failure>;
 
+/// Also returns the warnings of the survey.
 fn prepare(
     settings: &Settings,
     directory: &Directory,
     lock: &Lock,
     stored: Option<Record>,
-) -> Result<(Record, Own), Failure> {
+) -> Result<(Record, Own, Vec<String>), Failure> {
     let is_shared = |record: &&Record| record.members.len() > 1 && record.decided.is_none();
     if stored.as_ref().filter(is_shared).is_some() && settings.is_set("force-new-cluster") {
         let failure =
@@ -182,7 +184,7 @@ fn prepare(
     if let Some(record) =
         stored.clone().filter(|it| it.acceptor.accepted().or(it.decided.as_ref()).is_some())
     {
-        return Ok((record, Ok(None)));
+        return Ok((record, Ok(None), Vec::new()));
     }
     let mut survey = Survey::new(settings, directory, lock)?;
     let record = stored.unwrap_or_else(|| survey.record.clone());
@@ -199,7 +201,7 @@ fn prepare(
         let plan = |conversion| OwnPlan::new(&survey.source, &record, conversion, has_tls);
         survey.conversion.take().map(plan).transpose()
     });
-    Ok((record, own))
+    Ok((record, own, survey.warnings()))
 }
 
 fn configure_with_tls(

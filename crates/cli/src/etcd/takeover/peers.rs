@@ -47,7 +47,7 @@ pub(super) enum Seen {
     Etcd,
     /// kvctl, which waits for the takeover.
     Waiting(Status),
-    /// The same with data that cannot be compared with this member's, and how it differs.
+    /// kvctl, with data that cannot be compared with this member's, and how it differs.
     Conflict(&'static str),
     /// kvctl, which knows the result.
     Decided(Plan),
@@ -133,8 +133,9 @@ impl Peers {
                 Seen::Conflict(origin.conflict_with(theirs))
             }
             Some(Report::Waiting(_, status)) => Seen::Waiting(status),
+            Some(Report::Decided(plan)) if plan.origin == origin => Seen::Decided(plan),
             Some(Report::Decided(plan)) if plan.origin.cluster == origin.cluster => {
-                Seen::Decided(plan)
+                Seen::Conflict(origin.conflict_with(plan.origin))
             }
             Some(Report::Decided(_)) | None => {
                 other("is a kvctl server without this member's data")

@@ -130,7 +130,7 @@ impl Plan {
     }
 
     /// Creates the directory of the server of `me`. Without `has_state`, the server receives the
-    /// state from its leader: a majority has accepted the plan, and starts with the state.
+    /// state from its leader.
     pub(super) fn install(
         &self,
         (me, has_state): (&Peer, bool),

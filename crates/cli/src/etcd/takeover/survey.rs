@@ -1,6 +1,5 @@
 //! Finds every reason to refuse a takeover, before anything is changed.
 
-use std::fs;
 use std::num::NonZeroU32;
 
 use kvstore::config::FullConfig;
@@ -22,13 +21,7 @@ use crate::etcd::urls::PeerListeners;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::{size, visible_short};
-use crate::snapshot::etcd::contents::Member;
-
-/// What a server needs with an empty store: its buffers, and the segments of its log.
-const BASE_BYTES: u64 = 128 << 20;
-
-/// What a version of a key takes in memory, besides its record.
-const VERSION_OVERHEAD_BYTES: u64 = 160;
+use crate::snapshot::etcd::contents::{Member, SERVER_BYTES};
 
 /// The amount of a resource that is needed, and the amount that there is if that is known.
 pub(super) type Need = (u64, Option<u64>);
@@ -75,11 +68,10 @@ impl Survey {
             is_installed: false,
         };
         let keys = &source.contents.keys;
-        let memory = BASE_BYTES + keys.version_bytes + keys.versions * VERSION_OVERHEAD_BYTES;
+        let memory = (source.contents.memory_bytes(), crate::memory::limit_bytes());
         // The state is on the disk twice while it is installed.
-        let disk = (BASE_BYTES + 2 * keys.version_bytes, free_disk_bytes(directory));
-        let mut survey =
-            Survey { source, record, conversion: None, memory: (memory, memory_bytes()), disk };
+        let disk = (SERVER_BYTES + 2 * keys.version_bytes, free_disk_bytes(directory));
+        let mut survey = Survey { source, record, conversion: None, memory, disk };
         survey.check_flags(settings, has_tls)?;
         survey.check_machine(directory, lock);
         if survey.source.problems.is_empty() && !lock.is_etcd_running {
@@ -97,7 +89,7 @@ impl Survey {
     }
 
     fn check_flags(&mut self, settings: &Settings, has_tls: bool) -> Result<(), Failure> {
-        let Survey { source: Source { members, problems, .. }, record, .. } = self;
+        let Survey { source: Source { members, problems, contents, .. }, record, .. } = self;
         let Some(me) = record.members.iter().find(|peer| peer.id == record.me()) else {
             if members.iter().all(|member| member.id != record.me()) {
                 problems.push(format!(
@@ -118,6 +110,10 @@ impl Survey {
             ));
         }
         let checked = configure(settings, record).and_then(|(translation, config)| {
+            if !contents.check_quota(config.base.history().quota_bytes) {
+                let what = "the current keys fill the quota; raise --quota-backend-bytes";
+                problems.push(what.to_owned());
+            }
             let checked = check_certificates(&config, &translation.cluster.id);
             checked.map_err(|error| hints::failure(error, &translation))
         });
@@ -144,6 +140,21 @@ impl Survey {
                  permissions and its file system"
             ));
         }
+    }
+
+    /// What the takeover changes in the data, or the operator must know about the rollout.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut warnings =
+            Vec::from_iter(self.source.contents.findings.warnings().map(|it| it.text()));
+        let voters = self.record.members.iter().filter(|peer| !peer.is_learner).count();
+        if voters % 2 == 0 {
+            warnings.push(format!(
+                "the cluster is unavailable while exactly {} of its {voters} voters run kvctl; \
+                 replace the next one at the same time",
+                voters / 2
+            ));
+        }
+        warnings
     }
 
     /// Fails with all problems.
@@ -214,16 +225,4 @@ fn ttl_min(settings: &Settings) -> Ttl {
 
 fn free_disk_bytes(directory: &Directory) -> Option<u64> {
     rustix::fs::statvfs(&directory.member).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
-}
-
-/// The memory of the machine, or the limit of this process's control group if that is lower.
-fn memory_bytes() -> Option<u64> {
-    let read = |path: &str| fs::read_to_string(path).ok();
-    let kilobytes: u64 = read("/proc/meminfo")?.split_whitespace().nth(1)?.parse().ok()?;
-    let limit = || {
-        let groups = read("/proc/self/cgroup")?;
-        let group = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
-        read(&format!("/sys/fs/cgroup{group}/memory.max"))?.trim().parse().ok()
-    };
-    Some(limit().unwrap_or(u64::MAX).min(kilobytes << 10))
 }

@@ -71,8 +71,8 @@ pub(super) async fn until_decided(
         let text = describe(voter, peers, has_conflict);
         if is_complete && text != reported {
             reporter.log(Level::Warn, EVENT, &text);
-            if etcd_has_quorum(voter, peers) {
-                reporter.on_ready("relaying clients to etcd until a majority runs kvctl");
+            if is_ready(voter, peers) {
+                reporter.on_ready("waiting until a majority runs kvctl");
             }
             reported = text;
         }
@@ -97,8 +97,23 @@ async fn follow(peer: Peer, voter: Rc<Voter>, peers: Rc<Peers>) {
     }
 }
 
+/// Whether a rollout should replace the next member. With an even number of voters, there is a step
+/// at which neither program has a majority, and only the next member ends the outage.
+pub(super) fn is_ready(voter: &Voter, peers: &Peers) -> bool {
+    let (seen, record) = (peers.seen.borrow(), voter.record());
+    let running = |wanted: fn(&Seen) -> bool| {
+        seen.iter().filter(move |(_, (_, seen))| wanted(seen)).map(|(id, _)| *id)
+    };
+    let kvctl = running(|it| matches!(it, Seen::Waiting(_))).chain([record.me()]);
+    let (kvctl, quorums) = (BTreeSet::from_iter(kvctl), record.acceptor.quorums());
+    let is_completed_by = |next| quorums.is_met_by(&kvctl.iter().copied().chain([next]).collect());
+    let has_all = seen.values().all(|(_, seen)| matches!(seen, Seen::Etcd | Seen::Waiting(_)));
+    let is_tie = has_all && !voter.is_fenced() && !quorums.is_met_by(&kvctl);
+    etcd_has_quorum(voter, peers) || is_tie && running(|it| *it == Seen::Etcd).any(is_completed_by)
+}
+
 /// Whether the members that run etcd can still serve the clients of this one.
-pub(super) fn etcd_has_quorum(voter: &Voter, peers: &Peers) -> bool {
+fn etcd_has_quorum(voter: &Voter, peers: &Peers) -> bool {
     let seen = peers.seen.borrow();
     let running = seen.iter().filter(|(_, (_, seen))| *seen == Seen::Etcd).map(|(id, _)| *id);
     !voter.is_fenced()
@@ -113,7 +128,8 @@ fn describe(voter: &Voter, peers: &Peers, has_conflict: bool) -> String {
     let members = Vec::from_iter(members).join("; ");
     let state = match (has_conflict, voter.is_fenced(), etcd_has_quorum(voter, peers)) {
         (true, ..) => {
-            "Restore all members from one snapshot, or start etcd again until all have caught up"
+            "Stop all members, and restore them from one snapshot. If only this member is \
+             outdated, replace it with `etcdctl member remove` and `add`"
         }
         (_, true, _) => "The takeover has begun, so etcd can no longer start here",
         (_, _, true) => {
@@ -121,7 +137,8 @@ fn describe(voter: &Voter, peers: &Peers, has_conflict: bool) -> String {
              started here again"
         }
         (_, _, false) => {
-            "etcd has no quorum, so the cluster is unavailable; etcd can be started here again"
+            "etcd has no quorum, so the cluster is unavailable; replace another member, or start \
+             etcd here again"
         }
     };
     format!("waiting until a majority of the voters runs kvctl ({members}). {state}")

@@ -14,7 +14,7 @@ use super::bolt::{Bucket, Database, Entry, Error, corrupt};
 use super::findings::{Findings, Kind};
 use super::keys::{KeyIndex, decode_version, key_state, parse_revision};
 use super::{auth, records};
-use crate::output::visible_short;
+use crate::output::{size, visible_short};
 
 /// The newest version of etcd whose buckets are known.
 const VERSION_MAX: (u32, u32) = (3, 7);
@@ -22,6 +22,15 @@ const VERSION_MAX: (u32, u32) = (3, 7);
 /// The number of members that `inspect` shows, and the size of a member record that it decodes.
 const MEMBERS_MAX: usize = 64;
 const MEMBER_BYTES_MAX: usize = 64 << 10;
+
+/// The quota of `kvctl etcd` without `--quota-backend-bytes`.
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+
+/// The memory or disk space of a server with an empty store, for its buffers or its log.
+pub(crate) const SERVER_BYTES: u64 = 128 << 20;
+
+/// What a version of a key takes in memory, besides its record.
+const VERSION_OVERHEAD_BYTES: u64 = 160;
 
 /// A member of the etcd cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -168,6 +177,25 @@ impl Contents {
             Ok(())
         })?;
         Ok(result.map(|()| import.finish())?)
+    }
+
+    /// About how much memory a server needs for all versions.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        SERVER_BYTES + self.keys.version_bytes + self.keys.versions * VERSION_OVERHEAD_BYTES
+    }
+
+    /// Adds a warning and returns `false` if the keys fill the configured or the default quota.
+    pub(crate) fn check_quota(&mut self, configured: Option<u64>) -> bool {
+        let overhead = self.keys.len() * ImportedState::KEY_OVERHEAD_BYTES;
+        let needed = self.keys.live_bytes() + overhead;
+        let quota = configured.unwrap_or(DEFAULT_QUOTA_BYTES);
+        if needed >= quota {
+            let origin = if configured.is_some() { "the" } else { "kvctl etcd's default" };
+            let detail =
+                format!("the keys need {}, and {origin} quota is {}", size(needed), size(quota));
+            self.findings.set(Kind::Quota, Some(detail));
+        }
+        needed < quota
     }
 
     fn add_meta(&mut self, entry: &Entry<'_>) -> Result<(), Error> {

@@ -46,9 +46,6 @@ const CHECKSUM_BYTES: u64 = SHA256_OUTPUT_LEN as u64;
 /// The size of one read for the checksum.
 const CHUNK_BYTES: u64 = 256 << 10;
 
-/// The quota of `kvctl etcd` without `--quota-backend-bytes`.
-const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
-
 const SAVE_HINT: &str = "save a new snapshot: etcdctl snapshot save FILE";
 
 /// Whether this file, which starts with `head`, is a bbolt database.
@@ -118,15 +115,7 @@ impl EtcdSnapshot {
 
     /// Adds a warning if the keys fill the configured quota, or the default one.
     pub(super) fn check_quota(&mut self, configured: Option<u64>) {
-        let overhead = self.key_count() * ImportedState::KEY_OVERHEAD_BYTES;
-        let needed = self.live_bytes() + overhead;
-        let quota = configured.unwrap_or(DEFAULT_QUOTA_BYTES);
-        if needed >= quota {
-            let origin = if configured.is_some() { "the" } else { "kvctl etcd's default" };
-            let detail =
-                format!("the keys need {}, and {origin} quota is {}", size(needed), size(quota));
-            self.contents.findings.set(Kind::Quota, Some(detail));
-        }
+        self.contents.check_quota(configured);
     }
 
     /// Prints the findings that do not prevent a restore.
@@ -183,8 +172,16 @@ impl EtcdSnapshot {
         })
     }
 
-    /// Reads all versions of the keys into a store. Returns `None` if a store cannot hold them.
+    /// Reads all versions of the keys into a store. Returns `None` if they do not fit.
     pub(super) fn with_history(&self, console: &Console) -> Result<Option<Store>, Failure> {
+        let without = |why: &dyn std::fmt::Display| {
+            console.warn(&format!("only the current keys are restored, without history: {why}"));
+            Ok(None)
+        };
+        let needed = self.contents.memory_bytes();
+        if crate::memory::limit_bytes().is_some_and(|limit| limit < needed) {
+            return without(&format!("it needs {} of memory", size(needed)));
+        }
         let failed = |error| failure(&self.path, error);
         let mut buckets =
             Database::open(&self.file, self.bytes).and_then(Buckets::new).map_err(failed)?;
@@ -194,12 +191,7 @@ impl EtcdSnapshot {
                 Ok(Some(conversion.finish(0)))
             }
             Err(HistoryError::Database(error)) => Err(failed(error)),
-            Err(HistoryError::Conversion(error)) => {
-                console.warn(&format!(
-                    "only the current keys are restored, without their history: {error}"
-                ));
-                Ok(None)
-            }
+            Err(HistoryError::Conversion(error)) => without(&error),
         }
     }
 

@@ -55,7 +55,8 @@ impl Answer for Description<'_> {
         let enabled = if auth.is_enabled() { "enabled" } else { "disabled" };
         let term = term.map(|term| format!(", term {term}")).unwrap_or_default();
         writeln!(out, "file      {}", path.display())?;
-        writeln!(out, "source    etcd {}", version.as_deref().unwrap_or("(unknown version)"))?;
+        let version = version.as_deref().unwrap_or("(no version; kvctl also writes this format)");
+        writeln!(out, "source    etcd {version}")?;
         writeln!(out, "entry     {}{term}", self.0.index())?;
         writeln!(out, "revision  {}", state.revision())?;
         writeln!(out, "keys      {}", self.0.key_count())?;

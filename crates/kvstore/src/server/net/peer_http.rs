@@ -30,9 +30,9 @@ pub(super) async fn admits(
     }
     let Some(tls) = server.borrow().tls.clone() else { return true };
     let Some(chain) = socket.tls_chain() else { return tls.accepts_plaintext_peers() };
-    // The members of a takeover are peers, whose source address is not checked.
-    let is_takeover =
-        input.strip_prefix(b"GET ").is_some_and(|it| it.starts_with(TAKEOVER_PATH.as_bytes()));
+    // The members of a takeover are peers, whose source address is not checked. The response to
+    // this request closes the connection.
+    let is_takeover = input.starts_with(format!("GET {TAKEOVER_PATH} HTTP/1.1\r\n").as_bytes());
     let checked = tls.check_peer_http(chain, remote.ip(), !is_takeover).await;
     checked
         .map_err(|reason| server.borrow().rejections.report(Port::Native, remote, reason))

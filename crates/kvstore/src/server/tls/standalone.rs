@@ -8,6 +8,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 
 use super::credentials::Purpose;
+use super::peer_names::PeerCertificate;
 use super::state::ServerTls;
 use crate::config::FullConfig;
 use crate::server::error::ServeError;
@@ -50,12 +51,20 @@ impl StandaloneTls {
         self.server_config(Purpose::Metrics)
     }
 
-    /// Whether etcd's peer port would accept these certificates from this address.
-    pub async fn admits_peer(&self, chain: Vec<CertificateDer<'static>>, source: IpAddr) -> bool {
-        match &self.0 {
-            Some(tls) => tls.check_peer_http(chain, source, true).await.is_ok(),
-            None => false,
-        }
+    /// Whether the certificates of a peer are valid, and name its address `source` or the host of
+    /// one of `members`. A wildcard can match only the latter.
+    pub async fn admits_peer(
+        &self,
+        chain: Vec<CertificateDer<'static>>,
+        source: IpAddr,
+        members: &[String],
+    ) -> bool {
+        let Some(tls) = &self.0 else { return false };
+        let certificate = chain.first().and_then(|der| PeerCertificate::new(der, &tls.names));
+        let is_member = certificate.is_some_and(|it| {
+            it.is_for_servers() && members.iter().any(|address| it.names_host_of(address))
+        });
+        tls.check_peer_http(chain, source, !is_member).await.is_ok()
     }
 
     fn server_config(&self, purpose: Purpose) -> Option<Arc<ServerConfig>> {

@@ -17,7 +17,8 @@ impl Store {
     /// Takes a word of memory for each key that is older than the history.
     pub(crate) fn version_log(&self) -> VersionLog<'_> {
         let history = self.keyspace.history();
-        // In etcd, a watch may start at the compacted revision, so its changes must be complete.
+        // In etcd, a watch may start at the compacted revision, so its changes should be complete.
+        // They are not if there is no history at all, but no later revision can be named.
         let oldest = self.keyspace.history_start().changes_from.min(self.revision());
         let compacted = Some(oldest).filter(|it| *it > FIRST_REVISION);
         let changes = history.into_iter().flat_map(History::kept_changes);

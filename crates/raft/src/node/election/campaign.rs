@@ -5,7 +5,7 @@ use crate::node::events::{CampaignBlocker, Event, VoteKind};
 use crate::node::membership::Voter;
 use crate::node::message::{CampaignReason, Message};
 use crate::node::role::{Campaign, ElectionTimer, Role};
-use crate::node::types::{Member, NodeId, Term};
+use crate::node::types::{Index, Member, NodeId, Term};
 use crate::node::{Node, SINGLETON_ELECTION_TICKS};
 use std::collections::BTreeMap;
 
@@ -162,7 +162,8 @@ impl Node {
     pub(in crate::node) fn may_campaign(&self) -> bool {
         let has_state =
             !self.snapshots.state_machine_is_missing() && !self.snapshots.is_installing();
-        let is_committed = self.membership.index() <= self.commit;
+        // The founders agreed on entry 1 before there was a leader.
+        let is_committed = self.membership.index() <= self.commit.max(Index(1));
         has_state && (self.electorate().is_voter(self.config.me) || !is_committed)
     }
 

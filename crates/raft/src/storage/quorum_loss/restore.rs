@@ -135,8 +135,7 @@ pub fn restore_streamed(
 }
 
 /// Makes the data directory of `me`, one of several members that start `cluster` with the same
-/// `state`. A member without the state receives it from the leader. A majority of the voters must
-/// have it, or the others could elect a leader that lacks it.
+/// `state`. A member without the state receives it from the leader, and cannot lead before that.
 ///
 /// # Errors
 /// As for [`restore_streamed`].

@@ -16,7 +16,10 @@ use super::super::snapshot_store::SnapshotStore;
 use super::super::unreadable_segments::UnreadableSegments;
 use super::error::QuorumLossError;
 use crate::bootstrap::InitialCluster;
-use crate::node::{Boot, Configuration, Index, Member, Position, SnapshotPoint, Term, Voter};
+use crate::node::{
+    Boot, Configuration, ConfigurationParts, Index, Learner, LearnerPlan, Member, Position,
+    SnapshotPoint, Term, Voter,
+};
 use crate::state_machine::StateMachine;
 
 /// Where the log is copied to, to be worked on.
@@ -184,22 +187,23 @@ impl RecoveryTarget {
         Ok(Stage::Member { cluster: initial_cluster.cluster_id(), log: log_id })
     }
 
-    /// Writes the log of a member that has received nothing yet. A voter knows the other voters,
-    /// because the first leader may need its vote.
+    /// Writes the log of a member that has received nothing yet. It knows the voters, because the
+    /// first leader may need its vote. It is not among them, so it never leads without the state.
     pub(super) fn write_without_state(
         &self,
         cluster: &InitialCluster,
         me: Member,
         options: &LogOptions,
     ) -> Result<Stage, QuorumLossError> {
-        let log = match cluster.configuration.is_voter(me) {
-            true => LogStore::create_with_members(
-                Arc::clone(&self.log),
-                options,
-                &cluster.configuration,
-            )?,
-            false => LogStore::create(Arc::clone(&self.log), options)?,
-        };
+        let mut parts = ConfigurationParts::default();
+        for Voter { member, address } in cluster.configuration.voters().iter().cloned() {
+            match member == me {
+                true => parts.learners.push(Learner { member, address, plan: LearnerPlan::Stay }),
+                false => parts.voters.push(Voter { member, address }),
+            }
+        }
+        let members = Configuration::from_parts(parts)?;
+        let log = LogStore::create_with_members(Arc::clone(&self.log), options, &members)?;
         write_initial_cluster(self.active_dir.as_ref(), cluster)?;
         Ok(Stage::Member { cluster: cluster.cluster_id(), log })
     }

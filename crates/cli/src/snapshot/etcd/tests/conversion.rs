@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kvstore::etcd_file::EtcdBackup;
 use kvstore::store::auth::Password;
 use kvstore::store::{FeatureLevel, LeaseId, Revision, Store};
 use kvstore::{Permission, PermissionKind, write_imported};
@@ -9,11 +10,14 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message;
 use raft::StateMachine;
+use raft::node::{
+    Configuration, Incarnation, Index, Member, NodeId, Position, SnapshotPoint, Term, Voter,
+};
 
 use super::builder::{Entries, database};
 use super::seeded;
 use crate::snapshot::etcd::bolt::Database;
-use crate::snapshot::etcd::contents::{Buckets, Contents};
+use crate::snapshot::etcd::contents::{Buckets, Contents, Tables};
 use crate::snapshot::etcd::findings::Finding;
 use crate::snapshot::etcd::records::{self, KeyValue};
 
@@ -149,6 +153,59 @@ fn what_is_changed_is_reported_and_allows_no_more_than_etcd_did() {
     assert_eq!(store.auth().user("ana").unwrap().password(), &Password::Removed);
     let permissions = [Permission::from_etcd(PermissionKind::ReadWrite, "b".into(), "".into())];
     assert_eq!(store.auth().permissions("0").unwrap(), permissions);
+}
+
+/// The store with its history, as a takeover reads it.
+fn load_history(file: &[u8]) -> Store {
+    let mut buckets = Database::open(&file, file.len() as u64).and_then(Buckets::new).unwrap();
+    read(file).unwrap().read_history(&mut buckets).ok().unwrap().finish(0)
+}
+
+/// The database in a backup of `store`, without its checksum.
+fn back_up(store: &Store) -> Vec<u8> {
+    let member = Member { id: NodeId::new("s1").unwrap(), incarnation: Incarnation(1) };
+    let configuration = Configuration::new(vec![Voter { member, address: "a:1".into() }]).unwrap();
+    let point =
+        SnapshotPoint { position: Position { index: Index(1), term: Term(1) }, configuration };
+    let (backup, mut file) = (EtcdBackup::new(&point, store).unwrap(), Vec::new());
+    backup.write(&mut file).unwrap();
+    assert_eq!(file.len() as u64, backup.bytes());
+    file.truncate(file.len() - 32);
+    file
+}
+
+/// A value of 20,000 bytes fills a leaf, and a branch has 100 children.
+#[test]
+fn a_backup_has_every_version_whatever_the_shape_of_its_tree() {
+    for (versions, value_bytes) in [(0, 0), (1, 0), (900, 30), (3, 70_000)]
+        .into_iter()
+        .chain((99..104).chain(200..204).map(|n| (n, 20_000)))
+    {
+        let mut etcd = Etcd { revision: 1, ..Etcd::default() };
+        (0..versions).for_each(|n: u32| etcd.put(&n.to_be_bytes(), value_bytes, 1, 0));
+        let original = etcd.buckets.get(&b"key"[..]).cloned().unwrap_or_default();
+        let file = back_up(&load_history(&etcd.file()));
+        let file = &file[..];
+        let mut buckets = Database::open(&file, file.len() as u64).and_then(Buckets::new).unwrap();
+        let mut written = Entries::new();
+        buckets
+            .read("key", &mut |entry| {
+                written.insert(entry.key.to_vec(), entry.value.to_vec());
+                Ok(())
+            })
+            .unwrap();
+        assert!(written == original, "{versions} versions");
+    }
+}
+
+#[test]
+fn a_backup_keeps_a_revision_that_has_no_change() {
+    let mut etcd = Etcd::default();
+    etcd.put(b"key", 1, 1, 0);
+    etcd.insert("meta", b"finishedCompactRev", revision_key(70));
+    let file = etcd.file();
+    let store = load_history(&back_up(&load(&file, &read(&file).unwrap())));
+    assert!(store.revision() == Revision(71) && store.get(b"key").is_some());
 }
 
 proptest! {
