@@ -117,7 +117,7 @@ fn rollout() {
     eventually("the check to pass", LIMIT, || {
         site.run("kvctl etcd --check", 0).stdout.contains("kvctl can take over").then_some(())
     });
-    site.run("kvctl etcd", 0).expect_text(6, "in use by etcd");
+    site.run("kvctl etcd", 0).expect_text(1, "in use by etcd");
 
     // A minority relays its clients, and can return.
     for program in ["kvctl etcd", "etcd", "kvctl etcd"] {
@@ -153,7 +153,7 @@ fn rollout() {
 
     end(&mut members[0], Signal::TERM);
     assert_ne!(site.run("etcd", 0).code, Some(0));
-    site.run("kvctl etcd --unfence", 0).expect_text(6, "has finished");
+    site.run("kvctl etcd --unfence", 0).expect_text(1, "has finished");
     fs::remove_dir_all(site.path("m0/member/etcd")).unwrap();
     members[0] = site.start("kvctl etcd", 0);
     site.expect(0, &Value::Null, "later");
@@ -211,19 +211,19 @@ fn damage() {
     let index = site.call(0, "/v3/maintenance/status", &json!({}))["raftIndex"].take();
     end(&mut etcd[0], Signal::TERM);
     let database = site.path("m0/member/snap/db");
-    let refuses = |path: &PathBuf, damage: &dyn Fn(&File), code, text| {
+    let refuses = |path: &PathBuf, damage: &dyn Fn(&File), text| {
         let original = fs::read(path).unwrap();
         damage(&File::options().write(true).open(path).unwrap());
         let damaged = fs::read(path).unwrap();
-        site.run("kvctl etcd --check", 0).expect_text(code, text);
-        site.run("kvctl etcd", 0).expect_text(code, text).expect_text(code, UNCHANGED);
+        site.run("kvctl etcd --check", 0).expect_text(1, text);
+        site.run("kvctl etcd", 0).expect_text(1, text).expect_text(1, UNCHANGED);
         assert!(fs::read(path).unwrap() == damaged && site.path("m0/member/snap").is_dir());
         fs::write(path, original).unwrap();
     };
-    refuses(&site.segment(), &|it| it.write_all_at(b"x", 40).unwrap(), 10, "0.wal");
-    refuses(&database, &|it| it.set_len(9000).unwrap(), 10, "snap/db");
+    refuses(&site.segment(), &|it| it.write_all_at(b"x", 40).unwrap(), "0.wal");
+    refuses(&database, &|it| it.set_len(9000).unwrap(), "snap/db");
     let next = index.as_str().unwrap().parse::<u8>().unwrap() + 1;
-    refuses(&site.segment(), &|_| append_unknown_entry(&site, next), 6, "cannot be replayed");
+    refuses(&site.segment(), &|_| append_unknown_entry(&site, next), "cannot be replayed");
     let _etcd = site.start_etcd();
     site.expect(0, &Value::Null, "value");
 }
@@ -235,7 +235,7 @@ fn full_disk() {
     site.put(0, "value");
     end(&mut etcd[0], Signal::KILL);
     disk.fill();
-    site.run("kvctl etcd", 0).expect_text(6, "free disk space").expect_text(6, UNCHANGED);
+    site.run("kvctl etcd", 0).expect_text(1, "free disk space").expect_text(1, UNCHANGED);
     disk.clear();
     let _etcd = site.start_etcd();
     site.expect(0, &Value::Null, "value");

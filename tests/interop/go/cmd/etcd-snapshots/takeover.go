@@ -83,6 +83,10 @@ func (t *takeover) run(c *cluster.Cluster) (err error) {
 	if err := errors.Join(save(t.ctx, root, earlier), t.runWithFailures(endpoint, root)); err != nil {
 		return err
 	}
+	killed, err := t.describe(endpoint)
+	if err != nil {
+		return err
+	}
 	c.Kill(0)
 	if t.random.IntN(4) > 0 {
 		if err := execute("sh", "-c", `head -c -32 "$0" >"$1"`, earlier, data+"/member/snap/db"); err != nil {
@@ -91,6 +95,10 @@ func (t *takeover) run(c *cluster.Cluster) (err error) {
 	}
 	if err := errors.Join(execute("cp", "-a", data, data+".copy"), c.TakeOver(0), c.WaitHealthy()); err != nil {
 		return err
+	}
+	continued, err := t.describe(endpoint)
+	if err := errors.Join(err, equalLines(killed, continued)); err != nil {
+		return fmt.Errorf("compared with the state before the kill: %w", err)
 	}
 	if err := t.compareWith(c, t.from, data+".copy"); err != nil {
 		return fmt.Errorf("after the takeover: %w", err)
@@ -144,7 +152,6 @@ func (t *takeover) risk(root, ana *clientv3.Client) error {
 		func() error { return txn(ana, put) },
 		func() error { return second(root.Put(t.ctx, key, "", clientv3.WithLease(lease^1))) },
 		func() error { return second(root.Put(t.ctx, key, "", clientv3.WithIgnoreValue())) },
-		func() error { return txn(root, put, clientv3.OpGet(other, clientv3.WithRev(t.random.Int64N(3000)))) },
 		func() error { return txn(root, clientv3.OpDelete("/7/5", clientv3.WithFromKey()), put) },
 		func() error { return second(root.Compact(t.ctx, t.random.Int64N(3)<<40)) },
 		func() error { return second(root.Revoke(t.ctx, lease^1)) },
@@ -179,6 +186,8 @@ func (t *takeover) risk(root, ana *clientv3.Client) error {
 	}
 	if t.isCurrent {
 		requests = append(requests,
+			// Earlier releases drop the reads when they replay a transaction, which then succeeds.
+			func() error { return txn(root, put, clientv3.OpGet(other, clientv3.WithRev(t.random.Int64N(3000)))) },
 			func() error { return txn(ana, clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(other, "")}, nil)) },
 			func() error { return txn(ana, clientv3.OpPut(key, "", clientv3.WithLease(lease))) })
 	}
@@ -268,8 +277,7 @@ func (t *takeover) describeHistory(client *clientv3.Client) (lines []string, err
 	if err != nil {
 		return nil, err
 	}
-	lines = append(lines, fmt.Sprintf("revisions %d to %d", oldest, current.Header.Revision))
-	for _, kv := range slices.Concat(first.Kvs, current.Kvs) {
+	for _, kv := range first.Kvs {
 		lines = append(lines, describeKey(kv))
 	}
 	// Releases of etcd differ in the events of the compacted revision itself.
@@ -284,7 +292,10 @@ func (t *takeover) describeHistory(client *clientv3.Client) (lines []string, err
 			seen = e.Kv.ModRevision
 		}
 	}
-	return lines, nil
+	for _, kv := range current.Kvs {
+		lines = append(lines, describeKey(kv))
+	}
+	return append(lines, fmt.Sprintf("revisions %d to %d", oldest, current.Header.Revision)), nil
 }
 
 func describeKey(kv *mvccpb.KeyValue) string {
