@@ -147,7 +147,8 @@ fn rollout() {
 
     members[1] = site.start("kvctl etcd", 1);
     let save = format!("kvctl -e {} snapshot save back.db --format etcd", site.addresses[2][0]);
-    let line = format!("{save} && kvctl snapshot show back.db");
+    let status = format!("kvctl -e {} status | grep m2/member/etcd", site.addresses[2][0]);
+    let line = format!("{save} && {status} && kvctl snapshot show back.db");
     let shown = run::<&str>(shell_command(KVCTL, site.directory.path(), &line), &[], b"");
     assert!(shown.expect_code(0).stdout.contains("later"));
 

@@ -76,7 +76,7 @@ fn no_server_starts_on_etcds_data() {
     let (_, flags) = member("s1");
     let data = machine.path().join("s1.etcd");
     fs::create_dir_all(data.join("member/snap")).unwrap();
-    machine.etcd(&flags).expect_text(1, "kvctl snapshot restore FILE --data-dir s1.etcd --name s1");
+    machine.etcd(&flags).expect_text(1, "s1.etcd/member/snap/db is missing");
     let [peer, http] = free_addresses(2)[..] else { unreachable!() };
     let serve = format!("serve --id s1 --data s1.etcd --listen {peer} --http {http}");
     machine.kvctl(&serve).expect_text(6, "kvctl snapshot restore FILE --data s1.etcd --id s1");

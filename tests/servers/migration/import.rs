@@ -143,7 +143,7 @@ fn the_output_of_etcdctl_is_imported_byte_for_byte() {
         forms.iter().zip(["kvctl import in", "cat in | kvctl import -"].repeat(2))
     {
         write(&cluster, form);
-        let done = cluster.sh(command).expect_text(0, "kvctl help snapshot restore");
+        let done = cluster.sh(command).expect_text(0, "MIGRATION.md");
         assert_eq!(
             done.stdout,
             "imported 5 entries: 4 created, 0 replaced, 1 with a lease skipped\n"

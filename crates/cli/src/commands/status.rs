@@ -55,6 +55,11 @@ impl Answer for StatusAnswer<'_> {
                     format!("{} is named {}", server.name(), output::visible(name.as_bytes()));
                 writeln!(out, "{}", output::fitted(&line))?;
             }
+            if let Some(path) = server.details().and_then(|it| it.etcd_files.as_ref()) {
+                let (name, path) = (server.name(), output::visible(path.as_bytes()));
+                let line = format!("{name} keeps etcd's old files in {path}");
+                writeln!(out, "{}", output::fitted(&line))?;
+            }
         }
         for difference in differences(&self.servers) {
             writeln!(out, "{}", output::fitted(&difference_text(&difference)))?;
@@ -143,6 +148,11 @@ fn server_json(
         && let Some(fields) = object.as_object_mut()
     {
         fields.insert("receiving".to_owned(), receiving_json(receiving));
+    }
+    if let Some(path) = details.and_then(|details| details.etcd_files.as_deref())
+        && let Some(fields) = object.as_object_mut()
+    {
+        fields.insert("etcd_files".to_owned(), path.into());
     }
     object
 }

@@ -32,6 +32,7 @@ pub struct Lease {
     pub ttl: i64,
 }
 
+/// A user, with the names of its roles.
 #[derive(Message)]
 pub struct User {
     #[prost(bytes = "vec", tag = "1")]
@@ -45,12 +46,14 @@ pub struct User {
     pub options: Option<UserOptions>,
 }
 
+/// How a user may log in.
 #[derive(Message)]
 pub struct UserOptions {
     #[prost(bool, tag = "1")]
     pub no_password: bool,
 }
 
+/// A role.
 #[derive(Message)]
 pub struct Role {
     #[prost(bytes = "vec", tag = "1")]
@@ -59,6 +62,7 @@ pub struct Role {
     pub permissions: Vec<Permission>,
 }
 
+/// Access to a key or a range.
 #[derive(Message)]
 pub struct Permission {
     /// 0 is read, 1 is write, and 2 is both.

@@ -23,7 +23,15 @@ impl Server {
             settings: self.settings.shared.clone(),
             unconnected_voters: self.unconnected_voters(),
             name: self.attributes().name().map(str::to_owned),
+            etcd_files: self.etcd_files(),
         }
+    }
+
+    /// A takeover leaves etcd's files next to the state.
+    fn etcd_files(&self) -> Option<String> {
+        self.etcd_cluster_id()?;
+        let path = std::path::absolute(self.settings.state.with_file_name("etcd")).ok()?;
+        path.join("snap").is_dir().then(|| path.display().to_string())
     }
 
     /// The attributes that this server publishes. The configuration limits their sizes.

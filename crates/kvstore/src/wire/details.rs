@@ -46,6 +46,10 @@ pub struct DetailReport {
     /// Its full name, if that differs from its ID. A report may end before this field.
     #[serde(skip)]
     pub name: Option<String>,
+    /// The directory with the files of the etcd that it has replaced, until they are deleted. A
+    /// report may end before this field.
+    #[serde(skip)]
+    pub etcd_files: Option<String>,
 }
 
 /// Why a server refuses writes. It is a name, so that clients can show reasons that are newer than
@@ -83,8 +87,11 @@ impl Message for DetailReport {
 
     fn encode_body(&self, out: &mut BytesMut) {
         codec::append(out, self);
-        if self.name.is_some() {
+        if self.name.is_some() || self.etcd_files.is_some() {
             codec::append(out, &self.name);
+        }
+        if self.etcd_files.is_some() {
+            codec::append(out, &self.etcd_files);
         }
     }
 
@@ -93,7 +100,11 @@ impl Message for DetailReport {
         if rest.is_empty() {
             return Ok(report);
         }
-        let (name, _later_fields) = codec::take("DetailReport", rest)?;
-        Ok(DetailReport { name, ..report })
+        let (name, rest) = codec::take("DetailReport", rest)?;
+        if rest.is_empty() {
+            return Ok(DetailReport { name, ..report });
+        }
+        let (etcd_files, _later_fields) = codec::take("DetailReport", rest)?;
+        Ok(DetailReport { name, etcd_files, ..report })
     }
 }

@@ -19,7 +19,7 @@
 //! fence the member, and make the [`Acceptor`] and the state of its value durable.
 
 #[cfg(test)]
-mod simulation;
+mod tests;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

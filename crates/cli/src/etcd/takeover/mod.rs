@@ -113,8 +113,8 @@ fn lost_server(directory: &Directory) -> Failure {
 /// Says whether etcd can still be used.
 fn explain(failure: Failure, directory: &Directory) -> Failure {
     match directory.is_fenced() {
-        true => failure.detail("the takeover has begun, and continues at the next start"),
-        false => failure.detail(UNCHANGED),
+        true => failure.verbatim("the takeover has begun, and continues at the next start"),
+        false => failure.verbatim(UNCHANGED),
     }
 }
 

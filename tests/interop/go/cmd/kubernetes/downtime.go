@@ -20,6 +20,8 @@ type probeWriter struct {
 	stop   func()
 	mutex  sync.Mutex
 	writes []acknowledgement
+	// measured is the last write that takePause has seen.
+	measured int
 }
 
 type acknowledgement struct {
@@ -69,12 +71,14 @@ func (w *probeWriter) acknowledgedAfter(moment time.Time) func() error {
 	}
 }
 
-// longestPause returns the longest time between two writes. The writer must have stopped.
-func (w *probeWriter) longestPause() (longest time.Duration) {
-	for i := 1; i < len(w.writes); i++ {
-		longest = max(longest, w.writes[i].at.Sub(w.writes[i-1].at))
+// takePause returns the longest time between two writes since the previous call.
+func (w *probeWriter) takePause() (longest time.Duration) {
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	for ; w.measured+1 < len(w.writes); w.measured++ {
+		longest = max(longest, w.writes[w.measured+1].at.Sub(w.writes[w.measured].at))
 	}
-	return longest
+	return longest.Round(100 * time.Millisecond)
 }
 
 // verify requires that every acknowledged write exists. The writer must have stopped.

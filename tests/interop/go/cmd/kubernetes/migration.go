@@ -142,7 +142,9 @@ func (m *migration) rollOut() error {
 	if err := written(); err != nil {
 		return err
 	}
+	var pauses []time.Duration
 	err = onAll(func(n node) error {
+		defer func() { pauses = append(pauses, writer.takePause()) }()
 		if err := m.follow(n, "kubeadm"); err != nil {
 			return err
 		}
@@ -156,20 +158,20 @@ func (m *migration) rollOut() error {
 	if err = errors.Join(err, writer.verify()); err != nil {
 		return err
 	}
-	return m.compareContinuity(before, after, writer.longestPause())
+	return m.compareContinuity(before, after, pauses)
 }
 
-func (m *migration) compareContinuity(before, after continuity, pause time.Duration) error {
+func (m *migration) compareContinuity(before, after continuity, pauses []time.Duration) error {
 	hasRestarted := before.controllerManager != after.controllerManager
-	summary.Printf("%d objects and %d MB, writes paused for %.1f s, controller manager restarted: %t",
-		len(m.before.objects), *ballast, pause.Seconds(), hasRestarted)
+	summary.Printf("%d objects and %d MB, pause at each member %v, controller manager restarted: %t",
+		len(m.before.objects), *ballast, pauses, hasRestarted)
 	switch {
 	case !reflect.DeepEqual(before.members, after.members):
 		return fmt.Errorf("the members changed from %+v to %+v", before.members, after.members)
 	case !slices.Equal(before.cacheLists, after.cacheLists):
 		return fmt.Errorf("watch caches listed again: %v, then %v", before.cacheLists, after.cacheLists)
 	// It gives up after 10 seconds without a renewal, which it attempts every 2 seconds.
-	case hasRestarted && pause < 6*time.Second:
+	case hasRestarted && slices.Max(pauses) < 6*time.Second:
 		return errors.New("the controller manager has restarted")
 	}
 	return nil
@@ -184,8 +186,8 @@ var backupScript = fmt.Sprintf(`
 	%s >&2
 	test "$(term)" = "$term"
 	etcdutl snapshot status back.db >&2
-	echo "a backup of $(($(stat -c %%s back.db) / 1000000)) MB took" \
-		"$((($(kilobytes VmHWM) - before) / 1000)) MB of extra memory"`,
+	echo "a backup of $(($(stat -c %%s back.db) / 1000000)) MB raised the memory by" \
+		"$((($(kilobytes VmHWM) - before) / 1000)) MB"`,
 	etcdctlAt(cp1, "endpoint status -w fields"), etcdctlAt(cp1, "snapshot save back.db"))
 
 func (m *migration) measureBackup() error {

@@ -16,6 +16,7 @@ fn report(refusal: WriteRefusal) -> DetailReport {
         settings: vec![("limits.quota".to_owned(), "2GiB".to_owned())],
         unconnected_voters: vec!["s3".to_owned()],
         name: None,
+        etcd_files: None,
     }
 }
 
@@ -45,10 +46,11 @@ fn a_report_may_have_later_fields_but_must_not_be_truncated() {
     for length in 0..body.len() {
         assert!(DetailReport::decode_body(&body.clone().freeze().slice(..length)).is_err());
     }
-    body.extend_from_slice(b"\0later");
+    body.extend_from_slice(b"\0\0later");
     assert_eq!(DetailReport::decode_body(&body.split().freeze()), Ok(report));
     named_report().encode_body(&mut body);
     assert!(DetailReport::decode_body(&body.clone().freeze().slice(..body.len() - 1)).is_err());
-    body.extend_from_slice(b"later");
-    assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(named_report()));
+    body.extend_from_slice(b"\x01\x01dlater");
+    let with_files = DetailReport { etcd_files: Some("d".to_owned()), ..named_report() };
+    assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(with_files));
 }
