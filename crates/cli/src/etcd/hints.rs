@@ -1,6 +1,6 @@
 //! Rewords the server's advice for an operator who uses etcd's flags and `etcdctl`.
 
-use kvstore::server::{EtcdData, Field, Record, ServeError};
+use kvstore::server::{EtcdData, Field, Record, ServeError, etcd_cluster_id};
 
 use super::cluster::{Cluster, data_directory};
 use super::names::{DEFAULT_NAME, server_id};
@@ -19,13 +19,14 @@ const PHRASES: [(&str, &str); 20] = [
     ),
     (
         "should listen; stop that program",
-        "should listen; if it is a member with etcd's data, check --data-dir of this one. \
-         Otherwise stop that program",
+        "should listen; a member that still runs etcd joins once its binary is replaced. If this \
+         server should have data but is empty, check --data-dir. If it is another program, stop \
+         that program",
     ),
     (
         "use its `addr`, not its `http`",
-        "if it is a member with etcd's data, check --data-dir of this one. Otherwise check that \
-         this is a peer URL",
+        "a member that still runs etcd joins once its binary is replaced. If this server should \
+         have data but is empty, check --data-dir. Otherwise check that this is a peer URL",
     ),
     (
         "a different server list or cluster name; start all servers with the same configuration",
@@ -92,6 +93,12 @@ impl Hints {
             if let Field::Text(text) = field {
                 *text = self.reworded(text);
             }
+        }
+        // After a takeover, the cluster is named after etcd's ID, and matches no token.
+        if record.message.split('"').any(|name| etcd_cluster_id(name).is_some()) {
+            record.message += ". That cluster was taken over from etcd; if this member's directory \
+                               is empty, check --data-dir, or use `etcdctl member add` and \
+                               --initial-cluster-state=existing";
         }
         if record.name == "waiting" {
             record.message += "; a majority of --initial-cluster is enough once nothing has \

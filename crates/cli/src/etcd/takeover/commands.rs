@@ -38,7 +38,7 @@ pub(in crate::etcd) fn check(settings: &Settings) -> Result<(), Failure> {
     let mut lines = vec![
         format!("cluster  {:x}, etcd {version}", record.origin.cluster),
         format!(
-            "data     {} keys in {} versions, {} leases, revision {}",
+            "data     {} keys in {} versions, {} leases, revision {}, without etcd's latest writes",
             contents.keys.len(),
             contents.keys.versions,
             contents.state.leases().count(),
@@ -71,20 +71,20 @@ pub(in crate::etcd) fn check(settings: &Settings) -> Result<(), Failure> {
     lines.extend(warnings.map(|text| format!("warning: {text}")));
     crate::print(&(lines.join("\n") + "\n"))?;
     survey.verdict(&directory)?;
-    if seen.iter().any(|(_, seen)| matches!(seen, Seen::Absent(_) | Seen::Conflict(_))) {
-        let failure = Failure::new(
-            Exit::Refused,
-            "this member's data can be taken over, but not every member responds as it should",
-        );
+    let failing = seen.iter().filter(|(_, it)| matches!(it, Seen::Absent(_) | Seen::Conflict(_)));
+    let names = Vec::from_iter(failing.map(|(peer, _)| visible_short(peer.name.as_bytes())));
+    if !names.is_empty() {
+        let what = format!("this member can be taken over, but not {}", names.join(" and "));
+        let failure = Failure::new(Exit::Refused, what);
         return Err(failure.hint(
-            "repair or remove that member, or the cluster may be unavailable until more of the \
+            "repair or remove them, or the cluster may be unavailable until more of the \
              others run kvctl",
         ));
     }
     crate::print("kvctl can take over this member\n")
 }
 
-/// Warns of each client listener whose scheme no other voter offers.
+/// What may keep this member's clients from being relayed.
 fn relay_warnings(settings: &Settings, record: &Record) -> Vec<String> {
     let others = || record.members.iter().filter(|it| it.id != record.me() && !it.is_learner);
     let is_closed = |url: &&Url| others().all(|peer| targets(peer, url.has_tls).is_empty());
@@ -96,7 +96,15 @@ fn relay_warnings(settings: &Settings, record: &Record) -> Vec<String> {
              advertises a client URL to which they can be relayed"
         )
     };
-    closed.map(warn).collect()
+    let mut warnings = Vec::from_iter(closed.map(warn));
+    if others().count() > 1 && urls.iter().any(|url| url.has_tls) {
+        warnings.push(
+            "until a majority runs kvctl, TLS clients of this member get the certificate of \
+             another one, which must also name the host that they use"
+                .to_owned(),
+        );
+    }
+    warnings
 }
 
 fn describe((needed, found): Need, found_is: &str) -> String {

@@ -31,7 +31,7 @@ type migration struct {
 
 func migrationChecks(s *site) []siteCheck {
 	m := &migration{site: s}
-	return []siteCheck{
+	checks := []siteCheck{
 		{"etcd runs on the first node", s.initFirstNode},
 		{"etcd grows to three members", s.grow},
 		{"Kubernetes runs on etcd", m.startKubernetes},
@@ -42,6 +42,12 @@ func migrationChecks(s *site) []siteCheck {
 		{"every key and object is unchanged", m.expectPreserved},
 		{"the controllers continue", func() error { return m.controllersWork(5) }},
 		{"a backup causes no election", m.measureBackup},
+	}
+	// The restores would double the disk space.
+	if *ballast > 0 {
+		return checks
+	}
+	return append(checks, []siteCheck{
 		{"etcd starts from a backup", func() error { return m.restore("etcd") }},
 		{"every key and object is unchanged", m.expectPreserved},
 		{"the controllers continue", func() error { return m.controllersWork(7) }},
@@ -49,7 +55,7 @@ func migrationChecks(s *site) []siteCheck {
 		{"every key and object is unchanged", m.expectPreserved},
 		{"members that kvctl has all restored serve no client, and log why", m.restoreEverywhere},
 		{"they form one cluster after two of them are emptied", m.emptyOthers},
-	}
+	}...)
 }
 
 var initialCluster = fmt.Sprintf("cp1=%s,cp2=%s,cp3=%s", cp1.peerURL(), cp2.peerURL(), cp3.peerURL())
@@ -177,18 +183,20 @@ func (m *migration) compareContinuity(before, after continuity, pauses []time.Du
 	return nil
 }
 
-// backupScript prints the size of a backup, and by how much it raised the server's memory.
+// backupScript prints the size of a backup, and by how much it raised the server's memory. The
+// file is in RAM, because writing it to the members' only disk would delay their syncs.
 var backupScript = fmt.Sprintf(`
+	shm=$(mktemp -d -p /dev/shm); trap 'rm -r $shm' EXIT
 	kilobytes() { ssh cp1 "grep $1 /proc/\$(pgrep -x etcd)/status" | tr -dc 0-9; }
 	term() { %s | grep '"RaftTerm"'; }
 	ssh cp1 'echo 5 >/proc/$(pgrep -x etcd)/clear_refs'
 	before=$(kilobytes VmRSS) term=$(term)
 	%s >&2
 	test "$(term)" = "$term"
-	etcdutl snapshot status back.db >&2
-	echo "a backup of $(($(stat -c %%s back.db) / 1000000)) MB raised the memory by" \
+	etcdutl snapshot status $shm/back.db >&2
+	echo "a backup of $(($(stat -c %%s $shm/back.db) / 1000000)) MB raised the memory by" \
 		"$((($(kilobytes VmHWM) - before) / 1000)) MB"`,
-	etcdctlAt(cp1, "endpoint status -w fields"), etcdctlAt(cp1, "snapshot save back.db"))
+	etcdctlAt(cp1, "endpoint status -w fields"), etcdctlAt(cp1, "snapshot save $shm/back.db"))
 
 func (m *migration) measureBackup() error {
 	line, err := m.output(backupScript)
