@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use prost::Message;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -178,38 +179,50 @@ fn tie() {
     site.expect(1, &Value::Null, "value");
 }
 
-/// Returns the offset of the first empty frame of a segment, and the checksum up to there.
-fn end_of_log(segment: &[u8]) -> (usize, u32) {
-    let (mut offset, mut checksum) = (0, 0);
-    loop {
-        let frame = u64::from_le_bytes(segment[offset..][..8].try_into().unwrap());
-        if frame == 0 {
-            return (offset, checksum);
-        }
-        // The record starts with two bytes for its type, and the tag of its checksum.
-        let varint = &mut &segment[offset + 11..];
-        checksum = prost::encoding::decode_varint(varint).unwrap().try_into().unwrap();
-        offset += 8 + usize::try_from(frame & 0xffff_ffff).unwrap().next_multiple_of(8);
-    }
+/// A record of etcd's log.
+#[derive(Message)]
+struct Record {
+    #[prost(int64, tag = "1")]
+    kind: i64,
+    #[prost(uint32, tag = "2")]
+    checksum: u32,
+    #[prost(bytes = "vec", tag = "3")]
+    data: Vec<u8>,
 }
 
-/// Appends a request with the field 99, which no release of etcd has, as entry `index` of term 2.
-fn append_unknown_entry(site: &Site, index: u8) {
-    let (offset, checksum) = end_of_log(&fs::read(site.segment()).unwrap());
-    let entry = [0x08, 0, 0x10, 2, 0x18, index, 0x22, 3, 0x9a, 0x06, 0];
-    let mut record = vec![0x08, 2, 0x10];
-    prost::encoding::encode_varint(crc32c::crc32c_append(checksum, &entry).into(), &mut record);
-    record.extend([0x1a, 11].iter().chain(&entry));
-    let frame = [&(record.len() as u64).to_le_bytes()[..], &record].concat();
-    let file = File::options().write(true).open(site.segment()).unwrap();
-    file.write_all_at(&frame, offset as u64).unwrap();
+#[derive(Message)]
+struct Entry {
+    #[prost(uint64, tag = "2")]
+    term: u64,
+    #[prost(uint64, tag = "3")]
+    index: u64,
+    #[prost(bytes = "vec", tag = "4")]
+    data: Vec<u8>,
+}
+
+/// Appends a request with the field 99, which no release of etcd has.
+fn append_unknown_entry(segment: &[u8], file: &File) {
+    const ENTRY: i64 = 2;
+    let (mut offset, mut checksum, mut last) = (0, 0, Entry::default());
+    while let bytes @ 1.. = u32::from_le_bytes(segment[offset..][..4].try_into().unwrap()) {
+        let record = Record::decode(&segment[offset + 8..][..bytes as usize]).unwrap();
+        if record.kind == ENTRY {
+            last = Entry::decode(&record.data[..]).unwrap();
+        }
+        (offset, checksum) = (offset + 8 + bytes.next_multiple_of(8) as usize, record.checksum);
+    }
+    let data = Entry { index: last.index + 1, data: vec![0x9a, 0x06, 0], ..last }.encode_to_vec();
+    let checksum = crc32c::crc32c_append(checksum, &data);
+    let record = Record { kind: ENTRY, checksum, data }.encode_to_vec();
+    let bytes = record.len() as u64;
+    let frame = (0x80 | (bytes.next_multiple_of(8) - bytes)) << 56 | bytes;
+    file.write_all_at(&[&frame.to_le_bytes()[..], &record].concat(), offset as u64).unwrap();
 }
 
 fn damage() {
     let site = Site::new(1);
     let mut etcd = site.start_etcd();
     site.put(0, "value");
-    let index = site.call(0, "/v3/maintenance/status", &json!({}))["raftIndex"].take();
     end(&mut etcd[0], Signal::TERM);
     let database = site.path("m0/member/snap/db");
     let refuses = |path: &PathBuf, damage: &dyn Fn(&File), text| {
@@ -223,8 +236,8 @@ fn damage() {
     };
     refuses(&site.segment(), &|it| it.write_all_at(b"x", 40).unwrap(), "0.wal");
     refuses(&database, &|it| it.set_len(9000).unwrap(), "snap/db");
-    let next = index.as_str().unwrap().parse::<u8>().unwrap() + 1;
-    refuses(&site.segment(), &|_| append_unknown_entry(&site, next), "cannot be replayed");
+    let segment = fs::read(site.segment()).unwrap();
+    refuses(&site.segment(), &|it| append_unknown_entry(&segment, it), "cannot be replayed");
     let _etcd = site.start_etcd();
     site.expect(0, &Value::Null, "value");
 }
@@ -246,19 +259,25 @@ fn unfence() {
     let site = Site::new(3);
     let mut members = site.start_etcd();
     site.put(0, "value");
-    (0..3).for_each(|member| drop(site.expect(member, &Value::Null, "value")));
+    // With equal logs, the member with the lowest ID is the candidate.
+    let id = |member| site.expect(member, &Value::Null, "value")["member_id"].take();
+    let mut order = [0, 1, 2];
+    order.sort_by_cached_key(|member| id(*member).as_str().unwrap().parse::<u64>().unwrap());
     members.iter_mut().for_each(|member| end(member, Signal::KILL));
-    // The second member cannot store its promise, so the first one is fenced and cannot finish.
-    let mut waiting = site.start("kvctl etcd", 1);
+    // The other one cannot store its promise, so the candidate is fenced and cannot finish.
+    let mut waiting = site.start("kvctl etcd", order[1]);
     waiting.wait_for_text("etcd has no quorum");
-    fs::write(site.path("m1/member/etcd"), "").unwrap();
-    let mut first = site.start("kvctl etcd", 0);
+    let obstacle = site.path(&format!("m{}/member/etcd", order[1]));
+    fs::write(&obstacle, "").unwrap();
+    let mut first = site.start("kvctl etcd", order[0]);
     waiting.wait();
-    fs::remove_file(site.path("m1/member/etcd")).unwrap();
+    fs::remove_file(obstacle).unwrap();
     end(&mut first, Signal::TERM);
 
     for member in 0..3 {
-        site.run("kvctl etcd --unfence", member).expect_code(0);
+        let is_fenced = site.path(&format!("m{member}/member/snap")).is_file();
+        let done = site.run("kvctl etcd --unfence", member).expect_code(0);
+        assert_eq!(done.stdout.contains("belongs to etcd again"), is_fenced);
     }
     let _etcd = site.start_etcd();
     site.expect(0, &Value::Null, "value");
