@@ -240,24 +240,25 @@ fn the_members_of_the_initial_cluster_join_with_the_printed_commands() {
 #[test]
 fn with_the_options_of_etcdutl_the_revision_continues() {
     let site = Site::with(OLD);
-    // The first round restores etcd's snapshot, and the second a backup of kvctl.
-    for (saved, address) in (53..).zip(free_addresses(2)) {
+    // The first round restores etcd's snapshot, and the others a backup in each format.
+    for (saved, address) in (53..).zip(free_addresses(3)) {
         let options = format!("--name m --data-dir {saved} --initial-cluster m=http://{address}");
         let report = site.restore(&options);
         assert_eq!(report["revision"], saved);
         let _server = site.start(&report["start"]);
         let kvctl = |arguments: &str| site.sh(&format!("kvctl -e {address} {ROOT} {arguments}"));
         assert_eq!(kvctl(&format!("get app/a --rev {saved}")).stdout, "second\n");
-        // Only etcd's format has the history.
+        // Only etcd's format has the history, and the first file is compacted.
         let earlier = kvctl(&format!("get app/a --rev {}", saved - 1));
-        earlier.expect_code(if saved == 53 { 0 } else { 13 });
+        earlier.expect_code(if saved == 54 { 0 } else { 13 });
         let written: Value = serde_json::from_str(&kvctl("set new 1 -o json").stdout).unwrap();
         assert_eq!(written["revision"], saved + 1);
-        kvctl("snapshot save next && mv next backup").expect_code(0);
+        let format = if saved == 53 { "etcd" } else { "kvctl" };
+        kvctl(&format!("snapshot save next --format {format} && mv next backup")).expect_code(0);
     }
     let [one, other] = ["one", "other"]
         .map(|name| site.restore(&format!("--name {name} --force --bump-revision 1000")));
-    assert_eq!([&one["revision"], &other["revision"]], [1055, 1055]);
+    assert_eq!([&one["revision"], &other["revision"]], [1056, 1056]);
     assert_ne!(one["index"], other["index"], "the same log indexes would give the same lease IDs");
     let long = "kvctl snapshot restore backup --name b --force --min-revision 100000000000000";
     assert!(site.sh(long).expect_code(0).stderr.contains("more than 14 digits"));
