@@ -52,7 +52,13 @@ impl View {
                 return Ok(HistoryPosition { revision, offset });
             }
             if let Some(entry) = entry {
-                let before = change.before.as_ref().filter(|_| filter.previous);
+                let mut before = change.before.as_ref().filter(|_| filter.previous);
+                // As in etcd, a delete does not report a version that its own revision has put.
+                let is_own =
+                    |it: &&Record| is_delete && it.state().mod_revision == change.revision();
+                while let Some(own) = before.filter(is_own) {
+                    before = history.version_before(own);
+                }
                 let previous = before.and_then(Record::live_entry);
                 budget.take(0, previous);
                 visit(EventRef { entry, is_delete, previous });
