@@ -1,6 +1,7 @@
 //! The gateway and the plain endpoints: health, browsers, request sizes and the loss of the leader.
 
 use serde_json::{Value, json};
+use verify::cluster::eventually;
 
 use crate::http_cluster::{Gateway, LIMIT, base64, configured, started};
 
@@ -114,6 +115,15 @@ fn calls_that_require_a_leader_end_without_one() {
     gateway.wait_until_healthy();
     gateway.call("/v3/kv/put", &json!({ "key": base64("a") }));
     assert_eq!(patient.next().unwrap()["result"]["events"][0]["kv"]["key"], base64("a"));
+
+    // A call waits longer than 250 ms for the first leader after a start.
+    cluster.server_mut("s1").kill();
+    cluster.server_mut("s2").kill();
+    cluster.start("s1");
+    eventually("the HTTP address", LIMIT, || std::net::TcpStream::connect(gateway.address).ok());
+    let start = std::time::Instant::now();
+    let (status, _) = gateway.send("POST", "/v3/kv/range", HAS_LEADER, &range.to_string()).finish();
+    assert!(status == 503 && start.elapsed().as_millis() >= 500);
 }
 
 #[test]

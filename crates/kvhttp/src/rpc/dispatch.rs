@@ -200,7 +200,9 @@ async fn admit(handle: &Handle, route: &Route, metadata: Metadata) -> Result<(),
     }
     // The waits are boxed to keep the future of every call small.
     let waits = Box::pin(async {
-        let leader = timeout(FAILOVER_WAIT, handle.wait_until(has_leader));
+        // etcd serves nothing before its first leader. The error would make Kubernetes list again.
+        let wait = if state.has_had_leader { FAILOVER_WAIT } else { 2 * handle.election_timeout() };
+        let leader = timeout(wait, handle.wait_until(has_leader));
         leader.await.map_err(|_| errors::no_leader())?;
         // A server that has just started learns the level when it applies its log.
         let level = timeout(2 * handle.election_timeout(), handle.wait_until(has_level));

@@ -22,6 +22,8 @@ pub struct ServerState {
     pub term: Term,
     /// Whether this server knows the leader of its term.
     pub has_leader: bool,
+    /// Whether it has known a leader at any time since it started.
+    pub has_had_leader: bool,
     /// The feature level, as far as this server has applied the log.
     pub level: FeatureLevel,
     /// Whether this server has begun to shut down. It serves requests for a moment longer.
@@ -45,6 +47,7 @@ pub(crate) struct PublishedState {
     member_id: AtomicU64,
     term: AtomicU64,
     has_leader: AtomicBool,
+    has_had_leader: AtomicBool,
     level: AtomicU16,
     is_stopping: AtomicBool,
     is_removed: AtomicBool,
@@ -60,6 +63,7 @@ impl PublishedState {
             member_id: self.member_id.load(Acquire),
             term: Term(self.term.load(Acquire)),
             has_leader: self.has_leader.load(Acquire),
+            has_had_leader: self.has_had_leader.load(Acquire),
             is_stopping: self.is_stopping.load(Acquire),
             is_removed: self.is_removed.load(Acquire),
         }
@@ -87,6 +91,7 @@ impl PublishedState {
         if (before.term, before.has_leader, before.level) != (term, leader.is_some(), level) {
             self.term.store(term.0, Release);
             self.has_leader.store(leader.is_some(), Release);
+            self.has_had_leader.fetch_or(leader.is_some(), Release);
             self.level.store(level.0, Release);
             self.changed.notify_waiters();
         }
