@@ -88,6 +88,8 @@ pub use etcd_data::{EtcdData, TAKEOVER_PATH, etcd_cluster_id, takeover_cluster_n
 pub use events::{EVENT_NAMES, Event, Field};
 #[doc(hidden)]
 pub use events::{Level, LogSubscription, Logger, Record};
+#[doc(hidden)]
+pub use net::process_limits::raise_file_limit;
 pub use options::{Exposure, ServeOptions};
 #[doc(hidden)]
 pub use options::{HttpLaunch, Launch, MetricsLaunch, TurnRunner};

@@ -12,6 +12,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use kvstore::server::layout::FENCE_TEXT;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use tempfile::NamedTempFile;
 
@@ -20,7 +21,6 @@ use crate::failure::Failure;
 
 const RECORD: &str = "takeover.json";
 const STATE_PREFIX: &str = "takeover-";
-const FENCE_TEXT: &str = "This member runs kvctl. This file keeps etcd from starting here.\n";
 
 /// The directories of one member.
 #[derive(Clone, Debug)]

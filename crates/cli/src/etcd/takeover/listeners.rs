@@ -16,7 +16,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kvstore::config::{FullConfig, HttpAddress, HttpUrl, Scheme};
-use kvstore::server::{StandaloneTls, TAKEOVER_PATH};
+use kvstore::server::{StandaloneTls, TAKEOVER_PATH, raise_file_limit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, spawn_blocking, spawn_local};
@@ -78,7 +78,8 @@ impl Ports {
         peers: &Rc<Peers>,
     ) -> Result<JoinSet<()>, Failure> {
         let mut relays = JoinSet::new();
-        relay::raise_file_limit();
+        // Each relayed connection needs two files. The server reports a limit that stays low.
+        raise_file_limit(2 * CONNECTIONS_MAX as u64);
         for url in &self.clients {
             let (peers, has_tls) = (Rc::clone(peers), url.scheme == Some(Scheme::Https));
             let serve = move |socket, _| relay::relay(socket, has_tls, Rc::clone(&peers));

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvstore::config::is_loopback;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -47,10 +46,4 @@ pub(super) fn targets(peer: &Peer, has_tls: bool) -> Vec<String> {
         _ => (is_loopback(&peer.address) || !is_loopback(&address)).then_some(address),
     };
     urls.filter(|url| url.has_tls == has_tls).filter_map(|url| target(url.address)).collect()
-}
-
-/// Each relayed connection needs two files. The server reports a limit that stays low.
-pub(super) fn raise_file_limit() {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }

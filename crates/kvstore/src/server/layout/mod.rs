@@ -33,7 +33,9 @@ use crate::config::check_directory;
 const MEMBER: &str = "member";
 const STATE: &str = "kvctl";
 const FENCE: &str = "snap";
-const FENCE_TEXT: &str = "This member runs kvctl. This file keeps etcd from starting here.\n";
+
+/// The contents of the file `member/snap`.
+pub const FENCE_TEXT: &str = "This member runs kvctl. This file keeps etcd from starting here.\n";
 
 /// Where a server puts its state if its data directory has none yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

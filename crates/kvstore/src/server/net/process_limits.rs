@@ -40,19 +40,23 @@ pub(crate) struct ClientLimit {
     reserved: u64,
 }
 
+/// Lets this process open as many files as it may, or else `needed`.
+pub fn raise_file_limit(needed: u64) {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    // A refusal leaves the limit as it was. Some systems refuse "unlimited" only.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).or_else(|_| {
+        let current = Some(needed.max(current.unwrap_or_default()));
+        setrlimit(Resource::Nofile, Rlimit { current, maximum })
+    });
+}
+
 impl ClientLimit {
     /// The limit of this process, which first asks for as many files as it may have.
     pub(crate) fn of_process(configured: u32, io_threads: u16, metrics: Option<Self>) -> Self {
         let reserved = RESERVED_FILES
             + FILES_PER_IO_THREAD * u64::from(io_threads)
             + metrics.map_or(0, |metrics| metrics.clients_max.into());
-        let needed = u64::from(configured) + reserved;
-        let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-        // A refusal leaves the limit as it was. Some systems refuse "unlimited" only.
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).or_else(|_| {
-            let current = Some(needed.max(current.unwrap_or_default()));
-            setrlimit(Resource::Nofile, Rlimit { current, maximum })
-        });
+        raise_file_limit(u64::from(configured) + reserved);
         let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         Self::reserving(reserved, configured, open_files_max)
     }
