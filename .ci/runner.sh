@@ -80,6 +80,12 @@ failed_tests() {
         failed && NF && left-- > 0 { print "    " substr($0, 1, 300) }' "$1"
 }
 
+# first_failure LOG: prints the first failed test for the summary, which a CI service shows even if
+# it shortens the output.
+first_failure() {
+    failed_tests "$1" | awk 'NR <= 3 { sub(/^ +/, ""); printf "%s%s", NR == 1 ? "; " : " ", $0 }'
+}
+
 # excerpt LOG: prints a few lines that say why a stage has failed.
 excerpt() {
     local tests
@@ -103,7 +109,7 @@ run_stage() {
     "$SKIPPED") result=SKIP note=$(tail -n 1 "$log") ;;
     "$INTERRUPTED") exit "$code" ;;
     *)
-        result=FAIL note="${report:-exit code $code}; see $log"
+        result=FAIL note="${report:-exit code $code}$(first_failure "$log"); see $log"
         # awk ends the last line, which a killed stage may have left incomplete.
         tail -c 200K "$log" | tail -n 400 | awk 1
         ;;

@@ -25,10 +25,14 @@ install_packages() {
     require node "install Node.js 20 or later"
     (($(node -p 'parseInt(process.versions.node)') >= 20)) ||
         die "Node.js $(node --version) is too old" "install Node.js 20 or later"
-    cmp -s "$UI_TESTS/package-lock.json" "$installed" && return
-    require npm "install npm"
-    npm ci --prefix "$UI_TESTS" --ignore-scripts --no-audit --no-fund >&2
-    cp "$UI_TESTS/package-lock.json" "$installed"
+    # The linter and the tests can start together, and `npm ci` first deletes all packages.
+    (
+        flock 3
+        cmp -s "$UI_TESTS/package-lock.json" "$installed" && exit
+        require npm "install npm"
+        npm ci --prefix "$UI_TESTS" --ignore-scripts --no-audit --no-fund >&2
+        cp "$UI_TESTS/package-lock.json" "$installed"
+    ) 3<"$UI_TESTS/package.json"
 }
 
 # Exports KVCTL_BIN as an absolute path. If it is unset, this checkout is built.
