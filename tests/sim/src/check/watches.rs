@@ -170,9 +170,10 @@ fn due_events(
     };
     let changes = model.changes(&filter.keys, Revision(seen.0 + 1), last);
     changes.filter(is_wanted).cloned().map(|(version, minute)| {
-        // A revision changes a key at most once.
+        // A revision may put and delete a key. Only a put that creates it has no previous version.
         let before = Revision(version.state.mod_revision.0 - 1);
-        let key = filter.previous.then(|| Keys::Key(version.key.clone()));
+        let has_previous = filter.previous && version.state.version != 1;
+        let key = has_previous.then(|| Keys::Key(version.key.clone()));
         let previous = key.and_then(|key| model.range(&key, before).next().cloned());
         WatchEvent { version, previous, minute }
     })

@@ -2,7 +2,6 @@
 
 use super::watch::SKIP_STEPS;
 use crate::store::action::Rejection;
-use crate::store::record::Record;
 use crate::store::view::View;
 use crate::store::watch::WatchFilter;
 use crate::store::{EntryRef, HistoryPosition, PageBudget, Revision};
@@ -52,14 +51,8 @@ impl View {
                 return Ok(HistoryPosition { revision, offset });
             }
             if let Some(entry) = entry {
-                let mut before = change.before.as_ref().filter(|_| filter.previous);
-                // As in etcd, a delete does not report a version that its own revision has put.
-                let is_own =
-                    |it: &&Record| is_delete && it.state().mod_revision == change.revision();
-                while let Some(own) = before.filter(is_own) {
-                    before = history.version_before(own);
-                }
-                let previous = before.and_then(Record::live_entry);
+                let previous =
+                    filter.previous.then(|| history.previous_for_watch(change)).flatten();
                 budget.take(0, previous);
                 visit(EventRef { entry, is_delete, previous });
             }

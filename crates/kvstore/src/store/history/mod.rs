@@ -25,7 +25,7 @@ pub use self::watch::WatchReader;
 use self::log::{Change, ChangeLog, DELETE_OVERHEAD_BYTES};
 use super::digest::Digest;
 use super::record::Record;
-use super::reply::Revision;
+use super::reply::{EntryRef, Revision};
 use super::tree::{PREFETCHED_MAX, Tree};
 use arrayvec::ArrayVec;
 use imbl::OrdMap;
@@ -261,6 +261,20 @@ impl History {
     pub(super) fn version_before(&self, version: &Record) -> Option<&Record> {
         let before = self.kept(version.change())?.before.as_ref();
         before.filter(|before| !before.is_tombstone() || self.kept_ordinal(before) > 0)
+    }
+
+    /// The previous version that a watch reports with a change. As in etcd, a delete does not
+    /// report a version that its own revision has put.
+    #[inline]
+    fn previous_for_watch<'a>(&'a self, change: &'a Change) -> Option<EntryRef<'a>> {
+        let is_own = |version: &&Record| {
+            change.after.is_tombstone() && version.state().mod_revision == change.revision()
+        };
+        let mut before = change.before.as_ref();
+        while let Some(own) = before.filter(is_own) {
+            before = self.version_before(own);
+        }
+        before.and_then(Record::live_entry)
     }
 
     /// Has the processor fetch the latest versions of these keys. Each step along one key waits for

@@ -1,7 +1,6 @@
 //! The pages that watchers get.
 
 use crate::store::action::Rejection;
-use crate::store::record::Record;
 use crate::store::view::View;
 use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::{HistoryPosition, PageBudget, Revision};
@@ -70,7 +69,7 @@ impl WatchReader<'_> {
             let found = match is_previous {
                 true if !filter.previous => None,
                 _ if !wants_kind || !filter.keys.contains(after.key()) => None,
-                true => change.before.as_ref().and_then(Record::live_entry),
+                true => history.previous_for_watch(change),
                 false => Some(after.entry()),
             };
             let revision = change.revision();

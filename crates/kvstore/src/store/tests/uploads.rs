@@ -5,6 +5,7 @@ use raft::StateMachine;
 use super::super::nested::{Block, Condition, NestedTxn, PutLease, Step, StepResult, Target};
 use super::super::txn::{COMPARED_KEYS_MAX, Relation, TXN_LIST_MAX};
 use super::super::upload::{PART_BYTES, TxnPayload, UPLOADS_MAX, UploadId};
+use super::super::watch::{WatchFilter, WatchItem};
 use super::{Log, *};
 
 fn at_level_4() -> Log {
@@ -205,6 +206,14 @@ fn a_revision_can_delete_a_key_put_it_and_delete_it_again() {
     let changes = view.changes(&all, from, PageBudget::default()).unwrap().changes;
     let changes = changes.iter().map(|(it, _)| (it.key[0] - b'0', it.state.version));
     assert_eq!(Vec::from_iter(changes), [(0, 0), (1, 0), (2, 0), (0, 1), (1, 1), (1, 0)]);
+    let filter = WatchFilter { keys: all.clone(), puts: true, deletes: true, previous: true };
+    let (reader, from) = (view.watch_reader(outcome.revision), from.unwrap());
+    let items = reader.page(&filter, from, PageBudget::default()).unwrap().items;
+    let previous = items.iter().filter_map(|item| match item {
+        WatchItem::Previous(it) => Some((it.key[0] - b'0', it.state.mod_revision.0)),
+        WatchItem::Change(..) => None,
+    });
+    assert_eq!(Vec::from_iter(previous), [(0, 2), (1, 2), (2, 2), (1, 2)]);
     assert_eq!(view.count(&all.to_range()), 1);
     assert_eq!(view.at(Revision(2)).unwrap().count(&all.to_range()), 3);
 }
