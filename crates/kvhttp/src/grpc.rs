@@ -50,7 +50,12 @@ pub(crate) async fn serve(
 ) -> Result<(), ResponseAborted> {
     let route = routes.grpc(head.uri.path());
     let mut counted = route.map(|route| route.counts.start());
-    let mut count_as = |code| counted.iter_mut().for_each(|call| call.code = code);
+    let tracer = worker.tracer.as_ref().filter(|_| route.is_some());
+    let mut traced = tracer.and_then(|tracer| tracer.start(head.uri.path(), &head.headers));
+    let mut count_as = |code| {
+        counted.iter_mut().for_each(|call| call.code = code);
+        traced.iter_mut().for_each(|call| call.set_code(code));
+    };
     let call = async {
         let route = route.ok_or_else(|| unknown(routes, head.uri.path()))?;
         let Headers { metadata, token, certificate, is_gzip } = headers(&head, &route.counts)?;

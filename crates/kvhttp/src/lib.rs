@@ -20,6 +20,7 @@
 //! | `grpc.rs`, `gateway/` | messages as gRPC frames, and as JSON |
 //! | `rest/`, `json.rs` | the REST API, and the JSON objects that it shares with `kvctl` |
 //! | `probes.rs`, `metrics/` | `/livez`, `/readyz` and `/metrics` |
+//! | `trace/` | the spans of gRPC calls, and their export |
 //! | `ui.rs` | the web UI's files, embedded from `ui/` |
 //! | `transport/` | HTTP/1.1, HTTP/2 and WebSocket connections |
 //! | `pb.rs` | the messages, generated from `proto/` |
@@ -40,6 +41,7 @@ mod probes;
 mod rest;
 mod router;
 mod rpc;
+mod trace;
 mod transport;
 mod ui;
 

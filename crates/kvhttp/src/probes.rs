@@ -7,7 +7,7 @@ use std::time::Duration;
 use http::StatusCode;
 use kvstore::frontend::Handle;
 use kvstore::service::{Admin, Caller, ErrorKind, Inspection, Scope, ServiceError};
-use kvstore::store::FeatureLevel;
+use kvstore::store::{AlarmKind, FeatureLevel};
 use kvstore::wire::request::Consistency;
 
 use crate::metrics::{self, HealthCounts};
@@ -124,6 +124,9 @@ impl Check {
             Check::Shutdown => Ok(()),
             Check::DataCorruption => match metrics::of_server(handle).await {
                 Some(server) if server.raft.is_corrupt => Err("corrupt data awaits repair"),
+                Some(server) if server.alarms.iter().any(|it| it.kind == AlarmKind::Corrupt) => {
+                    Err("alarm activated: CORRUPT")
+                }
                 Some(_) => Ok(()),
                 None => Err("no response in time"),
             },

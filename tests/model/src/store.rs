@@ -4,6 +4,7 @@
 //! a refusal by a session.
 
 mod access;
+mod alarms;
 mod leases;
 mod nested;
 mod read_txn;
@@ -27,6 +28,7 @@ use kvstore::wire::request::{Content, Order};
 use raft::node::Index;
 
 use self::access::{ModelAuth, without_privilege};
+use self::alarms::ModelAlarms;
 use self::leases::{ModelLeases, NewLeases};
 use self::nested::ModelNested;
 use self::uploads::ModelUploads;
@@ -113,6 +115,8 @@ pub struct StoreModel {
     pub nested: ModelNested,
     /// The parts of large transactions.
     pub uploads: ModelUploads,
+    /// The alarms that clients have raised.
+    pub alarms: ModelAlarms,
     /// The users, the roles and the owners of sessions.
     pub auth: ModelAuth,
     /// The index of the present command, and the nonce of its session.
@@ -261,6 +265,8 @@ impl StoreModel {
                     self.uploads.add(part);
                     Applied::Recorded
                 }
+                Extension::RaiseAlarm(alarm) => self.alarms.raise(self.index, *alarm),
+                Extension::ClearAlarm(alarm) => self.alarms.clear(self.index, *alarm),
                 // It lacks a part, or it would have been replaced.
                 Extension::LargeTxn(_)
                 | Extension::SetClientUrls(..)

@@ -91,7 +91,6 @@ fn queue_cases() -> Vec<Case> {
 
 fn cluster_cases() -> Vec<Case> {
     let plain = |method, rule| (method, json!({}), rule);
-    let unimplemented = Root.failing("kvctl does not");
     vec![
         plain("Cluster/MemberList", User.into()),
         ("Cluster/MemberList", json!({ "linearizable": true }), User.into()),
@@ -101,7 +100,7 @@ fn cluster_cases() -> Vec<Case> {
         plain("Cluster/MemberPromote", Root.failing("member not found")),
         plain("Maintenance/Status", User.into()),
         plain("Maintenance/Alarm", User.into()),
-        ("Maintenance/Alarm", json!({ "action": 1, "alarm": 1 }), unimplemented),
+        ("Maintenance/Alarm", json!({ "action": 1, "alarm": 9 }), Root.failing("alarm type")),
         ("Maintenance/Alarm", json!({ "action": 2, "alarm": 1 }), Root.into()),
         plain("Maintenance/Hash", Root.into()),
         plain("Maintenance/HashKV", Root.into()),

@@ -55,8 +55,6 @@ fn every_member_reports_the_alarm_until_keys_are_deleted() {
     }
     let disarm = json!({ "action": "DEACTIVATE", "alarm": "NOSPACE" });
     assert_eq!(gateways[0].call(ALARM, &disarm)["alarms"][0]["alarm"], "NOSPACE");
-    let activate = json!({ "action": "ACTIVATE", "alarm": "CORRUPT" });
-    assert_eq!(gateways[0].post(ALARM, &activate).1["code"], 12);
 
     let all = json!({ "key": base64("k"), "range_end": base64("l") });
     gateways[0].call("/v3/kv/deleterange", &all);
@@ -66,6 +64,34 @@ fn every_member_reports_the_alarm_until_keys_are_deleted() {
         });
     }
     gateways[0].call(ALARM, &disarm);
+}
+
+#[test]
+fn a_raised_alarm_refuses_writes_through_every_member_until_it_is_cleared() {
+    let cluster = started(3, "");
+    let gateways = gateways(&cluster);
+    let writes = [
+        ("/v3/kv/put", put("k", "v")),
+        ("/v3/lease/grant", json!({ "TTL": 60 })),
+        ("/v3/kv/deleterange", json!({ "key": base64("k") })),
+    ];
+    let codes = |gateway: &Gateway| {
+        writes.each_ref().map(|(path, body)| gateway.post(path, body).1["code"].as_u64())
+    };
+    for (kind, refused) in [("NOSPACE", [Some(8), Some(8), None]), ("CORRUPT", [Some(15); 3])] {
+        let alarm = json!([{ "memberID": "7", "alarm": kind }]);
+        let change = |action| json!({ "action": action, "memberID": 7, "alarm": kind });
+        assert_eq!(gateways[0].call(ALARM, &change("ACTIVATE"))["alarms"], alarm);
+        for gateway in &gateways {
+            eventually("the refusals", LIMIT, || (codes(gateway) == refused).then_some(()));
+            assert_eq!(gateway.call(ALARM, &json!({}))["alarms"], alarm);
+            let health = |path| gateway.send("GET", path, "", "").next().unwrap();
+            assert_eq!(health("/health")["reason"], format!("ALARM {kind}"));
+            gateway.call("/v3/kv/range", &json!({ "key": base64("k") }));
+        }
+        assert_eq!(gateways[1].call(ALARM, &change("DEACTIVATE"))["alarms"], alarm);
+        eventually("the writes", LIMIT, || (codes(&gateways[2]) == [None; 3]).then_some(()));
+    }
 }
 
 #[test]

@@ -57,7 +57,14 @@ fn another_service_signs_jwts_until_the_auth_revision_changes() {
         fs::write(machine.path().join("key"), pem).unwrap();
         let line = format!("{flags} --auth-token=jwt,sign-method=EdDSA,{option}=key");
         let (_member, server) = (machine.start(&line).ready(), gateway(&flags));
-        assert_eq!(server.post(LOGIN, &enable_auth(server)).0 == 200, has_private_key);
+        let (code, login) = server.post(LOGIN, &enable_auth(server));
+        assert_eq!(code == 200, has_private_key);
+        if let Some(issued) = login["token"].as_str() {
+            let (signed, signature) = issued.rsplit_once('.').unwrap();
+            let expected = BASE64_URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()).unwrap());
+            assert_eq!((signature, status(server, issued, PUT)), (expected.as_str(), 200));
+            assert_eq!(status(server, &format!("{signed}."), PUT), 401);
+        }
         let sign = |key: &KeyPair, user: &str| {
             let auth = server.call("/v3/auth/status", &json!({}));
             let revision: u64 = auth["authRevision"].as_str().unwrap().parse().unwrap();

@@ -70,11 +70,13 @@ fn a_forced_cluster_keeps_its_data_and_is_forced_only_once() {
     let survivor = format!("{survivor} --wal-dir=wal");
     let original = [&survivor, &lost].map(|flags| machine.start(flags)).map(Member::ready);
     machine.kvctl(&format!("-e {peer} --timeout 60s set key value")).expect_code(0);
+    let id = || gateway(&survivor).call("/v3/maintenance/status", &json!({}))["header"].take();
+    let original_id = id()["member_id"].take();
     drop(original);
 
     let forced = format!("{survivor} --force-new-cluster");
     let first = machine.start(&forced).ready();
-    assert_eq!(voters(&survivor), 1);
+    assert_eq!((voters(&survivor), id()["member_id"].take()), (1, original_id.clone()));
     let add = json!({ "peerURLs": [format!("http://{lost_peer}")] });
     gateway(&survivor).call("/v3/cluster/member/add", &add);
     let joins = format!("{lost} --data-dir=new --initial-cluster-state=existing");
@@ -87,6 +89,6 @@ fn a_forced_cluster_keeps_its_data_and_is_forced_only_once() {
     first.stop();
     drop((machine.start(&survivor).ready(), second));
     let _alone = machine.start(&forced).ready();
-    assert_eq!(voters(&survivor), 1);
+    assert_eq!((voters(&survivor), id()["member_id"].take()), (1, original_id));
     machine.kvctl(&format!("-e {peer} --timeout 60s get key")).expect_code(0);
 }

@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 use verify::cluster::{eventually, free_addresses};
 use verify::http::base64;
+use verify::pki::Ca;
 
-use super::machine::{LIMIT, Machine, Member, gateway, member};
+use super::machine::{LIMIT, Machine, Member, gateway, member, member_with_tls};
 
 /// The ID and the peer URLs of the member `s0`.
 fn first_member(through: &str) -> (Value, Value) {
@@ -102,4 +103,39 @@ fn the_only_member_keeps_its_new_url_although_its_flags_are_outdated() {
     put(&joiner);
     assert_eq!(first_member(&joiner), expected);
     assert!(!first.has_logged("relocated"));
+}
+
+#[test]
+fn a_cluster_moves_to_https_one_member_at_a_time() {
+    let (machine, ca) = (Machine::new(), Ca::new("peers"));
+    let members = ["s0", "s1", "s2"].map(|name| member_with_tls(&machine, &ca, name));
+    let list = members.iter().enumerate().map(|(at, (peer, _))| format!("s{at}=http://{peer}"));
+    let list = format!("--initial-cluster={}", Vec::from_iter(list).join(","));
+    let start = |flags: &str| machine.start(&format!("{flags} {list}"));
+    let with_http = members.each_ref().map(|(_, flags)| start(&flags.replace("https:", "http:")));
+    let mut running = Vec::from(with_http.map(Member::ready));
+    for (peer, flags) in &members {
+        let expected = flags.contains("s0").then(|| update(flags, &format!("https://{peer}")));
+        running.remove(0).stop();
+        running.push(start(flags).ready());
+        members.iter().for_each(|(_, flags)| put(flags));
+        assert!(expected.is_none_or(|expected| first_member(&members[1].1) == expected));
+    }
+    assert!(running.iter().all(|member| !member.has_logged("plaintext is accepted")));
+}
+
+#[test]
+fn members_with_http_with_https_and_with_both_bootstrap_one_cluster() {
+    let (machine, ca) = (Machine::new(), Ca::new("peers"));
+    let [(a, http), (b, https), (c, both)] =
+        ["a", "b", "c"].map(|name| member_with_tls(&machine, &ca, name));
+    let other = format!("https://{c},http://{}", free_addresses(1)[0]);
+    let flags =
+        [http.replace("https:", "http:"), https, both.replace(&format!("https://{c}"), &other)];
+    let list = format!("--initial-cluster=a=http://{a},b=https://{b},c=https://{c}");
+    let running = flags.each_ref().map(|flags| machine.start(&format!("{flags} {list}")));
+    let running = running.map(Member::ready);
+    flags.iter().for_each(|flags| put(flags));
+    let is_open = running.each_ref().map(|member| member.has_logged("peers are NOT verified"));
+    assert_eq!(is_open, [true, false, true]);
 }

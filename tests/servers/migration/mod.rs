@@ -2,6 +2,7 @@
 
 mod clients;
 mod command_line;
+mod diagnostics;
 mod discovery;
 mod import;
 mod lifecycle;

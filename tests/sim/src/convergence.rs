@@ -225,14 +225,16 @@ impl World {
         Ok(place)
     }
 
-    /// Deletes the keys that fill the quota, so that other writes must succeed.
+    /// Clears the alarms and deletes the keys that fill the quota, so that writes must succeed.
     fn empty_quota(&mut self, who: &'static str, servers: &[usize]) -> Result<(), Broken> {
         if !self.has_quota() {
             return Ok(());
         }
         self.ask_until_served(who, "the quota stays full", |world| {
             let leader = world.leader_among(servers).map(|leader| leader.number);
-            world.free_quota(leader.unwrap_or(servers[0]))
+            let server = leader.unwrap_or(servers[0]);
+            let has_no_alarms = world.clear_alarms(server)?;
+            Ok(world.free_quota(server)? && has_no_alarms)
         })
     }
 

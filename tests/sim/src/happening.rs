@@ -71,6 +71,8 @@ pub(super) enum Happening {
     Forwarder,
     /// The client that fills the quota sends the burst with this number.
     Filler(u64),
+    /// The operator who raises alarms takes the step with this number.
+    AlarmOperator(u64),
     /// A user or the administrator submits a request.
     User,
     /// A user sends a write again.
@@ -86,6 +88,9 @@ pub(super) fn plan_workloads(plan: &Plan, agenda: &mut Agenda<Happening>) {
     let store = &plan.store;
     if store.quota_bytes != NEVER {
         agenda.plan(Moment(1), Happening::Filler(0));
+        if store.has_alarms {
+            agenda.plan(Moment(1), Happening::AlarmOperator(0));
+        }
     }
     if store.forwards_every != NEVER {
         agenda.plan(Moment(store.forwards_every), Happening::Forwarder);

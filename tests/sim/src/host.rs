@@ -23,6 +23,7 @@ use raft::replica::{Completion, Replica, Token};
 
 use crate::check::Broken;
 
+use super::alarms::AlarmRequest;
 use super::client::Sent;
 use super::holders::HolderRequest;
 use super::network::{Network, Purpose, Said};
@@ -50,6 +51,7 @@ pub(super) enum Waiter {
     Filler {
         is_delete: bool,
     },
+    Alarm(AlarmRequest),
     User(Box<UserRequest>),
     /// The membership change at this position among the operator's requests.
     MemberChange(usize),
@@ -260,6 +262,7 @@ impl World {
             Waiter::Filler { is_delete } => {
                 self.respond_to_filler(is_delete, result.as_ref().err())
             }
+            Waiter::Alarm(request) => self.respond_to_alarm_operator(server, request, &result),
             Waiter::Forwarder(write, _) => self.respond_to_forwarder(server, write, result),
             Waiter::User(request) => self.respond_to_user(server, request, result),
             Waiter::MemberChange(request) => self.respond_to_member_change(request, &result),

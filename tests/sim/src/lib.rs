@@ -31,6 +31,7 @@
 )]
 
 mod agenda;
+mod alarms;
 mod budget;
 pub mod check;
 mod checks;

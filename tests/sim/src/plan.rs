@@ -11,6 +11,7 @@ use raft::storage::SnapshotOptions;
 use wal::sim_disk::Random;
 
 use super::agenda::{MILLISECOND, SECOND};
+use super::alarms::plan_alarms;
 use super::quota::plan_quota;
 use super::reclaim::ReclaimPlan;
 use super::reservations::plan_member_changes;
@@ -72,6 +73,8 @@ pub(super) struct StorePlan {
     /// The mean time between two forwarded writes.
     pub(super) forwards_every: u64,
     pub(super) quota_bytes: u64,
+    /// An operator raises and clears alarms.
+    pub(super) has_alarms: bool,
     /// The limits of the history are configured, but leaders must ignore them.
     pub(super) clients_compact: bool,
     /// The mean time between two requests of users.
@@ -110,6 +113,7 @@ impl StorePlan {
             holders: rng.pick(&[0, 4, 6, 6]),
             forwards_every: rng.pick(&[NEVER, 20 * MILLISECOND, 80 * MILLISECOND]),
             quota_bytes: NEVER,
+            has_alarms: false,
             clients_compact: false,
             users_every: NEVER,
             member_changes_every: NEVER,
@@ -367,6 +371,7 @@ impl Plan {
         plan_member_changes(&mut plan, rng);
         plan_restore(&mut plan, rng);
         plan.disk.switch_permille = rng.pick(&[0, 0, 0, 0, 10, 300]);
+        plan_alarms(&mut plan, rng);
         plan.turn_off(allowed);
         plan
     }

@@ -69,6 +69,8 @@ pub(super) enum Single {
     User,
     /// An action of the operator who uses etcd's API, or a partition after a claim, by its time.
     MemberOperator,
+    /// A step of the operator who raises alarms, by its number.
+    Alarm,
 }
 
 impl RngStreams {

@@ -137,6 +137,7 @@ fn store_fields(store: &mut StorePlan) -> Vec<(&'static str, Field<'_>)> {
         ("holders", Count(&mut store.holders)),
         ("forwards_every", Number(&mut store.forwards_every)),
         ("quota_bytes", Number(&mut store.quota_bytes)),
+        ("has_alarms", Flag(&mut store.has_alarms)),
         ("clients_compact", Flag(&mut store.clients_compact)),
         ("users_every", Number(&mut store.users_every)),
         ("member_changes_every", Number(&mut store.member_changes_every)),

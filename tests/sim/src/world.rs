@@ -176,6 +176,10 @@ impl World {
             self.agenda.plan(until, happening);
             return Ok(());
         }
+        self.on_happening(happening)
+    }
+
+    fn on_happening(&mut self, happening: Happening) -> Result<(), Broken> {
         match happening {
             Happening::Turn { server, life } => self.on_turn(server, life),
             Happening::Arrive(frame) => {
@@ -234,6 +238,7 @@ impl World {
                 self.on_holder_request(server, *request)
             }
             Happening::Filler(burst) => self.on_filler(burst),
+            Happening::AlarmOperator(step) => self.on_alarm_operator(step),
             Happening::Forwarder => self.on_forwarder(),
             Happening::User => self.on_user(),
             Happening::UserRetry(request) => self.retry_as_user(request),

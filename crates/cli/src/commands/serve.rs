@@ -146,8 +146,17 @@ fn launch(
     join: Option<Vec<String>>,
     takeover: Option<String>,
 ) -> Launch {
-    let FullConfig { base: config, io_threads, membership, wal_mode, wal_dir, http, auth, .. } =
-        config;
+    let FullConfig {
+        base: config,
+        io_threads,
+        membership,
+        node,
+        wal_mode,
+        wal_dir,
+        http,
+        auth,
+        ..
+    } = config;
     let metrics_listen = args.metrics_listen.clone().map(|address| vec![address.into()]);
     let metrics_listen = metrics_listen.or_else(|| http.metrics_listen.get(&args.id).cloned());
     let http = http_launch(&args, &config, http, takeover);
@@ -165,6 +174,7 @@ fn launch(
     launch.wal_mode = wal_mode;
     launch.wal_dir = wal_dir.map(|path| path.path(&launch.options.id));
     launch.membership = membership;
+    launch.node = node;
     launch.auth = auth;
     launch.io_threads = args.io_threads.or(io_threads);
     (launch.http, launch.metrics) = (http, metrics);

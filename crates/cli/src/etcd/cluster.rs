@@ -10,7 +10,7 @@ use super::names::{
 };
 use super::settings::Settings;
 use super::urls::{PeerListeners, advertised_for};
-use super::{discovery, dns};
+use super::{discovery, dns, tls};
 use crate::failure::Failure;
 
 const LIST: &str = "initial-cluster";
@@ -66,12 +66,12 @@ impl Cluster {
             }
             Contents::Nothing => first_start(settings, listeners, &advertised, start)?,
         };
-        if cluster.me.url.has_tls != listeners.has_tls {
+        if cluster.me.url.has_tls != listeners.has_tls && !listeners.has_both_schemes {
             let flag = if settings.is_set(ADVERTISE) { ADVERTISE } else { LIST };
             let (url, listen) = (&cluster.me.url, settings.source("listen-peer-urls"));
             return Err(settings
                 .error(flag, format!("{url} does not have the scheme of {listen}"))
-                .hint("use either http or https in all peer URLs"));
+                .hint("use the same scheme in both"));
         }
         Ok(cluster)
     }
@@ -138,10 +138,13 @@ fn first_start(
         }
     };
     let id = server_id(&std::mem::replace(&mut me.name, name.to_owned()));
-    if let Some(other) = others.iter().find(|other| other.url.has_tls != me.url.has_tls) {
+    // A member with a certificate can connect to the others with either scheme.
+    let is_unreachable =
+        |other: &&InitialMember| other.url.has_tls && !tls::has_peer_certificate(settings);
+    if let Some(other) = others.iter().find(is_unreachable).filter(|_| !me.url.has_tls) {
         return Err(settings
             .error(LIST, format!("{} and {} have different schemes", me.url, other.url))
-            .hint("use either http or https in all peer URLs"));
+            .hint("add --peer-cert-file and --peer-key-file, or --peer-auto-tls"));
     }
     if start == Start::Join && others.is_empty() {
         return Err(settings

@@ -152,6 +152,24 @@ pub(super) static HONORED: &[Group] = &[
         "the keys of `[auth]`; `token_ttl` is 5 minutes by default",
     ),
     honored(&[("metrics", Text)], "`extensive` sets `[http] grpc_histograms`"),
+    honored(
+        &[
+            ("enable-distributed-tracing", Bool),
+            ("distributed-tracing-address", Text),
+            ("distributed-tracing-sampling-rate", Integer),
+            ("distributed-tracing-service-name", Text),
+            ("distributed-tracing-instance-id", Text),
+        ],
+        "`[http] trace_collector`, `traces_per_million`, `trace_service` and `trace_instance`",
+    ),
+    honored(
+        &[("warning-unary-request-duration", Duration), ("warning-apply-duration", Duration)],
+        "`[node] slow_request` and `slow_apply`",
+    ),
+    honored(
+        &[("feature-gates", Text), ("experimental-set-member-localaddr", Bool)],
+        "`SetMemberLocalAddr` is `[node] dial_from_addr`; other gates are ignored with a warning",
+    ),
     honored(&[("log-level", Text), ("log-format", Text)], "the same options of `kvctl serve`"),
     honored(&[("log-outputs", Text), ("log-output", Text)], "`stderr`, `stdout` or files"),
     honored(
@@ -230,34 +248,12 @@ pub(super) static IGNORED: &[Group] = &[
     ignored(&[("self-signed-cert-validity", Integer)], "harmless: the certificate never expires"),
     ignored(&[("enable-pprof", Bool)], "internal: Go's runtime"),
     ignored(
-        &[
-            ("enable-distributed-tracing", Bool),
-            ("distributed-tracing-address", Text),
-            ("distributed-tracing-instance-id", Text),
-            ("distributed-tracing-sampling-rate", Integer),
-            ("distributed-tracing-service-name", Text),
-        ],
-        "missing: no traces are exported",
-    ),
-    ignored(
         &[("logger", Text), ("debug", Bool), ("log-package-levels", Text)],
         "internal: Go's logging libraries",
     ),
     ignored(
-        &[("warning-apply-duration", Duration), ("warning-unary-request-duration", Duration)],
-        "missing: an apply counts as slow after 100 ms, and a request after 500 ms",
-    ),
-    ignored(
-        &[("experimental-set-member-localaddr", Bool)],
-        "missing, like the gate `SetMemberLocalAddr`: the route decides a peer's source address",
-    ),
-    ignored(
-        &[
-            ("feature-gates", Text),
-            ("downgrade-check-time", Duration),
-            ("next-cluster-version-compatible", Bool),
-        ],
-        "internal: etcd's own features and versions",
+        &[("downgrade-check-time", Duration), ("next-cluster-version-compatible", Bool)],
+        "internal: etcd's own versions",
     ),
     ignored(
         &[("enable-v2", Bool), ("experimental-enable-v2v3", Text), ("v2-deprecation", Text)],

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use kvstore::config::Config;
 use kvstore::server::layout::Layout;
-use kvstore::server::{ServeError, prepare_recovery};
+use kvstore::server::{ServeError, prepare_forced_cluster};
 use raft::storage::{QuorumLossError, RecoveryOptions};
 
 use super::cluster::Start;
@@ -55,7 +55,7 @@ fn recover(translation: &Translation, config: &Config) -> Result<&'static str, F
     let failed = |error: ServeError| hints::failure(error, translation);
     let address = Some(cluster.me.url.address.clone());
     let wanted = RecoveryOptions { address, ..RecoveryOptions::default() };
-    let recovery = match prepare_recovery(data, config, &wanted) {
+    let recovery = match prepare_forced_cluster(data, config, &wanted) {
         Err(ServeError::QuorumLoss(QuorumLossError::NotNeeded { .. })) => {
             return Ok("this member is the only voter already");
         }

@@ -4,13 +4,16 @@
 //! - A trusted CA alone makes certificates mandatory, and so does `--client-cert-auth` alone, with
 //!   the system's CAs.
 //! - The common name is a user only with `--client-cert-auth`.
+//! - A member with an http peer URL uses its peer certificate towards members with https.
 //! - Certificate files take precedence over auto-TLS.
 //! - A flag that verifies the other side may have no effect. Unlike etcd, kvctl warns about that.
 
-use kvstore::config::CIPHER_SUITES;
+use kvstore::config::{CIPHER_SUITES, Transition};
+use kvstore::tls::PemFile;
 
 use super::document::Document;
 use super::settings::Settings;
+use super::urls::PeerListeners;
 use crate::failure::Failure;
 
 /// The value of a CA key that stands for the CAs of the operating system.
@@ -55,29 +58,23 @@ enum Mode {
     Auto,
 }
 
-/// For each side, the flag that has an https URL.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct HttpsFlags {
-    pub(super) clients: Option<&'static str>,
-    pub(super) peers: Option<&'static str>,
-}
-
+/// `https_clients` is a flag that has an https URL for clients. Returns whether anything uses TLS.
 pub(super) fn write(
     settings: &Settings,
-    https: HttpsFlags,
+    (https_clients, listeners): (Option<&'static str>, &PeerListeners),
     document: &mut Document,
     warnings: &mut Vec<String>,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     let mut lists = CLIENTS.restrictions.iter().chain(PEERS.restrictions).chain(&["cipher-suites"]);
     if let Some(flag) = lists.find(|flag| settings.is_set(flag) && settings.list(flag).is_empty()) {
         // A template whose variables are unset must not lift the restriction.
         return Err(settings.error(flag, "the value has only commas and spaces"));
     }
-    let clients = CLIENTS.mode(settings, https.clients, warnings)?;
-    let peers = PEERS.mode(settings, https.peers, warnings)?;
+    let clients = CLIENTS.mode(settings, https_clients, warnings)?;
+    let (peers, transition) = peer_mode(settings, listeners, warnings)?;
     let versions = versions(settings)?;
     if (clients, peers) == (Mode::Off, Mode::Off) {
-        return Ok(());
+        return Ok(false);
     }
     document.table("[tls]");
     CLIENTS.write_identity(settings, clients, document);
@@ -99,10 +96,47 @@ pub(super) fn write(
     document.table("[tls.peer]");
     PEERS.write_identity(settings, peers, document);
     document.set("guards_clients", true);
+    document.set_from("listen-peer-urls", "transition", transition.map(Transition::name));
     if peers == Mode::On {
         write_peer_verification(settings, document)?;
     }
-    Ok(())
+    Ok(true)
+}
+
+/// A member with an http listener and a certificate accepts both schemes, so that a cluster can
+/// move to https one member at a time.
+fn peer_mode(
+    settings: &Settings,
+    listeners: &PeerListeners,
+    warnings: &mut Vec<String>,
+) -> Result<(Mode, Option<Transition>), Failure> {
+    const LISTEN: &str = "listen-peer-urls";
+    let transition = match (listeners.has_tls, listeners.has_both_schemes) {
+        (true, false) => return Ok((PEERS.mode(settings, Some(LISTEN), warnings)?, None)),
+        (false, false) if !has_peer_certificate(settings) => {
+            return Ok((PEERS.mode(settings, None, warnings)?, None));
+        }
+        (true, true) => Transition::AcceptPlaintext,
+        (false, _) => Transition::DialPlaintext,
+    };
+    let mode = PEERS.mode(settings, Some(LISTEN), warnings)?;
+    if PEERS.verifies(settings, mode) {
+        warnings.push(settings.about(LISTEN, "peers are NOT verified, because a URL is http"));
+    }
+    Ok((mode, Some(transition)))
+}
+
+/// Whether the flags give this member a peer certificate. Without an https listener, files that are
+/// missing do not stop the start.
+pub(super) fn has_peer_certificate(settings: &Settings) -> bool {
+    let files = [PEERS.cert, PEERS.key, PEERS.ca, "peer-crl-file"];
+    let files = files.into_iter().chain(["peer-client-cert-file", "peer-client-key-file"]);
+    let mut paths = files.filter_map(|flag| settings.text(flag));
+    match (settings.is_set(PEERS.cert), settings.is_set(PEERS.key)) {
+        (true, true) => paths.all(|path| PemFile::read(path.as_ref()).is_ok()),
+        (false, false) => settings.is_set(PEERS.auto),
+        _ => false,
+    }
 }
 
 impl Side {

@@ -11,7 +11,7 @@ use super::document::Document;
 use super::log;
 use super::names::{cluster_name, server_id};
 use super::settings::Settings;
-use super::tls::{self, HttpsFlags};
+use super::tls;
 use super::tuning::Tuning;
 use super::urls::{ClientUrls, PeerListeners};
 use crate::args::ServeArgs;
@@ -70,17 +70,14 @@ impl Translation {
             Start::Join => {}
         }
         document.set("exit_when_removed", true);
+        Tuning { settings: &settings, document: &mut document, warnings }.node();
         if let Some(directory) = settings.text("wal-dir") {
             document.table("[wal]");
             document.set_from("wal-dir", "dir", directory);
         }
         Tuning { settings: &settings, document: &mut document, warnings }.write()?;
-        let https = HttpsFlags {
-            clients: clients.flag_with_tls(),
-            peers: peers.has_tls.then_some("listen-peer-urls"),
-        };
-        tls::write(&settings, https, &mut document, warnings)?;
-        let has_tls = https.clients.or(https.peers).is_some();
+        let has_tls =
+            tls::write(&settings, (clients.flag_with_tls(), &peers), &mut document, warnings)?;
         let args = ServeArgs {
             id: cluster.id.clone(),
             data: Some(data.clone()),

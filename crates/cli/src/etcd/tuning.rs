@@ -3,13 +3,13 @@
 
 use std::ops::RangeInclusive;
 
-use kvstore::config::AuthConfig;
-use kvstore::config::HttpConfig;
-use kvstore::frontend::JwtKey;
+use kvstore::config::{AuthConfig, HttpConfig, parse_address};
+use kvstore::frontend::{JwtKey, JwtSigner};
 use kvstore::store::upload::REQUEST_BYTES_MAX;
 use kvstore::tls::PemFile;
 
 use super::document::Document;
+use super::flags::Kind;
 use super::settings::Settings;
 use super::values::{Value, nanoseconds};
 use crate::failure::Failure;
@@ -17,6 +17,7 @@ use crate::failure::Failure;
 const MILLISECOND_NS: i128 = 1_000_000;
 const SECOND_NS: i128 = 1000 * MILLISECOND_NS;
 const HOUR_SECONDS: i128 = 3600;
+const MILLION: u32 = 1_000_000;
 
 /// The longest interval that the configuration can express, in whole seconds.
 const INTERVAL_SECONDS_MAX: i128 = u32::MAX as i128 / 1000;
@@ -54,7 +55,63 @@ impl Tuning<'_> {
         if self.settings.text("metrics") == Some("extensive") {
             self.document.set("grpc_histograms", true);
         }
+        self.tracing()?;
         self.tokens()
+    }
+
+    /// Adds to the table `[node]`, which must be the current one.
+    pub(super) fn node(&mut self) {
+        const GATES: &str = "feature-gates";
+        for (flag, key) in [
+            ("warning-unary-request-duration", "slow_request"),
+            ("warning-apply-duration", "slow_apply"),
+        ] {
+            if let Some(ns @ 1..) = self.settings.number(flag) {
+                let ms = (ns / MILLISECOND_NS).clamp(1, INTERVAL_SECONDS_MAX * 1000);
+                self.document.set(key, format!("{ms}ms"));
+            }
+        }
+        let mut is_local = self.settings.is_set("experimental-set-member-localaddr");
+        let mut ignored = Vec::new();
+        for gate in self.settings.list(GATES) {
+            match gate.split_once('=').map(|(name, value)| (name.trim(), value.trim())) {
+                Some(("SetMemberLocalAddr", value)) => {
+                    is_local = Value::parse(Kind::Bool, value) == Ok(Value::Bool(true));
+                }
+                _ => ignored.push(gate),
+            }
+        }
+        if is_local {
+            self.document.set("dial_from_addr", true);
+        }
+        if !ignored.is_empty() {
+            let text = format!("these gates have no effect in kvctl: {}", ignored.join(", "));
+            self.warnings.push(self.settings.about(GATES, text));
+        }
+    }
+
+    fn tracing(&mut self) -> Result<(), Failure> {
+        const ADDRESS: &str = "distributed-tracing-address";
+        const RATE: &str = "distributed-tracing-sampling-rate";
+        let settings = self.settings;
+        if !settings.is_set("enable-distributed-tracing") {
+            return Ok(());
+        }
+        let Ok(rate @ ..=MILLION) = u32::try_from(settings.number(RATE).unwrap_or(0)) else {
+            return Err(settings.error(RATE, format!("the value must be from 0 to {MILLION}")));
+        };
+        // etcd starts with an address that it cannot use.
+        let Ok(address) = parse_address(settings.text(ADDRESS).unwrap_or("localhost:4317")) else {
+            self.warnings.push(settings.about(ADDRESS, "no traces are exported; use HOST:PORT"));
+            return Ok(());
+        };
+        self.document.set("trace_collector", address);
+        self.document.set("traces_per_million", rate);
+        let service = settings.text("distributed-tracing-service-name").unwrap_or("etcd");
+        self.document.set("trace_service", service);
+        let instance = "distributed-tracing-instance-id";
+        self.document.set_from(instance, "trace_instance", settings.text(instance));
+        Ok(())
     }
 
     fn clamp(&mut self, flag: &str, value: i128, range: RangeInclusive<i128>, unit: &str) -> u64 {
@@ -242,8 +299,20 @@ impl Tuning<'_> {
         Ok(())
     }
 
-    /// With a private key, etcd issues the tokens itself. Clients treat them as opaque, so ours can
-    /// take their place. Returns their lifetime in seconds.
+    /// Clients treat tokens as opaque, so they can log in even if the key cannot be used.
+    fn jwt_signing_key(&mut self, algorithm: &str, path: Option<&str>) {
+        const FLAG: &str = "auth-token";
+        let Some(path) = path else { return };
+        match PemFile::read(path.as_ref()).and_then(|file| JwtSigner::new(algorithm, &file)) {
+            Ok(_) => self.document.set_from(FLAG, "jwt_signing_key", path),
+            Err(error) => {
+                let text = format!("logins return tokens that are not JWTs: {error}");
+                self.warnings.push(self.settings.about(FLAG, text));
+            }
+        }
+    }
+
+    /// With a private key, a login returns a JWT. Returns its lifetime in seconds.
     fn jwt(&mut self, options: &[&str]) -> Result<Option<i128>, Failure> {
         const FLAG: &str = "auth-token";
         let option = |name| options.iter().find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
@@ -259,6 +328,7 @@ impl Tuning<'_> {
                 self.document.set("jwt_algorithm", algorithm);
                 self.document.set_from(FLAG, "jwt_key", path);
                 self.document.set("password_login", private.is_some());
+                self.jwt_signing_key(algorithm, private);
             }
             Err(error) if private.is_some() => {
                 let text = format!("logins work, but other services' JWTs are refused: {error}");

@@ -4,6 +4,7 @@ use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 
 use kvstore::config::{HttpUrl, Scheme};
 
+use super::cluster::ADVERTISE;
 use super::document::Document;
 use super::names::{Url, parse_url};
 use super::settings::Settings;
@@ -15,7 +16,10 @@ const DEFAULT_CLIENT_ADDRESS: &str = "localhost:2379";
 /// `--listen-peer-urls`.
 #[derive(Clone, Debug)]
 pub(super) struct PeerListeners {
+    /// Whether the peer URL of this member is https. With both schemes, the listeners accept both,
+    /// and it is https unless an advertised URL is http.
     pub(super) has_tls: bool,
+    pub(super) has_both_schemes: bool,
     /// Empty if the system chooses the port.
     pub(super) addresses: Vec<String>,
     /// `HOST:0`. Kubernetes' test frameworks start a single member so.
@@ -30,20 +34,22 @@ impl PeerListeners {
                 only.strip_suffix(":0").and_then(|it| parse_url(&format!("{it}:1")).ok())
         {
             let any_port = url.address.strip_suffix('1').map(|host| format!("{host}0"));
-            return Ok(PeerListeners { has_tls: url.has_tls, addresses: Vec::new(), any_port });
+            let (has_tls, addresses) = (url.has_tls, Vec::new());
+            return Ok(PeerListeners { has_tls, has_both_schemes: false, addresses, any_port });
         }
         let urls = settings.urls(FLAG)?;
-        let has_tls = urls.iter().any(|url| url.has_tls);
-        if urls.iter().any(|url| url.has_tls != has_tls) {
-            return Err(settings
-                .error(FLAG, "http and https cannot be mixed")
-                .hint("use either http or https in all peer URLs"));
-        }
+        let has_https = urls.iter().any(|url| url.has_tls);
+        let has_both_schemes = has_https && urls.iter().any(|url| !url.has_tls);
+        let has_tls = match has_both_schemes {
+            true => settings.urls(ADVERTISE)?.iter().all(|url| url.has_tls),
+            false => has_https,
+        };
         let mut addresses: Vec<String> = urls.into_iter().map(|url| url.address).collect();
+        addresses.dedup();
         if addresses.is_empty() {
             addresses.push(DEFAULT_PEER_ADDRESS.to_owned());
         }
-        Ok(PeerListeners { has_tls, addresses, any_port: None })
+        Ok(PeerListeners { has_tls, has_both_schemes, addresses, any_port: None })
     }
 
     pub(super) fn bound_addresses(&self) -> Vec<String> {

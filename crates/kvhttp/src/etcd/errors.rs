@@ -31,6 +31,7 @@ errors! {
     compacted: OutOfRange, "mvcc: required revision has been compacted";
     future_revision: OutOfRange, "mvcc: required revision is a future revision";
     no_space: ResourceExhausted, "mvcc: database space exceeded";
+    corrupt: DataLoss, "corrupt cluster";
     too_many_requests: ResourceExhausted, "too many requests";
 
     lease_not_found: NotFound, "requested lease not found";
@@ -86,6 +87,7 @@ pub(crate) fn service(error: ServiceError) -> Status {
         ErrorKind::Timeout => timed_out(),
         ErrorKind::ShuttingDown => stopped(),
         ErrorKind::NoSpace => no_space(),
+        ErrorKind::Corrupt => corrupt(),
         ErrorKind::Invalid => Status::invalid_argument(error.to_string()),
         ErrorKind::NotAnnounced => Status::failed_precondition(error.to_string()),
         ErrorKind::NotReady | ErrorKind::Unsupported | ErrorKind::Busy => {

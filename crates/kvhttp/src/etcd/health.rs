@@ -52,7 +52,7 @@ pub(crate) async fn report(
 }
 
 async fn diagnose(call: &Call, query: &str) -> Result<(), String> {
-    let has = |parameter| query.split('&').any(|given| given == parameter);
+    let has = |parameter: &str| query.split('&').any(|given| given == parameter);
     let read_error = |status: Status| format!("RANGE ERROR:{}", status.message());
     let state = call.handle().state();
     let consistency = match has("serializable=true") {
@@ -81,8 +81,9 @@ async fn diagnose(call: &Call, query: &str) -> Result<(), String> {
     }
     let report = handle.cluster(Caller::Server, Consistency::Stale, timeout).await;
     let report = report.map_err(public_error)?;
-    if report.no_space.is_some() && !has("exclude=NOSPACE") {
-        return Err("ALARM NOSPACE".to_owned());
+    let mut alarms = report.alarms().into_iter().map(|alarm| alarm.kind.name());
+    if let Some(name) = alarms.find(|name| !has(&format!("exclude={name}"))) {
+        return Err(format!("ALARM {name}"));
     }
     // Clients replace their endpoints with the member list, so it must name every healthy server.
     match report.is_published || consistency == Consistency::Stale {

@@ -1,11 +1,13 @@
 //! The names and descriptions of the metrics that the event loop reports.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
 
 use kvstore::metrics::{
     Counters, FollowerMetrics, RaftMetrics, RequestType, ServerMetrics, SlowCause,
 };
+use kvstore::store::{Alarm, AlarmKind};
 
 use super::family::Sample::{self, Counter, FloatGauge, Gauge, Histogram, Seconds, SignedGauge};
 use super::family::{Families, Labels};
@@ -36,9 +38,13 @@ fn etcd_identity(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result
     }
     let id = format!("{:x}", metrics.raft.number);
     out.many("etcd_server_id", "The member ID. Always 1.", info("server_id", &id))?;
-    let labels = vec![("alarm_type", "NOSPACE".to_owned()), ("server_id", id)];
-    let alarm = metrics.refuses_writes.then_some((labels, Gauge(1)));
-    out.many("etcd_debugging_server_alarms", "The active alarms.", alarm)
+    let own = Alarm { kind: AlarmKind::NoSpace, member: metrics.raft.number };
+    let alarms = metrics.alarms.iter().chain(metrics.refuses_writes.then_some(own));
+    let alarms = BTreeSet::from_iter(alarms).into_iter().map(|Alarm { kind, member }| {
+        let labels = [("alarm_type", kind.name().to_owned()), ("server_id", format!("{member:x}"))];
+        (labels.to_vec(), Gauge(1))
+    });
+    out.many("etcd_debugging_server_alarms", "The active alarms.", alarms)
 }
 
 fn raft(out: &mut Families<'_>, raft: &RaftMetrics, counters: &Counters) -> fmt::Result {

@@ -16,6 +16,7 @@ use super::gzip::Gzip;
 use super::pacer::Pacer;
 use crate::etcd::errors;
 use crate::metrics::RequestCounts;
+use crate::trace::Tracer;
 
 /// The memory for calls in flight and their requests, on all workers together.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
@@ -45,6 +46,7 @@ pub(crate) struct Worker {
     pub(crate) shared: Arc<Shared>,
     pub(crate) pacer: Rc<Pacer>,
     pub(crate) gzip: Gzip,
+    pub(crate) tracer: Option<Rc<Tracer>>,
     /// The largest request message, as uncompressed protobuf.
     pub(crate) message_bytes_max: usize,
 }
@@ -87,6 +89,7 @@ impl Shared {
 impl Worker {
     pub(crate) fn new(handle: Handle, shared: Arc<Shared>) -> Worker {
         let message_bytes_max = shared.settings.message_bytes_max();
-        Worker { handle, shared, pacer: Rc::default(), gzip: Gzip::default(), message_bytes_max }
+        let (tracer, gzip) = (Tracer::new(&shared.settings.tracing), Gzip::default());
+        Worker { handle, shared, pacer: Rc::default(), gzip, tracer, message_bytes_max }
     }
 }

@@ -24,6 +24,8 @@ pub struct AuthConfig {
     pub bcrypt_cost: u32,
     /// The algorithm and the key of the JWTs that this server accepts.
     pub jwt: Option<(String, PathTemplate)>,
+    /// If set, the tokens that this server issues are JWTs, signed with this key.
+    pub jwt_signing_key: Option<PathTemplate>,
 }
 
 impl AuthConfig {
@@ -41,6 +43,7 @@ impl Default for AuthConfig {
             password_login: true,
             bcrypt_cost: AuthConfig::COST_DEFAULT,
             jwt: None,
+            jwt_signing_key: None,
         }
     }
 }

@@ -47,12 +47,18 @@ impl FullConfig {
         settings.add("http.keepalive_timeout", Time(self.http.keepalive_timeout));
         settings.add("http.request_size", Size(self.http.request_bytes_max as u64));
         settings.add("http.txn_ops", self.http.txn_ops_max);
+        let tracing = &self.http.tracing;
+        settings.add_optional("http.trace_collector", tracing.collector.as_ref());
+        settings.add("http.traces_per_million", tracing.per_million);
+        settings.add("http.trace_service", &tracing.service);
+        settings.add_optional("http.trace_instance", tracing.instance.as_ref());
         settings.add_optional("auth.token_ttl", self.auth.token_ttl.map(Time));
         settings.add("auth.extend_tokens", self.auth.extend_tokens);
         settings.add("auth.password_login", self.auth.password_login);
         settings.add("auth.bcrypt_cost", self.auth.bcrypt_cost);
         settings.add_optional("auth.jwt_algorithm", self.auth.jwt.as_ref().map(|(name, _)| name));
         settings.add_path("auth.jwt_key", self.auth.jwt.as_ref().map(|(_, key)| key));
+        settings.add_path("auth.jwt_signing_key", self.auth.jwt_signing_key.as_ref());
         self.tls.iter().for_each(|tls| settings.add_tls(tls));
         settings.listed
     }
@@ -92,7 +98,7 @@ impl Settings<'_> {
     }
 
     fn add_storage(&mut self) {
-        let FullConfig { base, io_threads, membership, wal_mode, .. } = self.config;
+        let FullConfig { base, io_threads, membership, node, wal_mode, .. } = self.config;
         let (raft, election) = (&base.raft, &base.raft.election);
         self.add("node.data", base.data.directory(self.id).display());
         self.add("node.cluster_exists", base.cluster_exists());
@@ -100,6 +106,9 @@ impl Settings<'_> {
         self.add_optional("node.bootstrap_majority_after", majority_after);
         self.add("node.exit_when_removed", membership.exit_when_removed);
         self.add("node.io_threads", io_threads.map_or("automatic".into(), |it| it.to_string()));
+        self.add("node.slow_request", Time(node.slow_request));
+        self.add("node.slow_apply", Time(node.slow_apply));
+        self.add("node.dial_from_addr", node.dial_from_addr);
         self.add("raft.heartbeat", Time(raft.heartbeat));
         let (shortest, longest) = (Time(*election.start()), Time(*election.end()));
         self.add("raft.election", format!("{shortest}..{longest}"));
@@ -167,6 +176,7 @@ impl Settings<'_> {
         self.add_path("tls.peer.client_key", dialing.map(|pair| &pair.key));
         self.add_allowed_names("tls.peer", &policy.allowed);
         self.add("tls.peer.guards_clients", policy.guards_clients);
+        self.add_optional("tls.peer.transition", tls.peer_transition().map(|step| step.name()));
     }
 
     fn add_allowed_names(&mut self, table: &str, allowed: &AllowedNames) {

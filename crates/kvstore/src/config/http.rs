@@ -48,6 +48,22 @@ pub struct HttpConfig {
     pub request_bytes_max: usize,
     /// The most comparisons or operations in one list of a transaction of etcd's API.
     pub txn_ops_max: usize,
+    /// Which gRPC calls are traced, and where their spans go.
+    pub tracing: TracingConfig,
+}
+
+/// The export of spans with the OpenTelemetry protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TracingConfig {
+    /// The `host:port` of the collector. Without it, nothing is traced.
+    pub collector: Option<String>,
+    /// How many of a million calls are traced, of those that belong to no trace of their client.
+    pub per_million: u32,
+    /// The attribute `service.name`.
+    pub service: String,
+    /// The attribute `service.instance.id`.
+    pub instance: Option<String>,
 }
 
 /// The HTTP addresses of one server.
@@ -175,6 +191,12 @@ impl Default for HttpConfig {
             keepalive_timeout: Duration::from_secs(20),
             request_bytes_max: HttpConfig::DEFAULT_REQUEST_BYTES,
             txn_ops_max: TXN_LIST_MAX,
+            tracing: TracingConfig {
+                collector: None,
+                per_million: 0,
+                service: "kvctl".to_owned(),
+                instance: None,
+            },
         }
     }
 }

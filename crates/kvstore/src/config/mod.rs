@@ -54,6 +54,7 @@ mod encoding;
 mod history;
 mod http;
 mod membership;
+mod node;
 mod outdated;
 mod read;
 #[cfg(test)]
@@ -77,9 +78,11 @@ pub use effective::Setting;
 pub(crate) use encoding::decode_wide;
 pub use history::{Compaction, HistoryConfig};
 #[doc(hidden)]
-pub use http::{HttpAddress, HttpConfig, HttpUrl, Scheme};
+pub use http::{HttpAddress, HttpConfig, HttpUrl, Scheme, TracingConfig};
 #[doc(hidden)]
 pub use membership::MembershipConfig;
+#[doc(hidden)]
+pub use node::NodeOptions;
 #[doc(hidden)]
 pub use outdated::Outdated;
 pub use read::keys;
@@ -147,6 +150,8 @@ pub struct FullConfig {
     pub io_threads: Option<u64>,
     /// How the server enters and leaves its cluster.
     pub membership: MembershipConfig,
+    /// The other keys of `[node]`.
+    pub node: NodeOptions,
     /// `[wal] disk`. In `base`, `"auto"` appears as [`WalIo::Inline`].
     pub wal_mode: WalMode,
     /// `[wal] dir`.

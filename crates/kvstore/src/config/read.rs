@@ -13,7 +13,8 @@ use super::encoding::find_copied;
 use super::units::{self, GIBIBYTE, KIBIBYTE, Size};
 use super::{
     Config, ConfigError, ConfigLocation, DataTemplate, ELECTION_HEARTBEATS_MIN, Fsync, FullConfig,
-    IO_THREADS_MAX, Limits, MembershipConfig, RaftConfig, Source, WalConfig, WalIo, WalMode,
+    IO_THREADS_MAX, Limits, MembershipConfig, NodeOptions, RaftConfig, Source, WalConfig, WalIo,
+    WalMode,
 };
 use crate::wire::handshake::CLUSTER_NAME_BYTES_MAX;
 use std::collections::BTreeMap;
@@ -34,13 +35,25 @@ const ROOT_KEYS: [&str; 10] =
     ["cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls", "auth"];
 const SERVER_KEYS: [&str; 7] =
     ["id", "name", "addr", "listen", "http", "http_listen", "metrics_listen"];
-const NODE_KEYS: [&str; 5] =
-    ["data", "cluster_exists", "bootstrap_majority_after", "exit_when_removed", "io_threads"];
+const NODE_KEYS: [&str; 8] = [
+    "data",
+    "cluster_exists",
+    "bootstrap_majority_after",
+    "exit_when_removed",
+    "io_threads",
+    "slow_request",
+    "slow_apply",
+    "dial_from_addr",
+];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 3] = ["segment", "disk", "dir"];
 const HISTORY_KEYS: [&str; 6] =
     ["compaction", "age", "size", "revisions", "revisions_delay", "grace"];
-const HTTP_KEYS: [&str; 10] = [
+const HTTP_KEYS: [&str; 14] = [
+    "trace_collector",
+    "traces_per_million",
+    "trace_service",
+    "trace_instance",
     "watch_progress",
     "allowed_hosts",
     "required_hosts",
@@ -52,8 +65,15 @@ const HTTP_KEYS: [&str; 10] = [
     "request_size",
     "txn_ops",
 ];
-const AUTH_KEYS: [&str; 6] =
-    ["token_ttl", "extend_tokens", "password_login", "bcrypt_cost", "jwt_algorithm", "jwt_key"];
+const AUTH_KEYS: [&str; 7] = [
+    "token_ttl",
+    "extend_tokens",
+    "password_login",
+    "bcrypt_cost",
+    "jwt_algorithm",
+    "jwt_key",
+    "jwt_signing_key",
+];
 const LIMITS_KEYS: [&str; 5] = ["key", "value", "request", "connections", "quota"];
 
 /// Every key that a configuration may hold, tables among them.
@@ -187,6 +207,7 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
         base: Config { source, cluster, servers, data, raft, wal, limits },
         io_threads,
         membership,
+        node: node_options(&root)?,
         wal_mode,
         wal_dir,
         http: http::read(&root, http)?,
@@ -196,6 +217,18 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
     };
     http::check_schemes(&config)?;
     Ok(config)
+}
+
+fn node_options(root: &Table<'_>) -> Result<NodeOptions, ConfigError> {
+    let defaults = NodeOptions::default();
+    let Some(node) = root.table("node", &NODE_KEYS)? else { return Ok(defaults) };
+    let parse = |text: &str| units::parse_duration(text).ok();
+    let duration = |key| node.quantity(key, parse, units::DURATION_REMEDY);
+    Ok(NodeOptions {
+        slow_request: duration("slow_request")?.unwrap_or(defaults.slow_request),
+        slow_apply: duration("slow_apply")?.unwrap_or(defaults.slow_apply),
+        dial_from_addr: node.flag("dial_from_addr")?.unwrap_or(false),
+    })
 }
 
 fn data(node: &Table<'_>) -> Result<Option<DataTemplate>, ConfigError> {

@@ -71,17 +71,24 @@ impl TlsConfig {
         self.peer_policy.mode == TlsMode::On && self.peer_policy.client_auth
     }
 
+    /// The step of the peers' move from plaintext to TLS.
+    pub(crate) fn peer_transition(&self) -> Option<Transition> {
+        self.peer_policy.transition.or(self.transition)
+    }
+
     /// Whether peers are dialed with TLS, because all are known to accept it.
     #[cfg(feature = "server")]
     pub(crate) fn dials_peers_with_tls(&self) -> bool {
-        self.peer_policy.mode != TlsMode::Off && self.transition != Some(Transition::DialPlaintext)
+        self.peer_policy.mode != TlsMode::Off
+            && self.peer_transition() != Some(Transition::DialPlaintext)
     }
 
     /// Whether the clients of `addr` get the TLS settings of peers, because their own would let
     /// any client through a port that is otherwise protected.
     #[cfg(feature = "client")]
     pub(crate) fn treats_clients_as_peers(&self) -> bool {
-        self.peer_policy.guards_clients && self.verifies_peers() && self.client_ca.is_none()
+        let is_protected = self.verifies_peers() && self.peer_policy.transition.is_none();
+        self.peer_policy.guards_clients && is_protected && self.client_ca.is_none()
     }
 
     /// Whether the clients of `addr` use TLS.
@@ -146,6 +153,8 @@ pub struct PeerPolicy {
     pub allowed: AllowedNames,
     /// Whether the clients of `addr` need a certificate of the peer CA if there is no `client_ca`.
     pub guards_clients: bool,
+    /// The step of a move from plaintext to TLS that concerns only peers.
+    pub transition: Option<Transition>,
 }
 
 /// Restricts the certificates that a CA has signed. An empty list restricts nothing.

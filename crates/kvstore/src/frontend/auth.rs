@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::node::Term;
+use tokio::task::spawn_blocking;
 
 use super::handle::Handle;
 use super::passwords::check_hash;
-use super::tokens::Token;
+use super::tokens::{Login, Token};
 use crate::service::{Caller, ErrorKind, Operation, Response, ResponseBody, Scope, ServiceError};
 use crate::store::auth::{
     Auth, AuthChange, AuthError, Password, Permission, PermissionKind, ROOT, User,
@@ -61,6 +62,7 @@ impl Handle {
         if !auth.is_enabled() {
             return Err(AuthError::NotEnabled.into());
         }
+        let claims = Login { user: credentials.0.to_owned(), auth_revision: auth.revision() };
         let login = self.verify(auth, credentials, deadline).await?;
         // Concurrent logins wait here for the token of the first one.
         let mut issued = self.issued_tokens().lock().await;
@@ -68,7 +70,7 @@ impl Handle {
         if let Some(token) = issued.reusable(login, &view) {
             return Ok((token.text, self.state().term, view.revision()));
         }
-        let token = Token::new(self.login_policy().token_lifetime)?;
+        let token = self.new_token(claims).await?;
         let change = AuthChange::AddToken(login, token.digest());
         let Response { term, revision, body } =
             self.propose_auth(Caller::Server, change, self.time_until(deadline)).await?;
@@ -76,6 +78,17 @@ impl Handle {
             issued.insert(login, (index.0, token.clone()), &view);
         }
         Ok((token.text, term, revision))
+    }
+
+    async fn new_token(&self, login: Login) -> Result<Token, ServiceError> {
+        let lifetime = self.login_policy().token_lifetime;
+        // Members of earlier releases would reject a JWT that this server has issued.
+        let signer = self.login_policy().jwt_signer.clone();
+        let Some(signer) = signer.filter(|_| self.state().level >= FeatureLevel::LARGE) else {
+            return Token::new(lifetime);
+        };
+        let signed = spawn_blocking(move || Token::signed(lifetime, &signer, &login)).await;
+        signed.map_err(|_| ServiceError::shutting_down())?
     }
 
     /// Reads or changes users and roles.

@@ -49,8 +49,8 @@ pub(crate) use pool::{PoolOptions, WorkerPool};
 pub(crate) use queue::{ReplyTo, Submission};
 pub use raft::node::Term;
 pub use server_state::ServerState;
-pub use tokens::JwtKey;
 pub(crate) use tokens::LoginPolicy;
+pub use tokens::{JwtKey, JwtSigner};
 #[doc(inline)]
 pub use watch::stream;
 pub use watch::watcher::Watcher;

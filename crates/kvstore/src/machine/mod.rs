@@ -104,6 +104,8 @@ impl StateMachine for Store {
                 Extension::SetClientUrls(..) | Extension::SetAttributes(..) => true,
                 // Deleting keys may need a login, and a revocation must not wait for space.
                 Extension::Auth(_) => true,
+                // An alarm can refuse deletes, so it must be possible to clear it.
+                Extension::RaiseAlarm(_) | Extension::ClearAlarm(_) => true,
             },
         })
     }

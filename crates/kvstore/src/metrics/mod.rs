@@ -41,6 +41,8 @@ pub struct ServerMetrics {
     pub syncs_on_thread: bool,
     /// Whether it refuses writes that add data.
     pub refuses_writes: bool,
+    /// The alarms that clients have raised.
+    pub alarms: crate::store::Alarms,
     /// The number of open client connections.
     pub client_connections: u32,
     /// Their limit, which is lower than the configured one if file descriptors are scarce.

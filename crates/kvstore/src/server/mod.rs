@@ -90,9 +90,13 @@ pub use events::{EVENT_NAMES, Event, Field};
 pub use events::{Level, LogSubscription, Logger, Record};
 #[doc(hidden)]
 pub use net::process_limits::raise_file_limit;
+#[doc(hidden)]
+pub use net::source_address::connect_from;
 pub use options::{Exposure, ServeOptions};
 #[doc(hidden)]
 pub use options::{HttpLaunch, Launch, MetricsLaunch, TurnRunner};
+#[doc(hidden)]
+pub use quorum_loss::prepare_forced_cluster;
 #[doc(hidden)]
 pub use quorum_loss::{
     FirstRevision, FirstRevisionError, NewClusterError, ReservedAddress, RestorePlan, Restored,

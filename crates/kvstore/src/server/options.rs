@@ -17,8 +17,8 @@ use super::events::Logger;
 use super::layout::{Layout, Prepared};
 use super::warnings::insecure;
 use crate::config::{
-    AuthConfig, Config, Fsync, HistoryConfig, HttpAddress, HttpUrl, MembershipConfig, RaftConfig,
-    Source, TlsConfig, WalMode, check_directory,
+    AuthConfig, Config, Fsync, HistoryConfig, HttpAddress, HttpUrl, MembershipConfig, NodeOptions,
+    RaftConfig, Source, TlsConfig, WalMode, check_directory,
 };
 use crate::frontend::{Handle, HttpFrontEnd, LoginPolicy};
 use crate::service::Machine;
@@ -66,6 +66,8 @@ pub struct Launch {
     pub shares_ports: bool,
     /// How the server enters and leaves its cluster.
     pub membership: MembershipConfig,
+    /// The other keys of `[node]`.
+    pub node: NodeOptions,
     /// `[auth]`.
     pub auth: AuthConfig,
     /// Receives the server's handle before the server listens.
@@ -127,6 +129,7 @@ impl From<ServeOptions> for Launch {
             options,
             io_threads: None,
             membership: MembershipConfig::default(),
+            node: NodeOptions::default(),
             auth: AuthConfig::default(),
             wal_dir: None,
             layout: Layout::Flat,
@@ -216,6 +219,7 @@ pub(super) struct Settings {
     /// The cluster was founded before: with an empty directory this server founds none.
     pub(super) cluster_exists: bool,
     pub(super) membership: MembershipConfig,
+    pub(super) node: NodeOptions,
     pub(super) login_policy: Arc<LoginPolicy>,
     /// Its data directory is removed when it ends.
     pub(super) is_temporary: bool,
@@ -283,6 +287,7 @@ impl Settings {
             wal_dir: launch.wal_dir.clone(),
             cluster_exists: config.cluster_exists(),
             membership: launch.membership,
+            node: launch.node,
             login_policy: Arc::new(LoginPolicy::load(&launch.auth, &options.id)?),
             is_temporary: options.is_temporary,
             warnings: warnings(options, odd_name),

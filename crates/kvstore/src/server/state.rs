@@ -111,7 +111,7 @@ impl Server {
             failover: Failover::default(),
             maintenance: Maintenance::new(settings.history, heartbeat),
             inbox: Inbox::new(wake),
-            meter: Meter::default(),
+            meter: Meter::new(settings.node),
             sync_policy: SyncPolicy::new(settings.wal_mode),
             command_buffer: CommandBuffer::default(),
             settings,

@@ -1,16 +1,20 @@
-//! Tells every member whether the leader refuses writes for lack of space.
+//! Refuses writes while a client has raised an alarm, and tells every member whether the leader
+//! refuses writes for lack of space.
 //!
-//! Only the leader knows that, so it notifies the other members. A notification expires unless it
-//! is repeated, so that a lost message or a lost leader cannot leave an alarm behind.
+//! Only the leader knows the latter, so it notifies the other members. A notification expires
+//! unless it is repeated, so that a lost message or a lost leader cannot leave an alarm behind.
 
 use std::time::Duration;
 
 use raft::node::{Member, RoleName};
 
+use super::error::{ErrorKind, ServiceError};
 use super::forward::message::ForwardMessage;
 use super::host::{Host, current_leader};
+use super::request::Operation;
 use crate::leader::quota::StorageUsage;
-use crate::store::FeatureLevel;
+use crate::store::command::LogBody;
+use crate::store::{Action, Alarm, AlarmKind, Extension, FeatureLevel, LogCommand, Store};
 
 /// The leader repeats an alarm once per election timeout, and it expires after this many.
 const VALID_TIMEOUTS: u32 = 3;
@@ -70,4 +74,48 @@ fn refuses_writes(host: &impl Host) -> bool {
     leader.zip(host.store()).is_some_and(|(node, store)| {
         node.lacks_space() || StorageUsage::of(store, host.quota()).refuses_writes
     })
+}
+
+/// Fails if `operation` is a write that a raised alarm forbids.
+#[inline]
+pub(super) fn admit(host: &impl Host, operation: &Operation) -> Result<(), ServiceError> {
+    if let Operation::Propose(proposal) = operation
+        && let Some(store) = host.store()
+        && let Some(alarm) = store.alarms().most_severe()
+    {
+        return admit_despite(alarm, store, &proposal.command);
+    }
+    Ok(())
+}
+
+#[cold]
+fn admit_despite(alarm: Alarm, store: &Store, command: &bytes::Bytes) -> Result<(), ServiceError> {
+    // The retry of a write that was applied must get its result.
+    let is_refused = LogCommand::from_bytes(command).is_ok_and(|command| {
+        forbids(alarm.kind, &command.body)
+            && !command.session.is_some_and(|tag| store.has_reply(&tag))
+    });
+    let kind = match alarm.kind {
+        AlarmKind::NoSpace => ErrorKind::NoSpace,
+        AlarmKind::Corrupt => ErrorKind::Corrupt,
+    };
+    match is_refused {
+        true => Err(ServiceError::not_applied(
+            kind,
+            format!("a client has raised the {alarm}\nclear it with `etcdctl alarm disarm`"),
+        )),
+        false => Ok(()),
+    }
+}
+
+fn forbids(kind: AlarmKind, body: &LogBody<'_>) -> bool {
+    match (kind, body) {
+        (_, LogBody::Action(action)) if matches!(**action, Action::Grant(..)) => true,
+        (AlarmKind::NoSpace, _) => body.set_count() > 0,
+        (AlarmKind::Corrupt, LogBody::Operation(_) | LogBody::Action(_)) => true,
+        (AlarmKind::Corrupt, LogBody::Extension(extension)) => matches!(
+            **extension,
+            Extension::Txn(_) | Extension::LargeTxn(_) | Extension::Compact(_)
+        ),
+    }
 }

@@ -58,6 +58,7 @@ impl<R: Requester> Service<R> {
             revision: store.revision(),
             level: store.level(),
             storage: StorageUsage::of(store, host.quota()),
+            raised_alarms: store.alarms().clone(),
             no_space: self.alarm.leader_without_space(host, now).map(number),
             is_published: self.publisher.is_published(store, me),
         })

@@ -13,7 +13,7 @@ use super::request::{Access, Admin, Operation, Request, Requester, Routing};
 use super::response::ResponseBody;
 use super::state::Service;
 use super::table::{Origin, PENDING_BYTES_MAX, Pending};
-use super::{admin, authorize, lease, members, refusal};
+use super::{admin, alarm, authorize, lease, members, refusal};
 use crate::leader::maintenance::has_applied_own_term;
 use crate::store::FeatureLevel;
 use crate::store::auth::{AuthError, Caller};
@@ -125,7 +125,8 @@ impl<R: Requester> Service<R> {
             return drop(self.table.remove(key));
         }
         let input = match self.next_step(host, &pending.request) {
-            Ok(Step::Replicate) => input_for(host, pending, key),
+            Ok(Step::Replicate) => alarm::admit(host, &pending.request.operation)
+                .and_then(|()| input_for(host, pending, key)),
             Ok(Step::Confirm) => return host.push(Input::Read(ReadId(key as u64))),
             Ok(Step::ServeLocally) => return self.serve_read(host, now, key),
             Ok(Step::WaitForLeader) => return self.wait_for_leader(host, key),

@@ -69,6 +69,8 @@ pub enum ErrorKind {
     Auth(AuthError),
     /// The membership cannot be changed as requested.
     Member(MemberError),
+    /// The alarm CORRUPT is active. It can be raised only at feature level 4.
+    Corrupt,
 }
 
 /// Why a [`NumberedChange`](super::NumberedChange) was refused. Add new variants at the end.

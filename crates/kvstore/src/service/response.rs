@@ -1,5 +1,6 @@
 //! What the service returns.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,10 @@ use crate::metrics::ServerMetrics;
 use crate::store::auth::{Caller, Need};
 use crate::store::command::{Body, Decoded};
 use crate::store::txn::{ResultsPage, ResultsPosition, Transaction, TxnOutcome};
-use crate::store::{Action, Applied, FeatureLevel, PageBudget, Rejection, Revision, Store, View};
+use crate::store::{
+    Action, Alarm, AlarmKind, Alarms, Applied, FeatureLevel, PageBudget, Rejection, Revision,
+    Store, View,
+};
 use crate::wire::details::DetailReport;
 use crate::wire::lease::LeasePage;
 use crate::wire::query::FeatureReport;
@@ -138,12 +142,23 @@ pub struct ClusterReport {
     pub level: FeatureLevel,
     /// How full this server's store is.
     pub storage: StorageUsage,
+    /// The alarms that clients have raised.
+    pub raised_alarms: Alarms,
     /// The number of the leader, while it refuses writes because its disk is full or the quota is
     /// reached.
     pub no_space: Option<u64>,
     /// Whether this server has applied the entry that publishes its attributes. From then on,
     /// every linearizable report of any member includes them.
     pub is_published: bool,
+}
+
+impl ClusterReport {
+    /// The alarms that clients have raised, and that of a leader without space.
+    #[must_use]
+    pub fn alarms(&self) -> BTreeSet<Alarm> {
+        let no_space = self.no_space.map(|member| Alarm { kind: AlarmKind::NoSpace, member });
+        self.raised_alarms.iter().chain(no_space).collect()
+    }
 }
 
 /// One member in a [`ClusterReport`].

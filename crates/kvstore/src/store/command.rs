@@ -472,6 +472,8 @@ pub(crate) fn decode_valid<'a>(
             Extension::CheckpointLeases(_)
             | Extension::SetClientUrls(..)
             | Extension::SetAttributes(..)
+            | Extension::RaiseAlarm(_)
+            | Extension::ClearAlarm(_)
             | Extension::Compact(_) => {}
             // The store validates the transaction when it has joined the parts.
             Extension::UploadPart(_) | Extension::LargeTxn(_) => {}

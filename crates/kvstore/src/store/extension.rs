@@ -14,6 +14,7 @@ use std::fmt;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use super::alarm::Alarm;
 use super::auth::AuthChange;
 use super::codec;
 use super::command::{EXTENSION_VERSION, SessionTag, Words};
@@ -46,6 +47,10 @@ pub enum Extension {
     UploadPart(UploadPart),
     /// Executes a large transaction like [`Txn`](Extension::Txn).
     LargeTxn(LargeTxn),
+    /// Activates an alarm.
+    RaiseAlarm(Alarm),
+    /// Deactivates an alarm.
+    ClearAlarm(Alarm),
 }
 
 impl Extension {
@@ -67,7 +72,10 @@ impl Extension {
             | Extension::SetClientUrls(..)
             | Extension::Auth(_)
             | Extension::SetAttributes(..) => FeatureLevel::ETCD,
-            Extension::UploadPart(_) | Extension::LargeTxn(_) => FeatureLevel::LARGE,
+            Extension::UploadPart(_)
+            | Extension::LargeTxn(_)
+            | Extension::RaiseAlarm(_)
+            | Extension::ClearAlarm(_) => FeatureLevel::LARGE,
         }
     }
 
@@ -99,6 +107,8 @@ impl fmt::Display for Extension {
             Extension::Auth(change) => change.fmt(formatter),
             Extension::UploadPart(part) => part.fmt(formatter),
             Extension::LargeTxn(txn) => txn.fmt(formatter),
+            Extension::RaiseAlarm(alarm) => write!(formatter, "raise {alarm}"),
+            Extension::ClearAlarm(alarm) => write!(formatter, "clear {alarm}"),
             Extension::Compact(revision) => write!(formatter, "compact {revision}"),
             Extension::SetClientUrls(member, urls) => {
                 write!(formatter, "client URLs of {}: {urls}", Words(member.id.as_bytes()))

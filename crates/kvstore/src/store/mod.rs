@@ -11,6 +11,7 @@
 //! what, `snapshot` writes all of it down, and `state` ties them together.
 
 mod action;
+mod alarm;
 #[doc(hidden)]
 pub mod auth;
 pub(crate) mod codec;
@@ -68,6 +69,8 @@ mod view;
 mod work;
 
 pub use action::{Action, Applied, Rejection};
+#[doc(hidden)]
+pub use alarm::{ALARMS_MAX, Alarm, AlarmKind, Alarms};
 pub use command::{Condition, Operation, SessionId, SessionTag, Undecodable};
 #[doc(hidden)]
 pub use extension::Extension;

@@ -1,6 +1,7 @@
 //! The state machine itself: what ties keys and sessions together.
 
 use super::admission::Admission;
+use super::alarm::Alarms;
 use super::auth::{Auth, AuthError, Caller, Need, Principal, Verdict, authorize};
 use super::command::{LogBody, LogCommand, Undecodable};
 use super::digest::Digest;
@@ -32,6 +33,7 @@ pub struct Store {
     pub(super) members: MemberTable,
     pub(super) auth: Arc<Auth>,
     pub(super) uploads: Uploads,
+    pub(super) alarms: Alarms,
     /// No value that came from an upload or a snapshot is larger, and neither is one that a
     /// transaction with the present uploads can write. This is not replicated state.
     pub(super) large_value_bytes_max: u64,
@@ -62,6 +64,7 @@ impl Store {
             members: MemberTable::default(),
             auth: Arc::default(),
             uploads: Uploads::default(),
+            alarms: Alarms::default(),
             large_value_bytes_max: 0,
         }
     }
@@ -149,7 +152,8 @@ impl Store {
                     Applied::Recorded
                 }
                 LogBody::Extension(extension) => {
-                    let state = (&mut *keyspace, &mut self.members, &mut self.auth);
+                    let state =
+                        (&mut *keyspace, &mut self.members, &mut self.auth, &mut self.alarms);
                     execute_extension(state, (index, *level), extension, live_bytes_max)?
                 }
             })
@@ -216,7 +220,7 @@ impl Store {
 
     /// Raises the applied index and the revision by `gap`, for a new cluster that starts with this
     /// state. Keys keep their revisions, and sessions their replies. Leases get their full TTL.
-    /// The member attributes and the tokens of the old cluster are dropped.
+    /// The member attributes, the alarms and the tokens of the old cluster are dropped.
     pub fn skip_ahead(&mut self, gap: u64) {
         self.skip_entries(gap);
         self.skip_revisions(gap);
@@ -227,6 +231,7 @@ impl Store {
         Arc::make_mut(&mut self.auth).drop_tokens();
         self.members = MemberTable::default();
         self.uploads = Uploads::default();
+        self.alarms = Alarms::default();
         self.keyspace.leases_mut().drop_checkpoints();
         self.applied += gap;
     }
@@ -287,6 +292,12 @@ impl Store {
         &self.members
     }
 
+    /// The alarms that clients have raised.
+    #[doc(hidden)]
+    pub fn alarms(&self) -> &Alarms {
+        &self.alarms
+    }
+
     /// Which commands it has been allowed to apply.
     pub fn level(&self) -> FeatureLevel {
         self.level
@@ -343,6 +354,7 @@ impl Store {
         Arc::make_mut(&mut self.auth).drop_tokens();
         self.members = MemberTable::default();
         self.uploads = Uploads::default();
+        self.alarms = Alarms::default();
         self.keyspace.leases_mut().drop_checkpoints();
         if self.level < FeatureLevel::LEASES {
             self.keyspace.remove_all_leases();
@@ -393,6 +405,7 @@ impl Store {
         self.members.digest(&mut digest);
         self.auth.digest(&mut digest);
         self.uploads.digest(&mut digest);
+        self.alarms.digest(&mut digest);
         digest.finish()
     }
 }
@@ -449,7 +462,12 @@ fn execute_action(
 
 /// Executes a command of version 3.
 fn execute_extension(
-    (keyspace, members, auth): (&mut Keyspace, &mut MemberTable, &mut Arc<Auth>),
+    (keyspace, members, auth, alarms): (
+        &mut Keyspace,
+        &mut MemberTable,
+        &mut Arc<Auth>,
+        &mut Alarms,
+    ),
     (index, level): (u64, FeatureLevel),
     extension: &Extension,
     live_bytes_max: u64,
@@ -461,6 +479,8 @@ fn execute_extension(
         Extension::SetClientUrls(member, urls) => members.set(member, urls.clone().into()),
         Extension::SetAttributes(member, attributes) => members.set(member, attributes.clone()),
         Extension::Auth(change) => Arc::make_mut(auth).apply(index, change)?,
+        Extension::RaiseAlarm(alarm) => alarms.raise(*alarm),
+        Extension::ClearAlarm(alarm) => alarms.clear(*alarm),
         // The caller stores parts, and executes the transactions that are complete.
         Extension::UploadPart(_) | Extension::LargeTxn(_) => {}
     }

@@ -257,7 +257,10 @@ pub fn rights_of(body: &LogBody<'_>, reads: &[Keys]) -> Option<Vec<Right>> {
             Extension::Txn(txn) => add_block(txn, &txn.root, &mut rights),
             Extension::UploadPart(_) | Extension::LargeTxn(_) => {}
             Extension::Auth(AuthChange::AddToken(..)) => rights.push(Right::Server),
-            Extension::Auth(_) | Extension::Compact(_) => rights.push(Right::Root),
+            Extension::Auth(_)
+            | Extension::Compact(_)
+            | Extension::RaiseAlarm(_)
+            | Extension::ClearAlarm(_) => rights.push(Right::Root),
             _ => return None,
         },
     }

@@ -36,7 +36,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 89] = [
+pub const INVARIANTS: [&str; 91] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -81,6 +81,8 @@ pub const INVARIANTS: [&str; 89] = [
     "a watcher gets each revision once",
     "acknowledged is durable",
     "an abandoned lease expires",
+    "an alarm lasts until it is cleared",
+    "an alarm refuses exactly its writes",
     "client URLs are the member's own",
     "client URLs converge",
     "cold restart",

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,11 +18,10 @@ use hyper::client::conn::http1::handshake;
 use hyper::header::HOST;
 use hyper::{Method, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use kvstore::server::{StandaloneTls, TAKEOVER_PATH};
+use kvstore::server::{StandaloneTls, TAKEOVER_PATH, connect_from};
 use kvstore::tls::server_name;
 use raft::takeover::{MemberId, Status};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -76,13 +76,15 @@ pub(super) fn decision<'a>(seen: impl IntoIterator<Item = &'a (Peer, Seen)>) -> 
 
 pub(super) struct Peers {
     tls: Option<TlsConnector>,
+    source: Option<IpAddr>,
     /// The result of the last probe of each member.
     pub(super) seen: RefCell<BTreeMap<MemberId, (Peer, Seen)>>,
 }
 
 impl Peers {
     pub(super) fn new(tls: &StandaloneTls) -> Peers {
-        Peers { tls: tls.for_dialing_peers().map(TlsConnector::from), seen: RefCell::default() }
+        let (tls, source) = (tls.for_dialing_peers().map(TlsConnector::from), tls.source_address());
+        Peers { tls, source, seen: RefCell::default() }
     }
 
     /// The members that wait for the takeover.
@@ -178,7 +180,7 @@ impl Peers {
         let request =
             hyper::Request::builder().method(method).uri(path).header(HOST, &peer.address);
         let request = request.body(body).map_err(io::Error::other)?;
-        let socket = TcpStream::connect(&peer.address).await?;
+        let socket = connect_from(self.source, &peer.address).await?;
         socket.set_nodelay(true)?;
         let Some(tls) = &self.tls else { return exchange(socket, request).await };
         let host = server_name(&peer.address).ok_or(io::ErrorKind::InvalidInput)?;

@@ -43,7 +43,8 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Status> {
     let report = report(&call, Consistency::Stale).await?;
     let no_leader = report.leader.is_none().then(|| errors::no_leader().message().to_owned());
-    let no_space = report.no_space.map(|it| format!("memberID:{it} alarm:NOSPACE"));
+    let alarms = report.alarms().into_iter();
+    let alarms = alarms.map(|it| format!("memberID:{} alarm:{}", it.member, it.kind.name()));
     // Clients divide by the size, or take 0 to mean that it is unknown.
     let db_size = signed(report.storage.used_bytes.max(1));
     Ok(StatusResponse {
@@ -54,7 +55,7 @@ async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Status> 
         raft_index: report.commit.0,
         raft_term: report.term.0,
         raft_applied_index: report.applied.0,
-        errors: no_leader.into_iter().chain(no_space).collect(),
+        errors: no_leader.into_iter().chain(alarms).collect(),
         db_size_in_use: db_size,
         is_learner: report.members.iter().any(|it| it.member == report.me && it.is_learner),
         storage_version: CLUSTER_VERSION.to_owned(),

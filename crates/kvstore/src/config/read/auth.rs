@@ -19,6 +19,11 @@ pub(super) fn read(root: &Table<'_>) -> Result<AuthConfig, ConfigError> {
             return Err(auth.error("jwt_algorithm", problem, "add the path of the issuer's key"));
         }
     };
+    let jwt_signing_key = tls::path(&auth, "jwt_signing_key")?;
+    if jwt_signing_key.is_some() && jwt.is_none() {
+        let problem = "\"jwt_signing_key\" requires \"jwt_algorithm\" and \"jwt_key\"";
+        return Err(auth.error("jwt_signing_key", problem, "add them; the file may be the same"));
+    }
     let duration = |text: &str| units::parse_duration(text).ok();
     let costs = AuthConfig::COST_DEFAULT.into()..=AuthConfig::COST_MAX.into();
     let cost = auth.number("bcrypt_cost", costs)?.and_then(|it| it.try_into().ok());
@@ -28,5 +33,6 @@ pub(super) fn read(root: &Table<'_>) -> Result<AuthConfig, ConfigError> {
         password_login: auth.flag("password_login")?.unwrap_or(true),
         bcrypt_cost: cost.unwrap_or(AuthConfig::COST_DEFAULT),
         jwt,
+        jwt_signing_key,
     })
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::{HTTP_KEYS, Table, servers};
 use crate::config::{
     ConfigError, FullConfig, HttpAddress, HttpConfig, HttpUrl, InvalidAddress, Scheme, ServerEntry,
-    TlsMode, units,
+    TlsMode, TracingConfig, parse_address, units,
 };
 use crate::store::upload::REQUEST_BYTES_MAX;
 
@@ -33,7 +33,20 @@ pub(super) fn read(root: &Table<'_>, mut config: HttpConfig) -> Result<HttpConfi
     config.required_hosts = http.list("required_hosts")?.into_iter().map(str::to_owned).collect();
     config.cors = http.list("cors")?.into_iter().map(str::to_owned).collect();
     config.json_apis = http.flag("json_apis")?.unwrap_or(true);
+    read_tracing(&http, &mut config.tracing)?;
     Ok(config)
+}
+
+fn read_tracing(http: &Table<'_>, config: &mut TracingConfig) -> Result<(), ConfigError> {
+    let address = |text: &str| parse_address(text).ok();
+    config.collector = http.quantity("trace_collector", address, "use HOST:PORT")?;
+    let rate = http.number("traces_per_million", 0..=1_000_000)?;
+    config.per_million = rate.and_then(|rate| rate.try_into().ok()).unwrap_or(0);
+    if let Some(service) = http.text("trace_service")? {
+        service.clone_into(&mut config.service);
+    }
+    config.instance = http.text("trace_instance")?.map(str::to_owned);
+    Ok(())
 }
 
 fn allowed_hosts(http: &Table<'_>) -> Result<Vec<String>, ConfigError> {

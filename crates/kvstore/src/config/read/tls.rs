@@ -30,7 +30,7 @@ const TLS_KEYS: [&str; 18] = [
     "http",
     "client",
 ];
-const PEER_KEYS: [&str; 12] = [
+const PEER_KEYS: [&str; 13] = [
     "mode",
     "cert",
     "key",
@@ -43,6 +43,7 @@ const PEER_KEYS: [&str; 12] = [
     "allowed_cns",
     "allowed_hosts",
     "guards_clients",
+    "transition",
 ];
 const HTTP_KEYS: [&str; 4] = ["cert", "key", "client_ca", "crl"];
 const CLIENT_KEYS: [&str; 2] = ["cert", "key"];
@@ -99,7 +100,10 @@ fn peer_policy(peer: &Table<'_>, client_mode: TlsMode) -> Result<PeerPolicy, Con
     let default_mode = if peer.entries.contains_key("cert") { TlsMode::On } else { client_mode };
     let mode = mode(peer)?.unwrap_or(default_mode);
     if mode != TlsMode::On {
-        let unused = PEER_KEYS.into_iter().filter(|key| !["mode", "guards_clients"].contains(key));
+        let is_used = |key| {
+            matches!(key, "mode" | "guards_clients") || key == "transition" && mode == TlsMode::Auto
+        };
+        let unused = PEER_KEYS.into_iter().filter(|key| !is_used(*key));
         reject_unused(peer, &Vec::from_iter(unused), &format!("with mode = \"{}\"", mode.name()))?;
     }
     let client_auth = peer.flag("client_auth")?.unwrap_or(mode == TlsMode::On);
@@ -113,6 +117,7 @@ fn peer_policy(peer: &Table<'_>, client_mode: TlsMode) -> Result<PeerPolicy, Con
         names: names(peer)?,
         allowed: allowed_names(peer)?,
         guards_clients: peer.flag("guards_clients")?.unwrap_or(client_mode != TlsMode::On),
+        transition: transition(peer)?,
     })
 }
 

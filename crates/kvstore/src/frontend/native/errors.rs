@@ -31,7 +31,9 @@ pub(super) fn error_reply(error: &ServiceError) -> ErrorReply {
         ErrorKind::NoLeader => ErrorCode::NoLeader,
         ErrorKind::Overloaded => ErrorCode::Overloaded,
         ErrorKind::TooLarge => ErrorCode::TooLarge,
-        ErrorKind::Invalid | ErrorKind::Auth(_) | ErrorKind::Member(_) => ErrorCode::Invalid,
+        ErrorKind::Invalid | ErrorKind::Auth(_) | ErrorKind::Member(_) | ErrorKind::Corrupt => {
+            ErrorCode::Invalid
+        }
         ErrorKind::Timeout => ErrorCode::Timeout,
         ErrorKind::ShuttingDown => ErrorCode::ShuttingDown,
         ErrorKind::NoSpace => ErrorCode::NoSpace,

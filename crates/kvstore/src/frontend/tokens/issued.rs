@@ -2,13 +2,14 @@
 //!
 //! A token is 32 random bytes in hex, a dot, and its expiry in milliseconds since 1970, or 0. The
 //! store keeps only a hash of that text, so every member can verify a token, and neither a log nor
-//! a backup reveals one.
+//! a backup reveals one. With a signing key, the text is a [JWT](super::jwt_signer) instead.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use super::jwt_signer::{JwtSigner, Login, expiry_ms, is_issued_jwt};
 use crate::frontend::passwords::random_bytes;
-use crate::service::{Caller, ServiceError};
+use crate::service::{Caller, ErrorKind, ServiceError};
 use crate::store::View;
 use crate::store::auth::TokenDigest;
 use crate::wire::auth::Secret;
@@ -32,6 +33,19 @@ impl Token {
         let reuse_until =
             lifetime.map_or(Duration::MAX, |it| now.saturating_add(it / REUSE_DIVISOR));
         Ok(Token { text: Secret(format!("{random}.{expiry_ms}")), reuse_until })
+    }
+
+    /// Like [`new`](Self::new), in the form of a JWT. Signing can take milliseconds.
+    pub(in crate::frontend) fn signed(
+        lifetime: Option<Duration>,
+        signer: &JwtSigner,
+        login: &Login,
+    ) -> Result<Token, ServiceError> {
+        let token = Token::new(lifetime)?;
+        let (id, _) = token.text.0.split_once('.').unwrap_or_default();
+        let text = signer.sign(login, id, lifetime.map(|it| since_1970().saturating_add(it)));
+        let failed = || ServiceError::not_applied(ErrorKind::Internal, "cannot sign the token");
+        Ok(Token { text: Secret(text.ok_or_else(failed)?), ..token })
     }
 
     pub(in crate::frontend) fn digest(&self) -> TokenDigest {
@@ -73,8 +87,8 @@ fn is_valid(index: u64, token: &Token, view: &View) -> bool {
 
 /// The caller that presents this token, if it was not extended.
 pub(super) fn token_caller(token: &[u8]) -> Caller {
-    let expiry = token.rsplit(|byte| *byte == b'.').next();
-    match expiry.and_then(|expiry| str::from_utf8(expiry).ok()?.parse::<u128>().ok()) {
+    let suffix = || str::from_utf8(token.rsplit(|byte| *byte == b'.').next()?).ok()?.parse().ok();
+    match if is_issued_jwt(token) { expiry_ms(token) } else { suffix() } {
         Some(expiry_ms) if expiry_ms == 0 || since_1970().as_millis() < expiry_ms => {
             Caller::Token(digest_of(token))
         }

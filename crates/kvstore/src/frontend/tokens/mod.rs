@@ -4,6 +4,7 @@ mod in_use;
 mod issued;
 mod jwt;
 mod jwt_key;
+mod jwt_signer;
 mod policy;
 mod presented;
 #[cfg(test)]
@@ -11,4 +12,6 @@ mod tests;
 
 pub(super) use self::issued::{IssuedTokens, Token};
 pub use self::jwt_key::JwtKey;
+pub use self::jwt_signer::JwtSigner;
+pub(super) use self::jwt_signer::Login;
 pub(crate) use self::policy::LoginPolicy;

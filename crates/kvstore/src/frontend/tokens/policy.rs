@@ -1,13 +1,15 @@
 //! Which logins and tokens a server accepts.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::in_use::TokensInUse;
 use super::issued::REUSE_DIVISOR;
 use super::jwt::JwtVerifier;
 use super::jwt_key::JwtKey;
-use crate::config::{AuthConfig, ConfigError, ConfigLocation};
-use crate::tls::PemFile;
+use super::jwt_signer::JwtSigner;
+use crate::config::{AuthConfig, ConfigError, ConfigLocation, PathTemplate};
+use crate::tls::{FileError, PemFile};
 
 /// `[auth]`, with its key loaded and the state that it needs.
 #[derive(Debug)]
@@ -18,18 +20,17 @@ pub(crate) struct LoginPolicy {
     pub(in crate::frontend) bcrypt_cost: u32,
     pub(super) in_use: Option<TokensInUse>,
     pub(super) jwt: Option<JwtVerifier>,
+    pub(in crate::frontend) jwt_signer: Option<Arc<JwtSigner>>,
 }
 
 impl LoginPolicy {
     pub(crate) fn load(config: &AuthConfig, id: &str) -> Result<LoginPolicy, ConfigError> {
-        let key = config.jwt.as_ref().map(|(algorithm, path)| {
-            let path = path.path(id);
-            let key = PemFile::read(&path).and_then(|file| JwtKey::new(algorithm, &file));
-            key.map_err(|error| ConfigError::Invalid {
-                place: ConfigLocation { path, line: None },
-                problem: error.problem,
-                remedy: "correct \"jwt_key\" or \"jwt_algorithm\" in [auth]".to_owned(),
-            })
+        let jwt = config.jwt.as_ref();
+        let key = jwt.map(|(algorithm, path)| {
+            load_key(("jwt_key", path), id, |file| JwtKey::new(algorithm, file))
+        });
+        let signer = jwt.zip(config.jwt_signing_key.as_ref()).map(|((algorithm, _), path)| {
+            load_key(("jwt_signing_key", path), id, |file| JwtSigner::new(algorithm, file))
         });
         let extension = config.token_ttl.filter(|_| config.extend_tokens);
         Ok(LoginPolicy {
@@ -39,6 +40,20 @@ impl LoginPolicy {
             bcrypt_cost: config.bcrypt_cost,
             in_use: extension.map(TokensInUse::new),
             jwt: key.transpose()?.map(JwtVerifier::new),
+            jwt_signer: signer.transpose()?.map(Arc::new),
         })
     }
+}
+
+fn load_key<T>(
+    (setting, path): (&str, &PathTemplate),
+    id: &str,
+    parse: impl FnOnce(&PemFile) -> Result<T, FileError>,
+) -> Result<T, ConfigError> {
+    let path = path.path(id);
+    PemFile::read(&path).and_then(|file| parse(&file)).map_err(|error| ConfigError::Invalid {
+        place: ConfigLocation { path, line: None },
+        problem: error.problem,
+        remedy: format!("correct \"{setting}\" or \"jwt_algorithm\" in [auth]"),
+    })
 }

@@ -3,6 +3,7 @@
 use super::in_use::Use;
 use super::issued::{digest_of, since_1970, token_caller};
 use super::jwt::JwtVerifier;
+use super::jwt_signer::is_issued_jwt;
 use crate::frontend::Handle;
 use crate::service::{Caller, Scope, ServiceError};
 
@@ -16,6 +17,7 @@ impl Handle {
         // The boxes keep the future of every call small.
         if let Some(jwt) = &policy.jwt
             && token.split(|byte| *byte == b'.').count() == 3
+            && !is_issued_jwt(token)
         {
             return Box::pin(self.jwt_caller(jwt, token)).await;
         }

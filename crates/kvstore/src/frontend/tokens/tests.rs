@@ -97,3 +97,28 @@ fn a_jwt_is_valid_only_with_its_algorithm_time_and_revision() {
         assert!(JwtKey::new("none", &file).is_err());
     }
 }
+
+#[test]
+fn an_issued_jwt_has_a_valid_signature_and_counts_as_an_issued_token() {
+    use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519};
+    let pem = |kind| KeyPair::generate_for(kind).unwrap().serialize_pem();
+    let login = Login { user: "an\"a".into(), auth_revision: 7 };
+    for (algorithm, key) in [
+        ("HS384", "secret".to_owned()),
+        ("ES256", pem(&PKCS_ECDSA_P256_SHA256)),
+        ("ES384", pem(&PKCS_ECDSA_P384_SHA384)),
+        ("EdDSA", pem(&PKCS_ED25519)),
+    ] {
+        let file = PemFile::from_bytes("key", key.as_bytes());
+        assert!(JwtSigner::new("RS256", &file).is_err());
+        let signer = JwtSigner::new(algorithm, &file).unwrap();
+        let token = Token::signed(Some(Duration::from_secs(3600)), &signer, &login).unwrap();
+        let claims = jwt::verify(&JwtKey::new(algorithm, &file).unwrap(), &token.text.0);
+        let (claims, now) = (claims.expect(algorithm), issued::since_1970());
+        assert_eq!(claims.caller(now, 7), Caller::certificate("an\"a"));
+        assert_eq!(claims.caller(now + Duration::from_secs(3602), 7), Caller::INVALID);
+        assert_eq!(token_caller(token.text.0.as_bytes()), Caller::Token(token.digest()));
+        let expired = signer.sign(&login, "id", Some(now / 2)).unwrap();
+        assert_eq!(token_caller(expired.as_bytes()), Caller::INVALID);
+    }
+}

@@ -11,13 +11,11 @@ use raft::node::{NodeId, Term};
 use raft::replica::SnapshotEvent;
 
 use self::delays::Delays;
+use crate::config::NodeOptions;
 use crate::frontend::{Permits, ReplyTo};
 use crate::metrics::{Counters, RequestType, SlowCause};
 use crate::service::{Effect, ErrorKind, Response, ServiceError};
 use crate::store::Revision;
-
-/// A request that takes longer is counted and logged as slow.
-const SLOW_REQUEST_US: u32 = 500_000;
 
 /// Shorter delays of the disk and of the event loop are normal, and explain no slow request.
 const DELAY_US_MIN: u64 = 10_000;
@@ -25,12 +23,11 @@ const DELAY_US_MIN: u64 = 10_000;
 /// The event loop has stalled if it is this late, or takes this long for one step.
 const STALL_MIN: Duration = Duration::from_millis(100);
 
-/// A command that takes this long to apply is slow, as in etcd.
-const SLOW_APPLY: Duration = Duration::from_millis(100);
-
 /// All times are on the clock of the service.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
+    slow_request_us: u32,
+    slow_apply: Duration,
     counters: Counters,
     delays: Delays,
     /// When the event loop should have made progress. `None` before its first turn.
@@ -60,6 +57,11 @@ pub(super) struct SlowRequest {
 }
 
 impl Meter {
+    pub(super) fn new(options: NodeOptions) -> Meter {
+        let slow_request_us = u32::try_from(options.slow_request.as_micros()).unwrap_or(u32::MAX);
+        Meter { slow_request_us, slow_apply: options.slow_apply, ..Meter::default() }
+    }
+
     /// Call this at the start of a turn, and after each step of it.
     #[inline]
     pub(super) fn on_progress(&mut self, now: Duration) {
@@ -126,7 +128,7 @@ impl Meter {
 
     /// A command was applied on a helper thread. All others are too small to be slow.
     pub(super) fn on_background_command(&mut self, took: Duration) {
-        self.counters.slow_applies += u64::from(took >= SLOW_APPLY);
+        self.counters.slow_applies += u64::from(took >= self.slow_apply);
     }
 
     /// Call this after commands were applied.
@@ -167,7 +169,7 @@ impl Meter {
             self.counters.failed_reads += u64::from(request_type == RequestType::Read);
         }
         // A membership change waits for the new member to catch up.
-        if took_us >= SLOW_REQUEST_US && request_type != RequestType::Admin {
+        if took_us >= self.slow_request_us && request_type != RequestType::Admin {
             self.on_slow_request(now, request_type, Duration::from_micros(took_us.into()));
         }
     }

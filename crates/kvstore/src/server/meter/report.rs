@@ -44,6 +44,7 @@ impl Server {
             disk,
             syncs_on_thread: self.replica().is_some_and(|it| it.write_mode() != WriteMode::Inline),
             refuses_writes: self.write_refusal().is_some(),
+            alarms: self.store().map(|it| it.alarms().clone()).unwrap_or_default(),
             client_connections: self.meter.clients.as_ref().map_or(0, Permits::taken),
             client_connections_max: self.meter.clients.as_ref().map_or(0, Permits::count_max),
             certificates: expiries.map(|file| (file.used_as.name(), file.not_after)).collect(),

@@ -318,10 +318,15 @@ fn authorize(
     })
 }
 
+/// How the refusal of plaintext begins. Peers recognize this text, so it must not change.
+pub(in crate::server) const TLS_REQUIRED: &str =
+    "this server requires TLS, and the connection is plaintext";
+
 fn refuse_plaintext(server: &Server, remote: SocketAddr) -> Refused {
     server.rejections.report_plaintext(Port::Native, remote);
-    let text = "this server requires TLS, and the connection is plaintext; use a kvctl with TLS \
-                support, and give it --cacert or a [tls] table";
+    let text = format!(
+        "{TLS_REQUIRED}; use a kvctl with TLS support, and give it --cacert or a [tls] table"
+    );
     Refused::new(RefusedReason::Identity, text)
 }
 

@@ -11,4 +11,5 @@ pub(super) mod metrics_listener;
 mod peer_http;
 mod plaintext_http;
 pub(super) mod process_limits;
+pub(super) mod source_address;
 mod stream_listener;

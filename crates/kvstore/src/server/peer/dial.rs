@@ -8,13 +8,15 @@ use bytes::BytesMut;
 use raft::bootstrap::ServerAddr;
 use raft::node::NodeId;
 use raft::storage::DirEpoch;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::PeerCredential;
 use super::other_program::OtherProgram;
+use crate::config::Transition;
 use crate::peer_identity::PeerSession;
 use crate::server::events::etcd;
+use crate::server::net::listener::TLS_REQUIRED;
+use crate::server::net::source_address::{connect_from, source_address};
 use crate::server::platform;
 use crate::server::state::SharedServer;
 use crate::tls::{Remote, explain, host_of};
@@ -35,6 +37,13 @@ pub(super) enum Purpose {
     Raft,
     /// Snapshots.
     Snapshots,
+}
+
+/// Whether a connection uses TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scheme {
+    Plaintext,
+    Tls,
 }
 
 pub(super) enum ConnectError {
@@ -87,7 +96,17 @@ pub(super) async fn connect(
     address: &str,
     purpose: Purpose,
 ) -> Result<Handshaken, ConnectError> {
-    shake_hands(server, to, address, purpose).await.map_err(|error| match (error, to) {
+    let scheme =
+        if server.borrow().settings.peer_has_tls { Scheme::Tls } else { Scheme::Plaintext };
+    let mut result = shake_hands(server, to, (scheme, address), purpose).await;
+    // Members move to TLS one at a time. A connection never falls back in the other direction.
+    let transition = server.borrow().tls.as_ref().and_then(|it| it.config.peer_transition());
+    if transition == Some(Transition::DialPlaintext)
+        && matches!(&result, Err(ConnectError::Refused(text)) if text.starts_with(TLS_REQUIRED))
+    {
+        result = Box::pin(shake_hands(server, to, (Scheme::Tls, address), purpose)).await;
+    }
+    result.map_err(|error| match (error, to) {
         (ConnectError::Tls(reason), Some(_)) => {
             ConnectError::Tls(format!("at {address}, {reason}"))
         }
@@ -95,21 +114,21 @@ pub(super) async fn connect(
     })
 }
 
-/// Opens a connection, with TLS if this server dials with it. Returns what it has already read.
+/// Opens a connection. Returns what it has already read.
 async fn open(
     server: &SharedServer,
-    address: &str,
+    (scheme, address): (Scheme, &str),
 ) -> Result<(BufferedSocket, BytesMut, Option<PeerCredential>), ConnectError> {
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
+    let source = source_address(server.borrow().settings.node, &server.borrow().settings.address);
     let socket =
-        timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)??;
+        timeout(CONNECT_TIMEOUT, connect_from(source, address)).await.map_err(timed_out)??;
     socket.set_nodelay(true)?;
     // What the other side does not acknowledge for so long is lost with the connection: after a
     // partition a new one works at once, where the old one would wait for its own timers.
     let unacknowledged_max = server.borrow().settings.election_timeout_max();
     platform::set_unacknowledged_max(&socket, unacknowledged_max)?;
-    let Some(tls) = server.borrow().tls.clone().filter(|_| server.borrow().settings.peer_has_tls)
-    else {
+    let Some(tls) = server.borrow().tls.clone().filter(|_| scheme == Scheme::Tls) else {
         return Ok((BufferedSocket::new(socket), BytesMut::new(), None));
     };
     let (remote, needs_certificate) = (socket.peer_addr()?, tls.config.verifies_peers());
@@ -141,11 +160,11 @@ fn check_name(
 async fn shake_hands(
     server: &SharedServer,
     to: Option<&ServerAddr>,
-    address: &str,
+    (scheme, address): (Scheme, &str),
     purpose: Purpose,
 ) -> Result<Handshaken, ConnectError> {
     let id = to.map(|to| to.id);
-    let (socket, mut input, certificate) = open(server, address).await?;
+    let (socket, mut input, certificate) = open(server, (scheme, address)).await?;
     id.map_or(Ok(()), |id| check_name(certificate.as_ref(), id, address))?;
     let socket = Rc::new(socket);
     let (me, hello) = (server.borrow().me, server.borrow().local().hello_to(to));

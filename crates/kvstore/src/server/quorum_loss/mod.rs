@@ -11,7 +11,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raft::node::Incarnation;
+use raft::node::{Configuration, Incarnation, Member};
 use raft::storage::{
     DataDirError, Gap, QuorumLossError, QuorumLossRecovery, RecoveryOptions, RecoveryReport,
 };
@@ -19,6 +19,7 @@ use raft::storage::{
 use super::error::ServeError;
 use super::layout::Layout;
 use crate::config::Config;
+use crate::service::member_number;
 use crate::store::{Revision, Store, StoreLimits};
 
 pub use self::first_revision::{FirstRevision, FirstRevisionError, long_revision_warning};
@@ -52,10 +53,27 @@ pub fn prepare_recovery(
     config: &Config,
     wanted: &RecoveryOptions,
 ) -> Result<Recovery, ServeError> {
-    prepare_recovery_at(directory, config, wanted, None).map_err(|error| match error {
+    prepare_recovery_at(directory, config, wanted, None).map_err(serve_error)
+}
+
+/// Like [`prepare_recovery`], but the member keeps its ID in etcd's API.
+///
+/// # Errors
+/// The same as for `prepare_recovery`.
+#[doc(hidden)]
+pub fn prepare_forced_cluster(
+    directory: &Path,
+    config: &Config,
+    wanted: &RecoveryOptions,
+) -> Result<Recovery, ServeError> {
+    prepare(directory, config, wanted, None, Some(member_number)).map_err(serve_error)
+}
+
+fn serve_error(error: NewClusterError) -> ServeError {
+    match error {
         NewClusterError::Serve(error) => error,
         NewClusterError::FirstRevision(error) => ServeError::Runtime(io::Error::other(error)),
-    })
+    }
 }
 
 /// Like [`prepare_recovery`], but the new cluster starts at `min_revision` or higher.
@@ -68,6 +86,16 @@ pub fn prepare_recovery_at(
     wanted: &RecoveryOptions,
     min_revision: Option<u64>,
 ) -> Result<Recovery, NewClusterError> {
+    prepare(directory, config, wanted, min_revision, None)
+}
+
+fn prepare(
+    directory: &Path,
+    config: &Config,
+    wanted: &RecoveryOptions,
+    min_revision: Option<u64>,
+    number: Option<fn(&Configuration, Member) -> u64>,
+) -> Result<Recovery, NewClusterError> {
     let directory = &Layout::Flat.locate(directory)?;
     let failed = |source| ServeError::Data { path: directory.clone(), source };
     // To open a disk makes its directory, and here that would hide a mistake.
@@ -79,9 +107,9 @@ pub fn prepare_recovery_at(
     let options = offline_log_options(config)?;
     let drawn = getrandom::u64().map_err(ServeError::from)?;
     let empty = || Store::new(StoreLimits::default());
-    let recovery = QuorumLossRecovery::prepare_with(
+    let recovery = QuorumLossRecovery::prepare_numbered(
         disk,
-        wanted,
+        (wanted, number),
         &options,
         empty,
         || Incarnation(drawn),

@@ -12,10 +12,14 @@ use super::peer_names::PeerCertificate;
 use super::state::ServerTls;
 use crate::config::FullConfig;
 use crate::server::error::ServeError;
+use crate::server::net::source_address::source_address;
 
 /// The configurations for HTTP/1 between peers, and for the listeners of metrics.
 #[derive(Debug)]
-pub struct StandaloneTls(Option<ServerTls>);
+pub struct StandaloneTls {
+    tls: Option<ServerTls>,
+    source: Option<IpAddr>,
+}
 
 impl StandaloneTls {
     /// Loads the files of the server `id`. The certificate of `mode = "auto"` is created in `data`,
@@ -24,17 +28,26 @@ impl StandaloneTls {
     /// # Errors
     /// The server would not start with these files.
     pub fn load(config: &FullConfig, id: &str, data: &Path) -> Result<StandaloneTls, ServeError> {
-        let Some(tls) = config.base.tls() else { return Ok(StandaloneTls(None)) };
-        let mut addresses = vec![config.base.server(id)?.address.as_str()];
+        let address = config.base.server(id)?.address.as_str();
+        let source = source_address(config.node, address);
+        let Some(tls) = config.base.tls() else { return Ok(StandaloneTls { tls: None, source }) };
+        let mut addresses = vec![address];
         addresses.extend(config.http.addresses.get(id).into_iter().flat_map(|http| http.all()));
-        Ok(StandaloneTls(Some(ServerTls::load(tls, id)?.add_self_signed(id, data, &addresses)?)))
+        let tls = Some(ServerTls::load(tls, id)?.add_self_signed(id, data, &addresses)?);
+        Ok(StandaloneTls { tls, source })
+    }
+
+    /// The IP address from which peers are dialed, unless the route decides.
+    #[must_use]
+    pub fn source_address(&self) -> Option<IpAddr> {
+        self.source
     }
 
     /// `None` if peers use plaintext.
     #[must_use]
     pub fn for_dialing_peers(&self) -> Option<Arc<ClientConfig>> {
-        let mut config =
-            ClientConfig::clone(&self.0.as_ref()?.credentials().dialer.as_ref()?.config);
+        let tls = self.tls.as_ref().filter(|tls| tls.config.dials_peers_with_tls())?;
+        let mut config = ClientConfig::clone(&tls.credentials().dialer.as_ref()?.config);
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Some(Arc::new(config))
     }
@@ -42,6 +55,7 @@ impl StandaloneTls {
     /// `None` if peers use plaintext.
     #[must_use]
     pub fn for_accepting_peers(&self) -> Option<Arc<ServerConfig>> {
+        self.tls.as_ref().filter(|tls| tls.config.dials_peers_with_tls())?;
         self.server_config(Purpose::PeerHttp)
     }
 
@@ -59,7 +73,7 @@ impl StandaloneTls {
         source: IpAddr,
         members: &[String],
     ) -> bool {
-        let Some(tls) = &self.0 else { return false };
+        let Some(tls) = &self.tls else { return false };
         let certificate = chain.first().and_then(|der| PeerCertificate::new(der, &tls.names));
         let is_member = certificate.is_some_and(|it| {
             it.is_for_servers() && members.iter().any(|address| it.names_host_of(address))
@@ -68,6 +82,6 @@ impl StandaloneTls {
     }
 
     fn server_config(&self, purpose: Purpose) -> Option<Arc<ServerConfig>> {
-        Some(Arc::clone(&self.0.as_ref()?.credentials().profile(purpose)?.config))
+        Some(Arc::clone(&self.tls.as_ref()?.credentials().profile(purpose)?.config))
     }
 }

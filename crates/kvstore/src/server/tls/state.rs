@@ -99,7 +99,7 @@ impl ServerTls {
     }
 
     pub(in crate::server) fn accepts_plaintext_peers(&self) -> bool {
-        self.config.transition.is_some() || self.config.peer_policy.mode == TlsMode::Off
+        self.config.peer_transition().is_some() || self.config.peer_policy.mode == TlsMode::Off
     }
 
     /// The configuration with which this server sends the requests of a client to its peers. They

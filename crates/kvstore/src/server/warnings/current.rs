@@ -98,6 +98,7 @@ impl Server {
     pub(crate) fn current_warnings(&self) -> Vec<String> {
         let mut texts = self.warnings.findings.clone();
         texts.extend(self.own_problems());
+        texts.extend(self.alarm_problem());
         texts.extend(self.security_warnings());
         texts.extend(self.oversized_revision());
         texts.extend(self.warnings.other_cluster());

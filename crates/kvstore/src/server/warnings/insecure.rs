@@ -21,6 +21,7 @@ pub(in crate::server) fn weak_tls(tls: &TlsConfig) -> Vec<String> {
     };
     let peers = match tls.peer_policy.mode {
         TlsMode::Off => Some("they use plaintext"),
+        _ if tls.peer_policy.transition.is_some() => Some("plaintext is accepted"),
         TlsMode::Auto => Some("their self-signed certificates are not verified"),
         TlsMode::On => (!tls.peer_policy.client_auth).then_some("peers need no certificate"),
     };

@@ -1,4 +1,4 @@
-//! What a server reports about its storage quota.
+//! What a server reports about its storage quota and about alarms.
 
 use std::time::Duration;
 
@@ -29,6 +29,16 @@ impl Server {
             "the storage quota of {} is reached, and writes that add data are refused; delete \
              keys, or raise `[limits] quota`",
             ByteSize(quota)
+        ))
+    }
+
+    /// The warning of a leader that refuses writes because a client has raised an alarm.
+    pub(super) fn alarm_problem(&self) -> Option<String> {
+        self.node().filter(|node| node.role() == RoleName::Leader)?;
+        let alarm = self.store()?.alarms().most_severe()?;
+        Some(format!(
+            "a client has raised the {alarm}, so writes are refused; clear it with `etcdctl alarm \
+             disarm`"
         ))
     }
 

@@ -161,7 +161,10 @@ impl Rights<'_> {
                 | Extension::Auth(AuthChange::AddToken(..) | AuthChange::ResetRoot(_)) => {
                     Err(Privilege::Server)
                 }
-                Extension::Compact(_) | Extension::Auth(_) => self.root(),
+                Extension::Compact(_)
+                | Extension::Auth(_)
+                | Extension::RaiseAlarm(_)
+                | Extension::ClearAlarm(_) => self.root(),
             },
         }
     }

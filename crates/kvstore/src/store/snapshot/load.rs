@@ -7,10 +7,10 @@ use serde::de::DeserializeOwned;
 
 use super::history::HistoryLoader;
 use super::{
-    ATTRIBUTES, AUTH, BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS, EMPTY_COMPACTION,
-    END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, LARGE_VERSION, LEASE, LEASE_CLOCK,
-    LEASES_VERSION, MINUTE, OLDER, OWNED_SESSION, Older, ROLE, RestoreError, SESSION, Session,
-    TOMBSTONE, UPLOAD, USER,
+    ALARM, ATTRIBUTES, AUTH, BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS,
+    EMPTY_COMPACTION, END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, LARGE_VERSION, LEASE,
+    LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, OWNED_SESSION, Older, ROLE, RestoreError, SESSION,
+    Session, TOMBSTONE, UPLOAD, USER,
 };
 use crate::store::auth::{Permission, User};
 use crate::store::codec::{self, DecodeError};
@@ -21,8 +21,8 @@ use crate::store::session::SessionRecord;
 use crate::store::tree::Records;
 use crate::store::upload::UploadRecord;
 use crate::store::{
-    Applied, EntryRef, FeatureLevel, Grant, KeyState, LeaseId, LeaseRecord, MemberAttributes,
-    MemberKey, Revision, SessionLimits, Store, StoreLimits, UrlList,
+    Alarm, Applied, EntryRef, FeatureLevel, Grant, KeyState, LeaseId, LeaseRecord,
+    MemberAttributes, MemberKey, Revision, SessionLimits, Store, StoreLimits, UrlList,
 };
 
 /// What a snapshot of a store has in it.
@@ -54,6 +54,7 @@ enum Parsed<'a> {
     Attributes(MemberKey, MemberAttributes),
     Auth(AuthRecord),
     Upload(UploadRecord),
+    Alarm(Alarm),
     Session(SessionRecord),
     End(End),
 }
@@ -158,9 +159,7 @@ impl SnapshotCounter {
                 self.is_complete = true;
                 Ok(Parsed::End(end))
             }
-            (UPLOAD, Some(_)) if level >= FeatureLevel::LARGE => {
-                Ok(Parsed::Upload(codec::exact("an upload", body)?))
-            }
+            (_, Some(_)) if level >= FeatureLevel::LARGE => read_version_5_record(kind, body),
             (_, Some(_)) if level >= FeatureLevel::ETCD => read_version_4_record(kind, body),
             _ => contradiction("unexpected record kind"),
         }
@@ -175,6 +174,15 @@ impl SnapshotCounter {
     pub fn finish(self) -> Result<SnapshotSummary, RestoreError> {
         let summary = self.summary.filter(|_| self.is_complete);
         summary.ok_or(RestoreError::Contradiction("the end record is missing"))
+    }
+}
+
+/// Reads one of the records that versions 4 and 5 add.
+fn read_version_5_record(kind: u8, body: &[u8]) -> Result<Parsed<'static>, RestoreError> {
+    match kind {
+        UPLOAD => Ok(Parsed::Upload(codec::exact("an upload", body)?)),
+        ALARM => Ok(Parsed::Alarm(codec::exact("an alarm", body)?)),
+        _ => read_version_4_record(kind, body),
     }
 }
 
@@ -353,6 +361,7 @@ impl SnapshotLoader {
             (Parsed::Attributes(member, attributes), _) => store.members.set(&member, attributes),
             (Parsed::Auth(record), _) => restore_auth(store, record),
             (Parsed::Upload(record), _) => store.uploads.restore(&record),
+            (Parsed::Alarm(alarm), _) => store.alarms.raise(alarm),
             (Parsed::Session(session), _) => {
                 if !store.sessions.restore(session) {
                     return contradiction("a session is duplicated");

@@ -45,6 +45,7 @@
 //!
 //! ```text
 //!  17 upload       id, offset, piece, minute since which it is idle   after all users, in order
+//!  18 alarm        kind, member                                       after all uploads, ascending
 //! ```
 //!
 //! Versions 1 to 4 are released. A new kind of record needs a new version and a new feature level,
@@ -96,6 +97,7 @@ const USER: u8 = 14;
 const OWNED_SESSION: u8 = 15;
 const ATTRIBUTES: u8 = 16;
 const UPLOAD: u8 = 17;
+const ALARM: u8 = 18;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -186,6 +188,7 @@ impl Store {
             self.auth.roles().try_for_each(|role| out.write(ROLE, &role))?;
             self.auth.users().try_for_each(|user| out.write(USER, user))?;
             self.uploads.records().try_for_each(|record| out.write(UPLOAD, &record))?;
+            self.alarms.iter().try_for_each(|alarm| out.write(ALARM, &alarm))?;
         } else {
             out.write(HEAD, &self.head(BASE_VERSION))?;
             for EntryRef { key, value, state, .. } in self.keyspace.iter() {
@@ -302,7 +305,8 @@ impl Store {
         let leases = leases.count() * LEASE_BYTES_MAX + leases.key_count() * LEASE_ID_BYTES_MAX;
         let other = self.members.records_bytes_max()
             + self.auth.records_bytes_max()
-            + self.uploads.records_bytes_max();
+            + self.uploads.records_bytes_max()
+            + self.alarms.records_bytes_max();
         [keys, history, leases, checkpoints, other, self.size().live_bytes, self.sessions.bytes()]
             .into_iter()
             .fold(HEAD_AND_END_BYTES_MAX, u64::saturating_add)

@@ -59,6 +59,9 @@ pub use restore::{
 };
 pub use target::{Gap, StreamedState};
 
+/// Computes the ID by which clients know a member.
+type MemberNumber = fn(&Configuration, Member) -> u64;
+
 /// What the person who asks for a recovery says. What the directory says too must be the same.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryOptions {
@@ -146,6 +149,23 @@ impl QuorumLossRecovery {
         draw: impl FnOnce() -> Incarnation,
         gap: impl FnOnce(&M) -> Result<Gap<M>, E>,
     ) -> Result<Self, E> {
+        Self::prepare_numbered(disk, (wanted, None), options, empty, draw, gap)
+    }
+
+    /// Like [`prepare_with`](Self::prepare_with). The new member claims the ID that `number` gives
+    /// the old one.
+    ///
+    /// # Errors
+    /// As for `prepare_with`.
+    #[doc(hidden)]
+    pub fn prepare_numbered<M: StateMachine, E: From<QuorumLossError>>(
+        disk: Arc<dyn Disk>,
+        (wanted, number): (&RecoveryOptions, Option<MemberNumber>),
+        options: &LogOptions,
+        empty: impl FnOnce() -> M,
+        draw: impl FnOnce() -> Incarnation,
+        gap: impl FnOnce(&M) -> Result<Gap<M>, E>,
+    ) -> Result<Self, E> {
         check_is_data_dir(disk.as_ref())?;
         let lock = Arc::new(lock_data_dir(disk.as_ref()).map_err(QuorumLossError::from)?);
         check_no_unfinished_restore(disk.as_ref()).map_err(QuorumLossError::from)?;
@@ -158,7 +178,7 @@ impl QuorumLossRecovery {
             lock: &lock,
             options,
         };
-        let made = old.make_new(&source, &target, wanted, empty, draw, gap);
+        let made = old.make_new(&source, &target, (wanted, number), empty, draw, gap);
         match made {
             Ok((identity, report)) => {
                 Ok(Self { disk: Arc::clone(&disk), target, identity, report, _lock: lock })
@@ -306,7 +326,7 @@ impl OldServer {
         mut self,
         source: &RecoverySource<'_>,
         target: &RecoveryTarget,
-        wanted: &RecoveryOptions,
+        (wanted, number): (&RecoveryOptions, Option<MemberNumber>),
         empty: impl FnOnce() -> M,
         draw: impl FnOnce() -> Incarnation,
         gap: impl FnOnce(&M) -> Result<Gap<M>, E>,
@@ -336,7 +356,9 @@ impl OldServer {
         let gap = gap(&machine)?;
         let skipped = gap.entries;
         let state = InitialState { machine, position, term, gap };
-        let alone = initial_cluster.configuration.clone();
+        let claimed = number.zip(self.member).map(|(number, old)| (server, number(&members, old)));
+        let alone = initial_cluster.configuration.with_claimed_ids(Vec::from_iter(claimed));
+        let alone = alone.map_err(QuorumLossError::from)?;
         let stage = target.write(&initial_cluster, alone, state, source.lock, source.options)?;
 
         let identity = first_identity(server, stage, self.recovery);

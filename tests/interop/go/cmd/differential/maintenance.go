@@ -23,6 +23,7 @@ func (r *runner) fixedCases() {
 	r.call("Alarm", &pb.AlarmRequest{
 		Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1,
 	})
+	r.raisedAlarms()
 	r.call("Defragment", &pb.DefragmentRequest{})
 	if !r.gateway {
 		r.call("Check", &grpc_health_v1.HealthCheckRequest{})
@@ -30,6 +31,26 @@ func (r *runner) fixedCases() {
 	}
 	for _, request := range r.rawRequests() {
 		r.sendRaw(request)
+	}
+}
+
+// raisedAlarms tries each kind of request while an alarm is active.
+func (r *runner) raisedAlarms() {
+	key := []byte("alarm")
+	put := &pb.PutRequest{Key: key}
+	otherwisePut := []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}
+	for _, alarm := range []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT} {
+		for _, action := range []pb.AlarmRequest_AlarmAction{
+			pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_ACTIVATE,
+			pb.AlarmRequest_DEACTIVATE, pb.AlarmRequest_DEACTIVATE,
+		} {
+			r.call("Alarm", &pb.AlarmRequest{Action: action, Alarm: alarm, MemberID: 7})
+			r.call("Alarm", &pb.AlarmRequest{Alarm: pb.AlarmType_CORRUPT})
+			r.call("Put", put)
+			r.call("Txn", &pb.TxnRequest{Failure: otherwisePut})
+			r.call("Range", &pb.RangeRequest{Key: key})
+			r.call("DeleteRange", &pb.DeleteRangeRequest{Key: key})
+		}
 	}
 }
 

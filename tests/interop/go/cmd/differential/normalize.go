@@ -256,8 +256,8 @@ func avoidSortedChunks(request *pb.RangeRequest) {
 	}
 }
 
-// avoidRaisingAlarm keeps a request from activating an alarm. kvctl's alarms follow its state and
-// cannot be raised by a client.
+// avoidRaisingAlarm keeps a random request from activating an alarm, which would make most later
+// writes fail. raisedAlarms compares that case.
 func avoidRaisingAlarm(request *pb.AlarmRequest) {
 	if request.Action == pb.AlarmRequest_ACTIVATE {
 		request.Alarm = pb.AlarmType_NONE

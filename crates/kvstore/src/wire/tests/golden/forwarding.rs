@@ -114,6 +114,7 @@ pub(super) fn add(golden: &mut Golden) {
         "not-announced" NotAnnounced => NotAnnounced,
         "auth" Auth(_) => Auth(crate::store::auth::AuthError::InvalidLogin),
         "member" Member(_) => Member(MemberError::QuorumAtRisk),
+        "corrupt" Corrupt => Corrupt,
     });
     for (name, kind) in kinds {
         golden.add(format!("forward/error/{name}"), &postcard(&kind));

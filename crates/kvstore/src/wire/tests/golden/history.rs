@@ -261,6 +261,8 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
             "set-attributes" Extension::SetAttributes(..) => super::forwarding::set_attributes(),
             "upload-part" Extension::UploadPart(_) => super::nested::uploaded().0.remove(0),
             "large-txn" Extension::LargeTxn(_) => super::nested::uploaded().1,
+            "raise-alarm" Extension::RaiseAlarm(_) => Extension::RaiseAlarm(ALARM),
+            "clear-alarm" Extension::ClearAlarm(_) => Extension::ClearAlarm(ALARM),
         });
         for (name, command) in commands {
             // The name contains the level, so the level of a released command cannot change.
@@ -277,6 +279,20 @@ fn state(golden: &mut Golden, level: FeatureLevel) {
     golden.add(format!("level-{level}/snapshot"), &state);
 }
 
+const ALARM: Alarm = Alarm { kind: AlarmKind::Corrupt, member: 300 };
+
+fn state_with_alarms(golden: &mut Golden) {
+    let (mut store, mut state) = (Store::new(StoreLimits::default()), Vec::new());
+    store.apply(1, &Action::RaiseLevel(FeatureLevel::LARGE).to_bytes(None)).unwrap();
+    for (index, kind) in [(2, AlarmKind::Corrupt), (3, AlarmKind::NoSpace)] {
+        store.apply(index, &Extension::RaiseAlarm(Alarm { kind, ..ALARM }).to_bytes(None)).unwrap();
+    }
+    <Store as StateMachine>::write(store.clone(), &mut state).unwrap();
+    let restored = <Store as StateMachine>::restore(&mut &state[..]).unwrap();
+    assert_eq!(restored.alarms(), store.alarms());
+    golden.add("level-4/snapshot-with-alarms", &state);
+}
+
 pub(super) fn add(golden: &mut Golden) {
     transactions(golden);
     commands(golden);
@@ -287,6 +303,7 @@ pub(super) fn add(golden: &mut Golden) {
     state(golden, FeatureLevel::ETCD);
     super::nested::add_snapshot(golden);
     super::nested::add_snapshot_with_upload(golden);
+    state_with_alarms(golden);
 }
 
 #[test]
