@@ -140,6 +140,10 @@ fn rollout() {
     // The first leader of the last member needs its vote.
     members.iter_mut().for_each(|member| end(member, Signal::KILL));
     members[0] = site.start("kvctl etcd", 0);
+    // The invalid variable ends the last member after its takeover, before it receives the state.
+    members[0].wait_for_text("listening");
+    site.run("env KVCTL_IO_THREADS=x kvctl etcd", 2).expect_text(1, "continues after its entry");
+    site.run("kvctl etcd --force-new-cluster", 2).expect_text(1, "has not received the data");
     members[2] = site.start("kvctl etcd", 2);
     members[2].wait_for_text("ready to serve");
     site.expect(2, &Value::Null, "later");

@@ -38,7 +38,7 @@ impl Candidate<'_> {
         let (ballot, me, origin) =
             (self.campaign.ballot, voter.record().me(), voter.record().origin);
         let waiting = Vec::from_iter(peers.waiting().into_iter().map(|(peer, _)| peer));
-        let prepare = Request::Prepare(ballot, self.campaign.rank);
+        let prepare = Request::Prepare(ballot, self.campaign.rank, voter.record().accepted_end());
         let ask = async |peer| (peer, peers.call(peer, origin, prepare.clone()).await);
         let mut votes: FuturesUnordered<_> = waiting.iter().map(ask).collect();
         let mut promised = Vec::new();

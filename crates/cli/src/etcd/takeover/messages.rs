@@ -8,7 +8,7 @@
 //!
 //! Members of different releases may take over together, so fields can only be added.
 
-use raft::takeover::{Acceptor, Ballot, MemberId, Quorums, Rank, Status, Value};
+use raft::takeover::{Acceptor, Ballot, LogEnd, MemberId, Quorums, Rank, Status, Value};
 use serde::{Deserialize, Serialize};
 
 /// The data that a member's log continues. Only members of one origin may be compared.
@@ -54,7 +54,7 @@ pub(super) struct Plan {
     pub(super) members: Vec<Peer>,
     pub(super) quorums: Quorums,
     /// The last of etcd's entries that the state includes.
-    pub(super) etcd_index: u64,
+    pub(super) etcd_end: LogEnd,
     /// The position of the state in the new log.
     pub(super) index: u64,
     pub(super) term: u64,
@@ -88,7 +88,7 @@ pub(super) struct Record {
     /// The members by its own log.
     pub(super) members: Vec<Peer>,
     /// The last of etcd's entries that it knows to be committed.
-    pub(super) committed: u64,
+    pub(super) committed: LogEnd,
     pub(super) acceptor: Acceptor<Plan>,
     pub(super) decided: Option<Plan>,
     /// The server's directory was created. It must never be created again, because the server
@@ -101,10 +101,21 @@ impl Record {
         self.acceptor.status().member
     }
 
+    /// Whether etcd has committed an entry that a state which ends at `end` lacks. That happens if
+    /// etcd has run again after `--unfence`, and the member with that state was left out.
+    pub(super) fn is_ahead_of(&self, end: LogEnd) -> bool {
+        self.committed.index > end.index || self.committed.term > end.term
+    }
+
+    /// The end of the state that this member would propose, if it has accepted one.
+    pub(super) fn accepted_end(&self) -> Option<LogEnd> {
+        self.acceptor.accepted().map(|plan| plan.etcd_end)
+    }
+
     pub(super) fn report(&self) -> Report {
         match &self.decided {
             Some(plan) => Report::Decided(plan.clone()),
-            None => Report::Waiting(self.origin, self.acceptor.status()),
+            None => Report::Waiting(self.origin, self.acceptor.status(), self.accepted_end()),
         }
     }
 }
@@ -112,7 +123,8 @@ impl Record {
 /// What a member says about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Report {
-    Waiting(Origin, Status),
+    /// The last field is the end of the state that it has accepted.
+    Waiting(Origin, Status, Option<LogEnd>),
     Decided(Plan),
 }
 
@@ -126,7 +138,8 @@ pub(super) struct Call {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Request {
-    Prepare(Ballot, Rank),
+    /// The last field is the end of the state that the candidate has accepted.
+    Prepare(Ballot, Rank, Option<LogEnd>),
     /// The member must have the state of the plan.
     Accept(Ballot, Plan),
     Decided(Plan),

@@ -132,6 +132,7 @@ fn take_over(
     let accepted = stored.as_ref().and_then(|record| record.acceptor.accepted());
     let removed = directory.remove_states(accepted.map(|plan| plan.id));
     removed.map_err(|error| Failure::file("write to", &directory.member, &error))?;
+    let has_lost_state = stored.as_ref().map_or(Ok(false), |it| has_lost_state(it, directory))?;
     let (record, own, warnings) = prepare(settings, directory, &lock, stored)?;
     let (translation, config, tls) = match (configure_with_tls(settings, &record), &own) {
         (Err(_), Err(refusal)) => return Err(refusal.clone()),
@@ -152,7 +153,8 @@ fn take_over(
                 voter.learn(&plan).map(|()| plan)?
             }
         };
-        install(plan, &voter, &config, &reporter).await
+        let has_state = voter.accepted() == Some(plan.id) && !has_lost_state;
+        install((plan, has_state), &voter, &config, &reporter).await
     };
     let is_done = block_on(LocalSet::new().run_until(async {
         let mut signals = ServerSignals::listen(EarlySignals::hold())?;
@@ -163,6 +165,24 @@ fn take_over(
         }
     }))?;
     Ok(is_done.then(|| voter.record().clone()))
+}
+
+/// Whether the state of the accepted plan is damaged. Once a plan is decided, the member can
+/// receive the state from another one that has accepted it.
+fn has_lost_state(record: &Record, directory: &Directory) -> Result<bool, Failure> {
+    let Some(plan) = record.acceptor.accepted() else { return Ok(false) };
+    let Err(error) = plan.verify_state(directory) else { return Ok(false) };
+    let failure = Failure::file("read", &directory.state(plan.id), &error);
+    match &record.decided {
+        Some(decided) if !decided.quorums.is_met_by(&[record.me()].into()) => Ok(true),
+        Some(_) => Err(failure.hint(format!(
+            "copy etcd's directories `snap` and `wal` from below {} to a new data directory",
+            directory.member.display()
+        ))),
+        None => {
+            Err(failure.hint("stop kvctl on all members, and run `kvctl etcd --unfence` on each"))
+        }
+    }
 }
 
 /// This member's own plan, which it no longer needs once it has accepted one, or why it has none.
@@ -215,18 +235,17 @@ fn configure_with_tls(
 }
 
 async fn install(
-    plan: Plan,
+    (plan, has_state): (Plan, bool),
     voter: &Voter,
     config: &FullConfig,
     reporter: &Reporter,
 ) -> Result<(), Failure> {
     let (record, directory, config) =
         (voter.record().clone(), voter.directory.clone(), config.base.clone());
-    let has_state = record.acceptor.accepted().is_some_and(|accepted| accepted.id == plan.id);
     let message = format!(
         "etcd's cluster continues after its entry {}; etcd's files are in {}, and can be deleted \
-         once all members run kvctl",
-        plan.etcd_index,
+         once all members are ready",
+        plan.etcd_end.index,
         directory.retired().display()
     );
     off_thread(move || {

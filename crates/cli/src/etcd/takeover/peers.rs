@@ -38,6 +38,10 @@ const CHUNK_BYTES: u64 = 1 << 20;
 
 type Body = BoxBody<Bytes, io::Error>;
 
+/// The conflict with a member that `--unfence` has missed.
+pub(super) const OUTDATED: &str =
+    "has begun a takeover after which etcd has committed more entries";
+
 /// What runs at the peer URL of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
@@ -99,19 +103,19 @@ impl Peers {
     /// Probes every other member of `record` once.
     pub(super) async fn probe_all(&self, record: &Record) -> Vec<(Peer, Seen)> {
         let others = record.members.iter().filter(|peer| peer.id != record.me());
-        join_all(others.map(async |peer| (peer.clone(), self.probe(peer, record.origin).await)))
-            .await
+        join_all(others.map(async |peer| (peer.clone(), self.probe(peer, record).await))).await
     }
 
-    pub(super) async fn probe(&self, peer: &Peer, origin: Origin) -> Seen {
-        let seen = timeout(PROBE_TIMEOUT, self.try_probe(peer, origin)).await;
+    pub(super) async fn probe(&self, peer: &Peer, record: &Record) -> Seen {
+        let seen = timeout(PROBE_TIMEOUT, self.try_probe(peer, record)).await;
         let seen = seen.unwrap_or_else(|elapsed| Err(elapsed.into()));
         seen.unwrap_or_else(|error| {
             Seen::Absent(format!("does not respond at {}: {error}", peer.address))
         })
     }
 
-    async fn try_probe(&self, peer: &Peer, origin: Origin) -> io::Result<Seen> {
+    async fn try_probe(&self, peer: &Peer, record: &Record) -> io::Result<Seen> {
+        let origin = record.origin;
         let other = |what| Seen::Absent(format!("is not at {}, which {what}", peer.address));
         let response = self.send(peer, (Method::GET, TAKEOVER_PATH), whole(Vec::new())).await?;
         if response.status() == StatusCode::NOT_FOUND {
@@ -126,15 +130,18 @@ impl Peers {
             });
         }
         Ok(match decode(&response)? {
-            Some(Report::Waiting(theirs, status))
+            Some(Report::Waiting(theirs, status, _))
                 if (theirs.cluster, status.member) != (origin.cluster, peer.id) =>
             {
                 other("belongs to another member")
             }
-            Some(Report::Waiting(theirs, _)) if theirs != origin => {
+            Some(Report::Waiting(theirs, ..)) if theirs != origin => {
                 Seen::Conflict(origin.conflict_with(theirs))
             }
-            Some(Report::Waiting(_, status)) => Seen::Waiting(status),
+            Some(Report::Waiting(.., Some(end))) if record.is_ahead_of(end) => {
+                Seen::Conflict(OUTDATED)
+            }
+            Some(Report::Waiting(_, status, _)) => Seen::Waiting(status),
             Some(Report::Decided(plan)) if plan.origin == origin => Seen::Decided(plan),
             Some(Report::Decided(plan)) if plan.origin.cluster == origin.cluster => {
                 Seen::Conflict(origin.conflict_with(plan.origin))

@@ -12,6 +12,7 @@ use raft::node::{
     Configuration, ConfigurationParts, Incarnation, Index, Learner, LearnerPlan, Member, NodeId,
     Position, SnapshotPoint, Term, Voter,
 };
+use raft::takeover::LogEnd;
 use ring::rand::{SystemRandom, generate};
 
 use super::directory::Directory;
@@ -42,7 +43,7 @@ impl OwnPlan {
             origin: record.origin,
             members: record.members.clone(),
             quorums: source.quorums.clone(),
-            etcd_index: source.last_index(),
+            etcd_end: LogEnd { term: source.log.end().0, index: source.last_index() },
             index: 0,
             // Some clients take a server with a lower term than before for a stale one.
             term: source.log.state.term.max(source.log.end().0) + 1,
@@ -57,7 +58,7 @@ impl OwnPlan {
             conversion.set_attributes(&key, attributes.unwrap_or_default());
         }
         // A member without the state has a log with one entry, which the state must follow.
-        let store = conversion.finish(plan.etcd_index.max(2));
+        let store = conversion.finish(plan.etcd_end.index.max(2));
         plan.index = store.applied();
         plan.configuration()?;
         Ok(OwnPlan { plan, store })
@@ -97,8 +98,13 @@ impl Plan {
     pub(super) fn admitted(&self, record: &Record) -> Result<&Peer, Failure> {
         let problem = match self.members.iter().find(|peer| peer.id == record.me()) {
             _ if self.origin != record.origin => record.origin.conflict_with(self.origin),
-            _ if self.etcd_index < record.committed => {
-                "lacks entries that this member has committed"
+            _ if record.is_ahead_of(self.etcd_end) => {
+                let what = "the other members run a cluster that lacks entries which this member \
+                            has committed";
+                return Err(Failure::new(Exit::Refused, what).hint(
+                    "keep this member's data, and compare it with that cluster's before you \
+                     decide which of them continues",
+                ));
             }
             Some(me) => return Ok(me),
             None => "has removed this member",
@@ -146,6 +152,11 @@ impl Plan {
         let copy = |out: &mut dyn Write| self.copy_state(directory, out);
         let state = has_state.then_some((SnapshotPoint { position, configuration }, copy));
         Ok(restore_member(&directory.kvctl(), config, (&cluster, self.member(me)?), state)?)
+    }
+
+    /// Checks the file with the state.
+    pub(super) fn verify_state(&self, directory: &Directory) -> io::Result<()> {
+        self.copy_state(directory, &mut io::sink())
     }
 
     fn copy_state(&self, directory: &Directory, out: &mut dyn Write) -> io::Result<()> {

@@ -55,6 +55,7 @@ impl Survey {
             peers.filter_map(|it| it.map_err(|problem| source.problems.push(problem)).ok()),
         );
         let (term, index) = source.log.end();
+        let committed = source.log.state.commit.max(source.contents.index.unwrap_or(0));
         let record = Record {
             // A leader's first entry has term 2 or higher.
             origin: Origin {
@@ -62,7 +63,7 @@ impl Survey {
                 restored: (term < 2).then_some(0),
             },
             members: peers,
-            committed: source.log.state.commit.max(source.contents.index.unwrap_or(0)),
+            committed: LogEnd { term: source.log.term_through(committed), index: committed },
             acceptor: Acceptor::new(me, LogEnd { term, index }, source.quorums.clone()),
             decided: None,
             is_installed: false,

@@ -161,3 +161,34 @@ fn a_relay_never_leads_back_to_this_machine() {
     assert_eq!(targets(&peer, false), ["b:2", "b:4"]);
     assert_eq!(targets(&peer, true), ["b:3"]);
 }
+
+#[test]
+fn a_member_is_not_fenced_for_a_plan_after_which_etcd_has_continued() {
+    use raft::takeover::{Acceptor, LogEnd, Quorums};
+
+    use super::messages::{self, Call, Origin, Request};
+    use super::{Directory, Voter};
+
+    let end = |term, index| LogEnd { term, index };
+    let (origin, quorums) =
+        (Origin { cluster: 1, restored: None }, Quorums(vec![[1, 2, 3].into()]));
+    // The second plan is longer than the committed entries, but ends with an uncommitted tail.
+    for (planned, is_granted) in [(end(3, 104), false), (end(2, 110), false), (end(3, 105), true)] {
+        let data = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(data.path().join("member/snap")).unwrap();
+        let record = messages::Record {
+            origin,
+            members: Vec::new(),
+            committed: end(3, 105),
+            acceptor: Acceptor::new(2, end(3, 105), quorums.clone()),
+            decided: None,
+            is_installed: false,
+        };
+        let mut candidate = Acceptor::<messages::Plan>::new(1, end(4, 200), quorums.clone());
+        let campaign = candidate.campaign(&[record.acceptor.status()]).unwrap();
+        let voter = Voter::new(Directory::new(data.path(), None), record);
+        let request = Request::Prepare(campaign.ballot, campaign.rank, Some(planned));
+        let vote = voter.respond(Call { origin, to: 2, request }).unwrap();
+        assert_eq!((vote.is_granted, voter.directory.is_fenced()), (is_granted, is_granted));
+    }
+}

@@ -84,7 +84,12 @@ impl Voter {
         let is_for_me = (origin, to) == (self.record().origin, self.record().me());
         let granted = match request {
             _ if !is_for_me => None,
-            Request::Prepare(ballot, rank) => {
+            Request::Prepare(.., Some(end)) | Request::Accept(_, Plan { etcd_end: end, .. })
+                if self.record().is_ahead_of(end) =>
+            {
+                None
+            }
+            Request::Prepare(ballot, rank, _) => {
                 self.update(|it| it.acceptor.promise(ballot, rank).then_some(()))?
             }
             Request::Accept(ballot, plan) => {

@@ -14,7 +14,7 @@ use super::EVENT;
 use super::candidate::Candidate;
 use super::listeners::Ports;
 use super::messages::{Peer, Plan};
-use super::peers::{Peers, Seen, decision};
+use super::peers::{OUTDATED, Peers, Seen, decision};
 use super::plan::OwnPlan;
 use super::voter::Voter;
 use crate::commands::startup::Reporter;
@@ -88,9 +88,9 @@ fn others(voter: &Voter) -> Vec<Peer> {
 }
 
 async fn follow(peer: Peer, voter: Rc<Voter>, peers: Rc<Peers>) {
-    let origin = voter.record().origin;
+    let record = voter.record().clone();
     loop {
-        let seen = peers.probe(&peer, origin).await;
+        let seen = peers.probe(&peer, &record).await;
         peers.seen.borrow_mut().insert(peer.id, (peer.clone(), seen));
         voter.changed.notify_one();
         sleep(PROBE_INTERVAL).await;
@@ -127,6 +127,10 @@ fn describe(voter: &Voter, peers: &Peers, has_conflict: bool) -> String {
         .map(|(peer, seen)| format!("{} {}", visible_short(peer.name.as_bytes()), seen.describe()));
     let members = Vec::from_iter(members).join("; ");
     let state = match (has_conflict, voter.is_fenced(), etcd_has_quorum(voter, peers)) {
+        _ if seen.values().any(|(_, seen)| *seen == Seen::Conflict(OUTDATED)) => {
+            "Keep this member's data. Stop kvctl on all members, and run `kvctl etcd --unfence` on \
+             the outdated one"
+        }
         (true, ..) => {
             "Stop all members, and restore them from one snapshot. If only this member is \
              outdated, replace it with `etcdctl member remove` and `add`"

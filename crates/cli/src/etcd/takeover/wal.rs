@@ -122,6 +122,13 @@ impl Log {
             .last()
             .map_or((self.snapshot.term, self.snapshot.index), |it| (it.term, it.index))
     }
+
+    /// The term of the last entry up to `index`. It is 0 if a snapshot has replaced that entry.
+    pub(crate) fn term_through(&self, index: u64) -> u64 {
+        let entries = self.entries.iter().map(|entry| (entry.index, entry.term));
+        let known = [(self.snapshot.index, self.snapshot.term)].into_iter().chain(entries);
+        known.take_while(|(at, _)| *at <= index).last().map_or(0, |(_, term)| term)
+    }
 }
 
 /// Reads the segments of one log, oldest first.

@@ -115,7 +115,7 @@ fn prepare(
         || Incarnation(drawn),
         |store: &Store| choose_gap(store.revision(), min_revision),
     );
-    match recovery {
+    match recovery.and_then(|recovery| refuse_stateless(recovery, directory)) {
         Ok(recovery) => Ok(Recovery { recovery, directory: directory.clone() }),
         Err(error) => {
             // A server that runs on the directory is left alone.
@@ -128,6 +128,23 @@ fn prepare(
             Err(error)
         }
     }
+}
+
+/// A cluster that was taken over from etcd begins with a snapshot. A member that has not received
+/// one would recover an empty store, without users.
+fn refuse_stateless(
+    recovery: QuorumLossRecovery,
+    directory: &Path,
+) -> Result<QuorumLossRecovery, NewClusterError> {
+    let report = recovery.report();
+    if report.snapshot.is_some() || super::etcd_cluster_id(&report.cluster).is_none() {
+        return Ok(recovery);
+    }
+    recovery.abandon()?;
+    let why = "this member has not received the data that its cluster took over from etcd; use \
+               another member, or etcd's files in `member/etcd`";
+    let path = directory.display().to_string();
+    Err(QuorumLossError::Nothing { path, why: why.to_owned() }.into())
 }
 
 impl Recovery {
