@@ -126,16 +126,30 @@ fn a_cluster_moves_to_https_one_member_at_a_time() {
 
 #[test]
 fn members_with_http_with_https_and_with_both_bootstrap_one_cluster() {
-    let (machine, ca) = (Machine::new(), Ca::new("peers"));
-    let [(a, http), (b, https), (c, both)] =
-        ["a", "b", "c"].map(|name| member_with_tls(&machine, &ca, name));
-    let other = format!("https://{c},http://{}", free_addresses(1)[0]);
-    let flags =
-        [http.replace("https:", "http:"), https, both.replace(&format!("https://{c}"), &other)];
-    let list = format!("--initial-cluster=a=http://{a},b=https://{b},c=https://{c}");
+    let (machine, [(a, http), (b, https), (c, both)]) =
+        (Machine::new(), ["a", "b", "c"].map(member));
+    let flags = [
+        http,
+        https.replace("peer-urls=http:", "peer-urls=https:"),
+        both.replace(
+            &format!("http://{c}"),
+            &format!("https://{c},http://{}", free_addresses(1)[0]),
+        ),
+    ];
+    let list =
+        format!("--peer-auto-tls --initial-cluster=a=http://{a},b=https://{b},c=https://{c}");
     let running = flags.each_ref().map(|flags| machine.start(&format!("{flags} {list}")));
-    let running = running.map(Member::ready);
+    let _running = running.map(Member::ready);
     flags.iter().for_each(|flags| put(flags));
-    let is_open = running.each_ref().map(|member| member.has_logged("peers are NOT verified"));
-    assert_eq!(is_open, [true, false, true]);
+}
+
+#[test]
+fn an_http_listener_neither_opens_a_verified_one_nor_needs_usable_files() {
+    let machine = Machine::new();
+    let (peer, flags) = member_with_tls(&machine, &Ca::new("peers"), "s0");
+    let both = flags.replace(&peer, &format!("{peer},http://{}", free_addresses(1)[0]));
+    machine.etcd(&both).expect_text(1, "would accept unverified peers");
+    std::fs::write(machine.path().join("ca.crt"), "").unwrap();
+    let member = machine.start(&flags.replace("https:", "http:")).ready();
+    assert!(member.has_logged("peers are NOT verified"));
 }

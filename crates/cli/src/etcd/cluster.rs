@@ -66,7 +66,8 @@ impl Cluster {
             }
             Contents::Nothing => first_start(settings, listeners, &advertised, start)?,
         };
-        if cluster.me.url.has_tls != listeners.has_tls && !listeners.has_both_schemes {
+        let may_differ = listeners.has_both_schemes && !advertised.is_empty();
+        if cluster.me.url.has_tls != listeners.has_tls && !may_differ {
             let flag = if settings.is_set(ADVERTISE) { ADVERTISE } else { LIST };
             let (url, listen) = (&cluster.me.url, settings.source("listen-peer-urls"));
             return Err(settings

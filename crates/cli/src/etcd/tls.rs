@@ -9,7 +9,7 @@
 //! - A flag that verifies the other side may have no effect. Unlike etcd, kvctl warns about that.
 
 use kvstore::config::{CIPHER_SUITES, Transition};
-use kvstore::tls::PemFile;
+use kvstore::tls::{Identity, PemFile};
 
 use super::document::Document;
 use super::settings::Settings;
@@ -120,23 +120,36 @@ fn peer_mode(
         (false, _) => Transition::DialPlaintext,
     };
     let mode = PEERS.mode(settings, Some(LISTEN), warnings)?;
-    if PEERS.verifies(settings, mode) {
-        warnings.push(settings.about(LISTEN, "peers are NOT verified, because a URL is http"));
+    match (PEERS.verifies(settings, mode), listeners.has_both_schemes) {
+        (false, _) => {}
+        (true, false) => {
+            warnings.push(settings.about(LISTEN, "peers are NOT verified, because it is http"));
+        }
+        (true, true) => {
+            let problem = "the https URLs would accept unverified peers, as the http URLs do";
+            return Err(settings.error(LISTEN, problem).hint("use either http or https"));
+        }
     }
     Ok((mode, Some(transition)))
 }
 
-/// Whether the flags give this member a peer certificate. Without an https listener, files that are
-/// missing do not stop the start.
+/// Whether the flags give this member a usable peer certificate. Without an https listener, other
+/// files must not stop the start.
 pub(super) fn has_peer_certificate(settings: &Settings) -> bool {
-    let files = [PEERS.cert, PEERS.key, PEERS.ca, "peer-crl-file"];
-    let files = files.into_iter().chain(["peer-client-cert-file", "peer-client-key-file"]);
-    let mut paths = files.filter_map(|flag| settings.text(flag));
-    match (settings.is_set(PEERS.cert), settings.is_set(PEERS.key)) {
-        (true, true) => paths.all(|path| PemFile::read(path.as_ref()).is_ok()),
-        (false, false) => settings.is_set(PEERS.auto),
-        _ => false,
+    let read = |flag| PemFile::read(settings.text(flag)?.as_ref()).ok();
+    let is_pair = |[cert, key]: [&'static str; 2]| {
+        read(cert).zip(read(key)).is_some_and(|(cert, key)| Identity::new(&cert, &key).is_ok())
+    };
+    let is_unset = |flags: &[&str]| !flags.iter().any(|flag| settings.is_set(flag));
+    let (own, crl) = ([PEERS.cert, PEERS.key], "peer-crl-file");
+    let dialing = ["peer-client-cert-file", "peer-client-key-file"];
+    if is_unset(&own) {
+        return settings.is_set(PEERS.auto);
     }
+    is_pair(own)
+        && (is_unset(&dialing) || is_pair(dialing))
+        && (is_unset(&[PEERS.ca]) || read(PEERS.ca).is_some_and(|it| it.certificates().is_ok()))
+        && (is_unset(&[crl]) || read(crl).is_some_and(|it| it.revocation_lists().is_ok()))
 }
 
 impl Side {

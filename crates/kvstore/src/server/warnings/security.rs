@@ -56,7 +56,8 @@ impl Server {
 
     fn auth_warning(&self) -> Option<String> {
         let is_enabled = self.store()?.auth().is_enabled();
-        let Some(tls) = self.tls.as_deref().filter(|tls| tls.config.transition.is_none()) else {
+        let tls = self.tls.as_deref().filter(|tls| tls.config.peer_transition().is_none());
+        let Some(tls) = tls else {
             let text = "authentication is enabled, but this server accepts plaintext: passwords \
                         can be read on the network, and any host can act as a peer; require TLS";
             return is_enabled.then(|| text.to_owned());
