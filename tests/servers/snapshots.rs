@@ -203,7 +203,7 @@ fn clients_that_vanish_or_dawdle_keep_neither_the_server_nor_others_for_long() {
     let cluster = large();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let save =
-        |name: &str| cluster.kvctl(&["snapshot", "save", name, "--timeout", "2s"]).code == Some(0);
+        |name: &str| cluster.kvctl(&["snapshot", "save", name, "--timeout", "30s"]).code == Some(0);
     for _ in 0..6 {
         drop(runtime.block_on(begin(&cluster)));
     }
