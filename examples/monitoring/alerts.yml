@@ -22,7 +22,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no leader. Writes and linearizable reads fail."
-          runbook: docs/OPERATIONS.md#no-leader
+          runbook: docs/operating/OPERATIONS.md#no-leader
 
       # The last comparison excludes complete clusters of one or two voters, which never tolerate
       # a failure.
@@ -34,7 +34,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} available voters and cannot lose another."
-          runbook: docs/OPERATIONS.md#unreachable-member
+          runbook: docs/operating/OPERATIONS.md#unreachable-member
 
       # The parts find a server that is down, one that is partitioned or has lost its data, and a
       # member that is not a target. The last part is suppressed so that no member appears twice.
@@ -50,7 +50,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ or $labels.follower $labels.instance }} is down or cannot reach the leader."
-          runbook: docs/OPERATIONS.md#unreachable-member
+          runbook: docs/operating/OPERATIONS.md#unreachable-member
 
       - alert: KvctlNotMonitored
         expr: absent(up{job=~"kvctl.*"})
@@ -58,7 +58,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No job whose name starts with "kvctl" has a target, so no other alert can fire.
-          runbook: docs/MONITORING.md#prometheus
+          runbook: docs/operating/MONITORING.md#prometheus
 
       # A rolling restart of five servers can change the leader five times.
       - alert: KvctlFrequentElections
@@ -70,7 +70,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The leader of {{ $labels.job }} changed {{ $value }} times in 15 minutes."
-          runbook: docs/OPERATIONS.md#frequent-elections
+          runbook: docs/operating/OPERATIONS.md#frequent-elections
 
       # The follower responds, but lacks more entries than were committed in the last minute. A
       # fixed number of entries would not suit both idle and busy clusters.
@@ -86,7 +86,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.follower }} is more than a minute behind the leader."
-          runbook: docs/OPERATIONS.md#lagging-follower
+          runbook: docs/operating/OPERATIONS.md#lagging-follower
 
   - name: kvctl-capacity
     rules:
@@ -96,7 +96,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses writes because its disk or the quota is full."
-          runbook: docs/OPERATIONS.md#full-disk-and-quota
+          runbook: docs/operating/OPERATIONS.md#full-disk-and-quota
 
       - alert: KvctlDiskAlmostFull
         expr: 1 - kvctl_disk_free_bytes{job=~"kvctl.*"} / kvctl_disk_size_bytes > 0.85
@@ -104,7 +104,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
-          runbook: docs/OPERATIONS.md#full-disk
+          runbook: docs/operating/OPERATIONS.md#full-disk
 
       # The history does not count, because the leader compacts it to stay within the quota.
       - alert: KvctlQuotaAlmostFull
@@ -115,7 +115,7 @@ groups:
         annotations:
           summary: >-
             The keys of {{ $labels.job }} use {{ $value | humanizePercentage }} of the quota.
-          runbook: docs/OPERATIONS.md#storage-quota
+          runbook: docs/operating/OPERATIONS.md#storage-quota
 
       # A server keeps about 300 descriptors in reserve, and rejects clients rather than use them.
       - alert: KvctlConnectionsNearLimit
@@ -124,7 +124,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} clients and may soon reject more."
-          runbook: docs/OPERATIONS.md#resource-limits
+          runbook: docs/operating/OPERATIONS.md#resource-limits
 
       - alert: KvctlCertificateExpiring
         expr: kvctl_certificate_expiry_timestamp_seconds{job=~"kvctl.*"} - time() < 14 * 86400
@@ -133,7 +133,7 @@ groups:
         annotations:
           summary: >-
             The {{ $labels.use }} certificate of {{ $labels.instance }} expires within 14 days.
-          runbook: docs/SECURITY.md#renew-certificates
+          runbook: docs/operating/SECURITY.md#renew-certificates
 
   - name: kvctl-latency
     rules:
@@ -148,7 +148,7 @@ groups:
         annotations:
           summary: >-
             The p99 fsync latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}.
-          runbook: docs/OPERATIONS.md#slow-requests
+          runbook: docs/operating/OPERATIONS.md#slow-requests
 
       - alert: KvctlEventLoopStalls
         expr: rate(kvctl_event_loop_stall_seconds_total{job=~"kvctl.*"}[5m]) > 0.02
@@ -158,4 +158,4 @@ groups:
           summary: >-
             The event loop of {{ $labels.instance }} is stalled {{ $value | humanizePercentage }} of
             the time.
-          runbook: docs/OPERATIONS.md#slow-requests
+          runbook: docs/operating/OPERATIONS.md#slow-requests

@@ -21,11 +21,11 @@ tests:
           - exp_labels: {severity: critical, job: kvctl-split}
             exp_annotations:
               summary: kvctl-split has no leader. Writes and linearizable reads fail.
-              runbook: docs/OPERATIONS.md#no-leader
+              runbook: docs/operating/OPERATIONS.md#no-leader
           - exp_labels: {severity: critical, job: kvctl-dead}
             exp_annotations:
               summary: kvctl-dead has no leader. Writes and linearizable reads fail.
-              runbook: docs/OPERATIONS.md#no-leader
+              runbook: docs/operating/OPERATIONS.md#no-leader
 
   - name: the quorum is at risk with 2 of 3 voters and a learner, but not with 4 of 5 or 1 of 1
     interval: 1m
@@ -50,7 +50,7 @@ tests:
           - exp_labels: {severity: critical, job: kvctl-3}
             exp_annotations:
               summary: kvctl-3 has 2 available voters and cannot lose another.
-              runbook: docs/OPERATIONS.md#unreachable-member
+              runbook: docs/operating/OPERATIONS.md#unreachable-member
 
   - name: a member is down, then partitioned, then not a target; another one only restarts
     interval: 1m
@@ -68,21 +68,21 @@ tests:
           - exp_labels: {severity: warning, job: kvctl, instance: b}
             exp_annotations:
               summary: b is down or cannot reach the leader.
-              runbook: docs/OPERATIONS.md#unreachable-member
+              runbook: docs/operating/OPERATIONS.md#unreachable-member
       - alertname: KvctlMemberDown
         eval_time: 7m
         exp_alerts:
           - exp_labels: {severity: warning, job: kvctl, instance: b}
             exp_annotations:
               summary: b is down or cannot reach the leader.
-              runbook: docs/OPERATIONS.md#unreachable-member
+              runbook: docs/operating/OPERATIONS.md#unreachable-member
       - alertname: KvctlMemberDown
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning, job: kvctl, follower: s2}
             exp_annotations:
               summary: s2 is down or cannot reach the leader.
-              runbook: docs/OPERATIONS.md#unreachable-member
+              runbook: docs/operating/OPERATIONS.md#unreachable-member
 
   - name: the loss of all targets is reported
     interval: 1m
@@ -98,7 +98,7 @@ tests:
             exp_annotations:
               summary: >-
                 No job whose name starts with "kvctl" has a target, so no other alert can fire.
-              runbook: docs/MONITORING.md#prometheus
+              runbook: docs/operating/MONITORING.md#prometheus
 
   - name: an election per minute is too frequent, but a rolling restart is not
     interval: 1m
@@ -113,7 +113,7 @@ tests:
           - exp_labels: {severity: warning, job: kvctl}
             exp_annotations:
               summary: The leader of kvctl changed 15 times in 15 minutes.
-              runbook: docs/OPERATIONS.md#frequent-elections
+              runbook: docs/operating/OPERATIONS.md#frequent-elections
 
   - name: a follower lags if it responds and is more than a minute behind
     interval: 1m
@@ -139,7 +139,7 @@ tests:
           - exp_labels: {severity: warning, job: kvctl, instance: a, follower: slow}
             exp_annotations:
               summary: slow is more than a minute behind the leader.
-              runbook: docs/OPERATIONS.md#lagging-follower
+              runbook: docs/operating/OPERATIONS.md#lagging-follower
 
   - name: a disk fills up, and then its server refuses writes
     interval: 1m
@@ -157,14 +157,14 @@ tests:
           - exp_labels: {severity: warning, job: kvctl, instance: a}
             exp_annotations:
               summary: The disk of a is 90% full.
-              runbook: docs/OPERATIONS.md#full-disk
+              runbook: docs/operating/OPERATIONS.md#full-disk
       - alertname: KvctlWritesRefused
         eval_time: 7m
         exp_alerts:
           - exp_labels: {severity: critical, job: kvctl, instance: a}
             exp_annotations:
               summary: a refuses writes because its disk or the quota is full.
-              runbook: docs/OPERATIONS.md#full-disk-and-quota
+              runbook: docs/operating/OPERATIONS.md#full-disk-and-quota
 
   - name: keys count against the quota, but history does not
     interval: 1m
@@ -180,7 +180,7 @@ tests:
           - exp_labels: {severity: warning, job: kvctl}
             exp_annotations:
               summary: The keys of kvctl use 90% of the quota.
-              runbook: docs/OPERATIONS.md#storage-quota
+              runbook: docs/operating/OPERATIONS.md#storage-quota
 
   - name: a server near its limit of connections is reported
     interval: 1m
@@ -196,7 +196,7 @@ tests:
           - exp_labels: {severity: warning, job: kvctl, instance: a}
             exp_annotations:
               summary: a has 900 clients and may soon reject more.
-              runbook: docs/OPERATIONS.md#resource-limits
+              runbook: docs/operating/OPERATIONS.md#resource-limits
 
   - name: a certificate with 13 days left is reported, but not one with 15
     interval: 1m
@@ -212,7 +212,7 @@ tests:
           - exp_labels: {severity: warning, job: kvctl, instance: a, use: peer}
             exp_annotations:
               summary: The peer certificate of a expires within 14 days.
-              runbook: docs/SECURITY.md#renew-certificates
+              runbook: docs/operating/SECURITY.md#renew-certificates
 
   - name: fsync is slow if 2 % of the calls take long, but not if 0.5 % do
     interval: 1m
@@ -234,7 +234,7 @@ tests:
           - exp_labels: {severity: warning, job: kvctl, instance: a}
             exp_annotations:
               summary: The p99 fsync latency of a is 160ms.
-              runbook: docs/OPERATIONS.md#slow-requests
+              runbook: docs/operating/OPERATIONS.md#slow-requests
 
   - name: repeated stalls are reported, but a single long one is not
     interval: 1m
@@ -249,4 +249,4 @@ tests:
           - exp_labels: {severity: warning, job: kvctl, instance: a}
             exp_annotations:
               summary: The event loop of a is stalled 5% of the time.
-              runbook: docs/OPERATIONS.md#slow-requests
+              runbook: docs/operating/OPERATIONS.md#slow-requests

@@ -1,4 +1,4 @@
-# Scrapes one kvctl cluster and evaluates its alert rules. See docs/MONITORING.md.
+# Scrapes one kvctl cluster and evaluates its alert rules. See docs/operating/MONITORING.md.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

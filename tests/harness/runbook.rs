@@ -18,7 +18,7 @@ use crate::transcript::Transcript;
 
 /// How long a test waits for something that must happen.
 pub const LIMIT: Duration = Duration::from_secs(60);
-const RUNBOOK: &str = "docs/OPERATIONS.md";
+const RUNBOOK: &str = "docs/operating/OPERATIONS.md";
 /// The addresses of the runbook's hosts are this prefix and a number.
 const RUNBOOK_PREFIX: &str = "10.0.0.";
 /// Small files save the time that a server needs to fill them with zeros.

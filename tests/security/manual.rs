@@ -1,5 +1,5 @@
-//! Runs the examples of `docs/SECURITY.md` on a site. They are written as those of the other pages;
-//! see `tests/servers/manual/session.rs`.
+//! Runs the examples of `docs/operating/SECURITY.md` on a site. They are written as those of the
+//! other pages; see `tests/servers/manual/session.rs`.
 
 use crate::network::Network;
 use crate::site::Site;
@@ -10,7 +10,7 @@ use verify::cluster::TEST_ELECTION;
 const SEPARATOR: &str = "<<<end of command>>>";
 
 pub(crate) fn page() -> Page {
-    Page::read("docs/SECURITY.md")
+    Page::read("docs/operating/SECURITY.md")
 }
 
 /// The code blocks between a heading and the next one.

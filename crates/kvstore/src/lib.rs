@@ -2,7 +2,8 @@
 //!
 //! # Using it from a program
 //!
-//! Use [`Client`], or [`blocking`] in a program without tokio. The guide is `docs/RUST_CLIENT.md`.
+//! Use [`Client`], or [`blocking`] in a program without tokio. The guide is
+//! `docs/using/RUST_CLIENT.md`.
 //!
 //! | cargo feature | provides |
 //! |---|---|
@@ -47,7 +48,7 @@
 //!
 //! # Limitations
 //!
-//! - Data on disk is not encrypted. `docs/SECURITY.md` has the threat model.
+//! - Data on disk is not encrypted. `docs/operating/SECURITY.md` has the threat model.
 //! - Production servers and all tests run on Linux. On macOS the crate compiles, for clients and
 //!   for trying it out; `server/platform.rs` has the differences.
 

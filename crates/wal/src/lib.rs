@@ -69,8 +69,8 @@
 //!
 //! 1. **Input.** [`entry`](Entry) and [`options`](Options) define what the caller passes in.
 //! 2. **File format.** `segment`, `record` and `batch` implement the format, which
-//!    `docs/WAL_FORMAT.md` specifies byte by byte. `segment_state` is the state that results from
-//!    the records of a segment, and `terms` tracks their terms.
+//!    `docs/internals/WAL_FORMAT.md` specifies byte by byte. `segment_state` is the state that
+//!    results from the records of a segment, and `terms` tracks their terms.
 //! 3. **Write path.** `staged`, `append`, `active`, `commit` and `batch_writer` write records.
 //!    `capacity` calculates how much fits, and `preallocate` creates new segments. [`Committer`]
 //!    commits on behalf of multiple threads. `durable` is its simple interface, and `inbox` queues

@@ -1,5 +1,5 @@
 # Three servers on one machine, for development. There is no TLS or authentication, so the ports are
-# published only on the loopback address. See docs/DEPLOYMENT.md.
+# published only on the loopback address. See docs/operating/DEPLOYMENT.md.
 name: kvctl
 
 x-server: &server

@@ -1,5 +1,5 @@
 # Three servers with mutual TLS. Run ./create-certificates, then `kubectl apply -k .`.
-# See docs/DEPLOYMENT.md.
+# See docs/operating/DEPLOYMENT.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 # The host names in cluster.toml contain the namespace.

@@ -15,7 +15,7 @@ client() { etcdctl --endpoints "$endpoints" --command-timeout 60s "$@"; }
 # follow NUMBER STEP: runs a command block of the manual on a machine.
 follow() {
     local block
-    block=$(sed -n "/^<!-- step: $2 -->/,/^\`\`\`$/p" "$REPOSITORY/docs/MIGRATION.md" |
+    block=$(sed -n "/^<!-- step: $2 -->/,/^\`\`\`$/p" "$REPOSITORY/docs/operating/MIGRATION.md" |
         sed '1,2d; $d')
     on "$1" "data=/var/lib/etcd/default name=kv$1 url=http://192.0.2.$1:2380 peers=$peers
         cd /mnt; ${block:?the manual has no step $2}" >>"$work/manual.log" 2>&1

@@ -69,7 +69,7 @@ def apply_manifests(directory):
 
 
 class Cluster:
-    """The example's StatefulSet, and the steps of docs/DEPLOYMENT.md."""
+    """The example's StatefulSet, and the steps of docs/operating/DEPLOYMENT.md."""
 
     def __init__(self, image):
         self.directory = image.work / "kubernetes"

@@ -1,6 +1,7 @@
 //! Checks the README and the pages in `docs/`: their commands work, and their reference tables
 //! agree with the code. [`verify::transcript`] describes how to write an example.
-//! The procedures of `docs/OPERATIONS.md` are run by `tests/servers/operations/runbook.rs`.
+//! The procedures of `docs/operating/OPERATIONS.md` are run by
+//! `tests/servers/operations/runbook.rs`.
 
 mod reference;
 mod session;
@@ -15,7 +16,7 @@ fn the_commands_in_the_readme_work() {
 
 #[test]
 fn the_commands_in_the_user_guide_work() {
-    session::run(&Page::read("docs/GUIDE.md"));
+    session::run(&Page::read("docs/using/GUIDE.md"));
 }
 
 #[test]
@@ -34,7 +35,12 @@ fn the_rust_program_in_the_readme_is_the_flags_example() {
 
 #[test]
 fn common_search_terms_appear_in_a_heading_or_table() {
-    let pages = ["docs/GUIDE.md", "docs/OPERATIONS.md", "docs/CONFIGURATION.md", "docs/LIMITS.md"];
+    let pages = [
+        "docs/using/GUIDE.md",
+        "docs/operating/OPERATIONS.md",
+        "docs/reference/CONFIGURATION.md",
+        "docs/reference/LIMITS.md",
+    ];
     let text = pages.map(|path| Page::read(path).prose().join("\n").to_lowercase()).join("\n");
     for term in ["backup", "upgrade", "retry", "timeout", "quota", "compaction"] {
         let is_found = text.lines().any(|it| it.starts_with(['#', '|']) && it.contains(term));

@@ -35,7 +35,7 @@ fn logged_names(path: &Path) -> Vec<String> {
 
 #[test]
 fn every_event_has_a_table_row() {
-    let page = Page::read("docs/LOGGING.md");
+    let page = Page::read("docs/operating/LOGGING.md");
     let rows = rows(&page);
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
     let newer = ["kvstore/src/server", "cli/src/commands"].map(|it| logged_names(&crates.join(it)));
@@ -49,7 +49,7 @@ fn every_event_has_a_table_row() {
 
 #[test]
 fn every_configuration_key_is_described() {
-    let page = Page::read("docs/CONFIGURATION.md");
+    let page = Page::read("docs/reference/CONFIGURATION.md");
     let rows = rows(&page);
     for key in config::keys() {
         let has_row = rows.iter().any(|row| row[0] == format!("`{key}`"));
@@ -60,7 +60,7 @@ fn every_configuration_key_is_described() {
 
 #[test]
 fn the_documented_defaults_are_the_defaults() {
-    let page = Page::read("docs/CONFIGURATION.md");
+    let page = Page::read("docs/reference/CONFIGURATION.md");
     let (shown, default) = (configurations(&page).remove(0), Config::default());
     assert_eq!(shown.history(), default.history());
     assert_eq!(shown.cluster_exists(), default.cluster_exists());
@@ -79,7 +79,7 @@ fn the_documented_defaults_are_the_defaults() {
 
 #[test]
 fn the_documented_limits_are_the_limits() {
-    let page = Page::read("docs/LIMITS.md");
+    let page = Page::read("docs/reference/LIMITS.md");
     let (config, limits) = (Config::default(), StoreLimits::default());
     let command = &config.limits.command;
     for (name, expected) in [

@@ -1,4 +1,4 @@
-//! Types the experiments of `docs/TUTORIAL.md` into real demos.
+//! Types the experiments of `docs/using/TUTORIAL.md` into real demos.
 //!
 //! `$ kvctl demo` starts a demo, and `demo> ` precedes a line for it. Every other line of a
 //! `console` block must appear after that command, in any order, apart from what differs between
@@ -11,7 +11,7 @@ use tidy::Page;
 use verify::transcript::matches;
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
-const PAGE: &str = "docs/TUTORIAL.md";
+const PAGE: &str = "docs/using/TUTORIAL.md";
 
 /// Runs the part of the page that begins with the line `start`, up to its `.quit`. Returns the
 /// output of each `.log`.

@@ -10,7 +10,7 @@ use verify::http::http2;
 
 use crate::http_cluster::{Gateway, LIMIT, base64, configured};
 
-const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/MONITORING.md");
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/MONITORING.md");
 
 /// The metrics listener of a server.
 fn probed(server: &Server) -> Gateway {

@@ -1,5 +1,6 @@
-//! Runs the procedures of `docs/OPERATIONS.md` as the page shows them, on clusters with TLS and
-//! auth, and checks their outcome. `tests/harness/transcript.rs` describes the format of examples.
+//! Runs the procedures of `docs/operating/OPERATIONS.md` as the page shows them, on clusters with
+//! TLS and auth, and checks their outcome. `tests/harness/transcript.rs` describes the format of
+//! examples.
 
 mod writer;
 

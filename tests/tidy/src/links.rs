@@ -65,8 +65,8 @@ fn no_relative_link_is_broken() {
 #[test]
 fn missing_files_and_anchors_are_found() {
     let text = "# A `b`, c\n\n# A b c\n\n[1](#a-b-c) [2](#a-b-c-1) [3](#d) `[4](code)`\n\
-                [`5`](GUIDE.md#leases) [6](GUIDE.md#none) [7](none.md) [8](../examples/)\n\n\
+                [`5`](GUIDE.md#leases) [6](GUIDE.md#none) [7](none.md) [8](../../examples/)\n\n\
                 [9]: gone.md\n";
-    let broken = broken_links(&Page { path: "docs/x.md".into(), text: text.into() });
+    let broken = broken_links(&Page { path: "docs/using/x.md".into(), text: text.into() });
     assert_eq!(broken, ["#d", "GUIDE.md#none", "none.md", "gone.md"]);
 }

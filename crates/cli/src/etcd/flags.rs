@@ -1,5 +1,5 @@
-//! Every flag of etcd 3.4 to 3.7, and what happens to it. `--help` and `docs/ETCD_FLAGS.md` are
-//! generated from these tables.
+//! Every flag of etcd 3.4 to 3.7, and what happens to it. `--help` and
+//! `docs/reference/ETCD_FLAGS.md` are generated from these tables.
 
 use Kind::{Bool, Duration, Integer, Text};
 

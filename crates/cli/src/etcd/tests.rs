@@ -322,7 +322,7 @@ fn the_manual_has_the_tables_of_flags() {
     const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p kvctl --lib tables_of_flags";
     let names: BTreeSet<&str> = flags::all().map(|flag| flag.name).collect();
     assert_eq!(names.len(), flags::all().count(), "a flag is listed twice");
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/ETCD_FLAGS.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/ETCD_FLAGS.md");
     let file = std::fs::read_to_string(&path).unwrap();
     let mut page = file.clone();
     for (heading, groups) in [
@@ -336,6 +336,6 @@ fn the_manual_has_the_tables_of_flags() {
     }
     match std::env::var_os("UPDATE_DOCS") {
         Some(_) => std::fs::write(&path, page).unwrap(),
-        None => assert!(page == file, "docs/ETCD_FLAGS.md is out of date; run: {UPDATE}"),
+        None => assert!(page == file, "docs/reference/ETCD_FLAGS.md is out of date; run: {UPDATE}"),
     }
 }

@@ -18,21 +18,27 @@ pub fn set_manual(pages: Manual) {
 
 /// A page of the manual.
 struct Page {
+    /// Its folder in `docs/`.
+    folder: &'static str,
     file: &'static str,
     built_in: &'static str,
 }
 
 macro_rules! page {
-    ($file:literal) => {
-        Page { file: $file, built_in: include_str!(concat!("../../../../docs/", $file)) }
+    ($folder:literal, $file:literal) => {
+        Page {
+            folder: $folder,
+            file: $file,
+            built_in: include_str!(concat!("../../../../docs/", $folder, "/", $file)),
+        }
     };
 }
 
-static GUIDE: Page = page!("GUIDE.md");
-static OPERATIONS: Page = page!("OPERATIONS.md");
-static LOGGING: Page = page!("LOGGING.md");
-static CONFIGURATION: Page = page!("CONFIGURATION.md");
-static LIMITS: Page = page!("LIMITS.md");
+static GUIDE: Page = page!("using", "GUIDE.md");
+static OPERATIONS: Page = page!("operating", "OPERATIONS.md");
+static LOGGING: Page = page!("operating", "LOGGING.md");
+static CONFIGURATION: Page = page!("reference", "CONFIGURATION.md");
+static LIMITS: Page = page!("reference", "LIMITS.md");
 
 /// What `kvctl help NAME` prints. A topic that is named after a command follows its help.
 pub(super) struct Topic {
@@ -119,8 +125,9 @@ impl Topic {
     /// Where a reader in a terminal finds the target of a link: another topic, or a file of the
     /// repository. Returns `None` for a target within this topic.
     fn reference(&self, target: &str) -> Option<String> {
-        let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
-        let file = if file.is_empty() { self.page.file } else { file };
+        let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
+        let path = if path.is_empty() { self.page.file } else { path };
+        let file = path.rsplit('/').next().unwrap_or(path);
         let contains_target = |topic: &&Topic| {
             topic.page.file == file
                 && (topic.section.is_none()
@@ -129,7 +136,11 @@ impl Topic {
         match TOPICS.iter().find(contains_target) {
             Some(topic) if topic.name == self.name => None,
             Some(topic) => Some(format!("`kvctl help {}`", topic.name)),
-            None => Some(file.strip_prefix("../").map_or(format!("docs/{file}"), str::to_owned)),
+            None => Some(match (path.strip_prefix("../../"), path.strip_prefix("../")) {
+                (Some(in_repository), _) => in_repository.to_owned(),
+                (None, Some(in_docs)) => format!("docs/{in_docs}"),
+                (None, None) => format!("docs/{}/{path}", self.page.folder),
+            }),
         }
     }
 }
@@ -171,10 +182,11 @@ mod tests {
         for (target, expected) in [
             ("#compaction", None),
             ("#fencing", Some("`kvctl help locks`")),
-            ("OPERATIONS.md#feature-levels", Some("`kvctl help upgrade`")),
-            ("LIMITS.md", Some("`kvctl help limits`")),
-            ("BENCHMARKS.md#watchers", Some("docs/BENCHMARKS.md")),
-            ("../examples/reload.sh", Some("examples/reload.sh")),
+            ("../operating/OPERATIONS.md#feature-levels", Some("`kvctl help upgrade`")),
+            ("../reference/LIMITS.md", Some("`kvctl help limits`")),
+            ("TUTORIAL.md", Some("docs/using/TUTORIAL.md")),
+            ("../reference/BENCHMARKS.md#watchers", Some("docs/reference/BENCHMARKS.md")),
+            ("../../examples/reload.sh", Some("examples/reload.sh")),
         ] {
             assert_eq!(topic.reference(target).as_deref(), expected);
         }
@@ -185,7 +197,7 @@ mod tests {
         let table = exit_code_table();
         assert!(
             GUIDE.text().ends_with(&table),
-            "replace the last table of docs/GUIDE.md:\n{table}"
+            "replace the last table of docs/using/GUIDE.md:\n{table}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The REST API under `/v1/`, for curl and shell scripts. `docs/REST_API.md` describes it.
+//! The REST API under `/v1/`, for curl and shell scripts. `docs/using/REST_API.md` describes it.
 //!
 //! A handler translates its request into calls of the `Handle`, which decides on consistency and
 //! permissions. A response is encoded completely before it is sent, within the server's memory

@@ -1,5 +1,5 @@
-// Turns an event into one sentence. docs/LOGGING.md lists the servers' events, and the demo adds
-// its own in crates/cli/src/demo.
+// Turns an event into one sentence. docs/operating/LOGGING.md lists the servers' events, and the
+// demo adds its own in crates/cli/src/demo.
 
 import { duration, entries, list, number } from "./words.js";
 

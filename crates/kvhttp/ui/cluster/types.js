@@ -1,4 +1,4 @@
-// The response of `GET v1/cluster`, which docs/REST_API.md describes.
+// The response of `GET v1/cluster`, which docs/using/REST_API.md describes.
 
 /**
  * @typedef {object} Cluster
@@ -40,7 +40,7 @@
 /** @typedef {{index: number, term: number, command?: string}} Entry */
 
 /**
- * The other fields depend on `event`; see docs/LOGGING.md.
+ * The other fields depend on `event`; see docs/operating/LOGGING.md.
  * @typedef {{time_ms: number, event: string, server?: string, severity?: string, story?: string}
  *   & Record<string, any>} RaftEvent
  */

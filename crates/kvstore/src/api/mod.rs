@@ -54,5 +54,5 @@ pub use self::write::{Delete, DeletePrefix, Set};
 
 /// Runs the examples of the Rust client guide as doctests.
 #[cfg(all(doctest, feature = "testing"))]
-#[doc = include_str!("../../../../docs/RUST_CLIENT.md")]
+#[doc = include_str!("../../../../docs/using/RUST_CLIENT.md")]
 struct Guide;

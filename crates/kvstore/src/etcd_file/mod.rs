@@ -1,7 +1,7 @@
 //! Writes a store as one of etcd's snapshot files: a bbolt database, followed by its SHA-256.
 //!
 //! `etcdutl` verifies and restores such a file, so it is also the way back to etcd. The `kvctl`
-//! program has the code that reads one. See `docs/decisions/etcd-snapshots.md`.
+//! program has the code that reads one. See `docs/decisions/etcd.md#snapshot-files`.
 
 mod bolt;
 pub mod records;

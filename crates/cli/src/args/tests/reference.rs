@@ -1,5 +1,5 @@
-//! Generates `docs/CLI.md` from the clap definitions, and tests that the file is up to date.
-//! `UPDATE_DOCS=1 cargo test -p kvctl --lib reference` rewrites it.
+//! Generates `docs/reference/CLI.md` from the clap definitions, and tests that the file is up to
+//! date. `UPDATE_DOCS=1 cargo test -p kvctl --lib reference` rewrites it.
 
 use std::path::Path;
 
@@ -146,14 +146,14 @@ fn inline(text: &str) -> String {
 
 #[test]
 fn the_command_reference_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/CLI.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/CLI.md");
     let page = page();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &page).unwrap();
     }
     let file = std::fs::read_to_string(&path).unwrap();
     let line = 1 + file.lines().zip(page.lines()).take_while(|(old, new)| old == new).count();
-    assert!(file == page, "docs/CLI.md is out of date at line {line}; run: {UPDATE}");
+    assert!(file == page, "docs/reference/CLI.md is out of date at line {line}; run: {UPDATE}");
 }
 
 #[test]

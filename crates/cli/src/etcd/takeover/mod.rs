@@ -8,7 +8,7 @@
 //!    rules of [`raft::takeover`]. A member is fenced before it takes part (`directory`).
 //! 4. `plan` creates the server's directory, and the server starts as after any restart.
 //!
-//! See `docs/decisions/takeover.md`.
+//! See `docs/decisions/etcd.md#takeover`.
 
 mod candidate;
 mod commands;

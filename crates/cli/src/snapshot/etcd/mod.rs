@@ -2,7 +2,7 @@
 //!
 //! Opening a file verifies all of it and builds an index of the current keys. Values stay in the
 //! file until they are printed or restored. A takeover reads etcd's database with the same code.
-//! See `docs/decisions/etcd-snapshots.md`.
+//! See `docs/decisions/etcd.md#snapshot-files`.
 //!
 //! | file | contents |
 //! |---|---|

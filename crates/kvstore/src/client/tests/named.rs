@@ -149,7 +149,7 @@ async fn a_completed_write_keeps_its_reply_for_exactly_one_window() {
             assert_eq!(client.write(A, named(id)).await.unwrap(), original);
         }
         assert_eq!(client.unknown_writes(), []);
-        assert_eq!(session_bytes() / 1024, 384, "the size that docs/LIMITS.md states");
+        assert_eq!(session_bytes() / 1024, 384, "the size that docs/reference/LIMITS.md states");
 
         client.set("b", "1").await.unwrap();
         assert_eq!(session_bytes(), plain_bytes, "the store has discarded the replies");

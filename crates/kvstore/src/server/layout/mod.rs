@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Earlier releases have only the flat layout. `upgrade` moves their state, and `schedule` decides
-//! when. See `docs/decisions/member-directory.md`.
+//! when. See `docs/decisions/etcd.md#member-directory`.
 
 pub(super) mod listing;
 pub(super) mod schedule;

@@ -3,7 +3,7 @@
 //! administrator must have given an address: by the host of that address, or by a configured name.
 //!
 //! An address that a peer claims for itself counts for nothing. A server that is not named may only
-//! request to join under an unused ID. See `docs/decisions/peer-certificates.md`.
+//! request to join under an unused ID. See `docs/decisions/security.md#peer-certificates`.
 
 use std::rc::Rc;
 use std::time::Duration;

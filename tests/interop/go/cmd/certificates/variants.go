@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// The reasons for which only Go may admit a chain. docs/SECURITY.md lists each of them.
+// The reasons for which only Go may admit a chain. docs/operating/SECURITY.md lists each of them.
 const (
 	weakKey       = "weak key"
 	directoryName = "violated constraint on directory names"

@@ -1,5 +1,5 @@
 // Everything that the comparison ignores is in this file, with its reason: values that cannot be
-// equal, requests that are not sent, and differences that docs/ETCD_API.md lists. Only the
+// equal, requests that are not sent, and differences that docs/using/ETCD_API.md lists. Only the
 // differences in access control have a file of their own, stricter.go.
 
 package main

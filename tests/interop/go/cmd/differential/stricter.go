@@ -1,5 +1,5 @@
-// The cases in which kvctl's access control differs from etcd's on purpose. docs/ETCD_API.md lists
-// them.
+// The cases in which kvctl's access control differs from etcd's on purpose. docs/using/ETCD_API.md
+// lists them.
 
 package main
 

@@ -17,7 +17,7 @@ import (
 
 const (
 	manifests = "/etc/kubernetes/manifests/"
-	// kvctlRepository is the repository of the image in docs/MIGRATION.md.
+	// kvctlRepository is the repository of the image in docs/operating/MIGRATION.md.
 	kvctlRepository = "registry.example.com/kvctl"
 	gracePeriod     = 30 * time.Second
 )

@@ -1,4 +1,4 @@
-// This file follows docs/MIGRATION.md under a running control plane.
+// This file follows docs/operating/MIGRATION.md under a running control plane.
 
 package main
 
@@ -62,13 +62,13 @@ var initialCluster = fmt.Sprintf("cp1=%s,cp2=%s,cp3=%s", cp1.peerURL(), cp2.peer
 
 // follow runs a command block of the manual on a node.
 func (m *migration) follow(n node, step string) error {
-	page, err := os.ReadFile(filepath.Join(os.Getenv("REPOSITORY"), "docs/MIGRATION.md"))
+	page, err := os.ReadFile(filepath.Join(os.Getenv("REPOSITORY"), "docs/operating/MIGRATION.md"))
 	if err != nil {
 		return err
 	}
 	block := regexp.MustCompile("(?s)<!-- step: " + step + " -->\n```sh\n(.*?)```").FindSubmatch(page)
 	if block == nil {
-		return fmt.Errorf("docs/MIGRATION.md has no step %q", step)
+		return fmt.Errorf("docs/operating/MIGRATION.md has no step %q", step)
 	}
 	return m.on(n, fmt.Sprintf("cd %s; data=/var/lib/etcd name=%s url=%s peers=%s\n%s",
 		m.dir, n.name, n.peerURL(), initialCluster, block[1]))
