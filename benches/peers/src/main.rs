@@ -38,7 +38,7 @@ struct Arguments {
     #[arg(long)]
     quick: bool,
 
-    /// Only the comparisons whose names contain this; of whole clusters, only these systems.
+    /// Only the comparisons of raft and wal whose names contain this; `kvctl` omits etcd in watch.
     #[arg(long, default_value = "")]
     only: String,
 
@@ -46,16 +46,13 @@ struct Arguments {
     #[arg(long)]
     dir: Option<PathBuf>,
 
-    /// Install the other systems first: etcd with Go, the rest with apt-get and pip.
+    /// Build etcd with Go first, for restart and watch.
     #[arg(long)]
     install: bool,
 
-    /// The server binary for cluster, restart and watch [default: the one built with this program]
+    /// The server binary for restart and watch [default: the one built with this program]
     #[arg(long, value_name = "FILE")]
     kvctl: Option<PathBuf>,
-
-    #[command(flatten)]
-    cluster: cluster::Options,
 
     #[command(flatten)]
     watch: watch::WatchOptions,
@@ -63,8 +60,6 @@ struct Arguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Section {
-    /// Whole clusters under load, beside etcd, ZooKeeper, NATS, redis and a bare floor.
-    Cluster,
     /// The protocol beside raft-rs, and running replicas beside openraft.
     #[cfg(feature = "full")]
     Raft,
@@ -107,7 +102,7 @@ impl Session {
     fn tool(&self, system: System) -> Result<Tool> {
         match (system, &self.kvctl) {
             (System::Kvctl, Some(program)) => tools::at(program),
-            _ => Ok(tools::find(system)?),
+            _ => tools::find(system),
         }
     }
 }
@@ -125,11 +120,10 @@ fn run(arguments: Arguments) -> Result<()> {
         kvctl: arguments.kvctl,
     };
     if arguments.install {
-        tools::install(&session.only)?;
+        tools::install_etcd()?;
     }
     for section in arguments.sections {
         match section {
-            Section::Cluster => cluster::measure(&session, &arguments.cluster)?,
             #[cfg(feature = "full")]
             Section::Raft => raft::measure(&mut session)?,
             Section::Restart => restart::measure(&mut session)?,

@@ -60,7 +60,7 @@ impl Process {
     }
 
     /// The last that it said.
-    pub(crate) fn tail(&self) -> String {
+    fn tail(&self) -> String {
         let text = fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let lines: Vec<&str> = text.lines().collect();

@@ -4,13 +4,9 @@
 
 mod etcd;
 mod kvctl;
-mod nats;
-mod pipe;
-mod redis;
 mod system;
 mod watch;
 mod work;
-mod zookeeper;
 
 use std::process::ExitCode;
 
@@ -43,11 +39,7 @@ struct Arguments {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Name {
     Etcd,
-    /// Ours, and the floor, which speaks as much of our protocol as it must.
     Kvctl,
-    Nats,
-    Redis,
-    Zookeeper,
 }
 
 #[derive(Debug, Subcommand)]
@@ -60,8 +52,6 @@ enum Task {
     Await,
     /// Measure.
     Run(Load),
-    /// Write some keys and read them back, and look at a tenth of all.
-    Check,
     /// Measure watchers of one prefix.
     Watch(WatchLoad),
 }
@@ -75,11 +65,9 @@ async fn carry_out<S: System>(arguments: &Arguments) -> Result<String> {
         }
         Task::Await => serde_json::to_string(&work::await_read::<S>(endpoints, *to).await?)?,
         Task::Run(load) => serde_json::to_string(&work::run::<S>(endpoints, *to, load).await?)?,
-        Task::Check => serde_json::to_string(&work::check::<S>(endpoints, *to).await?)?,
         Task::Watch(load) => serde_json::to_string(&match arguments.system {
             Name::Etcd => watch::run::<etcd::Etcd, etcd::Watcher>(endpoints, load).await?,
             Name::Kvctl => watch::run::<kvctl::Kvctl, kvstore::Watcher>(endpoints, load).await?,
-            other => return Err(format!("watchers of {other:?} are not measured").into()),
         })?,
     })
 }
@@ -90,9 +78,6 @@ fn run(arguments: &Arguments) -> Result<String> {
         match arguments.system {
             Name::Etcd => carry_out::<etcd::Etcd>(arguments).await,
             Name::Kvctl => carry_out::<kvctl::Kvctl>(arguments).await,
-            Name::Nats => carry_out::<nats::Nats>(arguments).await,
-            Name::Redis => carry_out::<redis::Redis>(arguments).await,
-            Name::Zookeeper => carry_out::<zookeeper::Zookeeper>(arguments).await,
         }
     })
 }

@@ -14,16 +14,6 @@ pub(crate) trait System: Sized + Send + Sync + 'static {
     /// Connects to one server.
     fn connect(endpoint: &str) -> impl Future<Output = Result<Self>> + Send;
 
-    /// Makes what keys lie in, where a system needs that.
-    fn found(&self) -> impl Future<Output = Result<()>> + Send {
-        async { Ok(()) }
-    }
-
-    /// Gives a key its first value.
-    fn create(&self, key: u64, value: &[u8]) -> impl Future<Output = Result<()>> + Send {
-        self.put(key, value)
-    }
-
     /// Gives a key a value.
     fn put(&self, key: u64, value: &[u8]) -> impl Future<Output = Result<()>> + Send;
 

@@ -1,11 +1,10 @@
-//! What a system is asked to do: to get ready, to be measured, to show what it was given.
+//! The tasks that wait for a system, fill it with keys, and measure it.
 
-use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use load::{Checked, Data, KEYS, Load, Pace, Report, Result, SplitMix, Tally};
-use load::{is_sized_value_of, is_value_of, value, write_value};
+use load::{Data, Load, Operation, Pace, Report, Result, SplitMix, Tally};
+use load::{is_sized_value_of, is_value_of, write_value};
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -18,12 +17,8 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How long to wait before a server that was not ready is asked again.
 const RETRY_AFTER: Duration = Duration::from_millis(5);
-/// Connections, and requests on each, while all keys are written or read.
+/// Connections, and requests on each, while all keys are written.
 const WIDTH: (usize, usize) = (64, 16);
-/// One of so many keys is written and read back in the end.
-const REWRITTEN: usize = 100;
-/// One of so many keys is looked at in the end.
-const LOOKED_AT: usize = 10;
 
 /// A system that is ready.
 #[derive(Debug, Serialize)]
@@ -34,7 +29,7 @@ pub(crate) struct Prepared {
 }
 
 /// What is shared by the tasks, all of which run on one thread.
-pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -91,35 +86,20 @@ pub(crate) async fn prepare<S: System>(
 ) -> Result<Prepared> {
     let chosen = insist(async || {
         let chosen = to.find::<S>(endpoints).await?;
-        connect::<S>(&chosen, 1).await?[0].found().await?;
+        connect::<S>(&chosen, 1).await?;
         Ok(chosen)
     })
     .await?;
     let connections = connect::<S>(&chosen, WIDTH.0).await?;
-    let all: Vec<u64> = (0..keys).collect();
-    for_each(&connections, &all, move |system, key| async move {
-        let mut value = vec![0; value_bytes];
-        write_value(&mut value, key, 0);
-        system.create(key, &value).await
-    })
-    .await?;
-    Ok(Prepared { endpoints: chosen, keys })
-}
-
-/// Asks for each of these keys, many at a time; the first failure ends it.
-async fn for_each<S: System, F: Future<Output = Result<()>> + Send + 'static>(
-    connections: &[Arc<S>],
-    keys: &[u64],
-    ask: impl Fn(Arc<S>, u64) -> F + Clone + Send + 'static,
-) -> Result<()> {
     let workers = WIDTH.0 * WIDTH.1;
     let mut running = JoinSet::new();
-    for (worker, connection) in (0..workers).zip(connections.iter().cycle()) {
-        let keys: Vec<u64> = keys.iter().copied().skip(worker).step_by(workers).collect();
-        let (connection, ask) = (Arc::clone(connection), ask.clone());
+    for (worker, connection) in (0..workers as u64).zip(connections.iter().cycle()) {
+        let system = Arc::clone(connection);
         running.spawn(async move {
-            for key in keys {
-                ask(Arc::clone(&connection), key).await?;
+            let mut value = vec![0; value_bytes];
+            for key in (worker..keys).step_by(workers) {
+                write_value(&mut value, key, 0);
+                system.put(key, &value).await?;
             }
             Ok::<_, load::Error>(())
         });
@@ -127,7 +107,7 @@ async fn for_each<S: System, F: Future<Output = Result<()>> + Send + 'static>(
     while let Some(ended) = running.join_next().await {
         ended??;
     }
-    Ok(())
+    Ok(Prepared { endpoints: chosen, keys })
 }
 
 /// Measures.
@@ -173,7 +153,7 @@ async fn worker<S: System>(
     let mut value = vec![0; load.data.value_bytes];
     while let Some(due) = pace.next().await {
         let key = random.next() % load.data.keys;
-        let answer = if load.operation.writes(&mut random) {
+        let answer = if load.operation == Operation::Put {
             write_value(&mut value, key, random.0);
             system.put(key, &value).await
         } else {
@@ -190,42 +170,4 @@ async fn worker<S: System>(
             Err(error) => tally.failed(|| error.to_string()),
         }
     }
-}
-
-/// Writes some keys and reads them back, and looks at a tenth of all.
-pub(crate) async fn check<S: System>(endpoints: &[String], to: Target) -> Result<Checked> {
-    let chosen = to.find::<S>(endpoints).await?;
-    let connections = connect::<S>(&chosen, WIDTH.0).await?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
-    let stamp = u64::try_from(now.as_nanos())?;
-    let rewritten: Vec<u64> = (0..KEYS).step_by(REWRITTEN).collect();
-    for_each(&connections, &rewritten, move |system, key| async move {
-        system.put(key, &value(key, stamp)).await
-    })
-    .await?;
-
-    let checked = Arc::new(Mutex::new(Checked::default()));
-    let counted = Arc::clone(&checked);
-    let looked_at: Vec<u64> = (0..KEYS).step_by(LOOKED_AT).collect();
-    for_each(&connections, &looked_at, move |system, key| {
-        let checked = Arc::clone(&counted);
-        async move {
-            let found = system.get(key).await?;
-            let is_right = |found: &[u8]| match key % REWRITTEN as u64 {
-                0 => found == value(key, stamp),
-                _ => is_value_of(key, found),
-            };
-            let mut checked = lock(&checked);
-            checked.read += 1;
-            match found {
-                None => checked.missing += 1,
-                Some(found) if !is_right(&found) => checked.wrong += 1,
-                Some(_) => {}
-            }
-            Ok(())
-        }
-    })
-    .await?;
-    let checked = lock(&checked).clone();
-    Ok(checked)
 }

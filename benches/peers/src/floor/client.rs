@@ -105,9 +105,9 @@ impl Asking {
     /// Puts a request into what is sent.
     fn ask(&mut self, place: usize, id: u64, now: Instant) {
         let asker = &mut self.askers[place];
-        let template = match self.operation.writes(&mut self.random) {
-            true => &mut self.write,
-            false => &mut self.get,
+        let template = match self.operation {
+            Operation::Put => &mut self.write,
+            Operation::Get => &mut self.get,
         };
         template.append(&mut asker.connection.out, id, self.random.next() % self.keys);
         let slots = asker.started.len();

@@ -11,7 +11,7 @@ mod watch;
 pub use cpu::{cpu_time, resident_bytes};
 pub use keys::{KEYS, SplitMix, VALUE_BYTES, is_sized_value_of, is_value_of, value, write_value};
 pub use pace::Pace;
-pub use report::{Checked, Report, Tally};
+pub use report::{Report, Tally};
 pub use watch::{Latencies, WatchLoad, WatchReport};
 
 use std::time::Duration;
@@ -29,21 +29,8 @@ pub type Result<T> = std::result::Result<T, Error>;
 pub enum Operation {
     /// Give a key a value.
     Put,
-    /// Read a key, linearizably or as close to it as the system can.
+    /// Read a key linearizably.
     Get,
-    /// Nine reads for each write.
-    Mixed,
-}
-
-impl Operation {
-    /// Whether the next request writes.
-    pub fn writes(self, random: &mut SplitMix) -> bool {
-        match self {
-            Operation::Put => true,
-            Operation::Get => false,
-            Operation::Mixed => random.next().is_multiple_of(10),
-        }
-    }
 }
 
 /// The arguments of a measurement, the same for every load program.

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::{Result, cpu_time};
 
 /// What a measurement came to, as its program prints it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Report {
     /// Requests that were answered well while it was measured.
     pub ops: u64,
@@ -28,24 +28,6 @@ pub struct Report {
     pub p99_us: u64,
     /// The 99.9th percentile.
     pub p999_us: u64,
-}
-
-impl Report {
-    /// Requests in a second.
-    pub fn rate(&self) -> f64 {
-        self.ops as f64 / self.seconds
-    }
-}
-
-/// What came of reading keys back.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Checked {
-    /// Keys that were read.
-    pub read: u64,
-    /// Keys that are not there.
-    pub missing: u64,
-    /// Keys with a value that was not written to them last, as far as that is known.
-    pub wrong: u64,
 }
 
 /// Counts while requests run.
