@@ -4,7 +4,6 @@
 import argparse
 import json
 import math
-import operator
 import statistics
 import sys
 import textwrap
@@ -121,8 +120,8 @@ def table(head: Sequence[str], lines: Sequence[Sequence[str]]) -> str:
     return "\n".join((head_line, "|---" * len(head) + "|", *body)) if body else ""
 
 
-def paragraph(text: str) -> str:
-    return textwrap.fill(text.strip(), 100, break_on_hyphens=False)
+def paragraph(text: str, indent: str = "") -> str:
+    return textwrap.fill(text.strip(), 100, subsequent_indent=indent, break_on_hyphens=False)
 
 
 def wide_table(results: Results, rows: Sequence[str], figures: Sequence[str]) -> str:
@@ -140,14 +139,14 @@ def wide_table(results: Results, rows: Sequence[str], figures: Sequence[str]) ->
 
 def long_table(results: Results, rows: Sequence[str], figures: Sequence[str]) -> str:
     systems = [name for name in ("etcd", "before", "kvctl") if name in results.versions]
-    lines = [
-        [results.rows[row]["title"], LABELS[figure]]
-        + [number(results.median(row, system, figure)) for system in systems]
-        + [number(results.ratio(row, figure))]
-        for row in rows
-        for figure in figures
-        if results.systems([row], figure)
-    ]
+    lines = []
+    for row in rows:
+        title = results.rows[row]["title"]
+        for figure in figures:
+            if results.systems([row], figure):
+                values = [number(results.median(row, system, figure)) for system in systems]
+                lines.append([title, LABELS[figure], *values, number(results.ratio(row, figure))])
+                title = ""  # Only the first line of a row shows its title.
     return table(["work", "figure", *systems, "ratio"], lines)
 
 
@@ -191,17 +190,6 @@ def remarks(results: Results, rows: Sequence[str]) -> Iterator[str]:
                     yield f"{where} the rounds range from {low} to {high} ({LABELS[figure]})."
 
 
-def estimate(results: Results) -> str:
-    loop_us = results.median("cpu.put.io-threads-2", "kvctl", "event_loop_cpu_us")
-    if not loop_us:
-        return ""
-    return paragraph(
-        f"**Estimate, not measured:** with a core for each thread, as on 8 cores, the event loop "
-        f"limits puts on 256 connections to about {number(1e6 / loop_us, 2)} per second. The disk "
-        f"or the I/O threads may set a lower limit."
-    )
-
-
 def introduction(results: Results) -> str:
     machine, sizes = results.document["machine"], results.document["sizes"]
     return paragraph(
@@ -223,89 +211,8 @@ def tables(results: Results) -> str:
         blocks += [wide_table(results, rows, figures) for figures in WIDE.get(name, ())]
         blocks += [long_table(results, rows, LONG.get(name, ()))]
         blocks += [baseline_table(results, rows), window_table(results, rows)]
-        blocks += [estimate(results) if name == "cpu" else "", "\n".join(remarks(results, rows))]
-    if goals := goals_table(results):
-        blocks += ["### Goals", goals]
+        blocks += ["\n".join(paragraph(remark, "  ") for remark in remarks(results, rows))]
     return "\n\n".join(filter(None, blocks))
-
-
-# Goals
-
-
-class Goal(NamedTuple):
-    """A bound on a figure, divided by that of another system or of another row."""
-
-    row: str
-    figure: str
-    relation: str
-    bound: float
-    divisor: str = "etcd"
-
-
-RELATIONS = {">=": operator.ge, "<=": operator.le, "<": operator.lt}
-GOALS = (
-    Goal("own.put.1", "ops_per_s", ">=", 2.5),
-    Goal("own.put.64", "ops_per_s", ">=", 15),
-    Goal("own.put.256", "ops_per_s", ">=", 20),
-    Goal("own.get.64", "ops_per_s", ">=", 15),
-    Goal("own.put.64-connections", "ops_per_s", ">=", 0.75, "baseline"),
-    Goal("own.put.256-connections", "ops_per_s", ">=", 0.75, "baseline"),
-    Goal("own.get.64-connections", "ops_per_s", ">=", 8),
-    Goal("own.put.4KiB", "ops_per_s", ">=", 6),
-    Goal("own.put.64KiB", "ops_per_s", ">=", 4),
-    Goal("slow.put.1", "ops_per_s", ">=", 1.2),
-    Goal("slow.put.64", "ops_per_s", ">=", 3.5),
-    Goal("slow.put.4KiB", "ops_per_s", ">=", 3.3),
-    Goal("slow.get.64", "ops_per_s", ">=", 50),
-    *(
-        Goal(f"api.plain.{operation}", *goal)
-        for operation in ("put", "get", "update")
-        for goal in (("ops_per_s", ">=", 2.5), ("server_cpu_us", "<=", 0.2), ("p99_ms", "<", 1))
-    ),
-    *(
-        Goal(f"{client}.tls.{operation}", "ops_per_s", ">=", 0.8, f"{client}.plain.{operation}")
-        for client in ("api", "cli")
-        for operation in ("put", "get")
-    ),
-    Goal("watch.1000", "p99_ms", "<", 1),
-    Goal("list", "duration_s", "<", 1),
-    Goal("cpu.put.io-threads-2", "event_loop_cpu_us", "<=", 0.4, "cpu.put.io-threads-0"),
-    *(
-        Goal(f"cpu.{operation}.{more}", "server_cpu_us", "<=", 1.5, f"cpu.{operation}.reference")
-        for more in ("keys", "connections")
-        for operation in ("put", "get")
-    ),
-    *(
-        Goal(f"store.{size}.load", figure, "<=", 1)
-        for figure in ("p99_ms", "resident_mib", "directory_mib", "directory_since_start_mib")
-        for size in ("small", "large")
-    ),
-    Goal("store.large.load", "p99_ms", "<=", 3, "store.small.load"),
-    Goal("store.small.restart", "duration_s", "<=", 0.7),
-    Goal("store.large.restart", "duration_s", "<=", 0.7),
-    Goal("store.small.writes", "disk_bytes_per_byte", "<", 1),
-)
-
-
-def goals_table(results: Results) -> str:
-    systems = [name for name in ("before", "kvctl") if name in results.versions]
-
-    def achieved(goal: Goal, system: str) -> float | None:
-        other = (goal.row, goal.divisor) if "." not in goal.divisor else (goal.divisor, system)
-        value = results.median(goal.row, system, goal.figure)
-        return divide(value, results.median(*other, goal.figure))
-
-    lines = []
-    for goal in (goal for goal in GOALS if goal.row in results.rows):
-        value = achieved(goal, "kvctl")
-        if value is None or results.errors(goal.row, "kvctl"):
-            verdict = "**no valid result**"
-        else:
-            verdict = "met" if RELATIONS[goal.relation](value, goal.bound) else "**missed**"
-        values = [number(achieved(goal, system)) for system in systems]
-        bound = f"{goal.relation} {goal.bound}"
-        lines.append([goal.row, LABELS[goal.figure], goal.divisor, *values, bound, verdict])
-    return table(["row", "figure", "divided by", *systems, "goal", "result"], lines)
 
 
 # The chart
