@@ -202,12 +202,12 @@ fn a_revision_can_delete_a_key_put_it_and_delete_it_again() {
         StepResult::Txn(_) => unreachable!(),
     });
     assert_eq!(Vec::from_iter(changed), [3, 1, 1, 1]);
-    let from = Some(HistoryPosition::start_of(outcome.revision));
-    let changes = view.changes(&all, from, PageBudget::default()).unwrap().changes;
+    let from = HistoryPosition::start_of(outcome.revision);
+    let changes = view.changes(&all, Some(from), PageBudget::default()).unwrap().changes;
     let changes = changes.iter().map(|(it, _)| (it.key[0] - b'0', it.state.version));
     assert_eq!(Vec::from_iter(changes), [(0, 0), (1, 0), (2, 0), (0, 1), (1, 1), (1, 0)]);
     let filter = WatchFilter { keys: all.clone(), puts: true, deletes: true, previous: true };
-    let (reader, from) = (view.watch_reader(outcome.revision), from.unwrap());
+    let reader = view.watch_reader(outcome.revision);
     let items = reader.page(&filter, from, PageBudget::default()).unwrap().items;
     let previous = items.iter().filter_map(|item| match item {
         WatchItem::Previous(it) => Some((it.key[0] - b'0', it.state.mod_revision.0)),
