@@ -36,7 +36,8 @@ fn sampled_calls_reach_the_collector_although_it_never_responds() {
     eventually("the span", LIMIT, || {
         let _ = socket.read_to_end(&mut received);
         let text = String::from_utf8_lossy(&received);
-        (text.contains("etcdserverpb.KV/Range") && text.contains("first")).then_some(())
+        let parts = ["etcdserverpb.KV/Range", "first", "status_code\x12\x04\n\x02OK"];
+        parts.iter().all(|part| text.contains(part)).then_some(())
     });
     gateway(&flags).call("/v3/kv/put", &json!({ "key": base64("k") }));
 }

@@ -89,8 +89,6 @@ struct Attribute {
 struct AnyValue {
     #[prost(string, optional, tag = "1")]
     text: Option<String>,
-    #[prost(int64, optional, tag = "3")]
-    number: Option<i64>,
 }
 
 /// Sends spans on a new plaintext connection, as etcd does not use TLS for them either.
@@ -127,8 +125,6 @@ fn request(config: &TracingConfig, spans: Vec<super::Span>) -> ExportRequest {
 
 fn span(span: super::Span) -> Span {
     let name = span.path.trim_start_matches('/');
-    let (service, method) = name.split_once('/').unwrap_or_default();
-    let code = AnyValue { text: None, number: Some(span.code as i64) };
     Span {
         trace_id: span.trace.to_be_bytes().into(),
         id: span.id.to_be_bytes().into(),
@@ -138,16 +134,25 @@ fn span(span: super::Span) -> Span {
         start_ns: span.start.as_nanos() as u64,
         end_ns: span.end.as_nanos() as u64,
         attributes: vec![
-            text("rpc.system", "grpc"),
-            text("rpc.service", service),
-            text("rpc.method", method),
-            Attribute { key: "rpc.grpc.status_code".to_owned(), value: Some(code) },
+            text("rpc.system.name", "grpc"),
+            text("rpc.method", name),
+            text("rpc.response.status_code", &code_name(span.code)),
         ],
         status: FAILURES.contains(&span.code).then_some(Status { code: STATUS_ERROR }),
     }
 }
 
+/// The name in gRPC's specification, such as `NOT_FOUND`.
+fn code_name(code: Code) -> String {
+    let name = format!("{code:?}");
+    let letters = name.char_indices().flat_map(|(at, letter)| {
+        let separator = (at > 0 && letter.is_uppercase()).then_some('_');
+        separator.into_iter().chain([letter.to_ascii_uppercase()])
+    });
+    letters.collect()
+}
+
 fn text(key: &str, value: &str) -> Attribute {
-    let value = AnyValue { text: Some(value.to_owned()), number: None };
+    let value = AnyValue { text: Some(value.to_owned()) };
     Attribute { key: key.to_owned(), value: Some(value) }
 }
