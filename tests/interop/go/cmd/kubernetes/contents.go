@@ -211,7 +211,7 @@ func (m *migration) listAndWatch() (err error) {
 const watchedOnly = "fieldSelector=metadata.name%3Dwatched"
 
 // watchContinues expects a change on the watch that record has opened, and on a new watch of the
-// store that starts at the revision of that time.
+// store that starts after the revision of that time.
 func (m *migration) watchContinues() error {
 	defer m.watch.Close()
 	_, err := m.patch(migrated+"/configmaps/watched", configMap("watched", m.watchedFrom))
@@ -223,7 +223,7 @@ func (m *migration) watchContinues() error {
 	}
 	return m.withStore(cp3, func(ctx context.Context, client *clientv3.Client) error {
 		response := <-client.Watch(ctx, "/registry/configmaps/migrated/watched",
-			clientv3.WithRev(m.before.revision))
+			clientv3.WithRev(m.before.revision+1))
 		if len(response.Events) != 1 {
 			return fmt.Errorf("expected one event, got %+v", response)
 		}
