@@ -89,8 +89,12 @@ stage_build() {
     build_programs
 }
 
-# Runs clippy on all Rust code of the workspace.
-stage_clippy() { cargo clippy --workspace --all-targets --locked -- -D warnings; }
+# Runs clippy on all Rust code of the workspace, and type-checks the client library alone.
+stage_clippy() {
+    cargo clippy --workspace --all-targets --locked -- -D warnings
+    # The workspace enables all features, which hides client code that needs the server's.
+    cargo check --locked -p kvstore --no-default-features --features client,tracing
+}
 
 # Runs the linters and type checkers for Go, Python, JavaScript and shell.
 stage_linters() {

@@ -16,8 +16,6 @@ mod alarm;
 pub mod auth;
 pub(crate) mod codec;
 pub mod command;
-#[doc(hidden)]
-pub mod counts;
 mod extension;
 mod fence;
 mod lease;
@@ -38,6 +36,9 @@ pub mod watch;
 mod admission;
 #[cfg(feature = "service")]
 mod conversion;
+#[cfg(feature = "service")]
+#[doc(hidden)]
+pub mod counts;
 #[cfg(feature = "service")]
 mod digest;
 #[cfg(feature = "service")]
