@@ -140,9 +140,10 @@ fn first_start(
     };
     let id = server_id(&std::mem::replace(&mut me.name, name.to_owned()));
     // A member with a certificate can connect to the others with either scheme.
-    let is_unreachable =
-        |other: &&InitialMember| other.url.has_tls && !tls::has_peer_certificate(settings);
-    if let Some(other) = others.iter().find(is_unreachable).filter(|_| !me.url.has_tls) {
+    if !me.url.has_tls
+        && let Some(other) = others.iter().find(|other| other.url.has_tls)
+        && !tls::has_peer_certificate(settings)
+    {
         return Err(settings
             .error(LIST, format!("{} and {} have different schemes", me.url, other.url))
             .hint("add --peer-cert-file and --peer-key-file, or --peer-auto-tls"));

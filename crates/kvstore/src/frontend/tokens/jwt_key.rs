@@ -34,13 +34,9 @@ impl JwtKey {
     /// # Errors
     /// The file has no key for this algorithm.
     pub fn new(algorithm: &str, file: &PemFile) -> Result<JwtKey, FileError> {
-        let secret = Some(file.bytes()).filter(|secret| !secret.is_empty());
-        let secret = |hash| secret.map(|secret| Material::Secret(hmac::Key::new(hash, secret)));
-        let material = match algorithm {
-            "HS256" => secret(hmac::HMAC_SHA256),
-            "HS384" => secret(hmac::HMAC_SHA384),
-            "HS512" => secret(hmac::HMAC_SHA512),
-            _ => public_material(algorithm, &file.public_key()?),
+        let material = match hmac_of(algorithm) {
+            Some(hash) => secret_key(hash, file).map(Material::Secret),
+            None => public_material(algorithm, &file.public_key()?),
         };
         let material = material.ok_or_else(|| {
             file.error(format!(
@@ -59,6 +55,21 @@ impl JwtKey {
                 .is_ok_and(|signature| key.verify(message, &signature).is_ok()),
         }
     }
+}
+
+/// `None` if the algorithm has a pair of keys.
+pub(super) fn hmac_of(algorithm: &str) -> Option<hmac::Algorithm> {
+    match algorithm {
+        "HS256" => Some(hmac::HMAC_SHA256),
+        "HS384" => Some(hmac::HMAC_SHA384),
+        "HS512" => Some(hmac::HMAC_SHA512),
+        _ => None,
+    }
+}
+
+/// All bytes of the file are the secret, which must not be empty.
+pub(super) fn secret_key(hash: hmac::Algorithm, file: &PemFile) -> Option<hmac::Key> {
+    (!file.bytes().is_empty()).then(|| hmac::Key::new(hash, file.bytes()))
 }
 
 /// `der` is a `SubjectPublicKeyInfo`, or an RSA key in PKCS#1.

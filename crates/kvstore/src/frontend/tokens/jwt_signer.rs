@@ -12,6 +12,7 @@ use rustls::sign::Signer;
 use serde::Deserialize;
 use serde_json::json;
 
+use super::jwt_key::{hmac_of, secret_key};
 use crate::tls::{FileError, PemFile, provider};
 
 /// How the header of an issued JWT begins. Its length is a multiple of 3, so its encoding does not
@@ -45,13 +46,9 @@ impl JwtSigner {
     /// # Errors
     /// The file has no key for this algorithm.
     pub fn new(algorithm: &str, file: &PemFile) -> Result<JwtSigner, FileError> {
-        let secret = Some(file.bytes()).filter(|secret| !secret.is_empty());
-        let secret = |hash| secret.map(|secret| Key::Secret(hmac::Key::new(hash, secret)));
-        let key = match algorithm {
-            "HS256" => secret(hmac::HMAC_SHA256),
-            "HS384" => secret(hmac::HMAC_SHA384),
-            "HS512" => secret(hmac::HMAC_SHA512),
-            _ => {
+        let key = match hmac_of(algorithm) {
+            Some(hash) => secret_key(hash, file).map(Key::Secret),
+            None => {
                 let key = provider().key_provider.load_private_key(file.private_key()?).ok();
                 key.zip(scheme_of(algorithm))
                     .and_then(|(key, scheme)| key.choose_scheme(&[scheme]))
