@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use kvstore::clock::utc_time;
 use kvstore::store::{Content, EntryRef};
-use kvstore::tls::utc_time;
 use serde_json::{Map, Value, json};
 
 /// Inserts a key as `key`, or as `key_hex` if it is not UTF-8.

@@ -65,6 +65,9 @@ compile_error!(
 mod api;
 #[cfg(feature = "client")]
 pub mod client;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub mod clock;
 mod compat;
 pub mod config;
 #[cfg(feature = "server")]

@@ -27,7 +27,7 @@ pub use page::{Block, Page};
 pub use rules::{
     docs_on_public_items, file_length, file_opening, function_length, ignored_tests, line_length,
     no_machine_paths, no_open_ends, no_printing_libraries, no_program_name, no_shortcuts,
-    pure_rooms, unsafe_code,
+    one_wall_clock, pure_rooms, unsafe_code,
 };
 pub use scripts::{scripts_that_are_not_run, suites_that_are_not_run};
 pub use source::{Source, repository, text_files};

@@ -77,6 +77,11 @@ fn libraries_do_not_name_the_program() {
 }
 
 #[test]
+fn the_wall_clock_is_read_in_one_file() {
+    check(&rust(), tidy::one_wall_clock);
+}
+
+#[test]
 fn the_deterministic_rooms_know_no_clock_no_thread_and_no_hash_order() {
     check(&rust(), tidy::pure_rooms);
 }

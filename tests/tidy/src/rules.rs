@@ -276,6 +276,18 @@ pub fn no_program_name(source: &Source) -> Vec<Violation> {
     })
 }
 
+/// The product reads the wall clock in one file, so that its uses are easy to find.
+pub fn one_wall_clock(source: &Source) -> Vec<Violation> {
+    if source.path() == "crates/kvstore/src/clock.rs" {
+        return Vec::new();
+    }
+    source.check_product(|line| {
+        let reads =
+            ["SystemTime::now", "UNIX_EPOCH.elapsed"].iter().any(|it| names(code(line), it));
+        reads.then(|| "the wall clock is read outside of `kvstore::clock`".to_owned())
+    })
+}
+
 /// Unsafe code is allowed in two files of the product: for memory maps and for `malloc_trim`.
 pub fn unsafe_code(source: &Source) -> Vec<Violation> {
     let files = ["crates/wal/src/mapped_file.rs", "crates/kvstore/src/server/platform.rs"];

@@ -4,7 +4,7 @@ use super::imports::import_circles;
 use super::{
     Source, Violation, dependencies_point_down, docs_on_public_items, file_length, file_opening,
     function_length, ignored_tests, line_length, no_machine_paths, no_open_ends,
-    no_printing_libraries, no_program_name, no_shortcuts, pure_rooms, unsafe_code,
+    no_printing_libraries, no_program_name, no_shortcuts, one_wall_clock, pure_rooms, unsafe_code,
 };
 
 fn lines(found: &[Violation]) -> Vec<usize> {
@@ -138,6 +138,13 @@ fn a_library_does_not_name_the_program_to_its_callers() {
     let code = "// kvctl\nlet kvctl = \"a\";\nlet text = \"run kvctl help\";\nor `kvctl`\n";
     assert_eq!(lines(&no_program_name(&product(code))), [3, 4]);
     assert!(no_program_name(&Source::new("crates/cli/src/x.rs", code)).is_empty());
+}
+
+#[test]
+fn a_read_of_the_wall_clock_is_found() {
+    let code = "SystemTime::now();\nInstant::now();\nUNIX_EPOCH.elapsed();\n";
+    assert_eq!(lines(&one_wall_clock(&product(code))), [1, 3]);
+    assert!(one_wall_clock(&Source::new("crates/kvstore/src/clock.rs", code)).is_empty());
 }
 
 #[test]

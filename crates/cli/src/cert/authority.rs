@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use kvstore::clock;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm,
@@ -53,7 +54,7 @@ impl Authority {
         let mut params = CertificateParams::default();
         let id: String =
             params.key_identifier(&key).iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-        let expires = SystemTime::now() + validity;
+        let expires = clock::now() + validity;
         describe(&mut params, &format!("kvctl CA {id}"), expires);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -109,7 +110,7 @@ impl Authority {
     /// Issues a certificate with a new key. It expires no later than the CA.
     pub(super) fn issue(&self, subject: &Subject, validity: Duration) -> Result<Issued, Failure> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-        let expires = self.expires.min(SystemTime::now() + validity);
+        let expires = self.expires.min(clock::now() + validity);
         let mut params = CertificateParams::new(subject.hosts.clone())?;
         describe(&mut params, &subject.common_name, expires);
         // Strict verifiers require both key identifiers. rcgen writes the subject's only together
@@ -146,7 +147,7 @@ fn check_ca(certificate: &X509Certificate<'_>) -> Result<SystemTime, String> {
     }
     let seconds = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
     let expires = UNIX_EPOCH + Duration::from_secs(seconds);
-    match expires > SystemTime::now() {
+    match expires > clock::now() {
         true => Ok(expires),
         false => Err(format!("the CA expired at {} UTC", utc_minute(expires))),
     }
@@ -156,7 +157,7 @@ fn check_ca(certificate: &X509Certificate<'_>) -> Result<SystemTime, String> {
 fn describe(params: &mut CertificateParams, common_name: &str, expires: SystemTime) {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
-    params.not_before = (SystemTime::now() - CLOCK_SKEW).into();
+    params.not_before = (clock::now() - CLOCK_SKEW).into();
     params.not_after = expires.into();
 }
 

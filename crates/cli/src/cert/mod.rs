@@ -6,7 +6,7 @@ mod subject;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use kvstore::config::{CONFIG_FILE, FullConfig, Source};
 use serde_json::{Value, json};
@@ -17,6 +17,7 @@ use crate::output::{self, Answer, Format, utc_minute};
 use crate::quote::quoted;
 use crate::staged_file::{StagedFile, directory_of};
 use authority::{Authority, Issued};
+use kvstore::clock;
 use subject::{CA, ROOT, Subject, server_file_prefix};
 
 const DAY: Duration = Duration::from_hours(24);
@@ -72,7 +73,7 @@ fn issue(global: &Global, config: &FullConfig, args: &IssueArgs) -> Result<(), F
             .hint(format!("to create a CA, run: kvctl cert init --dir {}", quoted(&directory))));
     }
     let validity = DAY * args.files.days;
-    let wanted = SystemTime::now() + validity;
+    let wanted = clock::now() + validity;
     let issued = Authority::load(&ca_certificate, &ca_key)?.issue(&subject, validity)?;
     let pairs = [Pair::new(&directory, &subject.file_stem, subject.hosts, issued)];
     if let Some(path) = first_existing(&pairs).filter(|_| !args.files.force) {

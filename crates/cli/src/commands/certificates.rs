@@ -2,7 +2,7 @@
 
 use kvstore::Client;
 use kvstore::client::ClusterStatus;
-use kvstore::tls::utc_time;
+use kvstore::clock::utc_time;
 use kvstore::wire::tls::CertificateExpiry;
 use serde_json::{Value, json};
 

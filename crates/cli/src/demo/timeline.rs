@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
-use std::time::UNIX_EPOCH;
 
+use kvstore::clock;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -164,7 +164,7 @@ fn time_of(event: &Value) -> u64 {
 }
 
 pub(super) fn now_ms() -> u64 {
-    u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or_default()
+    u64::try_from(clock::unix_time().as_millis()).unwrap_or_default()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

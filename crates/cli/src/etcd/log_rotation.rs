@@ -8,11 +8,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use kvstore::tls::utc_time;
+use kvstore::clock::{self, utc_time};
 use serde_json::{Map, Value};
 
 const DEFAULT_MEBIBYTES: u64 = 100;
@@ -55,7 +55,7 @@ impl Rotation {
 
     /// Deletes the backups of `path` that exceed the limits, and compresses the others.
     fn clean(self, path: &Path) -> io::Result<()> {
-        let oldest = self.age_max.and_then(|age| SystemTime::now().checked_sub(age)).map(timestamp);
+        let oldest = self.age_max.and_then(|age| clock::now().checked_sub(age)).map(timestamp);
         let mut times = Vec::new();
         for entry in fs::read_dir(path.parent().unwrap_or(path))? {
             times.extend(entry?.file_name().to_str().and_then(|name| time_of_backup(path, name)));
@@ -97,10 +97,8 @@ impl RotatingFile {
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        let (target, permissions) = (
-            backup(&self.path, &timestamp(SystemTime::now())),
-            self.file.metadata()?.permissions(),
-        );
+        let (target, permissions) =
+            (backup(&self.path, &timestamp(clock::now())), self.file.metadata()?.permissions());
         if target.exists() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -153,7 +151,7 @@ fn compress(plain: &Path, compressed: &Path) -> io::Result<()> {
 }
 
 fn timestamp(time: SystemTime) -> String {
-    let elapsed = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let elapsed = clock::since_epoch(time);
     let seconds = utc_time(elapsed.as_secs().cast_signed()).replace(':', "-");
     format!("{}.{:03}", seconds.trim_end_matches('Z'), elapsed.subsec_millis())
 }

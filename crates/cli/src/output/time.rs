@@ -1,12 +1,12 @@
 //! Times of the wall clock, as ISO 8601 writes them, and durations.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
-use kvstore::tls::utc_time;
+use kvstore::clock::{self, utc_time};
 
 /// `2026-12-25T03:02`, in UTC.
 pub(crate) fn utc_minute(time: SystemTime) -> String {
-    let minutes = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / 60;
+    let minutes = clock::since_epoch(time).as_secs() / 60;
     let text = utc_time((minutes * 60).cast_signed());
     text.strip_suffix(":00Z").unwrap_or(&text).to_owned()
 }

@@ -1,9 +1,10 @@
 //! `GET /v1/cluster`: each member's own report, and the members' recent Raft events. It needs no
 //! leader.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use http::{Response, StatusCode};
+use kvstore::clock;
 use kvstore::service::{
     ClusterReport, Inspection, MemberOverview, MemberState, Overview, PeerReports, Report,
 };
@@ -37,7 +38,7 @@ pub(super) async fn cluster(context: &Context) -> Result<Response<ResponseBody>,
     let mut output = Output::new(&context.worker);
     let status = &overview.own.status;
     let (name, server) = (json!(status.cluster), json!(status.node));
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    let now = clock::unix_time().as_millis();
     output.text(&format!("{{\"cluster\":{name},\"server\":{server},\"time_ms\":{now},"));
     output.text("\"members\":[");
     for (index, member) in overview.members.iter().enumerate() {

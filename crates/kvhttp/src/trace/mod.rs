@@ -7,9 +7,10 @@ mod otlp;
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use http::HeaderMap;
+use kvstore::clock;
 use kvstore::config::TracingConfig;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
@@ -80,7 +81,7 @@ impl Tracer {
                 u128::from(random()?) << 64 | u128::from(low)
             }
         };
-        let start = UNIX_EPOCH.elapsed().ok()?;
+        let start = clock::unix_time();
         let span = Span {
             trace,
             id: random()?,

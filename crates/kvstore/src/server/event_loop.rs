@@ -2,7 +2,7 @@
 //! have arrived to the service, runs the replica, and delivers the responses.
 
 use std::rc::Rc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use raft::driver::Input;
 use raft::node::{self, RoleName};
@@ -15,6 +15,7 @@ use super::loop_timer::LoopTimer;
 use super::options::TurnRunner;
 use super::snapshot_jobs;
 use super::state::{Phase, Server, SharedServer};
+use crate::clock;
 use crate::frontend::{ReplyTo, Submission, WorkerPool};
 use crate::leader::maintenance::LeaderState;
 use crate::service::{Service, member_number};
@@ -241,7 +242,7 @@ impl Server {
     fn propose_maintenance(&mut self, now: Duration) {
         let Phase::Running(running) = &self.phase else { return };
         let Some(machine) = running.replica().machine() else { return };
-        let minute = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / 60;
+        let minute = clock::unix_time().as_secs() / 60;
         let proposals = self.maintenance.proposals(&LeaderState {
             node: running.node(),
             store: machine.store(),

@@ -11,13 +11,14 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use rustix::fs::OFlags;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::state::SharedServer;
+use crate::clock;
 use crate::frontend::{Handle, hash_password};
 use crate::service::Effect;
 use crate::store::auth::{AuthChange, Caller, PasswordHash};
@@ -161,5 +162,5 @@ fn read(path: &Path) -> io::Result<(u128, String)> {
 }
 
 fn now() -> u128 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos()
+    clock::unix_time().as_nanos()
 }

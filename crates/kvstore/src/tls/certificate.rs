@@ -1,12 +1,10 @@
 //! The names and the validity of a certificate, which rustls does not expose.
 
 use std::net::IpAddr;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use x509_parser::asn1_rs::Tag;
 use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
-use x509_parser::time::ASN1Time;
 use x509_parser::x509::AttributeTypeAndValue;
 
 use super::verifier::chain::{Usage, allows};
@@ -86,20 +84,4 @@ pub(super) fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> Option<St
         }
         _ => None,
     }
-}
-
-/// Formats seconds since the Unix epoch as in RFC 3339: `2030-01-31T12:00:00Z`.
-#[must_use]
-pub fn utc_time(seconds: i64) -> String {
-    let Ok(time) = ASN1Time::from_timestamp(seconds) else { return format!("@{seconds}") };
-    let time = time.to_datetime();
-    let (hour, minute, second) = time.to_hms();
-    format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date())
-}
-
-/// The current time, in seconds since the Unix epoch.
-#[must_use]
-pub fn unix_now() -> i64 {
-    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX)
 }

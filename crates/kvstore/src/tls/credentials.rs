@@ -19,7 +19,8 @@ use super::ecdsa::EXTENDED_RING;
 use super::revoked::Revoked;
 use super::verifier::Verifier;
 use super::verifier::chain::{check_authority, check_critical, check_key};
-use super::{CLIENT_PROTOCOL, CertificateInfo, FileError, PemFile, unix_now};
+use super::{CLIENT_PROTOCOL, CertificateInfo, FileError, PemFile};
+use crate::clock::unix_now;
 
 /// The cryptography of all connections. AES-128 comes first because it is the fastest.
 #[must_use]

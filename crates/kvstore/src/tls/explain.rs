@@ -6,8 +6,8 @@ use std::{fmt, io};
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
-use super::utc_time;
 use super::verifier::chain::{ChainError, Fault, Position, Usage};
+use crate::clock::utc_time;
 
 /// The most names of a certificate that a message lists.
 const NAMES_MAX: usize = 8;

@@ -18,7 +18,7 @@ pub(crate) mod revoked;
 pub(crate) mod tests;
 mod verifier;
 
-pub use certificate::{CertificateInfo, unix_now, utc_time};
+pub use certificate::CertificateInfo;
 pub use credentials::{
     Identity, Trust, bundle_expiry, client_config, host_of, provider, server_name,
 };

@@ -11,7 +11,8 @@ use rcgen::{
 };
 use rustls::pki_types::UnixTime;
 
-use super::{Identity, PemFile, Trust, host_of, utc_time};
+use super::{Identity, PemFile, Trust, host_of};
+use crate::clock::utc_time;
 
 /// The files of `testdata/generate`. The CA has a P-521 key, and `CRL` revokes `P521` and `V1`.
 pub(crate) mod openssl {

@@ -5,9 +5,10 @@
 //! a backup reveals one. With a signing key, the text is a [JWT](super::jwt_signer) instead.
 
 use std::collections::HashMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::jwt_signer::{JwtSigner, Login, expiry_ms, is_issued_jwt};
+use crate::clock::unix_time;
 use crate::frontend::passwords::random_bytes;
 use crate::service::{Caller, ErrorKind, ServiceError};
 use crate::store::View;
@@ -28,7 +29,7 @@ pub(in crate::frontend) struct Token {
 impl Token {
     pub(in crate::frontend) fn new(lifetime: Option<Duration>) -> Result<Token, ServiceError> {
         let random = blake3::Hash::from_bytes(random_bytes()?).to_hex();
-        let now = since_1970();
+        let now = unix_time();
         let expiry_ms = lifetime.map_or(0, |lifetime| now.saturating_add(lifetime).as_millis());
         let reuse_until =
             lifetime.map_or(Duration::MAX, |it| now.saturating_add(it / REUSE_DIVISOR));
@@ -43,7 +44,7 @@ impl Token {
     ) -> Result<Token, ServiceError> {
         let token = Token::new(lifetime)?;
         let (id, _) = token.text.0.split_once('.').unwrap_or_default();
-        let text = signer.sign(login, id, lifetime.map(|it| since_1970().saturating_add(it)));
+        let text = signer.sign(login, id, lifetime.map(|it| unix_time().saturating_add(it)));
         let failed = || ServiceError::not_applied(ErrorKind::Internal, "cannot sign the token");
         Ok(Token { text: Secret(text.ok_or_else(failed)?), ..token })
     }
@@ -63,7 +64,7 @@ impl IssuedTokens {
     /// The token for the password that `login` has set, unless `view` shows that it has ended.
     pub(in crate::frontend) fn reusable(&self, login: u64, view: &View) -> Option<Token> {
         let (index, token) = self.0.get(&login)?;
-        let is_usable = is_valid(*index, token, view) && since_1970() < token.reuse_until;
+        let is_usable = is_valid(*index, token, view) && unix_time() < token.reuse_until;
         is_usable.then(|| token.clone())
     }
 
@@ -89,7 +90,7 @@ fn is_valid(index: u64, token: &Token, view: &View) -> bool {
 pub(super) fn token_caller(token: &[u8]) -> Caller {
     let suffix = || str::from_utf8(token.rsplit(|byte| *byte == b'.').next()?).ok()?.parse().ok();
     match if is_issued_jwt(token) { expiry_ms(token) } else { suffix() } {
-        Some(expiry_ms) if expiry_ms == 0 || since_1970().as_millis() < expiry_ms => {
+        Some(expiry_ms) if expiry_ms == 0 || unix_time().as_millis() < expiry_ms => {
             Caller::Token(digest_of(token))
         }
         _ => Caller::INVALID,
@@ -98,8 +99,4 @@ pub(super) fn token_caller(token: &[u8]) -> Caller {
 
 pub(super) fn digest_of(token: &[u8]) -> TokenDigest {
     TokenDigest(blake3::hash(token).as_bytes().first_chunk().copied().unwrap_or_default())
-}
-
-pub(super) fn since_1970() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

@@ -1,9 +1,10 @@
 //! Decides which caller a presented token stands for.
 
 use super::in_use::Use;
-use super::issued::{digest_of, since_1970, token_caller};
+use super::issued::{digest_of, token_caller};
 use super::jwt::JwtVerifier;
 use super::jwt_signer::is_issued_jwt;
+use crate::clock::unix_time;
 use crate::frontend::Handle;
 use crate::service::{Caller, Scope, ServiceError};
 
@@ -23,11 +24,11 @@ impl Handle {
         }
         let Some(in_use) = &policy.in_use else { return Ok(token_caller(token)) };
         let digest = digest_of(token);
-        Ok(match in_use.extend(digest, since_1970()) {
+        Ok(match in_use.extend(digest, unix_time()) {
             Use::Recent(caller) => caller,
             Use::None if token_caller(token) == Caller::INVALID => Caller::INVALID,
             Use::None | Use::LookupDue => match Box::pin(self.applied_view()).await {
-                Some(view) => in_use.look_up(digest, view.auth(), since_1970()),
+                Some(view) => in_use.look_up(digest, view.auth(), unix_time()),
                 None => Caller::Token(digest),
             },
         })
@@ -38,6 +39,6 @@ impl Handle {
         let Some(claims) = jwt.claims(token).await else { return Ok(Caller::INVALID) };
         let timeout = 3 * self.election_timeout();
         let (view, ..) = self.read_auth(Caller::Server, Scope::Root, timeout).await?;
-        Ok(claims.caller(since_1970(), view.auth().revision()))
+        Ok(claims.caller(unix_time(), view.auth().revision()))
     }
 }

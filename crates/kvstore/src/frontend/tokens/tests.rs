@@ -114,7 +114,7 @@ fn an_issued_jwt_has_a_valid_signature_and_counts_as_an_issued_token() {
         let signer = JwtSigner::new(algorithm, &file).unwrap();
         let token = Token::signed(Some(Duration::from_secs(3600)), &signer, &login).unwrap();
         let claims = jwt::verify(&JwtKey::new(algorithm, &file).unwrap(), &token.text.0);
-        let (claims, now) = (claims.expect(algorithm), issued::since_1970());
+        let (claims, now) = (claims.expect(algorithm), crate::clock::unix_time());
         assert_eq!(claims.caller(now, 7), Caller::certificate("an\"a"));
         assert_eq!(claims.caller(now + Duration::from_secs(3602), 7), Caller::INVALID);
         assert_eq!(token_caller(token.text.0.as_bytes()), Caller::Token(token.digest()));

@@ -9,6 +9,7 @@ use raft::storage::{DataDir, TornTail};
 use tokio::time::Instant;
 
 use super::blocked_reason;
+use crate::clock::unix_time;
 use crate::peer_identity::RETRY_AFTER;
 use crate::server::error::ServeError;
 use crate::server::events::Event;
@@ -16,7 +17,6 @@ use crate::server::options::Settings;
 use crate::server::peer::dial::CONNECT_TIMEOUT;
 use crate::server::replica::{RunningReplica, clock_since};
 use crate::server::state::{Phase, Server};
-use crate::server::warnings::new_cluster;
 use crate::service::Machine;
 use crate::store::{Store, StoreLimits};
 
@@ -213,7 +213,7 @@ impl Server {
     /// This server has created its cluster: it says where, and remembers when.
     fn on_cluster_created(&self, created: &InitialCluster) -> Result<(), ServeError> {
         if let Some(data_dir) = self.data_dir() {
-            data_dir.note_founded_at(new_cluster::seconds_since_1970())?;
+            data_dir.note_founded_at(unix_time().as_secs())?;
         }
         self.emit(&Event::Founded {
             cluster: created.cluster_id().to_string(),

@@ -1,10 +1,10 @@
 //! The two formats of a record, text and JSON. Each is one line, whatever the record contains.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::field::{Field, milliseconds};
 use super::record::Record;
-use crate::tls::utc_time;
+use crate::clock::{self, utc_time};
 
 impl Record {
     /// Formats the record for people, without a final newline.
@@ -38,7 +38,7 @@ impl Record {
     }
 
     pub(super) fn unix_time(&self) -> Duration {
-        self.time.duration_since(UNIX_EPOCH).unwrap_or_default()
+        clock::since_epoch(self.time)
     }
 
     /// The time as in RFC 3339, in UTC and with milliseconds.

@@ -2,7 +2,7 @@
 //! and to the subscribers.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::sleep;
@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::recent::RecentEvents;
 use super::record::Record;
 use super::repeats::Repeats;
+use crate::clock;
 use crate::wire::server_report::RecentEvent;
 
 /// The most records that wait for a subscriber.
@@ -101,7 +102,7 @@ impl Logger {
 impl State {
     fn publish(&mut self, records: impl IntoIterator<Item = Record>) {
         for mut record in records {
-            (record.time, record.server) = (SystemTime::now(), self.server.clone());
+            (record.time, record.server) = (clock::now(), self.server.clone());
             (self.sink)(&record);
             self.recent.add(&record);
             if let Some(sender) = self.subscribers.as_ref().filter(|it| it.receiver_count() > 0) {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::SystemTime;
 
 use super::field::Field;
+use crate::clock;
 
 /// The longest message, text field or group. Peers and clients supply parts of them.
 const TEXT_BYTES_MAX: usize = 4096;
@@ -89,7 +90,7 @@ impl Record {
         let text =
             format!("{count} event lines were dropped because the output was not read fast enough");
         let record = Record::warning("events-dropped", &text).field("dropped", count);
-        Record { time: SystemTime::now(), server: server.to_owned(), ..record }
+        Record { time: clock::now(), server: server.to_owned(), ..record }
     }
 
     /// Adds a field.

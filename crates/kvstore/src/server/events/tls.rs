@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::record::{Level, Record};
-use crate::tls::utc_time;
+use crate::clock::utc_time;
 use crate::wire::tls::CertificateExpiry;
 
 /// A client often has a few connections, and an audit needs the port of each.

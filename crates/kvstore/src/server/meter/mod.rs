@@ -5,12 +5,13 @@ mod report;
 pub(super) mod round_trips;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use raft::node::{NodeId, Term};
 use raft::replica::SnapshotEvent;
 
 use self::delays::Delays;
+use crate::clock;
 use crate::config::NodeOptions;
 use crate::frontend::{Permits, ReplyTo};
 use crate::metrics::{Counters, RequestType, SlowCause};
@@ -136,7 +137,7 @@ impl Meter {
     pub(super) fn on_applied(&mut self, oldest_revision: Option<Revision>) {
         let before = std::mem::replace(&mut self.oldest_revision, oldest_revision);
         if before.is_some() && before < oldest_revision {
-            self.counters.compacted_at = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+            self.counters.compacted_at = clock::unix_time().as_secs();
         }
     }
 

@@ -5,6 +5,8 @@
 use std::ops::RangeInclusive;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::clock;
+
 /// The highest first revision. It leaves 2^52 writes before a revision reaches 2^53, above which
 /// many JSON parsers lose precision. As a time in microseconds, it is in the year 2112.
 const FIRST_REVISION_MAX: u64 = 1 << 52;
@@ -36,7 +38,7 @@ impl FirstRevision {
     /// Returns how far the first revision is above `saved`.
     pub(super) fn gap(self, saved: u64) -> Result<u64, FirstRevisionError> {
         let first = match self {
-            FirstRevision::Clock(minimum) => first_revision(saved, minimum, SystemTime::now())?,
+            FirstRevision::Clock(minimum) => first_revision(saved, minimum, clock::now())?,
             // etcd's API has no revision 0.
             FirstRevision::Bump(0) => saved.max(1),
             FirstRevision::Bump(bump) => check_range(saved, saved.saturating_add(bump))?,

@@ -17,10 +17,11 @@ use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocol
 use super::allowed_names::RestrictedVerifier;
 use super::paths::{Files, Paths, ProfilePaths, file_error};
 use super::peer_names::{PeerNames, PeerVerifier};
+use crate::clock::unix_now;
 use crate::config::{TlsProtocol, TlsVersion};
 use crate::tls::{
     CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, bundle_expiry,
-    client_bundle_problem, provider, unix_now, valid_from,
+    client_bundle_problem, provider, valid_from,
 };
 use crate::wire::tls::{CertificateExpiry, CertificateUse};
 

@@ -17,11 +17,12 @@ use tokio_rustls::client::TlsStream;
 use super::handshake::Established;
 use super::reload::Outcome;
 use super::{Port, Rejections, ServerTls};
+use crate::clock::unix_now;
 use crate::config::Config;
 use crate::server::events::Logger;
 use crate::service::Caller;
 use crate::tls::tests::{Authority, Issued, Profile, openssl};
-use crate::tls::{PemFile, Remote, Trust, client_config, explain, provider, server_name, unix_now};
+use crate::tls::{PemFile, Remote, Trust, client_config, explain, provider, server_name};
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
 
 const HOST: &str = "127.0.0.1";

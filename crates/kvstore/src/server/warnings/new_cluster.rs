@@ -2,11 +2,12 @@
 //! in another directory. Such a server finds an empty directory. It founds a new, empty cluster,
 //! and says so for a day; or the configuration says that the cluster exists, and it waits.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use raft::bootstrap::{KnownAs, NextStep};
 use raft::node::RoleName;
 
+use crate::clock::unix_time;
 use crate::server::events::bootstrap::JoinInstructions;
 use crate::server::state::{Phase, Server};
 use crate::server::text::RoundedTime;
@@ -22,7 +23,7 @@ impl Server {
         let leads = self.node()?.role() == RoleName::Leader;
         let is_known = self.settings.cluster_exists || self.settings.is_temporary;
         let created_at = self.bootstrap.cluster_created_at().filter(|_| leads && !is_known)?;
-        let age = Duration::from_secs(seconds_since_1970().saturating_sub(created_at));
+        let age = Duration::from_secs(unix_time().as_secs().saturating_sub(created_at));
         (age < NEW_FOR).then(|| {
             let age = RoundedTime(age);
             format!("NEW cluster, {age} old; if unexpected, see `kvctl help cluster`")
@@ -53,8 +54,4 @@ impl Server {
             )
         })
     }
-}
-
-pub(crate) fn seconds_since_1970() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }

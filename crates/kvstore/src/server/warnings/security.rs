@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use crate::clock::{unix_now, utc_time};
 use crate::config::Transition;
 use crate::server::state::{Server, SharedServer};
 use crate::server::tls::{Credentials, Purpose, ServerTls};
-use crate::tls::{Remote, explain_tls, unix_now, utc_time, valid_from};
+use crate::tls::{Remote, explain_tls, valid_from};
 use crate::wire::tls::CertificateExpiry;
 
 const DAY_SECONDS: i64 = 24 * 60 * 60;

@@ -1,0 +1,39 @@
+//! The wall clock. It can jump, so timeouts and leases use the monotonic clock instead. It is for
+//! timestamps, certificates, tokens and the first revision after a restore.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use x509_parser::time::ASN1Time;
+
+/// The current time.
+#[must_use]
+pub fn now() -> SystemTime {
+    SystemTime::now()
+}
+
+/// The time from the Unix epoch to `time`, or zero if `time` is earlier.
+#[must_use]
+pub fn since_epoch(time: SystemTime) -> Duration {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// The current time since the Unix epoch.
+#[must_use]
+pub fn unix_time() -> Duration {
+    since_epoch(now())
+}
+
+/// The current time in seconds since the Unix epoch, with the type that certificates use.
+#[must_use]
+pub fn unix_now() -> i64 {
+    i64::try_from(unix_time().as_secs()).unwrap_or(i64::MAX)
+}
+
+/// Formats seconds since the Unix epoch as in RFC 3339: `2030-01-31T12:00:00Z`.
+#[must_use]
+pub fn utc_time(seconds: i64) -> String {
+    let Ok(time) = ASN1Time::from_timestamp(seconds) else { return format!("@{seconds}") };
+    let time = time.to_datetime();
+    let (hour, minute, second) = time.to_hms();
+    format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date())
+}
