@@ -2,10 +2,8 @@
 
 use std::net::IpAddr;
 
-use kvstore::config::FullConfig;
+use kvstore::config::{FullConfig, host_of};
 use rustls::pki_types::DnsName;
-
-use kvstore::tls::host_of;
 
 use crate::failure::Failure;
 use crate::output::visible;

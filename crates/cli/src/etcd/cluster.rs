@@ -4,9 +4,11 @@
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 
+use kvstore::config::Url;
+
 use super::directory::{Contents, Membership};
 use super::names::{
-    DEFAULT_NAME, DEFAULT_TOKEN, InitialMember, Url, cluster_name, parse_initial_cluster, server_id,
+    DEFAULT_NAME, DEFAULT_TOKEN, InitialMember, cluster_name, parse_initial_cluster, server_id,
 };
 use super::settings::Settings;
 use super::urls::{PeerListeners, advertised_for};

@@ -2,8 +2,10 @@
 
 use std::io;
 
+use kvstore::config::Url;
+
 use super::cluster::{ADVERTISE, is_same_endpoint};
-use super::names::{InitialMember, Url, parse_initial_cluster};
+use super::names::{InitialMember, parse_initial_cluster};
 use super::settings::Settings;
 use crate::failure::Failure;
 

@@ -2,9 +2,7 @@
 //!
 //! The results are stored in data directories, so the derivation of a name must never change.
 
-use std::fmt;
-
-use kvstore::config::{SERVERS_MAX, check_cluster_name, parse_address, peer_url_rank};
+use kvstore::config::{SERVERS_MAX, Url, check_cluster_name};
 use kvstore::wire::handshake::{CLUSTER_NAME_BYTES_MAX, NODE_ID_BYTES_MAX};
 use ring::digest::{SHA256, digest};
 
@@ -17,15 +15,6 @@ pub(crate) const DEFAULT_TOKEN: &str = "etcd-cluster";
 /// How many bytes of a name's SHA-256 a derived name contains.
 const HASH_BYTES: usize = 5;
 
-/// A URL in one of etcd's flags.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Url {
-    /// Whether the scheme is `https`.
-    pub(crate) has_tls: bool,
-    /// `HOST:PORT`.
-    pub(crate) address: String,
-}
-
 /// One member of `--initial-cluster`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InitialMember {
@@ -33,19 +22,6 @@ pub(crate) struct InitialMember {
     pub(crate) name: String,
     /// The advertised peer URL.
     pub(crate) url: Url,
-}
-
-impl Url {
-    /// Of a member's peer URLs, the one with the lowest rank is used.
-    pub(crate) fn rank(&self) -> impl Ord + use<> {
-        peer_url_rank(&self.address, self.has_tls)
-    }
-}
-
-impl fmt::Display for Url {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}://{}", if self.has_tls { "https" } else { "http" }, self.address)
-    }
 }
 
 /// The id of the member with this name: the name itself if it is a valid id.
@@ -78,41 +54,15 @@ fn derive(name: &str, bytes_max: usize) -> String {
     }
 }
 
-/// Parses `http://HOST:PORT` or `https://HOST:PORT`. The error is a sentence about `text`.
-pub(crate) fn parse_url(text: &str) -> Result<Url, String> {
-    let text = text.trim();
-    if text.contains('@') {
-        // The text is not repeated, because it may contain a password.
-        return Err("a URL must not contain a user name or a password".to_owned());
-    }
-    let (scheme, authority) = text.split_once("://").unwrap_or(("", text));
-    let has_tls = match scheme.to_ascii_lowercase().as_str() {
-        "http" => false,
-        "https" => true,
-        _ if text.starts_with("unix:") || text.starts_with("unixs:") => {
-            return Err(format!("{text:?} is a Unix socket, but peers support only TCP"));
-        }
-        _ => return Err(format!("{text:?} must start with http:// or https://")),
-    };
-    // A URL escapes the `%` before the zone of an IPv6 address.
-    match parse_address(&authority.replace("%25", "%")) {
-        Ok(address) => Ok(Url { has_tls, address }),
-        Err(_) => Err(format!(
-            "{text:?} must have the form {scheme}://HOST:PORT, with a port from 1 to 65535 and no \
-             path"
-        )),
-    }
-}
-
 /// Parses `NAME=URL,NAME=URL,...` in order. The members have distinct ids and addresses.
 pub(crate) fn parse_initial_cluster(text: &str) -> Result<Vec<InitialMember>, String> {
     let mut members: Vec<InitialMember> = Vec::new();
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let Some((name, url)) = entry.split_once('=') else {
-            let url = parse_url(entry).map_or("http://HOST:2380".to_owned(), |it| it.to_string());
+            let url = Url::parse(entry).map_or("http://HOST:2380".to_owned(), |it| it.to_string());
             return Err(format!("each member must have the form NAME=URL, such as s1={url}"));
         };
-        let (name, url) = (name.trim().to_owned(), parse_url(url)?);
+        let (name, url) = (name.trim().to_owned(), Url::parse(url)?);
         let is_taken =
             |other: &&InitialMember| other.url.address == url.address && other.name != name;
         if let Some(other) = members.iter().find(is_taken) {

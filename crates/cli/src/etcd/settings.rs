@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use kvstore::config::HttpUrl;
+use kvstore::config::{HttpUrl, Url};
 
 use super::flags::Flag;
-use super::names::{Url, parse_url};
 use super::values::Value;
 use crate::failure::Failure;
 
@@ -86,12 +85,12 @@ impl Settings {
 
     /// The distinct peer URLs of a list.
     pub(super) fn urls(&self, name: &str) -> Result<Vec<Url>, Failure> {
-        self.parsed_urls(name, parse_url)
+        self.parsed_urls(name, Url::parse)
     }
 
     /// The distinct URLs of a list that may also have Unix sockets and port 0.
     pub(super) fn client_urls(&self, name: &str) -> Result<Vec<HttpUrl>, Failure> {
-        self.parsed_urls(name, |text| match parse_url(text) {
+        self.parsed_urls(name, |text| match Url::parse(text) {
             Ok(url) => HttpUrl::parse(&url.to_string()).map_err(|error| error.to_string()),
             Err(error) => HttpUrl::parse(text).ok().filter(|it| it.scheme.is_some()).ok_or(error),
         })

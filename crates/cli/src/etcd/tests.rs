@@ -222,7 +222,7 @@ fn the_same_peer_url_is_chosen_in_any_order() {
 fn srv_records_name_the_members() {
     let settings = parse(&["--discovery-srv=example.com", "--discovery-srv-name=a"]).unwrap();
     let members = |own: &str| {
-        discovery::members(&settings, &[super::names::parse_url(own).unwrap()], |name| {
+        discovery::members(&settings, &[kvstore::config::Url::parse(own).unwrap()], |name| {
             assert_eq!(name, "_etcd-server-ssl-a._tcp.example.com");
             Ok(vec!["LOCALHOST:2".to_owned(), "localhost:1".to_owned()])
         })

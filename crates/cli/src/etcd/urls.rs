@@ -1,12 +1,11 @@
 //! Translates the URLs on which the server listens, and those that it advertises to clients.
 
-use std::net::{Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{Ipv6Addr, TcpListener};
 
-use kvstore::config::{HttpUrl, Scheme};
+use kvstore::config::{HttpUrl, Scheme, Url, is_unspecified, port_of, with_port};
 
 use super::cluster::ADVERTISE;
 use super::document::Document;
-use super::names::{Url, parse_url};
 use super::settings::Settings;
 use crate::failure::Failure;
 
@@ -31,9 +30,9 @@ impl PeerListeners {
         const FLAG: &str = "listen-peer-urls";
         if let [only] = settings.list(FLAG).as_slice()
             && let Some(url) =
-                only.strip_suffix(":0").and_then(|it| parse_url(&format!("{it}:1")).ok())
+                only.strip_suffix(":0").and_then(|it| Url::parse(&format!("{it}:1")).ok())
         {
-            let any_port = url.address.strip_suffix('1').map(|host| format!("{host}0"));
+            let any_port = Some(with_port(&url.address, 0));
             let (has_tls, addresses) = (url.has_tls, Vec::new());
             return Ok(PeerListeners { has_tls, has_both_schemes: false, addresses, any_port });
         }
@@ -69,8 +68,8 @@ pub(super) fn advertised_for(listeners: &PeerListeners) -> Url {
 
 /// The address at which this machine reaches a listener.
 fn reachable(listen: &str) -> String {
-    match listen.parse::<SocketAddr>() {
-        Ok(address) if address.ip().is_unspecified() => format!("localhost:{}", address.port()),
+    match port_of(listen) {
+        Some(port) if is_unspecified(listen) => format!("localhost:{port}"),
         _ => listen.to_owned(),
     }
 }

@@ -1,12 +1,11 @@
 //! The commands that start a restored cluster with etcd's flags.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use kvstore::config::is_loopback;
+use kvstore::config::{Url, ip_of, is_loopback, port_of, with_port};
 
 use super::target::EtcdFlags;
-use crate::etcd::names::{InitialMember, Url};
+use crate::etcd::names::InitialMember;
 use crate::quote::quoted;
 
 const PEER_TLS_FLAGS: &str = " --peer-cert-file CERT --peer-key-file KEY --peer-trusted-ca-file CA";
@@ -52,9 +51,9 @@ pub(super) fn commands(
 
 /// As in etcd, a listener needs an IP address or `localhost`.
 fn listen_url(url: &Url) -> Url {
-    let is_usable = url.address.parse::<SocketAddr>().is_ok() || is_loopback(&url.address);
-    match url.address.rsplit_once(':') {
-        Some((_, port)) if !is_usable => Url { address: format!("0.0.0.0:{port}"), ..url.clone() },
+    let is_usable = ip_of(&url.address).is_some() || is_loopback(&url.address);
+    match port_of(&url.address) {
+        Some(port) if !is_usable => Url { address: format!("0.0.0.0:{port}"), ..url.clone() },
         _ => url.clone(),
     }
 }
@@ -62,10 +61,9 @@ fn listen_url(url: &Url) -> Url {
 /// Members on one machine cannot share the default client URL. Like etcd, they use the port below
 /// their peer port, unless another member has it.
 fn local_client_url(peer: &Url, all: &[&InitialMember]) -> Option<String> {
-    let (host, port) = peer.address.rsplit_once(':').filter(|_| is_loopback(&peer.address))?;
-    let port: u16 = port.parse().ok()?;
+    let port = port_of(&peer.address).filter(|_| is_loopback(&peer.address))?;
     let ports = [port.checked_sub(1), port.checked_add(1000), port.checked_sub(1000)];
-    let mut addresses = ports.into_iter().flatten().map(|port| format!("{host}:{port}"));
+    let mut addresses = ports.into_iter().flatten().map(|port| with_port(&peer.address, port));
     let address = addresses.find(|address| all.iter().all(|it| it.url.address != *address))?;
     Some(format!("http://{address}"))
 }

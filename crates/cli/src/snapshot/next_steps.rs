@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kvstore::config::{Config, HttpConfig, Source, is_loopback};
+use kvstore::config::{Config, HttpConfig, Source, is_loopback, port_of, with_port};
 use raft::storage::RestoreOptions;
 
 use super::etcd_steps;
@@ -108,8 +108,6 @@ fn example_directory(data: &Path, own_id: &str, id: &str) -> PathBuf {
 
 /// A port nearby if the cluster is on one machine; the names of other machines are not known.
 fn example_address(own: &str, offset: u16) -> String {
-    let nearby = own.rsplit_once(':').filter(|_| is_loopback(own)).and_then(|(host, port)| {
-        Some(format!("{host}:{}", port.parse::<u16>().ok()?.checked_add(offset)?))
-    });
-    nearby.unwrap_or_else(|| "HOST:PORT".to_owned())
+    let nearby = port_of(own).filter(|_| is_loopback(own)).and_then(|it| it.checked_add(offset));
+    nearby.map_or_else(|| "HOST:PORT".to_owned(), |port| with_port(own, port))
 }

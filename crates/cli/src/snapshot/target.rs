@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kvstore::config::{Config, FullConfig, Source};
+use kvstore::config::{Config, FullConfig, Source, Url};
 use kvstore::server::ServeError;
 use kvstore::server::layout::Layout;
 use raft::node::NodeId;
@@ -12,8 +12,7 @@ use raft::storage::RestoreOptions;
 use crate::args::{Global, RestoreArgs};
 use crate::etcd::is_same_endpoint;
 use crate::etcd::names::{
-    DEFAULT_NAME, DEFAULT_TOKEN, InitialMember, Url, cluster_name, parse_initial_cluster,
-    parse_url, server_id,
+    DEFAULT_NAME, DEFAULT_TOKEN, InitialMember, cluster_name, parse_initial_cluster, server_id,
 };
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -130,7 +129,7 @@ fn own_url(args: &RestoreArgs, listed: Option<Url>) -> Result<Option<Url>, Failu
         |error: &str| Failure::usage(format!("invalid --initial-advertise-peer-urls: {error}"));
     let given = match (&args.etcd.initial_advertise_peer_urls, &args.addr) {
         (Some(urls), _) => {
-            let urls: Result<Vec<Url>, _> = urls.split(',').map(parse_url).collect();
+            let urls: Result<Vec<Url>, _> = urls.split(',').map(Url::parse).collect();
             let first = urls.map_err(|error| invalid(&error))?.into_iter().min_by_key(Url::rank);
             first.ok_or_else(|| invalid("the list is empty"))?
         }

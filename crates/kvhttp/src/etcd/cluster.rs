@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvstore::Revision;
-use kvstore::config::{parse_address, peer_url_rank};
+use kvstore::config::Url;
 use kvstore::service::{
     Admin, ClusterReport, MemberReport, NumberedChange, Reservation, ReservedRole, Scope,
 };
@@ -139,20 +139,9 @@ fn remaining(deadline: Instant) -> Duration {
 
 /// Returns the address of the URL that the members will use, and whether that URL has TLS.
 fn choose_peer_url(urls: &[String]) -> Result<(String, bool), Status> {
-    let urls = urls.iter().map(|url| parse_peer_url(url.trim())).collect::<Result<Vec<_>, _>>()?;
-    let chosen = urls.into_iter().min_by_key(|(address, has_tls)| peer_url_rank(address, *has_tls));
-    chosen.ok_or_else(errors::member_bad_urls)
-}
-
-fn parse_peer_url(url: &str) -> Result<(String, bool), Status> {
-    let (has_tls, authority) = match url.split_once("://") {
-        Some(("http", authority)) => (false, authority),
-        Some(("https", authority)) => (true, authority),
-        _ => return Err(errors::member_bad_urls()),
-    };
-    // A URL escapes the `%` before the zone of an IPv6 address.
-    let address = parse_address(&authority.replace("%25", "%"));
-    Ok((address.map_err(|_| errors::member_bad_urls())?, has_tls))
+    let urls = urls.iter().map(|url| Url::parse(url)).collect::<Result<Vec<_>, _>>();
+    let chosen = urls.ok().and_then(|urls| urls.into_iter().min_by_key(Url::rank));
+    chosen.map(|url| (url.address, url.has_tls)).ok_or_else(errors::member_bad_urls)
 }
 
 /// Clients replace their endpoints with the listed URLs. If a member has none, it may have
@@ -205,6 +194,5 @@ fn reserved_member(reservation: &Reservation) -> Member {
 }
 
 fn peer_urls(address: &str, has_tls: bool) -> Vec<String> {
-    let scheme = if has_tls { "https" } else { "http" };
-    vec![format!("{scheme}://{}", address.replace('%', "%25"))]
+    vec![Url { has_tls, address: address.to_owned() }.to_string()]
 }

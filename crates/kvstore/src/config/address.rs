@@ -1,8 +1,7 @@
-//! Reads an address that a person typed. Every place that takes one goes through this check: the
-//! configuration, the options and variables of `kvctl`, and its commands. So each mistake has the
-//! same answer everywhere, with what to type instead.
+//! Parses `host:port`, and takes it apart. The configuration, the options and the commands of
+//! `kvctl` all use this parser, so a mistake gets the same error and hint everywhere.
 
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use super::DEFAULT_ADDRESS;
 
@@ -37,18 +36,42 @@ pub fn parse_address(text: &str) -> Result<String, InvalidAddress> {
     })
 }
 
+/// The host of `host:port`, without the brackets and the zone of an IPv6 address.
+#[must_use]
+pub fn host_of(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    host.split_once('%').map_or(host, |(host, _)| host)
+}
+
+/// The IP address of `host:port`, unless the host is a name.
+#[must_use]
+pub fn ip_of(address: &str) -> Option<IpAddr> {
+    address.parse::<SocketAddr>().ok().map(|address| address.ip())
+}
+
+/// The port of `host:port`.
+#[must_use]
+pub fn port_of(address: &str) -> Option<u16> {
+    address.rsplit_once(':')?.1.parse().ok()
+}
+
+/// The address of another port on the same host.
+#[must_use]
+pub fn with_port(address: &str, port: u16) -> String {
+    format!("{}:{port}", address.rsplit_once(':').map_or(address, |(host, _)| host))
+}
+
 /// Whether a `host:port` means this machine only. Other names than `localhost` are not looked up.
 #[must_use]
 pub fn is_loopback(address: &str) -> bool {
-    address.starts_with("localhost:")
-        || address.parse::<std::net::SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
+    address.starts_with("localhost:") || ip_of(address).is_some_and(|ip| ip.is_loopback())
 }
 
-/// Orders the peer URLs of a member that has several; the first becomes its address. All servers
-/// must make the same choice, in whatever order the URLs were given.
+/// Whether a `host:port` has the host `0.0.0.0` or `[::]`.
 #[must_use]
-pub fn peer_url_rank(address: &str, has_tls: bool) -> impl Ord + use<> {
-    (is_loopback(address), !has_tls, address.to_ascii_lowercase())
+pub fn is_unspecified(address: &str) -> bool {
+    ip_of(address).is_some_and(|ip| ip.is_unspecified())
 }
 
 fn read(text: &str) -> Result<String, &'static str> {

@@ -61,12 +61,13 @@ mod read;
 mod tests;
 mod tls;
 mod units;
+mod url;
 
 #[doc(hidden)]
 pub use crate::compat::{Disk, Place};
 pub use address::{InvalidAddress, parse_address};
 #[doc(hidden)]
-pub use address::{is_loopback, peer_url_rank};
+pub use address::{host_of, ip_of, is_loopback, is_unspecified, port_of, with_port};
 #[doc(hidden)]
 pub use auth::AuthConfig;
 pub use data::DataTemplate;
@@ -95,6 +96,8 @@ pub use tls::{
 };
 #[doc(hidden)]
 pub use units::{parse_duration, parse_ttl};
+#[doc(hidden)]
+pub use url::Url;
 
 use crate::store::command::CommandLimits;
 use std::collections::BTreeMap;

@@ -15,6 +15,7 @@ use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use serde_json::json;
 
 use self::bolt::{Bucket, Layout, Value};
+use crate::config::Url;
 use crate::service::member_number;
 use crate::store::auth::{Password, Permission, PermissionKind, User};
 use crate::store::{EntryRef, Revision, Store, VersionLog};
@@ -128,10 +129,10 @@ impl Contents<'_> {
         let records = configuration.addresses().map(|(member, address)| {
             let id = member_number(configuration, member);
             let attributes = self.store.members().of(member.id.as_str(), member.incarnation.0);
-            let scheme = if attributes.peer_has_tls() { "https" } else { "http" };
+            let url = Url { has_tls: attributes.peer_has_tls(), address: address.to_owned() };
             let record = json!({
                 "id": id,
-                "peerURLs": [format!("{scheme}://{}", address.replace('%', "%25"))],
+                "peerURLs": [url.to_string()],
                 "isLearner": !configuration.is_voter(member),
                 "name": attributes.name().unwrap_or(member.id.as_str()),
                 "clientURLs": attributes.client_urls(),

@@ -1,13 +1,11 @@
 //! Checks a configuration as a server does at its start, without a data directory or a socket.
 
-use std::net::SocketAddr;
-
 use super::error::ServeError;
 use super::options::{FSYNC_WARNING, log_options};
 use super::tls::ServerTls;
 use super::warnings::insecure;
 use crate::config::{
-    ConfigError, Fsync, FullConfig, HttpAddress, Scheme, ServerEntry, is_loopback,
+    ConfigError, Fsync, FullConfig, HttpAddress, Scheme, ServerEntry, host_of, ip_of, is_loopback,
 };
 
 /// Checks what the parser cannot. With `id`, it also loads the certificates of that server, which
@@ -106,9 +104,5 @@ fn check_metrics_listen(config: &FullConfig, server: &ServerEntry) -> Result<(),
 
 fn is_mistyped_ip(address: &str) -> bool {
     let is_numeric = host_of(address).bytes().all(|it| it.is_ascii_digit() || it == b'.');
-    is_numeric && address.parse::<SocketAddr>().is_err()
-}
-
-fn host_of(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host)
+    is_numeric && ip_of(address).is_none()
 }

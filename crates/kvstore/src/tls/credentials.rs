@@ -21,6 +21,7 @@ use super::verifier::Verifier;
 use super::verifier::chain::{check_authority, check_critical, check_key};
 use super::{CLIENT_PROTOCOL, CertificateInfo, FileError, PemFile};
 use crate::clock::unix_now;
+use crate::config::host_of;
 
 /// The cryptography of all connections. AES-128 comes first because it is the fastest.
 #[must_use]
@@ -247,14 +248,6 @@ pub fn client_config(trust: &Trust, identity: Option<&Identity>) -> Result<Clien
     config.alpn_protocols = vec![CLIENT_PROTOCOL.to_vec()];
     config.resumption = Resumption::disabled();
     Ok(config)
-}
-
-/// The host of `host:port`, without the brackets and the zone of an IPv6 address.
-#[must_use]
-pub fn host_of(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    host.split_once('%').map_or(host, |(host, _)| host)
 }
 
 /// The name that the certificate of the server at `host:port` must have. `None` if the host is

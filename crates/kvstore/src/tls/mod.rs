@@ -19,9 +19,7 @@ pub(crate) mod tests;
 mod verifier;
 
 pub use certificate::CertificateInfo;
-pub use credentials::{
-    Identity, Trust, bundle_expiry, client_config, host_of, provider, server_name,
-};
+pub use credentials::{Identity, Trust, bundle_expiry, client_config, provider, server_name};
 pub use explain::{Remote, explain, explain_tls, is_tls_record};
 pub use file::{FileError, PemFile};
 pub use verifier::valid_from;

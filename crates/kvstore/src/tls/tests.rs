@@ -11,8 +11,9 @@ use rcgen::{
 };
 use rustls::pki_types::UnixTime;
 
-use super::{Identity, PemFile, Trust, host_of};
+use super::{Identity, PemFile, Trust};
 use crate::clock::utc_time;
+use crate::config::host_of;
 
 /// The files of `testdata/generate`. The CA has a P-521 key, and `CRL` revokes `P521` and `V1`.
 pub(crate) mod openssl {

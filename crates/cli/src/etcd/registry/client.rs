@@ -7,13 +7,13 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::Request;
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use kvstore::config::Url;
 use kvstore::tls::server_name;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::super::names::parse_url;
 use super::super::settings::Settings;
 use super::{ENDPOINTS, tls};
 use crate::failure::Failure;
@@ -64,9 +64,9 @@ impl Connector {
     /// Without a scheme, the TLS flags decide whether the endpoint has TLS.
     pub(super) fn new(settings: &Settings, endpoint: &str) -> Result<Connector, Failure> {
         let url = match (endpoint.contains("://"), tls::is_requested(settings)) {
-            (true, _) => parse_url(endpoint.trim_end_matches('/')),
-            (false, true) => parse_url(&format!("https://{endpoint}")),
-            (false, false) => parse_url(&format!("http://{endpoint}")),
+            (true, _) => Url::parse(endpoint.trim_end_matches('/')),
+            (false, true) => Url::parse(&format!("https://{endpoint}")),
+            (false, false) => Url::parse(&format!("http://{endpoint}")),
         };
         let url = url.map_err(|problem| settings.error(ENDPOINTS, problem))?;
         let tls = url.has_tls.then(|| tls::connector(settings)).transpose()?;

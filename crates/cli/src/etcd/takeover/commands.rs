@@ -1,5 +1,6 @@
 //! `--check` and `--unfence`.
 
+use kvstore::config::Url;
 use kvstore::server::StandaloneTls;
 
 use super::messages::{Peer, Record};
@@ -9,7 +10,6 @@ use super::source::Lock;
 use super::survey::{Need, Survey, configure};
 use super::{directory_of, has_server};
 use crate::etcd::hints;
-use crate::etcd::names::Url;
 use crate::etcd::settings::Settings;
 use crate::exit::Exit;
 use crate::failure::Failure;

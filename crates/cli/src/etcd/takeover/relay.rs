@@ -2,18 +2,16 @@
 //! their certificates and their logins as before.
 
 use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kvstore::config::is_loopback;
+use kvstore::config::{Url, is_loopback, is_unspecified, port_of, with_port};
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::messages::Peer;
 use super::peers::{Peers, Seen};
-use crate::etcd::names::parse_url;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -38,12 +36,10 @@ pub(super) async fn relay(
 
 /// A URL that names no other machine would lead back to this one.
 pub(super) fn targets(peer: &Peer, has_tls: bool) -> Vec<String> {
-    let urls = peer.client_urls.iter().filter_map(|url| parse_url(url).ok());
-    let target = |address: String| match address.parse::<SocketAddr>() {
-        Ok(any) if any.ip().is_unspecified() => {
-            Some(format!("{}:{}", peer.address.rsplit_once(':')?.0, any.port()))
-        }
-        _ => (is_loopback(&peer.address) || !is_loopback(&address)).then_some(address),
+    let urls = peer.client_urls.iter().filter_map(|url| Url::parse(url).ok());
+    let target = |address: String| match is_unspecified(&address) {
+        true => Some(with_port(&peer.address, port_of(&address)?)),
+        false => (is_loopback(&peer.address) || !is_loopback(&address)).then_some(address),
     };
     urls.filter(|url| url.has_tls == has_tls).filter_map(|url| target(url.address)).collect()
 }

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use kvstore::config::FullConfig;
+use kvstore::config::{FullConfig, Url};
 use kvstore::server::{check_certificates, takeover_cluster_name};
 use kvstore::store::{Conversion, Ttl};
 use raft::takeover::{Acceptor, LogEnd, Quorums};
@@ -14,7 +14,6 @@ use super::source::{DRAIN, Lock, Source};
 use crate::etcd::cluster::{ADVERTISE, is_same_endpoint};
 use crate::etcd::directory::{Contents, Membership};
 use crate::etcd::hints;
-use crate::etcd::names::{Url, parse_url};
 use crate::etcd::settings::Settings;
 use crate::etcd::translation::Translation;
 use crate::etcd::urls::PeerListeners;
@@ -178,7 +177,7 @@ fn peer(member: &Member, has_tls: bool) -> Result<Peer, String> {
              {id:x}`"
         ));
     }
-    let urls = peer_urls.iter().filter_map(|url| parse_url(url).ok());
+    let urls = peer_urls.iter().filter_map(|url| Url::parse(url).ok());
     let url = urls.filter(|url| url.has_tls == has_tls).min_by_key(Url::rank).ok_or_else(|| {
         let name = visible_short(name.as_bytes());
         let scheme = if has_tls { "https" } else { "http" };

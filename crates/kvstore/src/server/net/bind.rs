@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 
 use tokio::net::{TcpListener, TcpSocket};
 
+use crate::config::ip_of;
 use crate::server::error::ServeError;
 use crate::server::options::Exposure;
 use crate::server::platform::{self, ReservedAddress};
@@ -139,7 +140,7 @@ fn bind(address: SocketAddr) -> io::Result<(TcpSocket, Option<ReservedAddress>)>
 /// reaches a server that listens there.
 fn hidden_name(names: &Names, listens_on: &[SocketAddr], listen: &str) -> Option<String> {
     let first = listens_on.iter().find(|_| listens_on.iter().all(|it| it.ip().is_loopback()))?;
-    let is_meant = listen.starts_with("localhost:") || listen.parse::<SocketAddr>().is_ok();
+    let is_meant = listen.starts_with("localhost:") || ip_of(listen).is_some();
     (!is_meant).then(|| {
         format!(
             "{listen} resolves to {first}, which other machines cannot reach; listen on \
@@ -154,9 +155,7 @@ fn hidden_name(names: &Names, listens_on: &[SocketAddr], listen: &str) -> Option
 /// A server that listens for other machines must not send them to an address that means the machine
 /// on which it is dialed.
 fn unreachable_address(names: &Names, listens_on: &[SocketAddr], address: &str) -> Option<String> {
-    let means_itself = address
-        .parse::<SocketAddr>()
-        .is_ok_and(|it| it.ip().is_loopback() || it.ip().is_unspecified());
+    let means_itself = ip_of(address).is_some_and(|ip| ip.is_loopback() || ip.is_unspecified());
     let is_exposed = listens_on.iter().any(|it| !it.ip().is_loopback());
     (means_itself && is_exposed).then(|| {
         format!(

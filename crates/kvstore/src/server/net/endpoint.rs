@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use crate::config::{HttpUrl, Scheme, TlsConfig, TlsMode, Transition};
+use crate::config::{self, HttpUrl, Scheme, TlsConfig, TlsMode, Transition};
 
 /// What a listener accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,8 +72,8 @@ pub(super) fn advertised_url(url: &HttpUrl, tls: Option<&TlsConfig>) -> String {
 
 /// Replaces port 0 with the port that the system has chosen.
 pub(super) fn with_port(url: &HttpUrl, chosen: Option<&SocketAddr>) -> HttpUrl {
-    match url.address.strip_suffix(":0").filter(|_| !url.is_unix).zip(chosen) {
-        Some((host, chosen)) => HttpUrl { address: format!("{host}:{}", chosen.port()), ..*url },
+    match chosen.filter(|_| !url.is_unix && config::port_of(&url.address) == Some(0)) {
+        Some(chosen) => HttpUrl { address: config::with_port(&url.address, chosen.port()), ..*url },
         None => url.clone(),
     }
 }

@@ -5,13 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 
-use crate::config::NodeOptions;
+use crate::config::{NodeOptions, ip_of};
 
 /// The IP address from which the server at `own_address` connects to its peers. With `None`, the
 /// route decides.
 pub(in crate::server) fn source_address(options: NodeOptions, own_address: &str) -> Option<IpAddr> {
-    let address = own_address.parse::<SocketAddr>().ok().map(|address| address.ip());
-    address.filter(|address| options.dial_from_addr && !address.is_unspecified())
+    ip_of(own_address).filter(|ip| options.dial_from_addr && !ip.is_unspecified())
 }
 
 /// Connects to `address`, from `source` if that can reach it.

@@ -15,10 +15,9 @@ use tokio::time::Instant;
 use super::credential::PeerCredential;
 use super::open_connection::OpenConnection;
 use super::trusted_addresses::{Report, TrustedAddresses};
-use crate::config::Config;
+use crate::config::{Config, host_of};
 use crate::server::state::{Phase, Server};
 use crate::server::tls::{PeerCertificate, Port};
-use crate::tls::host_of;
 use crate::wire::handshake::Role;
 
 /// How often the certificate of an open connection is compared with the trusted addresses.

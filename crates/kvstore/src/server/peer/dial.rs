@@ -12,14 +12,14 @@ use tokio::time::timeout;
 
 use super::PeerCredential;
 use super::other_program::OtherProgram;
-use crate::config::Transition;
+use crate::config::{Transition, host_of};
 use crate::peer_identity::PeerSession;
 use crate::server::events::etcd;
 use crate::server::net::listener::TLS_REQUIRED;
 use crate::server::net::source_address::{connect_from, source_address};
 use crate::server::platform;
 use crate::server::state::SharedServer;
-use crate::tls::{Remote, explain, host_of};
+use crate::tls::{Remote, explain};
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
 use crate::wire::handshake::{Answer, Hello, Refused, RefusedReason, Role, Timing, VersionRange};

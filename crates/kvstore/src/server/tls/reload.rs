@@ -17,11 +17,11 @@ use super::credentials::Purpose;
 use super::paths::Files;
 use super::{Credentials, Rejections, ServerTls};
 use crate::clock::{unix_now, utc_time};
-use crate::config::Config;
+use crate::config::{Config, host_of};
 use crate::server::events;
 use crate::server::state::SharedServer;
 use crate::tls::{
-    CertificateInfo, Identity, PemFile, Remote, explain_tls, host_of, valid_from, verify_host,
+    CertificateInfo, Identity, PemFile, Remote, explain_tls, valid_from, verify_host,
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,7 +9,7 @@ use std::path::Path;
 use rcgen::{CertificateParams, DnType, KeyPair};
 
 use super::paths::KeyPairFiles;
-use crate::tls::host_of;
+use crate::config::host_of;
 
 /// Returns the files in the data directory, and first creates them for the hosts of `addresses` if
 /// one is missing.
