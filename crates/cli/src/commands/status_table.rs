@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use kvstore::config::format_short_size;
 use kvstore::wire::response::{ServerRole, StatusReport};
 
 use super::details::{ServerDetails, refusal_text};
@@ -46,7 +47,7 @@ fn overview_cells(server: &ServerDetails, leader: Option<&StatusReport>) -> [Opt
         details.map(|it| it.version.clone()),
         server.uptime().map(short_time),
         lag(server, leader).map(|entries| entries.to_string()),
-        details.and_then(|it| it.disk_free_bytes).map(short_size),
+        details.and_then(|it| it.disk_free_bytes).map(format_short_size),
         refusal.or(accepts_writes.then(|| "ok".to_owned())),
     ]
 }
@@ -99,28 +100,14 @@ fn short_time(time: Duration) -> String {
     }
 }
 
-/// A size in the style of `df -h`, rounded down: `512K`, `1.5G`, `120G`.
-fn short_size(bytes: u64) -> String {
-    let units = [(50, 'P'), (40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
-    let Some((shift, unit)) = units.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
-        return format!("{bytes}B");
-    };
-    match bytes >> shift {
-        whole @ ..10 => format!("{whole}.{}{unit}", ((bytes * 10) >> shift) % 10),
-        whole => format!("{whole}{unit}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn times_and_sizes_are_short() {
+    fn times_are_short() {
         let times = [0, 59, 60, 3600, 86_399, 86_400 * 99 + 7200, 86_400 * 100];
         let times = times.map(|seconds| short_time(Duration::from_secs(seconds)));
         assert_eq!(times, ["0s", "59s", "1m", "1h0m", "23h59m", "99d2h", "100d"]);
-        let sizes = [0, 1024, 3 << 29, (120 << 30) + 1, u64::MAX].map(short_size);
-        assert_eq!(sizes, ["0B", "1.0K", "1.5G", "120G", "16383P"]);
     }
 }

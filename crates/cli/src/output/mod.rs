@@ -2,7 +2,6 @@
 //! what was asked for; notes and errors go to stderr.
 
 mod bytes;
-mod size;
 mod table;
 mod time;
 mod wrap;
@@ -16,9 +15,9 @@ pub(crate) use kvhttp::json::{json_bytes, json_key};
 use serde_json::Value;
 
 pub(crate) use self::bytes::{visible, visible_short};
-pub(crate) use self::size::size;
 pub(crate) use self::table::{Table, described, fitted};
 pub(crate) use self::time::{utc_minute, whole_seconds};
+pub(crate) use kvstore::config::format_size as size;
 
 /// What `-o` chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

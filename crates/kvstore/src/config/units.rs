@@ -106,6 +106,29 @@ impl fmt::Display for Size {
     }
 }
 
+/// Formats a size for a message, rounded down: `512 bytes`, `64 MiB`, `1.5 GiB`.
+#[must_use]
+pub fn format_size(bytes: u64) -> String {
+    match SIZE_UNITS.iter().find(|(_, unit)| *unit > 1 && bytes >= *unit) {
+        Some((name, unit)) if bytes.is_multiple_of(*unit) => format!("{} {name}", bytes / unit),
+        Some((name, unit)) => format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit),
+        None => format!("{bytes} bytes"),
+    }
+}
+
+/// Formats a size for a table in the style of `df -h`, rounded down: `512K`, `1.5G`, `120G`.
+#[must_use]
+pub fn format_short_size(bytes: u64) -> String {
+    let units = [(50, 'P'), (40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
+    let Some((shift, unit)) = units.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
+        return format!("{bytes}B");
+    };
+    match bytes >> shift {
+        whole @ ..10 => format!("{whole}.{}{unit}", ((bytes * 10) >> shift) % 10),
+        whole => format!("{whole}{unit}"),
+    }
+}
+
 /// A duration in the largest unit that leaves no remainder.
 pub(super) struct Time(pub(super) Duration);
 
@@ -127,5 +150,19 @@ impl fmt::Display for Age {
             days @ 1.. if self.0 == Duration::from_hours(24 * days) => write!(formatter, "{days}d"),
             _ => Time(self.0).fmt(formatter),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{format_short_size, format_size};
+
+    #[test]
+    fn a_size_has_the_largest_unit_that_it_fills() {
+        let sizes = [0, 1023, 1024, 1536, 64 << 20, u64::MAX].map(format_size);
+        let expected = ["0 bytes", "1023 bytes", "1 KiB", "1.5 KiB", "64 MiB", "17179869183.9 GiB"];
+        assert_eq!(sizes, expected);
+        let sizes = [0, 1024, 3 << 29, (120 << 30) + 1, u64::MAX].map(format_short_size);
+        assert_eq!(sizes, ["0B", "1.0K", "1.5G", "120G", "16383P"]);
     }
 }

@@ -5,8 +5,8 @@ use std::fmt;
 
 use raft::replica::{DiskSpace, Replica, SpaceShortage};
 
+use crate::config::format_size;
 use crate::server::state::Server;
-use crate::server::text::ByteSize;
 use crate::wire::details::WriteRefusal;
 
 impl Server {
@@ -73,13 +73,13 @@ struct DoesNotFit(DiskSpace);
 impl fmt::Display for DoesNotFit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let DiskSpace { free, shortage } = self.0;
-        let free = ByteSize(free);
+        let free = format_size(free);
         match shortage {
             Some(SpaceShortage::Segment { bytes }) => {
-                write!(f, "{free} free, and the next log segment needs {}", ByteSize(bytes))
+                write!(f, "{free} free, and the next log segment needs {}", format_size(bytes))
             }
             Some(SpaceShortage::Snapshot { bytes }) => {
-                write!(f, "{free} free, and the next snapshots may need {}", ByteSize(bytes))
+                write!(f, "{free} free, and the next snapshots may need {}", format_size(bytes))
             }
             None => write!(f, "{free} free"),
         }

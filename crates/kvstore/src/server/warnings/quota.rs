@@ -5,9 +5,9 @@ use std::time::Duration;
 use raft::node::RoleName;
 use tokio::time::Instant;
 
+use crate::config::format_size;
 use crate::leader::quota::Quota;
 use crate::server::state::Server;
-use crate::server::text::ByteSize;
 
 /// A store stays at its quota for a long time, so each kind of event is logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -28,7 +28,7 @@ impl Server {
         Some(format!(
             "the storage quota of {} is reached, and writes that add data are refused; delete \
              keys, or raise `[limits] quota`",
-            ByteSize(quota)
+            format_size(quota)
         ))
     }
 
@@ -51,7 +51,7 @@ impl Server {
             let text = format!(
                 "keys and history have reached the storage quota of {}; compacting the history at \
                  revision {revision}. To keep more history, raise `[limits] quota`",
-                ByteSize(quota.0)
+                format_size(quota.0)
             );
             self.warn("quota-compaction", text);
         }
