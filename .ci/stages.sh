@@ -94,6 +94,7 @@ stage_clippy() {
     cargo clippy --workspace --all-targets --locked -- -D warnings
     # The workspace enables all features, which hides client code that needs the server's.
     cargo check --locked -p kvstore --no-default-features --features client,tracing
+    cargo clippy --locked -p wal --no-default-features -- -D warnings
 }
 
 # Runs the linters and type checkers for Go, Python, JavaScript and shell.

@@ -76,6 +76,7 @@ impl CheckedReader {
 
     /// Reads the pieces of a file that failed once more, so that a transient error shows as an
     /// inconsistency.
+    #[cfg(feature = "extract")]
     pub(crate) fn retry_refused(&mut self, file: &Arc<dyn File>) {
         let key = address(&**file);
         let pieces = self.refused.range((key, 0)..=(key, u64::MAX));
@@ -89,6 +90,7 @@ impl CheckedReader {
     }
 
     /// Fills `bytes` without read-ahead, and leaves the buffer as it is.
+    #[cfg(feature = "extract")]
     pub(crate) fn read_unbuffered(
         &mut self,
         file: &dyn File,

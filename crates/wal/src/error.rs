@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use thiserror::Error;
@@ -104,9 +105,8 @@ pub enum OpenError {
     /// was touched; trying again is safe, and may succeed if the medium recovers.
     #[error(
         "{failure}, at offset {offset}: the end of the log is unreadable and may contain \
-         acknowledged writes, so the log cannot be opened. If the disk does not recover, copy the \
-         readable data to another disk and extract its entries, or, if the log is replicated, \
-         rebuild it from another replica"
+         acknowledged writes, so the log cannot be opened. If the disk does not recover, rebuild \
+         the log from another replica; without one, copy the readable data to another disk"
     )]
     UnreadableEnd {
         /// The first offset that cannot be trusted.
@@ -153,8 +153,7 @@ pub enum OpenError {
     /// Bytes that were durable are gone, and with them history: nothing was touched.
     #[error(
         "{segment} is damaged at offset {offset}: {damage}; lost: {lost}; restore the file from a \
-         backup or another replica; without one, extract the readable entries \
-         (Inspector::extract) before a salvage"
+         backup or another replica; without one, keep a copy of the directory before a salvage"
     )]
     Corrupt {
         /// The segment's path.
@@ -514,4 +513,16 @@ pub enum RepairError {
     /// The segment could not be read.
     #[error(transparent)]
     Read(#[from] ReadError),
+}
+
+/// Formats indexes as `entry 7` or `entries 7..=9`.
+pub(crate) struct IndexRange<'a>(pub(crate) &'a RangeInclusive<u64>);
+
+impl fmt::Display for IndexRange<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.0.start(), self.0.end()) {
+            (first, last) if first == last => write!(formatter, "entry {first}"),
+            (first, last) => write!(formatter, "entries {first}..={last}"),
+        }
+    }
 }

@@ -107,6 +107,7 @@ mod durable;
 mod entries;
 mod entry;
 mod error;
+#[cfg(feature = "extract")]
 pub mod extract;
 mod file_cache;
 mod inbox;

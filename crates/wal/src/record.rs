@@ -14,8 +14,11 @@ const RUNS_NOT_LISTED: u16 = u16::MAX;
 /// The width of an entry's row.
 pub(crate) const ENTRY_ROW_BYTES: u64 = 18;
 /// The width of a row with empty metadata.
+#[cfg(feature = "extract")]
 pub(crate) const METADATA_ROW_BYTES_MIN: u64 = 4;
+#[cfg(feature = "extract")]
 pub(crate) const TRUNCATE_ROW_BYTES: u64 = 20;
+#[cfg(feature = "extract")]
 pub(crate) const PREFIX_ROW_BYTES: u64 = 28;
 
 const KIND_LINK: u8 = 1;

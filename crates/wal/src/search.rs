@@ -32,6 +32,7 @@ pub(crate) fn search(source: &Source, reader: &mut CheckedReader, from: u64) -> 
 }
 
 /// Like [`search`], but stops at the first intact header, whether or not it is a proof.
+#[cfg(feature = "extract")]
 pub(crate) fn next_header(source: &Source, reader: &mut CheckedReader, from: u64) -> Found {
     search_until(source, reader, from, |found| found.beyond.is_some())
 }

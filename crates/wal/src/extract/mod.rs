@@ -31,7 +31,6 @@ use crate::inspect::Inspector;
 use crate::inventory::{Head, take_inventory};
 use crate::scan::{Broken, Source};
 
-pub(crate) use report::IndexRange;
 pub use report::{Cause, Certainty, Gap, Missing, Readable, Report};
 
 /// An entry whose index, term, tag and payload match their checksums.

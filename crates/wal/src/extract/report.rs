@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::{Range, RangeInclusive};
 
 use crate::entry::Metadata;
-use crate::error::Damage;
+use crate::error::{Damage, IndexRange};
 
 /// Whether verified data is known to be part of the log's final state.
 ///
@@ -121,18 +121,6 @@ impl Gap {
     /// The segment and the offset at which the gap starts.
     pub(super) fn location(&self) -> (u64, u64) {
         (*self.segments.start(), self.bytes.start)
-    }
-}
-
-/// Formats indexes as `entry 7` or `entries 7..=9`.
-pub(crate) struct IndexRange<'a>(pub(crate) &'a RangeInclusive<u64>);
-
-impl fmt::Display for IndexRange<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.0.start(), self.0.end()) {
-            (first, last) if first == last => write!(formatter, "entry {first}"),
-            (first, last) => write!(formatter, "entries {first}..={last}"),
-        }
     }
 }
 

@@ -22,8 +22,7 @@ use crate::backup::copy;
 use crate::checked_reader::CheckedReader;
 use crate::disk::{Disk, uninterrupted};
 use crate::entry::Position;
-use crate::error::{Damage, Failure, OpenError};
-use crate::extract::IndexRange;
+use crate::error::{Damage, Failure, IndexRange, OpenError};
 use crate::inspect::Inspector;
 use crate::inventory::settle_medium;
 use crate::open::read_segments::OpenChecks;
@@ -77,10 +76,7 @@ impl fmt::Display for Plan {
         if self.given_up.is_empty() {
             return Ok(());
         }
-        write!(
-            formatter,
-            "\nhint: if this log is the only copy, save its entries with `Inspector::extract` first"
-        )
+        write!(formatter, "\nhint: if this log is the only copy, copy its directory first")
     }
 }
 

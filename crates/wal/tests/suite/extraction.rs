@@ -77,7 +77,7 @@ fn entries_that_a_salvage_discards_after_one_flipped_header_bit_are_extracted() 
     assert_eq!(
         inspector.plan_salvage().unwrap().unwrap().to_string(),
         "a salvage keeps entries 1..=465 and discards readable entries 467..=2000\n\
-         hint: if this log is the only copy, save its entries with `Inspector::extract` first"
+         hint: if this log is the only copy, copy its directory first"
     );
     let extraction = inspector.extract().unwrap();
     let expected = format!(
@@ -349,7 +349,7 @@ fn corrupt_padding_is_reported_and_costs_nothing() {
 }
 
 #[test]
-fn a_salvage_that_discards_nothing_readable_does_not_suggest_an_extraction() {
+fn a_salvage_that_discards_nothing_readable_does_not_suggest_a_copy() {
     let medium = closed_log(4096, 5);
     erase(&medium, &batch_of(&medium, 10));
     let plan = Inspector::open(medium.disk()).unwrap().plan_salvage().unwrap().unwrap();
