@@ -23,7 +23,7 @@ pub fn unix_time() -> Duration {
     since_epoch(now())
 }
 
-/// The current time in seconds since the Unix epoch, with the type that certificates use.
+/// The current time in seconds since the Unix epoch, as an `i64` like the times in certificates.
 #[must_use]
 pub fn unix_now() -> i64 {
     i64::try_from(unix_time().as_secs()).unwrap_or(i64::MAX)

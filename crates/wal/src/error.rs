@@ -106,7 +106,8 @@ pub enum OpenError {
     #[error(
         "{failure}, at offset {offset}: the end of the log is unreadable and may contain \
          acknowledged writes, so the log cannot be opened. If the disk does not recover, rebuild \
-         the log from another replica; without one, copy the readable data to another disk"
+         the log from another replica; without one, copy the readable data to another disk, \
+         and salvage that copy"
     )]
     UnreadableEnd {
         /// The first offset that cannot be trusted.

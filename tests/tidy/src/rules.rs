@@ -282,8 +282,9 @@ pub fn one_wall_clock(source: &Source) -> Vec<Violation> {
         return Vec::new();
     }
     source.check_product(|line| {
-        let reads =
-            ["SystemTime::now", "UNIX_EPOCH.elapsed"].iter().any(|it| names(code(line), it));
+        let reads = ["SystemTime::now", "UnixTime::now", "UNIX_EPOCH.elapsed"]
+            .iter()
+            .any(|it| names(code(line), it));
         reads.then(|| "the wall clock is read outside of `kvstore::clock`".to_owned())
     })
 }

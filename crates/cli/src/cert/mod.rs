@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use kvstore::clock;
 use kvstore::config::{CONFIG_FILE, FullConfig, Source};
 use serde_json::{Value, json};
 
@@ -17,7 +18,6 @@ use crate::output::{self, Answer, Format, utc_minute};
 use crate::quote::quoted;
 use crate::staged_file::{StagedFile, directory_of};
 use authority::{Authority, Issued};
-use kvstore::clock;
 use subject::{CA, ROOT, Subject, server_file_prefix};
 
 const DAY: Duration = Duration::from_hours(24);

@@ -91,7 +91,7 @@ impl Settings {
     /// The distinct URLs of a list that may also have Unix sockets and port 0.
     pub(super) fn client_urls(&self, name: &str) -> Result<Vec<HttpUrl>, Failure> {
         self.parsed_urls(name, |text| match Url::parse(text) {
-            Ok(url) => HttpUrl::parse(&url.to_string()).map_err(|error| error.to_string()),
+            Ok(url) => Ok(url.into()),
             Err(error) => HttpUrl::parse(text).ok().filter(|it| it.scheme.is_some()).ok_or(error),
         })
     }

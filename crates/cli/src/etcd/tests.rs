@@ -36,6 +36,12 @@ fn translate(settings: Settings) -> Result<(Translation, Vec<String>), Failure> 
 }
 
 #[test]
+fn a_client_url_keeps_the_zone_of_its_ipv6_address() {
+    let settings = parse(&["--listen-client-urls", "http://[fe80::1%252]:2379"]).unwrap();
+    assert_eq!(settings.client_urls("listen-client-urls").unwrap()[0].address, "[fe80::1%2]:2379");
+}
+
+#[test]
 fn keepalive_flags_have_the_meaning_that_they_have_in_etcd() {
     for (interval, timeout, expected) in
         [("10s", "3s", (10, 3)), ("5ms", "1m", (1, 60)), ("10s", "0", (7200, 20))]

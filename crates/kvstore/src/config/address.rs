@@ -44,7 +44,7 @@ pub fn host_of(address: &str) -> &str {
     host.split_once('%').map_or(host, |(host, _)| host)
 }
 
-/// The IP address of `host:port`, unless the host is a name.
+/// The IP address of `host:port`, unless the host or its zone is a name.
 #[must_use]
 pub fn ip_of(address: &str) -> Option<IpAddr> {
     address.parse::<SocketAddr>().ok().map(|address| address.ip())

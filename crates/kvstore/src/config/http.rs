@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use super::url::Url;
 use super::{InvalidAddress, parse_address};
 use crate::store::nested::LARGE_ITEMS_MAX;
 use crate::store::txn::TXN_LIST_MAX;
@@ -151,6 +152,13 @@ impl HttpUrl {
 impl From<String> for HttpUrl {
     fn from(address: String) -> HttpUrl {
         HttpUrl { scheme: None, address, is_unix: false }
+    }
+}
+
+impl From<Url> for HttpUrl {
+    fn from(Url { has_tls, address }: Url) -> HttpUrl {
+        let scheme = if has_tls { Scheme::Https } else { Scheme::Http };
+        HttpUrl { scheme: Some(scheme), address, is_unix: false }
     }
 }
 

@@ -53,8 +53,14 @@ impl Url {
 impl fmt::Display for Url {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.has_tls { "https" } else { "http" };
-        // A URL escapes the `%` before the zone of an IPv6 address.
-        write!(formatter, "{scheme}://{}", self.address.replace('%', "%25"))
+        // A URL escapes the `%` before the zone of an IPv6 address, and always has brackets.
+        let address = self.address.replace('%', "%25");
+        match address.rsplit_once(':') {
+            Some((host, port)) if host.contains(':') && !host.starts_with('[') => {
+                write!(formatter, "{scheme}://[{host}]:{port}")
+            }
+            _ => write!(formatter, "{scheme}://{address}"),
+        }
     }
 }
 
@@ -68,5 +74,7 @@ mod tests {
             let url = Url { has_tls: true, address: address.to_owned() };
             assert_eq!(Url::parse(&url.to_string()), Ok(url));
         }
+        let named_zone = "http://[fe80::1%25eth0]:1";
+        assert_eq!(Url::parse(named_zone).unwrap().to_string(), named_zone);
     }
 }

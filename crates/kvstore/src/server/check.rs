@@ -6,6 +6,7 @@ use super::tls::ServerTls;
 use super::warnings::insecure;
 use crate::config::{
     ConfigError, Fsync, FullConfig, HttpAddress, Scheme, ServerEntry, host_of, ip_of, is_loopback,
+    with_port,
 };
 
 /// Checks what the parser cannot. With `id`, it also loads the certificates of that server, which
@@ -82,7 +83,7 @@ fn check_metrics_listen(config: &FullConfig, server: &ServerEntry) -> Result<(),
     };
     let shares_machine = |other: &&ServerEntry| {
         let addresses = [&*server.address, &other.address];
-        host_of(&server.address) == host_of(&other.address)
+        with_port(&server.address, 0) == with_port(&other.address, 0)
             || addresses.into_iter().all(is_loopback)
     };
     let uses = |other: &ServerEntry, listen: &String| {

@@ -17,7 +17,7 @@ use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocol
 use super::allowed_names::RestrictedVerifier;
 use super::paths::{Files, Paths, ProfilePaths, file_error};
 use super::peer_names::{PeerNames, PeerVerifier};
-use crate::clock::unix_now;
+use crate::clock::{unix_now, unix_time};
 use crate::config::{TlsProtocol, TlsVersion};
 use crate::tls::{
     CLIENT_PROTOCOL, CertificateInfo, FileError, Identity, PEER_PROTOCOL, bundle_expiry,
@@ -219,7 +219,9 @@ impl Credentials {
             return dialer.verifier.verify_for_any_host(leaf, issuers);
         }
         match self.profile(purpose).and_then(|profile| profile.verifier.as_ref()) {
-            Some(verifier) => verifier.verify_client_cert(leaf, issuers, UnixTime::now()).map(drop),
+            Some(verifier) => verifier
+                .verify_client_cert(leaf, issuers, UnixTime::since_unix_epoch(unix_time()))
+                .map(drop),
             None => Ok(()),
         }
     }

@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 
 use super::allowed_names;
+use crate::clock::unix_time;
 use crate::config::AllowedNames;
 use crate::tls::{
     CertificateInfo, provider, server_name, verify_host, verify_tls12_signature,
@@ -116,7 +117,7 @@ impl PeerVerifier {
         issuers: &[CertificateDer<'_>],
     ) -> Result<(), Error> {
         let host = ServerName::from(IpAddr::from(Ipv4Addr::UNSPECIFIED));
-        self.verify(leaf, issuers, (&host, UnixTime::now()), || true)
+        self.verify(leaf, issuers, (&host, UnixTime::since_unix_epoch(unix_time())), || true)
     }
 
     fn verify(
