@@ -83,12 +83,14 @@ pub(super) struct Peers {
     source: Option<IpAddr>,
     /// The result of the last probe of each member.
     pub(super) seen: RefCell<BTreeMap<MemberId, (Peer, Seen)>>,
+    /// For the members that run etcd, the result of the last [`Peers::is_etcd_serving`].
+    pub(super) serving: RefCell<BTreeMap<MemberId, bool>>,
 }
 
 impl Peers {
     pub(super) fn new(tls: &StandaloneTls) -> Peers {
         let (tls, source) = (tls.for_dialing_peers().map(TlsConnector::from), tls.source_address());
-        Peers { tls, source, seen: RefCell::default() }
+        Peers { tls, source, seen: RefCell::default(), serving: RefCell::default() }
     }
 
     /// The members that wait for the takeover.
@@ -150,6 +152,15 @@ impl Peers {
                 other("is a kvctl server without this member's data")
             }
         })
+    }
+
+    /// Whether etcd on that member can serve a linearizable read. Its `/health` may need a client
+    /// certificate, but this path of the peer port makes such a read too. etcd 3.4 lacks it, and
+    /// counts as serving whenever it responds.
+    pub(super) async fn is_etcd_serving(&self, peer: &Peer) -> bool {
+        let request = self.send(peer, (Method::GET, "/downgrade/enabled"), whole(Vec::new()));
+        let status = timeout(PROBE_TIMEOUT, request).await.map(|it| it.map(|it| it.status()));
+        matches!(status, Ok(Ok(StatusCode::OK | StatusCode::NOT_FOUND)))
     }
 
     /// Returns `None` if the member does not respond.

@@ -21,10 +21,13 @@ pub(super) async fn relay(
     has_tls: bool,
     peers: Rc<Peers>,
 ) -> io::Result<()> {
-    let running = |(peer, seen): &(Peer, Seen)| {
-        (*seen == Seen::Etcd && !peer.is_learner).then(|| targets(peer, has_tls))
+    let addresses = {
+        let (seen, serving) = (peers.seen.borrow(), peers.serving.borrow());
+        let running = seen.values().filter(|(peer, seen)| *seen == Seen::Etcd && !peer.is_learner);
+        let mut running = Vec::from_iter(running.map(|(peer, _)| peer));
+        running.sort_by_key(|peer| serving.get(&peer.id) != Some(&true));
+        Vec::from_iter(running.into_iter().flat_map(|peer| targets(peer, has_tls)))
     };
-    let addresses = Vec::from_iter(peers.seen.borrow().values().filter_map(running).flatten());
     for address in addresses {
         if let Ok(Ok(mut etcd)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             client.set_nodelay(true).and(etcd.set_nodelay(true))?;

@@ -44,6 +44,7 @@ pub(super) async fn until_decided(
         }
         own.take_if(|_| voter.accepted().is_some());
         for peer in others(voter).into_iter().filter(|peer| probed.insert(peer.id)) {
+            spawn_local(follow_health(peer.clone(), Rc::clone(voter), Rc::clone(peers)));
             spawn_local(follow(peer, Rc::clone(voter), Rc::clone(peers)));
         }
         // A member that has not been probed yet may have conflicting data.
@@ -69,7 +70,7 @@ pub(super) async fn until_decided(
             continue;
         }
         let text = describe(voter, peers, has_conflict);
-        if is_complete && text != reported {
+        if is_complete && is_health_known(peers) && text != reported {
             reporter.log(Level::Warn, EVENT, &text);
             if is_ready(voter, peers) {
                 reporter.on_ready("waiting until a majority runs kvctl");
@@ -97,6 +98,26 @@ async fn follow(peer: Peer, voter: Rc<Voter>, peers: Rc<Peers>) {
     }
 }
 
+/// This is a task of its own, because etcd responds late without a quorum, which must not delay the
+/// takeover.
+async fn follow_health(peer: Peer, voter: Rc<Voter>, peers: Rc<Peers>) {
+    loop {
+        if peers.seen.borrow().get(&peer.id).is_some_and(|(_, seen)| *seen == Seen::Etcd) {
+            let is_serving = peers.is_etcd_serving(&peer).await;
+            peers.serving.borrow_mut().insert(peer.id, is_serving);
+            voter.changed.notify_one();
+        } else {
+            peers.serving.borrow_mut().remove(&peer.id);
+        }
+        sleep(PROBE_INTERVAL).await;
+    }
+}
+
+fn is_health_known(peers: &Peers) -> bool {
+    let (seen, serving) = (peers.seen.borrow(), peers.serving.borrow());
+    seen.iter().all(|(id, (_, seen))| *seen != Seen::Etcd || serving.contains_key(id))
+}
+
 /// Whether a rollout should replace the next member. With an even number of voters, there is a step
 /// at which neither program has a majority, and only the next member ends the outage.
 pub(super) fn is_ready(voter: &Voter, peers: &Peers) -> bool {
@@ -116,8 +137,10 @@ pub(super) fn is_ready(voter: &Voter, peers: &Peers) -> bool {
 fn etcd_has_quorum(voter: &Voter, peers: &Peers) -> bool {
     let seen = peers.seen.borrow();
     let running = seen.iter().filter(|(_, (_, seen))| *seen == Seen::Etcd).map(|(id, _)| *id);
+    let (running, serving) = (BTreeSet::<MemberId>::from_iter(running), peers.serving.borrow());
     !voter.is_fenced()
-        && voter.record().acceptor.quorums().is_met_by(&BTreeSet::<MemberId>::from_iter(running))
+        && voter.record().acceptor.quorums().is_met_by(&running)
+        && running.iter().any(|id| serving.get(id) == Some(&true))
 }
 
 fn describe(voter: &Voter, peers: &Peers, has_conflict: bool) -> String {
