@@ -71,7 +71,7 @@ count_last_line() { tee -a /dev/stderr | tail -n 1 | sed 's/^/count: /'; }
 # Installs the system packages of the other stages.
 stage_tools() {
     install_packages strace valgrind btrfs-progs xfsprogs etcd-server faketime shellcheck chromium \
-        iproute2 curl openssl python3-venv
+        etcd-client iproute2 curl openssl python3-venv
 }
 
 # Installs the system packages of the release tier.

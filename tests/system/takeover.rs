@@ -23,12 +23,18 @@ const UNCHANGED: &str = "etcd's files are unchanged";
 pub(crate) fn trials() -> Vec<Trial> {
     let missing = missing(&["etcd"]);
     let etcd = missing.as_deref();
+    let no_etcdctl = verify::trials::missing(&["etcd", "etcdctl"]);
     vec![
         trial("takeover::a_rollout_keeps_the_history_and_the_ids", etcd, rollout),
         trial("takeover::damage_is_refused_and_etcd_still_starts", etcd, damage),
         trial("takeover::half_of_the_voters_are_ready_for_the_next", etcd, tie),
         trial("takeover::a_full_disk_is_refused", etcd.or(cannot_mount()), full_disk),
         trial("takeover::a_fence_that_never_served_can_be_removed", etcd, unfence),
+        trial("takeover::the_log_stays_in_its_wal_dir", etcd.or(cannot_mount()), wal_dir),
+        trial("takeover::a_snapshot_that_was_not_installed_is_used", etcd, received_snapshot),
+        trial("takeover::a_learner_stays_a_learner", etcd, learner),
+        trial("takeover::history_beyond_the_quota_causes_a_warning", etcd, long_history),
+        trial("takeover::different_restores_are_not_mixed", no_etcdctl.as_deref(), restores),
     ]
 }
 
@@ -37,12 +43,18 @@ struct Site {
     directory: TempDir,
     /// The peer address and the client address of each member.
     addresses: Vec<[SocketAddrV4; 2]>,
+    /// Further flags of each member, which override the usual ones.
+    extra: Vec<String>,
 }
 
 impl Site {
     fn new(size: usize) -> Site {
         let addresses = Vec::from_iter((0..size).map(|_| free_addresses(2).try_into().unwrap()));
-        Site { directory: tempfile::tempdir().unwrap(), addresses }
+        Site {
+            directory: tempfile::tempdir().unwrap(),
+            addresses,
+            extra: vec![String::new(); size],
+        }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -56,7 +68,8 @@ impl Site {
         format!(
             "--name m{member} --data-dir m{member} --initial-cluster {peers} \
              --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer} \
-             --listen-client-urls http://{client} --advertise-client-urls http://{client}"
+             --listen-client-urls http://{client} --advertise-client-urls http://{client} {}",
+            self.extra[member]
         )
     }
 
@@ -66,8 +79,11 @@ impl Site {
     }
 
     fn run(&self, program: &str, member: usize) -> Run {
-        let line = format!("{program} {}", self.flags(member));
-        run::<&str>(shell_command(KVCTL, self.directory.path(), &line), &[], b"")
+        self.sh(&format!("{program} {}", self.flags(member)))
+    }
+
+    fn sh(&self, line: &str) -> Run {
+        run::<&str>(shell_command(KVCTL, self.directory.path(), line), &[], b"")
     }
 
     /// Repeats a request until it succeeds.
@@ -154,7 +170,7 @@ fn rollout() {
     let save = format!("kvctl -e {} snapshot save back.db --format etcd", site.addresses[2][0]);
     let status = format!("kvctl -e {} status | grep m2/member/etcd", site.addresses[2][0]);
     let line = format!("{save} && {status} && kvctl snapshot show back.db");
-    let shown = run::<&str>(shell_command(KVCTL, site.directory.path(), &line), &[], b"");
+    let shown = site.sh(&line);
     assert!(shown.expect_code(0).stdout.contains("later"));
 
     end(&mut members[0], Signal::TERM);
@@ -285,4 +301,113 @@ fn unfence() {
     }
     let _etcd = site.start_etcd();
     site.expect(0, &Value::Null, "value");
+}
+
+fn wal_dir() {
+    let mut site = Site::new(1);
+    site.extra[0] = "--wal-dir disk/wal".to_owned();
+    let disk = Mount::of_size(&site.path("disk"), "600m");
+    let mut etcd = site.start_etcd();
+    site.put(0, "value");
+    end(&mut etcd[0], Signal::KILL);
+    disk.fill();
+    site.run("kvctl etcd", 0).expect_text(1, "space in --wal-dir").expect_text(1, UNCHANGED);
+    disk.clear();
+    for (old, new) in [("value", "later"), ("later", "last")] {
+        let mut server = site.start("kvctl etcd", 0);
+        server.wait_for_text("ready to serve");
+        site.expect(0, &Value::Null, old);
+        site.put(0, new);
+        end(&mut server, Signal::KILL);
+    }
+    site.sh("ls disk/wal/etcd/*.wal && ! find m0 -name '*.wal' | grep .").expect_code(0);
+}
+
+/// A follower stores the leader's database as `INDEX.snap.db`, and acknowledges it before it
+/// replaces its own.
+fn received_snapshot() {
+    let mut site = Site::new(1);
+    site.extra[0] = "--snapshot-count 5".to_owned();
+    let mut etcd = site.start_etcd();
+    end(&mut etcd[0], Signal::TERM);
+    site.sh("cp m0/member/snap/db old.db").expect_code(0);
+    let mut etcd = site.start_etcd();
+    eventually("a snapshot", LIMIT, || {
+        site.put(0, "early");
+        (site.sh("ls m0/member/snap/*.snap").code == Some(0)).then_some(())
+    });
+    let last = site.put(0, "last");
+    end(&mut etcd[0], Signal::TERM);
+    let line = "cd m0/member/snap && newest=$(ls *.snap | tail -n 1) && mv db ${newest#*-}.db && \
+                mv ../../../old.db db";
+    site.sh(line).expect_code(0);
+    let server = site.start("kvctl etcd", 0);
+    server.wait_for_text("ready to serve");
+    assert_eq!(site.expect(0, &Value::Null, "last")["revision"], last["revision"]);
+}
+
+fn learner() {
+    let mut site = Site::new(2);
+    site.extra[0] = format!("--initial-cluster m0=http://{}", site.addresses[0][0]);
+    site.extra[1] = "--initial-cluster-state existing".to_owned();
+    let mut members = vec![site.start("etcd", 0)];
+    site.put(0, "value");
+    let add = json!({"peerURLs": [format!("http://{}", site.addresses[1][0])], "isLearner": true});
+    site.call(0, "/v3/cluster/member/add", &add);
+    members.push(site.start("etcd", 1));
+    members[1].wait_for_text("ready to serve client requests");
+    let list = || site.call(0, "/v3/cluster/member/list", &json!({}))["members"].take();
+    let before = eventually("the learner's name", LIMIT, || {
+        Some(list()).filter(|it| it.to_string().contains("\"m1\""))
+    });
+    for member in [1, 0] {
+        end(&mut members[member], Signal::TERM);
+        members[member] = site.start("kvctl etcd", member);
+    }
+    members.iter().for_each(|member| drop(member.wait_for_text("ready to serve")));
+    site.expect(1, &Value::Null, "value");
+    assert_eq!(list(), before);
+}
+
+fn long_history() {
+    let mut site = Site::new(1);
+    let mut etcd = site.start_etcd();
+    for _ in 0..20 {
+        site.put(0, &"x".repeat(1 << 20));
+    }
+    end(&mut etcd[0], Signal::TERM);
+    assert!(!site.run("kvctl etcd --check", 0).expect_code(0).stdout.contains("quota"));
+    site.extra[0] = format!("--quota-backend-bytes {}", 16 << 20);
+    let checked = site.run("kvctl etcd --check", 0).expect_code(0);
+    assert!(checked.stdout.contains("the history may exceed the quota"), "{}", checked.stdout);
+}
+
+fn restores() {
+    let site = Site::new(2);
+    let mut members = site.start_etcd();
+    for value in ["old", "new"] {
+        site.put(0, value);
+        let client = site.addresses[0][1];
+        site.sh(&format!("etcdctl --endpoints {client} snapshot save {value}.db")).expect_code(0);
+    }
+    members.iter_mut().for_each(|member| end(member, Signal::KILL));
+    let restore = |member: usize, file: &str| {
+        let flags = site.flags(member);
+        let (flags, peer) = (flags.split_once("--listen").unwrap().0, site.addresses[member][0]);
+        let line = format!(
+            "rm -r m{member} && etcdctl snapshot restore {file} {flags} \
+             --initial-advertise-peer-urls http://{peer}"
+        );
+        site.sh(&line).expect_code(0);
+        site.start("kvctl etcd", member)
+    };
+    let mut restored = [restore(0, "old.db"), site.start("kvctl etcd", 1)];
+    restored[0].wait_for_text("has data that was not restored");
+    end(&mut restored[1], Signal::KILL);
+    restored[1] = restore(1, "new.db");
+    restored[0].wait_for_text("was restored from another snapshot");
+    end(&mut restored[1], Signal::KILL);
+    restored[1] = restore(1, "old.db");
+    restored[1].wait_for_text("ready to serve");
+    site.expect(1, &Value::Null, "old");
 }

@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use kvstore::server::layout::FENCE_TEXT;
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with, statfs};
 use tempfile::NamedTempFile;
 
 use super::messages::Record;
@@ -26,7 +26,7 @@ const STATE_PREFIX: &str = "takeover-";
 #[derive(Clone, Debug)]
 pub(super) struct Directory {
     pub(super) member: PathBuf,
-    wal_dir: Option<PathBuf>,
+    pub(super) wal_dir: Option<PathBuf>,
 }
 
 impl Directory {
@@ -80,6 +80,16 @@ impl Directory {
         fs::write(&file, FENCE_TEXT)?;
         fs::create_dir(&directory)?;
         exchange(&file, &directory)
+    }
+
+    /// Finds the usual reasons why [`try_fence`](Self::try_fence) fails, without creating a file.
+    pub(super) fn check_fence(&self) -> io::Result<()> {
+        const NFS_MAGIC: i128 = 0x6969;
+        access(&self.member, Access::WRITE_OK)?;
+        match i128::from(statfs(&self.member)?.f_type) {
+            NFS_MAGIC => Err(io::Error::other("it is on NFS")),
+            _ => Ok(()),
+        }
     }
 
     /// Durably keeps etcd from starting here. There is no moment at which `snap` is missing,

@@ -1,6 +1,7 @@
 //! Finds every reason to refuse a takeover, before anything is changed.
 
 use std::num::NonZeroU32;
+use std::path::Path;
 
 use kvstore::config::{FullConfig, Url};
 use kvstore::server::{check_certificates, takeover_cluster_name};
@@ -33,6 +34,8 @@ pub(super) struct Survey {
     pub(super) conversion: Option<Conversion>,
     pub(super) memory: Need,
     pub(super) disk: Need,
+    /// The quota, if the keys fit into it but their history does not.
+    exceeded_quota: Option<u64>,
 }
 
 impl Survey {
@@ -70,8 +73,9 @@ impl Survey {
         let keys = &source.contents.keys;
         let memory = (source.contents.memory_bytes(), crate::memory::limit_bytes());
         // The state is on the disk twice while it is installed.
-        let disk = (SERVER_BYTES + 2 * keys.version_bytes, free_disk_bytes(directory));
-        let mut survey = Survey { source, record, conversion: None, memory, disk };
+        let disk = (SERVER_BYTES + 2 * keys.version_bytes, free_disk_bytes(&directory.member));
+        let mut survey =
+            Survey { source, record, conversion: None, memory, disk, exceeded_quota: None };
         survey.check_flags(settings, has_tls)?;
         survey.check_machine(directory, lock);
         if survey.source.problems.is_empty() && !lock.is_etcd_running {
@@ -89,7 +93,8 @@ impl Survey {
     }
 
     fn check_flags(&mut self, settings: &Settings, has_tls: bool) -> Result<(), Failure> {
-        let Survey { source: Source { members, problems, contents, .. }, record, .. } = self;
+        let Survey { source, record, exceeded_quota, .. } = self;
+        let Source { members, problems, contents, .. } = source;
         let Some(me) = record.members.iter().find(|peer| peer.id == record.me()) else {
             if members.iter().all(|member| member.id != record.me()) {
                 problems.push(format!(
@@ -110,7 +115,10 @@ impl Survey {
             ));
         }
         let checked = configure(settings, record).and_then(|(translation, config)| {
-            if !contents.check_quota(config.base.history().quota_bytes) {
+            let quota = config.base.history().quota_bytes;
+            if contents.check_quota(quota) {
+                *exceeded_quota = contents.quota_exceeded_by_history(quota);
+            } else {
                 let what = "the current keys fill the quota; raise --quota-backend-bytes";
                 problems.push(what.to_owned());
             }
@@ -122,8 +130,12 @@ impl Survey {
     }
 
     fn check_machine(&mut self, directory: &Directory, lock: &Lock) {
-        for (resource, (needed, found)) in [("memory", self.memory), ("free disk space", self.disk)]
-        {
+        let log = (SERVER_BYTES, directory.wal_dir.as_deref().and_then(free_disk_bytes));
+        for (resource, (needed, found)) in [
+            ("memory", self.memory),
+            ("free disk space", self.disk),
+            ("free disk space in --wal-dir", log),
+        ] {
             if let Some(found) = found.filter(|found| *found < needed) {
                 let (needed, found) = (size(needed), size(found));
                 self.source.problems.push(format!(
@@ -133,7 +145,9 @@ impl Survey {
             }
         }
         // A check changes nothing next to a running etcd.
-        if let Some(Err(error)) = (!lock.is_etcd_running).then(|| directory.try_fence()) {
+        let fence =
+            if lock.is_etcd_running { directory.check_fence() } else { directory.try_fence() };
+        if let Err(error) = fence {
             let path = directory.member.display();
             self.source.problems.push(format!(
                 "cannot create and atomically exchange files in {path}: {error}; check its \
@@ -146,6 +160,13 @@ impl Survey {
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings =
             Vec::from_iter(self.source.contents.findings.warnings().map(|it| it.text()));
+        warnings.extend(self.exceeded_quota.map(|quota| {
+            format!(
+                "the history may exceed the quota of {}, and its oldest revisions would then be \
+                 compacted; to keep them, raise --quota-backend-bytes",
+                size(quota)
+            )
+        }));
         let voters = self.record.members.iter().filter(|peer| !peer.is_learner).count();
         if voters % 2 == 0 {
             warnings.push(format!(
@@ -223,6 +244,6 @@ fn ttl_min(settings: &Settings) -> Ttl {
     Ttl(NonZeroU32::new(ttl_ms.div_ceil(1000)).unwrap_or(NonZeroU32::MIN))
 }
 
-fn free_disk_bytes(directory: &Directory) -> Option<u64> {
-    rustix::fs::statvfs(&directory.member).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
+fn free_disk_bytes(path: &Path) -> Option<u64> {
+    rustix::fs::statvfs(path).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
 }

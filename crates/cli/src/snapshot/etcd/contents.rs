@@ -184,6 +184,12 @@ impl Contents {
         SERVER_BYTES + self.keys.version_bytes + self.keys.versions * VERSION_OVERHEAD_BYTES
     }
 
+    /// Returns the configured or the default quota, if all versions together may exceed it.
+    pub(crate) fn quota_exceeded_by_history(&self, configured: Option<u64>) -> Option<u64> {
+        let quota = configured.unwrap_or(DEFAULT_QUOTA_BYTES);
+        (self.memory_bytes() - SERVER_BYTES >= quota).then_some(quota)
+    }
+
     /// Adds a warning and returns `false` if the keys fill the configured or the default quota.
     pub(crate) fn check_quota(&mut self, configured: Option<u64>) -> bool {
         let overhead = self.keys.len() * ImportedState::KEY_OVERHEAD_BYTES;
