@@ -23,7 +23,8 @@ pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Re
         metrics.round_trips.iter().map(|(id, it)| (vec![("To", id.to_string())], Histogram(it))),
     )?;
     members(out, metrics)?;
-    snapshots(out, metrics)
+    snapshots(out, metrics)?;
+    snapshots_in_flight(out, metrics)
 }
 
 fn members(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
@@ -55,7 +56,27 @@ fn snapshots(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
     per_peer(&sent, "Snapshots sent.", "To", |it| Counter(it.sent.count()))?;
     per_peer(&received, "Snapshots received.", "From", |it| Counter(it.received.count()))?;
     per_peer(&failed, "Failed transfers.", "From", |it| Counter(it.receive_failures))?;
+    let interrupted = format!("send_failures{NO_SUFFIX}");
+    per_peer(&interrupted, "Interrupted transfers.", "To", |it| Counter(it.send_failures))?;
     let help = "The time to transfer one snapshot.";
     per_peer("send_total_duration_seconds", help, "To", |it| Histogram(&it.sent))?;
-    per_peer("receive_total_duration_seconds", help, "From", |it| Histogram(&it.received))
+    per_peer("receive_total_duration_seconds", help, "From", |it| Histogram(&it.received))?;
+    let mut received = kvstore::metrics::Histogram::default();
+    metrics.counters.transfers.values().for_each(|it| received.merge(&it.received));
+    out.one("etcd_snap_db_save_total_duration_seconds", help, Histogram(&received))
+}
+
+fn snapshots_in_flight(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
+    for (direction, label, busy) in [
+        ("send", "To", metrics.sending_snapshots_to.as_slice()),
+        ("receive", "From", metrics.receiving_snapshot_from.as_slice()),
+    ] {
+        let peers = metrics.peers.keys();
+        let series =
+            peers.map(|id| (vec![(label, id.to_string())], Sample::flag(busy.contains(id))));
+        let name = format!("etcd_network_snapshot_{direction}_inflights_total");
+        out.many(&name, "Transfers in flight.", series)?;
+    }
+    let (help, is_loading) = ("Whether a snapshot is being loaded.", metrics.is_loading_snapshot);
+    out.one("etcd_server_snapshot_apply_in_progress_total", help, Sample::flag(is_loading))
 }

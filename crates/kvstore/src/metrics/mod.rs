@@ -35,6 +35,12 @@ pub struct ServerMetrics {
     pub round_trips: BTreeMap<NodeId, Histogram>,
     /// The traffic with each server to which it keeps a connection.
     pub peers: BTreeMap<NodeId, PeerTraffic>,
+    /// The servers to which it is sending a snapshot.
+    pub sending_snapshots_to: Vec<NodeId>,
+    /// The server from which it is receiving a snapshot.
+    pub receiving_snapshot_from: Option<NodeId>,
+    /// Whether that snapshot is complete, and is being loaded.
+    pub is_loading_snapshot: bool,
     /// The file system of its data directory, unless it cannot be queried.
     pub disk: Option<DiskMetrics>,
     /// Whether it syncs its log on a separate thread, and not on the event loop.
@@ -96,6 +102,8 @@ pub struct SnapshotTransfers {
     pub sent: Histogram,
     /// The durations of the completed transfers from it.
     pub received: Histogram,
+    /// The transfers to it that were interrupted, and have been started again.
+    pub send_failures: u64,
     /// The transfers from it that have failed.
     pub receive_failures: u64,
 }

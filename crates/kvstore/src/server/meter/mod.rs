@@ -104,7 +104,8 @@ impl Meter {
         match (event, self.receiving) {
             (SnapshotEvent::Written { took, .. }, _) => snapshots.record(microseconds(*took)),
             (SnapshotEvent::Sending { to, .. }, _) => {
-                self.sending_since.insert(*to, now);
+                let is_retry = self.sending_since.insert(*to, now).is_some();
+                transfers.entry(*to).or_default().send_failures += u64::from(is_retry);
             }
             (SnapshotEvent::Sent { to, .. }, _) => {
                 let Some(since) = self.sending_since.remove(to) else { return };

@@ -31,6 +31,8 @@ impl Server {
             size_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
         });
         let expiries = self.tls.iter().flat_map(|tls| tls.credentials().expiries.clone());
+        let sending = self.replica().map(|it| it.sending()).unwrap_or_default();
+        let receiving = self.replica().and_then(|it| it.receiving());
         ServerMetrics {
             server: self.me.id.to_string(),
             cluster: self.settings.cluster.clone(),
@@ -41,6 +43,9 @@ impl Server {
             log_bytes_written: self.replica().map_or(0, |it| it.log_bytes_written()),
             round_trips: self.peers.round_trips(),
             peers: self.peers.traffic(),
+            sending_snapshots_to: sending.iter().map(|it| it.to.id).collect(),
+            receiving_snapshot_from: receiving.map(|(from, ..)| from.id),
+            is_loading_snapshot: receiving.is_some_and(|(_, it, bytes)| bytes == it.bytes),
             disk,
             syncs_on_thread: self.replica().is_some_and(|it| it.write_mode() != WriteMode::Inline),
             refuses_writes: self.write_refusal().is_some(),
