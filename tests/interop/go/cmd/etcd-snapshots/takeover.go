@@ -1,4 +1,4 @@
-// This file compares a takeover of a killed member with etcd's own restart, and then returns to etcd.
+// This file compares a takeover of killed members with etcd's own restart, and then returns to etcd.
 
 package main
 
@@ -25,9 +25,10 @@ import (
 )
 
 var (
-	etcds   = flag.String("takeover", "", "the programs of etcd to take over, separated by commas")
-	etcdutl = flag.String("etcdutl", "", "the program etcdutl")
-	bbolt   = flag.String("bbolt", "", "the program bbolt")
+	etcds    = flag.String("takeover", "", "the programs of etcd to take over, separated by commas")
+	etcdutl  = flag.String("etcdutl", "", "the program etcdutl")
+	bbolt    = flag.String("bbolt", "", "the program bbolt")
+	clusters = flag.Uint64("clusters-every", 3, "use three members for every seed that this divides")
 )
 
 func runTakeovers() error {
@@ -46,6 +47,9 @@ func runTakeovers() error {
 			t.isCurrent = strings.HasPrefix(version, "3.7.")
 			options := cluster.Options{System: cluster.Etcd, Members: 1, Binary: program}
 			options.EtcdFlags = []string{"--snapshot-count=1000000"}
+			if seed%*clusters == 0 {
+				options.Members, options.EtcdFlags = 3, []string{"--snapshot-count=500"}
+			}
 			if err := suite.WithCluster(options, t.run); err != nil {
 				return fmt.Errorf("etcd %s, -seed %d: %w", version, seed, err)
 			}
@@ -65,6 +69,8 @@ type takeover struct {
 	// isCurrent means that from checks all permissions, so that none of its results is ambiguous.
 	isCurrent bool
 	failed    int
+	// continued describes the state right after the takeover.
+	continued []string
 	total     *counts
 }
 
@@ -72,7 +78,7 @@ func (t *takeover) run(c *cluster.Cluster) (err error) {
 	var cancel context.CancelFunc
 	t.ctx, cancel = context.WithTimeout(t.ctx, 10*time.Minute)
 	defer cancel()
-	endpoint, data := c.Endpoints()[0], c.DataDir(0)
+	endpoint := c.Endpoints()[0]
 	root, err := t.workload.run(endpoint, *operations/2)
 	if err != nil {
 		return fmt.Errorf("workload: %w", err)
@@ -87,7 +93,29 @@ func (t *takeover) run(c *cluster.Cluster) (err error) {
 	if err != nil {
 		return err
 	}
-	c.Kill(0)
+	for i := range c.Size() {
+		c.Kill(i)
+	}
+	if c.Size() == 1 {
+		err = t.takeOverMember(c, earlier)
+	} else {
+		err = t.takeOverCluster(c)
+	}
+	if err != nil {
+		return fmt.Errorf("after the takeover: %w", err)
+	}
+	if err := equalLines(killed, t.continued); err != nil {
+		return fmt.Errorf("compared with the state before the kill: %w", err)
+	}
+	if err := t.returnToEtcd(c); err != nil {
+		return fmt.Errorf("after the return to %s: %w", t.to, err)
+	}
+	return nil
+}
+
+// takeOverMember usually gives the member its earlier database.
+func (t *takeover) takeOverMember(c *cluster.Cluster, earlier string) (err error) {
+	data := c.DataDir(0)
 	if t.random.IntN(4) > 0 {
 		if err := execute("sh", "-c", `head -c -32 "$0" >"$1"`, earlier, data+"/member/snap/db"); err != nil {
 			return err
@@ -96,15 +124,36 @@ func (t *takeover) run(c *cluster.Cluster) (err error) {
 	if err := errors.Join(execute("cp", "-a", data, data+".copy"), c.TakeOver(0), c.WaitHealthy()); err != nil {
 		return err
 	}
-	continued, err := t.describe(endpoint)
-	if err := errors.Join(err, equalLines(killed, continued)); err != nil {
-		return fmt.Errorf("compared with the state before the kill: %w", err)
+	if t.continued, err = t.describe(c.Endpoints()[0]); err != nil {
+		return err
 	}
-	if err := t.compareWith(c, t.from, data+".copy"); err != nil {
-		return fmt.Errorf("after the takeover: %w", err)
+	return t.compareWith(c, t.from, data+".copy")
+}
+
+// takeOverCluster first restarts etcd on copies. They need the same peer URLs, so the two clusters
+// run one after the other.
+func (t *takeover) takeOverCluster(c *cluster.Cluster) error {
+	for i := range c.Size() {
+		if err := errors.Join(execute("cp", "-a", c.DataDir(i), c.DataDir(i)+".killed"), c.Restart(i)); err != nil {
+			return err
+		}
 	}
-	if err := t.returnToEtcd(c); err != nil {
-		return fmt.Errorf("after the return to %s: %w", t.to, err)
+	want, err := t.describe(c.Endpoints()[0])
+	for i := range c.Size() {
+		c.Kill(i)
+		err = errors.Join(err, execute("sh", "-c", `rm -r "$0" && mv "$0.killed" "$0"`, c.DataDir(i)))
+	}
+	for _, i := range t.random.Perm(c.Size()) {
+		err = errors.Join(err, c.TakeOver(i))
+	}
+	if err = errors.Join(err, c.WaitHealthy()); err != nil {
+		return err
+	}
+	for _, endpoint := range c.Endpoints() {
+		t.continued, err = t.describe(endpoint)
+		if err = errors.Join(err, equalLines(want, t.continued)); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -194,8 +194,9 @@ var backupScript = fmt.Sprintf(`
 	%s >&2
 	test "$(term)" = "$term"
 	etcdutl snapshot status $shm/back.db >&2
-	echo "a backup of $(($(stat -c %%s $shm/back.db) / 1000000)) MB raised the memory by" \
-		"$((($(kilobytes VmHWM) - before) / 1000)) MB"`,
+	raised=$((($(kilobytes VmHWM) - before) / 1000))
+	echo "a backup of $(($(stat -c %%s $shm/back.db) / 1000000)) MB raised the memory by $raised MB"
+	test $raised -lt 100`,
 	etcdctlAt(cp1, "endpoint status -w fields"), etcdctlAt(cp1, "snapshot save $shm/back.db"))
 
 func (m *migration) measureBackup() error {
