@@ -2,9 +2,13 @@
 //! `round-trip` add load, crashes and other versions.
 
 use std::fs::{self, File};
-use std::net::SocketAddrV4;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddrV4, TcpListener};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU16;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use prost::Message;
@@ -28,6 +32,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("takeover::a_rollout_keeps_the_history_and_the_ids", etcd, rollout),
         trial("takeover::damage_is_refused_and_etcd_still_starts", etcd, damage),
         trial("takeover::half_of_the_voters_are_ready_for_the_next", etcd, tie),
+        trial("takeover::readiness_follows_the_health_of_etcd", etcd, readiness),
         trial("takeover::a_full_disk_is_refused", etcd.or(cannot_mount()), full_disk),
         trial("takeover::a_fence_that_never_served_can_be_removed", etcd, unfence),
         trial("takeover::the_log_stays_in_its_wal_dir", etcd.or(cannot_mount()), wal_dir),
@@ -197,6 +202,43 @@ fn tie() {
     members[1] = site.start("kvctl etcd", 1);
     members[1].wait_for_text("ready to serve");
     site.expect(1, &Value::Null, "value");
+}
+
+/// Responds at a peer address like etcd 3.5 or later, with `status` to a linearizable read.
+fn imitate_etcd(address: SocketAddrV4, cluster: u64, status: Arc<AtomicU16>) {
+    let listener = TcpListener::bind(address).unwrap();
+    std::thread::spawn(move || {
+        for mut socket in listener.incoming().flatten() {
+            let lines = BufReader::new(&socket).lines().map_while(Result::ok);
+            let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+            let status = match head.first().and_then(|line| line.split(' ').nth(1)) {
+                Some("/members") => 200,
+                Some("/downgrade/enabled") => status.load(Relaxed),
+                _ => 404,
+            };
+            let headers = format!("x-etcd-cluster-id: {cluster:x}\r\ncontent-length: 0");
+            let _ = write!(socket, "HTTP/1.1 {status} X\r\n{headers}\r\n\r\n");
+        }
+    });
+}
+
+fn readiness() {
+    let site = Site::new(3);
+    let mut members = site.start_etcd();
+    let cluster = site.put(0, "value")["cluster_id"].as_str().unwrap().parse().unwrap();
+    eventually("the check to pass", LIMIT, || {
+        (site.run("kvctl etcd --check", 0).code == Some(0)).then_some(())
+    });
+    members.iter_mut().for_each(|member| end(member, Signal::KILL));
+    let status = Arc::new(AtomicU16::new(500));
+    (1..3).for_each(|it| imitate_etcd(site.addresses[it][0], cluster, Arc::clone(&status)));
+    let probes = Gateway { address: free_addresses(1)[0] };
+    let line = format!("kvctl etcd --listen-metrics-urls http://{}", probes.address);
+    let waiting = site.start(&line, 0);
+    waiting.wait_for_text("etcd has no quorum");
+    assert_eq!(probes.get("/readyz").0, 503);
+    status.store(200, Relaxed);
+    probes.wait_until_healthy();
 }
 
 /// A record of etcd's log.

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use kvstore::server::layout::FENCE_TEXT;
 use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with, statfs};
+use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
 use super::messages::Record;
@@ -85,7 +86,11 @@ impl Directory {
     /// Finds the usual reasons why [`try_fence`](Self::try_fence) fails, without creating a file.
     pub(super) fn check_fence(&self) -> io::Result<()> {
         const NFS_MAGIC: i128 = 0x6969;
-        access(&self.member, Access::WRITE_OK)?;
+        // A check may run in a container that has mounted the directory read-only.
+        match access(&self.member, Access::WRITE_OK) {
+            Ok(()) | Err(Errno::ROFS) => {}
+            Err(error) => return Err(error.into()),
+        }
         match i128::from(statfs(&self.member)?.f_type) {
             NFS_MAGIC => Err(io::Error::other("it is on NFS")),
             _ => Ok(()),

@@ -131,16 +131,16 @@ impl Survey {
 
     fn check_machine(&mut self, directory: &Directory, lock: &Lock) {
         let log = (SERVER_BYTES, directory.wal_dir.as_deref().and_then(free_disk_bytes));
-        for (resource, (needed, found)) in [
-            ("memory", self.memory),
-            ("free disk space", self.disk),
-            ("free disk space in --wal-dir", log),
+        let or_compact = "add some, or run `etcdctl compact`";
+        for (resource, (needed, found), remedy) in [
+            ("memory", self.memory, or_compact),
+            ("free disk space", self.disk, or_compact),
+            ("free disk space in --wal-dir", log, "add some"),
         ] {
             if let Some(found) = found.filter(|found| *found < needed) {
                 let (needed, found) = (size(needed), size(found));
                 self.source.problems.push(format!(
-                    "the data needs {needed} of {resource}, and there is {found}; add some, or \
-                     run `etcdctl compact`"
+                    "the data needs {needed} of {resource}, and there is {found}; {remedy}"
                 ));
             }
         }

@@ -32,6 +32,7 @@ pub(super) async fn until_decided(
 ) -> Result<Plan, Failure> {
     let mut relays = ports.serve(voter, peers).await?;
     let (mut own, mut probed, mut reported) = (own.map(Arc::new), BTreeSet::new(), String::new());
+    let mut was_ready = false;
     loop {
         voter.check()?;
         let learned = decision(peers.seen.borrow().values());
@@ -70,12 +71,15 @@ pub(super) async fn until_decided(
             continue;
         }
         let text = describe(voter, peers, has_conflict);
-        if is_complete && is_health_known(peers) && text != reported {
-            reporter.log(Level::Warn, EVENT, &text);
-            if is_ready(voter, peers) {
-                reporter.on_ready("waiting until a majority runs kvctl");
+        if is_complete && is_health_known(voter, peers) {
+            if text != reported {
+                reporter.log(Level::Warn, EVENT, &text);
+                reported = text;
             }
-            reported = text;
+            if !was_ready && is_ready(voter, peers) {
+                reporter.on_ready("waiting until a majority runs kvctl");
+                was_ready = true;
+            }
         }
         voter.changed.notified().await;
     }
@@ -113,9 +117,13 @@ async fn follow_health(peer: Peer, voter: Rc<Voter>, peers: Rc<Peers>) {
     }
 }
 
-fn is_health_known(peers: &Peers) -> bool {
-    let (seen, serving) = (peers.seen.borrow(), peers.serving.borrow());
-    seen.iter().all(|(id, (_, seen))| *seen != Seen::Etcd || serving.contains_key(id))
+/// Without a majority, etcd cannot serve, so there is no need to wait for its response.
+fn is_health_known(voter: &Voter, peers: &Peers) -> bool {
+    let serving = peers.serving.borrow();
+    etcd_majority(voter, peers).is_none_or(|etcd| {
+        let mut results = etcd.iter().map(|id| serving.get(id));
+        results.clone().any(|it| it == Some(&true)) || results.all(|it| it.is_some())
+    })
 }
 
 /// Whether a rollout should replace the next member. With an even number of voters, there is a step
@@ -129,18 +137,23 @@ pub(super) fn is_ready(voter: &Voter, peers: &Peers) -> bool {
     let (kvctl, quorums) = (BTreeSet::from_iter(kvctl), record.acceptor.quorums());
     let is_completed_by = |next| quorums.is_met_by(&kvctl.iter().copied().chain([next]).collect());
     let has_all = seen.values().all(|(_, seen)| matches!(seen, Seen::Etcd | Seen::Waiting(_)));
-    let is_tie = has_all && !voter.is_fenced() && !quorums.is_met_by(&kvctl);
+    let has_majority = quorums.is_met_by(&kvctl) || etcd_majority(voter, peers).is_some();
+    let is_tie = has_all && !voter.is_fenced() && !has_majority;
     etcd_has_quorum(voter, peers) || is_tie && running(|it| *it == Seen::Etcd).any(is_completed_by)
 }
 
 /// Whether the members that run etcd can still serve the clients of this one.
 fn etcd_has_quorum(voter: &Voter, peers: &Peers) -> bool {
+    let serving = peers.serving.borrow();
+    let etcd = etcd_majority(voter, peers).unwrap_or_default();
+    !voter.is_fenced() && etcd.iter().any(|id| serving.get(id) == Some(&true))
+}
+
+/// The members that run etcd, if they are a majority.
+fn etcd_majority(voter: &Voter, peers: &Peers) -> Option<BTreeSet<MemberId>> {
     let seen = peers.seen.borrow();
     let running = seen.iter().filter(|(_, (_, seen))| *seen == Seen::Etcd).map(|(id, _)| *id);
-    let (running, serving) = (BTreeSet::<MemberId>::from_iter(running), peers.serving.borrow());
-    !voter.is_fenced()
-        && voter.record().acceptor.quorums().is_met_by(&running)
-        && running.iter().any(|id| serving.get(id) == Some(&true))
+    Some(BTreeSet::from_iter(running)).filter(|it| voter.record().acceptor.quorums().is_met_by(it))
 }
 
 fn describe(voter: &Voter, peers: &Peers, has_conflict: bool) -> String {
