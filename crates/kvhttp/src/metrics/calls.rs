@@ -184,7 +184,6 @@ impl RequestCounts {
         methods.encode_clients(out)?;
         methods.encode_durations(out)?;
         methods.encode_promotions(out)?;
-        methods.encode_stream_failures(out)?;
         let mut responses = lock(&self.responses).clone();
         for api in [Api::Gateway, Api::Rest] {
             responses.entry((api, StatusCode::OK)).or_default();
@@ -274,17 +273,6 @@ impl Methods {
             out.one(name, help, Sample::Histogram(&succeeded(method)))?;
         }
         Ok(())
-    }
-
-    fn encode_stream_failures(&self, out: &mut Families<'_>) -> fmt::Result {
-        let apis = [("lease-keepalive", "Lease/LeaseKeepAlive"), ("watch", "Watch/Watch")];
-        let series = apis.map(|(api, method)| {
-            let failed =
-                by_code(self.named(method)).filter(|it| !matches!(it.0, "OK" | "Canceled"));
-            let labels = vec![("API", api.to_owned()), ("Type", "send".to_owned())];
-            (labels, Counter(failed.map(|(_, count)| count).sum()))
-        });
-        out.many("etcd_network_server_stream_failures", "Streams that ended with an error.", series)
     }
 
     fn encode_promotions(&self, out: &mut Families<'_>) -> fmt::Result {
