@@ -25,10 +25,9 @@ import (
 )
 
 var (
-	etcds    = flag.String("takeover", "", "the programs of etcd to take over, separated by commas")
-	etcdutl  = flag.String("etcdutl", "", "the program etcdutl")
-	bbolt    = flag.String("bbolt", "", "the program bbolt")
-	clusters = flag.Uint64("clusters-every", 3, "use three members for every seed that this divides")
+	etcds   = flag.String("takeover", "", "the programs of etcd to take over, separated by commas")
+	etcdutl = flag.String("etcdutl", "", "the program etcdutl")
+	bbolt   = flag.String("bbolt", "", "the program bbolt")
 )
 
 func runTakeovers() error {
@@ -47,8 +46,8 @@ func runTakeovers() error {
 			t.isCurrent = strings.HasPrefix(version, "3.7.")
 			options := cluster.Options{System: cluster.Etcd, Members: 1, Binary: program}
 			options.EtcdFlags = []string{"--snapshot-count=1000000"}
-			if seed%*clusters == 0 {
-				options.Members, options.EtcdFlags = 3, []string{"--snapshot-count=500"}
+			if seed%3 == 0 {
+				options.Members = 3
 			}
 			if err := suite.WithCluster(options, t.run); err != nil {
 				return fmt.Errorf("etcd %s, -seed %d: %w", version, seed, err)
@@ -96,8 +95,16 @@ func (t *takeover) run(c *cluster.Cluster) (err error) {
 	for i := range c.Size() {
 		c.Kill(i)
 	}
+	for i := range c.Size() {
+		if t.random.IntN(4) == 0 {
+			continue
+		}
+		if err := execute("sh", "-c", `head -c -32 "$0" >"$1"`, earlier, c.DataDir(i)+"/member/snap/db"); err != nil {
+			return err
+		}
+	}
 	if c.Size() == 1 {
-		err = t.takeOverMember(c, earlier)
+		err = t.takeOverMember(c)
 	} else {
 		err = t.takeOverCluster(c)
 	}
@@ -113,14 +120,8 @@ func (t *takeover) run(c *cluster.Cluster) (err error) {
 	return nil
 }
 
-// takeOverMember usually gives the member its earlier database.
-func (t *takeover) takeOverMember(c *cluster.Cluster, earlier string) (err error) {
+func (t *takeover) takeOverMember(c *cluster.Cluster) (err error) {
 	data := c.DataDir(0)
-	if t.random.IntN(4) > 0 {
-		if err := execute("sh", "-c", `head -c -32 "$0" >"$1"`, earlier, data+"/member/snap/db"); err != nil {
-			return err
-		}
-	}
 	if err := errors.Join(execute("cp", "-a", data, data+".copy"), c.TakeOver(0), c.WaitHealthy()); err != nil {
 		return err
 	}
