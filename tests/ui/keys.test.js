@@ -98,6 +98,22 @@ test("a conflict shows the other value, and keeps the draft", async (t) => {
   assert.equal(String((await get(cluster, "a")).value), "mine");
 });
 
+test("escapes apply to typed backslashes, and leave stored ones alone", async (t) => {
+  const cluster = await startCluster(t);
+  await putAll(cluster, [["plain", "a"], ["path", "C:\\new"]]);
+  const { page, open, button, sees } = await openKeys(t, cluster);
+  for (const [key, typed, saved] of [["plain", "\\xff", "\xffa"], ["path", "x", "xC:\\new"]]) {
+    await open(key);
+    await hasTexts(page.locator(".key-title"), [key]);
+    await button("Edit").click();
+    await page.keyboard.type(typed);
+    await page.getByLabel("Use escapes").check();
+    await button("Save").click();
+    await sees("Saved.");
+    assert.deepEqual((await get(cluster, key)).value, Buffer.from(saved, "latin1"));
+  }
+});
+
 test("an edit keeps the TTL, line endings and binary bytes", async (t) => {
   const cluster = await startCluster(t);
   const originals = { crlf: "a\r\nb\r\n", mixed: "\\\r\n\n\r", binary: Buffer.from([0, 255, 92]) };

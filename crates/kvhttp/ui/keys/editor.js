@@ -24,8 +24,11 @@ import { ValueView } from "./value.js";
  * @property {string} ttl
  * @property {string} text
  * @property {Encoding} encoding
+ * @property {boolean} hadBackslash Whether the text had one before the user began to type.
  * @property {boolean} [mayBeSaved] The outcome of an earlier save is unknown.
  */
+
+/** @typedef {Pick<Draft, "text" | "encoding" | "hadBackslash">} Encoded */
 
 /** A larger text area responds too slowly to typing. An escape has four characters per byte. */
 const TEXT_BYTES_MAX = 256 << 10;
@@ -135,8 +138,15 @@ export class Editor {
       if (!this.#escapes.checked && encoded.encoding === "escaped") {
         throw new InputError("This value needs escapes: it is binary, or mixes line endings.");
       }
-      Object.assign(this.draft, encoded);
       this.#outcome.replaceChildren();
+      // Backslashes that the user has just typed are meant as escapes. Earlier ones are data.
+      if (this.#escapes.checked && !this.draft.hadBackslash) {
+        encoded.text = encoded.text.replaceAll("\\\\", "\\");
+      } else if (this.#escapes.checked && value.includes("\\")) {
+        const text = "Each backslash was doubled, so that the value stays the same.";
+        this.#outcome.append(el("p", { class: "notice" }, text));
+      }
+      Object.assign(this.draft, encoded);
     } catch (error) {
       this.#outcome.replaceChildren(failureNotice(error, "saved", "not-applied"));
     }
@@ -234,22 +244,24 @@ export function failureNotice(error, action, outcome) {
 
 /**
  * @param {Bytes} value
- * @returns {{text: string, encoding: Encoding}}
+ * @returns {Encoded}
  */
 function encode(value) {
   const text = plainText(value);
   if (text === null) return escaped(value);
-  if (!text.includes("\r")) return { text, encoding: "text" };
+  const hadBackslash = text.includes("\\");
+  if (!text.includes("\r")) return { text, encoding: "text", hadBackslash };
   const isMixed = /[\r\n]/.test(text.replaceAll("\r\n", ""));
-  return isMixed ? escaped(value) : { text: text.replaceAll("\r\n", "\n"), encoding: "crlf" };
+  if (isMixed) return escaped(value);
+  return { text: text.replaceAll("\r\n", "\n"), encoding: "crlf", hadBackslash };
 }
 
 /**
  * @param {Bytes} value
- * @returns {{text: string, encoding: Encoding}}
+ * @returns {Encoded}
  */
 function escaped(value) {
-  return { text: showEscaped(value), encoding: "escaped" };
+  return { text: showEscaped(value), encoding: "escaped", hadBackslash: value.includes("\\") };
 }
 
 /** @param {Draft} draft */
