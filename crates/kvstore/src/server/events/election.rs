@@ -166,7 +166,9 @@ impl fmt::Display for Refusal {
                  log ends at entry {} of term {}",
                 theirs.index, theirs.term, mine.index, mine.term
             ),
-            VoteRefusal::StaleTerm(term) => write!(f, "a newer term, {term}, has started"),
+            VoteRefusal::StaleTerm(term) => {
+                write!(f, "the candidate has missed the start of term {term}")
+            }
         }
     }
 }
