@@ -275,10 +275,74 @@ fn a_minority_is_explained_once() {
     assert!(!demo.lines().concat().contains("reaches 1 of 3"));
 }
 
+#[test]
+fn every_write_is_narrated_from_cause_to_effect() {
+    let mut demo = at_terminal();
+    // No election can interrupt a write while the clocks are stopped.
+    demo.enter(".clock stop");
+    // More writes could exceed the rate up to which each one is narrated.
+    for value in 0..12 {
+        demo.enter(&format!("set ana {value}"));
+        let steps = ["appended", "stored", "committed", "applied", "acknowledged", "ana"];
+        let lines = demo.lines();
+        let words = lines.iter().filter_map(|line| match line.starts_with("ana set to") {
+            true => Some("ana"),
+            false => line.split_whitespace().nth(2).filter(|_| !line.contains("demo> ")),
+        });
+        let mut told: Vec<&str> = words.filter(|word| steps.contains(word)).collect();
+        told.dedup();
+        assert_eq!(told, steps, "{lines:#?}");
+    }
+}
+
+#[test]
+fn a_crash_and_a_restart_are_explained_and_a_partition_gets_no_advice() {
+    let mut demo = at_terminal();
+    let (page, s3) = (page_of(&demo), http_address_of_s3(&demo));
+    demo.enter(".lead s1");
+    expect(&mut demo, ".kill s1", "Raft itself would wait for an election timeout");
+    expect(&mut demo, ".start s1", "A server keeps its log, its term and its vote on disk");
+    demo.enter(".cut s3");
+    let advises = |at| request(at, "GET /v1/cluster?local", "", "").1.contains("check that");
+    eventually("the server's own advice", LIMIT, || advises(&s3).then_some(()));
+    assert!(!advises(&page));
+    expect(&mut demo, ".status", "cluster demo");
+    assert!(!demo.lines().concat().contains("check that"));
+}
+
+#[test]
+fn frozen_time_refuses_what_it_cannot_do_and_loses_no_write() {
+    let mut demo = at_terminal();
+    for (line, text) in [
+        (".step 0", "a number from 1 to 100"),
+        (".freeze", "time frozen"),
+        (".lead s1", "s1 is the leader"),
+        (".timeout s1", "s1 is a leader, and has no election timer"),
+        (".elect s2", "s2 has not won"),
+        (".pause s3", "s3 paused"),
+        (".on s1 set a 1", "outcome unknown"),
+        (".step 6", "s1 committed"),
+        (".kill s1", "s1 killed"),
+        (".log leader", "no leader, and time is frozen"),
+        (".resume s3", "s3 resumed"),
+        (".freeze off", "time unfrozen"),
+        (".heal", "have caught up"),
+        ("cas a 1 2", "a set to 2"),
+    ] {
+        expect(&mut demo, line, text);
+    }
+}
+
 /// The address of the page, from the banner of a demo that has just started.
 fn page_of(demo: &DemoAtTerminal) -> String {
     let banner = demo.lines().concat();
     banner.split_once("in a browser: http://").unwrap().1.split_once('/').unwrap().0.to_owned()
+}
+
+fn http_address_of_s3(demo: &DemoAtTerminal) -> String {
+    let banner = demo.lines().concat();
+    let endpoints = banner.split_once("--endpoints ").unwrap().1.split_once(' ').unwrap().0;
+    endpoints.rsplit(',').next().unwrap().to_owned()
 }
 
 /// Returns the status and the body of the response.
@@ -302,14 +366,13 @@ fn the_page_works_while_the_prompt_searches_its_history() {
 #[test]
 fn a_partition_also_stops_forwarded_writes_and_auth_closes_the_demos_own_api() {
     let mut demo = at_terminal();
-    let page = page_of(&demo);
-    let banner = demo.lines().concat();
-    let endpoints = banner.split_once("--endpoints ").unwrap().1.split_once(' ').unwrap().0;
-    let s3 = endpoints.rsplit(',').next().unwrap().to_owned();
+    let (page, s3) = (page_of(&demo), http_address_of_s3(&demo));
     let send = |line: &str, headers: &str, body: &str| request(&page, line, headers, body);
     let foreign = "Origin: http://example.com\r\n";
     assert_eq!(send("POST /demo/command", foreign, ".kill s1").0, 403);
     assert_eq!(send("POST /demo/command", "", "set a 1").0, 400);
+    assert_eq!(send("POST /demo/tutorial", "", "lock a -- true").0, 400);
+    assert_eq!(send("POST /demo/tutorial", foreign, "set ana 4").0, 403);
     demo.enter(".lead s1");
     let at_s3 = |value| request(&s3, "PUT /v1/kv/secret", "", value).0;
     assert_eq!(at_s3("before"), 200);

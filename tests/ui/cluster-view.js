@@ -11,6 +11,7 @@ export class ClusterView {
     this.timeline = page.getByRole("region", { name: "Timeline" });
     this.network = page.getByRole("region", { name: "Network" });
     this.client = page.getByRole("region", { name: "Send a request" });
+    this.tutorial = page.getByRole("region", { name: "Tutorial" });
   }
 
   /** Waits until the headline matches, and returns the match. */
@@ -44,8 +45,29 @@ export class ClusterView {
     return this.page.getByRole("button", { name, exact: true });
   }
 
+  /** Opens the demo's tutorial or its form, which closes the other. */
+  async open(panel) {
+    if (await panel.locator("details[open]").count() === 0) await panel.locator("summary").click();
+  }
+
+  /** Runs the steps of a chapter of the tutorial up to `last`, and returns their outputs. */
+  async runChapter(title, last) {
+    await this.open(this.tutorial);
+    const option = this.tutorial.getByRole("option", { name: title });
+    await this.tutorial.getByLabel("Chapter").selectOption(await option.textContent());
+    const outputs = [];
+    for (const step of await this.tutorial.locator(".step").all()) {
+      await step.getByRole("button").click();
+      await step.and(this.page.locator(":not([aria-busy])")).waitFor();
+      outputs.push(await step.getByRole("status").textContent());
+      if (await step.locator("code").textContent() === last) break;
+    }
+    return outputs;
+  }
+
   /** Presses `action` in the demo's form. */
   async send(action, server, key, value = "") {
+    await this.open(this.client);
     await this.client.getByLabel("Server").selectOption(server);
     await this.client.getByLabel("Key").fill(key);
     await this.client.getByLabel("Value").fill(value);

@@ -18,6 +18,9 @@ test("the demo's page", async (t) => {
     ["narrates a write, whose markup stays text", narratesWrite],
     ["kills the leader, and shows the new one", killsLeader],
     ["shows both sides of a partition, and heals it", cutsAndHeals],
+    ["freezes time, and steps through a write", stepsThroughWrite],
+    ["shows the election timers, and lets one expire", showsTimers],
+    ["runs a chapter of the tutorial by its buttons", runsTutorial],
     ["partitions by keyboard on a screen of 360 pixels", usesKeyboard],
     ["survives the death of every server", survives],
   ]) {
@@ -29,6 +32,23 @@ test("the demo's page", async (t) => {
     // After a failure the demo is in an unknown state, and the others would only time out.
     if (!hasPassed) break;
   }
+});
+
+test("four servers fit on a laptop's screen", async (t) => {
+  const demo = await startDemo(t, "--nodes", "4");
+  const view = new ClusterView(await openPage(t, demo.url));
+  await view.healthy();
+  await view.runChapter("four servers", ".kill s3");
+  await view.sentence("s1 stepped down as leader").waitFor();
+  const newest = view.timeline.getByRole("listitem").last();
+  for (const part of [view.network, view.logs, newest]) {
+    const { y, height } = await part.boundingBox();
+    assert.ok(y >= 0 && y + height <= 800, `${part} ends at ${y + height}`);
+  }
+  assert.equal(await view.page.evaluate(() => globalThis.scrollY), 0);
+  await view.tutorial.getByLabel("Chapter").selectOption({ index: 0 });
+  await view.tutorial.getByText("kvctl demo --nodes 3").waitFor();
+  assert.ok(await view.button("Run set ana 4").isDisabled());
 });
 
 /** Messages are on the screen only briefly, so the page records the classes and types of all. */
@@ -79,6 +99,7 @@ async function killsLeader(view) {
   await view.sentence(`${voter} voted for ${leader} in term ${term}`).waitFor();
   await sawMessages(view, "pre-vote-request", "vote-request", "vote-granted");
   await view.server(old.leader).getByText("was leader").waitFor();
+  await view.server(old.leader).getByText("killed").waitFor();
   await view.button(`Start ${old.leader}`).click();
   await view.healthy();
 }
@@ -103,6 +124,58 @@ async function cutsAndHeals(view) {
   await view.sentence(`${old} discarded uncommitted entr`).waitFor();
   await view.network.getByText("No majority").waitFor({ state: "detached" });
   await view.healthy();
+}
+
+async function setFrozen(view, pressed) {
+  await view.button("Freeze").click();
+  await view.page.getByRole("button", { name: "Freeze", pressed }).waitFor();
+}
+
+async function stepsThroughWrite(view) {
+  await setFrozen(view, true);
+  const { leader } = await view.healthy();
+  await view.send("Write", leader, "frozen", "1");
+  await view.entry(leader, /set frozen 1\s*uncommitted/).waitFor();
+  const held = (type) => view.network.locator(`.held[data-type="${type}"]`);
+  await held("append").nth(1).waitFor();
+  await view.button("Step").click();
+  await held("append-accepted").nth(1).waitFor();
+  await view.network.getByText("in flight:").waitFor();
+  assert.equal(await view.entry(leader, /set frozen 1\s*committed/).count(), 0);
+  await view.button("Step").click();
+  await view.result(/set frozen 1 Committed/).waitFor();
+  const steps = ["appended", "stored", "stored", "committed", "applied", "acknowledged"];
+  await eventually(async () => {
+    const items = view.timeline.getByRole("listitem");
+    const events = await items.evaluateAll((all) => all.map((item) => item.dataset.event));
+    const told = events.slice(events.lastIndexOf("appended")).filter((it) => steps.includes(it));
+    assert.deepEqual(told, steps);
+    return true;
+  }, "the narration");
+}
+
+async function showsTimers(view) {
+  const { leader, term, followers: [follower] } = await view.healthy();
+  const timer = (id) => view.network.locator(`[data-server="${id}"] .node-timer`);
+  assert.ok(await timer(leader).isHidden());
+  assert.match(await timer(follower).textContent(), /^[012]\.\d s$/);
+  assert.ok(await view.button(`Time out ${leader}`).isDisabled());
+  await view.button(`Time out ${follower}`).click();
+  await view.server(follower).getByText("pre-candidate").waitFor();
+  await view.button("Step").click();
+  await view.sentence(`${leader} would not vote for ${follower} in term ${term + 1}`).waitFor();
+  await setFrozen(view, false);
+  await view.server(follower).getByText("follower").waitFor();
+}
+
+async function runsTutorial(view) {
+  const outputs = await view.runChapter("A split vote");
+  assert.ok(outputs.includes("in flight: s2->s3 vote request, s3->s2 vote request"), outputs);
+  await view.sentence(/s3 refused to vote for s2 in term \d+: already voted for s3/).waitFor();
+  await view.sentence(/s2 refused to vote for s3 in term \d+: already voted for s2/).waitFor();
+  await view.healthy();
+  await view.button("Next chapter").click();
+  await view.button("Run .elect s1").first().waitFor();
 }
 
 async function usesKeyboard(view) {

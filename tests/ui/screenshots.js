@@ -55,7 +55,9 @@ async function saveInFlight(name, type) {
       }
       const still = Object.assign(main.cloneNode(true), { id: "still" });
       for (const lost of still.querySelectorAll(".message.dropped")) lost.style.opacity = 1;
-      still.querySelector("select").value = main.querySelector("select").value;
+      const menus = main.querySelectorAll("select");
+      still.querySelectorAll("select").forEach((menu, at) => (menu.value = menus[at].value));
+      for (const panel of still.querySelectorAll("details")) panel.removeAttribute("name");
       main.before(still);
       main.style.cssText = "height: 0; padding-block: 0; contain: strict";
     };
@@ -128,7 +130,7 @@ async function election() {
 async function catchingUp() {
   const { followers: [behind] } = await view.healthy();
   await view.button(`Kill ${behind}`).click();
-  await view.server(behind).getByText("stopped").waitFor();
+  await view.server(behind).getByText("killed").waitFor();
   for (const value of [5, 6, 7, 8]) await put("x", String(value));
   await setSlowMotion(true);
   await view.button(`Start ${behind}`).click();

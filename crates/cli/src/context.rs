@@ -4,6 +4,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kvstore::client::Redirect;
@@ -51,6 +52,18 @@ enum Confirmation {
     AssumeYes,
 }
 
+/// Takes the output of commands, so that a demo can order it among its servers' events.
+pub(crate) trait Console: Send + Sync {
+    /// Shows what would go to stdout.
+    fn print(&self, output: &[u8]) -> io::Result<()>;
+
+    /// The next output confirms a write.
+    fn on_confirmation(&self);
+
+    /// Whether a note for stderr is shown.
+    fn shows_note(&self, text: &str) -> bool;
+}
+
 /// Between two looks at something that cannot announce itself.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -71,6 +84,7 @@ pub(crate) struct CommandContext {
     confirmation: Confirmation,
     stdin: Stdin,
     invocation: Invocation,
+    console: Option<Arc<dyn Console>>,
 }
 
 impl CommandContext {
@@ -106,6 +120,7 @@ impl CommandContext {
             confirmation: if global.yes { Confirmation::AssumeYes } else { Confirmation::Ask },
             stdin: Stdin::Free,
             invocation: global.invocation.clone(),
+            console: None,
         };
         if let Some(problem) = global.ignored_config_problem() {
             let option = match global.invocation.endpoints.is_empty() {
@@ -171,6 +186,18 @@ impl CommandContext {
     /// The same session with another format.
     pub(crate) fn printing(mut self, format: Format) -> CommandContext {
         self.format = format;
+        self
+    }
+
+    /// The same session, whose output goes to `console`.
+    pub(crate) fn printing_to(mut self, console: Arc<dyn Console>) -> CommandContext {
+        self.console = Some(console);
+        self
+    }
+
+    /// The same session, whose new clients wait for `timeout`.
+    pub(crate) fn waiting_for(mut self, timeout: Duration) -> CommandContext {
+        self.timeout = timeout;
         self
     }
 
@@ -276,11 +303,19 @@ impl CommandContext {
 impl CommandContext {
     /// Prints an answer on stdout.
     pub(crate) fn answer(&self, answer: &dyn Answer) -> Result<(), Failure> {
-        Ok(output::print(answer, self.format, &mut io::stdout().lock())?)
+        let Some(console) = &self.console else {
+            return Ok(output::print(answer, self.format, &mut io::stdout().lock())?);
+        };
+        let mut text = Vec::new();
+        output::print(answer, self.format, &mut text)?;
+        Ok(console.print(&text)?)
     }
 
     /// Prints a text on stdout as it is.
     pub(crate) fn print(&self, text: &str) -> Result<(), Failure> {
+        if let Some(console) = &self.console {
+            return Ok(console.print(text.as_bytes())?);
+        }
         let mut stdout = io::stdout().lock();
         stdout.write_all(text.as_bytes())?;
         Ok(stdout.flush()?)
@@ -289,6 +324,7 @@ impl CommandContext {
     /// Prints what a write did, unless the user does not want to hear it. A format other than text
     /// was asked for by a user who does.
     pub(crate) fn confirm(&self, done: &dyn Answer) -> Result<(), Failure> {
+        self.console.iter().for_each(|console| console.on_confirmation());
         if self.verbosity == Verbosity::Quiet && self.format == Format::Text {
             return Ok(());
         }
@@ -305,7 +341,8 @@ impl CommandContext {
 
     /// Says something beside the data, on stderr.
     pub(crate) fn note(&self, text: &str) {
-        if self.verbosity != Verbosity::Quiet {
+        let is_shown = self.console.as_ref().is_none_or(|console| console.shows_note(text));
+        if is_shown && self.verbosity != Verbosity::Quiet {
             // If stderr is gone, the user cannot be told.
             let _ = writeln!(anstream::stderr(), "kvctl: {}", self.invocation.typed(text));
         }

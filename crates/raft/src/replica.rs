@@ -188,6 +188,12 @@ impl<M: StateMachine> Replica<M> {
         self.tick_snapshots();
     }
 
+    /// Replaces the random timeout of the running election timer, to demonstrate one outcome.
+    #[doc(hidden)]
+    pub fn set_election_timeout(&mut self, ticks: u32) {
+        self.node.set_election_timeout(ticks);
+    }
+
     /// The highest commit index that a leader has sent since this replica started. It is ahead of
     /// the node's own while the log catches up.
     #[must_use]

@@ -1,9 +1,9 @@
 //! Types the experiments of `docs/using/TUTORIAL.md` into real demos.
 //!
 //! `$ kvctl demo` starts a demo, and `demo> ` precedes a line for it. Every other line of a
-//! `console` block must appear after that command, in any order, apart from what differs between
-//! runs: times, terms, indexes, and which of s2 and s3 is first. An error that the page does not
-//! show fails the test. A block after `<!-- from: FILE -->` has lines of that golden script.
+//! `console` block must appear after that command, apart from what differs between runs: times,
+//! terms, indexes, and which of s2 and s3 is first. An error that the page does not show fails the
+//! test.
 
 use verify::cluster::{DemoAtTerminal, clean_command};
 
@@ -13,36 +13,45 @@ use verify::transcript::matches;
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const PAGE: &str = "docs/using/TUTORIAL.md";
 
-/// Runs the part of the page that begins with the line `start`, up to its `.quit`. Returns the
-/// output of each `.log`.
-fn run(start: &str) -> Vec<Vec<String>> {
-    let blocks = Page::read(PAGE).blocks().into_iter().filter(|it| it.language == "console");
-    let text: String = blocks.map(|block| block.text).collect();
+/// The experiments in frozen time are repeated in so many demos, of which some run at once.
+const REPETITIONS: usize = 20;
+const DEMOS_AT_ONCE: usize = 5;
+
+/// A command, and the lines that the page shows after it.
+type Step = (String, String);
+
+/// The steps after the line `start`, up to the next `.quit`.
+fn steps_after(start: &str) -> Vec<Step> {
+    let blocks = Page::read(PAGE).blocks();
+    assert!(blocks.iter().all(|block| block.language == "console"), "a block is not tested");
+    let text: String = blocks.into_iter().map(|block| block.text).collect();
     let (_, session) = text.split_once(&format!("$ {start}\n")).unwrap();
     let (session, _) = session.split_once("demo> .quit\n").unwrap();
+    let steps = session.split("demo> ").skip(1).map(|step| step.split_once('\n').unwrap());
+    steps.map(|(line, shown)| (line.to_owned(), shown.to_owned())).collect()
+}
+
+/// Runs steps in a new demo, and returns what each has printed.
+fn run(start: &str, steps: &[Step]) -> Vec<Vec<String>> {
     let mut command = clean_command(KVCTL);
     command.args(start.split(' ').skip(1));
-    let (mut demo, mut logs) = (DemoAtTerminal::start(command), Vec::new());
-    for step in session.split("demo> ").skip(1) {
-        let (line, shown) = step.split_once('\n').unwrap();
+    let (mut demo, mut printed) = (DemoAtTerminal::start(command), Vec::new());
+    for (line, shown) in steps {
         demo.enter(line);
         let failure = demo.lines().into_iter().find(|line| line.starts_with("kvctl: "));
         assert_eq!(failure.is_some(), shown.contains("kvctl: "), "`{line}`: {failure:?}");
         for shown in shown.lines() {
-            let pattern = generalized(shown);
-            demo.wait_for(shown, |printed| matches(&pattern, &generalized(printed)));
+            let pattern = generalized(&shown.replace("s3", "s2"));
+            demo.wait_for(shown, |it| matches(&pattern, &generalized(&it.replace("s3", "s2"))));
         }
-        if line.starts_with(".log") {
-            logs.push(demo.lines());
-        }
+        printed.push(demo.lines());
     }
     assert!(demo.exit_by(".quit").success());
-    logs
+    printed
 }
 
 /// Replaces what differs between runs. Values, and counts such as `2 of 3`, remain.
 fn generalized(line: &str) -> String {
-    let line = line.replace("s3", "s2");
     let words: Vec<&str> = line.split_whitespace().collect();
     let word = |at: usize| words.get(at).map_or("", |word| word.trim_end_matches(','));
     let is_number = |at| word(at).starts_with(|first: char| first.is_ascii_digit());
@@ -60,7 +69,9 @@ fn generalized(line: &str) -> String {
 
 #[test]
 fn the_experiments_with_three_servers_work() {
-    let logs = run("kvctl demo");
+    let steps = steps_after("kvctl demo");
+    let printed = steps.iter().zip(run("kvctl demo", &steps));
+    let logs: Vec<_> = printed.filter(|(it, _)| it.0.starts_with(".log")).map(|it| it.1).collect();
     let [.., old_leader, new_leader, healed] = logs.as_slice() else { panic!("{logs:?}") };
     let lost = old_leader.iter().find(|line| line.ends_with("ajar   [uncommitted]")).unwrap();
     let at_its_index = |log: &[String]| {
@@ -73,27 +84,59 @@ fn the_experiments_with_three_servers_work() {
 
 #[test]
 fn the_experiment_with_four_servers_works() {
-    run("kvctl demo --nodes 4");
+    let start = "kvctl demo --nodes 4";
+    run(start, &steps_after(start));
+    assert_eq!(Page::read(PAGE).text.matches("\n$ ").count(), 2, "each demo needs a test");
+}
+
+/// The narration between each `.lead s1`, which sets the scene, and the next `.freeze off`.
+fn frozen_narration(steps: &[Step]) -> Vec<String> {
+    let (mut narration, mut is_frozen) = (Vec::new(), false);
+    for ((line, _), printed) in steps.iter().zip(run("kvctl demo", steps)) {
+        is_frozen &= line != ".freeze off";
+        // An explanation is given only once, and the scene may have needed it.
+        let is_narration = |it: &&String| !it.contains("demo> ") && !it.trim().starts_with('|');
+        let printed = printed.iter().filter(is_narration).filter(|_| is_frozen);
+        narration.extend(printed.map(|it| format!("{line}: {}", without_numbers(it))));
+        is_frozen |= line == ".lead s1";
+    }
+    narration
+}
+
+/// Keeps the names of the servers, and counts such as `2 of 3`.
+fn without_numbers(line: &str) -> String {
+    let line = generalized(line);
+    let is_varying =
+        |word: &str| word.len() > 1 && !word.starts_with('s') && word.contains(char::is_numeric);
+    line.split(' ')
+        .map(|word| if is_varying(word) { "N" } else { word })
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[test]
-fn every_other_block_is_an_excerpt_of_a_golden_script() {
-    let page = Page::read(PAGE);
-    assert_eq!(page.text.matches("\n$ ").count(), 2, "each demo needs a test");
-    for block in page.blocks().iter().filter(|block| block.language != "console") {
-        let file = block.marker.strip_prefix("from: ").expect("the block names its source");
-        let script = Page::read(&format!("crates/raft/tests/scripts/{file}")).text;
-        let mut lines = script.lines();
-        for shown in block.text.lines() {
-            assert!(lines.any(|line| line == shown), "{PAGE}:{}: {shown}", block.line);
-        }
+fn the_experiments_in_frozen_time_always_tell_the_same_story() {
+    let steps = steps_after("kvctl demo");
+    let steps = &steps[steps.iter().position(|(line, _)| line == ".freeze").unwrap()..];
+    let repeat = || (0..REPETITIONS / DEMOS_AT_ONCE).map(|_| frozen_narration(steps)).collect();
+    let stories: Vec<Vec<String>> = std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..DEMOS_AT_ONCE).map(|_| scope.spawn(repeat)).collect();
+        threads.into_iter().flat_map(|it| -> Vec<_> { it.join().unwrap() }).collect()
+    });
+    assert_eq!(stories.len(), REPETITIONS);
+    for outcome in ["is still active", "already voted", "s1 uncommitted", "s2 truncated"] {
+        assert!(stories[0].iter().any(|line| line.contains(outcome)), "{outcome}");
+    }
+    for story in &stories {
+        let difference = story.iter().zip(&stories[0]).find(|(one, other)| one != other);
+        assert_eq!((difference, story.len()), (None, stories[0].len()), "{story:#?}");
     }
 }
 
 #[test]
 fn only_times_terms_and_indexes_may_differ() {
     let line = "  4.332 s1 stored   on 2 of 3 (s1 s3): entry 10; it needs 2";
-    assert_eq!(generalized(line), "N s1 stored on 2 of 3 (s1 s2): entry N it needs 2");
+    assert_eq!(generalized(line), "N s1 stored on 2 of 3 (s1 s3): entry N it needs 2");
     assert_eq!(generalized("21  7  set dee 2   [uncommitted]"), "N N set dee 2 [uncommitted]");
     assert_eq!(generalized("4"), "4");
 }

@@ -3,6 +3,7 @@
 //! that do not fit in the queue are dropped and counted.
 
 use std::io::{self, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -49,6 +50,7 @@ impl LogOutput {
 pub(super) struct EventWriter {
     queue: Mutex<Queue>,
     changed: Condvar,
+    is_synchronous: AtomicBool,
 }
 
 #[derive(Default)]
@@ -88,9 +90,17 @@ impl EventWriter {
                 let mut record = record.clone();
                 reword(&mut record);
                 sink.push(format(&record));
+                if sink.is_synchronous.load(Ordering::Relaxed) {
+                    sink.end();
+                }
             }
         });
         (logger, writer)
+    }
+
+    /// Makes the logger wait for each line, so that a demo shows a cause before its effects.
+    pub(super) fn make_synchronous(&self) {
+        self.is_synchronous.store(true, Ordering::Relaxed);
     }
 
     /// Starts the thread that writes to `targets`. `dropped_line` reports how many were dropped.

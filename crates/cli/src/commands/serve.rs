@@ -101,6 +101,9 @@ pub(crate) fn serve(
     let Server { args, config, join, log_output, reword, warnings, started_when, .. } = server;
     let is_etcd_json = log_output.is_etcd && log_output.format(&args) == LogFormat::Json;
     let (logger, event_writer) = EventWriter::for_server(&args, log_output, reword);
+    if server.turn_runner.is_some() {
+        event_writer.make_synchronous();
+    }
     warnings.into_iter().for_each(|warning| logger.log(warning));
     let observer = Arc::new(Observer::new(&logger, started_when));
     let has_hung_up = Cell::new(false);

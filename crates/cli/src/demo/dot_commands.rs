@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use super::cluster::DemoCluster;
 use super::experiment::{Experiment, needs_one_server};
+use super::printer::Activity;
 use crate::args::LogArgs;
 use crate::commands::log::{self, Uncommitted};
 use crate::commands::status;
@@ -12,9 +13,10 @@ use crate::context::CommandContext;
 use crate::failure::Failure;
 use crate::shell::{self, DotCommands, Flow};
 
-pub(super) const NAMES: [&str; 16] = [
-    ".clock", ".cut", ".heal", ".help", ".kill", ".lead", ".log", ".on", ".pause", ".quit",
-    ".restart", ".resume", ".slow", ".start", ".status", ".stop",
+pub(super) const NAMES: [&str; 20] = [
+    ".clock", ".cut", ".elect", ".freeze", ".heal", ".help", ".kill", ".lead", ".log", ".on",
+    ".pause", ".quit", ".restart", ".resume", ".slow", ".start", ".status", ".step", ".stop",
+    ".timeout",
 ];
 
 const HELP: &str = "\
@@ -40,6 +42,14 @@ Network and time:
   .clock stop|start [ID...]
                     a server with a stopped clock handles messages, but sends no
                     periodic heartbeats and never times out
+  .timeout ID...    let the election timers of these servers expire now
+One step at a time:
+  .freeze [on|off]  stop all clocks, and hold all messages in flight; those from
+                    and to a server are lost when it is killed
+  .step [N]         freeze, and deliver the messages in flight; without any,
+                    let time pass until the next heartbeat or election timeout
+  .elect ID         freeze, let a server time out, and step until it has won
+Exit:
   .quit             exit the demo (or press Enter twice)
 ID is s1, s2, ... or `leader` for the leader that has a majority. Commands that
 kill, stop, start, pause or resume take several: .pause s2 s3
@@ -67,7 +77,7 @@ impl DotCommands for DemoCommands {
             }
             [".log", ..] => return Err(needs_one_server(".log")),
             [".on", name, _, ..] => {
-                let context = demo.context_of(name).await?;
+                let context = demo.pin(context, name).await?;
                 let command = line.get(2..).unwrap_or_default();
                 shell::run_command(&context, command, &[], pending()).await?;
             }
@@ -78,5 +88,14 @@ impl DotCommands for DemoCommands {
             words => context.print(&(demo.run(Experiment::parse(words)?).await? + "\n"))?,
         }
         Ok(Flow::GoOn)
+    }
+
+    fn before_line(&self) {
+        self.0.timeline.printer().set_activity(Activity::Running);
+    }
+
+    fn after_line(&self) {
+        self.0.timeline.flush();
+        self.0.timeline.printer().set_activity(Activity::Prompting);
     }
 }

@@ -2,6 +2,9 @@
 
 use crate::failure::Failure;
 
+/// The most steps of one command.
+const STEPS_MAX: u32 = 100;
+
 /// A server is named by its ID or as `leader`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Experiment {
@@ -12,6 +15,10 @@ pub(super) enum Experiment {
     Slow(Switch),
     /// Without names, it applies to all servers.
     Clock(Switch, Vec<String>),
+    Freeze(Switch),
+    Step(u32),
+    TimeOut(Vec<String>),
+    Elect(String),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +58,15 @@ impl Experiment {
                 return Err(Failure::usage("use `.clock stop` or `.clock start`")
                     .hint("to affect only some servers, add their IDs: .clock stop s1"));
             }
+            ([".freeze"] | [".freeze", "on"], _) => Experiment::Freeze(Switch::On),
+            ([".freeze", "off"], _) => Experiment::Freeze(Switch::Off),
+            ([".freeze", ..], _) => return Err(Failure::usage("use `.freeze` or `.freeze off`")),
+            ([".step", count @ ..], _) => Experiment::Step(parse_steps(count)?),
+            ([".elect", name], _) => Experiment::Elect((*name).to_owned()),
+            ([command @ ".timeout"] | [command @ ".elect", ..], _) => {
+                return Err(needs_one_server(command));
+            }
+            ([".timeout", names @ ..], _) => Experiment::TimeOut(owned(names)),
             _ => {
                 let line = words.join(" ");
                 return Err(Failure::usage(format!("invalid command `{}`", line.escape_debug()))
@@ -78,6 +94,18 @@ impl Action {
 pub(super) fn needs_one_server(command: &str) -> Failure {
     Failure::usage(format!("{command} requires a server ID"))
         .hint(format!("for example: {command} s1"))
+}
+
+fn parse_steps(words: &[&str]) -> Result<u32, Failure> {
+    let count = match words {
+        [] => Some(1),
+        [count] => count.parse().ok().filter(|count| (1..=STEPS_MAX).contains(count)),
+        _ => None,
+    };
+    count.ok_or_else(|| {
+        Failure::usage(format!(".step takes a number from 1 to {STEPS_MAX}"))
+            .hint("for example: .step 2")
+    })
 }
 
 fn parse_sides(text: &str) -> Result<Vec<Vec<String>>, Failure> {

@@ -7,18 +7,22 @@
 //! |---|---|
 //! | `servers.rs`, `layout.rs` | the server processes, their addresses and their configuration |
 //! | `network/` | the proxies, and the faults that are in effect |
-//! | `process/` | what runs inside a server: its clock, and the narration of writes |
+//! | `process/`, `control.rs` | what runs inside a server, and how the demo controls it |
 //! | `experiment.rs`, `cluster/` | the grammar of the experiments, and their execution |
 //! | `timeline.rs`, `lessons.rs` | the servers' events, and the explanations between them |
+//! | `printer.rs`, `console.rs` | the output of events and of commands |
 //! | `dot_commands.rs`, `page/` | the shell and the web page |
 
 mod cluster;
+mod console;
+mod control;
 mod dot_commands;
 mod experiment;
 mod layout;
 mod lessons;
 mod network;
 mod page;
+mod printer;
 mod process;
 mod rate_limit;
 mod servers;
@@ -26,10 +30,12 @@ mod timeline;
 
 use std::io::Write;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use tokio::task::{LocalSet, spawn_local};
 
 use self::cluster::DemoCluster;
+use self::console::Terminal;
 use self::dot_commands::{DemoCommands, NAMES};
 use self::layout::Layout;
 use self::page::Page;
@@ -53,11 +59,14 @@ async fn run_local(global: &Global, args: DemoArgs) -> Result<(), Failure> {
     let interaction = Interaction::of_stdin();
     let context =
         CommandContext::with_servers(global, layout.endpoints())?.for_shell(interaction.typed_at());
-    let demo = Rc::new(DemoCluster::new(layout, context.clone()));
-    tokio::select! {
-        begun = demo.begin() => begun?,
+    let demo = Rc::new(DemoCluster::new(layout, context.clone())?);
+    let context = context.printing_to(Arc::new(Terminal(demo.timeline.clone())));
+    let begun = tokio::select! {
+        begun = demo.begin() => begun,
         _ = signals.next() => return Err(Failure::interrupted()),
-    }
+    };
+    demo.timeline.flush();
+    begun?;
     let greeting = match interaction {
         Interaction::Terminal => banner(&demo.layout, page.url()),
         Interaction::Script => format!("page: {}\n", page.url()),
@@ -67,7 +76,7 @@ async fn run_local(global: &Global, args: DemoArgs) -> Result<(), Failure> {
     spawn_local(page.serve(Rc::clone(&demo)));
     let opened = shell::open(&context, interaction, "demo> ", &NAMES);
     if let Some(above) = opened.above {
-        demo.timeline.print_above(above);
+        demo.timeline.printer().use_editor(above);
     }
     shell::run(&context, interaction, opened.lines, &mut DemoCommands(demo), &mut signals).await
 }
@@ -88,7 +97,7 @@ fn banner(layout: &Layout, page: &str) -> String {
          A write is committed once a majority has it on disk. The lines above are the\n\
          servers' events, with times in seconds.\n\
          \n\
-         Watch the cluster in a browser: {page}\n\
+         Watch the cluster and follow the tutorial in a browser: {page}\n\
          \n\
          Try: set ana 4, get ana, .log leader, .status\n\
          Then: .slow and .kill leader, to follow an election. More: .help\n\

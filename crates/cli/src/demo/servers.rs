@@ -1,16 +1,19 @@
 //! The server processes of a demo. They end with the demo, however it ends: each of them asks the
 //! kernel to be killed with its parent, and dropping a [`Server`] kills it too.
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::thread;
 
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::sync::watch;
 
+use super::control::{Control, Report, ServerState, to_line};
 use super::layout::ServerLayout;
 use super::network::{Network, Proxy};
-use super::process::{Clock, PROGRAM_NAME};
+use super::process::PROGRAM_NAME;
 use super::timeline::Timeline;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -19,6 +22,9 @@ use crate::failure::Failure;
 pub(super) struct Server {
     id: String,
     child: Child,
+    /// How many requests the process was sent.
+    sent: u64,
+    state: watch::Receiver<ServerState>,
     /// It closes after the process has ended, so that connections are refused as after a crash.
     _proxy: Proxy,
 }
@@ -41,12 +47,23 @@ impl Server {
         }
         // Ctrl-C at the prompt is for the demo alone, so the servers are in another group.
         command.process_group(0);
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(failed)?;
-        if let Some(stderr) = child.stderr.take() {
-            timeline.follow(&id, stderr);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child =
+            command.stderr(timeline.input().map_err(failed)?).spawn().map_err(failed)?;
+        let (reported, state) = watch::channel(ServerState::default());
+        if let Some(stdout) = child.stdout.take() {
+            let network = network.clone();
+            thread::spawn(move || read_reports(stdout, &network, &reported));
         }
-        Ok(Server { id, child, _proxy })
+        let mut server = Server { id, child, sent: 0, state, _proxy };
+        let clock = network.faults.borrow().clock(&server.id);
+        drop(server.request(&Control::Clock(clock)));
+        Ok(server)
+    }
+
+    /// What the process has last reported.
+    pub(super) fn state(&self) -> ServerState {
+        self.state.borrow().clone()
     }
 
     pub(super) fn pid(&self) -> Pid {
@@ -63,12 +80,27 @@ impl Server {
         })
     }
 
-    /// Tells the process that an experiment has begun, and which clock to use from now on. It must
-    /// not be paused, or its pipe could fill up.
-    pub(super) fn notify(&mut self, clock: Clock) {
+    /// Sends a request, and returns a future that ends when the request is complete or the process
+    /// has exited. The process must not be paused, or its pipe could fill up.
+    pub(super) fn request(&mut self, control: &Control) -> impl Future<Output = ()> + use<> {
         if let Some(stdin) = &mut self.child.stdin {
             // This fails only if the process has exited.
-            let _ = stdin.write_all(&[clock as u8]);
+            let _ = stdin.write_all(to_line(control).as_bytes());
+        }
+        self.sent += 1;
+        let (sent, mut state) = (self.sent, self.state.clone());
+        async move { drop(state.wait_for(|state| state.completed >= sent).await) }
+    }
+}
+
+fn read_reports(stdout: ChildStdout, network: &Network, state: &watch::Sender<ServerState>) {
+    for line in BufReader::new(stdout).lines().map_while(Result::ok) {
+        match serde_json::from_str(&line) {
+            Ok(Report::Held(message)) => {
+                message.decode().into_iter().for_each(|it| network.hold(it))
+            }
+            Ok(Report::State(new)) => drop(state.send_replace(new)),
+            Err(_) => {}
         }
     }
 }

@@ -1,11 +1,14 @@
-//! The events of a demo's servers. They are printed as they happen, above the prompt on a terminal
-//! and on stderr otherwise, and the latest ones are kept for the page.
+//! The events of a demo. They are printed as they happen, and the latest ones are kept for the page.
+//!
+//! All servers log to one pipe, and each logs an event before anything that follows from it leaves
+//! the process. The order in the pipe is therefore an order of causes and effects. The demo reads
+//! the pipe to its present end before it adds an event or prints a response.
 
 use std::collections::VecDeque;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, PipeReader, PipeWriter, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use kvstore::clock;
@@ -14,15 +17,15 @@ use tokio::sync::watch;
 
 use super::lessons::Lessons;
 use super::network::Faults;
+use super::printer::Printer;
 use super::process::AUTH_EVENT;
 use crate::output::wrap;
-use crate::shell::PrintAbove;
 
 /// The most events that are kept.
 const EVENTS_MAX: usize = 200;
 
-/// The most events that wait for the terminal. Further ones are not printed.
-const UNPRINTED_MAX: usize = 1000;
+/// Ends the line that the demo writes to the pipe to find its present end. The servers escape it.
+const MARKER: u8 = 0;
 
 /// The width of an explanation, which is indented like the text of an event.
 const EXPLANATION_COLUMNS: usize = 68;
@@ -47,34 +50,54 @@ struct Shared {
     /// When the demo began, in milliseconds of Unix time.
     begun_ms: u64,
     faults: watch::Receiver<Faults>,
-    /// The queue of the thread that prints above the prompt.
-    above: OnceLock<SyncSender<String>>,
+    pipe: PipeWriter,
+    /// One for each marker in the pipe. Dropping it ends the wait for that marker.
+    waiters: Mutex<VecDeque<SyncSender<()>>>,
+    printer: Printer,
     events: Mutex<VecDeque<Value>>,
     /// `None` during the first election, which is over before the user looks.
     lessons: Mutex<Option<Lessons>>,
     has_seen_auth: AtomicBool,
+    /// Whether a write was narrated as applied since the last acknowledgement.
+    has_applied: AtomicBool,
 }
 
 impl Timeline {
-    pub(super) fn new(faults: watch::Receiver<Faults>) -> Timeline {
-        Timeline(Arc::new(Shared {
+    pub(super) fn new(faults: watch::Receiver<Faults>) -> io::Result<Timeline> {
+        let (reader, pipe) = io::pipe()?;
+        let timeline = Timeline(Arc::new(Shared {
             begun_ms: now_ms(),
             faults,
-            above: OnceLock::new(),
+            pipe,
+            waiters: Mutex::default(),
+            printer: Printer::start(),
             events: Mutex::default(),
             lessons: Mutex::default(),
             has_seen_auth: AtomicBool::new(false),
-        }))
+            has_applied: AtomicBool::new(false),
+        }));
+        let shared = timeline.clone();
+        thread::spawn(move || shared.read(reader));
+        Ok(timeline)
     }
 
-    /// The line editor blocks its printer during a completion or a search, so a thread calls it.
-    pub(super) fn print_above(&self, above: PrintAbove) {
-        let (queue, texts) = sync_channel(UNPRINTED_MAX);
-        thread::spawn(move || texts.into_iter().for_each(above));
-        self.0.above.get_or_init(|| queue);
+    /// The standard error of a server.
+    pub(super) fn input(&self) -> io::Result<PipeWriter> {
+        self.0.pipe.try_clone()
+    }
+
+    pub(super) fn printer(&self) -> &Printer {
+        &self.0.printer
+    }
+
+    /// Waits until all events so far are printed.
+    pub(super) fn flush(&self) {
+        self.catch_up();
+        self.0.printer.flush();
     }
 
     pub(super) fn begin_lessons(&self) {
+        self.catch_up();
         *lock(&self.0.lessons) = Some(Lessons::default());
     }
 
@@ -85,37 +108,58 @@ impl Timeline {
 
     /// The latest events, oldest first.
     pub(super) fn events(&self) -> Vec<Value> {
-        let mut events: Vec<Value> = lock(&self.0.events).iter().cloned().collect();
-        events.sort_by_key(time_of);
-        events
+        lock(&self.0.events).iter().cloned().collect()
     }
 
-    /// Records what the user has done.
+    /// Records what the user does.
     pub(super) fn add_experiment(&self, text: &str) {
+        self.catch_up();
         self.keep(json!({ "time_ms": now_ms(), "event": "experiment", "text": text }));
+    }
+
+    /// Records that a client of the demo has received the response to a write.
+    pub(super) fn add_acknowledgement(&self) {
+        self.catch_up();
+        if self.0.has_applied.swap(false, Ordering::Relaxed) {
+            self.keep(json!({ "time_ms": now_ms(), "event": "acknowledged" }));
+            self.announce("acknowledged", "to the client");
+        }
     }
 
     /// Prints a line of the demo itself among the events.
     pub(super) fn announce(&self, label: &str, text: &str) {
-        self.print(&format!("{} -- {label:<11} {text}\n", self.stamp(now_ms())));
+        self.catch_up();
+        self.0.printer.print(format!("{} -- {label:<11} {text}\n", self.stamp(now_ms())));
     }
 
-    /// Reads the log of a server until its process ends.
-    pub(super) fn follow(&self, id: &str, log: impl Read + Send + 'static) {
-        let (timeline, id) = (self.clone(), id.to_owned());
-        thread::spawn(move || {
-            let lines = BufReader::new(log).lines().map_while(Result::ok);
-            lines.for_each(|line| timeline.on_line(&id, &line));
-        });
+    /// Waits until the events in the pipe are kept. Their reader waits for nothing else.
+    fn catch_up(&self) {
+        let (waiter, signal) = sync_channel(1);
+        lock(&self.0.waiters).push_back(waiter);
+        if (&self.0.pipe).write_all(&[MARKER, b'\n']).is_ok() {
+            let _ = signal.recv();
+        }
     }
 
-    fn on_line(&self, id: &str, line: &str) {
+    fn read(&self, pipe: PipeReader) {
+        for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
+            match line.last() {
+                Some(&MARKER) => drop(lock(&self.0.waiters).pop_front()),
+                Some(_) => self.on_line(&String::from_utf8_lossy(&line)),
+                None => {}
+            }
+        }
+    }
+
+    fn on_line(&self, line: &str) {
         let event: Value = serde_json::from_str(line).unwrap_or_default();
         let text = |name| event.get(name).and_then(Value::as_str);
-        let (Some(name), Some(story)) = (text("event"), text("story")) else {
-            // Such as the error that ends the server.
-            return self.print(&format!("{id} {line}\n"));
+        let (Some(id), Some(name), Some(story)) = (text("server"), text("event"), text("story"))
+        else {
+            // Such as the error that ends a server.
+            return self.0.printer.print(format!("{line}\n"));
         };
+        self.0.has_applied.fetch_or(name == "applied", Ordering::Relaxed);
         if name == AUTH_EVENT {
             return self.0.has_seen_auth.store(true, Ordering::Relaxed);
         }
@@ -133,7 +177,7 @@ impl Timeline {
             output.extend(lines.map(|line| format!("{:>10} {line}\n", "|")));
             self.keep(json!({ "time_ms": time_ms, "event": "explanation", "text": text }));
         }
-        self.print(&output);
+        self.0.printer.print(output);
     }
 
     /// The seconds since the demo began. The system's clock may have been set back.
@@ -148,14 +192,6 @@ impl Timeline {
             events.pop_front();
         }
         events.push_back(event);
-    }
-
-    fn print(&self, text: &str) {
-        match self.0.above.get() {
-            Some(queue) => drop(queue.try_send(text.to_owned())),
-            // If stderr is gone, the user cannot be told.
-            None => drop(anstream::stderr().write_all(text.as_bytes())),
-        }
     }
 }
 

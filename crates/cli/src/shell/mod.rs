@@ -37,6 +37,12 @@ pub(crate) trait DotCommands {
 
     /// Does what the words say. The first begins with a dot.
     async fn run(&mut self, context: &CommandContext, words: &[String]) -> Result<Flow, Failure>;
+
+    /// Is called before every line.
+    fn before_line(&self) {}
+
+    /// Is called after every line, before its error is reported.
+    fn after_line(&self) {}
 }
 
 /// No such commands.
@@ -129,7 +135,9 @@ pub(crate) async fn run(
         };
         let mut wish = None;
         let given_up = async { wish = Some(signals.next().await) };
+        dot_commands.before_line();
         let outcome = carry_out(context, &line, dot_commands, given_up).await;
+        dot_commands.after_line();
         // At a prompt Ctrl-C leaves the command and not the shell.
         let leaves = wish == Some(Wish::End);
         match (outcome, interaction) {
@@ -155,7 +163,8 @@ fn inline_transaction(line: &str) -> Option<&str> {
     (keywords.contains(&first.as_str()) || first.starts_with('{')).then_some(text)
 }
 
-async fn carry_out(
+/// Runs one line.
+pub(crate) async fn carry_out(
     context: &CommandContext,
     line: &str,
     dot_commands: &mut impl DotCommands,

@@ -134,6 +134,8 @@ function withoutLeader(cluster) {
     reason = `${list(ids(candidates))} requested votes for term ${term}`;
   } else if (preCandidates.length > 0) {
     reason = `${list(ids(preCandidates))} requested pre-votes`;
+  } else if (cluster.demo?.frozen) {
+    reason = "no election starts while time is frozen";
   } else if (electors.every(({ id }) => cluster.demo?.stopped_clocks.includes(id))) {
     reason = "no election starts while the clocks are stopped";
   }
@@ -164,10 +166,10 @@ export function share(cluster, side) {
 }
 
 /** @param {Cluster} cluster */
-function absences({ members }) {
-  const sentences = ["stopped", "paused", "unreachable"].map((state) =>
-    are(ids(members.filter((member) => member.state === state)), state));
-  return sentences.join(" ").trim();
+function absences(cluster) {
+  const sentences = ["killed", "stopped", "paused", "unreachable"].map((state) =>
+    are(ids(cluster.members.filter((member) => model.stateOf(cluster, member) === state)), state));
+  return [cluster.demo?.frozen && "Time is frozen.", ...sentences].filter(Boolean).join(" ");
 }
 
 /**
@@ -176,7 +178,8 @@ function absences({ members }) {
  */
 function are(servers, state) {
   if (servers.length === 0) return "";
-  return `${list(servers)} ${servers.length === 1 ? "is" : "are"} ${state}.`;
+  const [singular, plural] = state === "killed" ? ["was", "were"] : ["is", "are"];
+  return `${list(servers)} ${servers.length === 1 ? singular : plural} ${state}.`;
 }
 
 /** @param {Member[]} members */

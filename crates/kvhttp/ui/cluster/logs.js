@@ -76,8 +76,9 @@ function createLegend() {
   const items = [
     ["committed", "committed"],
     ["uncommitted", "uncommitted"],
+    ["uncommitted conflict", "conflicts with the leader", "set"],
     ["commit-mark", "commit index"],
-  ].map(([kind, text]) => el("li", {}, el("span", { class: `sample ${kind}` }), text));
+  ].map(([kind, text, word]) => el("li", {}, el("span", { class: `sample ${kind}` }, word), text));
   return el("ul", { class: "legend", "aria-hidden": "true" }, ...items);
 }
 

@@ -26,6 +26,15 @@ export function isReachable(member) {
   return member.state === "up" || member.state === "unsupported";
 }
 
+/**
+ * Returns the member's state for display. Only the demo knows that a server was killed.
+ * @param {Cluster} cluster
+ * @param {Member} member
+ */
+export function stateOf({ demo }, { id, state }) {
+  return state === "stopped" && demo?.killed.includes(id) ? "killed" : state;
+}
+
 /** @param {Member[]} members */
 export function voters(members) {
   return members.filter((member) => member.kind === "voter");

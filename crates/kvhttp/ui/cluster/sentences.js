@@ -77,10 +77,18 @@ const REPLICATION = {
     const copies = `${it.on.length} of ${it.voters}${names}`;
     return ["log", `Entry ${index(it)} is stored on ${copies}`];
   },
-  committed: (it) => [
-    "commit",
-    `${it.server} committed entry ${index(it)} with ${it.on.length} of ${it.voters}`,
+  uncommitted: (it) => [
+    "log",
+    `Entry ${index(it)} is stored on ${it.on.length} of ${it.voters}, but ${it.server} does not ` +
+    `commit it: it is from the earlier term ${it.term}`,
   ],
+  committed: (it) => {
+    const cause = it.own ? `its own entry ${number(it.own)}` : `${it.on.length} of ${it.voters}`;
+    return ["commit", `${it.server} committed entry ${index(it)} with ${cause}`];
+  },
+  applied: (it) => ["apply", `${it.server} applied entry ${index(it)} to its data`],
+  acknowledged: () => ["client", "The client received the acknowledgement"],
+  copied: (it) => ["log", `${it.to} has entry ${index(it)} too; the commit did not wait for it`],
   skipping: (it) => ["log", `${it.server} receives writes too fast to list each one here`],
   truncated: (it) => [
     "conflict",

@@ -36,7 +36,7 @@ export function createTimeline() {
   let dropped = 0;
 
   /** @param {Cluster} cluster */
-  const update = ({ events }) => {
+  const update = ({ events, demo }) => {
     const merged = new Map(items.map((item) => [item.key, item]));
     for (const event of events) {
       const sentence = event.time_ms > dropped ? describe(event) : undefined;
@@ -45,7 +45,8 @@ export function createTimeline() {
       if (!merged.has(key)) merged.set(key, { ...sentence, key, event });
     }
     if (merged.size === items.length) return;
-    items = inCausalOrder([...merged.values()]);
+    // The demo's events arrive in causal order.
+    items = demo ? [...merged.values()] : inCausalOrder([...merged.values()]);
     dropped = items.splice(0, items.length - ITEMS_MAX).at(-1)?.event.time_ms ?? dropped;
     showItems(items);
   };

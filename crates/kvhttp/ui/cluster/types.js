@@ -45,6 +45,17 @@
  *   & Record<string, any>} RaftEvent
  */
 
-/** @typedef {{slow: boolean, partition: string[][] | null, stopped_clocks: string[]}} Demo */
+/**
+ * @typedef {object} Demo
+ * @property {boolean} slow
+ * @property {boolean} frozen
+ * @property {string[][] | null} partition
+ * @property {string[]} stopped_clocks
+ * @property {string[]} killed The stopped servers that had no chance to shut down.
+ * @property {import("../demo/messages.js").Message[]} in_flight Empty unless time is frozen.
+ * @property {Record<string, Timer>} timers The election timers. A leader has none.
+ */
+
+/** @typedef {{remaining_ms: number, longest_ms: number}} Timer */
 
 export {};

@@ -65,8 +65,10 @@ export async function mount(root, signal) {
  * @returns {Part[]}
  */
 function arrange(body, demo) {
-  const main = [...(demo ? [demo.network] : []), createServers(demo?.controls), createLogs()];
-  const aside = [...(demo ? [demo.client] : []), createTimeline()];
+  const [servers, logs] = [createServers(demo?.controls), createLogs()];
+  const main = demo ? [demo.network, logs, servers] : [servers, logs];
+  const aside = [...(demo ? [demo.tutorial, demo.client] : []), createTimeline()];
+  setAttributes(body, { "data-demo": demo !== undefined });
   body.replaceChildren(
     el("div", { class: "cluster-main" }, ...main.map(({ element }) => element)),
     el("div", { class: "cluster-aside" }, ...aside.map(({ element }) => element)),

@@ -3,6 +3,7 @@
 
 import { ApiError, requestJson } from "../api.js";
 import { el, keyedList, setText } from "../dom.js";
+import { createPanel } from "./panel.js";
 
 /** @import { Cluster } from "../cluster/types.js" */
 
@@ -49,10 +50,8 @@ export function createClient(signal) {
     el("div", { class: "row" }, write, read, staleRead),
     results,
   );
-  const title = el("h2", { id: "client-title" }, "Send a request");
-  const header = el("div", { class: "card-head" }, title);
   return {
-    element: el("section", { class: "card client", "aria-labelledby": title.id }, header, form),
+    element: createPanel("client", "Send a request", form),
     /** @param {Cluster} cluster */
     update: ({ members }) => showServers(["leader", ...members.map(({ id }) => id)]),
   };

@@ -13,6 +13,7 @@ const HELP = {
   Resume: "Let the frozen process continue",
   Restart: "Kill the server, and start it again",
   Isolate: "Partition the server from all others",
+  "Time out": "Let the election timer expire now",
   "Stop clock": "The server handles messages, but has no timeouts and no periodic heartbeats",
   "Start clock": "Let the server time out and send heartbeats again",
 };
@@ -31,7 +32,8 @@ export function createControls(id, commands) {
       button.set(label, line, { "aria-label": name, title: HELP[label] });
     };
   };
-  const [power, pause, restart, isolate, clock] = [add(), add(), add(), add(), add()];
+  const [power, pause, restart, isolate, timeOut, clock] =
+    [add(), add(), add(), add(), add(), add()];
 
   /** @param {Row} row */
   const update = ({ cluster: { demo, members }, member: { state } }) => {
@@ -43,6 +45,7 @@ export function createControls(id, commands) {
     restart("Restart", isRunning && `.restart ${id}`);
     const isAlone = demo?.partition?.some((side) => side.length === 1 && side[0] === id);
     isolate("Isolate", members.length > 1 && !isAlone && `.cut ${id}`);
+    timeOut("Time out", state === "up" && demo?.timers[id] !== undefined && `.timeout ${id}`);
     if (demo?.stopped_clocks.includes(id)) clock("Start clock", `.clock start ${id}`);
     else clock("Stop clock", isRunning && `.clock stop ${id}`);
   };

@@ -20,11 +20,13 @@ export function createDiagram() {
   const [sideLayer, serverLayer] = [el("div"), el("div", { "aria-hidden": "true" })];
   const linkLayer = svg("svg", { class: "links", "aria-hidden": "true" });
   const messageLayer = el("div", { "aria-hidden": "true" });
+  const heldLayer = el("div", { "aria-hidden": "true" });
   const wall = svg("path", { class: "wall" });
   const showSides = keyedList(sideLayer, (/** @type {Side} */ it) => it.position, createSide);
   const showLinks = keyedList(linkLayer, (/** @type {Link} */ it) => it.key, createLink, [wall]);
   const showServers = keyedList(serverLayer, (it) => it.member.id, createServer);
-  const element = el("div", { class: "diagram" }, sideLayer, linkLayer, messageLayer, serverLayer);
+  const layers = [sideLayer, linkLayer, messageLayer, serverLayer, heldLayer];
+  const element = el("div", { class: "diagram" }, ...layers);
   /** @type {Geometry | undefined} */
   let geometry;
 
@@ -46,7 +48,7 @@ export function createDiagram() {
     showLinks(sides.flatMap((side) => links(side, pointOf)));
     showServers(cluster.members.map((member) => ({ cluster, member, point: pointOf(member) })));
   };
-  return { element, messageLayer, update, geometry: () => geometry };
+  return { element, messageLayer, heldLayer, update, geometry: () => geometry };
 }
 
 /**
@@ -87,7 +89,10 @@ function createSide() {
 /** @param {Server} first */
 function createServer({ member: { id } }) {
   const [term, role] = [el("span"), el("div", { class: "node-role" })];
-  const element = el("div", { class: "node" }, el("div", {}, el("b", {}, id), term), role);
+  const [bar, remaining] = [el("meter", { min: 0 }), el("span")];
+  const timer = el("div", { class: "node-timer" }, bar, remaining);
+  const name = el("div", {}, el("b", {}, id), term);
+  const element = el("div", { class: "node", "data-server": id }, name, role, timer);
   /** @param {Server} server */
   const update = ({ cluster, member, point }) => {
     const { name, tone } = model.roleOf(cluster, member);
@@ -95,7 +100,11 @@ function createServer({ member: { id } }) {
     const attributes = { "data-state": member.state, "data-tone": tone, "data-role": name };
     setAttributes(element, { ...attributes, "data-clock-stopped": hasNoClock });
     setText(term, member.report ? `term ${member.report.term}` : "");
-    setText(role, member.state === "up" ? name : member.state);
+    setText(role, member.state === "up" ? name : model.stateOf(cluster, member));
+    const time = member.state === "up" ? cluster.demo?.timers[id] : undefined;
+    timer.hidden = !time;
+    setAttributes(bar, { max: time?.longest_ms, value: time?.remaining_ms });
+    setText(remaining, time ? `${(time.remaining_ms / 1000).toFixed(1)} s` : "");
     element.style.translate = `${point.x}px ${point.y}px`;
   };
   return { element, update };

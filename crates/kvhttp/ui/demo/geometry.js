@@ -39,7 +39,7 @@ export function arrange(sides, width) {
 
 /** @param {number} servers */
 function ringHeight(servers) {
-  return 2 * MARGIN.y + (servers === 1 ? 0 : servers <= 4 ? 124 : 32 * servers);
+  return 2 * MARGIN.y + (servers === 1 ? 0 : servers <= 4 ? 92 : 28 * servers);
 }
 
 /**

@@ -1,7 +1,7 @@
 // Shows the Raft messages of the demo's servers as they travel across the diagram.
 
 import { sleep, streamEvents } from "../api.js";
-import { el } from "../dom.js";
+import { el, keyedList } from "../dom.js";
 
 /** @import { Diagram } from "./diagram.js" */
 /** @import { Geometry, Point } from "./geometry.js" */
@@ -11,6 +11,7 @@ import { el } from "../dom.js";
  * @property {string} from
  * @property {string} to
  * @property {string} type
+ * @property {number} term
  * @property {number} delay_ms The time until it arrives, which is 0 except in slow motion.
  * @property {boolean} lost Whether the partition drops it.
  * @property {number} [first]
@@ -18,6 +19,7 @@ import { el } from "../dom.js";
  */
 
 /** @typedef {{kind: string, label: (message: Message) => string, isResponse?: boolean}} Look */
+/** @typedef {{start: Point, end: Point}} Path */
 
 /** At normal speed a message arrives at once, so the page shows it for this long instead. */
 const FLIGHT_MS_MIN = 300;
@@ -27,6 +29,10 @@ const RECONNECT_MS = 1000;
 
 /** Messages keep to the right by this many pixels, so that opposite ones do not overlap. */
 const LANE = 10;
+
+/** While time is frozen, this many messages of one link are shown, this far above each other. */
+const HELD_PER_LINK_MAX = 3;
+const HELD_SPACING = 19;
 
 /** A message starts and ends at the edge of a server's box, this far from its center. */
 const EDGE = { x: 52, y: 24 };
@@ -64,10 +70,12 @@ function storedLabel({ last }) {
 export function createLegend() {
   const items = [
     ["pre-vote", "pre-vote", "could I win?"],
-    ["vote", "vote", "binding, one per term"],
+    ["vote", "vote", "one per term"],
     ["append", "entry", "replication"],
     ["heartbeat", "", "heartbeat"],
+    ["heartbeat reply", "", "its response"],
     ["dropped", "✗", "lost"],
+    ["timer", "", "election timer"],
   ].map(([kind, label, text]) => el("li", {}, el("span", { class: `pill ${kind}` }, label), text));
   return el("ul", { class: "legend", "aria-hidden": "true" }, ...items);
 }
@@ -89,6 +97,50 @@ export async function showMessages(diagram, signal) {
     }
     await sleep(RECONNECT_MS, signal);
   }
+}
+
+/**
+ * Returns a function that shows the messages that wait for the next step.
+ * @param {Diagram} diagram
+ * @returns {(messages: Message[]) => void}
+ */
+export function createHeldMessages({ heldLayer, geometry }) {
+  /** @typedef {{message: Message, look: Look, path: Path, position: number}} Held */
+  /** @param {Held} held */
+  const keyOf = ({ message, position }) => `${JSON.stringify(message)} ${position}`;
+  const show = keyedList(heldLayer, keyOf, ({ message, look }) => {
+    const element = createPill(message, look);
+    element.classList.add("held");
+    /** @param {Held} held */
+    const update = ({ path, position }) => {
+      const { x, y } = between(path.start, path.end, message.lost ? 0.7 : 0.3);
+      element.style.translate = `${x}px ${y + position * HELD_SPACING}px`;
+      pointAlong(element, path);
+    };
+    return { element, update };
+  });
+  return (messages) => show(messages.flatMap((message, at) => {
+    const [look, path] = [LOOKS.get(message.type), route(geometry(), message)];
+    const position = messages.slice(0, at)
+      .filter(({ from, to }) => from === message.from && to === message.to).length;
+    return look && path && position < HELD_PER_LINK_MAX ? [{ message, look, path, position }] : [];
+  }));
+}
+
+/**
+ * @param {Message} message
+ * @param {Look} look
+ */
+function createPill(message, { kind, label }) {
+  return el("span", { class: `message pill ${kind}`, "data-type": message.type }, label(message));
+}
+
+/**
+ * @param {HTMLElement} pill
+ * @param {Path} path
+ */
+function pointAlong(pill, { start, end }) {
+  pill.style.setProperty("--direction", `${Math.atan2(end.y - start.y, end.x - start.x)}rad`);
 }
 
 /**
@@ -127,10 +179,8 @@ function launch({ messageLayer, geometry }, message) {
   const duration = Math.max(message.delay_ms, FLIGHT_MS_MIN);
   // A response waits until its request has visibly arrived.
   const delay = look.isResponse ? duration - message.delay_ms : 0;
-  const attributes = { class: `message pill ${look.kind}`, "data-type": message.type };
-  const element = el("span", attributes, look.label(message));
-  const direction = Math.atan2(path.end.y - path.start.y, path.end.x - path.start.x);
-  element.style.setProperty("--direction", `${direction}rad`);
+  const element = createPill(message, look);
+  pointAlong(element, path);
   messageLayer.append(element);
   const isStill = matchMedia("(prefers-reduced-motion: reduce)").matches;
   const resting = between(path.start, path.end, message.lost ? 1 : 0.6);

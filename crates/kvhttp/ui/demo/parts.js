@@ -5,6 +5,7 @@ import { createClient } from "./client.js";
 import { createCommands } from "./commands.js";
 import { createControls } from "./controls.js";
 import { createNetwork } from "./network.js";
+import { createTutorial } from "./tutorial.js";
 
 const loaded = new Promise((resolve) => {
   const link = { rel: "stylesheet", href: "ui/demo/demo.css", onload: resolve, onerror: resolve };
@@ -18,6 +19,7 @@ export function createParts(signal) {
   const commands = createCommands(signal);
   return {
     network: createNetwork(commands, signal),
+    tutorial: createTutorial(signal),
     client: createClient(signal),
     /** @param {string} id */
     controls: (id) => createControls(id, commands),

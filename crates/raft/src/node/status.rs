@@ -204,6 +204,18 @@ impl Node {
         due.min(self.repair.ticks_until_due().unwrap_or(due)).max(1)
     }
 
+    /// The ticks that have passed on the election timer, and its timeout. A leader has no timer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn election_timer(&self) -> Option<(u32, u32)> {
+        let timer = match &self.role {
+            Role::Follower(follower) => follower.timer,
+            Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.timer,
+            Role::Leader(_) => return None,
+        };
+        Some((timer.elapsed, timer.timeout))
+    }
+
     /// The end of the log.
     #[must_use]
     pub fn last(&self) -> Position {

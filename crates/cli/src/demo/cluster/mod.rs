@@ -1,13 +1,19 @@
 //! Runs the experiments. The shell and the page may each have some in progress, so nothing is
 //! borrowed across an await.
 
+mod steps;
 mod waits;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use futures_util::future::join_all;
 use rustix::process::Signal;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
 
+use self::waits::WAIT_TIMEOUT;
+use super::control::{Control, ServerState};
 use super::experiment::{Action, Experiment, Switch, complete_sides};
 use super::layout::{Layout, ServerLayout};
 use super::network::{Faults, Network, State};
@@ -22,14 +28,17 @@ pub(super) struct DemoCluster {
     pub(super) layout: Layout,
     pub(super) network: Network,
     pub(super) timeline: Timeline,
-    context: CommandContext,
+    pub(super) context: CommandContext,
+    /// Held during steps, so that those of the shell and of the page do not mix.
+    stepping: Mutex<()>,
 }
 
 impl DemoCluster {
-    pub(super) fn new(layout: Layout, context: CommandContext) -> DemoCluster {
+    pub(super) fn new(layout: Layout, context: CommandContext) -> Result<DemoCluster, Failure> {
         let network = Network::new();
-        let timeline = Timeline::new(network.faults.subscribe());
-        DemoCluster { servers: RefCell::default(), layout, network, timeline, context }
+        let timeline = Timeline::new(network.faults.subscribe())?;
+        let (servers, stepping) = Default::default();
+        Ok(DemoCluster { servers, layout, network, timeline, context, stepping })
     }
 
     /// Starts all servers, and waits for their first leader.
@@ -73,50 +82,67 @@ impl DemoCluster {
                 }
                 let sides = complete_sides(sides, self.layout.ids())?;
                 let text = sides.iter().map(|side| side.join(" ")).collect::<Vec<_>>().join(" | ");
-                self.change(|faults| faults.sides = sides);
-                Ok(self.note(format!("network partitioned: {text}")))
+                let text = self.note(format!("network partitioned: {text}"));
+                self.change(|faults| faults.sides = sides).await;
+                Ok(text)
             }
             Experiment::Heal => {
-                self.change(|faults| {
-                    faults.sides.clear();
-                    faults.stopped_clocks.clear();
-                });
                 let healed = self.note("network healed".to_owned());
-                Ok(format!("{healed}; {}", self.wait_for_catch_up().await?))
+                self.change(|faults| (faults.sides, faults.stopped_clocks) = Default::default())
+                    .await;
+                Ok(match self.faults().is_frozen {
+                    true => format!("{healed}; time is still frozen"),
+                    false => format!("{healed}; {}", self.wait_for_catch_up().await?),
+                })
             }
             Experiment::Slow(switch) => {
-                self.change(|faults| faults.is_slow = switch == Switch::On);
-                Ok(self.note(match switch {
-                    Switch::On => "slow motion on".to_owned(),
-                    Switch::Off => "slow motion off".to_owned(),
-                }))
+                let is_slow = switch == Switch::On;
+                let text = self.note(format!("slow motion {}", if is_slow { "on" } else { "off" }));
+                self.change(|faults| faults.is_slow = is_slow).await;
+                Ok(text)
             }
             Experiment::Clock(switch, names) => {
                 let mut ids = self.resolve_all(&names).await?;
                 if ids.is_empty() {
                     ids.extend(self.layout.ids().map(str::to_owned));
                 }
+                let verb = if switch == Switch::On { "started" } else { "stopped" };
+                let text = self.note(format!("clock {verb} on {}", ids.join(" ")));
                 self.change(|faults| match switch {
                     Switch::On => faults.stopped_clocks.retain(|id| !ids.contains(id)),
                     Switch::Off => faults.stopped_clocks.extend(ids.iter().cloned()),
-                });
-                let verb = if switch == Switch::On { "started" } else { "stopped" };
-                Ok(self.note(format!("clock {verb} on {}", ids.join(" "))))
+                })
+                .await;
+                Ok(text)
             }
+            Experiment::Freeze(switch) => Ok(self.set_frozen(switch).await),
+            Experiment::Step(count) => Ok(self.run_steps(count).await),
+            Experiment::TimeOut(names) => self.time_out(&self.resolve_all(&names).await?).await,
+            Experiment::Elect(name) => self.elect(&self.resolve(&name).await?.id).await,
         }
     }
 
     /// Returns the server that a name stands for.
     pub(super) async fn resolve(&self, name: &str) -> Result<&ServerLayout, Failure> {
         match name {
+            "leader" if self.faults().is_frozen => self.layout.find(&self.frozen_leader()?),
             "leader" => self.layout.find(&self.leader().await?),
             id => self.layout.find(id),
         }
     }
 
-    /// Returns a context whose requests go to the named server and to no other.
-    pub(super) async fn context_of(&self, name: &str) -> Result<CommandContext, Failure> {
-        self.context.pinned_to(self.resolve(name).await?.endpoint())
+    /// Returns `context` with requests that go to the named server and to no other.
+    pub(super) async fn pin(
+        &self,
+        context: &CommandContext,
+        name: &str,
+    ) -> Result<CommandContext, Failure> {
+        context.pinned_to(self.resolve(name).await?.endpoint())
+    }
+
+    /// What each running or paused server has last reported.
+    pub(super) fn states(&self) -> BTreeMap<String, ServerState> {
+        self.servers.borrow().iter().map(|(id, server)| (id.clone(), server.state())).collect()
     }
 
     async fn resolve_all(&self, names: &[String]) -> Result<Vec<String>, Failure> {
@@ -136,35 +162,36 @@ impl DemoCluster {
         let id = target.id.as_str();
         check_state(action, id, &self.faults())?;
         let done = match action {
-            Action::Kill => {
-                self.remove(id);
-                "killed"
-            }
-            Action::Stop => {
-                self.stop(id).await?;
-                "stopped"
-            }
-            Action::Start | Action::Restart => {
-                self.remove(id);
-                self.spawn(target)?;
-                let verb = if action == Action::Start { "started" } else { "restarted" };
-                let text = self.note(format!("{id} {verb}"));
-                return self.wait_for_recovery(target).await.map(|()| text);
-            }
-            Action::Pause => {
-                self.signal(id, Signal::STOP, State::Paused)?;
-                "paused"
-            }
-            Action::Resume => {
-                self.signal(id, Signal::CONT, State::Running)?;
-                "resumed"
-            }
+            Action::Kill => "killed",
+            Action::Stop => "stopped",
+            Action::Start => "started",
+            Action::Restart => "restarted",
+            Action::Pause => "paused",
+            Action::Resume => "resumed",
             Action::Lead => {
-                self.make_leader(id).await?;
-                "is the leader"
+                self.note(format!("leadership requested for {id}"));
+                match self.faults().is_frozen {
+                    true => self.make_frozen_leader(id).await?,
+                    false => self.make_leader(id).await?,
+                }
+                return Ok(format!("{id} is the leader"));
             }
         };
-        Ok(self.note(format!("{id} {done}")))
+        let text = self.note(format!("{id} {done}"));
+        match action {
+            Action::Kill => self.kill(id),
+            Action::Stop => self.stop(id).await?,
+            Action::Start | Action::Restart => {
+                self.kill(id);
+                self.spawn(target)?;
+                self.wait_for_recovery(target).await?;
+            }
+            Action::Pause => self.signal(id, Signal::STOP, State::Paused)?,
+            Action::Resume => self.signal(id, Signal::CONT, State::Running)?,
+            Action::Lead => {}
+        }
+        self.change(|_| {}).await;
+        Ok(text)
     }
 
     fn spawn(&self, target: &ServerLayout) -> Result<(), Failure> {
@@ -175,9 +202,11 @@ impl DemoCluster {
         Ok(())
     }
 
-    fn remove(&self, id: &str) {
+    fn kill(&self, id: &str) {
         self.set_state(id, State::Stopped);
+        self.network.faults.send_modify(|faults| _ = faults.killed.insert(id.to_owned()));
         self.servers.borrow_mut().remove(id);
+        self.network.forget_stopped();
     }
 
     fn signal(&self, id: &str, signal: Signal, state: State) -> Result<(), Failure> {
@@ -195,22 +224,39 @@ impl DemoCluster {
         let has_exited =
             async || (self.faults().state(id) == State::Stopped || pid() != stopping).then_some(());
         if self.wait_for(has_exited).await.is_none() {
-            self.remove(id);
+            self.kill(id);
         }
+        self.network.forget_stopped();
         Ok(())
     }
 
     fn set_state(&self, id: &str, state: State) {
-        self.change(|faults| _ = faults.states.insert(id.to_owned(), state));
+        self.network.faults.send_modify(|faults| {
+            faults.states.insert(id.to_owned(), state);
+            faults.killed.remove(id);
+        });
     }
 
-    /// Changes the faults, and tells the running servers about their clocks.
-    fn change(&self, change: impl FnOnce(&mut Faults)) {
+    /// Changes the faults, and waits until the running servers know their clocks.
+    async fn change(&self, change: impl FnOnce(&mut Faults)) {
         self.network.faults.send_modify(change);
-        let faults = self.network.faults.borrow().clone();
-        for (id, server) in self.servers.borrow_mut().iter_mut() {
-            if faults.state(id) == State::Running {
-                server.notify(faults.clock(id));
+        let faults = self.faults();
+        join_all(self.layout.ids().map(|id| self.request(id, Control::Clock(faults.clock(id)))))
+            .await;
+    }
+
+    /// Sends a request to a server if it is running. The future ends when the request is complete.
+    fn request(&self, id: &str, control: Control) -> impl Future<Output = ()> + use<> {
+        let is_running = |id: &str| self.network.faults.borrow().state(id) == State::Running;
+        let mut servers = self.servers.borrow_mut();
+        let server = servers.get_mut(id).filter(|_| is_running(id));
+        let completed = server.map(|server| server.request(&control));
+        let (id, mut faults) = (id.to_owned(), self.network.faults.subscribe());
+        async move {
+            let Some(completed) = completed else { return };
+            tokio::select! {
+                _ = timeout(WAIT_TIMEOUT, completed) => {}
+                _ = faults.wait_for(|faults| faults.state(&id) != State::Running) => {}
             }
         }
     }

@@ -14,8 +14,8 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 
 /// How long an election, a start or a stop may take on a busy machine, at normal speed.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 const NO_LOGIN: &str = "auth has been enabled, and the demo has no login to read the status";
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::demo::process::Clock;
+use crate::demo::control::Clock;
 
 /// How long a message takes in slow motion. It is far below the election timeout there, so that
 /// most elections succeed.
@@ -23,8 +23,11 @@ pub(crate) struct Faults {
     /// The sides of the partition, or none.
     pub(crate) sides: Vec<Vec<String>>,
     pub(crate) is_slow: bool,
+    pub(crate) is_frozen: bool,
     pub(crate) stopped_clocks: BTreeSet<String>,
     pub(crate) states: BTreeMap<String, State>,
+    /// The stopped servers that had no chance to shut down.
+    pub(crate) killed: BTreeSet<String>,
 }
 
 impl Faults {
@@ -49,6 +52,7 @@ impl Faults {
 
     pub(in crate::demo) fn clock(&self, id: &str) -> Clock {
         match (self.stopped_clocks.contains(id), self.is_slow) {
+            _ if self.is_frozen => Clock::Frozen,
             (true, _) => Clock::Stopped,
             (false, true) => Clock::Slow,
             (false, false) => Clock::Normal,

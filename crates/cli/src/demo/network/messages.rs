@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kvstore::wire::Frame;
 use kvstore::wire::peer::{self, PeerMessage};
-use raft::node::Message;
+use raft::node::{Message, Term};
 use serde_json::{Value, json};
 
 use crate::demo::rate_limit::RateLimit;
@@ -46,23 +46,48 @@ impl Describer {
         if !self.limits.entry(name).or_insert(limit).admit() {
             return None;
         }
-        let (first, last) = match &message {
-            Message::Append { entries, .. } => {
-                (entries.first().map(|it| it.index.0), entries.last().map(|it| it.index.0))
-            }
-            Message::AppendAccepted { matched } => (None, Some(matched.0)),
-            _ => (None, None),
-        };
-        Some(json!({
-            "from": from,
-            "to": to,
-            "type": kind,
-            "term": term.0,
-            "delay_ms": delivery.delay.as_millis(),
-            "lost": delivery.is_lost,
-            "first": first,
-            "last": last,
-        }))
+        Some(describe(&message, term, (from, to), delivery))
+    }
+}
+
+pub(super) fn describe(
+    message: &Message,
+    term: Term,
+    (from, to): (&str, &str),
+    delivery: Delivery,
+) -> Value {
+    let (first, last) = indexes_of(message);
+    json!({
+        "from": from,
+        "to": to,
+        "type": kind_of(message),
+        "term": term.0,
+        "delay_ms": delivery.delay.as_millis(),
+        "lost": delivery.is_lost,
+        "first": first,
+        "last": last,
+    })
+}
+
+/// A few words for the shell, such as `vote granted` or `entry 7`.
+pub(super) fn in_words(message: &Message) -> String {
+    match indexes_of(message) {
+        (Some(first), Some(last)) if first == last => format!("entry {first}"),
+        (Some(first), Some(last)) => format!("entries {first}..{last}"),
+        (None, Some(last)) => format!("stored up to entry {last}"),
+        _ if matches!(message, Message::AppendRejected { .. }) => "log mismatch".to_owned(),
+        _ => kind_of(message).replace('-', " ").replace("pre vote", "pre-vote"),
+    }
+}
+
+/// The first and the last entry that a message carries or confirms.
+fn indexes_of(message: &Message) -> (Option<u64>, Option<u64>) {
+    match message {
+        Message::Append { entries, .. } => {
+            (entries.first().map(|it| it.index.0), entries.last().map(|it| it.index.0))
+        }
+        Message::AppendAccepted { matched } => (None, Some(matched.0)),
+        _ => (None, None),
     }
 }
 

@@ -3,12 +3,15 @@
 //! Clients always reach every running server.
 
 mod faults;
+mod held;
 mod messages;
 mod proxy;
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use raft::node::Envelope;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{broadcast, watch};
 
@@ -27,12 +30,14 @@ pub(super) struct Network {
     pub(super) faults: watch::Sender<Faults>,
     /// One JSON object for each Raft message.
     pub(super) messages: broadcast::Sender<Arc<str>>,
+    /// The messages in flight while time is frozen, oldest first.
+    held: Arc<Mutex<VecDeque<Envelope>>>,
 }
 
 impl Network {
     pub(super) fn new() -> Network {
         let messages = broadcast::Sender::new(BACKLOG_MAX);
-        Network { faults: watch::Sender::default(), messages }
+        Network { faults: watch::Sender::default(), messages, held: Arc::default() }
     }
 }
 

@@ -6,6 +6,7 @@
 //! | `GET /v1/cluster` | every server's own report, the faults and the timeline (`reports.rs`) |
 //! | `POST /demo/command` | runs the experiment in the body |
 //! | `POST /demo/request` | reads or writes a key at one server (`request.rs`) |
+//! | `GET`, `POST /demo/tutorial` | the tutorial's text, and one of its commands (`tutorial.rs`) |
 //! | `GET /demo/messages` | the Raft messages, as server-sent events |
 //! | anything else | is passed to a running server (`upstream.rs`) |
 //!
@@ -14,6 +15,7 @@
 
 mod reports;
 mod request;
+mod tutorial;
 mod upstream;
 
 use std::convert::Infallible;
@@ -121,6 +123,10 @@ impl Site {
             (&Method::POST, "/demo/command") => respond_with(self.run_command(body).await),
             (&Method::POST, "/demo/request") => {
                 respond_with(async { request::run(&self.demo, &read(body).await?).await }.await)
+            }
+            (&Method::GET, "/demo/tutorial") => json(StatusCode::OK, &tutorial::text()),
+            (&Method::POST, "/demo/tutorial") => {
+                respond_with(async { tutorial::run(&self.demo, &read(body).await?).await }.await)
             }
             (&Method::GET, "/demo/messages") => self.messages(),
             (&Method::GET, "/v1/cluster") if !has_auth => {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::upstream::get_json;
 use crate::demo::cluster::DemoCluster;
+use crate::demo::console::is_network_advice;
 use crate::demo::layout::ServerLayout;
 use crate::demo::network::State;
 use crate::demo::timeline::now_ms;
@@ -34,6 +35,7 @@ impl Reports {
             self.member(server, state)
         };
         let members = join_all(demo.layout.servers.iter().map(member)).await;
+        let timers = demo.states().into_iter().filter_map(|(id, state)| Some((id, state.timer?)));
         json!({
             "cluster": "demo",
             "server": null,
@@ -44,6 +46,10 @@ impl Reports {
                 "slow": faults.is_slow,
                 "partition": Some(&faults.sides).filter(|sides| !sides.is_empty()),
                 "stopped_clocks": faults.stopped_clocks,
+                "killed": faults.killed,
+                "frozen": faults.is_frozen,
+                "in_flight": demo.network.held_as_json(),
+                "timers": timers.collect::<BTreeMap<_, _>>(),
             },
         })
     }
@@ -59,8 +65,11 @@ impl Reports {
         let cluster = timeout(REPORT_TIMEOUT, get_json(server.http, "/v1/cluster?local"));
         let cluster = cluster.await.ok()??;
         let mut members = cluster.get("members")?.as_array()?.iter();
-        let own = members.find(|it| it.get("report").is_some_and(Value::is_object))?;
-        self.0.borrow_mut().insert(server.id.clone(), (Instant::now(), own.clone()));
+        let mut own = members.find(|it| it.get("report").is_some_and(Value::is_object))?.clone();
+        if let Some(Value::Array(warnings)) = own.pointer_mut("/report/warnings") {
+            warnings.retain(|warning| !warning.as_str().is_some_and(is_network_advice));
+        }
+        self.0.borrow_mut().insert(server.id.clone(), (Instant::now(), own));
         Some(())
     }
 

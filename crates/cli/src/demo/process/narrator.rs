@@ -1,5 +1,5 @@
-//! Tells how a leader replicates each write of a client: appended, stored on a majority, committed.
-//! Everything is read from the leader's node after a turn.
+//! Tells how a leader replicates each write of a client: appended, stored on a majority, committed
+//! and applied. Everything is read from the leader's node after a turn.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,6 +23,7 @@ pub(super) struct Narrator {
     /// The term that this server leads, and the last entry that was examined in it.
     leading: Option<(Term, Index)>,
     writes: VecDeque<Write>,
+    inherited: Option<Inherited>,
     limit: RateLimit,
     /// Whether the last entries were skipped.
     is_skipping: bool,
@@ -33,12 +34,27 @@ struct Write {
     index: Index,
     stored_on: Vec<NodeId>,
     is_committed: bool,
+    is_applied: bool,
+}
+
+/// The last entry of an earlier leader, if it is a client's write. It is narrated only if a
+/// majority has it before it is committed.
+struct Inherited {
+    index: Index,
+    term: Term,
+    is_narrated: bool,
 }
 
 impl Narrator {
     pub(super) fn new() -> Narrator {
         let limit = RateLimit::new(ENTRIES_MAX, INTERVAL);
-        Narrator { leading: None, writes: VecDeque::new(), limit, is_skipping: false }
+        Narrator {
+            leading: None,
+            writes: VecDeque::new(),
+            inherited: None,
+            limit,
+            is_skipping: false,
+        }
     }
 
     /// Returns what has happened since the last call. `acknowledging` lists the senders of the
@@ -55,9 +71,11 @@ impl Narrator {
         self.leading = is_leader.then_some((term, durable));
         let Some(examined) = examined.filter(|_| is_leader) else {
             self.writes.clear();
+            self.inherited = is_leader.then(|| Inherited::find(replica)).flatten();
             return Vec::new();
         };
         let mut records = Vec::new();
+        self.inherited.take_if(|entry| entry.advance(replica.node(), &mut records));
         for index in (examined.0 + 1..=durable.0).map(Index) {
             let is_admitted = self.limit.admit();
             let was_skipping = std::mem::replace(&mut self.is_skipping, !is_admitted);
@@ -71,8 +89,14 @@ impl Narrator {
             if let Some(entry) = entries.first().filter(|entry| is_from_client(entry)) {
                 records.push(appended(entry));
                 // A follower that returns is not reported once for every write that it missed.
-                self.writes.retain(|write| !write.is_committed);
-                self.writes.push_back(Write { index, stored_on: Vec::new(), is_committed: false });
+                self.writes.retain(|write| !write.is_applied);
+                let stored_on = Vec::new();
+                self.writes.push_back(Write {
+                    index,
+                    stored_on,
+                    is_committed: false,
+                    is_applied: false,
+                });
             }
         }
         self.writes.drain(..self.writes.len().saturating_sub(ENTRIES_MAX as usize));
@@ -83,42 +107,84 @@ impl Narrator {
     }
 }
 
+impl Inherited {
+    fn find(replica: &mut Replica<Machine>) -> Option<Inherited> {
+        let node = replica.node();
+        let mut uncommitted = (node.commit().0 + 1..=node.last().index.0).rev().map(Index);
+        let index = uncommitted.find(|index| node.term_at(*index) != Some(node.term()))?;
+        let entries = replica.log_entries(index, 1, 0).ok()?;
+        let entry = entries.first().filter(|entry| is_from_client(entry))?;
+        Some(Inherited { index, term: entry.term, is_narrated: false })
+    }
+
+    /// Returns whether there is nothing more to tell.
+    fn advance(&mut self, node: &Node, records: &mut Vec<Record>) -> bool {
+        let (index, own) = (self.index, self.index.next());
+        let (on, voters) = (holders(node, index), node.configuration().voters().len());
+        let record = |name, text: String| {
+            let record = Record::new(Level::Info, name, text).field("index", index);
+            record.field("on", on.as_slice()).field("voters", voters as u64).field("own", own)
+        };
+        if node.commit() >= index {
+            let text = format!("entry {index}: a majority has entry {own}, the leader's own");
+            records.extend(self.is_narrated.then(|| record("committed", text)));
+            return true;
+        }
+        if on.len() > voters / 2 && !std::mem::replace(&mut self.is_narrated, true) {
+            let text = format!(
+                "entry {index} is on {} of {voters} ({}), but it is from term {}, and this is \
+                 term {}",
+                on.len(),
+                names(&on),
+                self.term,
+                node.term()
+            );
+            records.push(record("uncommitted", text).field("term", self.term));
+        }
+        false
+    }
+}
+
 impl Write {
     fn advance(&mut self, node: &Node, acknowledging: &[NodeId], records: &mut Vec<Record>) {
-        let configuration = node.configuration();
-        let voters = configuration.voters().len();
-        let followers = node.followers().filter(|it| it.matched >= self.index);
-        let holders = [node.me()].into_iter().chain(followers.map(|it| it.member));
-        let holders = holders.filter(|it| configuration.is_voter(*it)).map(|it| it.id);
-        let mut new: Vec<NodeId> = holders.filter(|id| !self.stored_on.contains(id)).collect();
+        let voters = node.configuration().voters().len();
+        let mut new = holders(node, self.index);
+        new.retain(|id| !self.stored_on.contains(id));
         new.sort_by_key(|id| acknowledging.iter().position(|it| it == id));
         for id in new {
             self.stored_on.push(id);
-            records.push(self.stored(voters));
+            records.push(self.stored(id, voters));
             if self.stored_on.len() > voters / 2 {
-                records.extend(self.commit(node, voters));
+                self.commit(node, voters, records);
             }
         }
-        records.extend(self.commit(node, voters));
+        self.commit(node, voters, records);
     }
 
-    fn stored(&self, voters: usize) -> Record {
+    fn stored(&self, id: NodeId, voters: usize) -> Record {
         let (index, count) = (self.index, self.stored_on.len());
-        let names = self.stored_on.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" ");
+        if self.is_committed {
+            let text = format!("entry {index} to {id} too; the commit did not wait for that");
+            return self.record("copied", text, voters).field("to", id);
+        }
         let majority = voters / 2 + 1;
         let needs = if count < majority { format!("; it needs {majority}") } else { String::new() };
+        let names = names(&self.stored_on);
         let text = format!("on {count} of {voters} ({names}): entry {index}{needs}");
         self.record("stored", text, voters)
     }
 
-    /// Returns the record of the commit once.
-    fn commit(&mut self, node: &Node, voters: usize) -> Option<Record> {
-        if self.is_committed || node.commit() < self.index {
-            return None;
+    /// Records once that the entry is committed, and once that it is applied.
+    fn commit(&mut self, node: &Node, voters: usize, records: &mut Vec<Record>) {
+        let index = self.index;
+        if node.commit() >= index && !std::mem::replace(&mut self.is_committed, true) {
+            let text = format!("entry {index}: a majority has it, so it can no longer be lost");
+            records.push(self.record("committed", text, voters));
         }
-        self.is_committed = true;
-        let text = format!("entry {}: a majority has it, so it can no longer be lost", self.index);
-        Some(self.record("committed", text, voters))
+        if node.applied() >= index && !std::mem::replace(&mut self.is_applied, true) {
+            let text = format!("entry {index} to its copy of the data");
+            records.push(self.record("applied", text, voters));
+        }
     }
 
     fn record(&self, name: &'static str, text: String, voters: usize) -> Record {
@@ -127,6 +193,17 @@ impl Write {
             .field("on", self.stored_on.as_slice())
             .field("voters", voters as u64)
     }
+}
+
+/// The voters that have stored an entry, as far as the leader knows.
+fn holders(node: &Node, index: Index) -> Vec<NodeId> {
+    let followers = node.followers().filter(|it| it.matched >= index).map(|it| it.member);
+    let members = [node.me()].into_iter().chain(followers);
+    members.filter(|it| node.configuration().is_voter(*it)).map(|it| it.id).collect()
+}
+
+fn names(ids: &[NodeId]) -> String {
+    ids.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" ")
 }
 
 fn is_from_client(entry: &Entry) -> bool {

@@ -191,6 +191,18 @@ impl Node {
         ElectionTimer { elapsed: 0, timeout, fast_retry_ticks: 0 }
     }
 
+    /// Replaces the timeout that the running election timer has drawn. Safety does not depend on
+    /// any timeout.
+    pub(crate) fn set_election_timeout(&mut self, ticks: u32) {
+        match &mut self.role {
+            Role::Follower(follower) => follower.timer.timeout = ticks,
+            Role::PreCandidate(campaign) | Role::Candidate(campaign) => {
+                campaign.timer.timeout = ticks;
+            }
+            Role::Leader(_) => {}
+        }
+    }
+
     /// Whether this server is a majority by itself.
     pub(in crate::node) fn is_singleton(&self) -> bool {
         let me = self.config.me;

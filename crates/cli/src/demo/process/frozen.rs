@@ -1,0 +1,58 @@
+//! What a server does differently while time is frozen. Its state then changes only in the demo's
+//! steps and for requests of clients, so an experiment has the same outcome every time. Each
+//! difference is a delay or a loss, which Raft tolerates.
+
+use kvstore::store::Action;
+use kvstore::store::command::{LogBody, LogCommand};
+use raft::Input;
+use raft::node::{Envelope, Message, Node};
+
+use super::hold;
+
+/// Returns the inputs that the replica sees now.
+pub(super) fn admit(inputs: Vec<Input>, node: &Node, postponed: &mut Vec<Input>) -> Vec<Input> {
+    let mut admitted = Vec::new();
+    for input in inputs {
+        match input {
+            // It was in flight when time froze.
+            Input::Message(envelope) if is_heartbeat(&envelope, node) => {}
+            Input::Message(envelope) => hold(envelope),
+            // Connections close and open in real time.
+            Input::LeaderCrashed(..) => {}
+            Input::Restarted(_) => postponed.push(input),
+            Input::Propose(_, payload) if records_time(&payload.bytes) => {}
+            input => admitted.push(input),
+        }
+    }
+    admitted
+}
+
+/// Removes the entries after those of the first term, as a limit on the size of messages could.
+/// Figure 8 of the Raft paper needs an earlier entry to arrive without the leader's own.
+pub(super) fn with_one_term(mut envelope: Envelope) -> Envelope {
+    if let Message::Append { entries, .. } = &mut envelope.message
+        && let Some(term) = entries.first().map(|entry| entry.term)
+    {
+        *entries = entries.iter().take_while(|entry| entry.term == term).cloned().collect();
+    }
+    envelope
+}
+
+/// Whether a message is a heartbeat, or a response that tells the leader nothing new.
+fn is_heartbeat(envelope: &Envelope, node: &Node) -> bool {
+    match &envelope.message {
+        Message::Append { entries, .. } => entries.is_empty(),
+        Message::HeartbeatAck { .. } => true,
+        Message::AppendAccepted { matched } => {
+            node.followers().any(|it| it.member == envelope.from && it.matched >= *matched)
+        }
+        _ => false,
+    }
+}
+
+/// Whether a command is the leader's record of the present minute.
+fn records_time(command: &bytes::Bytes) -> bool {
+    LogCommand::from_bytes(command).is_ok_and(|command| {
+        matches!(&command.body, LogBody::Action(action) if matches!(**action, Action::MarkMinute(_)))
+    })
+}
