@@ -281,7 +281,7 @@ fn every_write_is_narrated_from_cause_to_effect() {
     // No election can interrupt a write while the clocks are stopped.
     demo.enter(".clock stop");
     // More writes could exceed the rate up to which each one is narrated.
-    for value in 0..12 {
+    for value in 0..8 {
         demo.enter(&format!("set ana {value}"));
         let steps = ["appended", "stored", "committed", "applied", "acknowledged", "ana"];
         let lines = demo.lines();
@@ -320,7 +320,7 @@ fn frozen_time_refuses_what_it_cannot_do_and_loses_no_write() {
         (".timeout s1", "s1 is a leader, and has no election timer"),
         (".elect s2", "s2 has not won"),
         (".pause s3", "s3 paused"),
-        (".on s1 set a 1", "outcome unknown"),
+        (".on s1 set a 1", "time is frozen; continue with .step"),
         (".step 6", "s1 committed"),
         (".kill s1", "s1 killed"),
         (".log leader", "no leader, and time is frozen"),

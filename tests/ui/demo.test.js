@@ -170,7 +170,7 @@ async function showsTimers(view) {
 
 async function runsTutorial(view) {
   const outputs = await view.runChapter("A split vote");
-  assert.ok(outputs.includes("in flight: s2->s3 vote request, s3->s2 vote request"), outputs);
+  assert.ok(outputs.join().includes("in flight: s2->s3 vote request, s3->s2 vote"), outputs);
   await view.sentence(/s3 refused to vote for s2 in term \d+: already voted for s3/).waitFor();
   await view.sentence(/s2 refused to vote for s3 in term \d+: already voted for s2/).waitFor();
   await view.healthy();

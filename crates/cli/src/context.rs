@@ -57,8 +57,8 @@ pub(crate) trait Console: Send + Sync {
     /// Shows what would go to stdout.
     fn print(&self, output: &[u8]) -> io::Result<()>;
 
-    /// The next output confirms a write.
-    fn on_confirmation(&self);
+    /// A write was acknowledged, and the next output says so.
+    fn on_acknowledgement(&self);
 
     /// Whether a note for stderr is shown.
     fn shows_note(&self, text: &str) -> bool;
@@ -324,11 +324,16 @@ impl CommandContext {
     /// Prints what a write did, unless the user does not want to hear it. A format other than text
     /// was asked for by a user who does.
     pub(crate) fn confirm(&self, done: &dyn Answer) -> Result<(), Failure> {
-        self.console.iter().for_each(|console| console.on_confirmation());
         if self.verbosity == Verbosity::Quiet && self.format == Format::Text {
             return Ok(());
         }
         self.answer(done)
+    }
+
+    /// The same for a write to keys, whose acknowledgement a demo narrates.
+    pub(crate) fn confirm_write(&self, done: &dyn Answer) -> Result<(), Failure> {
+        self.console.iter().for_each(|console| console.on_acknowledgement());
+        self.confirm(done)
     }
 
     /// The same on stderr, for a command whose data goes to stdout.

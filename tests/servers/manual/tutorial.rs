@@ -72,7 +72,7 @@ fn the_experiments_with_three_servers_work() {
     let steps = steps_after("kvctl demo");
     let printed = steps.iter().zip(run("kvctl demo", &steps));
     let logs: Vec<_> = printed.filter(|(it, _)| it.0.starts_with(".log")).map(|it| it.1).collect();
-    let [.., old_leader, new_leader, healed] = logs.as_slice() else { panic!("{logs:?}") };
+    let [.., old_leader, new_leader, healed, _] = logs.as_slice() else { panic!("{logs:?}") };
     let lost = old_leader.iter().find(|line| line.ends_with("ajar   [uncommitted]")).unwrap();
     let at_its_index = |log: &[String]| {
         let index = lost.split_whitespace().next();
@@ -89,14 +89,16 @@ fn the_experiment_with_four_servers_works() {
     assert_eq!(Page::read(PAGE).text.matches("\n$ ").count(), 2, "each demo needs a test");
 }
 
-/// The narration between each `.lead s1`, which sets the scene, and the next `.freeze off`.
+/// The narration between each `.lead s1`, which prepares an experiment, and the next `.freeze off`.
 fn frozen_narration(steps: &[Step]) -> Vec<String> {
     let (mut narration, mut is_frozen) = (Vec::new(), false);
     for ((line, _), printed) in steps.iter().zip(run("kvctl demo", steps)) {
         is_frozen &= line != ".freeze off";
-        // An explanation is given only once, and the scene may have needed it.
-        let is_narration = |it: &&String| !it.contains("demo> ") && !it.trim().starts_with('|');
-        let printed = printed.iter().filter(is_narration).filter(|_| is_frozen);
+        // An explanation is given only once, and the preparation may have needed it.
+        let is_narration =
+            |it: &&String| *it != line && !it.contains("demo> ") && !it.trim().starts_with('|');
+        let printed = printed.iter().filter(is_narration);
+        let printed = printed.filter(|_| is_frozen && !line.starts_with(".log"));
         narration.extend(printed.map(|it| format!("{line}: {}", without_numbers(it))));
         is_frozen |= line == ".lead s1";
     }
@@ -105,9 +107,10 @@ fn frozen_narration(steps: &[Step]) -> Vec<String> {
 
 /// Keeps the names of the servers, and counts such as `2 of 3`.
 fn without_numbers(line: &str) -> String {
-    let line = generalized(line);
+    // The server and the client have the same deadline, and either may report it first.
+    let line = generalized(line.split(": sent to").next().unwrap());
     let is_varying =
-        |word: &str| word.len() > 1 && !word.starts_with('s') && word.contains(char::is_numeric);
+        |word: &str| word.len() > 1 && !word.contains('s') && word.contains(char::is_numeric);
     line.split(' ')
         .map(|word| if is_varying(word) { "N" } else { word })
         .collect::<Vec<_>>()
@@ -115,21 +118,21 @@ fn without_numbers(line: &str) -> String {
 }
 
 #[test]
-fn the_experiments_in_frozen_time_always_tell_the_same_story() {
+fn the_experiments_in_frozen_time_have_the_same_narration_every_time() {
     let steps = steps_after("kvctl demo");
     let steps = &steps[steps.iter().position(|(line, _)| line == ".freeze").unwrap()..];
     let repeat = || (0..REPETITIONS / DEMOS_AT_ONCE).map(|_| frozen_narration(steps)).collect();
-    let stories: Vec<Vec<String>> = std::thread::scope(|scope| {
+    let runs: Vec<Vec<String>> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..DEMOS_AT_ONCE).map(|_| scope.spawn(repeat)).collect();
         threads.into_iter().flat_map(|it| -> Vec<_> { it.join().unwrap() }).collect()
     });
-    assert_eq!(stories.len(), REPETITIONS);
+    assert_eq!(runs.len(), REPETITIONS);
     for outcome in ["is still active", "already voted", "s1 uncommitted", "s2 truncated"] {
-        assert!(stories[0].iter().any(|line| line.contains(outcome)), "{outcome}");
+        assert!(runs[0].iter().any(|line| line.contains(outcome)), "{outcome}");
     }
-    for story in &stories {
-        let difference = story.iter().zip(&stories[0]).find(|(one, other)| one != other);
-        assert_eq!((difference, story.len()), (None, stories[0].len()), "{story:#?}");
+    for run in &runs {
+        let difference = run.iter().zip(&runs[0]).find(|(one, other)| one != other);
+        assert_eq!((difference, run.len()), (None, runs[0].len()), "{run:#?}");
     }
 }
 

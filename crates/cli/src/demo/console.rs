@@ -23,7 +23,7 @@ impl Console for Terminal {
         stdout.flush()
     }
 
-    fn on_confirmation(&self) {
+    fn on_acknowledgement(&self) {
         self.0.add_acknowledgement();
     }
 
@@ -54,7 +54,7 @@ impl Console for Capture {
         self.output.lock().unwrap_or_else(PoisonError::into_inner).write_all(output)
     }
 
-    fn on_confirmation(&self) {
+    fn on_acknowledgement(&self) {
         self.timeline.add_acknowledgement();
     }
 

@@ -27,7 +27,7 @@ pub(super) enum Control {
     /// Lets time pass until the election timer expires, as if it had drawn the shortest timeout.
     TimeOut,
     /// Lets the shortest election timeout pass, as if the timer had drawn a longer one.
-    Outwait,
+    PassShortestTimeout,
 }
 
 /// A line of a server's standard output.

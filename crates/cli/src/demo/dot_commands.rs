@@ -10,6 +10,7 @@ use crate::args::LogArgs;
 use crate::commands::log::{self, Uncommitted};
 use crate::commands::status;
 use crate::context::CommandContext;
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::shell::{self, DotCommands, Flow};
 
@@ -35,8 +36,8 @@ Servers:
   .lead ID          make a server the leader
 Network and time:
   .cut s1 | s2 s3   partition the network; clients still reach every server
-  .heal             end the partition, start all clocks, and wait until all
-                    running servers have caught up
+  .heal             end the partition and `.clock stop`; unless time is frozen,
+                    wait until all running servers have caught up
   .slow [on|off]    slow motion: a message takes 0.6 s, and a follower waits
                     5 to 10 s for its leader
   .clock stop|start [ID...]
@@ -94,8 +95,14 @@ impl DotCommands for DemoCommands {
         self.0.timeline.printer().set_activity(Activity::Running);
     }
 
-    fn after_line(&self) {
+    fn after_line(&self, outcome: Result<Flow, Failure>) -> Result<Flow, Failure> {
         self.0.timeline.flush();
         self.0.timeline.printer().set_activity(Activity::Prompting);
+        outcome.map_err(|failure| match failure.exit() {
+            Exit::Unknown | Exit::TimedOut | Exit::Unreachable if self.0.faults().is_frozen => {
+                failure.hint("time is frozen; continue with .step or .freeze off")
+            }
+            _ => failure,
+        })
     }
 }

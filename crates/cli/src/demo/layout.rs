@@ -23,6 +23,9 @@ const HOSTS_TRIED_MAX: u32 = 64;
 /// Twice the default times, so that a busy browser on the same machine causes no elections.
 const RAFT_SETTINGS: &str = "[raft]\nheartbeat = \"100ms\"\nelection = \"1s..2s\"\n";
 
+/// With background writes, followers could commit an entry before its leader narrates it.
+const WAL_SETTINGS: &str = "[wal]\ndisk = \"inline\"\n";
+
 /// The addresses of one server.
 #[derive(Clone, Debug)]
 pub(super) struct ServerLayout {
@@ -94,7 +97,7 @@ impl Layout {
             let _ = write!(text, "listen = \"{listen}\"\nhttp = \"{http}\"\n");
         }
         let data = toml_string(&format!("{}/{{id}}", self.directory().display()));
-        format!("{text}\n[node]\ndata = {data}\n\n{RAFT_SETTINGS}")
+        format!("{text}\n[node]\ndata = {data}\n\n{RAFT_SETTINGS}\n{WAL_SETTINGS}")
     }
 }
 

@@ -17,7 +17,7 @@ const CRASH: &str = "Raft itself would wait for an election timeout here. But th
 
 const RESTART: &str = "A server keeps its log, its term and its vote on disk, but not its commit \
     index. After a restart it therefore shows its entries as uncommitted, until a leader tells it \
-    how far the log is committed. Those that were committed have never ceased to be.";
+    how far the log is committed. Those that were committed are still committed.";
 
 const ACTIVE_LEADER: &str = "A server that still hears from its leader refuses a pre-vote. The \
     candidate then starts no new term, so the leader has no reason to step down.";
@@ -42,7 +42,7 @@ impl Lessons {
         let reason = text("reason").unwrap_or_default();
         let (name, lesson) = match text("event")? {
             "asks" => after_pre_vote(id, event, faults)?,
-            "leader-gone" => ("crash", CRASH.to_owned()),
+            "leader-gone" if !faults.stopped_clocks.contains(id) => ("crash", CRASH.to_owned()),
             "recovered" => ("restart", RESTART.to_owned()),
             "uncommitted" => ("earlier term", EARLIER_TERM.to_owned()),
             "vote" if reason == format!("already voted for {id}") => {

@@ -58,8 +58,8 @@ struct Shared {
     /// `None` during the first election, which is over before the user looks.
     lessons: Mutex<Option<Lessons>>,
     has_seen_auth: AtomicBool,
-    /// Whether a write was narrated as applied since the last acknowledgement.
-    has_applied: AtomicBool,
+    /// Whether writes arrive too fast to be narrated.
+    is_skipping: AtomicBool,
 }
 
 impl Timeline {
@@ -74,7 +74,7 @@ impl Timeline {
             events: Mutex::default(),
             lessons: Mutex::default(),
             has_seen_auth: AtomicBool::new(false),
-            has_applied: AtomicBool::new(false),
+            is_skipping: AtomicBool::new(false),
         }));
         let shared = timeline.clone();
         thread::spawn(move || shared.read(reader));
@@ -120,7 +120,7 @@ impl Timeline {
     /// Records that a client of the demo has received the response to a write.
     pub(super) fn add_acknowledgement(&self) {
         self.catch_up();
-        if self.0.has_applied.swap(false, Ordering::Relaxed) {
+        if !self.0.is_skipping.load(Ordering::Relaxed) {
             self.keep(json!({ "time_ms": now_ms(), "event": "acknowledged" }));
             self.announce("acknowledged", "to the client");
         }
@@ -159,7 +159,9 @@ impl Timeline {
             // Such as the error that ends a server.
             return self.0.printer.print(format!("{line}\n"));
         };
-        self.0.has_applied.fetch_or(name == "applied", Ordering::Relaxed);
+        if matches!(name, "appended" | "skipping") {
+            self.0.is_skipping.store(name == "skipping", Ordering::Relaxed);
+        }
         if name == AUTH_EVENT {
             return self.0.has_seen_auth.store(true, Ordering::Relaxed);
         }

@@ -38,11 +38,13 @@ pub(crate) trait DotCommands {
     /// Does what the words say. The first begins with a dot.
     async fn run(&mut self, context: &CommandContext, words: &[String]) -> Result<Flow, Failure>;
 
-    /// Is called before every line.
+    /// The shell calls this before every line.
     fn before_line(&self) {}
 
-    /// Is called after every line, before its error is reported.
-    fn after_line(&self) {}
+    /// The shell calls this after every line, and continues with the outcome that it returns.
+    fn after_line(&self, outcome: Result<Flow, Failure>) -> Result<Flow, Failure> {
+        outcome
+    }
 }
 
 /// No such commands.
@@ -137,7 +139,7 @@ pub(crate) async fn run(
         let given_up = async { wish = Some(signals.next().await) };
         dot_commands.before_line();
         let outcome = carry_out(context, &line, dot_commands, given_up).await;
-        dot_commands.after_line();
+        let outcome = dot_commands.after_line(outcome);
         // At a prompt Ctrl-C leaves the command and not the shell.
         let leaves = wish == Some(Wish::End);
         match (outcome, interaction) {

@@ -86,7 +86,7 @@ function withMajority(cluster, leads, side) {
   const apart = ids(cluster.members.filter((member) => !side.includes(member)));
   const rule = all === 1
     ? "A write is committed once the only voter has stored it."
-    : `A write is committed once it is stored on ${needed} of the ${all} voters.`;
+    : `A new write is committed once it is stored on ${needed} of the ${all} voters.`;
   const detail = [absences(cluster), are(apart, "partitioned from the leader"), ...deposed, rule];
   return { tone: available < all ? "warn" : "ok", title, detail: detail.join(" ").trim() };
 }

@@ -9,8 +9,8 @@ import { commandButton } from "./commands.js";
 const HELP = {
   Kill: "End the process at once, as in a crash",
   Start: "Start the server with the data on its disk",
-  Pause: "Freeze the process, as in a long garbage collection",
-  Resume: "Let the frozen process continue",
+  Pause: "Suspend the process, as in a long garbage collection",
+  Resume: "Let the suspended process continue",
   Restart: "Kill the server, and start it again",
   Isolate: "Partition the server from all others",
   "Time out": "Let the election timer expire now",

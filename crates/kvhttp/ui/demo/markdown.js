@@ -6,8 +6,10 @@ import { el } from "../dom.js";
  * @typedef {object} Chapter
  * @property {string} title
  * @property {number} servers The size of the demo that its commands need.
- * @property {(HTMLElement | string)[]} parts Text, or the command of a step.
+ * @property {(HTMLElement | Step)[]} parts
  */
+
+/** @typedef {{line: string, expected: string}} Step A command, and an example of its output. */
 
 const DEFAULT_SERVERS = 3;
 
@@ -22,19 +24,29 @@ export function parseChapters(markdown) {
     const servers = Number(chapter.match(/^\$ kvctl demo --nodes (\d)/m)?.[1] ?? DEFAULT_SERVERS);
     return { title, servers, parts: blocks.flatMap(parseBlock) };
   });
-  return chapters.filter(({ parts }) => parts.some((part) => typeof part === "string"));
+  return chapters.filter(({ parts }) => parts.some((part) => "line" in part));
 }
 
 /**
  * @param {string} block
- * @returns {(HTMLElement | string)[]}
+ * @returns {(HTMLElement | Step)[]}
  */
 function parseBlock(block) {
-  if (block.startsWith("```")) return block.match(/(?<=^demo> )(?!\.quit).*/gm) ?? [];
+  if (block.startsWith("```")) return steps(block);
   if (block.startsWith("|")) return [table(block)];
   if (!block.startsWith("1. ")) return [el("p", {}, ...inline(block))];
   const items = block.split(/^\d+\. /m).slice(1);
   return [el("ol", {}, ...items.map((item) => el("li", {}, ...inline(item))))];
+}
+
+/** @param {string} block */
+function steps(block) {
+  const all = block.replace(/```$/, "").split(/^demo> /m).slice(1).map((step) => {
+    const [line = "", ...output] = step.trim().split("\n");
+    const plain = output.map((it) => it.replace(/^ *\d+\.\d+ |^kvctl: /, "").replace(/ +/g, " "));
+    return { line, expected: plain.join("\n") };
+  });
+  return all.filter(({ line }) => line !== ".quit");
 }
 
 /** @param {string} block */

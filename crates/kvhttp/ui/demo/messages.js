@@ -40,11 +40,11 @@ const EDGE = { x: 52, y: 24 };
 /** @type {Map<string, Look>} */
 const LOOKS = new Map([
   ["pre-vote-request", { kind: "pre-vote", label: () => "pre-vote?" }],
-  ["pre-vote-granted", { kind: "pre-vote", label: () => "pre-vote ✓", isResponse: true }],
-  ["pre-vote-refused", { kind: "pre-vote", label: () => "pre-vote ✗", isResponse: true }],
+  ["pre-vote-granted", { kind: "pre-vote", label: () => "pre-vote: yes", isResponse: true }],
+  ["pre-vote-refused", { kind: "pre-vote", label: () => "pre-vote: no", isResponse: true }],
   ["vote-request", { kind: "vote", label: () => "vote?" }],
-  ["vote-granted", { kind: "vote", label: () => "vote ✓", isResponse: true }],
-  ["vote-refused", { kind: "vote", label: () => "vote ✗", isResponse: true }],
+  ["vote-granted", { kind: "vote", label: () => "vote: yes", isResponse: true }],
+  ["vote-refused", { kind: "vote", label: () => "vote: no", isResponse: true }],
   ["timeout-now", { kind: "vote", label: () => "take over" }],
   ["append", { kind: "append", label: appendLabel }],
   ["append-accepted", { kind: "ack", label: storedLabel, isResponse: true }],
@@ -191,7 +191,7 @@ function launch({ messageLayer, geometry }, message) {
   flight.onfinish = () => {
     if (!message.lost) return remove();
     element.className = `message pill dropped${isHeartbeat ? " faint" : ""}`;
-    element.textContent = `${element.textContent.replace(/[?✓✗]$/, "")} ✗`.trim();
+    element.textContent = `${element.textContent.replace(/\?$/, "")} ✗`.trim();
     const fading = element.animate([frame(end, 1), frame(end, 1), frame(end, 0)], LOST_MS);
     fading.onfinish = fading.oncancel = remove;
   };

@@ -40,7 +40,7 @@ export function createNetwork(commands, signal) {
     const isFrozen = cluster.demo?.frozen ?? false;
     freeze.set("Freeze", `.freeze ${isFrozen ? "off" : "on"}`, {
       "aria-pressed": String(isFrozen),
-      title: "Pause all clocks and all messages",
+      title: "Stop all clocks, and hold all messages",
     });
     step.set("Step", ".step", { title: "Deliver the messages in flight, or let time pass" });
     const isSlow = cluster.demo?.slow ?? false;

@@ -6,13 +6,15 @@ import { parseChapters } from "./markdown.js";
 import { createPanel } from "./panel.js";
 
 /** @import { Cluster } from "../cluster/types.js" */
-/** @import { Chapter } from "./markdown.js" */
+/** @import { Chapter, Step } from "./markdown.js" */
 
 /** In slow motion, a step can take several election timeouts. */
 const TIMEOUT_MS = 120_000;
 
 /** The end of a long output, such as a log, is what matters. */
 const OUTPUT_LINES_MAX = 6;
+
+const EXAMPLE_TITLE = "Expect something like this, here or in the timeline:";
 
 /** The chapter survives a reload, and a visit to the Keys view. */
 const STORAGE_KEY = "kvctl-tutorial-chapter";
@@ -39,7 +41,7 @@ export function createTutorial(signal) {
     const command = el("code", {}, `kvctl demo --nodes ${chapter.servers}`);
     const notice = el("p", { class: "notice warn" }, "For this chapter, exit and run ", command);
     const parts = chapter.parts.map((part) => {
-      return typeof part === "string" ? createStep(part, fits, signal) : part;
+      return "line" in part ? createStep(part, fits, signal) : part;
     });
     next.hidden = menu.selectedIndex === chapters.length - 1;
     text.replaceChildren(...(fits ? [] : [notice]), ...parts, next);
@@ -72,25 +74,29 @@ export function createTutorial(signal) {
 }
 
 /**
- * @param {string} line
+ * @param {Step} step
  * @param {boolean} isEnabled
  * @param {AbortSignal} signal
  */
-function createStep(line, isEnabled, signal) {
-  const output = el("pre", { role: "status" });
+function createStep({ line, expected }, isEnabled, signal) {
+  const [output, example] = [el("pre", { role: "status" }), el("pre", { class: "example" })];
   const run = async () => {
+    if (button.ariaDisabled) return;
     // Steps depend on each other, so only one runs at a time.
-    if (element.parentElement?.querySelector(".step[aria-busy]")) return;
+    const buttons = element.parentElement?.querySelectorAll(".step button") ?? [];
+    for (const other of buttons) other.ariaDisabled = "true";
     setAttributes(element, { "aria-busy": "true" });
-    setText(output, "waiting…");
+    setText(output, "waiting… (a request without a response takes 5 s)");
     const { text, hasFailed } = await perform(line, signal);
+    for (const other of buttons) other.ariaDisabled = null;
     setAttributes(element, { "aria-busy": false, "data-failed": hasFailed });
     setText(output, text);
+    setText(example, [text, ""].includes(expected) ? "" : `${EXAMPLE_TITLE}\n${expected}`);
     markNext(element, button);
   };
   const attributes = { type: "button", class: "small", disabled: !isEnabled, onclick: run };
   const button = el("button", { ...attributes, "aria-label": `Run ${line}` }, "Run");
-  const element = el("div", { class: "step" }, button, el("code", {}, line), output);
+  const element = el("div", { class: "step" }, button, el("code", {}, line), output, example);
   return element;
 }
 

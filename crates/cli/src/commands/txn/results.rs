@@ -60,7 +60,7 @@ pub(super) fn print(
                 let text = format!("there is no key `{}`", output::visible_short(&key));
                 context.notice(&text, &answer.json());
             }
-            (_, OpResult::Set(_) | OpResult::Delete(_)) => context.confirm(&*answer)?,
+            (_, OpResult::Set(_) | OpResult::Delete(_)) => context.confirm_write(&*answer)?,
             _ => context.answer(&*answer)?,
         }
         if matches!(result, OpResult::List(page) if page.has_more) {

@@ -27,9 +27,11 @@ impl DemoCluster {
             return "time frozen; continue with .step or .freeze off".to_owned();
         }
         let text = self.note("time unfrozen".to_owned());
+        // Otherwise new messages would overtake the held ones.
+        if self.faults().is_frozen {
+            self.settle().await;
+        }
         self.change(|faults| faults.is_frozen = false).await;
-        self.deliver_in_flight().await;
-        self.network.clear_held();
         text
     }
 
@@ -37,19 +39,24 @@ impl DemoCluster {
         let _stepping = self.stepping.lock().await;
         self.freeze().await;
         self.note(if count == 1 { "one step".to_owned() } else { format!("{count} steps") });
-        let (mut passed_ms, mut lost) = (0, 0);
+        let (mut passed_ms, mut moved, mut lost) = (0, 0, 0);
         for number in 0..count {
             if number > 0 {
                 sleep(self.faults().delay()).await;
             }
             match self.network.movable() {
                 0 => passed_ms += self.pass_time().await,
-                _ => lost += self.deliver_in_flight().await,
+                count => {
+                    moved += count;
+                    lost += self.deliver_in_flight().await;
+                }
             }
         }
         let parts = [
             (passed_ms > 0).then(|| format!("{passed_ms} ms have passed")),
+            (moved > lost).then(|| format!("delivered: {}", moved - lost)),
             (lost > 0).then(|| format!("lost in the partition: {lost}")),
+            self.ticking().is_empty().then(|| "all clocks are stopped".to_owned()),
             Some(self.network.held_in_words()),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
@@ -98,6 +105,13 @@ impl DemoCluster {
     /// Transfers leadership, with as many steps as that and the followers' catching up need.
     pub(super) async fn make_frozen_leader(&self, id: &str) -> Result<(), Failure> {
         let _stepping = self.stepping.lock().await;
+        if self.ticking().is_empty() {
+            return Err(Failure::new(
+                Exit::Refused,
+                "a transfer of leadership needs running clocks",
+            )
+            .hint("start them: .clock start"));
+        }
         let has_ended = Cell::new(false);
         let transfer = async {
             let mut result = self.make_leader(id).await;
@@ -115,9 +129,10 @@ impl DemoCluster {
                 self.deliver_in_flight().await;
                 sleep(POLL_INTERVAL).await;
             }
-            for _ in 0..SETTLING_STEPS_MAX {
-                self.deliver_in_flight().await;
-            }
+            // The followers may still lack a commit index, which the leader sends after a tick.
+            self.settle().await;
+            self.pass_time().await;
+            self.settle().await;
         };
         tokio::join!(transfer, steps).0
     }
@@ -135,6 +150,7 @@ impl DemoCluster {
 
     async fn freeze(&self) {
         if !self.faults().is_frozen {
+            self.network.clear_held();
             self.note("time frozen".to_owned());
         }
         // This also brings the servers' reports up to date.
@@ -154,7 +170,7 @@ impl DemoCluster {
     }
 
     /// Returns how many messages were lost. Those that the others cause stay in flight.
-    async fn deliver_in_flight(&self) -> u32 {
+    async fn deliver_in_flight(&self) -> usize {
         let mut lost = 0;
         for _ in 0..self.network.movable() {
             match self.network.take_held() {
@@ -168,18 +184,25 @@ impl DemoCluster {
         lost
     }
 
+    /// Delivers messages until none is in flight.
+    async fn settle(&self) {
+        for _ in 0..SETTLING_STEPS_MAX {
+            self.deliver_in_flight().await;
+        }
+    }
+
     async fn expire(&self, ids: &[String]) {
         let faults = self.faults();
         // A follower refuses to vote soon after a heartbeat. The time until a timeout passes for
         // it too, so it no longer counts on a leader that it cannot hear.
-        for (id, state) in self.ticking().into_iter().filter(|_| faults.is_frozen) {
+        for (id, state) in self.states().into_iter().filter(|_| faults.is_frozen) {
             let is_heard = |leader: &String| {
                 faults.state(leader) == State::Running
                     && !faults.separates(&id, leader)
                     && self.leads(leader)
             };
             if !ids.contains(&id) && state.leader.as_ref().is_some_and(|it| !is_heard(it)) {
-                self.request(&id, Control::Outwait).await;
+                self.request(&id, Control::PassShortestTimeout).await;
             }
         }
         for id in ids {

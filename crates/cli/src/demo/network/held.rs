@@ -11,8 +11,8 @@ use serde_json::Value;
 use super::messages::{Delivery, describe, in_words};
 use super::{Network, State};
 
-/// The most messages that are held. Further ones are lost.
-const HELD_MAX: usize = 256;
+/// The most messages that are held for one server. Further ones are lost.
+const HELD_MAX: usize = 64;
 
 /// The most messages that the shell lists.
 const LISTED_MAX: usize = 8;
@@ -20,7 +20,9 @@ const LISTED_MAX: usize = 8;
 impl Network {
     pub(in crate::demo) fn hold(&self, envelope: Envelope) {
         let mut held = self.held();
-        if held.len() < HELD_MAX {
+        if self.connects(&envelope)
+            && held.iter().filter(|it| it.to == envelope.to).count() < HELD_MAX
+        {
             held.push_back(envelope);
         }
     }
@@ -51,12 +53,13 @@ impl Network {
 
     /// Loses the messages from and to servers that are not running.
     pub(in crate::demo) fn forget_stopped(&self) {
-        drop(self.held());
+        self.held().retain(|it| self.connects(it));
     }
 
     /// Describes the messages for the page.
     pub(in crate::demo) fn held_as_json(&self) -> Vec<Value> {
-        self.held().iter().map(|it| self.describe(it)).collect()
+        let is_frozen = self.faults.borrow().is_frozen;
+        self.held().iter().filter(|_| is_frozen).map(|it| self.describe(it)).collect()
     }
 
     /// Describes the messages for the shell.
@@ -86,12 +89,13 @@ impl Network {
         self.faults.borrow().state(envelope.to.id.as_str()) == State::Paused
     }
 
-    /// The messages between running or paused servers.
-    fn held(&self) -> MutexGuard<'_, VecDeque<Envelope>> {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Whether both the sender and the receiver are running or paused.
+    fn connects(&self, Envelope { from, to, .. }: &Envelope) -> bool {
         let faults = self.faults.borrow();
-        let is_up = |id: &str| faults.state(id) != State::Stopped;
-        held.retain(|it| is_up(it.from.id.as_str()) && is_up(it.to.id.as_str()));
-        held
+        [from, to].iter().all(|it| faults.state(it.id.as_str()) != State::Stopped)
+    }
+
+    fn held(&self) -> MutexGuard<'_, VecDeque<Envelope>> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,9 @@
-//! What a server does differently while time is frozen. Its state then changes only in the demo's
-//! steps and for requests of clients, so an experiment has the same outcome every time. Each
-//! difference is a delay or a loss, which Raft tolerates.
+//! What a server does differently while time is frozen. Its log then changes only in the demo's
+//! steps, for requests of clients and for their leases, so an experiment has the same outcome every
+//! time. Each difference is a delay or a loss, which Raft tolerates.
 
-use kvstore::store::Action;
 use kvstore::store::command::{LogBody, LogCommand};
+use kvstore::store::{Action, Extension};
 use raft::Input;
 use raft::node::{Envelope, Message, Node};
 
@@ -20,7 +20,11 @@ pub(super) fn admit(inputs: Vec<Input>, node: &Node, postponed: &mut Vec<Input>)
             // Connections close and open in real time.
             Input::LeaderCrashed(..) => {}
             Input::Restarted(_) => postponed.push(input),
+            // The servers' own entries would appear in the middle of an experiment.
             Input::Propose(_, payload) if records_time(&payload.bytes) => {}
+            Input::Propose(_, ref payload) if publishes_urls(&payload.bytes) => {
+                postponed.push(input)
+            }
             input => admitted.push(input),
         }
     }
@@ -54,5 +58,15 @@ fn is_heartbeat(envelope: &Envelope, node: &Node) -> bool {
 fn records_time(command: &bytes::Bytes) -> bool {
     LogCommand::from_bytes(command).is_ok_and(|command| {
         matches!(&command.body, LogBody::Action(action) if matches!(**action, Action::MarkMinute(_)))
+    })
+}
+
+/// Whether a command publishes the addresses of a server that has just started.
+fn publishes_urls(command: &bytes::Bytes) -> bool {
+    LogCommand::from_bytes(command).is_ok_and(|command| match &command.body {
+        LogBody::Extension(it) => {
+            matches!(**it, Extension::SetClientUrls(..) | Extension::SetAttributes(..))
+        }
+        _ => false,
     })
 }

@@ -39,8 +39,9 @@ const FOREVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// election timer is reported as often.
 const TURN_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
-/// The same while time is frozen, when the demo waits for each of its requests.
-const FROZEN_TURN_INTERVAL_MAX: Duration = Duration::from_millis(10);
+/// After a request, the demo's next one is expected so soon, and the server looks for it so often.
+const BURST_LENGTH: Duration = Duration::from_millis(100);
+const BURST_TURN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns `None` unless a demo has started this process.
 pub(crate) fn turn_runner() -> Option<NewTurnRunner> {
@@ -52,6 +53,8 @@ struct DemoTurns {
     controls: Receiver<Control>,
     /// How many requests were taken from `controls`.
     taken: u64,
+    /// When the last of them was taken.
+    taken_at: Duration,
     /// When the last report was sent, and what it said.
     reported: (Duration, ServerState),
     clock: Clock,
@@ -83,6 +86,7 @@ impl DemoTurns {
         Box::new(DemoTurns {
             controls,
             taken: 1,
+            taken_at: Duration::ZERO,
             reported: Default::default(),
             clock,
             tick,
@@ -151,11 +155,11 @@ impl DemoTurns {
                 replica.set_election_timeout(elapsed + ticks);
                 ticks
             }
-            (Control::Outwait, Some(elapsed)) if elapsed < shortest => {
+            (Control::PassShortestTimeout, Some(elapsed)) if elapsed < shortest => {
                 replica.set_election_timeout(longest);
                 shortest - elapsed
             }
-            (Control::TimeOut | Control::Outwait, _) => 0,
+            (Control::TimeOut | Control::PassShortestTimeout, _) => 0,
         };
         (0..ticks).for_each(|_| replica.tick());
         None
@@ -191,6 +195,9 @@ impl TurnRunner for DemoTurns {
         }
         let control = self.controls.try_recv().ok();
         let has_control = control.is_some();
+        if has_control {
+            self.taken_at = now;
+        }
         let delivered = control.and_then(|control| self.run(control, replica));
         let mut inputs = self.admit(inputs, replica.node());
         inputs.extend(delivered);
@@ -214,10 +221,12 @@ impl TurnRunner for DemoTurns {
         }
         let records = self.narrator.observe(driver.replica_mut(), &acknowledging);
         records.into_iter().for_each(|record| self.logger.log(record));
-        let pause = match self.clock {
-            _ if has_control || !self.unsent.is_empty() => Duration::ZERO,
-            Clock::Frozen => FROZEN_TURN_INTERVAL_MAX,
-            _ => TURN_INTERVAL_MAX,
+        let pause = if has_control || !self.unsent.is_empty() {
+            Duration::ZERO
+        } else if now < self.taken_at + BURST_LENGTH {
+            BURST_TURN_INTERVAL
+        } else {
+            TURN_INTERVAL_MAX
         };
         Ok(deadline.min(now + pause))
     }

@@ -37,11 +37,13 @@ struct Write {
     is_applied: bool,
 }
 
-/// The last entry of an earlier leader, if it is a client's write. It is narrated only if a
+/// The last write of a client that an earlier leader has appended. It is narrated only if a
 /// majority has it before it is committed.
 struct Inherited {
     index: Index,
     term: Term,
+    /// The first entry of the present leader.
+    own: Index,
     is_narrated: bool,
 }
 
@@ -111,15 +113,22 @@ impl Inherited {
     fn find(replica: &mut Replica<Machine>) -> Option<Inherited> {
         let node = replica.node();
         let mut uncommitted = (node.commit().0 + 1..=node.last().index.0).rev().map(Index);
-        let index = uncommitted.find(|index| node.term_at(*index) != Some(node.term()))?;
-        let entries = replica.log_entries(index, 1, 0).ok()?;
-        let entry = entries.first().filter(|entry| is_from_client(entry))?;
-        Some(Inherited { index, term: entry.term, is_narrated: false })
+        let last = uncommitted.find(|index| node.term_at(*index) != Some(node.term()))?;
+        let mut indexes = (node.commit().0 + 1..=last.0).rev().take(ENTRIES_MAX as usize);
+        let entry = indexes.find_map(|index| {
+            replica.log_entries(Index(index), 1, 0).ok()?.pop().filter(is_from_client)
+        })?;
+        Some(Inherited {
+            index: entry.index,
+            term: entry.term,
+            own: last.next(),
+            is_narrated: false,
+        })
     }
 
     /// Returns whether there is nothing more to tell.
     fn advance(&mut self, node: &Node, records: &mut Vec<Record>) -> bool {
-        let (index, own) = (self.index, self.index.next());
+        let (index, own) = (self.index, self.own);
         let (on, voters) = (holders(node, index), node.configuration().voters().len());
         let record = |name, text: String| {
             let record = Record::new(Level::Info, name, text).field("index", index);
