@@ -1,4 +1,4 @@
-//! The events of a demo. They are printed as they happen, and the latest ones are kept for the page.
+//! The events of a demo. They are printed as they happen, and the latest are kept for the page.
 //!
 //! All servers log to one pipe, and each logs an event before anything that follows from it leaves
 //! the process. The order in the pipe is therefore an order of causes and effects. The demo reads

@@ -56,8 +56,9 @@ fn is_heartbeat(envelope: &Envelope, node: &Node) -> bool {
 
 /// Whether a command is the leader's record of the present minute.
 fn records_time(command: &bytes::Bytes) -> bool {
-    LogCommand::from_bytes(command).is_ok_and(|command| {
-        matches!(&command.body, LogBody::Action(action) if matches!(**action, Action::MarkMinute(_)))
+    LogCommand::from_bytes(command).is_ok_and(|command| match &command.body {
+        LogBody::Action(action) => matches!(**action, Action::MarkMinute(_)),
+        _ => false,
     })
 }
 
