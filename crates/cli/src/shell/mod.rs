@@ -146,6 +146,7 @@ pub(crate) async fn run(
             (Ok(Flow::GoOn), _) => {}
             (Ok(Flow::End), _) => return Ok(()),
             (Err(failure), _) if leaves => return Err(failure),
+            (Err(failure), Interaction::Terminal) if failure.is_silent() => {}
             (Err(failure), Interaction::Terminal) => {
                 crate::report(&failure.typed_as(context.invocation()), context.format());
             }

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Empty};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::handshake;
 use hyper::header::HOST;
-use hyper::{Request, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::TcpStream;
@@ -40,8 +40,15 @@ pub(super) async fn pass(
         let failure = Failure::new(Exit::Unreachable, format!("cannot connect to {id}"));
         return error(StatusCode::SERVICE_UNAVAILABLE, &failure);
     };
+    let is_write = matches!(*request.method(), Method::PUT | Method::DELETE)
+        && request.uri().path().starts_with("/v1/kv");
     match send(stream, request).await {
-        Ok(response) => response.map(BodyExt::boxed_unsync),
+        Ok(response) => {
+            if is_write && response.status().is_success() {
+                demo.timeline.add_acknowledgement();
+            }
+            response.map(BodyExt::boxed_unsync)
+        }
         Err(_) => {
             let text = format!("{id} closed the connection; a write may have been applied");
             error(StatusCode::GATEWAY_TIMEOUT, &Failure::new(Exit::Unknown, text))
