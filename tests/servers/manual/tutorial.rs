@@ -130,6 +130,8 @@ fn the_experiments_in_frozen_time_have_the_same_narration_every_time() {
     for outcome in ["is still active", "already voted", "s1 uncommitted", "s2 truncated"] {
         assert!(runs[0].iter().any(|line| line.contains(outcome)), "{outcome}");
     }
+    let is_about_committed_write = |line: &String| line.contains("s3 uncommitted");
+    assert!(!runs[0].iter().any(is_about_committed_write), "{:#?}", runs[0]);
     for run in &runs {
         let difference = run.iter().zip(&runs[0]).find(|(one, other)| one != other);
         assert_eq!((difference, run.len()), (None, runs[0].len()), "{run:#?}");

@@ -43,7 +43,7 @@ function parseBlock(block) {
 function steps(block) {
   const all = block.replace(/```$/, "").split(/^demo> /m).slice(1).map((step) => {
     const [line = "", ...output] = step.trim().split("\n");
-    const plain = output.map((it) => it.replace(/^ *\d+\.\d+ |^kvctl: /, "").replace(/ +/g, " "));
+    const plain = output.map((it) => it.replace(/^ *\d+\.\d+ |^kvctl: /, ""));
     return { line, expected: plain.join("\n") };
   });
   return all.filter(({ line }) => line !== ".quit");

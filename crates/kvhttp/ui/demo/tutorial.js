@@ -14,7 +14,7 @@ const TIMEOUT_MS = 120_000;
 /** The end of a long output, such as a log, is what matters. */
 const OUTPUT_LINES_MAX = 6;
 
-const EXAMPLE_TITLE = "Expect something like this, here or in the timeline:";
+const EXAMPLE_TITLE = "Example from a terminal, with other numbers:";
 
 /** The chapter survives a reload, and a visit to the Keys view. */
 const STORAGE_KEY = "kvctl-tutorial-chapter";

@@ -37,8 +37,8 @@ struct Write {
     is_applied: bool,
 }
 
-/// The last write of a client that an earlier leader has appended. It is narrated only if a
-/// majority has it before it is committed.
+/// The last write of a client in the log's previous term. It is narrated only if a majority has it
+/// before it is committed. Older writes may be committed although a restarted leader does not know.
 struct Inherited {
     index: Index,
     term: Term,
@@ -114,9 +114,10 @@ impl Inherited {
         let node = replica.node();
         let mut uncommitted = (node.commit().0 + 1..=node.last().index.0).rev().map(Index);
         let last = uncommitted.find(|index| node.term_at(*index) != Some(node.term()))?;
-        let mut indexes = (node.commit().0 + 1..=last.0).rev().take(ENTRIES_MAX as usize);
-        let entry = indexes.find_map(|index| {
-            replica.log_entries(Index(index), 1, 0).ok()?.pop().filter(is_from_client)
+        let indexes = (node.commit().0 + 1..=last.0).rev().take(ENTRIES_MAX as usize).map(Index);
+        let of_last_term = indexes.take_while(|index| node.term_at(*index) == node.term_at(last));
+        let entry = of_last_term.collect::<Vec<_>>().into_iter().find_map(|index| {
+            replica.log_entries(index, 1, 0).ok()?.pop().filter(is_from_client)
         })?;
         Some(Inherited {
             index: entry.index,
