@@ -321,6 +321,11 @@ impl CommandContext {
         Ok(stdout.flush()?)
     }
 
+    /// Tells a demo that a write to keys was acknowledged.
+    pub(crate) fn on_acknowledgement(&self) {
+        self.console.iter().for_each(|console| console.on_acknowledgement());
+    }
+
     /// Prints what a write did, unless the user does not want to hear it. A format other than text
     /// was asked for by a user who does.
     pub(crate) fn confirm(&self, done: &dyn Answer) -> Result<(), Failure> {
@@ -328,12 +333,6 @@ impl CommandContext {
             return Ok(());
         }
         self.answer(done)
-    }
-
-    /// The same for a write to keys, whose acknowledgement a demo narrates.
-    pub(crate) fn confirm_write(&self, done: &dyn Answer) -> Result<(), Failure> {
-        self.console.iter().for_each(|console| console.on_acknowledgement());
-        self.confirm(done)
     }
 
     /// The same on stderr, for a command whose data goes to stdout.

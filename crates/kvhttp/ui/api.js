@@ -295,8 +295,8 @@ function parseEvent(block) {
   return event;
 }
 
-/** If the browser blocks site data, a login lasts until the page is reloaded. */
-function storage() {
+/** If the browser blocks site data, this returns null, and a reload forgets the login. */
+export function storage() {
   try {
     return sessionStorage;
   } catch {

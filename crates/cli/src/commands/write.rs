@@ -155,7 +155,8 @@ async fn put(
     let Some(written) = send(context, &selection, set, |it| it.revision).await? else {
         return Ok(());
     };
-    context.confirm_write(&WriteAnswer::set(key.clone(), value, written.clone()))?;
+    context.on_acknowledgement();
+    context.confirm(&WriteAnswer::set(key.clone(), value, written.clone()))?;
     if written.version > 1 && written.lease.is_none() && !context.is_quiet() {
         note_former_lease(context, &key, written.revision).await;
     }
@@ -228,7 +229,8 @@ async fn del_key(
         let sentence = format!("there is no key `{}`", output::visible_short(&key));
         return Err(Failure::new(Exit::NotFound, sentence).detail("nothing was deleted"));
     }
-    context.confirm_write(&WriteAnswer::deleted_key(key, deleted))
+    context.on_acknowledgement();
+    context.confirm(&WriteAnswer::deleted_key(key, deleted))
 }
 
 async fn del_prefix(
@@ -260,7 +262,8 @@ async fn del_prefix(
     if deleted.keys > 0 {
         warn_if_oversized(context, deleted.revision).await;
     }
-    context.confirm_write(&WriteAnswer::deleted_keys(deleted))
+    context.on_acknowledgement();
+    context.confirm(&WriteAnswer::deleted_keys(deleted))
 }
 
 /// Warns if the values that a write has deleted at `revision` will not stay in the history.

@@ -1,6 +1,6 @@
 // The tutorial, one chapter at a time, with a button for each of its commands.
 
-import { requestJson } from "../api.js";
+import { requestJson, storage } from "../api.js";
 import { el, setAttributes, setText } from "../dom.js";
 import { parseChapters } from "./markdown.js";
 import { createPanel } from "./panel.js";
@@ -36,7 +36,7 @@ export function createTutorial(signal) {
   const show = () => {
     const chapter = chapters[menu.selectedIndex];
     if (!chapter) return;
-    sessionStorage.setItem(STORAGE_KEY, String(menu.selectedIndex));
+    storage()?.setItem(STORAGE_KEY, String(menu.selectedIndex));
     const fits = chapter.servers === servers;
     const command = el("code", {}, `kvctl demo --nodes ${chapter.servers}`);
     const notice = el("p", { class: "notice warn" }, "For this chapter, exit and run ", command);
@@ -53,7 +53,7 @@ export function createTutorial(signal) {
     try {
       chapters = parseChapters((await requestJson("demo/tutorial", { signal })).markdown);
       menu.replaceChildren(...chapters.map(({ title }) => el("option", {}, title)));
-      const stored = Number(sessionStorage.getItem(STORAGE_KEY));
+      const stored = Number(storage()?.getItem(STORAGE_KEY) ?? 0);
       const fitting = chapters.findIndex((chapter) => chapter.servers === servers);
       menu.selectedIndex = chapters[stored]?.servers === servers ? stored : Math.max(fitting, 0);
       show();

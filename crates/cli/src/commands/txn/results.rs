@@ -42,6 +42,10 @@ pub(super) fn print(
     operations: &[TxnOperation],
     done: &TxnResponse,
 ) -> Result<(), Failure> {
+    let is_write = |result: &OpResult| matches!(result, OpResult::Set(_) | OpResult::Delete(_));
+    if done.results().is_ok_and(|results| results.iter().any(is_write)) {
+        context.on_acknowledgement();
+    }
     let results = done.results().ok().map(|results| operations.iter().zip(results));
     if context.format() == Format::Json {
         let json = |(operation, result)| Ok(answer(operation, result, done.revision)?.json());
@@ -60,7 +64,7 @@ pub(super) fn print(
                 let text = format!("there is no key `{}`", output::visible_short(&key));
                 context.notice(&text, &answer.json());
             }
-            (_, OpResult::Set(_) | OpResult::Delete(_)) => context.confirm_write(&*answer)?,
+            (_, OpResult::Set(_) | OpResult::Delete(_)) => context.confirm(&*answer)?,
             _ => context.answer(&*answer)?,
         }
         if matches!(result, OpResult::List(page) if page.has_more) {

@@ -190,7 +190,7 @@ impl DemoCluster {
             Action::Resume => self.signal(id, Signal::CONT, State::Running)?,
             Action::Lead => {}
         }
-        self.change(|_| {}).await;
+        self.send_clocks().await;
         Ok(text)
     }
 
@@ -240,6 +240,11 @@ impl DemoCluster {
     /// Changes the faults, and waits until the running servers know their clocks.
     async fn change(&self, change: impl FnOnce(&mut Faults)) {
         self.network.faults.send_modify(change);
+        self.send_clocks().await;
+    }
+
+    /// A server that was paused has missed the changes of its clock.
+    async fn send_clocks(&self) {
         let faults = self.faults();
         join_all(self.layout.ids().map(|id| self.request(id, Control::Clock(faults.clock(id)))))
             .await;
