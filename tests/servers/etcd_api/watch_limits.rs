@@ -1,4 +1,4 @@
-//! The memory limits of watch streams. The tests use the stream hub directly, which reaches them
+//! The memory limits of watch streams. The tests use the watch hub directly, which reaches them
 //! without sending hundreds of megabytes through a socket.
 
 use std::future::poll_fn;

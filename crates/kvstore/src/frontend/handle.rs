@@ -11,8 +11,8 @@ use super::passwords::Passwords;
 use super::queue::{ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::{PublishedState, ServerState};
 use super::tokens::{IssuedTokens, LoginPolicy};
-use super::watch::stream::hub::StreamHub;
-use super::watch::subscription::Subscription;
+use super::watch::poll::Subscription;
+use super::watch::registry::SharedRegistry;
 use crate::metrics::WatchMetrics;
 use crate::server::{LogFeed, LogSubscription};
 use crate::service::{
@@ -35,8 +35,8 @@ pub(super) struct Shared {
     pub(super) uploading: Semaphore,
     pub(super) cluster_id: OnceLock<[u8; 16]>,
     pub(super) state: PublishedState,
-    /// The hubs of all workers.
-    pub(super) stream_hubs: OnceLock<Vec<Weak<StreamHub>>>,
+    /// The watches of all workers.
+    pub(super) watches: OnceLock<Vec<Weak<SharedRegistry>>>,
     pub(super) passwords: Passwords,
     pub(super) issued_tokens: Mutex<IssuedTokens>,
     pub(super) login_policy: Arc<LoginPolicy>,
@@ -56,7 +56,7 @@ pub struct Handle {
     shared: Arc<Shared>,
     worker: u16,
     subscriptions: mpsc::Sender<Subscription>,
-    stream_hub: Arc<StreamHub>,
+    watches: Arc<SharedRegistry>,
 }
 
 impl Handle {
@@ -65,15 +65,15 @@ impl Handle {
         worker: u16,
         subscriptions: mpsc::Sender<Subscription>,
     ) -> Handle {
-        Handle { shared, worker, subscriptions, stream_hub: Arc::default() }
+        Handle { shared, worker, subscriptions, watches: Arc::default() }
     }
 
     /// Measures the watch streams of all workers.
     #[must_use]
     pub fn watch_metrics(&self) -> WatchMetrics {
         let mut total = WatchMetrics::default();
-        let hubs = self.shared.stream_hubs.get().into_iter().flatten();
-        hubs.filter_map(Weak::upgrade).for_each(|hub| hub.measure(&mut total));
+        let registries = self.shared.watches.get().into_iter().flatten();
+        registries.filter_map(Weak::upgrade).for_each(|registry| registry.measure(&mut total));
         total
     }
 
@@ -185,8 +185,8 @@ impl Handle {
         self.subscriptions.send(subscription).await.map_err(|_| ServiceError::shutting_down())
     }
 
-    pub(super) fn stream_hub(&self) -> &Arc<StreamHub> {
-        &self.stream_hub
+    pub(super) fn watches(&self) -> &Arc<SharedRegistry> {
+        &self.watches
     }
 
     pub(super) fn submit(&self, batch: &mut Vec<Submission>) {

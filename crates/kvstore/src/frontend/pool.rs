@@ -18,7 +18,7 @@ use super::passwords::Passwords;
 use super::queue::{Outcome, ReplyTo, Submission, SubmissionQueue, Target};
 use super::server_state::PublishedState;
 use super::tokens::LoginPolicy;
-use super::watch::stream::hub::StreamHub;
+use super::watch::registry::SharedRegistry;
 use super::worker::{Mail, Worker, WorkerParts};
 use crate::server::LogFeed;
 use crate::service::PENDING_BYTES_MAX;
@@ -57,7 +57,7 @@ pub(crate) struct WorkerPool {
     shared: Arc<Shared>,
     local: Worker,
     threads: Vec<IoThread>,
-    stream_hubs: Vec<Arc<StreamHub>>,
+    watches: Vec<Arc<SharedRegistry>>,
     /// The handle for callers outside the workers.
     handle: Handle,
     /// The I/O thread that gets the next connection.
@@ -83,7 +83,7 @@ impl WorkerPool {
             uploading: Semaphore::new(UPLOADING_BYTES_MAX as usize),
             cluster_id: OnceLock::new(),
             state: PublishedState::default(),
-            stream_hubs: OnceLock::new(),
+            watches: OnceLock::new(),
             passwords: Passwords::new(options.login_policy.bcrypt_cost),
             issued_tokens: Default::default(),
             login_policy: Arc::clone(&options.login_policy),
@@ -105,7 +105,7 @@ impl WorkerPool {
         let mut pool = WorkerPool {
             shared: Arc::clone(&shared),
             handle: parts.handle.clone(),
-            stream_hubs: vec![Arc::clone(parts.handle.stream_hub())],
+            watches: vec![Arc::clone(parts.handle.watches())],
             local: Worker::start(parts),
             threads: Vec::new(),
             next_thread: Cell::new(0),
@@ -113,10 +113,10 @@ impl WorkerPool {
         for worker in 1..=options.io_threads {
             let parts = parts_of(worker);
             pool.handle = parts.handle.clone();
-            pool.stream_hubs.push(Arc::clone(parts.handle.stream_hub()));
+            pool.watches.push(Arc::clone(parts.handle.watches()));
             pool.threads.push(IoThread::spawn(parts, options.runtime)?);
         }
-        shared.stream_hubs.get_or_init(|| pool.stream_hubs.iter().map(Arc::downgrade).collect());
+        shared.watches.get_or_init(|| pool.watches.iter().map(Arc::downgrade).collect());
         Ok(pool)
     }
 
@@ -167,7 +167,7 @@ impl WorkerPool {
     /// Passes the store as it was before a compaction to the watch streams. Call it before any
     /// later view is delivered.
     pub(crate) fn before_compaction(&self, view: &Arc<View>) {
-        self.stream_hubs.iter().for_each(|hub| hub.before_compaction(view));
+        self.watches.iter().for_each(|registry| registry.before_compaction(view));
     }
 
     /// Passes a batch of responses to the workers. Those of worker 0 are written before it returns.

@@ -14,8 +14,7 @@ use super::limits::{MemoryBudget, Permits};
 use super::native::{Native, NewClient};
 use super::queue::{Outcome, Target};
 use super::watch::hub::WatchHub;
-use super::watch::stream::rounds;
-use super::watch::subscription::Subscription;
+use super::watch::poll::Subscription;
 use crate::transport::buffered_socket::DetachedSocket;
 
 /// How often a worker that is shutting down checks whether its clients have all their responses.
@@ -64,7 +63,6 @@ impl Worker {
         let budget = Rc::new(MemoryBudget::new(memory_bytes_max));
         let hub = Rc::new(WatchHub::new(handle.clone()));
         spawn_local(Rc::clone(&hub).accept(subscriptions, Rc::clone(&budget)));
-        spawn_local(rounds::run(handle.clone()));
         let native = Native::new(handle, Rc::clone(&hub), budget, snapshot_downloads, heartbeat);
         let clients = Rc::clone(&native.clients);
         spawn_local(async move { hub.run(|| clients.flush()).await });

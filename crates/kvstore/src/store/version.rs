@@ -84,14 +84,20 @@ impl PageBudget {
     /// Pays for some steps, which return this entry or none. False if the page is full.
     #[cfg(feature = "service")]
     pub(super) fn take(&mut self, steps: u64, entry: Option<EntryRef<'_>>) -> bool {
+        self.take_sized(steps, entry.map(|it| (it.key.len() + it.value.len()) as u64))
+    }
+
+    /// The same for an entry whose key and value together have this length.
+    #[cfg(feature = "service")]
+    pub(super) fn take_sized(&mut self, steps: u64, entry_bytes: Option<u64>) -> bool {
         /// Three numbers, two lengths, a lease and a minute.
-        const ENTRY_OVERHEAD_BYTES_MAX: usize = 56;
+        const ENTRY_OVERHEAD_BYTES_MAX: u64 = 56;
         if self.steps == 0 || self.bytes == 0 {
             return false;
         }
-        let bytes = entry.map_or(0, |it| it.key.len() + it.value.len() + ENTRY_OVERHEAD_BYTES_MAX);
+        let bytes = entry_bytes.map_or(0, |bytes| bytes + ENTRY_OVERHEAD_BYTES_MAX);
         self.steps = self.steps.saturating_sub(steps);
-        self.bytes = self.bytes.saturating_sub(bytes as u64);
+        self.bytes = self.bytes.saturating_sub(bytes);
         true
     }
 }

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 
 use super::errors::undecodable;
-use crate::frontend::watch::subscription::{WAIT_MAX, watcher_bytes};
+use crate::frontend::watch::poll::{WAIT_MAX, watcher_bytes};
 use crate::service::{
     Admin, Caller, ErrorKind, Inspection, Operation, Proposal, Scope, ServiceError,
 };

@@ -2,7 +2,7 @@
 //! an event or its wait is over.
 
 use std::rc::{Rc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut, BytesMut};
 
@@ -10,7 +10,7 @@ use super::clients::Clients;
 use super::connection::ClientConnection;
 use super::state::Native;
 use crate::frontend::limits::Reservation;
-use crate::frontend::watch::subscription::{PageRequest, Readiness, SharedPage, Subscriber};
+use crate::frontend::watch::poll::{PageRequest, Readiness, SharedPage, Subscriber};
 use crate::service::ServiceError;
 use crate::store::watch::{WatchFilter, WatchPage};
 use crate::store::{HistoryPosition, Revision, View};
@@ -40,7 +40,7 @@ impl Native {
             return self.clients.respond(client, request_id, &page);
         };
         let (caller, authorized_at) = (client.caller().clone(), view.applied());
-        let until = self.handle.now() + wait;
+        let until = Instant::now() + wait;
         let request = PageRequest { caller, authorized_at, filter, from, revision_min, until };
         let (clients, client) = (Rc::clone(&self.clients), Rc::downgrade(client));
         self.hub.add(request, Box::new(NativeSubscriber { clients, client, request_id }), memory);

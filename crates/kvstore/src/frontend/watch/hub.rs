@@ -1,33 +1,41 @@
-//! The task that serves the watchers of one worker.
+//! The task that serves the streams and long polls of one worker.
 //!
 //! It works in rounds, each on one view. A long round is followed by a pause, so that under load
-//! watchers get larger pages and writes keep their rate.
+//! each response carries more events and writes keep their rate.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use super::subscription::{PageRequest, Subscriber, Subscription, watcher_bytes};
-use super::watchers::{PageCache, Served, Watchers};
+use super::poll::{PageCache, PageRequest, Polls, Served, Subscriber, Subscription, watcher_bytes};
+use super::registry::{Client, EARLIER_VIEW_AGE_MAX, Need, Registry};
 use crate::frontend::handle::Handle;
 use crate::frontend::limits::{MemoryBudget, Reservation};
 use crate::frontend::views::release;
 use crate::service::ServiceError;
 use crate::store::View;
 
-/// A round yields to the other tasks of its thread after this time.
+/// The hub yields to the other tasks of its thread after this time. It also limits a stream's turn.
 const SLICE_MAX: Duration = Duration::from_millis(2);
 
-/// The pause after a round: for each page that it delivered, and at most.
-const PAUSE_PER_PAGE: Duration = Duration::from_micros(100);
-const PAUSE_MAX: Duration = Duration::from_millis(40);
+/// After a round in which streams got more pages than this, revisions share their responses. A
+/// response costs the server and the client several times as much as one more event in it.
+const UNCROWDED_WATCHES_MAX: u32 = 32;
 
-/// For a watcher that got no page, the pause is this multiple of the time spent searching.
+/// The pause that streams require: for each stream or watch that was served, and at most.
+const STREAM_PAUSE: Duration = Duration::from_micros(60);
+const STREAM_PAUSE_MAX: Duration = Duration::from_millis(20);
+
+/// The pause that long polls require: for each page, which also costs a request, and at most.
+const POLL_PAUSE: Duration = Duration::from_micros(100);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(40);
+
+/// For a long poll that got no page, the pause is this multiple of the time spent searching.
 const PAUSE_PER_SEARCH_TIME: u32 = 4;
 
 /// Timers have a resolution of one millisecond. Shorter pauses add up until they reach it.
@@ -36,27 +44,26 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(in crate::frontend) struct WatchHub {
     handle: Handle,
-    watchers: RefCell<Watchers>,
-    added: Notify,
+    polls: RefCell<Polls>,
 }
 
 impl WatchHub {
     pub(in crate::frontend) fn new(handle: Handle) -> WatchHub {
-        WatchHub { handle, watchers: RefCell::default(), added: Notify::new() }
+        WatchHub { handle, polls: RefCell::default() }
     }
 
-    /// Adds a watcher. It gets one page or one error, unless it is gone by then.
+    /// Adds a long poll. It gets one page or one error, unless it is gone by then.
     pub(in crate::frontend) fn add(
         &self,
         request: PageRequest,
         subscriber: Box<dyn Subscriber>,
         memory: Reservation,
     ) {
-        self.watchers.borrow_mut().add(request, subscriber, memory);
-        self.added.notify_waiters();
+        let key = self.polls.borrow_mut().insert(request, subscriber, memory);
+        self.update(|registry| registry.due.push_back(Client::Poll(key)));
     }
 
-    /// Adds the watchers that tasks send through a handle.
+    /// Adds the long polls that tasks send through a handle.
     pub(in crate::frontend) async fn accept(
         self: Rc<Self>,
         mut subscriptions: mpsc::Receiver<Subscription>,
@@ -70,24 +77,25 @@ impl WatchHub {
         }
     }
 
-    /// Serves watchers forever. `flush` writes the pages that subscribers have queued.
+    /// Serves clients forever. `flush` writes the pages that subscribers have queued.
     pub(in crate::frontend) async fn run(&self, flush: impl Fn()) {
-        let mut next_round = Duration::ZERO;
+        let (mut next_round, mut is_crowded) = (Instant::now(), false);
         loop {
             let pause = match self.next_view().await {
                 Ok(view) => {
-                    let began = self.handle.now();
-                    let pause = self.round(&view, &flush).await;
-                    release(view, self.handle.now().saturating_sub(began));
+                    let began = Instant::now();
+                    let pause = self.round(&view, &mut is_crowded, &flush).await;
+                    release(view, began.elapsed());
                     pause
                 }
                 Err(error) => {
-                    self.watchers.borrow_mut().fail_all(&error);
+                    self.update(|registry| registry.end_all(&error));
+                    self.polls.borrow_mut().fail_all(&error, self.handle.watches());
                     flush();
                     Duration::ZERO
                 }
             };
-            let now = self.handle.now();
+            let now = Instant::now();
             next_round = next_round.max(now) + pause;
             if next_round >= now + PAUSE_MIN {
                 sleep(next_round - now).await;
@@ -98,50 +106,66 @@ impl WatchHub {
     /// Waits until a round is due, and returns its view.
     async fn next_view(&self) -> Result<Arc<View>, ServiceError> {
         loop {
-            let added = self.added.notified();
-            if self.watchers.borrow().has_runnable() {
-                return self.handle.current_view().await;
+            let has_work = self.handle.watches().has_work.notified();
+            if self.update(|registry| registry.remove_ended(Instant::now() + SLICE_MAX)) {
+                yield_now().await;
             }
-            if self.watchers.borrow().is_empty() {
-                added.await;
-                continue;
+            for view in self.update(Registry::take_unused_views) {
+                release(view, EARLIER_VIEW_AGE_MAX);
             }
-            let now = self.handle.now();
-            let (revision, at) = {
-                let watchers = self.watchers.borrow();
-                (watchers.next_revision(), watchers.next_round_at(now))
-            };
-            tokio::select! {
-                biased;
-                view = self.handle.view_at_least(revision, at.saturating_sub(now)) => return view,
-                () = added => {}
+            match self.update(Registry::next_need) {
+                Need::Nothing => has_work.await,
+                Need::Round => return self.handle.current_view().await,
+                Need::Revision(revision, timeout) => tokio::select! {
+                    biased;
+                    view = self.handle.view_at_least(revision, timeout) => return view,
+                    () = has_work => {}
+                },
             }
         }
     }
 
-    /// Serves each watcher that may have something to receive, and returns the pause to follow.
-    async fn round(&self, view: &View, flush: &impl Fn()) -> Duration {
-        let reader = view.watch_reader(self.watchers.borrow().next_revision());
-        let mut now = self.handle.now();
-        let size = self.watchers.borrow_mut().begin_round(&reader, now);
-        let (mut pages, mut slice_end) = (PageCache::new(), now + SLICE_MAX);
-        let mut pause = Duration::ZERO;
-        for _ in 0..size {
+    /// Gives a turn to each client that has work, and returns the pause to follow. `is_crowded` is
+    /// passed from one round to the next.
+    async fn round(&self, view: &View, is_crowded: &mut bool, flush: &impl Fn()) -> Duration {
+        let mut slice_end = Instant::now() + SLICE_MAX;
+        let (turns, mut reader) = self.update(|registry| registry.begin_round(view));
+        reader.is_crowded = *is_crowded;
+        let (mut pages, mut stream_turns, mut poll_pause) = (PageCache::new(), 0, Duration::ZERO);
+        for _ in 0..turns {
+            let mut now = Instant::now();
             if now >= slice_end {
                 flush();
                 pages.clear();
                 yield_now().await;
-                now = self.handle.now();
+                now = Instant::now();
                 slice_end = now + SLICE_MAX;
             }
-            let served = self.watchers.borrow_mut().serve_next(view, &reader, &mut pages, now);
-            let begun = std::mem::replace(&mut now, self.handle.now());
-            pause += match served {
-                Served::Delivered => PAUSE_PER_PAGE,
-                Served::StillWaits => now.saturating_sub(begun) * PAUSE_PER_SEARCH_TIME,
-            };
+            match self.update(|registry| registry.due.pop_front()) {
+                Some(Client::Stream(key)) => {
+                    self.update(|registry| registry.take_turn(key, &mut reader, now + SLICE_MAX));
+                    stream_turns += 1;
+                }
+                Some(Client::Poll(key)) => {
+                    let (mut polls, registry) = (self.polls.borrow_mut(), self.handle.watches());
+                    poll_pause += match polls.take_turn(key, registry, &reader, &mut pages) {
+                        Served::Delivered => POLL_PAUSE,
+                        Served::StillWaits => now.elapsed() * PAUSE_PER_SEARCH_TIME,
+                    };
+                }
+                None => break,
+            }
         }
         flush();
-        pause.min(PAUSE_MAX)
+        *is_crowded = reader.served > UNCROWDED_WATCHES_MAX;
+        let stream_pause = match reader.can_read() {
+            true => STREAM_PAUSE.saturating_mul(reader.served.max(stream_turns)),
+            false => STREAM_PAUSE_MAX,
+        };
+        stream_pause.min(STREAM_PAUSE_MAX).max(poll_pause.min(POLL_PAUSE_MAX))
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut Registry) -> T) -> T {
+        self.handle.watches().update(change)
     }
 }

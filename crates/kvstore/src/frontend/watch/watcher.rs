@@ -1,10 +1,10 @@
 //! A watch for front ends that run as tasks.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use super::subscription::{PageRequest, Readiness, SharedPage, Subscriber, Subscription, WAIT_MAX};
+use super::poll::{PageRequest, Readiness, SharedPage, Subscriber, Subscription, WAIT_MAX};
 use crate::frontend::handle::Handle;
 use crate::service::{Caller, ServiceError};
 use crate::store::command::CommandLimits;
@@ -79,7 +79,7 @@ impl Watcher {
         };
         let (filter, from) = (self.filter.clone(), self.position);
         let (caller, authorized_at) = (self.caller.clone(), self.authorized_at);
-        let until = self.handle.now() + WAIT_MAX;
+        let until = Instant::now() + WAIT_MAX;
         let request = PageRequest { caller, authorized_at, filter, from, revision_min, until };
         let (sender, receiver) = oneshot::channel();
         self.handle.subscribe(Subscription { request, subscriber: Box::new(sender) }).await?;

@@ -8,7 +8,7 @@
 //!   changes    1: a, none -> 1    2: b, none -> 7    3: a, 1 -> 3    4: b, 7 -> deleted
 //! ```
 
-mod events;
+mod cursor;
 mod log;
 mod position;
 mod read;
@@ -16,7 +16,7 @@ mod read;
 mod version_log;
 mod watch;
 
-pub use self::events::EventRef;
+pub use self::cursor::EventRef;
 pub(super) use self::log::KEY_OVERHEAD_BYTES;
 #[cfg(feature = "server")]
 pub(crate) use self::version_log::VersionLog;
@@ -25,7 +25,7 @@ pub use self::watch::WatchReader;
 use self::log::{Change, ChangeLog, DELETE_OVERHEAD_BYTES};
 use super::digest::Digest;
 use super::record::Record;
-use super::reply::{EntryRef, Revision};
+use super::reply::Revision;
 use super::tree::{PREFETCHED_MAX, Tree};
 use arrayvec::ArrayVec;
 use imbl::OrdMap;
@@ -266,7 +266,7 @@ impl History {
     /// The previous version that a watch reports with a change. As in etcd, a delete does not
     /// report a version that its own revision has put.
     #[inline]
-    fn previous_for_watch<'a>(&'a self, change: &'a Change) -> Option<EntryRef<'a>> {
+    fn previous_for_watch<'a>(&'a self, change: &'a Change) -> Option<&'a Record> {
         let is_own = |version: &&Record| {
             change.after.is_tombstone() && version.state().mod_revision == change.revision()
         };
@@ -274,7 +274,7 @@ impl History {
         while let Some(own) = before.filter(is_own) {
             before = self.version_before(own);
         }
-        before.and_then(Record::live_entry)
+        before.filter(|before| !before.is_tombstone())
     }
 
     /// Has the processor fetch the latest versions of these keys. Each step along one key waits for

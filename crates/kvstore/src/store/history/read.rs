@@ -1,5 +1,6 @@
 //! Reads of the past: keys as they were at a revision, and the changes between two.
 
+use super::cursor::Paging;
 use super::{FIRST_REVISION, History, HistoryStart};
 use crate::store::Order;
 use crate::store::action::Rejection;
@@ -9,6 +10,7 @@ use crate::store::record::Record;
 use crate::store::reply::{EntryRef, Revision};
 use crate::store::tree::Tree;
 use crate::store::version::{HistoryPage, HistoryPosition, PageBudget, ScanStep};
+use crate::store::watch::WatchFilter;
 
 impl Keyspace {
     /// Without a history only the present can be read.
@@ -99,33 +101,19 @@ impl Keyspace {
         keys: &Keys,
         from: Option<HistoryPosition>,
         through: Revision,
-        mut budget: PageBudget,
+        budget: PageBudget,
     ) -> Result<HistoryPage, Rejection> {
-        let history = self.history().ok_or(Rejection::LevelTooLow)?;
-        let oldest = history.start.changes_from;
+        let oldest = self.history_start().changes_from;
         let from = from.unwrap_or(HistoryPosition { revision: oldest, offset: 0 });
-        self.check_changes_kept(from.revision)?;
+        let cursor = self.cursor((from, through), Paging::Changes)?;
         // A reader that has seen everything asks for the next revision.
         if from.revision != self.next_revision() {
             self.check_reached(from.revision)?;
         }
-        let mut page = HistoryPage { oldest, through, changes: Vec::new(), next: None };
-        let mut number = history.first_change_of(from.revision).saturating_add(from.offset);
-        while let Some(change) = history.kept(number).filter(|it| it.revision() <= through) {
-            let revision = change.revision();
-            let found = Some(change.after.entry()).filter(|entry| keys.contains(entry.key));
-            if !budget.take(1, found) {
-                let offset = number - history.first_change_of(revision);
-                page.next = Some(HistoryPosition { revision, offset });
-                break;
-            }
-            if let Some(entry) = found {
-                let minute = history.minute_of(revision);
-                page.changes.push((entry.into(), minute));
-            }
-            number += 1;
-        }
-        Ok(page)
+        let filter = WatchFilter { keys: keys.clone(), puts: true, deletes: true, previous: false };
+        let selected = cursor.select(&filter, budget);
+        let next = selected.is_full.then_some(selected.next);
+        Ok(HistoryPage { oldest, through, changes: selected.load().to_changes(), next })
     }
 }
 

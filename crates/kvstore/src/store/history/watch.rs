@@ -1,13 +1,11 @@
 //! The pages that watchers get.
 
+use super::cursor::{Paging, SelectedPage};
 use crate::store::action::Rejection;
 use crate::store::view::View;
-use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
+use crate::store::watch::{WatchFilter, WatchPage};
 use crate::store::{HistoryPosition, PageBudget, Revision};
 use std::collections::BTreeSet;
-
-/// What skipping a chunk costs a page. The first watcher reads all keys of the chunk.
-pub(super) const SKIP_STEPS: u64 = 64;
 
 /// Reads pages for many watchers from one view. Most of them wait at the end of the history for
 /// keys that were not written, so it first asks which keys the latest revisions have changed.
@@ -30,9 +28,25 @@ impl View {
         });
         WatchReader { view: self, recent_from, recent_keys }
     }
+
+    /// Whether the changes from `revision` on are in the history.
+    pub(crate) fn check_changes_kept(&self, revision: Revision) -> Result<(), Rejection> {
+        self.keyspace.check_changes_kept(revision)
+    }
+
+    /// Selects a page of the events from `from` up to revision `through`. The page has whole
+    /// revisions, or a part of only one. Offsets count changes.
+    pub(crate) fn select_revisions(
+        &self,
+        filter: &WatchFilter,
+        (from, through): (HistoryPosition, Revision),
+    ) -> Result<SelectedPage<'_>, Rejection> {
+        let cursor = self.keyspace.cursor((from, through), Paging::Revisions)?;
+        Ok(cursor.select(filter, PageBudget::default()))
+    }
 }
 
-impl WatchReader<'_> {
+impl<'a> WatchReader<'a> {
     /// The position of a watcher that has seen everything.
     pub fn end(&self) -> HistoryPosition {
         HistoryPosition::start_of(self.view.keyspace.next_revision())
@@ -53,42 +67,23 @@ impl WatchReader<'_> {
         &self,
         filter: &WatchFilter,
         from: HistoryPosition,
-        mut budget: PageBudget,
+        budget: PageBudget,
     ) -> Result<WatchPage, Rejection> {
-        let history = self.view.keyspace.history().ok_or(Rejection::LevelTooLow)?;
-        self.view.keyspace.check_changes_kept(from.revision)?;
-        let mut page = WatchPage { next: self.end().max(from), items: Vec::new() };
+        Ok(self.select(filter, from, budget)?.load().to_watch_page())
+    }
+
+    /// Selects the versions of that page, without their values.
+    pub(crate) fn select(
+        &self,
+        filter: &WatchFilter,
+        from: HistoryPosition,
+        budget: PageBudget,
+    ) -> Result<SelectedPage<'a>, Rejection> {
+        let cursor = self.view.keyspace.cursor((from, Revision(u64::MAX)), Paging::Items)?;
         if from >= self.end() || self.is_untouched(filter, from.revision) {
-            return Ok(page);
+            return Ok(cursor.skip_to_end());
         }
-        // Item 2n is what change n has replaced, item 2n + 1 the change.
-        let mut item = (2 * history.first_change_of(from.revision)).saturating_add(from.offset);
-        while let Some(change) = history.kept(item / 2) {
-            let (after, is_previous) = (&change.after, item.is_multiple_of(2));
-            let wants_kind = if after.is_tombstone() { filter.deletes } else { filter.puts };
-            let found = match is_previous {
-                true if !filter.previous => None,
-                _ if !wants_kind || !filter.keys.contains(after.key()) => None,
-                true => history.previous_for_watch(change),
-                false => Some(after.entry()),
-            };
-            let revision = change.revision();
-            let next_chunk = match is_previous && found.is_none() {
-                true => history.log.skip_chunk(item / 2, &filter.keys),
-                false => None,
-            };
-            if !budget.take(next_chunk.map_or(1, |_| SKIP_STEPS), found) {
-                let offset = item - 2 * history.first_change_of(revision);
-                page.next = HistoryPosition { revision, offset };
-                break;
-            }
-            page.items.extend(found.map(|entry| match is_previous {
-                true => WatchItem::Previous(entry.into()),
-                false => WatchItem::Change(entry.into(), history.minute_of(revision)),
-            }));
-            item = next_chunk.map_or(item + 1, |change| 2 * change);
-        }
-        Ok(page)
+        Ok(cursor.select(filter, budget))
     }
 
     /// Whether it is known that no key of a watcher was changed from a revision on.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::store::watch::WatchFilter;
-use crate::store::{EventRef, HistoryPosition, Rejection, Revision, View};
+use crate::store::{EventRef, HistoryPosition, Rejection, Revision, View, WatchReader};
 
 /// The memory that the pages of one worker may use.
 const PAGES_BYTES_MAX: u64 = 128 << 20;
@@ -52,12 +52,15 @@ pub(super) struct PageKey {
 #[derive(Debug)]
 pub(super) struct PageReader<'a> {
     pub(super) view: &'a View,
+    /// The first revision that the previous round has not seen, and the changes from there on.
+    pub(super) first_unseen: Revision,
+    pub(super) recent: WatchReader<'a>,
     /// The number of pages with events that watches have got in this round.
     pub(super) served: u32,
     /// Whether that number was large in the previous round.
     pub(super) is_crowded: bool,
     /// The store before recent compactions, oldest first.
-    earlier: &'a [Arc<View>],
+    earlier: Vec<Arc<View>>,
     memory: PageMemory,
     cache: BTreeMap<(PageKey, &'static str), Arc<Page>>,
     cache_bytes: u64,
@@ -76,37 +79,26 @@ impl Page {
         &self.revisions
     }
 
-    fn read(
-        view: &View,
-        key: &PageKey,
+    fn encode<'a>(
+        events: impl Iterator<Item = EventRef<'a>>,
+        next: HistoryPosition,
         format: &EventFormat,
         memory: PageMemory,
-    ) -> Result<Page, Rejection> {
+    ) -> Page {
         let (mut bytes, mut revisions) = (Vec::new(), Vec::<(Revision, Range<usize>)>::new());
-        let (mut event_count, mut count_before_last_revision) = (0, 0);
-        let mut next = view.visit_events(&key.filter, (key.from, key.through), |event| {
+        let mut event_count = 0;
+        for event in events {
             let (revision, start) = (event.entry.state.mod_revision, bytes.len());
             (format.append)(event, &mut bytes);
             match revisions.last_mut().filter(|(last, _)| *last == revision) {
                 Some((_, range)) => range.end = bytes.len(),
-                None => {
-                    revisions.push((revision, start..bytes.len()));
-                    count_before_last_revision = event_count;
-                }
+                None => revisions.push((revision, start..bytes.len())),
             }
             event_count += 1;
-        })?;
-        // An incomplete revision is left to the next page, in which it may fit.
-        if next.revision > key.from.revision {
-            next.offset = 0;
-            if let Some((_, range)) = revisions.pop_if(|(last, _)| *last == next.revision) {
-                bytes.truncate(range.start);
-                event_count = count_before_last_revision;
-            }
         }
         let page = Page { bytes, revisions, event_count, next, memory };
         page.memory.0.fetch_add(page.allocated_bytes(), Ordering::Relaxed);
-        Ok(page)
+        page
     }
 
     fn allocated_bytes(&self) -> u64 {
@@ -127,9 +119,16 @@ impl PageMemory {
 }
 
 impl<'a> PageReader<'a> {
-    pub(super) fn new(view: &'a View, earlier: &'a [Arc<View>], memory: PageMemory) -> Self {
+    pub(super) fn new(
+        view: &'a View,
+        first_unseen: Revision,
+        earlier: Vec<Arc<View>>,
+        memory: PageMemory,
+    ) -> Self {
         PageReader {
             view,
+            first_unseen,
+            recent: view.watch_reader(first_unseen),
             served: 0,
             is_crowded: false,
             earlier,
@@ -153,8 +152,11 @@ impl<'a> PageReader<'a> {
         if let Some(page) = self.cache.get(&key) {
             return Ok(Arc::clone(page));
         }
-        let view = self.view_with(key.0.from.revision);
-        let page = Arc::new(Page::read(view, &key.0, format, self.memory.clone())?);
+        let PageKey { from, through, ref filter } = key.0;
+        let selected = self.view_with(from.revision).select_revisions(filter, (from, through))?;
+        let loaded = selected.load();
+        let page =
+            Arc::new(Page::encode(loaded.events(), loaded.next, format, self.memory.clone()));
         if self.cache_bytes >= CACHE_BYTES_MAX {
             (self.cache, self.cache_bytes) = (BTreeMap::new(), 0);
         }
@@ -164,7 +166,7 @@ impl<'a> PageReader<'a> {
     }
 
     /// The latest view that has the changes of `revision`, or else the view of the round.
-    fn view_with(&self, revision: Revision) -> &'a View {
+    fn view_with(&self, revision: Revision) -> &View {
         let earlier = self.earlier.iter().rev().map(|view| &**view);
         let has_it = |view: &&View| {
             view.applied() <= self.view.applied()

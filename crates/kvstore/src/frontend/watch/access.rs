@@ -5,7 +5,7 @@ use std::slice;
 use std::time::Instant;
 
 use super::message::WatchId;
-use super::watch::Watch;
+use super::stream_watch::Watch;
 use crate::service::Caller;
 use crate::store::auth::{AuthError, Need};
 use crate::store::{Keys, View};

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use super::access::Access;
 use super::message::{Command, Notice, Refused, WatchId, WatchOptions};
 use super::page::{EventFormat, PageReader};
-use super::watch::{Phase, Watch, watch_bytes};
-use super::watch_index::WatchIndex;
+use super::stream_watch::{Phase, Watch, watch_bytes};
+use super::watch_index::{Owner, WatchIndex};
 use crate::metrics::WatchMetrics;
 use crate::service::{Caller, ErrorKind, ServiceError};
 use crate::store::{Revision, View};
@@ -160,7 +160,8 @@ impl Stream {
 
     /// Removes any one watch. Returns false if there was none.
     pub(super) fn remove_one(&mut self, index: &mut WatchIndex) -> bool {
-        self.watches.pop_first().map(|(_, watch)| index.remove(&watch)).is_some()
+        let watch = self.watches.pop_first();
+        watch.map(|(_, watch)| index.remove(watch.slot, &watch.options.filter)).is_some()
     }
 
     /// Reads one page for each watch that is behind, and then executes commands.
@@ -235,7 +236,7 @@ impl Stream {
             Command::Cancel(id) => {
                 if let Some(watch) = self.watches.remove(&id) {
                     self.watches_bytes -= watch_bytes(&watch.options.filter);
-                    turn.index.remove(&watch);
+                    turn.index.remove(watch.slot, &watch.options.filter);
                     self.push(Notice::Canceled(id, revision));
                 }
             }
@@ -270,7 +271,7 @@ impl Stream {
         }
         self.watches_bytes = bytes;
         let id = options.id.unwrap_or_else(|| self.take_free_id());
-        let slot = index.insert(&options.filter, (key, id));
+        let slot = index.insert(&options.filter, Owner::Stream(key, id));
         let (watch, compacted) = Watch::new(slot, options, view);
         self.runnable.extend((watch.phase == Phase::Reading).then_some(id));
         self.watches.insert(id, watch);

@@ -1,12 +1,14 @@
-//! The watches of all streams of a worker, by their keys.
+//! The watches of all streams and the idle long polls of a worker, by their keys.
+
+use std::time::Instant;
 
 use slab::Slab;
 
+use super::index::KeyIndex;
 use super::message::WatchId;
-use super::watch::{Watch, watch_bytes};
-use crate::frontend::watch::index::KeyIndex;
+use super::stream_watch::watch_bytes;
+use crate::store::WatchReader;
 use crate::store::watch::WatchFilter;
-use crate::store::{Revision, View};
 
 /// The memory that the watches of one worker, and those of one stream, may use.
 const WATCHES_BYTES_MAX: u64 = 256 << 20;
@@ -16,11 +18,20 @@ const STREAM_BYTES_MAX: u64 = 64 << 20;
 /// large streams cannot lock out all other clients.
 const SMALL_STREAM_BYTES: u64 = 256 << 10;
 
-/// Finds watches by their keys, and counts their memory.
+/// The client that a watch belongs to.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Owner {
+    Stream(usize, WatchId),
+    /// A long poll, and the end of its wait.
+    Poll(usize, Instant),
+}
+
+/// Finds watches by their keys.
 #[derive(Debug, Default)]
 pub(super) struct WatchIndex {
-    slots: Slab<(usize, WatchId)>,
+    slots: Slab<Owner>,
     by_keys: KeyIndex,
+    /// The memory of the streams' watches. A long poll is counted as a request instead.
     bytes: u64,
 }
 
@@ -29,9 +40,13 @@ impl WatchIndex {
         self.slots.is_empty()
     }
 
-    /// The stream and the id of each watch that may have an event from revision `first` on.
-    pub(super) fn touched(&self, view: &View, first: Revision) -> Vec<(usize, WatchId)> {
-        match view.watch_reader(first).recent_keys() {
+    pub(super) fn has_streams(&self) -> bool {
+        self.bytes > 0
+    }
+
+    /// The watches that may have an event in the recent revisions.
+    pub(super) fn touched(&self, recent: &WatchReader<'_>) -> Vec<Owner> {
+        match recent.recent_keys() {
             Some(changed) => {
                 let slots = self.by_keys.matching(changed).into_iter();
                 slots.filter_map(|slot| self.slots.get(slot).copied()).collect()
@@ -46,16 +61,19 @@ impl WatchIndex {
         bytes <= STREAM_BYTES_MAX && self.bytes + reserved < WATCHES_BYTES_MAX
     }
 
-    pub(super) fn insert(&mut self, filter: &WatchFilter, owner: (usize, WatchId)) -> usize {
+    pub(super) fn insert(&mut self, filter: &WatchFilter, owner: Owner) -> usize {
         let slot = self.slots.insert(owner);
         self.by_keys.insert(&filter.keys, slot);
-        self.bytes += watch_bytes(filter);
+        if let Owner::Stream(..) = owner {
+            self.bytes += watch_bytes(filter);
+        }
         slot
     }
 
-    pub(super) fn remove(&mut self, watch: &Watch) {
-        self.slots.try_remove(watch.slot);
-        self.by_keys.remove(&watch.options.filter.keys, watch.slot);
-        self.bytes -= watch_bytes(&watch.options.filter);
+    pub(super) fn remove(&mut self, slot: usize, filter: &WatchFilter) {
+        self.by_keys.remove(&filter.keys, slot);
+        if let Some(Owner::Stream(..)) = self.slots.try_remove(slot) {
+            self.bytes -= watch_bytes(filter);
+        }
     }
 }
