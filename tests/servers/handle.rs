@@ -12,7 +12,7 @@ use kvstore::service::{
     Admin, Caller, Effect, ErrorKind, Operation, Response, ResponseBody, Scope,
 };
 use kvstore::store::command::{self, Command};
-use kvstore::store::nested::{Block, NestedTxn, PutLease, Step};
+use kvstore::store::nested::{Block, NestedTxn, Step};
 use kvstore::store::txn::{OperationResult, ResultsPosition, Transaction, TxnOperation};
 use kvstore::store::watch::{WatchFilter, WatchItem};
 use kvstore::store::{
@@ -47,15 +47,15 @@ fn set(key: &str, value: &str) -> Bytes {
 }
 
 fn nested_put(value: Vec<u8>) -> Bytes {
-    let put = Step::Put { key: "key".into(), value: Some(value.into()), lease: PutLease::None };
+    let put = Step::Put { key: "key".into(), value: Some(value.into()), lease: SetLease::None };
     let mut txn = NestedTxn::default();
     txn.root.otherwise = vec![txn.nest(Block { then: vec![put], ..Block::default() })];
     Extension::Txn(txn).to_bytes(None)
 }
 
 fn applied(response: &Response) -> Applied {
-    let ResponseBody::Applied(_, applied) = response.body else { panic!("{response:?}") };
-    applied
+    let ResponseBody::Written(_, result) = response.body else { panic!("{response:?}") };
+    Applied::from_result(result).unwrap()
 }
 
 async fn stale_view(handle: &Handle) -> Arc<View> {
@@ -182,7 +182,9 @@ async fn a_compaction_right_after_a_forwarded_transaction_does_not_remove_its_re
         assert_eq!(applied(&compacted.unwrap()), Applied::Compacted(Revision(before.0 + 2)));
         let ResponseBody::Txn(_, txn) = txn.unwrap().body else { panic!("not a transaction") };
         let page = txn.page(ResultsPosition::default(), PageBudget::default()).unwrap().unwrap();
-        let OperationResult::Keys { entries, .. } = &page.results[0] else { panic!("{page:?}") };
+        let OperationResult::Keys { entries, .. } = &page.load().unwrap().results[0] else {
+            panic!("{page:?}")
+        };
         assert_eq!(entries[0].value, "old");
     }
 }

@@ -501,6 +501,12 @@ impl<M: StateMachine> Replica<M> {
         self.machine.as_ref()
     }
 
+    /// The same, mutably. The caller must not change the replicated state.
+    #[doc(hidden)]
+    pub fn machine_mut(&mut self) -> Option<&mut M> {
+        self.machine.as_mut()
+    }
+
     /// Ticks until the passing of time alone makes this replica do something.
     #[must_use]
     pub fn ticks_until_due(&self) -> u32 {

@@ -195,6 +195,12 @@ pub trait SlowCommand<M: StateMachine>: Send + Sync {
     /// Does the slow part. The state machine must not change.
     fn run(&mut self);
 
+    /// Why [`run`](Self::run) has failed, if it has. The replica then stops with a fatal error,
+    /// because skipping the command would make its state differ from that of the other members.
+    fn failure(&self) -> Option<io::Error> {
+        None
+    }
+
     /// Leaves `machine` as [`StateMachine::apply`] would have, and returns the same reply. It is
     /// called once, after [`run`](Self::run), and must be quick.
     fn finish(&mut self, machine: &mut M) -> M::Reply;

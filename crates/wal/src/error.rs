@@ -27,11 +27,8 @@ pub struct Failure {
 }
 
 impl Failure {
-    pub(crate) fn new(
-        operation: &'static str,
-        path: impl AsRef<str>,
-        source: io::Error,
-    ) -> Failure {
+    #[doc(hidden)]
+    pub fn new(operation: &'static str, path: impl AsRef<str>, source: io::Error) -> Failure {
         let (path, source) = (path.as_ref().to_owned(), Arc::new(source));
         Failure { operation, path, source, sequence: None }
     }

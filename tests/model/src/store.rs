@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvstore::store::auth::Verdict;
-use kvstore::store::command::{LogBody, LogCommand, describe};
+use kvstore::store::auth::AuthError;
+use kvstore::store::command::{EncodedBody, EncodedCommand, describe};
 use kvstore::store::txn::{
     Branch, Comparison, Operand, OperationResult, Relation, Transaction, TxnOperation, TxnOutcome,
 };
@@ -38,6 +38,10 @@ pub use self::access::{DENIED_STAYS, Right, rights_of};
 pub use self::leases::LeaseEvent;
 pub use self::nested::{Expected, ExpectedStep};
 pub use self::users::{User, Users};
+
+/// The result of a command in the released types, which the model uses so that the conversion to
+/// them is checked too.
+pub type Verdict = Result<Applied, AuthError>;
 
 /// The invariant that a write with a stale fence would break.
 pub const FENCED: &str = "a former holder does not write";
@@ -155,7 +159,7 @@ impl StoreModel {
         }
         self.counts.commands += 1;
         self.index = index.0;
-        let mut decoded = LogCommand::from_bytes(command).expect("the store has decoded it");
+        let mut decoded = EncodedCommand::from_bytes(command).expect("the store has decoded it");
         if self.bounds.level() >= FeatureLevel::LARGE {
             self.uploads.join(&mut decoded);
         }
@@ -236,10 +240,11 @@ impl StoreModel {
     /// The result of an admitted command, after the invariant that another result would break.
     fn answer(
         &mut self,
-        decoded: &LogCommand<'_>,
+        decoded: &EncodedCommand<'_>,
         got: Option<Applied>,
     ) -> (&'static str, Applied) {
-        let (level, is_action) = (self.bounds.level(), matches!(decoded.body, LogBody::Action(_)));
+        let (level, is_action) =
+            (self.bounds.level(), matches!(decoded.body, EncodedBody::Action(_)));
         let name = decoded.session.map(|tag| (tag.session, tag.sequence));
         if let Some(first) = name.and_then(|name| self.requests.get(&name)) {
             self.counts.repeated_across_the_raise += u64::from(first.level < level);
@@ -254,9 +259,9 @@ impl StoreModel {
         }
         let mut results = None;
         let applied = match &decoded.body {
-            LogBody::Operation(operation) => self.operate(*operation),
-            LogBody::Action(action) => self.act(action, &mut results),
-            LogBody::Extension(extension) => match &**extension {
+            EncodedBody::Operation(operation) => self.operate(*operation),
+            EncodedBody::Action(action) => self.act(action, &mut results),
+            EncodedBody::Extension(extension) => match &**extension {
                 Extension::CheckpointLeases(checkpoint) => self.checkpoint(checkpoint),
                 _ if level < FeatureLevel::ETCD => Applied::Rejected(Rejection::LevelTooLow),
                 Extension::Txn(txn) => self.transact_nested(txn),

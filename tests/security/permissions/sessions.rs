@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use kvstore::store::auth::AuthError;
-use kvstore::store::command::LogCommand;
+use kvstore::store::command::EncodedCommand;
 use kvstore::store::{Outcome, Refusal, Reply, SessionId, SessionTag};
 use kvstore::wire::auth::AuthFailure;
 use kvstore::wire::request::Status;
@@ -55,7 +55,7 @@ fn forwarded_tag(path: &Path, key: &str) -> Option<SessionTag> {
     // The length of the value and the condition follow the key.
     let candidates =
         (at.saturating_sub(128)..at).filter_map(|it| bytes.get(it..at + key.len() + 2));
-    candidates.flat_map(LogCommand::from_bytes).find(LogCommand::is_forwarded)?.session
+    candidates.flat_map(EncodedCommand::from_bytes).find(EncodedCommand::is_forwarded)?.session
 }
 
 pub(crate) fn a_user_cannot_use_the_forwarding_session_of_a_member(fixture: &mut Fixture) {

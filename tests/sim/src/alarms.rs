@@ -104,7 +104,7 @@ impl World {
             self.checks.model.alarms.at(index).into_iter().any(|alarm| forbids(alarm, is_delete))
         };
         let (is_right, is_refused) = match result {
-            Ok(ResponseBody::Applied(index, _)) => (!(applied..index.0).all(is_forbidden), false),
+            Ok(ResponseBody::Written(index, _)) => (!(applied..index.0).all(is_forbidden), false),
             Err(error) if error.message.contains("alarm") => {
                 ((applied..=self.alarms_of(server).0).any(is_forbidden), true)
             }

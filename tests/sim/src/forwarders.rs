@@ -26,6 +26,7 @@ use super::plan::NEVER;
 use super::rng::{RandomExt, Single};
 use super::uploads::Uploads;
 use super::world::World;
+use crate::recording_store::released;
 
 /// They lie among the keys of the holders, which the linearizable history does not cover.
 pub(super) const KEYS: [&[u8]; 3] = [b"c0", b"c1", b"c2"];
@@ -153,7 +154,7 @@ impl World {
         result: Result<ResponseBody, ServiceError>,
     ) -> Result<(), Broken> {
         let told = match &result {
-            Ok(ResponseBody::Applied(index, applied)) => Told::Applied(*index, *applied),
+            Ok(ResponseBody::Written(index, result)) => Told::Applied(*index, released(*result)),
             Ok(ResponseBody::Txn(index, txn)) => Told::Applied(*index, Applied::Txn(txn.outcome)),
             Ok(other) => unreachable!("{other:?} is not the result of a write"),
             Err(error) if error.effect != Effect::Unknown => Told::NotApplied,

@@ -10,11 +10,10 @@ use kvstore::leader::maintenance::Maintenance;
 use kvstore::leader::quota::Quota;
 use kvstore::peer_identity::KnownPeers;
 use kvstore::service::{
-    ErrorKind, ForwardMessage, Host, Inspection, Operation, Report, Request, Requester, Response,
-    Routing, SendError, Service, ServiceError,
+    ErrorKind, ForwardMessage, Host, Inspection, Machine, Operation, Report, Request, Requester,
+    Response, Routing, SendError, Service, ServiceError,
 };
-use kvstore::store::Leases;
-use kvstore::store::auth::Verdict;
+use kvstore::store::{Leases, WriteResult};
 use kvstore::wire::admin::MemberChange;
 use kvstore::wire::response::LeaderHint;
 use raft::driver::{Driver, Input};
@@ -99,6 +98,10 @@ impl Host for SimHost<'_> {
     fn replica_mut(&mut self) -> Option<&mut Replica<RecordingStore>> {
         self.requires_turn = true;
         Some(self.driver.replica_mut())
+    }
+
+    fn machine_mut(&mut self) -> Option<&mut Machine> {
+        Some(&mut self.driver.replica_mut().machine_mut()?.machine)
     }
 
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)> {
@@ -211,7 +214,7 @@ impl World {
         &mut self,
         server: usize,
         events: &[Event],
-        completions: Vec<Completion<Verdict>>,
+        completions: Vec<Completion<WriteResult>>,
     ) -> Result<(), Broken> {
         let now = Duration::from_micros(self.servers[server].clock.shown());
         let Some(process) = &mut self.servers[server].process else { return Ok(()) };
@@ -271,7 +274,7 @@ impl World {
 }
 
 /// The number of the token or read id.
-fn name_of(completion: &Completion<Verdict>) -> u64 {
+fn name_of(completion: &Completion<WriteResult>) -> u64 {
     let (Completion::Applied(Token(name), ..)
     | Completion::Refused(Token(name), _)
     | Completion::Unknown(Token(name))

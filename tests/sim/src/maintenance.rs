@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use kvstore::leader::maintenance::{LeaderState, Maintenance, has_applied_own_term};
-use kvstore::store::command::{Body, Decoded, LogBody, LogCommand, level_of};
+use kvstore::store::command::{Body, Decoded, EncodedBody, EncodedCommand, level_of};
 use kvstore::store::{Action, Extension, FeatureLevel, LeaseCheckpoint};
 use raft::driver::Input;
 use raft::node::{Change, Member};
@@ -196,7 +196,7 @@ fn command_of(input: &Input) -> Option<&[u8]> {
 
 /// The lease checkpoint in a command, if it is one.
 pub(super) fn checkpoint_of(command: &[u8]) -> Option<LeaseCheckpoint> {
-    let LogBody::Extension(extension) = LogCommand::from_bytes(command).ok()?.body else {
+    let EncodedBody::Extension(extension) = EncodedCommand::from_bytes(command).ok()?.body else {
         return None;
     };
     let Extension::CheckpointLeases(checkpoint) = *extension else { return None };

@@ -5,8 +5,8 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use kvstore::service::{BackgroundCommand, Machine};
-use kvstore::store::auth::Verdict;
-use kvstore::store::{Store, StoreLimits};
+use kvstore::store::{Applied, Store, StoreLimits, WriteResult};
+use model::Verdict;
 use raft::node::Index;
 use raft::{SlowCommand, StateMachine, Undecodable};
 
@@ -19,6 +19,11 @@ pub(super) struct AppliedCommand {
     pub(super) index: Index,
     pub(super) command: Bytes,
     pub(super) reply: Verdict,
+}
+
+/// The result in a response of the service, which is never an error of users and permissions.
+pub(super) fn released(result: WriteResult) -> Applied {
+    Applied::from_result(result).expect("the service reports it as an error")
 }
 
 /// What a store did since the checks last asked.
@@ -35,7 +40,7 @@ pub(super) struct Recording {
 
 /// The production store and what it did since that was last asked.
 pub(super) struct RecordingStore {
-    machine: Machine,
+    pub(super) machine: Machine,
     recording: Mutex<Recording>,
 }
 
@@ -64,26 +69,31 @@ impl SlowCommand<RecordingStore> for BackgroundCommand {
         SlowCommand::<Machine>::run(self);
     }
 
-    fn finish(&mut self, store: &mut RecordingStore) -> Verdict {
+    fn finish(&mut self, store: &mut RecordingStore) -> WriteResult {
         let reply = self.finish(&mut store.machine);
         let (index, command) = self.entry();
         let recording = store.recording.get_mut().expect("nobody panics with it");
-        recording.commands.push(AppliedCommand { index, command: command.clone(), reply });
+        recording.commands.push(AppliedCommand {
+            index,
+            command: command.clone(),
+            reply: Applied::from_result(reply),
+        });
         recording.slow_commands += 1;
         reply
     }
 }
 
 impl StateMachine for RecordingStore {
-    type Reply = Verdict;
+    type Reply = WriteResult;
     type Image = Store;
 
     const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
     const TEST_SNAPSHOTS: bool = Store::TEST_SNAPSHOTS;
 
-    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Verdict, Undecodable> {
+    fn apply(&mut self, index: Index, command: &Bytes) -> Result<WriteResult, Undecodable> {
         let reply = StateMachine::apply(&mut self.machine, index, command)?;
-        let applied = AppliedCommand { index, command: command.clone(), reply };
+        let applied =
+            AppliedCommand { index, command: command.clone(), reply: Applied::from_result(reply) };
         self.recording.get_mut().expect("nobody panics with it").commands.push(applied);
         Ok(reply)
     }
@@ -91,7 +101,7 @@ impl StateMachine for RecordingStore {
     fn apply_until_slow<'a>(
         &mut self,
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        mut answer: impl FnMut(Verdict),
+        mut answer: impl FnMut(WriteResult),
     ) -> Result<Option<Box<dyn SlowCommand<Self>>>, Undecodable> {
         // Simulated stores are small. Each server begins its portions at other indexes, so a
         // command is slow on some servers only.
@@ -104,7 +114,7 @@ impl StateMachine for RecordingStore {
             applied_log.push(AppliedCommand {
                 index: *index,
                 command: Bytes::clone(command),
-                reply,
+                reply: Applied::from_result(reply),
             });
             answer(reply);
         })?;

@@ -26,6 +26,7 @@ use super::plan::FaultKind;
 use super::rng::{RandomExt, Single};
 use super::server::{Asked, Scanning, Server};
 use super::world::World;
+use crate::recording_store::released;
 
 /// A server responds within so long, a little before its client gives up the attempt.
 const TIMEOUT_MICROS: u64 = 600 * MILLISECOND;
@@ -222,7 +223,8 @@ impl World {
                 self.check_acknowledged(server, index, Applied::Txn(results.outcome))?;
                 return self.answer_txn(server, asked, &results);
             }
-            Ok(ResponseBody::Applied(index, applied)) => {
+            Ok(ResponseBody::Written(index, result)) => {
+                let applied = released(result);
                 self.check_acknowledged(server, index, applied)?;
                 applied.reply().map_or(Answer::Checked { unfinished: None }, Answer::Applied)
             }

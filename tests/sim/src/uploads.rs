@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use kvstore::store::nested::{Block, NestedTxn, PutLease, Step};
+use kvstore::store::SetLease;
+use kvstore::store::nested::{Block, NestedTxn, Step};
 use kvstore::store::upload::{TxnPayload, UploadId};
 use kvstore::store::{Extension, Keys};
 use wal::sim_disk::Random;
@@ -51,7 +52,7 @@ impl Uploads {
 fn commands(write: u64, rng: &mut Random) -> Remaining {
     let value = Bytes::from(format!("{}{write}", char::from(MARK)));
     let step = |key: &'static [u8]| match rng.permille(700) {
-        true => Step::Put { key: key.into(), value: Some(value.clone()), lease: PutLease::None },
+        true => Step::Put { key: key.into(), value: Some(value.clone()), lease: SetLease::None },
         false => Step::Delete(Keys::Key(key.into())),
     };
     let block = |then| Block { then, ..Block::default() };

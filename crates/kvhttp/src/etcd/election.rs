@@ -45,7 +45,9 @@ async fn campaign(call: Call, request: CampaignRequest) -> Result<CampaignRespon
     let lease = queue::lease_or_new(&call, requested_lease).await?;
     let mut place = Place::join(&call, &name, lease, value.clone()).await?;
     let leader = LeaderKey { name, key: place.key.clone(), rev: place.revision, lease };
-    if place.earlier_value.take().is_some_and(|earlier| earlier != value) {
+    if let Some(earlier) = place.earlier.take()
+        && call.load(earlier).await?.value != value
+    {
         set_value(&call, &leader, value).await?;
     }
     // etcd omits this check, and so elects a candidate whose lease has expired while it waited.
@@ -83,7 +85,7 @@ async fn leader(call: Call, request: LeaderRequest) -> Result<LeaderResponse, St
     let (view, header) = call.read(Consistency::Linearizable, scope).await?;
     let first = queue::first(&call, view, &prefix).await?;
     let first = first.ok_or_else(|| Status::unknown("election: no leader"))?;
-    Ok(LeaderResponse { header, kv: Some(key_value(first.get().into())) })
+    Ok(LeaderResponse { header, kv: Some(key_value(first)) })
 }
 
 async fn observe(
@@ -123,7 +125,7 @@ impl Observer {
             let view = queue::read_patiently(&self.call, &self.prefix).await?;
             let revision = view.revision();
             if let Some(first) = queue::first(&self.call, view, &self.prefix).await? {
-                return Ok((revision, first.get().into()));
+                return Ok((revision, first));
             }
             let mut watch = KeyWatch::changes(Keys::Prefix(self.prefix.clone()), revision);
             if let Some(first) = watch.next(&self.call).await?.filter(is_put) {

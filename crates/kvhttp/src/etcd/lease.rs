@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, future};
 use kvstore::service::{Operation, ResponseBody, Scope};
 use kvstore::store::auth::{LEASE_PAGE_MAX, Need};
-use kvstore::store::{Action, Applied, LeaseId, Rejection, Ttl};
+use kvstore::store::{Action, LeaseId, Rejection, Ttl, WriteOutcome};
 use kvstore::wire::lease::{LeasePage, LeaseSubject};
 use kvstore::wire::request::Consistency;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -80,7 +80,7 @@ pub(super) async fn grant(
     let seconds = u32::try_from(request.ttl.max(shortest)).ok().and_then(NonZeroU32::new);
     let ttl = Ttl(seconds.unwrap_or(NonZeroU32::MAX));
     let response = call.write(Action::Grant(lease_id(request.id), ttl).to_bytes(None)).await?;
-    let ResponseBody::Applied(_, Applied::Granted(id)) = response.body else {
+    let ResponseBody::Written(_, Ok(WriteOutcome::Granted(id))) = response.body else {
         return Err(not_applied(&response));
     };
     Ok(LeaseGrantResponse {
@@ -96,7 +96,7 @@ async fn revoke(call: Call, request: LeaseRevokeRequest) -> Result<LeaseRevokeRe
         return Err(call.reject(Scope::AnyUser, errors::lease_not_found()).await);
     };
     let response = call.write(Action::Revoke(id).to_bytes(None)).await?;
-    let ResponseBody::Applied(_, Applied::Revoked { revision, .. }) = response.body else {
+    let ResponseBody::Written(_, Ok(WriteOutcome::Revoked(revision, _))) = response.body else {
         return Err(not_applied(&response));
     };
     Ok(LeaseRevokeResponse { header: call.header(response.term, revision) })

@@ -1,5 +1,6 @@
 //! Runs reads of any size without delaying the heartbeats of the event loop, which may share this
-//! thread. A read is tried with a small limit on its work, and repeated with larger ones.
+//! thread. A read is tried with a small limit on its work, and repeated with larger ones. Only the
+//! last attempt has a thread of its own, and may wait for the stored values that it compares.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +53,7 @@ pub(crate) async fn evaluate<T: Send + 'static>(
     entries_of: fn(&T) -> usize,
     read: impl Fn(&mut Work) -> Result<T, ReadError> + Send + 'static,
 ) -> Result<Held<T>, Status> {
-    match read(&mut Work(SMALL_WORK)) {
+    match read(&mut Work::inline(SMALL_WORK)) {
         Err(ReadError::TooMuchWork) => {}
         result => return Ok((result.map_err(status)?, None)),
     }
@@ -69,7 +70,7 @@ where
     R: Fn(&mut Work) -> Result<T, ReadError> + Send + 'static,
 {
     call.take_turn().await;
-    match read.0.as_ref().map(|read| read(&mut Work(MEDIUM_WORK))) {
+    match read.0.as_ref().map(|read| read(&mut Work::inline(MEDIUM_WORK))) {
         Some(Err(ReadError::TooMuchWork)) | None => {}
         Some(result) => return Ok((result.map_err(status)?, None)),
     }
@@ -77,7 +78,7 @@ where
     let thread = Arc::clone(&large.threads).acquire_owned().await.map_err(|_| errors::stopped())?;
     // The permit stays with the thread, which goes on if the call is cancelled.
     let read = read.0.take().ok_or_else(errors::stopped)?;
-    let running = spawn_blocking(move || (read(&mut Work(WORK_MAX)), thread));
+    let running = spawn_blocking(move || (read(&mut Work::blocking(WORK_MAX)), thread));
     let (result, _thread) = running.await.map_err(|_| errors::stopped())?;
     let result = result.map_err(status)?;
     // No further read starts on this thread until the result is accounted for.
@@ -89,6 +90,7 @@ where
 fn status(error: ReadError) -> Status {
     match error {
         ReadError::Rejected(rejection) => errors::rejection(rejection),
+        ReadError::Load(error) => errors::service(error.into()),
         ReadError::TooMuchWork => Status::resource_exhausted(format!(
             "the request reads more than {WORK_MAX} keys; read smaller ranges, or set a limit"
         )),

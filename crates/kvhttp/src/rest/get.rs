@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::header::{ETAG, VARY};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use kvstore::Revision;
-use kvstore::store::{Content, FeatureLevel, KeyVersion, Keys, Rejection, View};
+use kvstore::store::{Content, FeatureLevel, KeyVersion, Keys, Record, Rejection, Unloaded, View};
 use kvstore::wire::request::Consistency;
 
 use super::context::Context;
@@ -25,13 +25,13 @@ pub(super) async fn get(context: &Context, key: Bytes) -> Result<Response<Respon
     let preconditions = Preconditions::parse(&context.headers)?;
     let view = context.read(&Keys::Key(key.clone()), (consistency, FeatureLevel::BASE)).await?;
     let view = view_at(view, at, consistency)?;
-    context.worker.pacer.pace(view.get(&key).map_or(0, |it| it.value.len())).await;
-    let (revision, found) = (view.revision(), view.get(&key).map(KeyVersion::from));
+    context.worker.pacer.pace(view.record(&key).map_or(0, Record::value_len)).await;
+    let (revision, found) = (view.revision(), view.record(&key).map(|it| view.values().of(it)));
     drop(view);
     let Some(found) = found else {
         return Err(Error::not_found(&key).with_header(REVISION, revision.0.into()));
     };
-    let mod_revision = found.state.mod_revision;
+    let mod_revision = found.selected().state.mod_revision;
     let mut response = match preconditions.evaluate(Some(mod_revision)) {
         Verdict::Proceed => representation(context, found, revision).await?,
         Verdict::IfMatchFailed => return Err(preconditions::failed(&key, Some(mod_revision))),
@@ -50,9 +50,10 @@ pub(super) async fn get(context: &Context, key: Bytes) -> Result<Response<Respon
 
 async fn representation(
     context: &Context,
-    found: KeyVersion,
+    found: Unloaded<KeyVersion>,
     revision: Revision,
 ) -> Result<Response<ResponseBody>, Error> {
+    let found = context.call.handle().load(found).await?;
     let reservation = reserve_versions(&context.worker, [&found].into_iter())?;
     if !prefers_json(&context.headers) {
         let value = reservation.cover(found.value);

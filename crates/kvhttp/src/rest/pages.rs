@@ -51,9 +51,9 @@ pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Er
     page.output.text("\"entries\":[");
     let mut previous = None;
     while let Some(range) = unread.take() {
-        for step in view.scan(&range, Order::Ascending) {
+        for step in view.scan_records(&range, Order::Ascending) {
             if let Some(key) = previous
-                && (step.entry.is_some() && page.is_full() || page.is_overdue())
+                && (step.record.is_some() && page.is_full() || page.is_overdue())
             {
                 return page.finish(Some(match delimiter {
                     Some(delimiter) => Position::at(key, step.key, delimiter),
@@ -62,8 +62,8 @@ pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Er
             }
             previous = Some(step.key);
             page.output.work(STEP_COST_BYTES * (1 + step.later_versions as usize)).await?;
-            let Some(entry) = step.entry else { continue };
-            if let Some(prefix) = delimiter.as_ref().and_then(|it| it.fold(entry.key)) {
+            let Some(record) = step.record else { continue };
+            if let Some(prefix) = delimiter.as_ref().and_then(|it| it.fold(step.key)) {
                 let mut item = Map::new();
                 json::json_bytes(&mut item, "prefix", prefix);
                 page.push(item).await?;
@@ -71,7 +71,15 @@ pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Er
                 unread = range.above_prefix(prefix);
                 break;
             }
-            page.push(json::entry(entry, content)).await?;
+            let item = match content {
+                Content::KeysAndValues if record.is_stored() => {
+                    let loaded = context.call.handle().load(view.values().of(record)).await?;
+                    json::entry(borrowed(&loaded), content)
+                }
+                Content::KeysAndValues => json::entry(record.entry(), content),
+                _ => json::entry(record.without_value(), content),
+            };
+            page.push(item).await?;
         }
     }
     page.finish(None)
@@ -106,7 +114,7 @@ pub(super) async fn history(context: &Context) -> Result<Response<ResponseBody>,
         Some(Position::AfterKey(_) | Position::AtKey { .. }) => return Err(Cursor::invalid()),
     };
     let view = view.get().ok_or_else(Error::stopping)?;
-    let oldest = view.changes(&page.keys, from, NONE)?.oldest;
+    let oldest = view.select_changes(&page.keys, from, NONE)?.selected().oldest;
     if !has_cursor {
         page.rev = since.map_or(oldest, |since| since.revision);
     }
@@ -114,7 +122,8 @@ pub(super) async fn history(context: &Context) -> Result<Response<ResponseBody>,
     let mut from = from.unwrap_or(HistoryPosition::start_of(oldest));
     loop {
         context.call.take_turn().await;
-        let read = view.changes(&page.keys, Some(from), PageBudget::default())?;
+        let read = view.select_changes(&page.keys, Some(from), PageBudget::default())?;
+        let read = context.call.handle().load(read).await?;
         let _reservation = reserve_versions(&context.worker, read.changes.iter().map(|it| &it.0))?;
         for (index, (version, minute)) in read.changes.iter().enumerate().skip(skip) {
             if page.is_full() {
@@ -190,7 +199,8 @@ impl Page {
         }
         // This error comes first, because it names the oldest revision whose changes remain.
         if let Some(Cursor { position: Position::Change { from, .. }, .. }) = &cursor
-            && let Err(error @ Rejection::Compacted { .. }) = view.changes(&keys, Some(*from), NONE)
+            && let Err(error @ Rejection::Compacted { .. }) =
+                view.select_changes(&keys, Some(*from), NONE)
         {
             return Err(error.into());
         }

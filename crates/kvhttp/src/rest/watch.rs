@@ -48,7 +48,7 @@ pub(super) async fn watch(context: Context) -> Result<Response<ResponseBody>, Er
     let view = context.read(&keys, (Consistency::Linearizable, FeatureLevel::HISTORY)).await?;
     let start = start.unwrap_or(EventId::before(Revision(view.revision().0 + 1)));
     let from = HistoryPosition::start_of(start.revision);
-    view.changes(&keys, Some(from), PageBudget { steps: 0, bytes: 0 })?;
+    view.select_changes(&keys, Some(from), PageBudget { steps: 0, bytes: 0 }).map(drop)?;
     drop(view);
 
     let filter = WatchFilter { keys, puts: true, deletes: true, previous: wants_previous };

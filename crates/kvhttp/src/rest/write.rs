@@ -10,8 +10,8 @@ use kvstore::service::{ResponseBody as ServiceBody, TxnResults};
 use kvstore::store::command::Command;
 use kvstore::store::txn::{Branch, Transaction, TxnOperation};
 use kvstore::store::{
-    Action, Applied, Condition, KeyState, Keys, LeaseId, Operation, Outcome, Reply, SetLease, Ttl,
-    View,
+    Action, Condition, KeyState, Keys, LeaseId, Operation, SetLease, Ttl, View, WriteError,
+    WriteOutcome,
 };
 use serde_json::{Map, json};
 use tonic::{Code, Status};
@@ -119,24 +119,19 @@ impl Write<'_> {
     async fn propose(&self, command: Bytes) -> Result<ServiceBody, Error> {
         let call = &self.context.call;
         match call.handle().write(call.caller(), command, call.timeout()).await?.body {
-            ServiceBody::Applied(_, Applied::Rejected(rejection)) => Err(rejection.into()),
-            ServiceBody::Applied(
-                _,
-                Applied::Reply(Reply { outcome: Outcome::Refused(it), .. }),
-            ) => Err(it.into()),
+            ServiceBody::Written(_, Err(WriteError::Rejected(why))) => Err(why.into()),
+            ServiceBody::Written(_, Err(WriteError::Refused(_, why))) => Err(why.into()),
             body => Ok(body),
         }
     }
 
     async fn plain(&self, operation: Operation<'_>) -> Result<Written, Error> {
         let body = self.propose(Command { session: None, operation }.to_bytes()).await?;
-        let ServiceBody::Applied(_, Applied::Reply(Reply { revision, outcome })) = body else {
-            return Err(unexpected_result());
-        };
+        let ServiceBody::Written(_, Ok(outcome)) = body else { return Err(unexpected_result()) };
         match outcome {
-            Outcome::Set(state) => Ok(Written::Set(revision, Some((state, None)))),
-            Outcome::Deleted { keys: 0 } => Err(Error::not_found(&self.key)),
-            Outcome::Deleted { .. } => Ok(Written::Deleted(revision)),
+            WriteOutcome::Put(revision, state) => Ok(Written::Set(revision, Some((state, None)))),
+            WriteOutcome::Deleted(_, 0) => Err(Error::not_found(&self.key)),
+            WriteOutcome::Deleted(revision, _) => Ok(Written::Deleted(revision)),
             _ => Err(unexpected_result()),
         }
     }
@@ -160,7 +155,7 @@ impl Write<'_> {
             };
             let TxnResults { outcome, view, .. } = *results;
             let after = View::clone(&view).at(outcome.revision);
-            let after = after.map(|view| view.get(&self.key).map(|it| (it.state, it.lease)));
+            let after = after.map(|view| view.record(&self.key).map(|it| (it.state(), it.lease())));
             let found = match (outcome.branch, after) {
                 (Branch::Then, _) if is_delete && outcome.wrote => {
                     return Ok(Written::Deleted(outcome.revision));

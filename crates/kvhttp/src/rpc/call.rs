@@ -12,7 +12,8 @@ use kvstore::service::{
     Caller, ErrorKind, Operation, Proposal, Response, ResponseBody, Scope, ServiceError,
 };
 use kvstore::store::auth::Auth;
-use kvstore::store::{FeatureLevel, Keys, View};
+use kvstore::store::nested::NestedTxn;
+use kvstore::store::{self, FeatureLevel, HasValues, Keys, Unloaded, View};
 use kvstore::wire::request::Consistency;
 use tonic::Status;
 
@@ -129,19 +130,35 @@ impl Call {
         self.handle().write(self.caller(), command, self.timeout).await.map_err(errors::service)
     }
 
-    /// Like [`write`](Self::write), for a response that also reveals the keys in `reads`.
-    pub(crate) async fn write_and_read(
+    /// Applies a put or a delete.
+    pub(crate) async fn write_key(
         &self,
-        command: Bytes,
+        operation: store::Operation<'_>,
+    ) -> Result<Response, Status> {
+        let proposal = Proposal::of_operation(operation, self.handle().limits());
+        self.request(Operation::Propose(proposal.map_err(errors::service)?)).await
+    }
+
+    /// Applies a transaction whose response also reveals the keys in `reads`.
+    pub(crate) async fn write_txn(
+        &self,
+        txn: NestedTxn,
         reads: Vec<Keys>,
     ) -> Result<Response, Status> {
+        let mut proposal = Proposal::of_txn(txn, self.handle().limits());
         // An anonymous write is applied only while auth is disabled.
-        if reads.is_empty() || self.caller == Caller::Anonymous {
-            return self.write(command).await;
+        if !reads.is_empty() && self.caller != Caller::Anonymous {
+            proposal = proposal.and_then(|it| it.reading(reads));
         }
-        let proposal = Proposal::new(command, self.handle().limits());
-        let proposal = proposal.and_then(|it| it.reading(reads)).map_err(errors::service)?;
-        self.request(Operation::Propose(proposal)).await
+        self.request(Operation::Propose(proposal.map_err(errors::service)?)).await
+    }
+
+    /// Loads the stored values of a result.
+    pub(crate) async fn load<T: HasValues + Send + 'static>(
+        &self,
+        unloaded: Unloaded<T>,
+    ) -> Result<T, Status> {
+        self.handle().load(unloaded).await.map_err(errors::service)
     }
 
     /// Returns a view of the store, and the header of a response that is read from it. The response

@@ -1,12 +1,11 @@
 //! Turns an encoded message into the chunks that a connection sends.
 
-use std::iter::Fuse;
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::TryStreamExt;
 
-use super::pacer::BYTES_PER_TURN;
-use super::reply::Encoded;
+use super::reply::{Encoded, LazyChunks};
 use super::worker::Worker;
 
 /// Smaller parts of a message are copied together, so that each does not become a frame.
@@ -29,7 +28,7 @@ pub(crate) struct Chunks {
     copied: BytesMut,
     /// The part that follows `copied`.
     next: Option<Bytes>,
-    rest: Option<Fuse<Box<dyn Iterator<Item = Bytes>>>>,
+    rest: Option<LazyChunks>,
     suffix: &'static [u8],
 }
 
@@ -67,7 +66,7 @@ impl Chunks {
             Encoded::Owned(message) | Encoded::Framed { bytes: message, .. } => {
                 (Some(message.into()), None)
             }
-            Encoded::Lazy { chunks, .. } => (None, Some(chunks.fuse())),
+            Encoded::Lazy { chunks, .. } => (None, Some(chunks)),
         };
         Chunks { worker: Rc::clone(worker), copied, next, rest, suffix }
     }
@@ -82,7 +81,7 @@ impl Chunks {
 
     /// Returns the next chunk, which is not empty. Fails if unsent responses use too much memory.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, ResponseAborted> {
-        let chunk = self.produce().await;
+        let chunk = self.produce().await?;
         if chunk.is_empty() {
             return Ok(None);
         }
@@ -98,23 +97,26 @@ impl Chunks {
         Ok(Some(chunk))
     }
 
-    async fn produce(&mut self) -> Bytes {
+    async fn produce(&mut self) -> Result<Bytes, ResponseAborted> {
         while self.copied.len() < CHUNK_BYTES {
-            let Some(part) = self.next.take().or_else(|| self.rest.as_mut()?.next()) else {
+            let part = match (self.next.take(), &mut self.rest) {
+                (None, Some(rest)) => rest.try_next().await?,
+                (next, _) => next,
+            };
+            let Some(part) = part else {
                 self.rest = None;
                 self.copied.extend_from_slice(std::mem::take(&mut self.suffix));
                 break;
             };
             match part.len() {
-                0 => self.worker.pacer.pace(BYTES_PER_TURN).await,
-                1..=COPIED_BYTES_MAX => self.copied.extend_from_slice(&part),
-                _ if self.copied.is_empty() => return part,
+                0..=COPIED_BYTES_MAX => self.copied.extend_from_slice(&part),
+                _ if self.copied.is_empty() => return Ok(part),
                 _ => {
                     self.next = Some(part);
                     break;
                 }
             }
         }
-        std::mem::take(&mut self.copied).freeze()
+        Ok(std::mem::take(&mut self.copied).freeze())
     }
 }

@@ -1,10 +1,12 @@
 //! How the result of a handler becomes bytes.
 
 use bytes::Bytes;
+use futures_util::stream::LocalBoxStream;
 use prost::{Message, Name};
 use prost_reflect::{DynamicMessage, SerializeOptions};
 use tonic::Status;
 
+use super::chunks::ResponseAborted;
 use crate::pb;
 
 /// The encoding of the messages of a call.
@@ -33,25 +35,16 @@ pub(crate) enum Encoded {
         /// The number of messages that start in them.
         messages: usize,
     },
+    /// A message that is produced as the client reads it. With [`Encoding::Protobuf`], the chunks
+    /// must add up to `protobuf_length`. With JSON, the length is ignored.
     Lazy {
         protobuf_length: usize,
-        chunks: Box<dyn Iterator<Item = Bytes>>,
+        chunks: LazyChunks,
     },
 }
 
-impl Encoded {
-    /// A message that is produced as the client reads it. Other tasks run between large chunks and
-    /// after every empty chunk, so an iterator can return an empty chunk to pause a long scan.
-    ///
-    /// With [`Encoding::Protobuf`], the chunks must add up to `protobuf_length`. With JSON, the
-    /// length is ignored.
-    pub(crate) fn lazy(
-        protobuf_length: usize,
-        chunks: impl Iterator<Item = Bytes> + 'static,
-    ) -> Encoded {
-        Encoded::Lazy { protobuf_length, chunks: Box::new(chunks) }
-    }
-}
+/// The chunks of a message. An error aborts the response, because a part of it may have been sent.
+pub(crate) type LazyChunks = LocalBoxStream<'static, Result<Bytes, ResponseAborted>>;
 
 impl Reply for Encoded {
     fn encode(self, _: Encoding) -> Result<Encoded, Status> {

@@ -39,7 +39,7 @@ pub(super) trait Value {
     /// Its size.
     fn bytes(&self) -> usize;
     /// Appends that many bytes.
-    fn append_to(&self, out: &mut Vec<u8>);
+    fn append_to(&self, out: &mut Vec<u8>) -> io::Result<()>;
 }
 
 impl Value for &[u8] {
@@ -47,8 +47,9 @@ impl Value for &[u8] {
         self.len()
     }
 
-    fn append_to(&self, out: &mut Vec<u8>) {
+    fn append_to(&self, out: &mut Vec<u8>) -> io::Result<()> {
         out.extend_from_slice(self);
+        Ok(())
     }
 }
 
@@ -160,7 +161,7 @@ impl<'a> Bucket<'a> {
         self.data_bytes += key.len() + value_bytes;
         if self.sink.is_some() {
             self.data.extend_from_slice(key);
-            value.append_to(&mut self.data);
+            value.append_to(&mut self.data)?;
         }
         Ok(())
     }

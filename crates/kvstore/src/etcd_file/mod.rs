@@ -18,7 +18,7 @@ use self::bolt::{Bucket, Layout, Value};
 use crate::config::Url;
 use crate::service::member_number;
 use crate::store::auth::{Password, Permission, PermissionKind, User};
-use crate::store::{EntryRef, Revision, Store, VersionLog};
+use crate::store::{EntryRef, Record, Revision, Store, Values, VersionLog};
 
 /// The buckets, in ascending order.
 const BUCKETS: [&str; 10] = [
@@ -110,11 +110,11 @@ impl Contents<'_> {
     fn fill_keys(&self, bucket: &mut Bucket<'_>) -> io::Result<()> {
         let mut position = (Revision(0), 0);
         self.versions.iter().try_for_each(|version| {
-            let revision = version.state.mod_revision;
+            let revision = version.state().mod_revision;
             position = (revision, if position.0 == revision { position.1 + 1 } else { 0 });
             let mut key = revision_key(position);
-            key.extend((version.state.version == 0).then_some(b't'));
-            bucket.add(&key, &version)
+            key.extend((version.state().version == 0).then_some(b't'));
+            bucket.add(&key, &KeyValue(version, self.versions.values))
         })?;
         // `etcdutl` takes the revision from the last record, and writes this one after a bump.
         let revision = self.store.revision();
@@ -196,19 +196,24 @@ fn role(name: &str, permissions: &[Permission]) -> records::Role {
     records::Role { name: name.into(), permissions: permissions.iter().map(permission).collect() }
 }
 
-/// A [`records::KeyValue`], encoded without a copy of its value.
-impl Value for EntryRef<'_> {
+/// A [`records::KeyValue`]. Its size is known without loading its value.
+struct KeyValue<'a>(&'a Record, &'a Values);
+
+impl Value for KeyValue<'_> {
     fn bytes(&self) -> usize {
         let field = |(_, number, data): Field<'_>| 1 + encoded_len_varint(number) + data.len();
-        fields(self).map(field).sum()
+        let length = self.0.value_len();
+        fields(self.0.without_value(), length).map(field).sum::<usize>() + length
     }
 
-    fn append_to(&self, out: &mut Vec<u8>) {
-        for (tag, number, data) in fields(self) {
+    fn append_to(&self, out: &mut Vec<u8>) -> io::Result<()> {
+        let record = self.1.load(self.0)?;
+        for (tag, number, data) in fields(record.entry(), record.value_len()) {
             out.push(tag);
             encode_varint(number, out);
             out.extend_from_slice(data);
         }
+        Ok(())
     }
 }
 
@@ -216,16 +221,16 @@ impl Value for EntryRef<'_> {
 type Field<'a> = (u8, u64, &'a [u8]);
 
 /// The fields that differ from their default. A tombstone has only its key.
-fn fields<'a>(entry: &EntryRef<'a>) -> impl Iterator<Item = Field<'a>> {
-    let EntryRef { key, value, state, lease } = *entry;
+fn fields(entry: EntryRef<'_>, value_len: usize) -> impl Iterator<Item = Field<'_>> {
+    let EntryRef { key, value, state, lease } = entry;
     let number = |field: u8, number| (field << 3, number, [].as_slice());
-    let bytes = |field: u8, bytes: &'a [u8]| (field << 3 | 2, bytes.len() as u64, bytes);
+    let bytes = |field: u8, length: usize, bytes| (field << 3 | 2, length as u64, bytes);
     let all = [
-        bytes(1, key),
+        bytes(1, key.len(), key),
         number(2, state.create_revision.0),
         number(3, if state.version == 0 { 0 } else { state.mod_revision.0 }),
         number(4, state.version),
-        bytes(5, value),
+        bytes(5, value_len, value),
         number(6, lease.map_or(0, |id| id.get())),
     ];
     all.into_iter().filter(|(_, number, _)| *number != 0)

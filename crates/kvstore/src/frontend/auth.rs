@@ -13,7 +13,7 @@ use crate::service::{Caller, ErrorKind, Operation, Response, ResponseBody, Scope
 use crate::store::auth::{
     Auth, AuthChange, AuthError, Password, Permission, PermissionKind, ROOT, User,
 };
-use crate::store::{Applied, Extension, FeatureLevel, Keys, Revision, View};
+use crate::store::{Extension, FeatureLevel, Keys, Revision, View, WriteError, WriteOutcome};
 use crate::wire::auth::{AuthRequest, AuthResponse, Secret};
 use crate::wire::request::Consistency;
 
@@ -74,7 +74,7 @@ impl Handle {
         let change = AuthChange::AddToken(login, token.digest());
         let Response { term, revision, body } =
             self.propose_auth(Caller::Server, change, self.time_until(deadline)).await?;
-        if let ResponseBody::Applied(index, _) = body {
+        if let ResponseBody::Written(index, _) = body {
             issued.insert(login, (index.0, token.clone()), &view);
         }
         Ok((token.text, term, revision))
@@ -171,8 +171,8 @@ impl Handle {
     ) -> Result<Response, ServiceError> {
         let response = self.write(caller, Extension::Auth(change).to_bytes(None), timeout).await?;
         match response.body {
-            ResponseBody::Applied(_, Applied::Recorded) => Ok(response),
-            ResponseBody::Applied(_, Applied::Rejected(rejection)) => {
+            ResponseBody::Written(_, Ok(WriteOutcome::Recorded)) => Ok(response),
+            ResponseBody::Written(_, Err(WriteError::Rejected(rejection))) => {
                 Err(ServiceError::not_applied(ErrorKind::Unsupported, rejection.to_string()))
             }
             _ => Err(ServiceError::unknown(ErrorKind::Internal, "unexpected result of a change")),

@@ -33,6 +33,8 @@ pub(super) struct Shared {
     pub(super) snapshot_downloads: Permits,
     /// One permit for each byte of the large writes in flight.
     pub(super) uploading: Semaphore,
+    /// One permit for each thread that may wait for stored values.
+    pub(super) loads: Arc<Semaphore>,
     pub(super) cluster_id: OnceLock<[u8; 16]>,
     pub(super) state: PublishedState,
     /// The watches of all workers.
@@ -195,6 +197,10 @@ impl Handle {
 
     pub(super) fn snapshot_downloads(&self) -> &Permits {
         &self.shared.snapshot_downloads
+    }
+
+    pub(super) fn loads(&self) -> &Arc<Semaphore> {
+        &self.shared.loads
     }
 
     pub(super) fn uploading(&self) -> &Semaphore {

@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 use super::handle::Handle;
 use crate::service::{Caller, Effect, ErrorKind, Response, ResponseBody, Scope, ServiceError};
 use crate::store::upload::{PART_BYTES, REQUEST_BYTES_MAX, TxnPayload, UploadId};
-use crate::store::{Applied, FeatureLevel};
+use crate::store::{FeatureLevel, WriteOutcome};
 use crate::wire::request::Consistency;
 
 /// The total size of the requests that one server uploads at a time. The store has room for the
@@ -49,7 +49,7 @@ impl Handle {
         }
         let response = self.write(caller, last.to_bytes(None), timeout).await?;
         match response.body {
-            ResponseBody::Applied(_, Applied::Recorded) => {
+            ResponseBody::Written(_, Ok(WriteOutcome::Recorded)) => {
                 Err(overloaded("the cluster has dropped a part of this large write"))
             }
             _ => Ok(response),

@@ -16,7 +16,8 @@ use crate::leader::lease_timers::LeaseTimers;
 use crate::leader::oldest_revision::OldestRevision;
 use crate::leader::quota::Quota;
 use crate::peer_identity::KnownPeers;
-use crate::store::auth::{Caller, Envelope, Verdict};
+use crate::store::WriteResult;
+use crate::store::auth::{Caller, Envelope};
 use crate::store::{Action, Extension, FeatureLevel, Grant, HistorySize, Revision, Store};
 
 // No request has these tokens.
@@ -196,7 +197,7 @@ impl Maintenance {
 
     /// Takes the end of one of these proposals. False if it is the end of something else.
     #[inline]
-    pub fn on_completion(&mut self, completion: &Completion<Verdict>, now: Duration) -> bool {
+    pub fn on_completion(&mut self, completion: &Completion<WriteResult>, now: Duration) -> bool {
         let (token, has_failed) = match completion {
             Completion::Applied(token, ..) => (*token, false),
             Completion::Refused(token, _) | Completion::Unknown(token) => (*token, true),
@@ -241,7 +242,7 @@ impl Maintenance {
         Some(Input::propose(CHECKPOINT, command))
     }
 
-    fn on_checkpoint_ended(&mut self, completion: &Completion<Verdict>) {
+    fn on_checkpoint_ended(&mut self, completion: &Completion<WriteResult>) {
         match completion {
             Completion::Applied(..) => self.lease_timers.on_checkpoint_applied(),
             // The proposal belongs to a term that is over, and says nothing about the present one.

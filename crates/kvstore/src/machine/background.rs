@@ -1,24 +1,26 @@
 //! A command that is applied to a copy of the store, on another thread.
 
+use std::io;
+
 use bytes::Bytes;
 use raft::SlowCommand;
 use raft::node::Index;
 
 use super::observed::Machine;
-use crate::store::auth::Verdict;
-use crate::store::{Applied, LogCommand, Store};
+use crate::store::{LoadError, LogCommand, Store, TreePath, WriteOutcome, WriteResult};
 
 /// The work that the event loop does for one portion of entries: a few milliseconds.
 pub(crate) const INLINE_WORK_MAX: u64 = 2048;
 
-/// A command that would delay heartbeats if the event loop applied it.
+/// A command that would delay heartbeats if the event loop applied it, because it touches many keys
+/// or reads stored values.
 #[derive(Debug)]
 pub struct BackgroundCommand {
     /// The copy. After `finish` it is the replaced store, which is slow to drop.
     store: Store,
     index: Index,
     command: Bytes,
-    reply: Option<Verdict>,
+    reply: Option<Result<WriteResult, LoadError>>,
 }
 
 impl BackgroundCommand {
@@ -34,13 +36,20 @@ impl BackgroundCommand {
 
 impl SlowCommand<Machine> for BackgroundCommand {
     fn run(&mut self) {
-        self.reply = self.store.execute(self.index.0, &self.command).ok();
+        let command = LogCommand::from_bytes(&self.command).ok();
+        let (store, index) = (&mut self.store, self.index.0);
+        self.reply = command.map(|it| store.apply_decoded(index, &it, &TreePath::default()));
     }
 
-    fn finish(&mut self, machine: &mut Machine) -> Verdict {
-        let done = LogCommand::from_bytes(&self.command).ok().zip(self.reply.take());
+    fn failure(&self) -> Option<io::Error> {
+        self.reply.clone()?.err().map(io::Error::from)
+    }
+
+    fn finish(&mut self, machine: &mut Machine) -> WriteResult {
+        let reply = self.reply.take().and_then(Result::ok);
+        let done = LogCommand::from_bytes(&self.command).ok().zip(reply);
         assert!(done.is_some(), "a background command was decoded before, and has run");
-        let Some((command, reply)) = done else { return Ok(Applied::Recorded) };
+        let Some((command, reply)) = done else { return Ok(WriteOutcome::Recorded) };
         machine.swap_store(&mut self.store, &command, reply);
         reply
     }

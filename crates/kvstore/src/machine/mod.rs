@@ -13,11 +13,9 @@ use bytes::Bytes;
 use raft::node::Index;
 use raft::{StateMachine, Undecodable};
 
-use crate::store::command::{LogBody, Operation};
 use crate::store::{
-    Action, Applied, Extension, FeatureLevel, ImportedState, KeyVersion, LogCommand,
-    PREFETCHED_MAX, RECORD_BYTES_MAX, SnapshotCounter, SnapshotLoader, SnapshotSummary, Store,
-    TreePath, released_result,
+    Applied, FeatureLevel, ImportedState, KeyVersion, LoadError, LogCommand, PREFETCHED_MAX,
+    RECORD_BYTES_MAX, SnapshotCounter, SnapshotLoader, SnapshotSummary, Store, TreePath,
 };
 
 /// Records are small, and what they are written to or read from is not fast with small pieces.
@@ -47,8 +45,8 @@ impl StateMachine for Store {
         mut answer: impl FnMut(Applied),
     ) -> Result<(), Undecodable> {
         apply_prefetched(self, commands, |store, (index, _), command, path| {
-            answer(released_result(store.apply_decoded(index.0, command, path)));
-            ControlFlow::Continue(())
+            answer(Applied::without_auth(store.apply_decoded(index.0, command, path)?));
+            Ok(ControlFlow::Continue(()))
         })
     }
 
@@ -66,7 +64,7 @@ impl StateMachine for Store {
 
     fn write(image: Store, out: &mut dyn Write) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
-        image.records(|record| write_record(&mut out, record))?;
+        image.load_records(|record| write_record(&mut out, record), io::Error::from)?;
         out.flush()
     }
 
@@ -83,31 +81,8 @@ impl StateMachine for Store {
         if bytes < POSTPONING_BYTES_MIN { 0 } else { bytes.min(POSTPONING_BYTES_MAX) }
     }
 
-    /// Deletes, whatever their condition. A set that makes a value smaller is none: it may as well
-    /// make the state larger, if the key is gone by then. What deletes leave in the history goes
-    /// with a compaction, so that counts too, as do the few bytes of what else a leader proposes.
     fn gives_space_back(command: &Bytes) -> bool {
-        LogCommand::from_bytes(command).is_ok_and(|decoded| match decoded.body {
-            LogBody::Operation(operation) => !matches!(operation, Operation::Set { .. }),
-            LogBody::Action(action) => match &*action {
-                Action::Txn(txn) => txn.only_deletes(),
-                Action::Grant(..) => false,
-                _ => true,
-            },
-            LogBody::Extension(extension) => match &*extension {
-                Extension::Txn(txn) => txn.only_deletes(),
-                Extension::LargeTxn(txn) => txn.only_deletes(),
-                Extension::UploadPart(_) => false,
-                // Keep-alives wait for resets, and for the checkpoints before them in the log.
-                Extension::CheckpointLeases(_) | Extension::Compact(_) => true,
-                // A server is not ready for clients, who may delete keys, until it has published.
-                Extension::SetClientUrls(..) | Extension::SetAttributes(..) => true,
-                // Deleting keys may need a login, and a revocation must not wait for space.
-                Extension::Auth(_) => true,
-                // An alarm can refuse deletes, so it must be possible to clear it.
-                Extension::RaiseAlarm(_) | Extension::ClearAlarm(_) => true,
-            },
-        })
+        LogCommand::from_bytes(command).is_ok_and(|command| command.mutation.gives_space_back())
     }
 
     fn restore(input: &mut dyn Read) -> io::Result<Store> {
@@ -150,14 +125,19 @@ pub fn write_imported(
 }
 
 /// A command and its index.
-type Entry<'a> = (Index, &'a Bytes);
+type Committed<'a> = (Index, &'a Bytes);
 
 /// Decodes a few commands at a time, prefetches the memory that they will touch, and passes each to
 /// `apply` until that breaks.
 pub(crate) fn apply_prefetched<'a>(
     store: &mut Store,
     mut commands: impl Iterator<Item = (Index, &'a Bytes)>,
-    mut apply: impl FnMut(&mut Store, Entry<'a>, &LogCommand<'a>, &TreePath) -> ControlFlow<()>,
+    mut apply: impl FnMut(
+        &mut Store,
+        Committed<'a>,
+        &LogCommand<'a>,
+        &TreePath,
+    ) -> Result<ControlFlow<()>, LoadError>,
 ) -> Result<(), Undecodable> {
     loop {
         let portion = commands.by_ref().take(PREFETCHED_MAX);
@@ -170,7 +150,8 @@ pub(crate) fn apply_prefetched<'a>(
         let paths = store.prefetch(portion.iter().map(|(_, decoded)| decoded.as_ref().ok()));
         for ((entry, decoded), path) in portion.iter().zip(&paths) {
             let decoded = decoded.as_ref().map_err(|error| undecodable(entry.0, error))?;
-            if apply(store, *entry, decoded, path).is_break() {
+            let flow = apply(store, *entry, decoded, path);
+            if flow.map_err(|error| undecodable(entry.0, &error))?.is_break() {
                 return Ok(());
             }
         }

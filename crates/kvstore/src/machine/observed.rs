@@ -1,7 +1,6 @@
 //! The state machine of a server: the store, and what the service must know about the moment at
 //! which a command was applied.
 
-use std::cell::RefCell;
 use std::io::{self, Read, Write};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -12,16 +11,15 @@ use raft::{SlowCommand, StateMachine, Undecodable};
 
 use super::apply_prefetched;
 use super::background::{BackgroundCommand, INLINE_WORK_MAX};
-use crate::store::auth::Verdict;
-use crate::store::command::LogBody;
-use crate::store::{Action, Extension, LogCommand, Revision, SessionTag, Store, TreePath, View};
+use crate::store::{
+    LoadError, LogCommand, Mutation, Revision, SessionTag, Store, TreePath, View, WriteResult,
+};
 
 /// A store that is observed while it applies commands. Observations are not replicated state.
 #[derive(Debug)]
 pub struct Machine {
     store: Store,
-    /// The replica lends its state machine only immutably.
-    observer: RefCell<Observer>,
+    observer: Observer,
 }
 
 #[derive(Debug, Default)]
@@ -39,7 +37,7 @@ struct Observer {
 #[derive(Debug, Default)]
 pub(crate) struct Observations {
     /// The commands of the observed sessions, in log order.
-    pub(crate) commands: Vec<(SessionTag, Index, Verdict)>,
+    pub(crate) commands: Vec<(SessionTag, Index, WriteResult)>,
     /// The store just before each compaction that followed a transaction or a change, in log order.
     /// Results and watch events are read from the history, which the compaction may remove.
     pub(crate) pinned_views: Vec<Arc<View>>,
@@ -49,7 +47,7 @@ impl Machine {
     /// Observes `store` from now on.
     #[must_use]
     pub fn new(store: Store) -> Machine {
-        Machine { store, observer: RefCell::default() }
+        Machine { store, observer: Observer::default() }
     }
 
     /// The store.
@@ -60,14 +58,13 @@ impl Machine {
 
     /// Records the commands of the sessions with these nonces. A machine that replaces this one
     /// when a snapshot is installed starts without them.
-    pub(crate) fn observe_sessions(&self, nonces: Range<u64>) {
-        self.observer.borrow_mut().nonces = nonces;
+    pub(crate) fn observe_sessions(&mut self, nonces: Range<u64>) {
+        self.observer.nonces = nonces;
     }
 
-    pub(crate) fn take_observations(&self) -> Observations {
-        let mut observer = self.observer.borrow_mut();
-        observer.has_unpinned_txn = false;
-        std::mem::take(&mut observer.observations)
+    pub(crate) fn take_observations(&mut self) -> Observations {
+        self.observer.has_unpinned_txn = false;
+        std::mem::take(&mut self.observer.observations)
     }
 
     /// Applies commands until the next one would take their total work above `work_max`, and
@@ -79,18 +76,19 @@ impl Machine {
         &mut self,
         work_max: u64,
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        mut answer: impl FnMut(Verdict),
+        mut answer: impl FnMut(WriteResult),
     ) -> Result<Option<BackgroundCommand>, Undecodable> {
-        let observer = self.observer.get_mut();
+        let observer = &mut self.observer;
         let (mut work_left, mut slow) = (work_max, None);
         apply_prefetched(&mut self.store, commands, |store, entry, command, path| {
-            let Some(left) = work_left.checked_sub(store.work_of(command, work_left)) else {
+            let Some(left) = work_left.checked_sub(store.work_of(&command.mutation, work_left))
+            else {
                 slow = Some(BackgroundCommand::new(store.clone(), entry));
-                return ControlFlow::Break(());
+                return Ok(ControlFlow::Break(()));
             };
             work_left = left;
-            answer(observer.apply(store, entry.0, command, path));
-            ControlFlow::Continue(())
+            answer(observer.apply(store, entry.0, command, path)?);
+            Ok(ControlFlow::Continue(()))
         })?;
         Ok(slow)
     }
@@ -100,11 +98,11 @@ impl Machine {
         &mut self,
         next: &mut Store,
         command: &LogCommand<'_>,
-        reply: Verdict,
+        reply: WriteResult,
     ) {
         let index = Index(next.applied());
         assert_eq!(index.0, self.store.applied() + 1, "a slow command must be the next entry");
-        let observer = self.observer.get_mut();
+        let observer = &mut self.observer;
         observer.before_command(&self.store, command);
         std::mem::swap(&mut self.store, next);
         observer.after_command(&self.store, (index, command), reply);
@@ -118,11 +116,11 @@ impl Observer {
         index: Index,
         command: &LogCommand<'_>,
         path: &TreePath,
-    ) -> Verdict {
+    ) -> Result<WriteResult, LoadError> {
         self.before_command(store, command);
-        let applied = store.apply_decoded(index.0, command, path);
+        let applied = store.apply_decoded(index.0, command, path)?;
         self.after_command(store, (index, command), applied);
-        applied
+        Ok(applied)
     }
 
     #[inline]
@@ -130,7 +128,7 @@ impl Observer {
         &mut self,
         store: &Store,
         (index, command): (Index, &LogCommand<'_>),
-        applied: Verdict,
+        applied: WriteResult,
     ) {
         // A client can name any session. The result of its command is not that of a forwarded one.
         if let Some(tag) = command.session.filter(|tag| self.nonces.contains(&tag.session.nonce))
@@ -142,18 +140,10 @@ impl Observer {
 
     #[inline]
     fn before_command(&mut self, store: &Store, command: &LogCommand<'_>) {
-        match &command.body {
-            LogBody::Operation(_) => {}
-            LogBody::Action(action) => match **action {
-                Action::Txn(_) => self.has_unpinned_txn = true,
-                Action::Compact(_) | Action::CompactThrough(_) => self.pin_view(store),
-                _ => {}
-            },
-            LogBody::Extension(extension) => match **extension {
-                Extension::Txn(_) | Extension::LargeTxn(_) => self.has_unpinned_txn = true,
-                Extension::Compact(_) => self.pin_view(store),
-                _ => {}
-            },
+        match command.mutation {
+            Mutation::Txn(_) | Mutation::LargeTxn(_) => self.has_unpinned_txn = true,
+            Mutation::Compact(..) => self.pin_view(store),
+            _ => {}
         }
     }
 
@@ -172,22 +162,23 @@ impl AsRef<Machine> for Machine {
 }
 
 impl StateMachine for Machine {
-    type Reply = Verdict;
+    type Reply = WriteResult;
     type Image = Store;
 
     const STATE_VERSION_MAX: u16 = Store::STATE_VERSION_MAX;
     const TEST_SNAPSHOTS: bool = Store::TEST_SNAPSHOTS;
 
-    fn apply(&mut self, index: Index, command: &Bytes) -> Result<Verdict, Undecodable> {
+    fn apply(&mut self, index: Index, command: &Bytes) -> Result<WriteResult, Undecodable> {
         let decoded = LogCommand::from_bytes(command);
         let decoded = decoded.map_err(|error| super::undecodable(index, &error))?;
-        Ok(self.observer.get_mut().apply(&mut self.store, index, &decoded, &TreePath::default()))
+        let applied = self.observer.apply(&mut self.store, index, &decoded, &TreePath::default());
+        applied.map_err(|error| super::undecodable(index, &error))
     }
 
     fn apply_all<'a>(
         &mut self,
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        answer: impl FnMut(Verdict),
+        answer: impl FnMut(WriteResult),
     ) -> Result<(), Undecodable> {
         self.apply_within(u64::MAX, commands, answer).map(drop)
     }
@@ -195,7 +186,7 @@ impl StateMachine for Machine {
     fn apply_until_slow<'a>(
         &mut self,
         commands: impl Iterator<Item = (Index, &'a Bytes)>,
-        answer: impl FnMut(Verdict),
+        answer: impl FnMut(WriteResult),
     ) -> Result<Option<Box<dyn SlowCommand<Machine>>>, Undecodable> {
         let slow = self.apply_within(INLINE_WORK_MAX, commands, answer)?;
         Ok(slow.map(|command| Box::new(command) as _))
@@ -242,7 +233,7 @@ impl StateMachine for Machine {
 mod tests {
     use super::*;
     use crate::store::txn::{Transaction, TxnOperation};
-    use crate::store::{Applied, FeatureLevel, SetLease, StoreLimits};
+    use crate::store::{Action, FeatureLevel, SetLease, StoreLimits, WriteOutcome};
 
     #[test]
     fn the_results_of_a_transaction_outlive_a_compaction_in_the_same_turn() {
@@ -255,7 +246,7 @@ mod tests {
         let commands = commands.map(|action| action.to_bytes(None));
         let (mut machine, mut replies) = (Machine::new(Store::new(StoreLimits::default())), vec![]);
         machine.apply_all((1..).map(Index).zip(&commands), |it| replies.push(it)).unwrap();
-        let Ok(Applied::Txn(outcome)) = replies[1] else { panic!("{replies:?}") };
+        let Ok(WriteOutcome::Txn(outcome)) = replies[1] else { panic!("{replies:?}") };
         assert!(machine.store().view().check_txn_results(outcome).is_err());
         let pinned = machine.take_observations().pinned_views;
         assert_eq!(

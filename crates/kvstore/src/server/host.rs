@@ -36,6 +36,10 @@ impl Host for Server {
         Some(running.driver_mut().replica_mut())
     }
 
+    fn machine_mut(&mut self) -> Option<&mut Machine> {
+        self.running_mut()?.driver_mut().replica_mut().machine_mut()
+    }
+
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)> {
         let Phase::Running(running) = &self.phase else { return None };
         let leases = running.replica().machine()?.store().leases();

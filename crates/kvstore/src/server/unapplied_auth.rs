@@ -6,8 +6,7 @@ use raft::node::{EntryKind, Index, Term};
 use raft::replica::Replica;
 
 use crate::service::{ErrorKind, Machine, ServiceError};
-use crate::store::command::LogBody;
-use crate::store::{Extension, LogCommand};
+use crate::store::{LogCommand, Mutation};
 
 /// How much of the log one request examines, so that it does not delay heartbeats.
 const SCANNED_ENTRIES_MAX: u32 = 32_768;
@@ -54,6 +53,5 @@ impl UnappliedAuth {
 }
 
 fn changes_auth(command: &[u8]) -> bool {
-    let body = LogCommand::from_bytes(command).map(|command| command.body);
-    matches!(body, Ok(LogBody::Extension(it)) if matches!(*it, Extension::Auth(_)))
+    LogCommand::from_bytes(command).is_ok_and(|it| matches!(it.mutation, Mutation::Auth(_)))
 }

@@ -11,10 +11,9 @@ use raft::node::{Member, RoleName};
 use super::error::{ErrorKind, ServiceError};
 use super::forward::message::ForwardMessage;
 use super::host::{Host, current_leader};
-use super::request::Operation;
+use super::request::{Operation, Proposal};
 use crate::leader::quota::StorageUsage;
-use crate::store::command::LogBody;
-use crate::store::{Action, Alarm, AlarmKind, Extension, FeatureLevel, LogCommand, Store};
+use crate::store::{Alarm, AlarmKind, Class, FeatureLevel, Mutation, Store};
 
 /// The leader repeats an alarm once per election timeout, and it expires after this many.
 const VALID_TIMEOUTS: u32 = 3;
@@ -83,16 +82,16 @@ pub(super) fn admit(host: &impl Host, operation: &Operation) -> Result<(), Servi
         && let Some(store) = host.store()
         && let Some(alarm) = store.alarms().most_severe()
     {
-        return admit_despite(alarm, store, &proposal.command);
+        return admit_despite(alarm, store, proposal);
     }
     Ok(())
 }
 
 #[cold]
-fn admit_despite(alarm: Alarm, store: &Store, command: &bytes::Bytes) -> Result<(), ServiceError> {
+fn admit_despite(alarm: Alarm, store: &Store, proposal: &Proposal) -> Result<(), ServiceError> {
     // The retry of a write that was applied must get its result.
-    let is_refused = LogCommand::from_bytes(command).is_ok_and(|command| {
-        forbids(alarm.kind, &command.body)
+    let is_refused = proposal.decode().is_some_and(|command| {
+        forbids(alarm.kind, &command.mutation)
             && !command.session.is_some_and(|tag| store.has_reply(&tag))
     });
     let kind = match alarm.kind {
@@ -108,14 +107,9 @@ fn admit_despite(alarm: Alarm, store: &Store, command: &bytes::Bytes) -> Result<
     }
 }
 
-fn forbids(kind: AlarmKind, body: &LogBody<'_>) -> bool {
-    match (kind, body) {
-        (_, LogBody::Action(action)) if matches!(**action, Action::Grant(..)) => true,
-        (AlarmKind::NoSpace, _) => body.set_count() > 0,
-        (AlarmKind::Corrupt, LogBody::Operation(_) | LogBody::Action(_)) => true,
-        (AlarmKind::Corrupt, LogBody::Extension(extension)) => matches!(
-            **extension,
-            Extension::Txn(_) | Extension::LargeTxn(_) | Extension::Compact(_)
-        ),
+fn forbids(kind: AlarmKind, mutation: &Mutation<'_>) -> bool {
+    match kind {
+        AlarmKind::NoSpace => mutation.set_count() > 0 || matches!(mutation, Mutation::Grant(..)),
+        AlarmKind::Corrupt => mutation.class() == Class::Data,
     }
 }

@@ -12,9 +12,9 @@ use super::host::Host;
 use super::refusal;
 use super::request::{Admin, Inspection, Operation, Proposal, Request, Scope};
 use crate::leader::maintenance::has_applied_own_term;
+use crate::store::FeatureLevel;
 use crate::store::auth::{Caller, Envelope, Need};
-use crate::store::command::CommandLimits;
-use crate::store::{FeatureLevel, LogCommand};
+use crate::store::command::{CommandLimits, assemble};
 use crate::wire::lease::LeaseSubject;
 use crate::wire::request::Consistency;
 
@@ -115,7 +115,7 @@ pub(super) fn needs_confirmation(host: &impl Host, request: &Request) -> bool {
 /// Whether a session has the result of an earlier attempt of this request.
 pub(super) fn is_retry(host: &impl Host, request: &Request) -> bool {
     let Operation::Propose(proposal) = &request.operation else { return false };
-    let tag = LogCommand::from_bytes(&proposal.command).ok().and_then(|command| command.session);
+    let tag = proposal.decode().and_then(|command| command.session);
     tag.zip(host.store()).is_some_and(|(tag, store)| store.has_reply(&tag))
 }
 
@@ -136,11 +136,14 @@ pub(super) fn entry_for(
 ) -> Result<Bytes, ServiceError> {
     // Below this level, auth cannot be enabled.
     if *caller == Caller::Anonymous && !is_forwarded || host.level() < FeatureLevel::ETCD {
-        return Ok(proposal.command.clone());
+        return Ok(match proposal.session {
+            None => proposal.command.clone(),
+            session => assemble(None, session, &proposal.command),
+        });
     }
     let envelope =
         Envelope { caller: caller.clone(), is_forwarded, reads: proposal.reads().into() };
-    let entry = envelope.wrap(&proposal.command);
+    let entry = assemble(Some(&envelope), proposal.session, &proposal.command);
     let bytes_max = CommandLimits::default().command_bytes_max as usize + ENVELOPE_BYTES_MAX;
     if entry.len() > bytes_max {
         let message = format!("the request is too large: {} bytes, limit {bytes_max}", entry.len());

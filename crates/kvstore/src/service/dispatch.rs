@@ -7,6 +7,7 @@ use raft::node::{ReadId, RoleName};
 use raft::replica::Token;
 
 use super::error::{ErrorKind, ServiceError};
+use super::forward::leader::respond_to_member;
 use super::host::Host;
 use super::lease::Served;
 use super::request::{Access, Admin, Operation, Request, Requester, Routing};
@@ -311,7 +312,8 @@ impl<R: Requester> Service<R> {
     ) {
         match origin {
             Origin::Local(requester) => self.respond_locally(host, requester, result),
-            Origin::Forwarded(origin) => self.respond_to_member(host, now, *origin, result),
+            Origin::Own(attempt) => self.on_own_attempt_ended(host, now, attempt, result),
+            Origin::Forwarded(origin) => respond_to_member(host, *origin, result),
             Origin::ClientUrls(member) => {
                 self.publisher.on_proposal_ended(*member);
                 // The member is not ready for clients until it has applied the entry.
@@ -329,7 +331,7 @@ fn input_for<R>(host: &impl Host, pending: &Pending<R>, key: usize) -> Result<In
     let Request { caller, operation, .. } = &pending.request;
     Ok(match operation {
         Operation::Propose(proposal) => {
-            let is_forwarded = matches!(pending.origin, Origin::Forwarded(_));
+            let is_forwarded = matches!(pending.origin, Origin::Own(_) | Origin::Forwarded(_));
             let entry = authorize::entry_for(host, caller, proposal, is_forwarded)?;
             Input::propose(token, entry)
         }

@@ -48,6 +48,9 @@ pub trait Host {
     /// The replica, for a call that takes effect at once. The host then takes another turn.
     fn replica_mut(&mut self) -> Option<&mut Replica<Self::Machine>>;
 
+    /// The state machine, for its observations. The caller does not change the store.
+    fn machine_mut(&mut self) -> Option<&mut Machine>;
+
     /// The leases and their timers, if this server leads and has applied an entry of its term.
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)>;
 

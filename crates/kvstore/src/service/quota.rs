@@ -54,7 +54,7 @@ impl<R: Requester> Service<R> {
             return Ok(false);
         }
         if let Some(quota) = quota.filter(|quota| quota.refuses(store, bytes))
-            && let Ok(command) = LogCommand::from_bytes(&proposal.command)
+            && let Some(command) = proposal.decode()
             && needs_space(store, caller, &command)
         {
             let error = exceeded(quota, store.key_bytes(), bytes);
@@ -78,11 +78,11 @@ impl<R: Requester> Service<R> {
 /// For a caller that may not make the write, the result must not depend on the current values, or
 /// it would reveal their size.
 fn needs_space(store: &Store, caller: &Caller, command: &LogCommand<'_>) -> bool {
-    match store.authorize(caller, Need::Command(&command.body, &[])) {
+    match store.authorize(caller, Need::Command(&command.mutation, &[])) {
         Ok(_) => store.would_grow(command),
         Err(_) => {
             let is_retry = command.session.is_some_and(|tag| store.has_reply(&tag));
-            command.body.set_count() > 0 && !is_retry
+            command.mutation.set_count() > 0 && !is_retry
         }
     }
 }

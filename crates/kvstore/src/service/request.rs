@@ -8,10 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{Effect, Outage, ServiceError};
 use crate::store::auth::Caller;
-use crate::store::command::{self, CommandLimits, Invalid, LogBody, SHORT_KEY_BYTES_MAX};
+use crate::store::command::{
+    self, Command, CommandLimits, EncodedBody, Invalid, SHORT_KEY_BYTES_MAX,
+};
 use crate::store::growth::growth_max;
-use crate::store::nested::NESTED_ITEMS_MAX;
-use crate::store::{Extension, FeatureLevel, Keys, Revision, Store};
+use crate::store::nested::{NESTED_ITEMS_MAX, NestedTxn};
+use crate::store::{
+    self, Extension, FeatureLevel, Keys, LogCommand, Mutation, Revision, SessionTag, Store,
+    Undecodable,
+};
 use crate::wire::admin::MemberChange;
 use crate::wire::lease::LeaseSubject;
 use crate::wire::request::Consistency;
@@ -178,6 +183,8 @@ pub enum PeerReports {
 #[derive(Clone, Debug)]
 pub struct Proposal {
     pub(super) command: Bytes,
+    /// The session that the forwarder has given it. It is not in `command`.
+    pub(super) session: Option<SessionTag>,
     level: FeatureLevel,
     /// The number of keys that it may create, at most.
     set_count: u32,
@@ -190,12 +197,19 @@ pub struct Proposal {
 impl Proposal {
     /// A command that the service itself has made, and that no client may send.
     pub(super) fn internal(command: &Extension) -> Proposal {
+        Proposal::valid(command.to_bytes(None), command.level(), &command.clone().into())
+    }
+
+    #[inline]
+    fn valid(command: Bytes, level: FeatureLevel, mutation: &Mutation<'_>) -> Proposal {
+        let small = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
         Proposal {
-            command: command.to_bytes(None),
-            level: command.level(),
-            set_count: 0,
-            kept_values: 0,
-            uploaded_bytes: 0,
+            command,
+            session: None,
+            level,
+            set_count: small(mutation.set_count()),
+            kept_values: small(mutation.kept_value_count() as u64),
+            uploaded_bytes: small(mutation.uploaded_bytes()),
             reads: None,
         }
     }
@@ -205,19 +219,53 @@ impl Proposal {
     /// # Errors
     /// It is malformed, exceeds a limit, or is reserved for the leader.
     pub fn new(command: Bytes, limits: &CommandLimits) -> Result<Proposal, ServiceError> {
-        let body = command::decode_valid(&command, limits)?.body;
-        let level = match &body {
-            LogBody::Operation(_) => FeatureLevel::BASE,
-            LogBody::Action(action) => action.level(),
-            LogBody::Extension(extension) => extension.level(),
-        };
-        let set_count = match body {
-            LogBody::Operation(_) => 1,
-            _ => u32::try_from(body.set_count()).unwrap_or(u32::MAX),
-        };
-        let kept_values = u32::try_from(body.kept_value_count()).unwrap_or(u32::MAX);
-        let uploaded_bytes = u32::try_from(body.uploaded_bytes()).unwrap_or(u32::MAX);
-        Ok(Proposal { command, level, set_count, kept_values, uploaded_bytes, reads: None })
+        let (level, mutation) = command::decode_valid(&command, limits)?;
+        let valid = Proposal::valid(Bytes::new(), level, &mutation);
+        Ok(Proposal { command, ..valid })
+    }
+
+    /// Validates and encodes a put or a delete, without decoding it again.
+    ///
+    /// # Errors
+    /// It exceeds a limit.
+    pub fn of_operation(
+        operation: store::Operation<'_>,
+        limits: &CommandLimits,
+    ) -> Result<Proposal, ServiceError> {
+        let command = Command { session: None, operation }.to_bytes();
+        Proposal::encoded(command, EncodedBody::Operation(operation), limits)
+    }
+
+    /// The same for a transaction that fits in one log entry.
+    ///
+    /// # Errors
+    /// It is malformed, or exceeds a limit.
+    pub fn of_txn(txn: NestedTxn, limits: &CommandLimits) -> Result<Proposal, ServiceError> {
+        txn.check_log_entry().map_err(|error| Invalid::from(Undecodable::from(error)))?;
+        let extension = Box::new(Extension::Txn(txn));
+        Proposal::encoded(extension.to_bytes(None), EncodedBody::Extension(extension), limits)
+    }
+
+    #[inline]
+    fn encoded(
+        command: Bytes,
+        body: EncodedBody<'_>,
+        limits: &CommandLimits,
+    ) -> Result<Proposal, ServiceError> {
+        let (level, mutation) = (body.level(), body.validate(limits)?);
+        command::check_size("request", &command, limits.command_bytes_max)?;
+        debug_assert_eq!(
+            command::validate(&command, limits),
+            Ok(()),
+            "every member must decode it"
+        );
+        Ok(Proposal::valid(command, level, &mutation))
+    }
+
+    /// Decodes the command, for the rare decisions that need more than the fields of this type.
+    pub(super) fn decode(&self) -> Option<LogCommand<'_>> {
+        let command = LogCommand::from_bytes(&self.command).ok()?;
+        Some(LogCommand { session: self.session.or(command.session), ..command })
     }
 
     /// Declares that the response will contain the previous values of these keys. The command is

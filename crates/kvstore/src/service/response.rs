@@ -13,8 +13,8 @@ use crate::store::auth::{Caller, Need};
 use crate::store::command::{Body, Decoded};
 use crate::store::txn::{ResultsPage, ResultsPosition, Transaction, TxnOutcome};
 use crate::store::{
-    Action, Alarm, AlarmKind, Alarms, Applied, FeatureLevel, PageBudget, Rejection, Revision,
-    Store, View,
+    Action, Alarm, AlarmKind, Alarms, FeatureLevel, PageBudget, Rejection, Revision, Store,
+    Unloaded, View, WriteResult,
 };
 use crate::wire::details::DetailReport;
 use crate::wire::lease::LeasePage;
@@ -40,8 +40,9 @@ pub enum ResponseBody {
     /// The result of a read or of a wait for a revision. The reads of one batch share a view. Drop
     /// it soon: it keeps replaced values in memory, and the next write copies what it shares.
     View(Arc<View>),
-    /// A command other than a transaction was applied at this index, or the store refused one.
-    Applied(Index, Applied),
+    /// The result of the command at this index. A transaction that was executed is a
+    /// [`Txn`](Self::Txn) instead, and an error of users and permissions is a `ServiceError`.
+    Written(Index, WriteResult),
     /// A transaction was applied at this index.
     Txn(Index, Box<TxnResults>),
     /// The result of a lease request.
@@ -184,7 +185,7 @@ pub struct MemberReport {
 /// A transaction that was applied, with a view from which its results can be read.
 #[derive(Debug)]
 pub struct TxnResults {
-    /// The command as it is in the log.
+    /// The encoded command.
     pub command: Bytes,
     /// Which branch ran, and at which revision.
     pub outcome: TxnOutcome,
@@ -194,14 +195,14 @@ pub struct TxnResults {
 }
 
 impl TxnResults {
-    /// Reads a page of the results. `None` if the command is not a transaction, which takes a
+    /// Selects a page of the results. `None` if the command is not a transaction, which takes a
     /// digest collision within one session.
     pub fn page(
         &self,
         from: ResultsPosition,
         budget: PageBudget,
-    ) -> Option<Result<ResultsPage, Rejection>> {
-        Some(self.view.txn_results(&self.transaction()?, self.outcome, from, budget))
+    ) -> Option<Result<Unloaded<ResultsPage>, Rejection>> {
+        Some(self.view.select_txn_results(&self.transaction()?, self.outcome, from, budget))
     }
 
     /// Whether a caller may read all keys that the transaction names. A page that is not the last

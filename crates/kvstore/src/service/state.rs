@@ -135,7 +135,9 @@ impl<R: Requester> Service<R> {
     pub fn requesters(&self) -> impl Iterator<Item = &R> {
         let local = self.table.iter().filter_map(|(_, pending)| match &pending.origin {
             Origin::Local(requester) => Some(requester),
-            Origin::Forwarded(_) | Origin::ClientUrls(_) | Origin::Abandoned => None,
+            Origin::Own(_) | Origin::Forwarded(_) | Origin::ClientUrls(_) | Origin::Abandoned => {
+                None
+            }
         });
         local.chain(self.forwarder.requesters())
     }

@@ -17,7 +17,9 @@ pub(crate) const PENDING_BYTES_MAX: u64 = 256 << 20;
 pub(super) enum Origin<R> {
     /// To a front end of this server.
     Local(R),
-    /// To the member that forwarded it, which may be this server.
+    /// To the forwarder of this server, which has made this attempt as the leader.
+    Own(Attempt),
+    /// To the member that forwarded it.
     Forwarded(Box<(Member, Attempt)>),
     /// To the publisher of client URLs, which has made the proposal for this member.
     ClientUrls(Box<Member>),
@@ -41,7 +43,7 @@ impl<R: Requester> Pending<R> {
     pub(super) fn is_abandoned(&self) -> bool {
         match &self.origin {
             Origin::Local(requester) => requester.is_cancelled(),
-            Origin::Forwarded(_) | Origin::ClientUrls(_) => false,
+            Origin::Own(_) | Origin::Forwarded(_) | Origin::ClientUrls(_) => false,
             Origin::Abandoned => true,
         }
     }

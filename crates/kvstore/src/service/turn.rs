@@ -13,11 +13,10 @@ use super::host::Host;
 use super::request::{Operation, Requester};
 use super::response::{ResponseBody, TxnResults};
 use super::state::{Leadership, Service};
-use super::table::{Pending, key_of};
+use super::table::{Origin, Pending, key_of};
 use super::{admin, refusal};
 use crate::machine::observed::Machine;
-use crate::store::auth::Verdict;
-use crate::store::{Applied, View};
+use crate::store::{View, WriteError, WriteOutcome, WriteResult};
 
 impl<R: Requester> Service<R> {
     /// Call this before each turn of the replica. It sends the forwarded requests that are due.
@@ -34,11 +33,11 @@ impl<R: Requester> Service<R> {
         host: &mut impl Host,
         now: Duration,
         events: &[Event],
-        completions: impl IntoIterator<Item = Completion<Verdict>>,
+        completions: impl IntoIterator<Item = Completion<WriteResult>>,
     ) -> bool {
         let has_changed = self.observe_leadership(host, now, events);
         self.catch_up.after_turn(host);
-        let observations = host.machine().map(Machine::take_observations).unwrap_or_default();
+        let observations = host.machine_mut().map(Machine::take_observations).unwrap_or_default();
         let pinned = &observations.pinned_views;
         for completion in completions {
             self.on_completion(host, now, completion, pinned);
@@ -99,7 +98,7 @@ impl<R: Requester> Service<R> {
         &mut self,
         host: &mut impl Host,
         now: Duration,
-        completion: Completion<Verdict>,
+        completion: Completion<WriteResult>,
         pinned: &[Arc<View>],
     ) {
         let (Token(number), result) = match completion {
@@ -114,6 +113,11 @@ impl<R: Requester> Service<R> {
                     return;
                 };
                 let Operation::Propose(proposal) = request.operation else { return };
+                // The forwarder takes the result from the state machine, whoever leads.
+                if matches!(origin, Origin::Own(_)) && !matches!(applied, Err(WriteError::Auth(_)))
+                {
+                    return;
+                }
                 let result = self.result_of(host, proposal.command, (index, applied), pinned);
                 return self.respond_to(host, now, origin, result);
             }
@@ -145,12 +149,13 @@ impl<R: Requester> Service<R> {
         &mut self,
         host: &impl Host,
         command: Bytes,
-        (index, applied): (Index, Verdict),
+        (index, applied): (Index, WriteResult),
         pinned: &[Arc<View>],
     ) -> Result<ResponseBody, ServiceError> {
-        let applied = applied?;
-        let Applied::Txn(outcome) = applied else {
-            return Ok(ResponseBody::Applied(index, applied));
+        let outcome = match applied {
+            Ok(WriteOutcome::Txn(outcome)) => outcome,
+            Err(WriteError::Auth(error)) => return Err(error.into()),
+            _ => return Ok(ResponseBody::Written(index, applied)),
         };
         let view = match (pinned.iter().find(|view| view.applied() >= index.0), host.store()) {
             (Some(view), _) => Arc::clone(view),

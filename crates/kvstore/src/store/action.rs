@@ -117,12 +117,6 @@ impl Action {
         }
     }
 
-    /// Whether only a leader proposes it, on its own initiative.
-    pub(super) fn is_maintenance(&self) -> bool {
-        use Action::{CompactThrough, Expire, MarkMinute, RaiseLevel};
-        matches!(self, RaiseLevel(_) | CompactThrough(_) | MarkMinute(_) | Expire(_))
-    }
-
     /// Appends the command that carries it to `out`.
     pub fn encode(&self, session: Option<SessionTag>, out: &mut BytesMut) {
         out.put_u8(ACTION_VERSION);

@@ -12,6 +12,7 @@ use super::action::Action;
 use super::auth::{ENVELOPE_VERSION, Envelope};
 use super::extension::Extension;
 use super::level::FeatureLevel;
+use super::mutation::{Class, Mutation};
 use super::txn::TXN_LIST_MAX;
 use crate::store::codec::{self, DecodeError};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -210,27 +211,24 @@ pub enum Invalid {
     NotForClients,
 }
 
-/// A command of any version.
+/// A command of any version, as it is encoded. The store applies it as a
+/// [`LogCommand`](super::LogCommand).
 #[derive(Clone, Debug)]
 #[doc(hidden)]
-pub struct LogCommand<'a> {
+pub struct EncodedCommand<'a> {
     /// Who has requested the command, unless that was an anonymous client.
     pub envelope: Option<Box<Envelope>>,
     /// The session and sequence number of the request.
     pub session: Option<SessionTag>,
     /// What the command does.
-    pub body: LogBody<'a>,
-    #[cfg_attr(not(feature = "service"), expect(dead_code, reason = "sessions compare it"))]
+    pub body: EncodedBody<'a>,
     pub(super) body_bytes: &'a [u8],
-    /// The digest of `body_bytes`, if it was computed ahead.
-    #[cfg_attr(not(feature = "service"), expect(dead_code, reason = "sessions compare it"))]
-    pub(super) body_digest: Option<u64>,
 }
 
 /// What a command of any version does.
 #[derive(Clone, Debug)]
 #[doc(hidden)]
-pub enum LogBody<'a> {
+pub enum EncodedBody<'a> {
     /// Version 1.
     Operation(Operation<'a>),
     /// Version 2.
@@ -239,15 +237,41 @@ pub enum LogBody<'a> {
     Extension(Box<Extension>),
 }
 
-impl LogBody<'_> {
-    /// Whether only a leader can have proposed this command, because validation rejects it in every
-    /// request. Such commands have no caller.
-    #[must_use]
-    pub fn is_maintenance(&self) -> bool {
+impl<'a> EncodedBody<'a> {
+    #[inline]
+    pub(super) fn version(&self) -> u8 {
         match self {
-            LogBody::Operation(_) => false,
-            LogBody::Action(action) => action.is_maintenance(),
-            LogBody::Extension(extension) => extension.is_maintenance(),
+            EncodedBody::Operation(_) => COMMAND_VERSION,
+            EncodedBody::Action(_) => ACTION_VERSION,
+            EncodedBody::Extension(_) => EXTENSION_VERSION,
+        }
+    }
+
+    /// The lowest feature level at which the store executes the command.
+    #[inline]
+    pub(crate) fn level(&self) -> FeatureLevel {
+        match self {
+            EncodedBody::Operation(_) => FeatureLevel::BASE,
+            EncodedBody::Action(action) => action.level(),
+            EncodedBody::Extension(extension) => extension.level(),
+        }
+    }
+
+    /// Checks the parts of a client's command against `limits`, and lowers it.
+    #[inline]
+    pub(crate) fn validate(self, limits: &CommandLimits) -> Result<Mutation<'a>, Invalid> {
+        match &self {
+            EncodedBody::Operation(operation) => operation.validate(limits)?,
+            EncodedBody::Action(action) if let Action::Txn(txn) = &**action => {
+                txn.validate(limits)?;
+            }
+            EncodedBody::Action(_) => {}
+            EncodedBody::Extension(extension) => extension.validate(limits)?,
+        }
+        let mutation = Mutation::from(self);
+        match mutation.class() {
+            Class::Maintenance => Err(Invalid::NotForClients),
+            Class::Data | Class::Control => Ok(mutation),
         }
     }
 }
@@ -299,11 +323,11 @@ impl<'a> Command<'a> {
 impl<'a> Decoded<'a> {
     /// Reads a command of version 1 or 2.
     pub fn from_bytes(input: &'a [u8]) -> Result<Decoded<'a>, Undecodable> {
-        let LogCommand { session, body, .. } = LogCommand::from_bytes(input)?;
+        let EncodedCommand { session, body, .. } = EncodedCommand::from_bytes(input)?;
         let body = match body {
-            LogBody::Operation(operation) => Body::Operation(operation),
-            LogBody::Action(action) => Body::Action(action),
-            LogBody::Extension(_) => {
+            EncodedBody::Operation(operation) => Body::Operation(operation),
+            EncodedBody::Action(action) => Body::Action(action),
+            EncodedBody::Extension(_) => {
                 return Err(DecodeError::malformed("a command", "it has version 3").into());
             }
         };
@@ -311,9 +335,10 @@ impl<'a> Decoded<'a> {
     }
 }
 
-impl<'a> LogCommand<'a> {
+impl<'a> EncodedCommand<'a> {
     /// Reads a command that this program can apply.
-    pub fn from_bytes(input: &'a [u8]) -> Result<LogCommand<'a>, Undecodable> {
+    #[inline]
+    pub fn from_bytes(input: &'a [u8]) -> Result<EncodedCommand<'a>, Undecodable> {
         let (envelope, input) = match input.split_first() {
             Some((&ENVELOPE_VERSION, rest)) => decode_envelope(rest)?,
             _ => (None, input),
@@ -324,29 +349,17 @@ impl<'a> LogCommand<'a> {
         }
         let (session, body_bytes) = codec::take("a command", rest)?;
         let body = match version {
-            COMMAND_VERSION => LogBody::Operation(codec::exact("a command", body_bytes)?),
-            ACTION_VERSION => LogBody::Action(decode_action(body_bytes)?),
-            _ => LogBody::Extension(decode_extension(body_bytes)?),
+            COMMAND_VERSION => EncodedBody::Operation(codec::exact("a command", body_bytes)?),
+            ACTION_VERSION => EncodedBody::Action(decode_action(body_bytes)?),
+            _ => EncodedBody::Extension(decode_extension(body_bytes)?),
         };
-        Ok(LogCommand { envelope, session, body, body_bytes, body_digest: None })
+        Ok(EncodedCommand { envelope, session, body, body_bytes })
     }
 
     /// Whether the command is in a session of a member.
     #[must_use]
     pub fn is_forwarded(&self) -> bool {
         self.envelope.as_ref().is_some_and(|envelope| envelope.is_forwarded)
-    }
-}
-
-#[cfg(feature = "service")]
-impl LogBody<'_> {
-    /// Distinguishes the digests of requests that have the same bytes in different versions.
-    pub(super) fn digest_salt(&self) -> u64 {
-        match self {
-            LogBody::Operation(_) => 0,
-            LogBody::Action(_) => 1,
-            LogBody::Extension(_) => 2,
-        }
     }
 }
 
@@ -359,10 +372,7 @@ fn decode_envelope(input: &[u8]) -> Result<(Option<Box<Envelope>>, &[u8]), Decod
 fn decode_extension(input: &[u8]) -> Result<Box<Extension>, DecodeError> {
     let extension = codec::exact("a command", input)?;
     if let Extension::Txn(txn) = &extension {
-        if !txn.has_short_lists() {
-            return Err(DecodeError::malformed("a transaction", "it has too many operations"));
-        }
-        txn.check_tree()?;
+        txn.check_log_entry()?;
     }
     Ok(Box::new(extension))
 }
@@ -393,29 +403,37 @@ pub(crate) fn has_session(command: &[u8]) -> bool {
     command.get(1) != Some(&0)
 }
 
-/// Puts a valid command that has no session into one.
-#[cfg(feature = "service")]
-pub(crate) fn with_session(command: &[u8], tag: SessionTag) -> Bytes {
-    let mut out = BytesMut::with_capacity(command.len() + 2 * size_of::<SessionTag>());
-    out.extend(command.first());
-    codec::append(&mut out, &Some(tag));
-    out.put_slice(command.get(2..).unwrap_or_default());
+/// Puts a valid command into an envelope, and into a session unless it has one, with one copy.
+pub(crate) fn assemble(
+    envelope: Option<&Envelope>,
+    session: Option<SessionTag>,
+    command: &[u8],
+) -> Bytes {
+    let mut out = BytesMut::with_capacity(command.len() + size_of::<(Envelope, SessionTag)>());
+    if let Some(envelope) = envelope {
+        codec::append(&mut out, &(ENVELOPE_VERSION, envelope));
+    }
+    match (session, command) {
+        (Some(_), [version, 0, body @ ..]) => {
+            codec::append(&mut out, &(version, session));
+            out.put_slice(body);
+        }
+        _ => out.put_slice(command),
+    }
     out.freeze()
 }
 
 /// The feature level that a client's command needs.
 pub fn level_of(input: &[u8]) -> FeatureLevel {
     match input.first() {
-        Some(&(ACTION_VERSION | EXTENSION_VERSION)) => match LogCommand::from_bytes(input) {
-            Ok(LogCommand { body: LogBody::Action(action), .. }) => action.level(),
-            Ok(LogCommand { body: LogBody::Extension(extension), .. }) => extension.level(),
-            _ => FeatureLevel::HISTORY,
-        },
+        Some(&(ACTION_VERSION | EXTENSION_VERSION)) => {
+            EncodedCommand::from_bytes(input).map_or(FeatureLevel::HISTORY, |it| it.body.level())
+        }
         _ => FeatureLevel::BASE,
     }
 }
 
-pub(super) fn check_size(part: &'static str, bytes: &[u8], bytes_max: u32) -> Result<(), Invalid> {
+pub(crate) fn check_size(part: &'static str, bytes: &[u8], bytes_max: u32) -> Result<(), Invalid> {
     match bytes.len() as u64 {
         bytes if bytes > u64::from(bytes_max) => Err(Invalid::TooLarge { part, bytes, bytes_max }),
         _ => Ok(()),
@@ -427,68 +445,45 @@ pub fn validate(input: &[u8], limits: &CommandLimits) -> Result<(), Invalid> {
     decode_valid(input, limits).map(drop)
 }
 
-/// Like [`validate`], and returns the decoded command.
+/// Like [`validate`], and returns the level that the command needs and what it does.
 #[inline]
 pub(crate) fn decode_valid<'a>(
     input: &'a [u8],
     limits: &CommandLimits,
-) -> Result<LogCommand<'a>, Invalid> {
-    let check_key = |key: &[u8]| match key.is_empty() {
-        true => Err(Invalid::KeyEmpty),
-        false => check_size("key", key, limits.key_bytes_max),
-    };
-    let check_condition = |condition| match condition {
-        Condition::Value(value) => check_size("comparison value", value, limits.value_bytes_max),
-        Condition::None | Condition::Absent | Condition::ModRevision(_) => Ok(()),
-    };
-
-    let command = LogCommand::from_bytes(input)?;
-    if command.envelope.is_some() {
+) -> Result<(FeatureLevel, Mutation<'a>), Invalid> {
+    let EncodedCommand { envelope, session, body, .. } = EncodedCommand::from_bytes(input)?;
+    if envelope.is_some() {
         return Err(Invalid::NotForClients);
     }
-    match &command.body {
-        LogBody::Operation(Operation::Set { key, value, condition }) => {
-            check_key(key)?;
-            check_size("value", value, limits.value_bytes_max)?;
-            check_condition(*condition)?;
-        }
-        LogBody::Operation(Operation::Delete { key, condition }) => {
-            check_key(key)?;
-            check_condition(*condition)?;
-        }
-        LogBody::Operation(Operation::DeletePrefix { prefix }) => {
-            check_size("prefix", prefix, limits.key_bytes_max)?;
-        }
-        LogBody::Action(action) if action.is_maintenance() => return Err(Invalid::NotForClients),
-        LogBody::Action(action) => {
-            if let Action::Txn(txn) = &**action {
-                txn.validate(limits)?;
-            }
-        }
-        LogBody::Extension(it) if it.is_maintenance() => return Err(Invalid::NotForClients),
-        LogBody::Extension(extension) => match &**extension {
-            Extension::Txn(txn) => txn.validate(limits)?,
-            Extension::Auth(change) => change.validate()?,
-            Extension::CheckpointLeases(_)
-            | Extension::SetClientUrls(..)
-            | Extension::SetAttributes(..)
-            | Extension::RaiseAlarm(_)
-            | Extension::ClearAlarm(_)
-            | Extension::Compact(_) => {}
-            // The store validates the transaction when it has joined the parts.
-            Extension::UploadPart(_) | Extension::LargeTxn(_) => {}
-        },
-    }
+    let valid = (body.level(), body.validate(limits)?);
     check_size("request", input, limits.command_bytes_max)?;
-    match command.session {
+    match session {
         Some(SessionTag { sequence, lowest_unanswered, .. }) if sequence < lowest_unanswered => {
             Err(Invalid::AckAboveSequence { sequence, lowest_unanswered })
         }
-        _ => Ok(command),
+        _ => Ok(valid),
     }
 }
 
 impl Operation<'_> {
+    #[inline]
+    fn validate(&self, limits: &CommandLimits) -> Result<(), Invalid> {
+        let (key, value, condition) = match *self {
+            Operation::Set { key, value, condition } => (key, value, condition),
+            Operation::Delete { key, condition } => (key, [].as_slice(), condition),
+            Operation::DeletePrefix { prefix } => {
+                return check_size("prefix", prefix, limits.key_bytes_max);
+            }
+        };
+        if key.is_empty() {
+            return Err(Invalid::KeyEmpty);
+        }
+        check_size("key", key, limits.key_bytes_max)?;
+        check_size("value", value, limits.value_bytes_max)?;
+        let Condition::Value(compared) = condition else { return Ok(()) };
+        check_size("comparison value", compared, limits.value_bytes_max)
+    }
+
     /// The bytes of keys and values in it.
     fn payload_bytes(&self) -> usize {
         let of_condition = |condition: &Condition<'_>| match condition {
@@ -507,10 +502,10 @@ impl Operation<'_> {
 
 /// A command in the words of the shell, as a log shows it: `set ana 4`.
 pub fn describe(input: &[u8]) -> String {
-    match LogCommand::from_bytes(input).map(|decoded| decoded.body) {
-        Ok(LogBody::Operation(operation)) => operation.to_string(),
-        Ok(LogBody::Action(action)) => action.to_string(),
-        Ok(LogBody::Extension(extension)) => extension.to_string(),
+    match EncodedCommand::from_bytes(input).map(|decoded| decoded.body) {
+        Ok(EncodedBody::Operation(operation)) => operation.to_string(),
+        Ok(EncodedBody::Action(action)) => action.to_string(),
+        Ok(EncodedBody::Extension(extension)) => extension.to_string(),
         Err(error) => format!("undecodable: {error}"),
     }
 }

@@ -1,17 +1,16 @@
 //! Builds a store from everything that etcd has on disk: first the versions in its database, then
 //! the requests in its log. No request is authorized here.
 
-use std::sync::Arc;
-
 use super::auth::{AuthChange, AuthError};
 use super::command::{CommandLimits, KEY_BYTES_MAX};
+use super::execute::Failure;
 use super::history::{FIRST_REVISION, HistoryStart};
 use super::nested::NestedTxn;
-use super::state::compact_strictly;
+use super::tree::TreePath;
 use super::upload::REQUEST_BYTES_MAX;
 use super::{
-    Applied, EntryRef, ImportedState, LeaseId, LeaseSeed, MemberAttributes, MemberKey, Outcome,
-    Rejection, Reply, Revision, Store, Ttl,
+    Compaction, EntryRef, ImportedState, LeaseId, LeaseSeed, MemberAttributes, MemberKey, Mutation,
+    Rejection, Revision, Store, Ttl, WriteError,
 };
 
 /// Why the result would differ from etcd's.
@@ -116,14 +115,13 @@ impl Conversion {
             command_bytes_max: u32::MAX,
         };
         txn.validate_large(&limits).map_err(limit)?;
-        self.next_index();
-        let Store { keyspace, level, limits, .. } = &mut self.store;
-        check(keyspace.transact_nested(txn, *level, limits.live_bytes_max))
+        self.apply_next(&Mutation::Txn(Box::new(txn.clone().into())))
     }
 
     /// Compacts the history.
     pub fn compact(&mut self, revision: Revision) {
-        compact_strictly(&mut self.store.keyspace, revision);
+        // No compaction exceeds a limit.
+        let _ = self.execute(&Mutation::Compact(revision, Compaction::Strict));
     }
 
     /// Grants a lease.
@@ -131,14 +129,13 @@ impl Conversion {
     /// # Errors
     /// There are too many leases.
     pub fn grant(&mut self, id: LeaseId, ttl: Ttl) -> Result<(), ConversionError> {
-        let seed = LeaseSeed { index: self.next_index(), nonce: 0 };
-        check(self.store.keyspace.grant(seed, Some(id), ttl))
+        self.apply_next(&Mutation::Grant(Some(id), ttl))
     }
 
     /// Revokes a lease.
     pub fn revoke(&mut self, id: LeaseId) {
-        self.next_index();
-        self.store.keyspace.revoke(id);
+        // No revocation exceeds a limit.
+        let _ = self.apply_next(&Mutation::Revoke(id));
     }
 
     /// Changes users or roles.
@@ -147,11 +144,7 @@ impl Conversion {
     /// The change exceeds a limit.
     pub fn change_auth(&mut self, change: &AuthChange) -> Result<(), ConversionError> {
         change.validate().map_err(limit)?;
-        let index = self.next_index();
-        match Arc::make_mut(&mut self.store.auth).apply(index, change) {
-            Err(error @ AuthError::LimitReached(_)) => Err(limit(error)),
-            _ => Ok(()),
-        }
+        self.apply_next(&Mutation::Auth(Box::new(change.clone())))
     }
 
     /// Sets what a member would publish about itself.
@@ -166,19 +159,25 @@ impl Conversion {
         self.store
     }
 
-    fn next_index(&mut self) -> u64 {
+    fn apply_next(&mut self, mutation: &Mutation<'_>) -> Result<(), ConversionError> {
         self.store.applied += 1;
-        self.store.applied
+        self.execute(mutation)
     }
-}
 
-/// Fails for the results that etcd does not have.
-fn check(applied: Applied) -> Result<(), ConversionError> {
-    match applied {
-        Applied::Rejected(why @ (Rejection::TooManyLeases | Rejection::TooManyKeysCompared)) => {
-            Err(limit(why))
+    /// Fails for the results that etcd does not have.
+    fn execute(&mut self, mutation: &Mutation<'_>) -> Result<(), ConversionError> {
+        use Rejection::{TooManyKeysCompared, TooManyLeases};
+        let seed = LeaseSeed { index: self.store.applied, nonce: 0 };
+        match self.store.executor(seed).0.run(mutation, &TreePath::default()) {
+            Err(
+                failure @ (Failure::Load(_)
+                | Failure::Write(
+                    WriteError::Refused(..)
+                    | WriteError::Rejected(TooManyLeases | TooManyKeysCompared)
+                    | WriteError::Auth(AuthError::LimitReached(_)),
+                )),
+            ) => Err(limit(failure)),
+            _ => Ok(()),
         }
-        Applied::Reply(Reply { outcome: Outcome::Refused(why), .. }) => Err(limit(why)),
-        _ => Ok(()),
     }
 }

@@ -2,7 +2,7 @@
 //! guards against bugs and mix-ups, not against an adversary.
 
 use super::action::Applied;
-use super::command::LogCommand;
+use super::mutation::LogCommand;
 use super::reply::{EntryRef, KeyState, Outcome, Reply};
 use crate::store::codec;
 use arrayvec::ArrayVec;

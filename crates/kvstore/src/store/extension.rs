@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::alarm::Alarm;
 use super::auth::AuthChange;
 use super::codec;
-use super::command::{EXTENSION_VERSION, SessionTag, Words};
+use super::command::{CommandLimits, EXTENSION_VERSION, Invalid, SessionTag, Words};
 use super::lease::LeaseCheckpoint;
 use super::level::FeatureLevel;
 use super::member_attributes::{MemberAttributes, MemberKey, UrlList};
@@ -79,14 +79,14 @@ impl Extension {
         }
     }
 
-    /// Whether only a leader proposes it, on its own initiative.
-    pub(super) fn is_maintenance(&self) -> bool {
-        matches!(
-            self,
-            Extension::CheckpointLeases(_)
-                | Extension::SetClientUrls(..)
-                | Extension::SetAttributes(..)
-        )
+    /// Checks a client's command before it is proposed. The store validates a large transaction
+    /// when it has joined the parts.
+    pub(super) fn validate(&self, limits: &CommandLimits) -> Result<(), Invalid> {
+        match self {
+            Extension::Txn(txn) => txn.validate(limits),
+            Extension::Auth(change) => change.validate(),
+            _ => Ok(()),
+        }
     }
 
     /// Encodes the command.

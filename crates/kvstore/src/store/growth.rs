@@ -1,12 +1,11 @@
 //! What the current keys take in memory, and what a command may add to that. The leader's quota
 //! uses these numbers; they are not part of the replicated state.
 
-use super::command::{CommandLimits, LogBody, LogCommand, Operation};
+use super::command::CommandLimits;
 use super::history::{History, KEY_OVERHEAD_BYTES};
 use super::nested::Step;
-use super::txn::TxnOperation;
 use super::upload::{LargeTxn, REQUEST_BYTES_MAX};
-use super::{Action, Extension, Store};
+use super::{LogCommand, Mutation, Store};
 
 impl Store {
     /// The memory of the current keys and values, with the overhead of each key.
@@ -29,15 +28,15 @@ impl Store {
     /// a command that was applied does not.
     pub(crate) fn would_grow(&self, command: &LogCommand<'_>) -> bool {
         // The keys of a large transaction are not known before it is applied.
-        let mut grows = command.body.large_txn().is_some_and(|txn| txn.set_count > 0);
-        command.body.for_each_set(|key, value| {
-            grows |= self.get(key).is_none_or(|entry| entry.value.len() < value.len());
+        let mut grows = command.mutation.large_txn().is_some_and(|txn| txn.set_count > 0);
+        command.mutation.for_each_set(|key, value| {
+            grows |= self.keyspace.get(key).is_none_or(|record| record.value_len() < value.len());
         });
         grows && !command.session.is_some_and(|tag| self.sessions.has_reply(&tag))
     }
 }
 
-impl LogBody<'_> {
+impl Mutation<'_> {
     /// The number of keys to which it may give a value.
     pub(crate) fn set_count(&self) -> u64 {
         let mut count = self.large_txn().map_or(0, |txn| txn.set_count.into());
@@ -47,12 +46,11 @@ impl LogBody<'_> {
 
     /// The number of puts that keep the value of their key. Each adds a copy of it to the history.
     pub(crate) fn kept_value_count(&self) -> usize {
-        let LogBody::Extension(extension) = self else { return 0 };
-        match &**extension {
-            Extension::Txn(txn) => {
-                txn.steps().filter(|step| matches!(step, Step::Put { value: None, .. })).count()
+        match self {
+            Mutation::Txn(txn) => {
+                txn.tree.steps().filter(|it| matches!(it, Step::Put { value: None, .. })).count()
             }
-            Extension::LargeTxn(txn) => txn.kept_value_count as usize,
+            Mutation::LargeTxn(txn) => txn.kept_value_count as usize,
             _ => 0,
         }
     }
@@ -63,28 +61,21 @@ impl LogBody<'_> {
     }
 
     fn large_txn(&self) -> Option<&LargeTxn> {
-        let LogBody::Extension(extension) = self else { return None };
-        if let Extension::LargeTxn(txn) = &**extension { Some(txn) } else { None }
+        if let Mutation::LargeTxn(txn) = self { Some(txn) } else { None }
     }
 
+    #[inline]
     fn for_each_set(&self, mut visit: impl FnMut(&[u8], &[u8])) {
         match self {
-            LogBody::Operation(Operation::Set { key, value, .. }) => visit(key, value),
-            LogBody::Action(action) if let Action::Txn(txn) = &**action => {
-                for operation in txn.then.iter().chain(&txn.otherwise) {
-                    if let TxnOperation::Set { key, value, .. } = operation {
-                        visit(key, value);
-                    }
-                }
-            }
-            LogBody::Extension(extension) if let Extension::Txn(txn) = &**extension => {
-                for step in txn.steps() {
+            Mutation::Put(key, value, _) => visit(key, value),
+            Mutation::Txn(txn) => {
+                for step in txn.tree.steps() {
                     if let Step::Put { key, value: Some(value), .. } = step {
                         visit(key, value);
                     }
                 }
             }
-            LogBody::Operation(_) | LogBody::Action(_) | LogBody::Extension(_) => {}
+            _ => {}
         }
     }
 }
@@ -99,8 +90,11 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::store::nested::{Block, NestedTxn, PutLease};
-    use crate::store::{FeatureLevel, Keys, Revision, SessionId, SessionTag, StoreLimits};
+    use crate::store::nested::{Block, NestedTxn};
+    use crate::store::{
+        Action, Extension, FeatureLevel, Keys, Revision, SessionId, SessionTag, SetLease,
+        StoreLimits,
+    };
 
     /// A transaction with one step, in a nested block of the branch that does not run.
     fn nested(step: Step) -> Extension {
@@ -110,7 +104,7 @@ mod tests {
     }
 
     fn put(key: &'static str, value: Option<&'static str>) -> Step {
-        Step::Put { key: key.into(), value: value.map(Bytes::from), lease: PutLease::None }
+        Step::Put { key: key.into(), value: value.map(Bytes::from), lease: SetLease::None }
     }
 
     #[test]

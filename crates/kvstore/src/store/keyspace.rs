@@ -1,15 +1,18 @@
 //! The keys, in order, and what operations do to them. A clone costs nothing and stays as it was,
 //! so that a long scan reads one revision while writes go on.
 
-use super::command::{Condition, Operation};
+use super::command::Condition;
 use super::counts::ChangeCounts;
 use super::digest::Digest;
+use super::execute::Failure;
 use super::history::{History, HistoryStart};
 use super::lease::{LeaseId, Leases};
 use super::range::KeyRange;
 use super::record::Record;
-use super::reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
+use super::reply::{EntryRef, KeyState, Refusal, Revision};
+use super::result::{WriteError, WriteOutcome};
 use super::tree::{Records, Tree, TreePath};
+use super::value::{LoadError, Values};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -28,6 +31,7 @@ pub(super) struct Keyspace {
     history: Option<Arc<History>>,
     leases: Arc<Leases>,
     pub(super) counts: ChangeCounts,
+    pub(super) values: Values,
 }
 
 impl Keyspace {
@@ -107,66 +111,72 @@ impl Keyspace {
         self.live_bytes
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<EntryRef<'_>> {
-        self.records.get(key).map(Record::entry)
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Record> {
+        self.records.get(key)
     }
 
-    /// Has the processor fetch what a change of these keys will touch, and notes the ways there.
-    pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = (&'k [u8], &'k mut TreePath)>) {
-        self.records.prefetch(keys);
-    }
-
-    /// Carries out one operation. Whatever grows the keys and values beyond `live_bytes_max` is
-    /// refused. If the trail leads to its key, a set need not look for it.
-    pub(super) fn execute(
+    /// Writes a key in a revision of its own, if the condition holds and the keys and values do not
+    /// grow beyond `live_bytes_max`.
+    #[inline]
+    pub(super) fn put_if(
         &mut self,
-        operation: &Operation<'_>,
+        (key, value): (&[u8], &[u8]),
+        condition: Condition<'_>,
         path: &TreePath,
         live_bytes_max: u64,
-    ) -> Reply {
-        let outcome = match *operation {
-            Operation::Set { key, value, condition } => self
-                .check(key, condition, path)
-                .and_then(|()| self.check_room(key, value, live_bytes_max))
-                .map(|()| Outcome::Set(self.set(key, value, path))),
-            Operation::Delete { key, condition } => self
-                .check(key, condition, path)
-                .map(|()| self.deleted(|keyspace| u64::from(keyspace.remove(key)))),
-            Operation::DeletePrefix { prefix } => {
-                let range = KeyRange::prefix(Bytes::copy_from_slice(prefix));
-                Ok(self.deleted(|keyspace| keyspace.remove_range(&range)))
-            }
-        };
-        self.reply(outcome.unwrap_or_else(|other| other))
+    ) -> Result<WriteOutcome, Failure> {
+        if let Some(failed) = self.check(key, condition, path)? {
+            return Ok(failed);
+        }
+        self.check_room(key, value, live_bytes_max)?;
+        let state = self.put(key, value, None, path);
+        self.end_revision();
+        Ok(WriteOutcome::Put(self.revision, state))
     }
 
-    pub(super) fn reply(&self, outcome: Outcome) -> Reply {
-        Reply { revision: self.revision, outcome }
+    pub(super) fn delete_if(
+        &mut self,
+        key: &[u8],
+        condition: Condition<'_>,
+        path: &TreePath,
+    ) -> Result<WriteOutcome, Failure> {
+        let failed = self.check(key, condition, path)?;
+        Ok(failed.unwrap_or_else(|| self.deleted(|keyspace| u64::from(keyspace.remove(key)))))
     }
 
-    /// Whether the condition holds of the key.
-    fn check(&self, key: &[u8], condition: Condition<'_>, path: &TreePath) -> Result<(), Outcome> {
+    pub(super) fn delete_prefix(&mut self, prefix: &[u8]) -> WriteOutcome {
+        let range = KeyRange::prefix(Bytes::copy_from_slice(prefix));
+        self.deleted(|keyspace| keyspace.remove_range(&range))
+    }
+
+    /// The outcome of the command if its condition does not hold for the key.
+    #[inline]
+    fn check(
+        &self,
+        key: &[u8],
+        condition: Condition<'_>,
+        path: &TreePath,
+    ) -> Result<Option<WriteOutcome>, LoadError> {
         let found = match condition {
-            Condition::None => return Ok(()),
-            Condition::Absent | Condition::ModRevision(_) | Condition::Value(_) => {
-                self.records.find(key, path).map(Record::entry)
-            }
+            Condition::None => return Ok(None),
+            _ => self.records.find(key, path),
         };
         let holds = match (condition, found) {
             (Condition::None, _) | (Condition::Absent, None) => true,
             (Condition::ModRevision(revision), Some(found)) => {
-                found.state.mod_revision == Revision(revision)
+                found.state().mod_revision == Revision(revision)
             }
-            (Condition::Value(value), Some(found)) => found.value == value,
+            (Condition::Value(value), Some(found)) => {
+                self.values.load(found)?.entry().value == value
+            }
             (Condition::Absent, Some(_))
             | (Condition::ModRevision(_) | Condition::Value(_), None) => false,
         };
-        let found = found.map(|found| found.state);
-        if holds { Ok(()) } else { Err(Outcome::ConditionFailed { found }) }
+        Ok((!holds).then(|| WriteOutcome::ConditionFailed(self.revision, found.map(Record::state))))
     }
 
     /// Whether there is room for a set. One that does not grow the store always has room.
-    fn check_room(&self, key: &[u8], value: &[u8], live_bytes_max: u64) -> Result<(), Outcome> {
+    fn check_room(&self, key: &[u8], value: &[u8], live_bytes_max: u64) -> Result<(), WriteError> {
         let live_bytes = self.live_bytes;
         if live_bytes + (key.len() + value.len()) as u64 <= live_bytes_max {
             // There is room even if the key is new, so it need not be looked up.
@@ -175,25 +185,21 @@ impl Keyspace {
         let before = self.records.get(key).map_or(0, Record::live_bytes);
         let growth = (key.len() + value.len()) as i64 - before as i64;
         match growth > 0 && live_bytes.saturating_add_signed(growth) > live_bytes_max {
-            true => Err(Outcome::Refused(Refusal::Full { live_bytes, live_bytes_max })),
+            true => Err(WriteError::Refused(
+                self.revision,
+                Refusal::Full { live_bytes, live_bytes_max },
+            )),
             false => Ok(()),
         }
     }
 
     /// Deletes, and counts a revision if that removed anything.
-    fn deleted(&mut self, remove: impl FnOnce(&mut Keyspace) -> u64) -> Outcome {
+    fn deleted(&mut self, remove: impl FnOnce(&mut Keyspace) -> u64) -> WriteOutcome {
         let keys = remove(self);
         if keys > 0 {
             self.end_revision();
         }
-        Outcome::Deleted { keys }
-    }
-
-    /// Gives `key` the value, in a revision of its own.
-    fn set(&mut self, key: &[u8], value: &[u8], path: &TreePath) -> KeyState {
-        let state = self.put(key, value, None, path);
-        self.end_revision();
-        state
+        WriteOutcome::Deleted(self.revision, keys)
     }
 
     /// Gives `key` the value and the lease, as one change of the next revision.
@@ -210,11 +216,15 @@ impl Keyspace {
         let history = self.history.as_mut().map(Arc::make_mut);
         let change = history.as_ref().map_or(0, |history| history.next_change());
         self.live_bytes += (key.len() + value.len()) as u64;
+        let stored = self.values.insert(value);
+        let new_record = |state| match stored {
+            None => Record::new(EntryRef { key, value, state, lease }, change),
+            Some(id) => Record::stored(EntryRef { key, value, state, lease }, id, change),
+        };
         if let Some(record) = self.records.find_mut(key, path) {
             let before = record.state();
             let state = KeyState { mod_revision: revision, version: before.version + 1, ..before };
-            let written = Record::new(EntryRef { key, value, state, lease }, change);
-            let replaced = std::mem::replace(record, written);
+            let replaced = std::mem::replace(record, new_record(state));
             if replaced.lease() != lease {
                 Arc::make_mut(&mut self.leases).move_key(key, replaced.lease(), lease);
             }
@@ -225,7 +235,7 @@ impl Keyspace {
             return state;
         }
         let state = KeyState { create_revision: revision, mod_revision: revision, version: 1 };
-        let record = Record::new(EntryRef { key, value, state, lease }, change);
+        let record = new_record(state);
         if let Some(history) = history {
             history.record_create(record.clone());
         }
@@ -253,14 +263,8 @@ impl Keyspace {
 
     /// Removes all keys of a range and says how many there were.
     pub(super) fn remove_range(&mut self, range: &KeyRange) -> u64 {
-        let Some(bounds) = range.bounds() else { return 0 };
-        let found: Vec<Record> = self.records.range(bounds).cloned().collect();
+        let found: Vec<Record> = self.range(range).cloned().collect();
         found.iter().filter(|record| self.remove(record.key())).count() as u64
-    }
-
-    /// All entries, by ascending keys.
-    pub(super) fn iter(&self) -> impl Iterator<Item = EntryRef<'_>> {
-        self.records.iter().map(Record::entry)
     }
 
     /// Adds entries as they were, behind all that are there.
@@ -303,20 +307,14 @@ impl Keyspace {
         self.leases_mut().remove_unused();
     }
 
-    /// The entries of a range, by ascending keys from the front, descending from the back.
-    pub(super) fn range(
-        &self,
-        range: &KeyRange,
-    ) -> impl DoubleEndedIterator<Item = EntryRef<'_>> + use<'_> {
-        let found = range.bounds().map(|bounds| self.records.range(bounds));
-        found.into_iter().flatten().map(Record::entry)
+    /// The records of a range, by ascending keys.
+    pub(super) fn range(&self, range: &KeyRange) -> impl Iterator<Item = &Record> + use<'_> {
+        range.bounds().map(|bounds| self.records.range(bounds)).into_iter().flatten()
     }
 
     /// Feeds the leases and the history.
-    pub(super) fn digest_without_keys(&self, digest: &mut Digest) {
+    pub(super) fn digest_without_keys(&self, digest: &mut Digest) -> Result<(), LoadError> {
         self.leases.digest(digest);
-        if let Some(history) = &self.history {
-            history.digest(digest);
-        }
+        self.history().map_or(Ok(()), |history| history.digest(digest, &self.values))
     }
 }

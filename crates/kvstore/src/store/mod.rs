@@ -4,11 +4,11 @@
 //! for bit. So nothing here reads a clock, a random number or the order of a hash map, and every
 //! limit that is enforced here is part of the state.
 //!
-//! Reading order: [`command`] is what comes in, [`Reply`] what comes out, and clients know no more
-//! than these. [`Action`] and [`txn`] are the commands that need a [`FeatureLevel`]. `keyspace`
-//! holds the keys, `history` their past, `lease` which of them expire, `session` makes retries
-//! safe, `upload` joins the parts of large transactions, `auth` and `admission` decide who may do
-//! what, `snapshot` writes all of it down, and `state` ties them together.
+//! Reading order: [`command`] and [`Action`] define the encodings in the log, and `mutation` lowers
+//! them to one form. `execute` applies that to the `state`, and returns a `result`. `keyspace`
+//! holds the keys, `history` their past, `value` loads their values, `lease` says which of them
+//! expire, `session` makes retries safe, `upload` joins the parts of large transactions, `auth` and
+//! `admission` decide who may do what, and `snapshot` saves all of it.
 
 mod action;
 mod alarm;
@@ -22,6 +22,7 @@ mod lease;
 mod level;
 mod limits;
 mod member_attributes;
+mod mutation;
 #[doc(hidden)]
 pub mod nested;
 mod range;
@@ -42,6 +43,8 @@ pub mod counts;
 #[cfg(feature = "service")]
 mod digest;
 #[cfg(feature = "service")]
+mod execute;
+#[cfg(feature = "service")]
 pub(crate) mod growth;
 #[cfg(feature = "service")]
 mod history;
@@ -51,6 +54,8 @@ mod keyspace;
 mod reading;
 #[cfg(feature = "service")]
 mod record;
+#[cfg(feature = "service")]
+mod result;
 #[cfg(feature = "service")]
 mod select;
 #[cfg(feature = "service")]
@@ -64,6 +69,8 @@ mod state;
 mod tests;
 #[cfg(feature = "service")]
 mod tree;
+#[cfg(feature = "service")]
+mod value;
 #[cfg(feature = "service")]
 mod view;
 #[cfg(feature = "service")]
@@ -86,6 +93,8 @@ pub use member_attributes::{
     CLIENT_URL_BYTES_MAX, CLIENT_URLS_MAX, MEMBER_NAME_BYTES_MAX, MemberAttributes, MemberKey,
     MemberTable, UrlList,
 };
+#[doc(hidden)]
+pub use mutation::{Class, Compaction, Dialect, LogCommand, Mutation, Txn};
 pub use range::{Content, KeyRange, Keys, Order};
 pub use reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
 pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep};
@@ -93,8 +102,6 @@ pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub use crate::compat::server::{Contents, Counting, Restoring};
-#[cfg(feature = "service")]
-pub(crate) use command::LogCommand;
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub use conversion::{Conversion, ConversionError, HistoryImport};
@@ -106,10 +113,18 @@ pub(crate) use history::VersionLog;
 #[cfg(feature = "service")]
 pub use history::{HistorySize, WatchReader};
 #[cfg(feature = "service")]
+pub(crate) use history::{LoadedPage, SelectedPage};
+#[cfg(feature = "service")]
 pub use lease::{LeaseOrigin, LeaseRecord, LeaseSeed, Leases};
 #[cfg(feature = "service")]
 #[doc(hidden)]
-pub use reading::{Entry, ReadError, Reading, Work};
+pub use reading::{ReadError, Reading, Work};
+#[cfg(feature = "service")]
+#[doc(hidden)]
+pub use record::Record;
+#[cfg(feature = "service")]
+#[doc(hidden)]
+pub use result::{WriteError, WriteOutcome, WriteResult};
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub use select::{Selection, Selector, SortKey};
@@ -121,10 +136,16 @@ pub use snapshot::{
     RECORD_BYTES_MAX, RestoreError, SnapshotCounter, SnapshotLoader, SnapshotSummary,
 };
 #[cfg(feature = "service")]
-pub(crate) use state::released_result;
-#[cfg(feature = "service")]
 pub use state::{Store, StoreSize};
 #[cfg(feature = "service")]
 pub(crate) use tree::{PREFETCHED_MAX, TreePath};
+#[cfg(feature = "service")]
+pub(crate) use value::LoadedValues;
+#[cfg(feature = "service")]
+#[doc(hidden)]
+pub use value::{HasValues, LoadError, Unloaded, ValueId, ValueStore, Values, WantedValues};
+#[cfg(feature = "service")]
+#[doc(hidden)]
+pub use view::ScannedKey;
 #[cfg(feature = "service")]
 pub use view::View;

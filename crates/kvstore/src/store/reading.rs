@@ -1,10 +1,11 @@
 //! The keys at one position in the history: after a revision, or between two changes of one.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use super::keyspace::Keyspace;
 use super::record::Record;
-use super::{EntryRef, Keys, Order, Rejection, Revision, View};
+use super::{Keys, LoadError, Order, Rejection, Revision, View};
 
 /// The keys as they were after some change.
 #[derive(Clone, Copy)]
@@ -14,21 +15,24 @@ pub struct Reading<'a> {
     next_change: u64,
 }
 
-/// One version of a key. It shares the store's memory, and keeps only that version alive.
-#[derive(Clone, Debug)]
-pub struct Entry(pub(super) Record);
-
 /// The work that a read may still do. One unit is a key, version or change that is looked at.
-#[derive(Clone, Copy, Debug)]
-pub struct Work(pub u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Work {
+    units: u64,
+    /// Whether the read runs on a thread that may wait for stored values.
+    may_wait: bool,
+}
 
 /// Why a read has no result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// The store rejects it.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// It needs more [`Work`] than it was given.
+    /// It compares or sorts a value that cannot be loaded.
+    #[error(transparent)]
+    Load(#[from] LoadError),
+    /// It needs more [`Work`] than it was given, or a stored value although it may not wait.
     #[error("the read needs more work than its limit allows")]
     TooMuchWork,
 }
@@ -66,9 +70,21 @@ impl Keyspace {
 }
 
 impl<'a> Reading<'a> {
-    /// The entry of one key.
-    pub fn get(&self, key: &[u8]) -> Option<Entry> {
-        self.find(key).0.cloned().map(Entry)
+    /// The record of one key.
+    pub fn get(&self, key: &[u8]) -> Option<&'a Record> {
+        self.find(key).0
+    }
+
+    /// Loads a value that the read needs in order to select records.
+    pub(super) fn load<'r>(
+        &self,
+        record: &'r Record,
+        work: &Work,
+    ) -> Result<Cow<'r, Record>, ReadError> {
+        match record.is_stored() && !work.may_wait {
+            true => Err(ReadError::TooMuchWork),
+            false => Ok(self.keyspace.values.load(record)?),
+        }
     }
 
     /// The number of keys. For the present it takes logarithmic time. For the past it looks at the
@@ -144,19 +160,23 @@ impl fmt::Debug for Reading<'_> {
     }
 }
 
-impl Entry {
-    /// The key, its value and its metadata.
-    #[must_use]
-    pub fn get(&self) -> EntryRef<'_> {
-        self.0.entry()
-    }
-}
-
 impl Work {
+    /// The limit for a read on the thread of a worker, which must not wait for stored values.
+    #[must_use]
+    pub fn inline(units: u64) -> Work {
+        Work { units, may_wait: false }
+    }
+
+    /// The limit for a read on a thread of its own.
+    #[must_use]
+    pub fn blocking(units: u64) -> Work {
+        Work { units, may_wait: true }
+    }
+
     /// No limit.
     #[must_use]
     pub fn unlimited() -> Work {
-        Work(u64::MAX)
+        Work::blocking(u64::MAX)
     }
 
     /// Deducts `units`.
@@ -164,7 +184,7 @@ impl Work {
     /// # Errors
     /// Fewer are left.
     pub fn spend(&mut self, units: u64) -> Result<(), ReadError> {
-        self.0 = self.0.checked_sub(units).ok_or(ReadError::TooMuchWork)?;
+        self.units = self.units.checked_sub(units).ok_or(ReadError::TooMuchWork)?;
         Ok(())
     }
 }

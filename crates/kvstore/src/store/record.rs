@@ -6,11 +6,16 @@ use std::sync::Arc;
 use super::lease::LeaseId;
 use super::reply::{EntryRef, KeyState, Revision};
 use super::tree::LINE_BYTES;
+use super::value::{IN_MEMORY, ValueId};
 
-/// The numbers that a piece begins with: create revision, mod revision, version, the lengths of key
-/// and lease (32 bits each), and the number of the change that wrote it.
+/// The numbers that a piece begins with: create revision, mod revision, version, the layout, and the
+/// number of the change that wrote it.
 const HEADER_WORDS: usize = 5;
 const HEADER_BYTES: usize = HEADER_WORDS * size_of::<u64>();
+
+/// The layout has the length of the key in its low 32 bits, that of the lease in the next 8, and
+/// this bit if the value is stored elsewhere.
+const STORED: u64 = 1 << 63;
 
 /// So many lines of the processor's cache are touched of each record: its numbers and its key.
 const TOUCHED_LINES: usize = 2;
@@ -20,28 +25,58 @@ const TOUCHED_LINES: usize = 2;
 ///
 /// A clone shares the piece, which never changes.
 #[derive(Clone, Debug)]
-pub(super) struct Record {
-    /// The numbers, little endian; the key; the value; the id of a lease, if it has one.
+pub struct Record {
+    /// The numbers, little endian; the key; the value; the id of a lease, if it has one. A stored
+    /// value is replaced with its [`ValueId`] and its length.
     piece: Arc<[u8]>,
 }
 
 impl Record {
     #[inline]
     pub(super) fn new(entry: EntryRef<'_>, change: u64) -> Record {
-        let EntryRef { key, value, state, lease } = entry;
+        let fill = |place: &mut [u8]| place.copy_from_slice(entry.value);
+        Record::build(entry, (0, entry.value.len()), change, fill).0
+    }
+
+    /// A record whose value is in a [`ValueStore`](super::ValueStore).
+    #[cold]
+    pub(super) fn stored(entry: EntryRef<'_>, id: ValueId, change: u64) -> Record {
+        let words = [id.0, entry.value.len() as u64].map(u64::to_le_bytes);
+        let fill = |place: &mut [u8]| place.copy_from_slice(words.as_flattened());
+        Record::build(entry, (STORED, size_of_val(&words)), change, fill).0
+    }
+
+    /// A copy of a stored record, whose value `read` fills in.
+    pub(super) fn with_inline_value<E>(
+        &self,
+        read: impl FnOnce(&mut [u8]) -> Result<(), E>,
+    ) -> Result<Record, E> {
+        let (record, result) =
+            Record::build(self.without_value(), (0, self.value_len()), self.change(), read);
+        result.map(|()| record)
+    }
+
+    /// Ignores the value of `entry`, and lets `fill` write `value_bytes` in its place.
+    #[inline]
+    fn build<T>(
+        EntryRef { key, state, lease, .. }: EntryRef<'_>,
+        (flags, value_bytes): (u64, usize),
+        change: u64,
+        fill: impl FnOnce(&mut [u8]) -> T,
+    ) -> (Record, T) {
         let lease_bytes = lease.map_or(0, |_| size_of::<LeaseId>());
         let mut piece: Arc<[u8]> =
-            std::iter::repeat_n(0, HEADER_BYTES + key.len() + value.len() + lease_bytes).collect();
+            std::iter::repeat_n(0, HEADER_BYTES + key.len() + value_bytes + lease_bytes).collect();
         let (header, rest) = Arc::make_mut(&mut piece).split_at_mut(HEADER_BYTES);
-        write_header(header, state, (lease_bytes as u64) << 32 | key.len() as u64, change);
+        write_header(header, state, flags | (lease_bytes as u64) << 32 | key.len() as u64, change);
         let (key_place, rest) = rest.split_at_mut(key.len());
-        let (value_place, lease_place) = rest.split_at_mut(value.len());
+        let (value_place, lease_place) = rest.split_at_mut(value_bytes);
         key_place.copy_from_slice(key);
-        value_place.copy_from_slice(value);
         if let Some(lease) = lease {
             lease_place.copy_from_slice(&lease.get().to_le_bytes());
         }
-        Record { piece }
+        let filled = fill(value_place);
+        (Record { piece }, filled)
     }
 
     /// What stands for a key that was deleted at `revision`.
@@ -54,28 +89,75 @@ impl Record {
         self.state().version == 0
     }
 
-    /// The entry, unless this is a tombstone.
-    pub(super) fn live_entry(&self) -> Option<EntryRef<'_>> {
-        (!self.is_tombstone()).then(|| self.entry())
+    /// This record, unless it is a tombstone.
+    pub(super) fn live(&self) -> Option<&Record> {
+        (!self.is_tombstone()).then_some(self)
     }
 
-    pub(super) fn key(&self) -> &[u8] {
+    /// The key.
+    #[must_use]
+    #[inline]
+    pub fn key(&self) -> &[u8] {
         let key_and_value = self.piece.split_at(HEADER_BYTES).1;
         key_and_value.split_at(self.key_length()).0
     }
 
-    pub(super) fn entry(&self) -> EntryRef<'_> {
-        let (key, rest) = self.piece.split_at(HEADER_BYTES).1.split_at(self.key_length());
-        let value = rest.split_at(rest.len() - self.lease_length()).0;
-        EntryRef { key, value, state: self.state(), lease: self.lease() }
+    /// The key with its value, which must be inline or [loaded](super::Values::load).
+    #[must_use]
+    #[inline]
+    pub fn entry(&self) -> EntryRef<'_> {
+        assert!(!self.is_stored(), "{IN_MEMORY}");
+        EntryRef { value: self.value_place(), ..self.without_value() }
     }
 
-    pub(super) fn lease(&self) -> Option<LeaseId> {
+    /// The key with an empty value.
+    #[must_use]
+    #[inline]
+    pub fn without_value(&self) -> EntryRef<'_> {
+        EntryRef { key: self.key(), value: &[], state: self.state(), lease: self.lease() }
+    }
+
+    /// Whether the value must be loaded.
+    #[must_use]
+    #[inline]
+    pub fn is_stored(&self) -> bool {
+        self.word(3) & STORED != 0
+    }
+
+    #[inline]
+    pub(super) fn stored_id(&self) -> Option<ValueId> {
+        let id = self.is_stored().then(|| self.value_place().first_chunk())??;
+        Some(ValueId(u64::from_le_bytes(*id)))
+    }
+
+    /// The length of the value, wherever it is.
+    #[must_use]
+    #[inline]
+    pub fn value_len(&self) -> usize {
+        match self.value_place().last_chunk() {
+            Some(length) if self.is_stored() => u64::from_le_bytes(*length) as usize,
+            _ => self.value_place().len(),
+        }
+    }
+
+    #[inline]
+    fn value_place(&self) -> &[u8] {
+        let rest = self.piece.split_at(HEADER_BYTES + self.key_length()).1;
+        rest.split_at(rest.len() - self.lease_length()).0
+    }
+
+    /// The lease of the key.
+    #[must_use]
+    #[inline]
+    pub fn lease(&self) -> Option<LeaseId> {
         let id = self.piece.last_chunk().filter(|_| self.lease_length() > 0)?;
         LeaseId::new(u64::from_le_bytes(*id))
     }
 
-    pub(super) fn state(&self) -> KeyState {
+    /// The revisions and the version.
+    #[must_use]
+    #[inline]
+    pub fn state(&self) -> KeyState {
         KeyState {
             create_revision: Revision(self.word(0)),
             mod_revision: Revision(self.word(1)),
@@ -84,8 +166,10 @@ impl Record {
     }
 
     /// The length of key and value together.
-    pub(super) fn live_bytes(&self) -> u64 {
-        (self.piece.len() - HEADER_BYTES - self.lease_length()) as u64
+    #[must_use]
+    #[inline]
+    pub fn live_bytes(&self) -> u64 {
+        (self.key_length() + self.value_len()) as u64
     }
 
     /// Reads something of the first places in memory that a change of the key reads.
@@ -105,14 +189,17 @@ impl Record {
         self.word(4)
     }
 
+    #[inline]
     fn key_length(&self) -> usize {
         self.word(3) as u32 as usize
     }
 
+    #[inline]
     fn lease_length(&self) -> usize {
-        (self.word(3) >> 32) as usize
+        usize::from((self.word(3) >> 32) as u8)
     }
 
+    #[inline]
     fn word(&self, at: usize) -> u64 {
         let (words, _) = self.piece.as_chunks();
         words.get(at).map_or(0, |word| u64::from_le_bytes(*word))
@@ -146,9 +233,16 @@ mod tests {
         for (value, lease) in [(&b"4"[..], None), (b"", None), (b"4", LeaseId::new(9))] {
             let entry = EntryRef { key: b"ana", value, state, lease };
             let record = Record::new(entry, 7);
-            assert_eq!(record.live_entry(), Some(entry));
-            assert_eq!((record.live_bytes() as usize, record.change()), (3 + value.len(), 7));
+            assert_eq!((record.entry(), record.stored_id()), (entry, None));
+            let stored = Record::stored(entry, ValueId(5), 7);
+            assert_eq!(stored.stored_id(), Some(ValueId(5)));
+            for record in [&record, &stored] {
+                assert_eq!(record.without_value(), EntryRef { value: &[], ..entry });
+                assert_eq!((record.live_bytes() as usize, record.change()), (3 + value.len(), 7));
+            }
+            let read = |place: &mut [u8]| std::io::Read::read_exact(&mut &*value, place);
+            assert_eq!(stored.with_inline_value(read).unwrap().piece, record.piece);
         }
-        assert_eq!(Record::tombstone(b"ana", Revision(4), 8).live_entry(), None);
+        assert!(Record::tombstone(b"ana", Revision(4), 8).live().is_none());
     }
 }

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
-use super::reading::{Entry, ReadError, Reading, Work};
+use super::reading::{ReadError, Reading, Work};
 use super::record::Record;
 use super::{Keys, Order};
 
@@ -47,8 +47,8 @@ pub enum SortKey {
 /// The result of a query.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// The selected entries.
-    pub entries: Vec<Entry>,
+    /// The selected records, whose values are not loaded yet.
+    pub records: Vec<Record>,
     /// Whether the limit has cut off entries.
     pub has_more: bool,
     /// The number of all keys in the range, regardless of filters and limits.
@@ -77,13 +77,13 @@ impl Selector {
     }
 
     fn compare(&self, left: &Record, right: &Record) -> Ordering {
-        let (left, right) = (left.entry(), right.entry());
+        let (left_state, right_state) = (left.state(), right.state());
         let ordering = match self.sort_by {
-            SortKey::Key => left.key.cmp(right.key),
-            SortKey::Version => left.state.version.cmp(&right.state.version),
-            SortKey::CreateRevision => left.state.create_revision.cmp(&right.state.create_revision),
-            SortKey::ModRevision => left.state.mod_revision.cmp(&right.state.mod_revision),
-            SortKey::Value => left.value.cmp(right.value),
+            SortKey::Key => left.key().cmp(right.key()),
+            SortKey::Version => left_state.version.cmp(&right_state.version),
+            SortKey::CreateRevision => left_state.create_revision.cmp(&right_state.create_revision),
+            SortKey::ModRevision => left_state.mod_revision.cmp(&right_state.mod_revision),
+            SortKey::Value => left.entry().value.cmp(right.entry().value),
         };
         if self.order == Order::Descending { ordering.reverse() } else { ordering }
     }
@@ -113,17 +113,19 @@ impl Reading<'_> {
             }
         }
         let count = if saw_all { seen } else { self.count(&selector.keys, work)? };
+        let loaded: Vec<_>;
         if !is_presorted {
             if selector.sort_by == SortKey::Value {
                 let bytes: u64 = selected.iter().map(|record| record.live_bytes()).sum();
                 work.spend(bytes / COMPARED_BYTES_PER_UNIT)?;
+                loaded = selected.iter().map(|it| self.load(it, work)).collect::<Result<_, _>>()?;
+                selected = loaded.iter().map(|record| &**record).collect();
             }
             work.spend(selected.len() as u64)?;
             selected.sort_by(|left, right| selector.compare(left, right));
         }
         let has_more = selected.len() as u64 > limit;
         selected.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
-        let entries = selected.into_iter().cloned().map(Entry).collect();
-        Ok(Selection { entries, has_more, count })
+        Ok(Selection { records: selected.into_iter().cloned().collect(), has_more, count })
     }
 }

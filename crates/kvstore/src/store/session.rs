@@ -11,11 +11,10 @@
 //! A start that is not below the entry's own index is refused too. Without that rule a session
 //! could claim any start, and one eviction would shut out every other new session.
 
-use super::auth::Verdict;
 use super::command::{SessionId, SessionTag};
 use super::digest::Digest;
 use super::limits::SessionLimits;
-use super::reply::Refusal;
+use super::{Applied, Refusal, WriteResult};
 use imbl::OrdMap;
 use replies::{CachedReply, Replies};
 use serde::{Deserialize, Serialize};
@@ -78,7 +77,7 @@ pub(super) struct SessionRecord {
     pub(super) acked_below: u64,
     pub(super) last_used: u64,
     /// Sequence, digest of the request, reply; by ascending sequence.
-    pub(super) replies: Vec<(u64, u64, Verdict)>,
+    pub(super) replies: Vec<(u64, u64, WriteResult)>,
     pub(super) owner: Option<Owner>,
 }
 
@@ -111,8 +110,8 @@ impl Sessions {
         index: u64,
         tag: &SessionTag,
         digest: u64,
-        execute: impl FnOnce() -> Verdict,
-    ) -> Result<Verdict, Refusal> {
+        execute: impl FnOnce() -> WriteResult,
+    ) -> Result<WriteResult, Refusal> {
         let SessionTag { session: id, sequence, lowest_unanswered: acked_below } = *tag;
         if id.start >= index {
             return Err(Refusal::SessionStart { start: id.start, index });
@@ -156,7 +155,7 @@ impl Sessions {
     }
 
     /// The reply that is kept for this request.
-    pub(super) fn reply(&self, tag: &SessionTag) -> Option<Verdict> {
+    pub(super) fn reply(&self, tag: &SessionTag) -> Option<WriteResult> {
         Some(self.by_id.get(&tag.session)?.replies.get(tag.sequence)?.reply)
     }
 
@@ -216,7 +215,8 @@ impl Sessions {
     pub(super) fn evict_with_actions(&mut self) {
         for (used, id) in self.by_use.clone() {
             let replies = self.by_id.get(&id).map(|session| session.replies.in_order());
-            if replies.iter().flatten().any(|it| !it.reply.is_ok_and(|it| it.reply().is_some())) {
+            let is_newer = |it: &CachedReply| Applied::without_auth(it.reply).reply().is_none();
+            if replies.iter().flatten().any(is_newer) {
                 self.by_use.remove(&used);
                 self.evict(id);
             }
@@ -285,7 +285,7 @@ impl Sessions {
             for cached in session.replies.in_order() {
                 digest.word(cached.sequence);
                 digest.word(cached.digest);
-                match cached.reply {
+                match Applied::from_result(cached.reply) {
                     Ok(applied) => applied.digest(digest),
                     Err(error) => digest.encoded(&(u8::MAX, error)),
                 }

@@ -1,21 +1,18 @@
-//! The state machine itself: what ties keys and sessions together.
+//! The replicated state as a whole. `execute.rs` applies commands to it.
 
-use super::admission::Admission;
 use super::alarm::Alarms;
-use super::auth::{Auth, AuthError, Caller, Need, Principal, Verdict, authorize};
-use super::command::{LogBody, LogCommand, Undecodable};
+use super::auth::{Auth, AuthError, Caller, Need, Principal, authorize};
 use super::digest::Digest;
-use super::history::{FIRST_REVISION, History, HistorySize, HistoryStart};
+use super::history::{History, HistorySize, HistoryStart};
 use super::keyspace::Keyspace;
 use super::member_attributes::MemberTable;
 use super::session::Sessions;
-use super::tree::{PREFETCHED_MAX, TreePath};
-use super::upload::{LargeTxn, TxnPayload, Uploads};
+use super::upload::Uploads;
+use super::value::not_in_memory;
 use super::{
-    Action, Applied, EntryRef, Extension, FeatureLevel, LeaseSeed, Leases, Operation, Outcome,
-    Rejection, Revision, SessionTag, StoreLimits, View,
+    EntryRef, FeatureLevel, Leases, LoadError, Record, Revision, SessionTag, StoreLimits,
+    ValueStore, Values, View,
 };
-use bytes::Bytes;
 use std::sync::Arc;
 
 /// The state machine.
@@ -69,125 +66,13 @@ impl Store {
         }
     }
 
-    /// Has the processor fetch what these commands will touch, while it can wait for all of it at
-    /// once, and returns for each the trail to its key. Of more than [`PREFETCHED_MAX`] the rest is
-    /// left out.
-    pub(crate) fn prefetch<'c>(
-        &self,
-        commands: impl Iterator<Item = Option<&'c LogCommand<'c>>>,
-    ) -> [TreePath; PREFETCHED_MAX] {
-        let mut paths: [TreePath; PREFETCHED_MAX] = Default::default();
-        let keys = commands.zip(&mut paths).filter_map(|(decoded, path)| match decoded?.body {
-            LogBody::Operation(Operation::Set { key, .. } | Operation::Delete { key, .. }) => {
-                Some((key, path))
-            }
-            _ => None,
-        });
-        self.keyspace.prefetch(keys);
-        paths
-    }
-
-    /// Applies the command at `index` of the log. It is carried out, found to have been carried
-    /// out before, or refused; all three are replies.
-    ///
-    /// Bytes that are not a command change nothing. They mean that this build cannot follow the
-    /// log any further, and the server must stop.
-    ///
-    /// [`Applied`] cannot express an error of users and permissions. Such a command changes
-    /// nothing, and is reported as [`Rejection::LevelTooLow`].
-    pub fn apply(&mut self, index: u64, command: &Bytes) -> Result<Applied, Undecodable> {
-        self.execute(index, command).map(released_result)
-    }
-
-    /// Like [`apply`](Self::apply), with errors of users and permissions.
+    /// Offers the values of later writes to `values`. From then on, read this store only through
+    /// the methods that return a [`Record`] or can fail.
     #[doc(hidden)]
-    pub fn execute(&mut self, index: u64, command: &Bytes) -> Result<Verdict, Undecodable> {
-        let decoded = LogCommand::from_bytes(command)?;
-        Ok(self.apply_decoded(index, &decoded, &TreePath::default()))
-    }
-
-    /// The same for a command that was decoded before, and whose key was perhaps looked for.
-    pub(crate) fn apply_decoded(
-        &mut self,
-        index: u64,
-        decoded: &LogCommand<'_>,
-        path: &TreePath,
-    ) -> Verdict {
-        if let LogBody::Extension(extension) = &decoded.body
-            && let Some(verdict) = self.apply_large_txn(index, decoded, extension)
-        {
-            return verdict;
-        }
-        self.advance(index);
-        let Admission { denial, new_owner } = match self.admit(decoded) {
-            Ok(admission) => admission,
-            Err(verdict) => return verdict,
-        };
-        let LogCommand { session, body, .. } = decoded;
-        let seed = || LeaseSeed { index, nonce: session.map_or(0, |tag| tag.session.nonce) };
-        let live_bytes_max = self.limits.live_bytes_max;
-        let (keyspace, level) = (&mut self.keyspace, &mut self.level);
-        let is_action = !matches!(body, LogBody::Operation(_));
-        // Below the level, snapshots have no place for the replies to actions.
-        let session = session.as_ref().filter(|_| !is_action || *level >= FeatureLevel::HISTORY);
-        let mut execute = || {
-            denial.map_or(Ok(()), Err)?;
-            Ok(match body {
-                LogBody::Operation(it) => {
-                    Applied::Reply(keyspace.execute(it, path, live_bytes_max))
-                }
-                LogBody::Action(action) => {
-                    if let Action::MarkMinute(minute) = **action {
-                        self.uploads.on_minute(minute);
-                    }
-                    execute_action(keyspace, level, seed(), action, live_bytes_max)
-                }
-                LogBody::Extension(it) if *level < it.level() => {
-                    Applied::Rejected(Rejection::LevelTooLow)
-                }
-                LogBody::Extension(it) if let Extension::UploadPart(part) = &**it => {
-                    self.uploads.add(part);
-                    let bytes = part.value_bytes_max();
-                    self.large_value_bytes_max = self.large_value_bytes_max.max(bytes);
-                    Applied::Recorded
-                }
-                LogBody::Extension(extension) => {
-                    let state =
-                        (&mut *keyspace, &mut self.members, &mut self.auth, &mut self.alarms);
-                    execute_extension(state, (index, *level), extension, live_bytes_max)?
-                }
-            })
-        };
-        let Some(tag) = session else { return execute() };
-        // The same bytes mean something else in another version.
-        let digest = decoded.body_digest() ^ body.digest_salt();
-        let answer = self.sessions.answer(index, tag, digest, execute);
-        if let Some(owner) = new_owner {
-            self.sessions.set_owner(tag.session, owner);
-        }
-        answer.unwrap_or_else(|it| Ok(Applied::Reply(self.keyspace.reply(Outcome::Refused(it)))))
-    }
-
-    /// Applies a [`LargeTxn`] whose parts are complete as the transaction that it stands for, with
-    /// the same caller and session. Returns `None` for every other command.
-    #[inline(never)]
-    fn apply_large_txn(
-        &mut self,
-        index: u64,
-        decoded: &LogCommand<'_>,
-        extension: &Extension,
-    ) -> Option<Verdict> {
-        let large: &LargeTxn = match extension {
-            Extension::LargeTxn(large) if self.level >= extension.level() => large,
-            _ => return None,
-        };
-        let TxnPayload { txn, reads } = self.uploads.finish(large)?;
-        let mut envelope = decoded.envelope.clone().unwrap_or_default();
-        envelope.reads = reads;
-        let body = LogBody::Extension(Box::new(Extension::Txn(txn)));
-        // The session recognizes a retry by the bytes of the entry, also once the parts are gone.
-        let command = LogCommand { envelope: Some(envelope), body, ..*decoded };
-        Some(self.apply_decoded(index, &command, &TreePath::default()))
+    #[must_use]
+    pub fn with_values(mut self, values: Arc<dyn ValueStore>) -> Store {
+        self.keyspace.values = Values::new(values);
+        self
     }
 
     /// The users and roles.
@@ -267,7 +152,7 @@ impl Store {
 
     /// The key with its value and numbers.
     pub fn get(&self, key: &[u8]) -> Option<EntryRef<'_>> {
-        self.keyspace.get(key)
+        self.keyspace.get(key).map(Record::entry)
     }
 
     /// The keys as they are now, for as long as the view is held. Takes constant time.
@@ -380,8 +265,16 @@ impl Store {
     /// A digest of everything that is replicated. Two servers that have applied the log up to the
     /// same index have the same one. Reads the whole store.
     pub fn hash(&self) -> u64 {
+        self.try_hash().unwrap_or_else(not_in_memory)
+    }
+
+    /// Like [`hash`](Self::hash), and waits for stored values.
+    #[doc(hidden)]
+    pub fn try_hash(&self) -> Result<u64, LoadError> {
         let mut digest = self.digest_before_keys(self.keyspace.len());
-        self.keyspace.iter().for_each(|entry| entry.digest(&mut digest));
+        for record in self.keyspace.records().iter() {
+            self.keyspace.values.load(record)?.entry().digest(&mut digest);
+        }
         self.digest_after_keys(digest)
     }
 
@@ -399,109 +292,13 @@ impl Store {
     }
 
     /// Completes the [`hash`](Self::hash), after all keys were fed in ascending order.
-    pub(super) fn digest_after_keys(&self, mut digest: Digest) -> u64 {
-        self.keyspace.digest_without_keys(&mut digest);
+    pub(super) fn digest_after_keys(&self, mut digest: Digest) -> Result<u64, LoadError> {
+        self.keyspace.digest_without_keys(&mut digest)?;
         self.sessions.digest(&mut digest);
         self.members.digest(&mut digest);
         self.auth.digest(&mut digest);
         self.uploads.digest(&mut digest);
         self.alarms.digest(&mut digest);
-        digest.finish()
+        Ok(digest.finish())
     }
-}
-
-/// The result of a command in the released type.
-pub(crate) fn released_result(verdict: Verdict) -> Applied {
-    verdict.unwrap_or(Applied::Rejected(Rejection::LevelTooLow))
-}
-
-/// Carries out an action.
-fn execute_action(
-    keyspace: &mut Keyspace,
-    level: &mut FeatureLevel,
-    seed: LeaseSeed,
-    action: &Action,
-    live_bytes_max: u64,
-) -> Applied {
-    match action {
-        Action::RaiseLevel(raised) => {
-            if *level < FeatureLevel::HISTORY && *raised >= FeatureLevel::HISTORY {
-                // As in etcd, an empty store is at revision 1, and 0 is no revision.
-                let start = if keyspace.revision() == Revision(0) {
-                    keyspace.end_revision();
-                    // It has no changes, so none is missing.
-                    HistoryStart::at(keyspace.revision())
-                } else {
-                    HistoryStart::after(keyspace.revision())
-                };
-                // Servers that began from different snapshots know different parts of what was
-                // before this entry. So the history begins here, on all of them.
-                keyspace.begin_history(start);
-            }
-            *level = (*level).max(*raised);
-            Applied::Recorded
-        }
-        _ if *level < action.level() => Applied::Rejected(Rejection::LevelTooLow),
-        Action::Txn(txn) => keyspace.transact(seed, txn, live_bytes_max),
-        Action::Grant(id, ttl) => keyspace.grant(seed, *id, *ttl),
-        Action::Revoke(id) => keyspace.revoke(*id),
-        Action::Expire(grant) => {
-            let applied = keyspace.expire(*grant);
-            keyspace.counts.leases_mut().expired +=
-                u64::from(matches!(applied, Applied::Revoked { .. }));
-            applied
-        }
-        Action::Compact(revision) => compact(keyspace, HistoryStart::at(*revision)),
-        Action::CompactThrough(revision) => compact(keyspace, HistoryStart::after(*revision)),
-        Action::MarkMinute(minute) => {
-            keyspace.mark_minute(keyspace.next_revision(), *minute);
-            Applied::Recorded
-        }
-    }
-}
-
-/// Executes a command of version 3.
-fn execute_extension(
-    (keyspace, members, auth, alarms): (
-        &mut Keyspace,
-        &mut MemberTable,
-        &mut Arc<Auth>,
-        &mut Alarms,
-    ),
-    (index, level): (u64, FeatureLevel),
-    extension: &Extension,
-    live_bytes_max: u64,
-) -> Verdict {
-    match extension {
-        Extension::Txn(txn) => return Ok(keyspace.transact_nested(txn, level, live_bytes_max)),
-        Extension::Compact(revision) => return Ok(compact_strictly(keyspace, *revision)),
-        Extension::CheckpointLeases(it) => keyspace.leases_mut().apply_checkpoint(it),
-        Extension::SetClientUrls(member, urls) => members.set(member, urls.clone().into()),
-        Extension::SetAttributes(member, attributes) => members.set(member, attributes.clone()),
-        Extension::Auth(change) => Arc::make_mut(auth).apply(index, change)?,
-        Extension::RaiseAlarm(alarm) => alarms.raise(*alarm),
-        Extension::ClearAlarm(alarm) => alarms.clear(*alarm),
-        // The caller stores parts, and executes the transactions that are complete.
-        Extension::UploadPart(_) | Extension::LargeTxn(_) => {}
-    }
-    Ok(Applied::Recorded)
-}
-
-pub(super) fn compact_strictly(keyspace: &mut Keyspace, revision: Revision) -> Applied {
-    if let Some(last) = keyspace.last_compaction().filter(|last| revision <= *last) {
-        return Applied::Rejected(Rejection::Compacted { revision, oldest: Revision(last.0 + 1) });
-    }
-    if let Some(history) = keyspace.history_mut().filter(|_| revision <= FIRST_REVISION) {
-        history.note_empty_compaction(revision);
-    }
-    compact(keyspace, HistoryStart::at(revision))
-}
-
-fn compact(keyspace: &mut Keyspace, start: HistoryStart) -> Applied {
-    let compacted = keyspace.check_reached(start.compacted).and_then(|()| {
-        let history = keyspace.history_mut().ok_or(Rejection::LevelTooLow)?;
-        history.compact(start);
-        Ok(history.start().compacted)
-    });
-    compacted.map_or_else(Applied::Rejected, Applied::Compacted)
 }

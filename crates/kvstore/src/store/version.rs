@@ -81,15 +81,10 @@ impl Default for PageBudget {
 }
 
 impl PageBudget {
-    /// Pays for some steps, which return this entry or none. False if the page is full.
+    /// Pays for some steps, which return a key and a value of this size or nothing. Returns false
+    /// if the page is full.
     #[cfg(feature = "service")]
-    pub(super) fn take(&mut self, steps: u64, entry: Option<EntryRef<'_>>) -> bool {
-        self.take_sized(steps, entry.map(|it| (it.key.len() + it.value.len()) as u64))
-    }
-
-    /// The same for an entry whose key and value together have this length.
-    #[cfg(feature = "service")]
-    pub(super) fn take_sized(&mut self, steps: u64, entry_bytes: Option<u64>) -> bool {
+    pub(super) fn take(&mut self, steps: u64, entry_bytes: Option<u64>) -> bool {
         /// Three numbers, two lengths, a lease and a minute.
         const ENTRY_OVERHEAD_BYTES_MAX: u64 = 56;
         if self.steps == 0 || self.bytes == 0 {

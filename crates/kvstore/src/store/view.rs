@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::action::Rejection;
 use super::auth::{Auth, AuthError, Caller, Need, authorize};
 use super::digest::Digest;
@@ -11,7 +9,7 @@ use super::keyspace::Keyspace;
 use super::range::{KeyRange, Keys};
 use super::reply::{EntryRef, Revision};
 use super::version::{HistoryPage, HistoryPosition, PageBudget, ScanStep};
-use crate::store::{Leases, Order};
+use crate::store::{Leases, LoadError, Order, Record, Unloaded, Values};
 
 /// The keys of a store as they were at one revision. Later writes and compactions do not show in
 /// it.
@@ -24,7 +22,24 @@ pub struct View {
     pub(super) auth: Arc<Auth>,
 }
 
+/// A key that a scan has looked at.
+#[derive(Clone, Copy, Debug)]
+pub struct ScannedKey<'a> {
+    /// The key.
+    pub key: &'a [u8],
+    /// Its record, if it existed at the revision of the scan.
+    pub record: Option<&'a Record>,
+    /// The number of its later versions that the scan has passed.
+    pub later_versions: u64,
+}
+
 impl View {
+    /// Loads the values of this view's records.
+    #[doc(hidden)]
+    pub fn values(&self) -> &Values {
+        &self.keyspace.values
+    }
+
     /// The users and roles. While the pointer is the same, nothing about them has changed.
     #[doc(hidden)]
     pub fn auth(&self) -> &Arc<Auth> {
@@ -65,6 +80,13 @@ impl View {
 
     /// The key with its value and numbers.
     pub fn get(&self, key: &[u8]) -> Option<EntryRef<'_>> {
+        self.record(key).map(Record::entry)
+    }
+
+    /// Like [`get`](Self::get), without loading the value.
+    #[doc(hidden)]
+    #[inline]
+    pub fn record(&self, key: &[u8]) -> Option<&Record> {
         match self.revision == self.keyspace.revision() {
             true => self.keyspace.get(key),
             false => self.keyspace.get_at(key, self.revision),
@@ -87,24 +109,38 @@ impl View {
         range: &KeyRange,
         order: Order,
     ) -> impl Iterator<Item = ScanStep<'_>> + use<'_> {
+        self.scan_records(range, order).map(|ScannedKey { key, record, later_versions }| ScanStep {
+            key,
+            entry: record.map(Record::entry),
+            later_versions,
+        })
+    }
+
+    /// Like [`scan`](Self::scan), without loading values.
+    #[doc(hidden)]
+    pub fn scan_records(
+        &self,
+        range: &KeyRange,
+        order: Order,
+    ) -> impl Iterator<Item = ScannedKey<'_>> + use<'_> {
         self.keyspace.scan_at(range, order, self.revision)
     }
 
     /// How many keys lie in a range. Takes time in proportion to their number.
     pub fn count(&self, range: &KeyRange) -> u64 {
-        self.range(range, Order::Ascending).count() as u64
+        self.scan_records(range, Order::Ascending).filter_map(|it| it.record).count() as u64
     }
 
     /// A digest of the keys that exist at the view's revision, with their values, revisions and
     /// leases. It does not depend on the history. Takes time in proportion to their size.
     #[doc(hidden)]
-    pub fn hash_keys(&self) -> u64 {
+    pub fn hash_keys(&self) -> Result<u64, LoadError> {
         let mut digest = Digest::new();
-        for entry in self.range(&KeyRange::prefix(Bytes::new()), Order::Ascending) {
-            digest.bytes(entry.key);
-            entry.digest_without_key(&mut digest);
+        for scanned in self.scan_records(&KeyRange::all(), Order::Ascending) {
+            let Some(record) = scanned.record else { continue };
+            self.values().load(record)?.entry().digest(&mut digest);
         }
-        digest.finish()
+        Ok(digest.finish())
     }
 
     /// The changes of some keys up to the revision of the view: from a position on, or all.
@@ -117,6 +153,17 @@ impl View {
         from: Option<HistoryPosition>,
         budget: PageBudget,
     ) -> Result<HistoryPage, Rejection> {
+        self.select_changes(keys, from, budget).map(Unloaded::in_memory)
+    }
+
+    /// Like [`changes`](Self::changes), without loading values.
+    #[doc(hidden)]
+    pub fn select_changes(
+        &self,
+        keys: &Keys,
+        from: Option<HistoryPosition>,
+        budget: PageBudget,
+    ) -> Result<Unloaded<HistoryPage>, Rejection> {
         self.keyspace.changes(keys, from, self.revision, budget)
     }
 }

@@ -2,93 +2,107 @@
 //! thread a server applies the command, so it is no part of the replicated state.
 //!
 //! One unit of work is a key that is deleted or compared, or a page of memory that may be freed.
+//! The estimate also finds the records whose values the command may read. If one of these values is
+//! stored, the work exceeds every limit, so the event loop never waits for it.
 
 use bytes::Bytes;
 
-use super::command::{LogBody, LogCommand, Operation};
-use super::nested::{NestedTxn, Step};
-use super::txn::{Transaction, TxnOperation};
-use super::{Action, EntryRef, Extension, KeyRange, Keys, LeaseId, Store, View};
+use super::keyspace::Keyspace;
+use super::nested::{NestedTxn, SignedOperand, Step};
+use super::txn::Transaction;
+use super::{Condition, KeyRange, Keys, LeaseId, Mutation, Record, Store, Txn, View};
 
-const PAGE_BYTES: usize = 4096;
+const PAGE_BYTES: u64 = 4096;
 
 /// A compaction frees a bounded amount of memory.
 const COMPACTION_WORK: u64 = 1024;
 
-/// The work of a large transaction is unknown until it is decoded, which is itself slow.
-const LARGE_TXN_WORK: u64 = 1 << 20;
+/// The work of a large transaction is unknown until it is decoded, which is itself slow. Loading a
+/// value can take any time.
+const UNKNOWN_WORK: u64 = 1 << 20;
+
+/// What a command does with a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Metadata,
+    Value,
+}
 
 impl Store {
     /// The work of a command beyond what its size implies. Counting stops above `limit`.
     #[inline]
-    pub(crate) fn work_of(&self, command: &LogCommand<'_>, limit: u64) -> u64 {
-        match &command.body {
-            LogBody::Operation(Operation::Set { .. } | Operation::Delete { .. }) => 0,
-            LogBody::Operation(Operation::DeletePrefix { prefix }) => {
+    pub(crate) fn work_of(&self, mutation: &Mutation<'_>, limit: u64) -> u64 {
+        let keyspace = &self.keyspace;
+        match mutation {
+            Mutation::Put(key, _, Condition::Value(_))
+            | Mutation::Delete(key, Condition::Value(_)) => keyspace.load_work(key),
+            Mutation::DeletePrefix(prefix) => {
                 let range = KeyRange::prefix(Bytes::copy_from_slice(prefix));
-                sum_work(self.keyspace.range(&range), limit)
+                sum_work(keyspace.range(&range).map(|it| (it, Access::Metadata)), limit)
             }
-            LogBody::Action(action) => match &**action {
-                Action::Txn(txn) => self.txn_work(txn, limit),
-                Action::Revoke(id) => self.lease_work(*id, limit),
-                Action::Expire(grant) => self.lease_work(grant.id, limit),
-                Action::Compact(_) | Action::CompactThrough(_) => COMPACTION_WORK,
-                Action::RaiseLevel(_) | Action::Grant(..) | Action::MarkMinute(_) => 0,
-            },
-            LogBody::Extension(extension) => match &**extension {
-                Extension::Txn(txn) => self.nested_work(txn, limit),
-                Extension::Compact(_) => COMPACTION_WORK,
-                Extension::LargeTxn(_) => LARGE_TXN_WORK,
-                _ => 0,
-            },
+            Mutation::Txn(txn) => keyspace.txn_work(&txn.tree, limit),
+            Mutation::Revoke(id) => keyspace.lease_work(*id, limit),
+            Mutation::Expire(grant) => keyspace.lease_work(grant.id, limit),
+            Mutation::Compact(..) => COMPACTION_WORK,
+            Mutation::LargeTxn(_) => UNKNOWN_WORK,
+            _ => 0,
         }
-    }
-
-    /// Counts all branches. A put that keeps its value copies it.
-    fn nested_work(&self, txn: &NestedTxn, limit: u64) -> u64 {
-        let is_range = |keys: &&Keys| !matches!(keys, Keys::Key(_));
-        let compared = txn.conditions().map(|it| &it.keys).filter(is_range).map(Keys::to_range);
-        let written = txn.steps().filter_map(|step| match step {
-            Step::Delete(keys) if is_range(&keys) => Some(keys.to_range()),
-            Step::Put { key, value: None, .. } => Some(Keys::Key(key.clone()).to_range()),
-            _ => None,
-        });
-        let entries = compared.chain(written).flat_map(|range| self.keyspace.range(&range));
-        // Only nesting lets a transaction name more than a few hundred keys.
-        let named = if txn.nested.is_empty() { 0 } else { txn.steps().count() as u64 };
-        named + sum_work(entries, limit)
-    }
-
-    /// Counts both branches, because choosing one is part of the work.
-    fn txn_work(&self, txn: &Transaction, limit: u64) -> u64 {
-        let deleted = txn.then.iter().chain(&txn.otherwise).filter_map(|it| match it {
-            TxnOperation::Delete(keys) => Some(keys),
-            TxnOperation::Get { .. } | TxnOperation::Set { .. } => None,
-        });
-        let selections = txn.comparisons.iter().map(|it| &it.keys).chain(deleted);
-        let ranges = selections.filter(|keys| !matches!(keys, Keys::Key(_)));
-        sum_work(ranges.flat_map(|keys| self.keyspace.range(&keys.to_range())), limit)
-    }
-
-    fn lease_work(&self, id: LeaseId, limit: u64) -> u64 {
-        let keys = self.leases().keys_after(id, Bytes::new());
-        1 + sum_work(keys.filter_map(|key| self.get(key)), limit)
     }
 }
 
 impl View {
-    /// The work of a transaction's comparisons of ranges. Counting stops above `limit`.
+    /// The work of a transaction's comparisons. Counting stops above `limit`.
     pub(crate) fn comparison_work(&self, txn: &Transaction, limit: u64) -> u64 {
-        let selections = txn.comparisons.iter().map(|it| &it.keys);
-        let ranges = selections.filter(|keys| !matches!(keys, Keys::Key(_)));
-        sum_work(ranges.flat_map(|keys| self.keyspace.range(&keys.to_range())), limit)
+        self.keyspace.txn_work(&Txn::from(txn.clone()).tree, limit)
     }
 }
 
-fn sum_work<'a>(entries: impl Iterator<Item = EntryRef<'a>>, limit: u64) -> u64 {
+impl Keyspace {
+    /// Counts all branches, because choosing one is part of the work.
+    fn txn_work(&self, txn: &NestedTxn, limit: u64) -> u64 {
+        // Only nesting lets a transaction name more than a few hundred keys.
+        let mut named = if txn.nested.is_empty() { 0 } else { txn.steps().count() as u64 };
+        let compared = txn.conditions().filter_map(|condition| {
+            let is_value = matches!(condition.operand, SignedOperand::Value(_));
+            let access = if is_value { Access::Value } else { Access::Metadata };
+            let Keys::Key(key) = &condition.keys else {
+                return Some((condition.keys.to_range(), access));
+            };
+            named += if is_value { self.load_work(key) } else { 0 };
+            None
+        });
+        let written = txn.steps().filter_map(|step| match step {
+            Step::Delete(Keys::Key(_)) => None,
+            Step::Delete(keys) => Some((keys.to_range(), Access::Metadata)),
+            // A put that keeps its value copies it.
+            Step::Put { key, value: None, .. } => {
+                Some((Keys::Key(key.clone()).to_range(), Access::Value))
+            }
+            _ => None,
+        });
+        let records = compared
+            .chain(written)
+            .flat_map(|(range, access)| self.range(&range).map(move |record| (record, access)));
+        sum_work(records, limit) + named
+    }
+
+    fn lease_work(&self, id: LeaseId, limit: u64) -> u64 {
+        let keys = self.leases().keys_after(id, Bytes::new());
+        1 + sum_work(keys.filter_map(|key| Some((self.get(key)?, Access::Metadata))), limit)
+    }
+
+    fn load_work(&self, key: &[u8]) -> u64 {
+        if self.get(key).is_some_and(Record::is_stored) { UNKNOWN_WORK } else { 0 }
+    }
+}
+
+fn sum_work<'a>(records: impl Iterator<Item = (&'a Record, Access)>, limit: u64) -> u64 {
     let mut work = 0;
-    for entry in entries {
-        work += 1 + ((entry.key.len() + entry.value.len()) / PAGE_BYTES) as u64;
+    for (record, access) in records {
+        work += match access == Access::Value && record.is_stored() {
+            true => UNKNOWN_WORK,
+            false => 1 + record.live_bytes() / PAGE_BYTES,
+        };
         if work > limit {
             break;
         }

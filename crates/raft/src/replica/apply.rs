@@ -60,6 +60,11 @@ impl<M: StateMachine> Replica<M> {
             }
         };
         if let Some(Slow::Done(mut command)) = slow.take() {
+            if let Some(error) = command.failure() {
+                let entry = format!("entry {}", machine.applied().next());
+                let failure = wal::Failure::new("applying", entry, error);
+                return Err(Fatal::Log(wal::WalError::Job(failure).into()));
+            }
             complete(applied_count, command.finish(machine));
             snapshots.jobs.push_back(JobKind::DropCommand(command));
         }

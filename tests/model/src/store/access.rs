@@ -4,11 +4,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvstore::store::auth::{
-    AuthChange, AuthError, Caller, PermissionKind, Privilege, ROOT, Verdict,
-};
-use kvstore::store::command::{LogBody, LogCommand};
-use kvstore::store::nested::{Block, NestedTxn, PutLease, Step};
+use kvstore::store::auth::{AuthChange, AuthError, Caller, PermissionKind, Privilege, ROOT};
+use kvstore::store::command::{EncodedBody, EncodedCommand};
+use kvstore::store::nested::{Block, NestedTxn, Step};
 use kvstore::store::txn::{Transaction, TxnOperation};
 use kvstore::store::{
     Action, Applied, Condition, Extension, Keys, LeaseId, Operation, Outcome, Refusal, SessionId,
@@ -17,7 +15,7 @@ use kvstore::store::{
 use raft::node::Index;
 
 use super::users::{User, Users};
-use super::{ALL_KEYS, StoreModel, refusal_of};
+use super::{ALL_KEYS, StoreModel, Verdict, refusal_of};
 
 const VERDICT: &str = "a command has the model's verdict";
 /// The invariant that applying a denied write would break.
@@ -125,7 +123,7 @@ impl StoreModel {
     }
 
     /// Applies a command if its caller and its session allow that.
-    pub(super) fn decide(&mut self, command: &LogCommand<'_>, got: Verdict) -> Due {
+    pub(super) fn decide(&mut self, command: &EncodedCommand<'_>, got: Verdict) -> Due {
         use Refusal::{Full, SequenceReused};
         let denial = self.denial_of(command);
         if let Some(due) = self.check_owner(command, denial, got) {
@@ -157,7 +155,7 @@ impl StoreModel {
         (if got.is_ok() { invariant } else { VERDICT }, Ok(applied))
     }
 
-    fn denial_of(&self, command: &LogCommand<'_>) -> Option<AuthError> {
+    fn denial_of(&self, command: &EncodedCommand<'_>) -> Option<AuthError> {
         if !self.auth.latest().is_enabled {
             return None;
         }
@@ -169,7 +167,7 @@ impl StoreModel {
     /// The verdict on a command that must not reach its session.
     fn check_owner(
         &mut self,
-        command: &LogCommand<'_>,
+        command: &EncodedCommand<'_>,
         denial: Option<AuthError>,
         got: Verdict,
     ) -> Option<Due> {
@@ -207,8 +205,8 @@ impl StoreModel {
         None
     }
 
-    fn change_users(&mut self, body: &LogBody<'_>) -> Result<(), AuthError> {
-        let LogBody::Extension(extension) = body else { return Ok(()) };
+    fn change_users(&mut self, body: &EncodedBody<'_>) -> Result<(), AuthError> {
+        let EncodedBody::Extension(extension) = body else { return Ok(()) };
         let Extension::Auth(change) = &**extension else { return Ok(()) };
         let users = self.auth.latest().clone().after(self.index, change)?;
         if users != *self.auth.latest() {
@@ -224,18 +222,18 @@ pub(super) fn without_privilege(verdict: Verdict) -> Verdict {
     verdict.map_err(|it| if matches!(it, AuthError::PermissionDenied(_)) { DENIED } else { it })
 }
 
-fn caller_of<'a>(command: &'a LogCommand<'_>) -> &'a Caller {
+fn caller_of<'a>(command: &'a EncodedCommand<'_>) -> &'a Caller {
     static ANONYMOUS: Caller = Caller::Anonymous;
     command.envelope.as_ref().map_or(&ANONYMOUS, |envelope| &envelope.caller)
 }
 
 /// What a command needs whose response contains the keys `reads`. It is `None` for the commands
 /// that only a leader can propose.
-pub fn rights_of(body: &LogBody<'_>, reads: &[Keys]) -> Option<Vec<Right>> {
+pub fn rights_of(body: &EncodedBody<'_>, reads: &[Keys]) -> Option<Vec<Right>> {
     let owned = Bytes::copy_from_slice;
     let mut rights: Vec<Right> = reads.iter().cloned().map(Right::Read).collect();
     match body {
-        LogBody::Operation(
+        EncodedBody::Operation(
             Operation::Set { key, condition, .. } | Operation::Delete { key, condition },
         ) => {
             rights.push(Right::Write(Keys::Key(owned(key))));
@@ -243,17 +241,17 @@ pub fn rights_of(body: &LogBody<'_>, reads: &[Keys]) -> Option<Vec<Right>> {
                 rights.push(Right::Read(Keys::Key(owned(key))));
             }
         }
-        LogBody::Operation(Operation::DeletePrefix { prefix }) => {
+        EncodedBody::Operation(Operation::DeletePrefix { prefix }) => {
             rights.push(Right::Write(Keys::Prefix(owned(prefix))));
         }
-        LogBody::Action(action) => match &**action {
+        EncodedBody::Action(action) => match &**action {
             Action::Txn(txn) => add_txn(txn, &mut rights),
             Action::Grant(..) => {}
             Action::Revoke(id) => rights.push(Right::WriteLeased(*id)),
             Action::Compact(_) => rights.push(Right::Root),
             _ => return None,
         },
-        LogBody::Extension(extension) => match &**extension {
+        EncodedBody::Extension(extension) => match &**extension {
             Extension::Txn(txn) => add_block(txn, &txn.root, &mut rights),
             Extension::UploadPart(_) | Extension::LargeTxn(_) => {}
             Extension::Auth(AuthChange::AddToken(..)) => rights.push(Right::Server),
@@ -293,7 +291,7 @@ fn add_block(txn: &NestedTxn, block: &Block, rights: &mut Vec<Right>) {
             Step::Txn(position) => add_block(txn, &txn.nested[*position as usize], rights),
             Step::Put { key, lease, .. } => {
                 rights.push(Right::Write(Keys::Key(key.clone())));
-                if let PutLease::Existing(id) = lease {
+                if let SetLease::Existing(id) = lease {
                     rights.push(Right::WriteLeased(*id));
                 }
             }

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use kvstore::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
+use kvstore::store::SetLease;
+use kvstore::store::nested::{Block, Condition, NestedTxn, SignedOperand, Step};
 use kvstore::store::txn::{Branch, Relation, TxnOutcome};
 use kvstore::store::{
     Applied, KeyVersion, Keys, LeaseId, Outcome, Rejection, Revision, SessionTag,
@@ -176,10 +177,10 @@ impl StoreModel {
         match item {
             PathItem::Step(Step::Get { revision, .. }) => check_revision(*revision, bounds),
             PathItem::Step(Step::Put { key, value, lease }) => {
-                if let PutLease::Existing(id) = lease {
+                if let SetLease::Existing(id) = lease {
                     self.leases.live.get(id).ok_or(Rejection::NoSuchLease(*id))?;
                 }
-                if value.is_none() || *lease == PutLease::Keep {
+                if value.is_none() || *lease == SetLease::Keep {
                     self.newest(key).ok_or(Rejection::NoLeaseToKeep)?;
                 }
                 Ok(())
@@ -233,9 +234,10 @@ impl StoreModel {
                 self.nested.kept_values += u64::from(value.is_none());
                 let value = value.clone().unwrap_or_else(|| previous().value.clone());
                 let lease = match lease {
-                    PutLease::None => None,
-                    PutLease::Existing(id) => Some(*id),
-                    PutLease::Keep => previous().lease.inspect(|_| self.nested.kept_leases += 1),
+                    SetLease::None => None,
+                    SetLease::Existing(id) => Some(*id),
+                    SetLease::Keep => previous().lease.inspect(|_| self.nested.kept_leases += 1),
+                    SetLease::New(_) => unreachable!("the decoder rejects it"),
                 };
                 self.set(key.clone(), value, lease);
                 1
@@ -259,15 +261,18 @@ fn check_revision(named: i64, bounds: Bounds) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn holds_for(Condition { relation, target, .. }: &Condition, found: Option<&KeyVersion>) -> bool {
+fn holds_for(
+    Condition { relation, operand: target, .. }: &Condition,
+    found: Option<&KeyVersion>,
+) -> bool {
     let state = found.map_or(MISSING, |it| it.state);
     let lease = found.and_then(|it| it.lease).map_or(0, LeaseId::get);
     let ordering = match target {
-        Target::Value(value) => found.map(|it| it.value.cmp(value)),
-        Target::Version(it) => Some(state.version.cast_signed().cmp(it)),
-        Target::CreateRevision(it) => Some(state.create_revision.0.cast_signed().cmp(it)),
-        Target::ModRevision(it) => Some(state.mod_revision.0.cast_signed().cmp(it)),
-        Target::Lease(it) => Some(lease.cast_signed().cmp(it)),
+        SignedOperand::Value(value) => found.map(|it| it.value.cmp(value)),
+        SignedOperand::Version(it) => Some(state.version.cast_signed().cmp(it)),
+        SignedOperand::CreateRevision(it) => Some(state.create_revision.0.cast_signed().cmp(it)),
+        SignedOperand::ModRevision(it) => Some(state.mod_revision.0.cast_signed().cmp(it)),
+        SignedOperand::Lease(it) => Some(lease.cast_signed().cmp(it)),
     };
     ordering.is_some_and(|ordering| match relation {
         Relation::Equal => ordering.is_eq(),

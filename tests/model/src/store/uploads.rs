@@ -1,7 +1,7 @@
 //! Uploads in the model. It never has enough of them to reach the store's limit on their size.
 
 use kvstore::store::Extension;
-use kvstore::store::command::{LogBody, LogCommand};
+use kvstore::store::command::{EncodedBody, EncodedCommand};
 use kvstore::store::upload::{TxnPayload, UPLOAD_MINUTES_MAX, UPLOADS_MAX, UploadId, UploadPart};
 
 /// The unfinished uploads, and how often the log held each case.
@@ -33,8 +33,8 @@ impl ModelUploads {
     }
 
     /// Replaces a large transaction whose parts are complete with the transaction itself.
-    pub(super) fn join(&mut self, command: &mut LogCommand<'_>) {
-        let LogBody::Extension(extension) = &mut command.body else { return };
+    pub(super) fn join(&mut self, command: &mut EncodedCommand<'_>) {
+        let EncodedBody::Extension(extension) = &mut command.body else { return };
         let Extension::LargeTxn(large) = &**extension else { return };
         let Some(bytes) = self.continued_by(&large.last) else { return self.incomplete += 1 };
         self.joined += u64::from(large.last.offset > 0);

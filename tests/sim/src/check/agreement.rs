@@ -6,12 +6,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvstore::store::Applied;
-use kvstore::store::auth::Verdict;
-use kvstore::store::command::LogCommand;
+use kvstore::store::command::EncodedCommand;
 use raft::node::Index;
 
 use super::Broken;
-use model::refusal_of;
+use model::{Verdict, refusal_of};
 
 const INVARIANT: &str = "state machine safety";
 
@@ -26,7 +25,7 @@ struct Entry {
 
 impl Entry {
     fn new(bytes: &Bytes, verdict: Verdict) -> Entry {
-        let envelope = LogCommand::from_bytes(bytes).ok().and_then(|it| it.envelope);
+        let envelope = EncodedCommand::from_bytes(bytes).ok().and_then(|it| it.envelope);
         let command = bytes.slice(envelope.map_or(0, |it| it.wrap(&[]).len())..);
         Entry { bytes: bytes.clone(), command, verdict }
     }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvstore::store::command::{LogBody, LogCommand};
+use kvstore::store::command::{EncodedBody, EncodedCommand};
 use kvstore::store::{Extension, MemberAttributes, MemberKey, Store};
 use raft::node::{Incarnation, Member, Node, NodeId, RoleName};
 
@@ -97,7 +97,7 @@ impl ClientUrls {
 
 /// The member and the attributes in a command that sets them.
 pub(crate) fn published_by(command: &[u8]) -> Option<(Member, MemberAttributes)> {
-    let LogBody::Extension(extension) = LogCommand::from_bytes(command).ok()?.body else {
+    let EncodedBody::Extension(extension) = EncodedCommand::from_bytes(command).ok()?.body else {
         return None;
     };
     match *extension {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kvstore::store::command::{LogCommand, describe, level_of};
+use kvstore::store::command::{EncodedCommand, describe, level_of};
 use kvstore::store::{Applied, FeatureLevel, Refusal, SessionId};
 use raft::node::{Index, Member};
 
@@ -96,7 +96,8 @@ impl Forwarding {
                 self.expired += u64::from(matches!(refusal, Refusal::SessionExpired { .. }));
                 continue;
             }
-            let tag = LogCommand::from_bytes(command).expect("the store has decoded it").session;
+            let tag =
+                EncodedCommand::from_bytes(command).expect("the store has decoded it").session;
             let of_write = entries.entry(name).or_default();
             of_write.tags.insert(tag.map(|tag| (tag.session, tag.sequence)));
             of_write.replies.push((index, reply));

@@ -154,12 +154,12 @@ impl Selections {
             return Err(format!("the count of {} is {counted:?}, not {count}", selector.keys));
         }
         if let Keys::Key(key) = &selector.keys {
-            let got = reading.get(key).map(|entry| KeyVersion::from(entry.get()));
+            let got = reading.get(key).map(|entry| KeyVersion::from(entry.entry()));
             if got.as_ref() != found.first().copied() {
                 return Err(format!("{} is {got:?}, not {found:?}", selector.keys));
             }
         }
-        let is_limited = work.0 < Work::unlimited().0;
+        let is_limited = work != Work::unlimited();
         let selection = match reading.select(selector, &mut work) {
             Err(ReadError::TooMuchWork) if is_limited => {
                 self.out_of_work += 1;
@@ -169,7 +169,7 @@ impl Selections {
         };
         let (entries, has_more) = select(found, selector);
         self.truncated += u64::from(has_more);
-        let got = selection.entries.iter().map(|it| it.get());
+        let got = selection.records.iter().map(|it| it.entry());
         let got = got.map(|it| (it.key, it.value, it.state, it.lease));
         let expected = entries.iter().map(|it| (&*it.key, &*it.value, it.state, it.lease));
         if got.eq(expected) && (selection.has_more, selection.count) == (has_more, count) {

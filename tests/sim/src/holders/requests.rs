@@ -20,6 +20,7 @@ use crate::host::{REDIRECT, Waiter, redirect_of};
 use crate::world::World;
 
 use super::{ATTEMPT_MICROS, Answer, HolderRequest, LOCK, Request};
+use crate::recording_store::released;
 
 /// A request that waits so long for its server has met a stall.
 const STALL_MICROS: u64 = 50 * MILLISECOND;
@@ -79,8 +80,8 @@ impl World {
         result: Result<ResponseBody, ServiceError>,
     ) -> Result<(), Broken> {
         let answer = match (result, open.request) {
-            (Ok(ResponseBody::Applied(_, applied)), Request::Write(tag, command)) => {
-                self.answer_to_write(server, tag, &command, (applied, None))?
+            (Ok(ResponseBody::Written(_, result)), Request::Write(tag, command)) => {
+                self.answer_to_write(server, tag, &command, (released(result), None))?
             }
             (Ok(ResponseBody::Txn(_, txn)), Request::Write(tag, command)) => {
                 let applied = (Applied::Txn(txn.outcome), Some(&*txn.view));

@@ -4,7 +4,8 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use kvstore::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
+use kvstore::store::SetLease;
+use kvstore::store::nested::{Block, Condition, NestedTxn, SignedOperand, Step};
 use kvstore::store::txn::Relation;
 use kvstore::store::{Keys, LeaseId, Order, Revision, Selector, SortKey, View, Work};
 use raft::node::Index;
@@ -44,7 +45,11 @@ pub(super) fn sample_reads(
     check_last_compaction(model, view)?;
     let mut draw = Draw { rng, model, bounds, keys, leasable: 0 };
     for revision in [bounds.current, draw.revision()] {
-        let work = if draw.rng.permille(100) { Work(draw.rng.below(8)) } else { Work::unlimited() };
+        let work = if draw.rng.permille(100) {
+            Work::inline(draw.rng.below(8))
+        } else {
+            Work::unlimited()
+        };
         selections.on_select((model, view), revision, &draw.selector(), work)?;
     }
     match draw.rng.permille(300) {
@@ -119,11 +124,11 @@ impl Draw<'_> {
     fn put(&mut self, value: &Bytes) -> Step {
         let place = self.rng.place(self.keys.len());
         let lease = match self.rng.below(12) {
-            0..=1 => PutLease::Keep,
+            0..=1 => SetLease::Keep,
             2..=7 if place < self.leasable => {
-                self.lease().map_or(PutLease::None, PutLease::Existing)
+                self.lease().map_or(SetLease::None, SetLease::Existing)
             }
-            _ => PutLease::None,
+            _ => SetLease::None,
         };
         let value = self.rng.permille(880).then(|| value.clone());
         Step::Put { key: self.keys[place].clone(), value, lease }
@@ -161,16 +166,16 @@ impl Draw<'_> {
             [it.state.version, it.state.create_revision.0, it.state.mod_revision.0, lease]
         });
         let target = match self.rng.below(9) {
-            0..=1 => Target::Value(found.map(|it| it.value.clone()).unwrap_or_default()),
-            2..=3 => Target::Version(self.operand(version)),
-            4 => Target::CreateRevision(self.operand(created)),
-            5..=6 => Target::ModRevision(self.operand(modified)),
-            _ => Target::Lease(self.operand(lease)),
+            0..=1 => SignedOperand::Value(found.map(|it| it.value.clone()).unwrap_or_default()),
+            2..=3 => SignedOperand::Version(self.operand(version)),
+            4 => SignedOperand::CreateRevision(self.operand(created)),
+            5..=6 => SignedOperand::ModRevision(self.operand(modified)),
+            _ => SignedOperand::Lease(self.operand(lease)),
         };
         Condition {
             keys,
             relation: self.rng.pick(&[Equal, Equal, NotEqual, Less, Greater]),
-            target,
+            operand: target,
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use kvstore::service::TxnResults;
-use kvstore::store::command::{LogBody, LogCommand};
+use kvstore::store::command::{EncodedBody, EncodedCommand};
 use kvstore::store::nested::{NestedTxn, Step};
 use kvstore::store::{Applied, Extension, Keys, Revision, SessionTag, View};
 use raft::node::Index;
@@ -153,8 +153,8 @@ impl Checks {
 }
 
 fn nested_txn_of(command: &[u8]) -> Option<(Option<SessionTag>, NestedTxn)> {
-    let LogCommand { session, body, .. } = LogCommand::from_bytes(command).ok()?;
-    let LogBody::Extension(extension) = body else { return None };
+    let EncodedCommand { session, body, .. } = EncodedCommand::from_bytes(command).ok()?;
+    let EncodedBody::Extension(extension) = body else { return None };
     let Extension::Txn(txn) = *extension else { return None };
     Some((session, txn))
 }

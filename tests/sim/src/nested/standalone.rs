@@ -3,7 +3,8 @@
 //! and restored as a new cluster with a raised revision.
 
 use bytes::Bytes;
-use kvstore::store::nested::{Block, NestedTxn, PutLease, Step};
+use kvstore::store::SetLease;
+use kvstore::store::nested::{Block, NestedTxn, Step};
 use kvstore::store::{
     Action, Applied, Extension, FeatureLevel, SessionId, SessionTag, Store, StoreLimits,
 };
@@ -98,7 +99,7 @@ impl Standalone {
             keys.swap(last, self.rng.place(last + 1));
         }
         for keys in keys.chunks(PUTS_PER_TXN) {
-            let (value, lease) = (Some(Bytes::new()), PutLease::None);
+            let (value, lease) = (Some(Bytes::new()), SetLease::None);
             let put = |key: &Bytes| Step::Put { key: key.clone(), value: value.clone(), lease };
             let block = Block { then: keys.iter().map(put).collect(), ..Block::default() };
             self.apply(&Extension::Txn(NestedTxn::new(block)).to_bytes(None))?;

@@ -8,7 +8,7 @@ use kvstore::store::auth::{
     AuthChange, Caller, PasswordHash, Permission, PermissionKind, ROOT, TokenDigest,
 };
 use kvstore::store::command::Command;
-use kvstore::store::nested::{self, Block, NestedTxn, PutLease, Step, Target};
+use kvstore::store::nested::{self, Block, NestedTxn, SignedOperand, Step};
 use kvstore::store::txn::{Comparison, Operand, Relation, Transaction, TxnOperation};
 use kvstore::store::{
     Action, Condition, Content, Extension, Keys, LeaseId, Operation, Order, SessionTag, SetLease,
@@ -180,13 +180,13 @@ impl Draw<'_> {
 
     /// A put, and a block that needs another permission in its condition or in one of its branches.
     fn nested_txn(&mut self, lease: LeaseId) -> NestedTxn {
-        let lease = self.rng.pick(&[PutLease::None, PutLease::None, PutLease::Existing(lease)]);
+        let lease = self.rng.pick(&[SetLease::None, SetLease::None, SetLease::Existing(lease)]);
         let put = Step::Put { key: self.key(), value: Some(marked_value(self.number)), lease };
         let (keys, mut inner, mut txn) = (self.keys(), Block::default(), NestedTxn::default());
         let is_delete = match self.rng.below(3) {
             0 => {
-                let (relation, target) = (Relation::Greater, Target::Version(0));
-                inner.conditions.push(nested::Condition { keys, relation, target });
+                let (relation, target) = (Relation::Greater, SignedOperand::Version(0));
+                inner.conditions.push(nested::Condition { keys, relation, operand: target });
                 false
             }
             1 => {

@@ -11,7 +11,7 @@ use kvstore::service::{
     ServiceError,
 };
 use kvstore::store::auth::{AuthChange, AuthError, Caller, ROOT};
-use kvstore::store::command::{CommandLimits, LogCommand};
+use kvstore::store::command::{CommandLimits, EncodedCommand};
 use kvstore::store::{
     Extension, FeatureLevel, Keys, LeaseId, Refusal, SessionId, SessionTag, Store,
 };
@@ -22,7 +22,7 @@ use wal::sim_disk::Random;
 
 use crate::check::Broken;
 use crate::check::auth::Claim;
-use model::{Right, refusal_of, rights_of};
+use model::{Right, rights_of};
 
 use self::draw::{Draw, USERS};
 use super::agenda::{MILLISECOND, SECOND};
@@ -31,6 +31,7 @@ use super::host::{REDIRECT, SimHost, Waiter};
 use super::plan::{NEVER, Plan};
 use super::rng::{RandomExt, Single};
 use super::world::World;
+use kvstore::store::WriteError;
 
 /// A session keeps the results of this many earlier requests.
 const SESSION_WINDOW: u64 = 48;
@@ -194,7 +195,7 @@ impl World {
         (command, reads): (Bytes, Vec<Keys>),
         tag: Option<SessionTag>,
     ) -> Result<(), Broken> {
-        let body = LogCommand::from_bytes(&command).expect("it is a command").body;
+        let body = EncodedCommand::from_bytes(&command).expect("it is a command").body;
         let rights = rights_of(&body, &reads).expect("a client may send it");
         let proposal = Proposal::new(command.clone(), &CommandLimits::default());
         let proposal = proposal.and_then(|it| it.reading(reads)).expect("it is valid");
@@ -296,9 +297,10 @@ impl World {
         self.checks.switches.judge(checked)?;
         let rng = &mut self.rng.single(Single::User, [number, open.attempts, 1]);
         let retry_permille = match result.map_err(|error| error.kind) {
-            Ok(ResponseBody::Applied(_, applied))
-                if matches!(refusal_of(applied), Some(Refusal::SessionExpired { .. })) =>
-            {
+            Ok(ResponseBody::Written(
+                _,
+                Err(WriteError::Refused(_, Refusal::SessionExpired { .. })),
+            )) => {
                 self.users.sessions.retain(|_, session| Some(*session) != open.session);
                 0
             }
@@ -328,7 +330,7 @@ impl World {
                 }
                 return auth.on_allowed(model, claim, Some(index));
             }
-            Ok(ResponseBody::Applied(_, applied)) if refusal_of(*applied).is_some() => {
+            Ok(ResponseBody::Written(_, Err(WriteError::Refused(..)))) => {
                 return Ok(());
             }
             Ok(_) => return auth.on_allowed(model, claim, None),

@@ -2,8 +2,7 @@
 //! steps, for requests of clients and for their leases, so an experiment has the same outcome every
 //! time. Each difference is a delay or a loss, which Raft tolerates.
 
-use kvstore::store::command::{LogBody, LogCommand};
-use kvstore::store::{Action, Extension};
+use kvstore::store::{LogCommand, Mutation};
 use raft::Input;
 use raft::node::{Envelope, Message, Node};
 
@@ -56,18 +55,11 @@ fn is_heartbeat(envelope: &Envelope, node: &Node) -> bool {
 
 /// Whether a command is the leader's record of the present minute.
 fn records_time(command: &bytes::Bytes) -> bool {
-    LogCommand::from_bytes(command).is_ok_and(|command| match &command.body {
-        LogBody::Action(action) => matches!(**action, Action::MarkMinute(_)),
-        _ => false,
-    })
+    LogCommand::from_bytes(command).is_ok_and(|it| matches!(it.mutation, Mutation::MarkMinute(_)))
 }
 
 /// Whether a command publishes the addresses of a server that has just started.
 fn publishes_urls(command: &bytes::Bytes) -> bool {
-    LogCommand::from_bytes(command).is_ok_and(|command| match &command.body {
-        LogBody::Extension(it) => {
-            matches!(**it, Extension::SetClientUrls(..) | Extension::SetAttributes(..))
-        }
-        _ => false,
-    })
+    LogCommand::from_bytes(command)
+        .is_ok_and(|it| matches!(it.mutation, Mutation::SetAttributes(_)))
 }

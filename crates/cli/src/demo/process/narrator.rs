@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kvstore::server::{Level, Record};
 use kvstore::service::Machine;
-use kvstore::store::command::{self, LogCommand};
+use kvstore::store::{Class, LogCommand, command};
 use raft::node::{Entry, EntryKind, Index, Node, NodeId, RoleName, Term};
 use raft::replica::Replica;
 
@@ -218,7 +218,8 @@ fn names(ids: &[NodeId]) -> String {
 
 fn is_from_client(entry: &Entry) -> bool {
     entry.kind == EntryKind::Command
-        && LogCommand::from_bytes(&entry.payload.bytes).is_ok_and(|it| !it.body.is_maintenance())
+        && LogCommand::from_bytes(&entry.payload.bytes)
+            .is_ok_and(|it| it.mutation.class() != Class::Maintenance)
 }
 
 fn appended(Entry { index, term, payload, .. }: &Entry) -> Record {

@@ -9,12 +9,12 @@ use futures_util::{Stream, stream};
 use kvstore::Revision;
 use kvstore::config::HttpConfig;
 use kvstore::service::{Response, ResponseBody, Scope};
-use kvstore::store::command::{Command, SHORT_KEY_BYTES_MAX};
+use kvstore::store::command::SHORT_KEY_BYTES_MAX;
 use kvstore::store::nested::{NESTED_ITEMS_MAX, NestedTxn};
 use kvstore::store::txn::TXN_LIST_MAX;
 use kvstore::store::upload::TxnPayload;
 use kvstore::store::{
-    Applied, Condition, Extension, Keys, Operation, Outcome, ReadError, Reply, Work,
+    Condition, Extension, Keys, Operation, ReadError, Work, WriteError, WriteOutcome,
 };
 use kvstore::wire::request::Consistency;
 use prost::Message;
@@ -52,10 +52,11 @@ async fn range(call: Call, range: RangeRequest) -> Result<KvReply, Status> {
     let scope = request::keys(&range.key, &range.range_end).into();
     let (view, header) = call.read(consistency(range.serializable), scope).await?;
     let revision = u64::try_from(range.revision).ok().filter(|it| *it > 0).map(Revision);
+    let values = view.values().clone();
     let read = evaluate(&call, Output::entry_count, move |work| {
         Output::range(header, &range, view.reading(revision)?, work)
     });
-    read.await.map(KvReply::from)
+    KvReply::load(&call, read.await?, values).await
 }
 
 async fn range_stream(
@@ -73,10 +74,8 @@ async fn put(call: Call, put: PutRequest) -> Result<KvReply, Status> {
         return single_operation(call, Op::RequestPut(put)).await;
     }
     let operation = Operation::Set { key: &put.key, value: &put.value, condition: Condition::None };
-    let response = call.write(Command { session: None, operation }.to_bytes()).await?;
-    let ResponseBody::Applied(_, Applied::Reply(Reply { revision, outcome: Outcome::Set(_) })) =
-        response.body
-    else {
+    let response = call.write_key(operation).await?;
+    let ResponseBody::Written(_, Ok(WriteOutcome::Put(revision, _))) = response.body else {
         return Err(not_applied(&response));
     };
     let header = call.header(response.term, revision);
@@ -92,12 +91,11 @@ async fn delete_range(call: Call, delete: DeleteRangeRequest) -> Result<KvReply,
         return single_operation(call, Op::RequestDeleteRange(delete)).await;
     }
     let operation = Operation::Delete { key, condition: Condition::None };
-    let response = call.write(Command { session: None, operation }.to_bytes()).await?;
-    let ResponseBody::Applied(_, Applied::Reply(reply)) = response.body else {
+    let response = call.write_key(operation).await?;
+    let ResponseBody::Written(_, Ok(WriteOutcome::Deleted(revision, keys))) = response.body else {
         return Err(not_applied(&response));
     };
-    let Outcome::Deleted { keys } = reply.outcome else { return Err(not_applied(&response)) };
-    let header = call.header(response.term, reply.revision);
+    let header = call.header(response.term, revision);
     Ok(Output::Delete { header, deleted: keys, previous: Entries::default() }.into())
 }
 
@@ -125,12 +123,13 @@ async fn txn(call: Call, request: TxnRequest) -> Result<KvReply, Status> {
     }
     let scope = request::read_scope(&txn);
     let (view, header) = call.read(consistency(request::is_serializable(&request)), scope).await?;
+    let values = view.values().clone();
     let read = evaluate(&call, Output::entry_count, move |work| {
         spend_on_items(&txn, work)?;
         let outcome = view.read_only_outcome(&txn, work)?;
         Output::txn(header, &request, view.nested_results(&txn, outcome, work)?, work)
     });
-    read.await.map(KvReply::from)
+    KvReply::load(&call, read.await?, values).await
 }
 
 async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<KvReply, Status> {
@@ -144,7 +143,7 @@ async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<K
         && bytes + reads.iter().map(Keys::bytes).sum::<usize>() <= ENTRY_BYTES_MAX
         && !txn.may_change_a_key_twice();
     let response = match fits_one_entry {
-        true => call.write_and_read(txn.to_command(), reads).await?,
+        true => call.write_txn(txn.clone(), reads).await?,
         false => {
             let payload = (TxnPayload { txn: txn.clone(), reads }, bytes);
             let written = call.handle().write_large(call.caller(), payload, call.timeout());
@@ -154,12 +153,13 @@ async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<K
     let ResponseBody::Txn(_, results) = response.body else { return Err(not_applied(&response)) };
     let (outcome, view) = (results.outcome, results.view);
     let header = call.header(response.term, outcome.revision);
+    let values = view.values().clone();
     let read = evaluate(call, Output::entry_count, move |work| {
         spend_on_items(&txn, work)?;
         Output::txn(header, &request, view.nested_results(&txn, outcome, work)?, work)
     });
     // The transaction was applied, which any other error would deny.
-    read.await.map(KvReply::from).map_err(|_| errors::timed_out())
+    async { KvReply::load(call, read.await?, values).await }.await.map_err(|_| errors::timed_out())
 }
 
 async fn compact(call: Call, request: CompactionRequest) -> Result<CompactionResponse, Status> {
@@ -169,7 +169,7 @@ async fn compact(call: Call, request: CompactionRequest) -> Result<CompactionRes
     let command = Extension::Compact(Revision(revision)).to_bytes(None);
     let response = call.write(command).await?;
     match response.body {
-        ResponseBody::Applied(_, Applied::Compacted(_)) => {
+        ResponseBody::Written(_, Ok(WriteOutcome::Compacted(_))) => {
             Ok(CompactionResponse { header: call.header(response.term, response.revision) })
         }
         _ => Err(not_applied(&response)),
@@ -189,10 +189,8 @@ fn spend_on_items(txn: &NestedTxn, work: &mut Work) -> Result<(), ReadError> {
 #[cold]
 pub(super) fn not_applied(response: &Response) -> Status {
     match response.body {
-        ResponseBody::Applied(_, Applied::Rejected(rejection)) => errors::rejection(rejection),
-        ResponseBody::Applied(_, Applied::Reply(Reply { outcome: Outcome::Refused(why), .. })) => {
-            errors::refusal(why)
-        }
+        ResponseBody::Written(_, Err(WriteError::Rejected(why))) => errors::rejection(why),
+        ResponseBody::Written(_, Err(WriteError::Refused(_, why))) => errors::refusal(why),
         _ => errors::timed_out(),
     }
 }

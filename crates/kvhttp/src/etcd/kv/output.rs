@@ -1,12 +1,14 @@
 //! The results of KV requests. They refer to the store's own copy of each key and value, so a list
 //! takes 16 bytes per key however large its values are.
 
-use std::vec;
+use std::collections::VecDeque;
 
 use kvstore::Revision;
+use kvstore::frontend::Handle;
+use kvstore::service::ServiceError;
 use kvstore::store::nested::{BlockResult, StepResult};
 use kvstore::store::txn::Branch;
-use kvstore::store::{Entry, EntryRef, ReadError, Reading, Selector, Work};
+use kvstore::store::{EntryRef, ReadError, Reading, Record, Selector, Values, Work};
 
 use super::encode::protobuf_entry_bytes;
 use super::request::{keys, selector};
@@ -49,14 +51,20 @@ pub(super) enum Output {
 /// The `KeyValue` messages of one field.
 #[derive(Default)]
 pub(super) struct Entries {
-    list: vec::IntoIter<Entry>,
+    list: VecDeque<Record>,
     fields: Fields,
+    /// The number of entries whose value is shown, but not loaded.
+    stored_count: usize,
     /// Their size in protobuf, with tags and lengths.
     pub(super) protobuf_bytes: usize,
 }
 
+/// What loads the values of the view from which a response was selected.
+#[derive(Clone)]
+pub(super) struct Loader(pub(super) Handle, pub(super) Values);
+
 /// What a response includes of each key.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Fields {
     #[default]
     All,
@@ -88,7 +96,7 @@ impl Output {
             (true, _) => Fields::NoValueOrLease,
         };
         let found = reading.select(&selector, work)?;
-        let entries = Entries::new(found.entries, fields);
+        let entries = Entries::new(found.records, fields);
         Ok(Output::Range { header, entries, has_more: found.has_more, count: found.count })
     }
 
@@ -119,14 +127,14 @@ impl Output {
             }
             (Op::RequestPut(put), StepResult::Keys { seen, revision, .. }) => {
                 let previous = put.prev_kv.then(|| seen.get(&put.key)).flatten();
-                let previous = Entries::new(previous.into_iter().collect(), Fields::All);
+                let previous = Entries::new(previous.into_iter().cloned().collect(), Fields::All);
                 Output::Put { header: header(revision), previous }
             }
             (Op::RequestDeleteRange(delete), StepResult::Keys { seen, changed, revision }) => {
                 let mut previous = Entries::default();
                 if delete.prev_kv {
                     let selector = Selector::new(keys(&delete.key, &delete.range_end));
-                    previous = Entries::new(seen.select(&selector, work)?.entries, Fields::All);
+                    previous = Entries::new(seen.select(&selector, work)?.records, Fields::All);
                 }
                 Output::Delete { header: header(revision), deleted: changed, previous }
             }
@@ -136,6 +144,37 @@ impl Output {
             // The assertion above excludes this.
             _ => Output::Txn { header: None, succeeded: false, responses: Vec::new() },
         })
+    }
+
+    /// Loads the stored values of the first entries, until it has passed `bytes` of entries.
+    pub(super) async fn load_front(
+        &mut self,
+        loader: &Loader,
+        bytes: &mut usize,
+    ) -> Result<(), ServiceError> {
+        match self {
+            Output::Range { entries, .. }
+            | Output::Put { previous: entries, .. }
+            | Output::Delete { previous: entries, .. } => entries.load_front(loader, bytes).await,
+            Output::Txn { responses, .. } => {
+                for response in responses.iter_mut().filter(|it| it.has_stored_values()) {
+                    Box::pin(response.load_front(loader, bytes)).await?;
+                }
+                Ok(())
+            }
+            Output::StreamChunk(range) => Box::pin(range.load_front(loader, bytes)).await,
+        }
+    }
+
+    /// Whether some of the values that it shows are not loaded.
+    pub(super) fn has_stored_values(&self) -> bool {
+        match self {
+            Output::Range { entries, .. }
+            | Output::Put { previous: entries, .. }
+            | Output::Delete { previous: entries, .. } => entries.stored_count > 0,
+            Output::Txn { responses, .. } => responses.iter().any(Output::has_stored_values),
+            Output::StreamChunk(range) => range.has_stored_values(),
+        }
     }
 
     /// The number of entries that it holds.
@@ -151,35 +190,62 @@ impl Output {
 }
 
 impl Entries {
-    fn new(list: Vec<Entry>, fields: Fields) -> Entries {
-        let sizes = list.iter().map(|entry| protobuf_entry_bytes(fields.of(entry)));
-        Entries { protobuf_bytes: sizes.sum(), list: list.into_iter(), fields }
+    fn new(list: Vec<Record>, fields: Fields) -> Entries {
+        let (mut protobuf_bytes, mut stored_count) = (0, 0);
+        for record in &list {
+            protobuf_bytes += fields.protobuf_bytes(record);
+            stored_count += usize::from(fields.must_load(record));
+        }
+        Entries { list: list.into(), fields, stored_count, protobuf_bytes }
     }
 
     pub(super) fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// The first of the remaining entries.
+    /// The first of the remaining entries, unless its value must be loaded first.
     pub(super) fn first(&self) -> Option<EntryRef<'_>> {
-        self.list.as_slice().first().map(|entry| self.fields.of(entry))
+        let record = self.list.front().filter(|record| !self.fields.must_load(record))?;
+        Some(if self.fields == Fields::All { record.entry() } else { self.fields.metadata(record) })
     }
 
     pub(super) fn remove_first(&mut self) {
-        self.list.next();
+        self.list.pop_front();
+    }
+
+    /// Loads the stored values of the first entries, and deducts their size from `bytes`.
+    pub(super) async fn load_front(
+        &mut self,
+        Loader(handle, values): &Loader,
+        bytes: &mut usize,
+    ) -> Result<(), ServiceError> {
+        if self.stored_count == 0 {
+            return Ok(());
+        }
+        let front: Vec<Record> = self.list.range(..self.count_within(bytes)).cloned().collect();
+        let stored_count = front.iter().filter(|record| record.is_stored()).count();
+        let loaded = handle.load(values.of_all(front)).await?;
+        self.list.iter_mut().zip(loaded).for_each(|(place, record)| *place = record);
+        self.stored_count -= stored_count;
+        Ok(())
     }
 
     /// Removes the first entries, until they reach `bytes` in protobuf.
-    pub(super) fn split_off_front(&mut self, bytes: usize) -> Entries {
-        let (mut front, mut protobuf_bytes) = (Vec::new(), 0);
-        while protobuf_bytes < bytes
-            && let Some(entry) = self.list.next()
-        {
-            protobuf_bytes += protobuf_entry_bytes(self.fields.of(&entry));
-            front.push(entry);
-        }
-        self.protobuf_bytes -= protobuf_bytes;
-        Entries { list: front.into_iter(), fields: self.fields, protobuf_bytes }
+    pub(super) fn split_off_front(&mut self, mut bytes: usize) -> Entries {
+        let count = self.count_within(&mut bytes);
+        let front = Entries::new(self.list.drain(..count).collect(), self.fields);
+        self.protobuf_bytes -= front.protobuf_bytes;
+        self.stored_count -= front.stored_count;
+        front
+    }
+
+    /// The number of entries that use up `bytes`. The last one may exceed them.
+    fn count_within(&self, bytes: &mut usize) -> usize {
+        let fits = |record: &&Record| {
+            let left = bytes.saturating_sub(self.fields.protobuf_bytes(record));
+            std::mem::replace(bytes, left) > 0
+        };
+        self.list.iter().take_while(fits).count()
     }
 }
 
@@ -192,11 +258,17 @@ impl Drop for Entries {
 }
 
 impl Fields {
-    fn of(self, entry: &Entry) -> EntryRef<'_> {
-        match self {
-            Fields::All => entry.get(),
-            Fields::NoValue => EntryRef { value: &[], ..entry.get() },
-            Fields::NoValueOrLease => EntryRef { value: &[], lease: None, ..entry.get() },
-        }
+    fn must_load(self, record: &Record) -> bool {
+        self == Fields::All && record.is_stored()
+    }
+
+    fn metadata(self, record: &Record) -> EntryRef<'_> {
+        let entry = record.without_value();
+        if self == Fields::NoValueOrLease { EntryRef { lease: None, ..entry } } else { entry }
+    }
+
+    fn protobuf_bytes(self, record: &Record) -> usize {
+        let value_len = if self == Fields::All { record.value_len() } else { 0 };
+        protobuf_entry_bytes(self.metadata(record), value_len)
     }
 }

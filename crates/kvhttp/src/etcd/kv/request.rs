@@ -4,8 +4,9 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kvstore::service::Scope;
+use kvstore::store::SetLease;
 use kvstore::store::command::Invalid;
-use kvstore::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
+use kvstore::store::nested::{Block, Condition, NestedTxn, SignedOperand, Step};
 use kvstore::store::txn::Relation;
 use kvstore::store::{Keys, LeaseId, Order, Selector, SortKey};
 use tonic::Status;
@@ -174,9 +175,9 @@ fn step(txn: &mut NestedTxn, operation: &RequestOp, list_max: usize) -> Result<S
         Op::RequestPut(put) => {
             check_put(put)?;
             let lease = match LeaseId::new(put.lease.cast_unsigned()) {
-                Some(id) => PutLease::Existing(id),
-                None if put.ignore_lease => PutLease::Keep,
-                None => PutLease::None,
+                Some(id) => SetLease::Existing(id),
+                None if put.ignore_lease => SetLease::Keep,
+                None => SetLease::None,
             };
             let value = (!put.ignore_value).then(|| put.value.clone());
             Step::Put { key: put.key.clone(), value, lease }
@@ -204,26 +205,28 @@ fn condition(compare: &Compare) -> Result<Condition, Status> {
     // relation holds, except for the value of a missing key.
     let (relation, target) = match (relation, target(compare)) {
         (Some(relation), Some(target)) => (relation, target),
-        (None, Some(Target::Value(_))) => (Relation::Greater, Target::Version(0)),
-        (None, _) | (Some(Relation::Equal), None) => (Relation::Greater, Target::Version(-1)),
-        (Some(_), None) => (Relation::Equal, Target::Version(-1)),
+        (None, Some(SignedOperand::Value(_))) => (Relation::Greater, SignedOperand::Version(0)),
+        (None, _) | (Some(Relation::Equal), None) => {
+            (Relation::Greater, SignedOperand::Version(-1))
+        }
+        (Some(_), None) => (Relation::Equal, SignedOperand::Version(-1)),
     };
-    Ok(Condition { keys: keys(&compare.key, &compare.range_end), relation, target })
+    Ok(Condition { keys: keys(&compare.key, &compare.range_end), relation, operand: target })
 }
 
 /// An operand that does not belong to the target counts as 0, or as empty.
-fn target(compare: &Compare) -> Option<Target> {
+fn target(compare: &Compare) -> Option<SignedOperand> {
     use {CompareTarget as Field, TargetUnion as Operand};
     Some(match (Field::try_from(compare.target).ok()?, compare.target_union.clone()) {
-        (Field::Version, Some(Operand::Version(it))) => Target::Version(it),
-        (Field::Version, _) => Target::Version(0),
-        (Field::Create, Some(Operand::CreateRevision(it))) => Target::CreateRevision(it),
-        (Field::Create, _) => Target::CreateRevision(0),
-        (Field::Mod, Some(Operand::ModRevision(it))) => Target::ModRevision(it),
-        (Field::Mod, _) => Target::ModRevision(0),
-        (Field::Value, Some(Operand::Value(it))) => Target::Value(it),
-        (Field::Value, _) => Target::Value(Bytes::new()),
-        (Field::Lease, Some(Operand::Lease(it))) => Target::Lease(it),
-        (Field::Lease, _) => Target::Lease(0),
+        (Field::Version, Some(Operand::Version(it))) => SignedOperand::Version(it),
+        (Field::Version, _) => SignedOperand::Version(0),
+        (Field::Create, Some(Operand::CreateRevision(it))) => SignedOperand::CreateRevision(it),
+        (Field::Create, _) => SignedOperand::CreateRevision(0),
+        (Field::Mod, Some(Operand::ModRevision(it))) => SignedOperand::ModRevision(it),
+        (Field::Mod, _) => SignedOperand::ModRevision(0),
+        (Field::Value, Some(Operand::Value(it))) => SignedOperand::Value(it),
+        (Field::Value, _) => SignedOperand::Value(Bytes::new()),
+        (Field::Lease, Some(Operand::Lease(it))) => SignedOperand::Lease(it),
+        (Field::Lease, _) => SignedOperand::Lease(0),
     })
 }

@@ -2,7 +2,7 @@
 //! NOSPACE is active while the leader lacks space, and clearing that alarm has no lasting effect.
 
 use kvstore::service::{ResponseBody, Scope};
-use kvstore::store::{ALARMS_MAX, Alarm, AlarmKind, Applied, Extension};
+use kvstore::store::{ALARMS_MAX, Alarm, AlarmKind, Extension, WriteError, WriteOutcome};
 use kvstore::wire::request::Consistency;
 use tonic::Status;
 
@@ -59,8 +59,10 @@ pub(super) async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResp
 
 async fn record(call: &Call, command: Extension) -> Result<(), Status> {
     match call.write(command.to_bytes(None)).await?.body {
-        ResponseBody::Applied(_, Applied::Recorded) => Ok(()),
-        ResponseBody::Applied(_, Applied::Rejected(rejection)) => Err(errors::rejection(rejection)),
+        ResponseBody::Written(_, Ok(WriteOutcome::Recorded)) => Ok(()),
+        ResponseBody::Written(_, Err(WriteError::Rejected(rejection))) => {
+            Err(errors::rejection(rejection))
+        }
         _ => Err(errors::timed_out()),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kvstore::Revision;
 use kvstore::service::Scope;
-use kvstore::store::View;
+use kvstore::store::{LoadError, View};
 use kvstore::wire::request::Consistency;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
@@ -31,7 +31,7 @@ pub(super) async fn hash(call: Call, _: HashRequest) -> Result<HashResponse, Sta
     let state = call.handle().store(call.caller(), Consistency::Stale, call.timeout()).await;
     let (_, store) = state.map_err(errors::service)?;
     let header = call.header(call.handle().state().term, store.revision());
-    Ok(HashResponse { header, hash: compute(turn, move || store.hash()).await? })
+    Ok(HashResponse { header, hash: compute(turn, move || store.try_hash()).await? })
 }
 
 /// Hashes the keys that exist at a revision, so the result does not depend on compactions.
@@ -62,9 +62,10 @@ async fn wait_for_turn(call: &Call) -> Result<OwnedSemaphorePermit, Status> {
 /// The helper thread keeps the turn, because it cannot be stopped if the client leaves.
 async fn compute(
     turn: OwnedSemaphorePermit,
-    digest: impl FnOnce() -> u64 + Send + 'static,
+    digest: impl FnOnce() -> Result<u64, LoadError> + Send + 'static,
 ) -> Result<u32, Status> {
     let computed = spawn_blocking(move || (digest(), drop(turn)).0);
     let digest = computed.await.map_err(|_| errors::stopped())?;
+    let digest = digest.map_err(|error| errors::service(error.into()))?;
     Ok((digest ^ (digest >> 32)) as u32)
 }

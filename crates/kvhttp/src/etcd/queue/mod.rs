@@ -10,10 +10,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvstore::service::{Response, ResponseBody};
+use kvstore::store::SetLease;
 use kvstore::store::auth::Need;
-use kvstore::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
+use kvstore::store::nested::{Block, Condition, NestedTxn, SignedOperand, Step};
 use kvstore::store::txn::{Relation, TxnOutcome};
-use kvstore::store::{Entry, Keys, Order, Selector, SortKey, View, Work};
+use kvstore::store::{KeyVersion, Keys, Order, Record, Selector, SortKey, View, Work};
 use tonic::{Code, Status};
 
 pub(super) use self::place::Place;
@@ -72,7 +73,7 @@ pub(super) async fn lease_or_new(call: &Call, lease: i64) -> Result<i64, Status>
 
 /// A step that writes a contender's key.
 pub(super) fn put(key: &Bytes, value: Bytes, lease: i64) -> Step {
-    let lease = lease::lease_id(lease).map_or(PutLease::None, PutLease::Existing);
+    let lease = lease::lease_id(lease).map_or(SetLease::None, SetLease::Existing);
     Step::Put { key: key.clone(), value: Some(value), lease }
 }
 
@@ -83,8 +84,8 @@ pub(super) fn delete(key: &Bytes) -> Step {
 
 /// A block that runs `step` if `key` has this create revision, which is 0 for a missing key.
 pub(super) fn if_created_at(key: &Bytes, revision: i64, step: Step) -> Block {
-    let (keys, target) = (Keys::Key(key.clone()), Target::CreateRevision(revision));
-    let conditions = vec![Condition { keys, relation: Relation::Equal, target }];
+    let (keys, target) = (Keys::Key(key.clone()), SignedOperand::CreateRevision(revision));
+    let conditions = vec![Condition { keys, relation: Relation::Equal, operand: target }];
     Block { conditions, then: vec![step], otherwise: Vec::new() }
 }
 
@@ -103,7 +104,7 @@ async fn write_and_read(
     if key.is_empty() {
         return Err(errors::empty_key());
     }
-    match call.write_and_read(NestedTxn::new(block).to_command(), reads).await? {
+    match call.write_txn(NestedTxn::new(block), reads).await? {
         Response { term, body: ResponseBody::Txn(_, txn), .. } => {
             let header = call.header(term, txn.outcome.revision);
             Ok(Written { header, outcome: txn.outcome, view: txn.view })
@@ -117,8 +118,12 @@ pub(super) async fn first(
     call: &Call,
     view: Arc<View>,
     prefix: &Bytes,
-) -> Result<Option<Entry>, Status> {
-    select(call, view, Selector::new(Keys::Prefix(prefix.clone()))).await
+) -> Result<Option<KeyVersion>, Status> {
+    let values = view.values().clone();
+    match select(call, view, Selector::new(Keys::Prefix(prefix.clone()))).await? {
+        Some(record) => call.load(values.of(&record)).await.map(Some),
+        None => Ok(None),
+    }
 }
 
 /// The last key that was created before `revision`.
@@ -127,18 +132,22 @@ async fn last_before(
     view: Arc<View>,
     prefix: &Bytes,
     revision: u64,
-) -> Result<Option<Entry>, Status> {
+) -> Result<Option<Record>, Status> {
     let all = Selector::new(Keys::Prefix(prefix.clone()));
     let create_revisions = 0..=revision.saturating_sub(1);
     select(call, view, Selector { create_revisions, order: Order::Descending, ..all }).await
 }
 
-async fn select(call: &Call, view: Arc<View>, selector: Selector) -> Result<Option<Entry>, Status> {
+async fn select(
+    call: &Call,
+    view: Arc<View>,
+    selector: Selector,
+) -> Result<Option<Record>, Status> {
     // The view of a write can be later than the state in which the write was authorized.
     let need = Need::Read(slice::from_ref(&selector.keys));
     view.authorize(&call.caller(), need).map_err(errors::auth)?;
     let selector = Selector { sort_by: SortKey::CreateRevision, limit: Some(1), ..selector };
     let read =
-        move |work: &mut Work| Ok(view.reading(None)?.select(&selector, work)?.entries.pop());
+        move |work: &mut Work| Ok(view.reading(None)?.select(&selector, work)?.records.pop());
     Ok(work::evaluate(call, |_| 1, read).await?.0)
 }

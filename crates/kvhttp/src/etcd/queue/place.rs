@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvstore::frontend::Handle;
 use kvstore::service::Caller;
-use kvstore::store::nested::{Block, Condition, NestedTxn, Target};
+use kvstore::store::nested::{Block, Condition, NestedTxn, SignedOperand};
 use kvstore::store::txn::Relation;
-use kvstore::store::{Keys, Revision, View};
+use kvstore::store::{KeyVersion, Keys, Revision, Unloaded, View};
 use tokio::runtime;
 use tonic::Status;
 
@@ -28,8 +28,8 @@ pub(in crate::etcd) struct Place {
     pub(in crate::etcd) revision: i64,
     /// The header of the transaction that joined the queue.
     pub(in crate::etcd) header: Option<ResponseHeader>,
-    /// The value of the key, if it existed already.
-    pub(in crate::etcd) earlier_value: Option<Bytes>,
+    /// The key, if it existed already.
+    pub(in crate::etcd) earlier: Option<Unloaded<KeyVersion>>,
     prefix: Bytes,
     /// The store after joining, until it has been looked at.
     view: Option<Arc<View>>,
@@ -56,12 +56,12 @@ impl Place {
             let reads = vec![Keys::Prefix(prefix.clone())];
             let Written { header, outcome, view } =
                 write_and_read(&call, &key, block, reads).await?;
-            let earlier = view.get(&key).filter(|_| !outcome.wrote);
+            let earlier = view.record(&key).filter(|_| !outcome.wrote);
             let created = outcome.wrote.then_some(outcome.revision);
-            let revision = created.or(earlier.map(|entry| entry.state.create_revision));
+            let revision = created.or(earlier.map(|record| record.state().create_revision));
             Ok(Place {
                 revision: revision.map_or(0, |revision| revision.0.cast_signed()),
-                earlier_value: earlier.map(|entry| Bytes::copy_from_slice(entry.value)),
+                earlier: earlier.map(|record| view.values().of(record)),
                 leave: outcome.wrote.then(|| (call.handle().clone(), call.caller())),
                 view: Some(view),
                 key,
@@ -84,13 +84,14 @@ impl Place {
                 None => read_patiently(call, &self.prefix).await?,
             };
             let (own, seen) = (self.revision.cast_unsigned(), view.revision());
-            let exists = view.get(&self.key).is_some_and(|it| it.state.create_revision.0 == own);
+            let exists =
+                view.record(&self.key).is_some_and(|it| it.state().create_revision.0 == own);
             let Some(predecessor) = last_before(call, view, &self.prefix, own).await? else {
                 self.leave = None;
                 return Ok(exists.then_some(seen));
             };
             self.leave = Some((call.handle().clone(), call.caller()));
-            let keys = Keys::Key(Bytes::copy_from_slice(predecessor.get().key));
+            let keys = Keys::Key(Bytes::copy_from_slice(predecessor.key()));
             drop(predecessor);
             KeyWatch::deletes(keys, seen).next(call).await?;
         }
@@ -116,7 +117,7 @@ fn leave(prefix: &Bytes, key: &Bytes, revision: i64) -> NestedTxn {
     let is_first = Condition {
         keys: Keys::Prefix(prefix.clone()),
         relation: Relation::Greater,
-        target: Target::CreateRevision(revision - 1),
+        operand: SignedOperand::CreateRevision(revision - 1),
     };
     let mut txn = NestedTxn::new(Block { conditions: vec![is_first], ..Block::default() });
     txn.root.otherwise = vec![txn.nest(if_created_at(key, revision, delete(key)))];

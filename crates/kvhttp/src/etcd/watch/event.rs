@@ -24,8 +24,8 @@ pub(super) fn format(encoding: Encoding) -> &'static EventFormat {
 fn append_protobuf(event: EventRef<'_>, out: &mut Vec<u8>) {
     let kind = event.is_delete.then_some(i32::from(EventType::Delete));
     let length = kind.map_or(0, |kind| int32::encoded_len(TYPE, &kind))
-        + protobuf_entry_bytes(event.entry)
-        + event.previous.map_or(0, protobuf_entry_bytes);
+        + protobuf_entry_bytes(event.entry, event.entry.value.len())
+        + event.previous.map_or(0, |it| protobuf_entry_bytes(it, it.value.len()));
     encode_key(EVENTS, WireType::LengthDelimited, out);
     encode_varint(length as u64, out);
     out.reserve(length);

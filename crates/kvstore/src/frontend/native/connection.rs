@@ -59,6 +59,8 @@ pub(super) struct ClientConnection {
     streams: Cell<u32>,
     /// Reports in flight.
     reports: Cell<u32>,
+    /// The size of the responses whose stored values are being loaded.
+    loading_bytes: Cell<usize>,
     deferred: RefCell<VecDeque<Deferred>>,
     /// The last outage that the client was told of, and when it must have read that error.
     outage: Cell<Option<(Outage, Duration)>>,
@@ -78,6 +80,7 @@ impl ClientConnection {
             in_flight: Cell::new(0),
             streams: Cell::new(0),
             reports: Cell::new(0),
+            loading_bytes: Cell::new(0),
             deferred: RefCell::default(),
             outage: Cell::new(None),
             paused,
@@ -95,7 +98,16 @@ impl ClientConnection {
 
     /// Whether the client has read enough of its responses to be given more.
     pub(super) fn has_room(&self) -> bool {
-        self.socket.queued_bytes() < QUEUED_BYTES_MAX
+        self.socket.queued_bytes() + self.loading_bytes.get() < QUEUED_BYTES_MAX
+    }
+
+    /// Counts a response as queued until its stored values are loaded.
+    pub(super) fn begin_load(&self, bytes: usize) {
+        self.loading_bytes.set(self.loading_bytes.get() + bytes);
+    }
+
+    pub(super) fn end_load(&self, bytes: usize) {
+        self.loading_bytes.set(self.loading_bytes.get() - bytes);
     }
 
     /// The connection's task sends this response once there is room.
@@ -186,7 +198,7 @@ impl ClientConnection {
     /// that takes nothing for long loses its connection: what it reads pins a version of the
     /// store.
     pub(super) async fn wait_for_room(&self) {
-        while !self.has_room() && !self.socket.is_closed() {
+        while self.socket.queued_bytes() >= QUEUED_BYTES_MAX && !self.socket.is_closed() {
             if timeout(STREAM_TIMEOUT, self.socket.wait_for_write()).await.is_err() {
                 self.socket.close();
             }

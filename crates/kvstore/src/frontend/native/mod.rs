@@ -10,6 +10,7 @@ mod clients;
 mod connection;
 mod decode;
 mod errors;
+mod load;
 mod read_txn;
 mod reader;
 mod respond;

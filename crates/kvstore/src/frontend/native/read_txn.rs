@@ -6,19 +6,20 @@ use tokio::task::{spawn_blocking, spawn_local};
 
 use super::connection::ClientConnection;
 use super::errors::encode_error;
+use super::load::txn_answer;
 use super::state::Native;
 use crate::frontend::handle::Handle;
 use crate::frontend::limits::Reservation;
 use crate::machine::background::INLINE_WORK_MAX;
-use crate::service::{ErrorKind, ServiceError};
+use crate::service::{Effect, ErrorKind, ServiceError};
 use crate::store::auth::Need;
 use crate::store::txn::{ResultsPosition, Transaction};
-use crate::store::{PageBudget, View};
+use crate::store::{PageBudget, ReadError, Unloaded, View};
 use crate::wire::frame::{self, RESPONSE_FRAME_BYTES_MAX};
 use crate::wire::query::StoreAnswer;
 
 impl Native {
-    /// Responds at once, unless the comparisons would delay other requests and heartbeats.
+    /// Responds at once, unless the comparisons need stored values or would delay heartbeats.
     pub(super) fn begin_read_txn(
         &self,
         client: &Rc<ClientConnection>,
@@ -28,7 +29,10 @@ impl Native {
         memory: Reservation,
     ) {
         if view.comparison_work(&txn, INLINE_WORK_MAX) <= INLINE_WORK_MAX {
-            return self.clients.respond(client, request_id, &evaluate(view, &txn));
+            return match evaluate(view, &txn) {
+                Ok(answer) => self.send_page(client, (request_id, Effect::NotApplied), answer),
+                Err(error) => self.clients.fail(client, request_id, &error),
+            };
         }
         if !client.begin_stream() {
             let message = "too many large reads are in flight on this connection; retry later";
@@ -50,11 +54,14 @@ impl Native {
 }
 
 /// The outcome, with the first page of the results.
-fn evaluate(view: &View, txn: &Transaction) -> StoreAnswer {
-    view.read_txn(txn).map_or_else(StoreAnswer::Rejected, |outcome| {
-        let (from, budget) = (ResultsPosition::default(), PageBudget::default());
-        StoreAnswer::Txn(outcome, view.txn_results(txn, outcome, from, budget))
-    })
+fn evaluate(view: &View, txn: &Transaction) -> Result<Unloaded<StoreAnswer>, ServiceError> {
+    let (from, budget) = (ResultsPosition::default(), PageBudget::default());
+    match view.read_txn(txn) {
+        Ok(outcome) => Ok(txn_answer(outcome, view.select_txn_results(txn, outcome, from, budget))),
+        Err(ReadError::Rejected(why)) => Ok(Unloaded::complete(StoreAnswer::Rejected(why))),
+        Err(ReadError::Load(error)) => Err(error.into()),
+        Err(error) => Err(ServiceError::not_applied(ErrorKind::Internal, error.to_string())),
+    }
 }
 
 async fn respond_from_thread(
@@ -69,9 +76,11 @@ async fn respond_from_thread(
         Ok(view) if let Err(error) = view.authorize(&caller, Need::Results(&txn)) => {
             Err(error.into())
         }
-        Ok(view) => spawn_blocking(move || evaluate(&view, &txn))
-            .await
-            .map_err(|error| ServiceError::not_applied(ErrorKind::Internal, error.to_string())),
+        Ok(view) => {
+            spawn_blocking(move || Ok(evaluate(&view, &txn)?.load()?)).await.unwrap_or_else(|it| {
+                Err(ServiceError::not_applied(ErrorKind::Internal, it.to_string()))
+            })
+        }
         Err(error) => Err(error),
     };
     let encoded = client.socket.append(|out| match &result {

@@ -5,16 +5,20 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use super::clients::Clients;
 use super::connection::{ClientConnection, Deferred, DeferredResponse};
 use super::decode::Query;
 use super::errors::mismatch;
+use super::load::txn_answer;
 use super::snapshot::Format;
 use super::state::{Native, Pending};
 use crate::frontend::limits::Reservation;
 use crate::frontend::queue::Outcome;
 use crate::service::{Effect, ErrorKind, Report, ResponseBody, ServiceError, TxnResults};
 use crate::store::txn::{ResultsPosition, TXN_LIST_MAX};
-use crate::store::{Applied, FeatureLevel, PageBudget, View};
+use crate::store::{
+    Applied, EntryRef, FeatureLevel, PageBudget, Record, Revision, Unloaded, View, WriteResult,
+};
 use crate::wire::admin::{Changed, Transferred};
 use crate::wire::query::{QuerySubject, StoreAnswer};
 use crate::wire::response::encode_value;
@@ -48,9 +52,7 @@ impl Native {
                 return self.evaluate(client, id, query, &view, memory);
             }
             ResponseBody::View(_) => DeferredResponse::Read(query),
-            ResponseBody::Applied(_, Applied::Reply(reply)) => {
-                return self.clients.respond(client, id, &reply);
-            }
+            ResponseBody::Written(_, result) => return self.send_result(client, id, result),
             // A client that does not read must not pin a shared buffer.
             ResponseBody::Txn(index, mut txn) if !client.has_room() => {
                 txn.command = Bytes::copy_from_slice(&txn.command);
@@ -152,20 +154,34 @@ impl Native {
 
     #[inline]
     fn send_value(&self, client: &Rc<ClientConnection>, id: u64, key: &[u8], view: &View) {
-        let found = view.get(key);
-        if found.is_some_and(|entry| !self.clients.admit(client, id, entry.value.len())) {
-            return;
-        }
-        if let Some(entry) = found
-            && entry.lease.is_some()
-            && client.level >= FeatureLevel::LEASES
-        {
-            let answer = StoreAnswer::LeasedKey(view.revision(), entry.into());
-            return self.clients.respond(client, id, &answer);
-        }
-        self.clients.respond_with(client, |out| {
-            encode_value(out, id, view.revision(), found.map(|entry| (entry.state, entry.value)))
-        });
+        let (found, revision) = (view.record(key), view.revision());
+        let Some(stored) = found.filter(|record| record.is_stored()) else {
+            return self.clients.send_entry(client, id, revision, found.map(Record::entry));
+        };
+        let unloaded = (view.values().of_all(vec![stored.clone()]), 0);
+        self.load_and_respond(
+            client,
+            (id, Effect::NotApplied),
+            unloaded,
+            move |clients, client, it| {
+                clients.send_entry(client, id, revision, it.first().map(Record::entry));
+            },
+        );
+    }
+
+    #[inline]
+    fn send_result(&self, client: &Rc<ClientConnection>, id: u64, result: WriteResult) {
+        let answer = match Applied::from_result(result) {
+            Ok(Applied::Reply(reply)) => return self.clients.respond(client, id, &reply),
+            Ok(Applied::Compacted(revision)) => StoreAnswer::Compacted(revision),
+            Ok(Applied::Rejected(rejection)) => StoreAnswer::Rejected(rejection),
+            Ok(Applied::Granted(lease)) => StoreAnswer::Granted(lease),
+            Ok(Applied::Revoked { revision, keys }) => StoreAnswer::Revoked(revision, keys),
+            Ok(Applied::Txn(_) | Applied::Recorded) | Err(_) => {
+                return self.clients.fail(client, id, &mismatch());
+            }
+        };
+        self.clients.respond(client, id, &answer);
     }
 
     fn send_history(
@@ -183,14 +199,17 @@ impl Native {
             },
             QuerySubject::Changes { keys, from, through } => {
                 let through = through.unwrap_or(view.revision());
-                let page = view.at(through).and_then(|view| view.changes(&keys, from, budget));
-                page.map(StoreAnswer::Changes)
+                let page =
+                    view.at(through).and_then(|view| view.select_changes(&keys, from, budget));
+                page.map(|page| page.map(StoreAnswer::Changes))
             }
             QuerySubject::TxnResults { txn, outcome, from } => {
-                view.txn_results(&txn, outcome, from, budget).map(StoreAnswer::TxnResults)
+                let page = view.select_txn_results(&txn, outcome, from, budget);
+                page.map(|page| page.map(StoreAnswer::TxnResults))
             }
         };
-        self.clients.respond(client, id, &answer.unwrap_or_else(StoreAnswer::Rejected));
+        let answer = answer.unwrap_or_else(|why| Unloaded::complete(StoreAnswer::Rejected(why)));
+        self.send_page(client, (id, Effect::NotApplied), answer);
     }
 
     /// Responds to a transaction with the first page of its results.
@@ -202,12 +221,14 @@ impl Native {
             budget.steps = 2 * TXN_LIST_MAX as u64;
         }
         self.timed(|| match txn.page(ResultsPosition::default(), budget) {
-            Some(Ok(page)) if page.next.is_some() && !may_be_paged() => {
+            Some(Ok(page)) if page.selected().next.is_some() && !may_be_paged() => {
                 let message = "the transaction was applied, but results this large need read \
                                permission on all its keys";
                 self.clients.fail(client, id, &ServiceError::unknown(ErrorKind::TooLarge, message));
             }
-            Some(page) => self.clients.respond(client, id, &StoreAnswer::Txn(txn.outcome, page)),
+            Some(page) => {
+                self.send_page(client, (id, Effect::Unknown), txn_answer(txn.outcome, page))
+            }
             None => self.clients.fail(client, id, &mismatch()),
         });
     }
@@ -215,12 +236,6 @@ impl Native {
     fn send_other(&self, client: &Rc<ClientConnection>, id: u64, body: ResponseBody) {
         let clients = &self.clients;
         let answer = match body {
-            ResponseBody::Applied(_, Applied::Compacted(at)) => StoreAnswer::Compacted(at),
-            ResponseBody::Applied(_, Applied::Rejected(why)) => StoreAnswer::Rejected(why),
-            ResponseBody::Applied(_, Applied::Granted(lease)) => StoreAnswer::Granted(lease),
-            ResponseBody::Applied(_, Applied::Revoked { revision, keys }) => {
-                StoreAnswer::Revoked(revision, keys)
-            }
             ResponseBody::Lease(page) => {
                 page.map_or_else(StoreAnswer::Rejected, StoreAnswer::Leases)
             }
@@ -243,10 +258,35 @@ impl Native {
                 return clients.respond(client, id, &Transferred { to: to.to_string() });
             }
             ResponseBody::Txn(_, txn) => return self.send_txn(client, id, &txn),
-            ResponseBody::Applied(..) | ResponseBody::View(_) | ResponseBody::Cluster(_) => {
+            ResponseBody::Written(..) | ResponseBody::View(_) | ResponseBody::Cluster(_) => {
                 return clients.fail(client, id, &mismatch());
             }
         };
         clients.respond(client, id, &answer);
+    }
+}
+
+impl Clients {
+    /// Responds to a get.
+    #[inline]
+    fn send_entry(
+        &self,
+        client: &Rc<ClientConnection>,
+        id: u64,
+        revision: Revision,
+        found: Option<EntryRef<'_>>,
+    ) {
+        if found.is_some_and(|entry| !self.admit(client, id, entry.value.len())) {
+            return;
+        }
+        if let Some(entry) = found
+            && entry.lease.is_some()
+            && client.level >= FeatureLevel::LEASES
+        {
+            return self.respond(client, id, &StoreAnswer::LeasedKey(revision, entry.into()));
+        }
+        self.respond_with(client, |out| {
+            encode_value(out, id, revision, found.map(|entry| (entry.state, entry.value)))
+        });
     }
 }

@@ -12,11 +12,14 @@ use super::state::Native;
 use crate::frontend::handle::Handle;
 use crate::frontend::views::release;
 use crate::service::{ErrorKind, ServiceError};
-use crate::store::{EntryRef, PageBudget, ScanStep, View};
-use crate::wire::frame::{self, FRAME_BYTES_MAX, FrameError};
+use crate::store::{KeyRange, PageBudget, Record, ScannedKey, View};
+use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::query::{PinnedRevision, StoreAnswer};
 use crate::wire::request::{Content, Order, Scan};
-use crate::wire::response::{ChunkEnd, encode_scan_count, encode_scan_steps};
+use crate::wire::response::{
+    ChunkEnd, SCAN_CHUNK_BYTES_MAX, SCAN_ENTRY_OVERHEAD_BYTES_MAX, encode_scan_count,
+    encode_scan_entries,
+};
 
 /// A view keeps every value in memory that is replaced while it is held. After this time a scan
 /// gives up its view, and reads its revision from the history of a new one.
@@ -72,14 +75,40 @@ async fn renew(handle: &Handle, view: &View) -> Result<View, ServiceError> {
     })
 }
 
-/// What a scan shows of an entry.
-fn visible(step: ScanStep<'_>, content: Content) -> ScanStep<'_> {
-    match content {
-        Content::KeysOnly => {
-            ScanStep { entry: step.entry.map(|it| EntryRef { value: &[], ..it }), ..step }
+/// The keys of one frame.
+struct Chunk<'a> {
+    records: Vec<&'a Record>,
+    end: ChunkEnd,
+    /// The next chunk begins after this key.
+    last_key: &'a [u8],
+}
+
+/// Selects keys until the frame is full or `limit` is reached. A chunk also ends after passing many
+/// keys and versions of other revisions, even if it is empty, so that other requests do not wait.
+fn select<'a>(view: &'a View, range: &KeyRange, scan: &Scan, limit: Option<u64>) -> Chunk<'a> {
+    let mut chunk = Chunk { records: Vec::new(), end: ChunkEnd::Complete, last_key: &[] };
+    // The first overhead is that of the frame.
+    let (mut bytes, mut skipped) = (SCAN_ENTRY_OVERHEAD_BYTES_MAX, 0);
+    for ScannedKey { key, record, later_versions } in view.scan_records(range, scan.order) {
+        if skipped >= PageBudget::default().steps {
+            return Chunk { end: ChunkEnd::Continues, ..chunk };
         }
-        Content::KeysAndValues | Content::CountOnly => step,
+        skipped += later_versions + u64::from(record.is_none());
+        if let Some(record) = record {
+            let value_bytes =
+                if scan.content == Content::KeysOnly { 0 } else { record.value_len() };
+            bytes += key.len() + value_bytes + SCAN_ENTRY_OVERHEAD_BYTES_MAX;
+            if Some(chunk.records.len() as u64) == limit {
+                return Chunk { end: ChunkEnd::LimitReached, ..chunk };
+            }
+            if bytes > SCAN_CHUNK_BYTES_MAX && !chunk.records.is_empty() {
+                return Chunk { end: ChunkEnd::Continues, ..chunk };
+            }
+            chunk.records.push(record);
+        }
+        chunk.last_key = key;
     }
+    chunk
 }
 
 /// Sends the response to a scan one frame at a time, as fast as the client reads it.
@@ -90,54 +119,58 @@ async fn stream_scan(
     scan: Scan,
     mut view: View,
 ) {
-    let mut range = scan.range();
-    let mut left = scan.limit;
     let began = handle.now();
-    let mut renew_at = began + VIEW_AGE_MAX;
-    loop {
-        client.wait_for_room().await;
-        if client.socket.is_closed() {
-            break;
+    if let Err(error) = send_chunks(&handle, &client, (request_id, &scan), &mut view).await {
+        let reply = error_reply(&error);
+        match client.socket.append(|out| frame::encode(out, request_id, &reply, FRAME_BYTES_MAX)) {
+            Ok(()) => client.socket.flush(),
+            Err(_) => client.socket.close(),
         }
-        if handle.now() >= renew_at {
-            renew_at = handle.now() + VIEW_AGE_MAX;
-            match renew(&handle, &view).await.map_err(|error| error_reply(&error)) {
-                Ok(renewed) => release(std::mem::replace(&mut view, renewed), VIEW_AGE_MAX),
-                Err(reply) => {
-                    let encode =
-                        |out: &mut _| frame::encode(out, request_id, &reply, FRAME_BYTES_MAX);
-                    match client.socket.append(encode) {
-                        Ok(()) => client.socket.flush(),
-                        Err(_) => client.socket.close(),
-                    }
-                    break;
-                }
-            }
-        }
-        let step = client.socket.append(|out| -> Result<_, FrameError> {
-            let steps = view.scan(&range, scan.order);
-            let steps = steps.map(|step| visible(step, scan.content));
-            let chunk =
-                encode_scan_steps(out, request_id, view.revision(), steps, left, client.level)?;
-            let last_key = chunk.last_key.map(Bytes::copy_from_slice);
-            Ok((chunk.end, chunk.entries, last_key))
-        });
-        client.socket.flush();
-        match step {
-            Ok((ChunkEnd::Continues, sent, Some(last_key))) => {
-                left = left.map(|left| left.saturating_sub(sent));
-                range = range.after(last_key, scan.order);
-            }
-            Ok(_) => break,
-            Err(_) => {
-                client.socket.close();
-                break;
-            }
-        }
-        yield_now().await;
     }
     release(view, handle.now().saturating_sub(began));
     client.end_stream();
+}
+
+async fn send_chunks(
+    handle: &Handle,
+    client: &ClientConnection,
+    (request_id, scan): (u64, &Scan),
+    view: &mut View,
+) -> Result<(), ServiceError> {
+    let (mut range, mut left) = (scan.range(), scan.limit);
+    let mut renew_at = handle.now() + VIEW_AGE_MAX;
+    loop {
+        client.wait_for_room().await;
+        if client.socket.is_closed() {
+            return Ok(());
+        }
+        if handle.now() >= renew_at {
+            renew_at = handle.now() + VIEW_AGE_MAX;
+            let renewed = renew(handle, view).await?;
+            release(std::mem::replace(view, renewed), VIEW_AGE_MAX);
+        }
+        let Chunk { mut records, end, last_key } = select(view, &range, scan, left);
+        let has_values = scan.content != Content::KeysOnly;
+        let loaded;
+        if has_values && records.iter().any(|record| record.is_stored()) {
+            let unloaded = view.values().of_all(records.into_iter().cloned().collect());
+            loaded = handle.load(unloaded).await?;
+            records = loaded.iter().collect();
+        }
+        let entries =
+            records.iter().map(|it| if has_values { it.entry() } else { it.without_value() });
+        let head = (view.revision(), end, client.level);
+        match client.socket.append(|out| encode_scan_entries(out, request_id, head, entries)) {
+            Ok(()) => client.socket.flush(),
+            Err(_) => client.socket.close(),
+        }
+        if end != ChunkEnd::Continues {
+            return Ok(());
+        }
+        left = left.map(|left| left - records.len() as u64);
+        range = range.after(Bytes::copy_from_slice(last_key), scan.order);
+        yield_now().await;
+    }
 }
 
 /// Counts the keys that a scan would return. It works in portions, so that other requests do not
@@ -154,8 +187,8 @@ async fn count_keys(
     let (mut counted, began) = (0, handle.now());
     while counted < limit && !client.socket.is_closed() {
         let (mut last, mut steps) = (None, 0);
-        for step in view.scan(&range, Order::Ascending) {
-            counted += usize::from(step.entry.is_some());
+        for step in view.scan_records(&range, Order::Ascending) {
+            counted += usize::from(step.record.is_some());
             steps += 1 + step.later_versions;
             if counted == limit || steps >= PageBudget::default().steps {
                 last = Some(step.key);

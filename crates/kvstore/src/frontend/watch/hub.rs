@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
+use super::page::PageValues;
 use super::poll::{PageCache, PageRequest, Polls, Served, Subscriber, Subscription, watcher_bytes};
 use super::registry::{Client, EARLIER_VIEW_AGE_MAX, Need, Registry};
 use crate::frontend::handle::Handle;
@@ -22,6 +23,10 @@ use crate::store::View;
 
 /// The hub yields to the other tasks of its thread after this time. It also limits a stream's turn.
 const SLICE_MAX: Duration = Duration::from_millis(2);
+
+/// The number of pages whose stored values are loaded for one client in one round. The other
+/// clients wait meanwhile.
+const LOADS_PER_ROUND_MAX: u32 = 16;
 
 /// After a round in which streams got more pages than this, revisions share their responses. A
 /// response costs the server and the client several times as much as one more event in it.
@@ -141,19 +146,31 @@ impl WatchHub {
                 now = Instant::now();
                 slice_end = now + SLICE_MAX;
             }
-            match self.update(|registry| registry.due.pop_front()) {
-                Some(Client::Stream(key)) => {
-                    self.update(|registry| registry.take_turn(key, &mut reader, now + SLICE_MAX));
-                    stream_turns += 1;
+            let Some(client) = self.update(|registry| registry.due.pop_front()) else { break };
+            stream_turns += u32::from(matches!(client, Client::Stream(_)));
+            for loads in 0.. {
+                match client {
+                    Client::Stream(key) => {
+                        self.update(|it| it.take_turn(key, &mut reader, now + SLICE_MAX));
+                    }
+                    Client::Poll(key) => {
+                        let (mut polls, registry) =
+                            (self.polls.borrow_mut(), self.handle.watches());
+                        poll_pause += match polls.take_turn(key, registry, &mut reader, &mut pages)
+                        {
+                            Served::Delivered => POLL_PAUSE,
+                            Served::StillWaits => now.elapsed() * PAUSE_PER_SEARCH_TIME,
+                        };
+                    }
                 }
-                Some(Client::Poll(key)) => {
-                    let (mut polls, registry) = (self.polls.borrow_mut(), self.handle.watches());
-                    poll_pause += match polls.take_turn(key, registry, &reader, &mut pages) {
-                        Served::Delivered => POLL_PAUSE,
-                        Served::StillWaits => now.elapsed() * PAUSE_PER_SEARCH_TIME,
-                    };
+                let PageValues { wanted, .. } = std::mem::take(&mut reader.values);
+                let Some(wanted) = wanted.filter(|_| loads < LOADS_PER_ROUND_MAX) else { break };
+                if !self.update(|registry| registry.dequeue(client)) {
+                    break;
                 }
-                None => break,
+                flush();
+                reader.values.loaded = self.handle.load(wanted).await;
+                now = Instant::now();
             }
         }
         flush();

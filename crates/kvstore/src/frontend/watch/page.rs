@@ -6,8 +6,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::service::ServiceError;
 use crate::store::watch::WatchFilter;
-use crate::store::{EventRef, HistoryPosition, Rejection, Revision, View, WatchReader};
+use crate::store::{
+    EventRef, HistoryPosition, LoadedPage, LoadedValues, Rejection, Revision, SelectedPage,
+    Unloaded, View, WatchReader,
+};
 
 /// The memory that the pages of one worker may use.
 const PAGES_BYTES_MAX: u64 = 128 << 20;
@@ -48,6 +52,25 @@ pub(super) struct PageKey {
     pub(super) filter: WatchFilter,
 }
 
+/// Why a client gets no page in this turn.
+#[derive(Debug)]
+pub(super) enum PageError {
+    Rejected(Rejection),
+    /// The hub will load the stored values of the page, and repeat the turn.
+    Loading,
+    /// That has failed.
+    Failed(ServiceError),
+}
+
+/// The stored values of one page. A turn holds a lock, so it cannot wait for them itself.
+#[derive(Debug)]
+pub(super) struct PageValues {
+    /// What the last turn has lacked.
+    pub(super) wanted: Option<Unloaded<LoadedValues>>,
+    /// What the hub has loaded for the repeated turn.
+    pub(super) loaded: Result<LoadedValues, ServiceError>,
+}
+
 /// Reads the pages of one round.
 #[derive(Debug)]
 pub(super) struct PageReader<'a> {
@@ -59,6 +82,7 @@ pub(super) struct PageReader<'a> {
     pub(super) served: u32,
     /// Whether that number was large in the previous round.
     pub(super) is_crowded: bool,
+    pub(super) values: PageValues,
     /// The store before recent compactions, oldest first.
     earlier: Vec<Arc<View>>,
     memory: PageMemory,
@@ -118,6 +142,25 @@ impl PageMemory {
     }
 }
 
+impl Default for PageValues {
+    fn default() -> PageValues {
+        PageValues { wanted: None, loaded: Ok(LoadedValues::default()) }
+    }
+}
+
+impl PageValues {
+    pub(super) fn load<'a>(
+        &'a mut self,
+        selected: SelectedPage<'a>,
+    ) -> Result<LoadedPage<'a>, PageError> {
+        let loaded = self.loaded.as_ref().map_err(|error| PageError::Failed(error.clone()))?;
+        selected.load(loaded).map_err(|wanted| {
+            self.wanted = Some(wanted);
+            PageError::Loading
+        })
+    }
+}
+
 impl<'a> PageReader<'a> {
     pub(super) fn new(
         view: &'a View,
@@ -131,6 +174,7 @@ impl<'a> PageReader<'a> {
             recent: view.watch_reader(first_unseen),
             served: 0,
             is_crowded: false,
+            values: PageValues::default(),
             earlier,
             memory,
             cache: BTreeMap::new(),
@@ -147,14 +191,15 @@ impl<'a> PageReader<'a> {
         &mut self,
         key: PageKey,
         format: &EventFormat,
-    ) -> Result<Arc<Page>, Rejection> {
+    ) -> Result<Arc<Page>, PageError> {
         let key = (key, format.name);
         if let Some(page) = self.cache.get(&key) {
             return Ok(Arc::clone(page));
         }
         let PageKey { from, through, ref filter } = key.0;
-        let selected = self.view_with(from.revision).select_revisions(filter, (from, through))?;
-        let loaded = selected.load();
+        let view = view_with(from.revision, self.view, &self.earlier);
+        let selected = view.select_revisions(filter, (from, through));
+        let loaded = self.values.load(selected.map_err(PageError::Rejected)?)?;
         let page =
             Arc::new(Page::encode(loaded.events(), loaded.next, format, self.memory.clone()));
         if self.cache_bytes >= CACHE_BYTES_MAX {
@@ -164,15 +209,15 @@ impl<'a> PageReader<'a> {
         self.cache.insert(key, Arc::clone(&page));
         Ok(page)
     }
+}
 
-    /// The latest view that has the changes of `revision`, or else the view of the round.
-    fn view_with(&self, revision: Revision) -> &View {
-        let earlier = self.earlier.iter().rev().map(|view| &**view);
-        let has_it = |view: &&View| {
-            view.applied() <= self.view.applied()
-                && view.revision() >= revision
-                && view.check_changes_kept(revision).is_ok()
-        };
-        std::iter::once(self.view).chain(earlier).find(has_it).unwrap_or(self.view)
-    }
+/// The latest view that has the changes of `revision`, or else the view of the round.
+fn view_with<'a>(revision: Revision, current: &'a View, earlier: &'a [Arc<View>]) -> &'a View {
+    let has_it = |view: &&View| {
+        view.applied() <= current.applied()
+            && view.revision() >= revision
+            && view.check_changes_kept(revision).is_ok()
+    };
+    let earlier = earlier.iter().rev().map(|view| &**view);
+    std::iter::once(current).chain(earlier).find(has_it).unwrap_or(current)
 }

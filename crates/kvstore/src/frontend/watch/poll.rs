@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use slab::Slab;
 
-use super::page::PageReader;
+use super::page::{PageError, PageReader};
 use super::registry::{Client, SharedRegistry};
 use crate::frontend::limits::Reservation;
 use crate::service::{Caller, REQUEST_OVERHEAD_BYTES, ServiceError};
@@ -110,7 +110,7 @@ impl Polls {
         &mut self,
         key: usize,
         registry: &SharedRegistry,
-        PageReader { view, first_unseen, recent, .. }: &PageReader<'_>,
+        PageReader { view, first_unseen, recent, values, .. }: &mut PageReader<'_>,
         pages: &mut PageCache,
     ) -> Served {
         let Some(LongPoll { request, subscriber, slot, .. }) = self.0.get_mut(key) else {
@@ -159,7 +159,13 @@ impl Polls {
             }
             selected => {
                 let has_events = selected.as_ref().is_ok_and(|selected| !selected.is_empty());
-                let page = selected.map(|selected| selected.load().to_watch_page());
+                let page =
+                    match selected.map_err(PageError::Rejected).and_then(|it| values.load(it)) {
+                        Ok(loaded) => Ok(loaded.to_watch_page()),
+                        Err(PageError::Rejected(rejection)) => Err(rejection),
+                        Err(PageError::Loading) => return requeue(),
+                        Err(PageError::Failed(error)) => return self.deliver(key, Err(&error)),
+                    };
                 let mut page = SharedPage { page, native: None };
                 self.deliver(key, Ok(&mut page));
                 pages.extend(has_events.then_some((wanted, page)));

@@ -65,7 +65,7 @@ pub(super) struct Registry {
 }
 
 /// The key of a stream or of a long poll.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Client {
     Stream(usize),
     Poll(usize),
@@ -209,6 +209,13 @@ impl Registry {
             Ok(()) => self.schedule(key),
             Err(error) => self.end(key, error),
         }
+    }
+
+    /// Takes a client out of the queue, so that it can have a turn out of order. Returns false if it
+    /// has no work.
+    pub(super) fn dequeue(&mut self, client: Client) -> bool {
+        let position = self.due.iter().rposition(|due| *due == client);
+        position.and_then(|position| self.due.remove(position)).is_some()
     }
 
     /// Removes the watches of ended streams until `until`. Returns whether any remain.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::access::Access;
 use super::message::{Command, Notice, Refused, WatchId, WatchOptions};
-use super::page::{EventFormat, PageReader};
+use super::page::{EventFormat, PageError, PageReader};
 use super::stream_watch::{Phase, Watch, watch_bytes};
 use super::watch_index::{Owner, WatchIndex};
 use crate::metrics::WatchMetrics;
@@ -179,7 +179,7 @@ impl Stream {
                 break;
             }
             self.advance_next(turn.reader)?;
-            if Instant::now() >= turn.until {
+            if turn.reader.values.wanted.is_some() || Instant::now() >= turn.until {
                 break;
             }
         }
@@ -206,10 +206,18 @@ impl Stream {
         let Some(watch) = self.watches.get_mut(&id).filter(is_runnable) else { return Ok(()) };
         // The page may come from a view before a compaction, but the newest permissions apply.
         self.access.authorize_watch(reader.view, watch)?;
-        let notice = watch.advance(id, reader, self.format).map_err(|rejection| {
-            let message = format!("cannot finish a watch response: {rejection}");
-            ServiceError::not_applied(ErrorKind::NotReady, message)
-        })?;
+        let notice = match watch.advance(id, reader, self.format) {
+            Ok(notice) => notice,
+            Err(PageError::Loading) => {
+                self.runnable.push_front(id);
+                return Ok(());
+            }
+            Err(PageError::Failed(error)) => return Err(error),
+            Err(PageError::Rejected(rejection)) => {
+                let message = format!("cannot finish a watch response: {rejection}");
+                return Err(ServiceError::not_applied(ErrorKind::NotReady, message));
+            }
+        };
         self.is_sending = matches!(watch.phase, Phase::Sending(_));
         match watch.phase {
             Phase::Sending(_) => self.runnable.push_front(id),

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::message::{Events, Notice, Part, WatchId, WatchOptions};
-use super::page::{EventFormat, Page, PageKey, PageReader};
+use super::page::{EventFormat, Page, PageError, PageKey, PageReader};
 use crate::store::watch::WatchFilter;
 use crate::store::{HistoryPosition, Rejection, Revision, View};
 
@@ -101,20 +101,23 @@ impl Watch {
     /// Reads one page, and returns the notice that results from it, if any.
     ///
     /// # Errors
-    /// A revision was compacted while it was being sent.
+    /// A revision was compacted while it was being sent, or the page lacks values.
     pub(super) fn advance(
         &mut self,
         id: WatchId,
         reader: &mut PageReader<'_>,
         format: &EventFormat,
-    ) -> Result<Option<Notice>, Rejection> {
+    ) -> Result<Option<Notice>, PageError> {
         let page = match (reader.read(self.page_key(), format), self.phase) {
             (Ok(page), _) => page,
-            (Err(Rejection::Compacted { oldest, .. }), Phase::Reading | Phase::Measuring(_)) => {
+            (
+                Err(PageError::Rejected(Rejection::Compacted { oldest, .. })),
+                Phase::Reading | Phase::Measuring(_),
+            ) => {
                 self.phase = Phase::Compacted;
                 return Ok(Some(Notice::Compacted { id, oldest }));
             }
-            (Err(rejection), _) => return Err(rejection),
+            (Err(error), _) => return Err(error),
         };
         let revision = reader.view.revision();
         let catching_up_to = self.is_catching_up.then_some(revision);

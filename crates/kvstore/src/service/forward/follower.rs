@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use raft::node::{Index, Member, Node};
 
-use super::forwarder::Forwarded;
+use super::forwarder::{Forwarded, message_for};
+use super::leader::check_member;
 use super::message::Attempt;
 use crate::service::error::{Effect, ErrorKind, ServiceError};
 use crate::service::host::{Host, SendError, current_leader};
@@ -13,10 +14,10 @@ use crate::service::refusal;
 use crate::service::request::{Operation, Request, Requester};
 use crate::service::response::ResponseBody;
 use crate::service::state::Service;
+use crate::service::table::Origin;
 use crate::service::waiting::timed_out;
-use crate::store::auth::Verdict;
 use crate::store::command::has_session;
-use crate::store::{Applied, Outcome, Refusal, Reply, SessionTag, View};
+use crate::store::{Refusal, SessionTag, View, WriteError, WriteResult};
 
 impl<R: Requester> Service<R> {
     pub(in crate::service) fn begin_forwarding(
@@ -47,24 +48,33 @@ impl<R: Requester> Service<R> {
 
     /// Sends the queued requests to the leader, as far as the connection and the sessions allow.
     pub(in crate::service) fn send_forwarded(&mut self, host: &mut impl Host, now: Duration) {
-        let (Some(node), Some(machine)) = (host.node(), host.machine()) else { return };
+        let Some(machine) = host.machine_mut() else { return };
         machine.observe_sessions(self.forwarder.nonces());
-        let (me, Some(leader)) = (node.me(), current_leader(node)) else { return };
+        let Some((me, Some(leader))) = host.node().map(|it| (it.me(), current_leader(it))) else {
+            return;
+        };
         while let Some((id, forwarded)) = self.forwarder.front() {
             if forwarded.requester.is_cancelled() || forwarded.request.deadline <= now {
                 self.expire(host, id);
                 continue;
             }
-            let message = host.store().and_then(|store| self.forwarder.prepare(id, store, now));
-            let Some(message) = message else { return };
-            let sent = if leader == me { Ok(()) } else { host.send(leader, &message) };
+            let prepared = host.store().and_then(|store| self.forwarder.prepare(id, store));
+            let Some((attempt, request)) = prepared else { return };
+            if leader == me {
+                self.forwarder.on_sent(leader, now);
+                match check_member(host, me) {
+                    Ok(()) => self.admit(host, now, Origin::Own(attempt), request),
+                    Err(error) => self.on_attempt_failed(host, now, (me, attempt), error),
+                }
+                continue;
+            }
+            let Some(message) = message_for(attempt, request, now) else { return };
+            let sent = host.send(leader, &message);
             if sent == Err(SendError::NotNow) {
                 return;
             }
-            let Some(attempt) = self.forwarder.on_sent(leader, now) else { return };
-            if leader == me {
-                self.on_forward_message(host, now, me, message);
-            } else if sent == Err(SendError::Unsupported) {
+            self.forwarder.on_sent(leader, now);
+            if sent == Err(SendError::Unsupported) {
                 let message = format!(
                     "the leader {} runs an older kvctl that accepts no forwarded requests; \
                      upgrade all members",
@@ -73,6 +83,21 @@ impl<R: Requester> Service<R> {
                 let error = ServiceError::not_applied(ErrorKind::Unsupported, message);
                 self.on_attempt_failed(host, now, (leader, attempt), error);
             }
+        }
+    }
+
+    /// An attempt that this server has admitted itself has ended.
+    pub(in crate::service) fn on_own_attempt_ended(
+        &mut self,
+        host: &impl Host,
+        now: Duration,
+        attempt: Attempt,
+        result: Result<ResponseBody, ServiceError>,
+    ) {
+        let Some(me) = host.node().map(Node::me) else { return };
+        match result {
+            Ok(body) => self.on_result(host, (me, attempt), body),
+            Err(error) => self.on_attempt_failed(host, now, (me, attempt), error),
         }
     }
 
@@ -102,7 +127,7 @@ impl<R: Requester> Service<R> {
         (from, attempt): (Member, Attempt),
         result: ResponseBody,
     ) {
-        if self.forwarder.sent_to(from, attempt).is_some_and(|it| it.write.is_none()) {
+        if self.forwarder.sent_to(from, attempt).is_some_and(|it| it.session().is_none()) {
             self.finish(host, attempt.request, Ok(result));
         }
     }
@@ -112,16 +137,17 @@ impl<R: Requester> Service<R> {
         &mut self,
         host: &impl Host,
         tag: SessionTag,
-        (index, applied): (Index, Verdict),
+        (index, applied): (Index, WriteResult),
         pinned: &[Arc<View>],
     ) {
         let Some((id, _)) = self.forwarder.find(tag) else { return };
         let Some(forwarded) = self.forwarder.remove(id) else { return };
-        let Forwarded { requester, request, write, undecided, .. } = forwarded;
-        let result = match applied.ok().and_then(session_refusal) {
+        let Forwarded { requester, request, undecided, .. } = forwarded;
+        let result = match session_refusal(applied) {
             None => {
-                let command = write.map(|(_, command)| command).unwrap_or_default();
-                self.result_of(host, command, (index, applied), pinned).and_then(with_results)
+                let Operation::Propose(proposal) = request.operation else { return };
+                self.result_of(host, proposal.command, (index, applied), pinned)
+                    .and_then(with_results)
             }
             Some(refusal) => {
                 self.forwarder.retire_session(tag);
@@ -184,11 +210,11 @@ fn is_transient(kind: ErrorKind) -> bool {
 }
 
 /// The refusal of an entry by its session. It says nothing about other attempts of the same write.
-fn session_refusal(applied: Applied) -> Option<Refusal> {
-    match applied {
+fn session_refusal(result: WriteResult) -> Option<Refusal> {
+    match result {
         // The session keeps this refusal, so it is the result of every attempt.
-        Applied::Reply(Reply { outcome: Outcome::Refused(Refusal::Full { .. }), .. }) => None,
-        Applied::Reply(Reply { outcome: Outcome::Refused(refusal), .. }) => Some(refusal),
+        Err(WriteError::Refused(_, Refusal::Full { .. })) => None,
+        Err(WriteError::Refused(_, refusal)) => Some(refusal),
         _ => None,
     }
 }

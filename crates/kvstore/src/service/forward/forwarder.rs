@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use bytes::Bytes;
 use raft::node::Member;
 
 use super::message::{Attempt, ForwardMessage, ForwardedOperation};
 use super::sessions::SessionPool;
 use crate::service::error::ServiceError;
-use crate::service::request::{Operation, Request};
-use crate::store::command::with_session;
+use crate::service::request::{Operation, Request, Routing};
+use crate::store::command::assemble;
 use crate::store::{SessionTag, Store};
 
 /// The wait for a result doubles with each attempt that gets none, at most this many times.
@@ -22,8 +21,6 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 3;
 pub(super) struct Forwarded<R> {
     pub(super) requester: R,
     pub(super) request: Request,
-    /// The session and the command of a write, from its first attempt on.
-    pub(super) write: Option<(SessionTag, Bytes)>,
     attempts: u32,
     /// The attempts that may have been applied or may still be, and where each was sent.
     pub(super) undecided: Vec<(u32, Member)>,
@@ -87,7 +84,11 @@ impl<R> Forwarder<R> {
         self.sessions.nonces()
     }
 
-    pub(super) fn insert(&mut self, requester: R, request: Request) {
+    /// Queues a request. A write gets a new sequence number.
+    pub(super) fn insert(&mut self, requester: R, mut request: Request) {
+        if let Operation::Propose(proposal) = &mut request.operation {
+            proposal.session = None;
+        }
         let id = self.next_request;
         self.next_request += 1;
         self.bytes += request.operation.bytes();
@@ -96,16 +97,16 @@ impl<R> Forwarder<R> {
             Operation::Lease(_) => self.queue.push_front(id),
             _ => self.queue.push_back(id),
         }
-        let (write, last_error, retry_at, undecided) = (None, None, None, Vec::new());
+        let (last_error, retry_at, undecided) = (None, None, Vec::new());
         let forwarded =
-            Forwarded { requester, request, write, attempts: 0, undecided, last_error, retry_at };
+            Forwarded { requester, request, attempts: 0, undecided, last_error, retry_at };
         self.requests.insert(id, forwarded);
     }
 
     pub(super) fn remove(&mut self, id: u64) -> Option<Forwarded<R>> {
         let forwarded = self.requests.remove(&id)?;
         self.bytes -= forwarded.request.operation.bytes();
-        if let Some((tag, _)) = forwarded.write {
+        if let Some(tag) = forwarded.session() {
             self.sessions.close(tag);
         }
         Some(forwarded)
@@ -128,52 +129,28 @@ impl<R> Forwarder<R> {
         Some((id, self.requests.get(&id)?))
     }
 
-    /// The next attempt of a request. `None` while no session has room for another write.
-    pub(super) fn prepare(
-        &mut self,
-        id: u64,
-        store: &Store,
-        now: Duration,
-    ) -> Option<ForwardMessage> {
-        let forwarded = self.requests.get_mut(&id)?;
-        let operation = match (&forwarded.request.operation, &forwarded.write) {
-            (_, Some((_, command))) => ForwardedOperation::Write(command.clone()),
-            (Operation::Propose(proposal), None) => {
-                let tag = self.sessions.open(id, store)?;
-                let command = with_session(&proposal.command, tag);
-                forwarded.write = Some((tag, command.clone()));
-                ForwardedOperation::Write(command)
-            }
-            (Operation::Lease(subject), None) => ForwardedOperation::Lease((**subject).clone()),
-            (other, None) => ForwardedOperation::Members(other.numbered_change()?.clone()),
-        };
-        let operation = match (operation, &forwarded.request.operation) {
-            (ForwardedOperation::Write(command), Operation::Propose(it))
-                if !it.reads().is_empty() =>
-            {
-                ForwardedOperation::WriteAndRead(command, it.reads().into())
-            }
-            (operation, _) => operation,
-        };
-        let timeout = forwarded.request.deadline.saturating_sub(now);
-        Some(ForwardMessage::Request {
-            attempt: Attempt { request: id, number: forwarded.attempts + 1 },
-            caller: forwarded.request.caller.clone(),
-            timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
-            operation,
-        })
+    /// The next attempt of a request. A write gets its session first, and there is no attempt while
+    /// no session has room for it.
+    pub(super) fn prepare(&mut self, id: u64, store: &Store) -> Option<(Attempt, Request)> {
+        let Forwarded { request, attempts, .. } = self.requests.get_mut(&id)?;
+        if let Operation::Propose(proposal) = &mut request.operation
+            && proposal.session.is_none()
+        {
+            proposal.session = Some(self.sessions.open(id, store)?);
+        }
+        let attempt = Attempt { request: id, number: *attempts + 1 };
+        Some((attempt, Request { routing: Routing::LeaderOnly, ..request.clone() }))
     }
 
     /// The request at the front of the queue was sent to `leader`.
-    pub(super) fn on_sent(&mut self, leader: Member, now: Duration) -> Option<Attempt> {
-        let id = self.queue.pop_front()?;
-        let forwarded = self.requests.get_mut(&id)?;
+    pub(super) fn on_sent(&mut self, leader: Member, now: Duration) {
+        let sent = self.queue.pop_front().and_then(|id| self.requests.get_mut(&id));
+        let Some(forwarded) = sent else { return };
         let doublings = u32::try_from(forwarded.undecided.len()).unwrap_or(u32::MAX);
         let timeout = self.attempt_timeout * (1 << doublings.min(BACKOFF_DOUBLINGS_MAX));
         forwarded.attempts += 1;
         forwarded.undecided.push((forwarded.attempts, leader));
         forwarded.retry_at = Some(now + timeout);
-        Some(Attempt { request: id, number: forwarded.attempts })
     }
 
     /// The request of an undecided attempt, if that attempt was sent to `member`.
@@ -192,7 +169,34 @@ impl<R> Forwarder<R> {
     }
 }
 
+/// The message that carries an attempt to another member.
+pub(super) fn message_for(
+    attempt: Attempt,
+    Request { caller, deadline, operation, .. }: Request,
+    now: Duration,
+) -> Option<ForwardMessage> {
+    let operation = match operation {
+        Operation::Propose(proposal) => {
+            let command = assemble(None, proposal.session, &proposal.command);
+            match proposal.reads() {
+                [] => ForwardedOperation::Write(command),
+                reads => ForwardedOperation::WriteAndRead(command, reads.into()),
+            }
+        }
+        Operation::Lease(subject) => ForwardedOperation::Lease(*subject),
+        other => ForwardedOperation::Members(other.numbered_change()?.clone()),
+    };
+    let timeout_ms = u32::try_from(deadline.saturating_sub(now).as_millis()).unwrap_or(u32::MAX);
+    Some(ForwardMessage::Request { attempt, caller, timeout_ms, operation })
+}
+
 impl<R> Forwarded<R> {
+    /// The session of a write, from its first attempt on.
+    pub(super) fn session(&self) -> Option<SessionTag> {
+        let Operation::Propose(proposal) = &self.request.operation else { return None };
+        proposal.session
+    }
+
     /// An attempt has failed. If it was the latest one, the next is due at the next scan.
     pub(super) fn on_failed(&mut self, attempt: Attempt, error: ServiceError, now: Duration) {
         if let Some(retry_at) = self.retry_at.as_mut().filter(|_| attempt.number == self.attempts) {
@@ -203,7 +207,7 @@ impl<R> Forwarded<R> {
 
     /// Whether this is a write that may have been applied, or may still be.
     pub(super) fn may_be_applied(&self) -> bool {
-        self.write.is_some() && !self.undecided.is_empty() || !self.may_be_retried()
+        self.session().is_some() && !self.undecided.is_empty() || !self.may_be_retried()
     }
 
     /// A membership change has no session, so it is not sent again while an attempt is undecided.
@@ -216,7 +220,7 @@ impl<R> Forwarded<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::{Caller, Routing};
+    use crate::service::Caller;
     use crate::wire::lease::LeaseSubject;
 
     #[test]

@@ -61,10 +61,7 @@ impl<R: Requester> Service<R> {
         from: Member,
         operation: ForwardedOperation,
     ) -> Result<Operation, ServiceError> {
-        if !host.node().is_some_and(|node| node.configuration().contains(from)) {
-            let message = format!("{} is not a member of the cluster; use another server", from.id);
-            return Err(refusal::not_ready(host, message));
-        }
+        check_member(host, from)?;
         Ok(match operation {
             ForwardedOperation::Write(command) => {
                 Operation::Propose(Proposal::new(command, &self.options.limits)?)
@@ -78,28 +75,28 @@ impl<R: Requester> Service<R> {
             }
         })
     }
+}
 
-    pub(in crate::service) fn respond_to_member(
-        &mut self,
-        host: &mut impl Host,
-        now: Duration,
-        (to, attempt): (Member, Attempt),
-        result: Result<ResponseBody, ServiceError>,
-    ) {
-        let is_self = host.node().is_some_and(|node| node.me() == to);
-        let message = match result {
-            Err(error) => ForwardMessage::Failed(attempt, error),
-            Ok(ResponseBody::Lease(result)) => ForwardMessage::Lease(attempt, *result),
-            Ok(ResponseBody::MembersChanged(at)) => ForwardMessage::MembersChanged(attempt, at.0),
-            // The member takes the result of a write from its own state machine.
-            Ok(_) if is_self => return,
-            Ok(_) => return host.expedite_commit(to),
-        };
-        if is_self {
-            self.on_forward_message(host, now, to, message);
-        } else {
-            // The member retries an attempt that gets no response.
-            let _ = host.send(to, &message);
-        }
+pub(super) fn check_member(host: &impl Host, from: Member) -> Result<(), ServiceError> {
+    if host.node().is_some_and(|node| node.configuration().contains(from)) {
+        return Ok(());
     }
+    let message = format!("{} is not a member of the cluster; use another server", from.id);
+    Err(refusal::not_ready(host, message))
+}
+
+pub(in crate::service) fn respond_to_member(
+    host: &mut impl Host,
+    (to, attempt): (Member, Attempt),
+    result: Result<ResponseBody, ServiceError>,
+) {
+    let message = match result {
+        Err(error) => ForwardMessage::Failed(attempt, error),
+        Ok(ResponseBody::Lease(result)) => ForwardMessage::Lease(attempt, *result),
+        Ok(ResponseBody::MembersChanged(at)) => ForwardMessage::MembersChanged(attempt, at.0),
+        // The member takes the result of a write from its own state machine.
+        Ok(_) => return host.expedite_commit(to),
+    };
+    // The member retries an attempt that gets no response.
+    let _ = host.send(to, &message);
 }

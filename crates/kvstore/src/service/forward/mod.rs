@@ -10,11 +10,12 @@
 //!
 //! A write fails as "not applied" only if the leader has said so of every attempt.
 //!
-//! A leader forwards to itself, so that its own clients' writes also survive an election.
+//! The writes of a leader's own clients also get a session, so that they survive an election. The
+//! leader admits these attempts directly: it builds no message, and does not validate them again.
 
 mod follower;
 pub(super) mod forwarder;
-mod leader;
+pub(super) mod leader;
 pub(super) mod message;
 mod sessions;
 pub(super) mod watching;

@@ -11,11 +11,10 @@ use super::change::AuthChange;
 use super::error::{AuthError, Privilege};
 use super::spans::{End, Spans, bounds};
 use super::state::{Auth, Role, User};
-use crate::store::command::LogBody;
-use crate::store::nested::{NestedTxn, PutLease, Step};
-use crate::store::txn::{Transaction, TxnOperation};
+use crate::store::nested::Step;
+use crate::store::txn::Transaction;
 use crate::store::{
-    Action, Condition, Extension, Grant, Keys, LeaseId, Leases, Operation, SetLease,
+    Class, Compaction, Condition, Dialect, Grant, Keys, LeaseId, Leases, Mutation, SetLease, Txn,
 };
 
 /// The maximum number of leases in one response.
@@ -40,7 +39,7 @@ pub enum Need<'a> {
     /// client names the transaction, so this reads every key in it, even those that it writes.
     Results(&'a Transaction),
     /// It applies a command, and reads the previous values of some keys.
-    Command(&'a LogBody<'a>, &'a [Keys]),
+    Command(&'a Mutation<'a>, &'a [Keys]),
     /// It renews a lease.
     RenewLease(LeaseId),
     /// It lists the keys of a lease.
@@ -84,7 +83,7 @@ fn enforce(
     need: Need<'_>,
 ) -> Result<Principal, AuthError> {
     let is_open = match need {
-        Need::Command(command, _) => command.is_maintenance(),
+        Need::Command(mutation, _) => mutation.class() == Class::Maintenance,
         other => matches!(other, Need::Nothing),
     };
     if is_open || *caller == Caller::Server {
@@ -120,9 +119,9 @@ impl Rights<'_> {
             Need::ReadKey(key) => self.read_key(key),
             Need::Read(keys) => keys.iter().try_for_each(|keys| self.read(keys)),
             Need::Write(keys) => self.write(keys),
-            Need::Results(txn) => self.txn_keys(txn, READ, Privilege::Read),
-            Need::Command(command, reads) => {
-                self.command(command)?;
+            Need::Results(txn) => self.results(txn),
+            Need::Command(mutation, reads) => {
+                self.mutation(mutation)?;
                 self.check(Need::Read(reads))
             }
             Need::RenewLease(id) => self.write_lease(id),
@@ -137,91 +136,70 @@ impl Rights<'_> {
         }
     }
 
-    fn command(&self, command: &LogBody<'_>) -> Result<(), Privilege> {
-        match command {
-            LogBody::Operation(operation) => self.operation(operation),
-            LogBody::Action(action) => match &**action {
-                Action::Txn(txn) => self.txn(txn),
-                Action::Grant(..) => Ok(()),
-                Action::Revoke(id) => self.write_lease(*id),
-                Action::Compact(_) => self.root(),
-                Action::RaiseLevel(_)
-                | Action::CompactThrough(_)
-                | Action::MarkMinute(_)
-                | Action::Expire(_) => Err(Privilege::Server),
-            },
-            LogBody::Extension(extension) => match &**extension {
-                Extension::Txn(txn) => self.nested_txn(txn),
-                // Neither reads or changes a key. The store replaces a complete `LargeTxn` with its
-                // transaction before it authorizes that.
-                Extension::UploadPart(_) | Extension::LargeTxn(_) => Ok(()),
-                Extension::CheckpointLeases(_)
-                | Extension::SetClientUrls(..)
-                | Extension::SetAttributes(..)
-                | Extension::Auth(AuthChange::AddToken(..) | AuthChange::ResetRoot(_)) => {
-                    Err(Privilege::Server)
-                }
-                Extension::Compact(_)
-                | Extension::Auth(_)
-                | Extension::RaiseAlarm(_)
-                | Extension::ClearAlarm(_) => self.root(),
-            },
-        }
-    }
-
-    fn operation(&self, operation: &Operation<'_>) -> Result<(), Privilege> {
-        match *operation {
-            Operation::Set { key, condition, .. } | Operation::Delete { key, condition } => {
+    fn mutation(&self, mutation: &Mutation<'_>) -> Result<(), Privilege> {
+        match mutation {
+            Mutation::Put(key, _, condition) | Mutation::Delete(key, condition) => {
                 self.write_key(key)?;
                 // A condition tests the key, and its failure reports the key's revisions.
-                if condition == Condition::None { Ok(()) } else { self.read_key(key) }
+                if *condition == Condition::None { Ok(()) } else { self.read_key(key) }
             }
-            Operation::DeletePrefix { prefix } => self.write(&Keys::Prefix(prefix.to_vec().into())),
+            Mutation::DeletePrefix(prefix) => self.write(&Keys::Prefix(prefix.to_vec().into())),
+            Mutation::Txn(txn) => self.txn(txn),
+            Mutation::Grant(..) => Ok(()),
+            Mutation::Revoke(id) => self.write_lease(*id),
+            // Neither reads or changes a key. The store replaces a complete `LargeTxn` with its
+            // transaction before it authorizes that.
+            Mutation::UploadPart(_) | Mutation::LargeTxn(_) => Ok(()),
+            Mutation::Auth(change)
+                if matches!(**change, AuthChange::AddToken(..) | AuthChange::ResetRoot(_)) =>
+            {
+                Err(Privilege::Server)
+            }
+            Mutation::Compact(_, Compaction::Idempotent | Compaction::Strict)
+            | Mutation::Auth(_)
+            | Mutation::RaiseAlarm(_)
+            | Mutation::ClearAlarm(_) => self.root(),
+            Mutation::Compact(_, Compaction::Through)
+            | Mutation::Expire(_)
+            | Mutation::CheckpointLeases(_)
+            | Mutation::RaiseLevel(_)
+            | Mutation::MarkMinute(_)
+            | Mutation::SetAttributes(_) => Err(Privilege::Server),
         }
     }
 
-    fn txn(&self, txn: &Transaction) -> Result<(), Privilege> {
-        self.txn_keys(txn, WRITE, Privilege::Write)?;
-        txn.then.iter().chain(&txn.otherwise).try_for_each(|operation| match operation {
-            TxnOperation::Set { lease: SetLease::Existing(id), .. } => self.write_lease(*id),
-            TxnOperation::Set {
-                lease: SetLease::None | SetLease::Keep | SetLease::New(_), ..
+    /// `conditions` and `steps` cover both branches of every block. Sessions keep the privilege that
+    /// is missing first, so the order of the checks is part of the replicated state.
+    fn txn(&self, Txn { tree, fences, dialect }: &Txn) -> Result<(), Privilege> {
+        tree.conditions().try_for_each(|condition| self.read(&condition.keys))?;
+        fences.iter().try_for_each(|fence| self.read_key(&fence.key))?;
+        let keys = |step: &Step| match step {
+            Step::Get { keys, .. } => self.read(keys),
+            Step::Put { key, .. } => self.write_key(key),
+            Step::Delete(keys) => self.write(keys),
+            Step::Txn(_) => Ok(()),
+        };
+        let lease = |step: &Step| match step {
+            Step::Put { lease: SetLease::Existing(id), .. } => self.write_lease(*id),
+            Step::Put { lease: SetLease::None | SetLease::Keep | SetLease::New(_), .. }
+            | Step::Get { .. }
+            | Step::Delete(_)
+            | Step::Txn(_) => Ok(()),
+        };
+        match dialect {
+            Dialect::Native => {
+                tree.steps().try_for_each(keys)?;
+                tree.steps().try_for_each(lease)
             }
-            | TxnOperation::Get { .. }
-            | TxnOperation::Delete(_) => Ok(()),
-        })
+            Dialect::Etcd => tree.steps().try_for_each(|it| keys(it).and_then(|()| lease(it))),
+        }
     }
 
-    /// The keys of sets and deletes must be permitted in the direction `written`.
-    fn txn_keys(
-        &self,
-        txn: &Transaction,
-        written: Direction,
-        privilege: Privilege,
-    ) -> Result<(), Privilege> {
+    fn results(&self, txn: &Transaction) -> Result<(), Privilege> {
         let Transaction { comparisons, then, otherwise, fences } = txn;
         comparisons.iter().try_for_each(|comparison| self.read(&comparison.keys))?;
         fences.iter().try_for_each(|fence| self.read_key(&fence.key))?;
-        then.iter().chain(otherwise).try_for_each(|operation| match operation {
-            TxnOperation::Get { keys, .. } => self.read(keys),
-            TxnOperation::Set { key, .. } => require(self.reach(written, key).is_some(), privilege),
-            TxnOperation::Delete(keys) => require(self.covers(written, keys), privilege),
-        })
-    }
-
-    /// `conditions` and `steps` cover both branches of every block.
-    fn nested_txn(&self, txn: &NestedTxn) -> Result<(), Privilege> {
-        txn.conditions().try_for_each(|condition| self.read(&condition.keys))?;
-        txn.steps().try_for_each(|step| match step {
-            Step::Get { keys, .. } => self.read(keys),
-            Step::Put { key, lease: PutLease::None | PutLease::Keep, .. } => self.write_key(key),
-            Step::Put { key, lease: PutLease::Existing(id), .. } => {
-                self.write_key(key)?;
-                self.write_lease(*id)
-            }
-            Step::Delete(keys) => self.write(keys),
-            Step::Txn(_) => Ok(()),
-        })
+        then.iter().chain(otherwise).try_for_each(|operation| self.read(&operation.keys()))
     }
 
     fn root(&self) -> Result<(), Privilege> {

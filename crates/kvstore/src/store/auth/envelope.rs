@@ -6,11 +6,12 @@
 //!
 //! A command without an envelope is anonymous. No client can submit an envelope.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::caller::Caller;
 use crate::store::codec;
+use crate::store::command::assemble;
 use crate::store::nested::NESTED_ITEMS_MAX;
 use crate::store::range::Keys;
 
@@ -33,10 +34,6 @@ impl Envelope {
     /// Puts a command into this envelope.
     #[must_use]
     pub fn wrap(&self, command: &[u8]) -> Bytes {
-        let mut out = BytesMut::with_capacity(command.len() + size_of::<Caller>());
-        out.put_u8(ENVELOPE_VERSION);
-        codec::append(&mut out, self);
-        out.put_slice(command);
-        out.freeze()
+        assemble(Some(self), None, command)
     }
 }

@@ -35,6 +35,3 @@ pub use error::{AuthError, AuthLimit, Privilege};
 pub use permission::{Permission, PermissionKind};
 #[cfg(feature = "service")]
 pub use state::{Auth, Password, TOKENS_PER_USER_MAX, User};
-
-/// The result of a command. An error means that the command changed nothing.
-pub type Verdict = Result<super::Applied, AuthError>;

@@ -7,6 +7,7 @@ use super::History;
 use crate::store::action::Rejection;
 use crate::store::keyspace::Keyspace;
 use crate::store::record::Record;
+use crate::store::value::{LoadedValues, Unloaded, Values};
 use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::{EntryRef, HistoryPosition, KeyVersion, PageBudget, Revision};
 
@@ -31,6 +32,7 @@ pub(super) enum Paging {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor<'a> {
     history: &'a History,
+    values: &'a Values,
     from: HistoryPosition,
     /// The first revision that is not read.
     end: Revision,
@@ -48,6 +50,7 @@ enum Item<V> {
 #[derive(Debug)]
 pub(crate) struct SelectedPage<'a> {
     history: &'a History,
+    values: &'a Values,
     items: Vec<Item<&'a Record>>,
     /// Where the next page begins.
     pub(crate) next: HistoryPosition,
@@ -86,7 +89,7 @@ impl Keyspace {
         let history = self.history().ok_or(Rejection::LevelTooLow)?;
         self.check_changes_kept(from.revision)?;
         let end = self.next_revision().min(Revision(through.0.saturating_add(1)));
-        Ok(Cursor { history, from, end, paging })
+        Ok(Cursor { history, values: &self.values, from, end, paging })
     }
 }
 
@@ -95,12 +98,13 @@ impl<'a> Cursor<'a> {
     /// position may come from a server that is ahead of this one.
     pub(super) fn skip_to_end(self) -> SelectedPage<'a> {
         let next = HistoryPosition::start_of(self.end).max(self.from);
-        SelectedPage { history: self.history, items: Vec::new(), next, is_full: false }
+        let Cursor { history, values, .. } = self;
+        SelectedPage { history, values, items: Vec::new(), next, is_full: false }
     }
 
     /// Selects the versions of one page. It reads no value.
     pub(super) fn select(self, filter: &WatchFilter, mut budget: PageBudget) -> SelectedPage<'a> {
-        let Cursor { history, from, end, paging } = self;
+        let Cursor { history, from, end, paging, .. } = self;
         let mut page = self.skip_to_end();
         // Each change has `width` places. The first has its previous version, the last the change.
         let width = if paging == Paging::Items { 2 } else { 1 };
@@ -115,7 +119,7 @@ impl<'a> Cursor<'a> {
             let next_chunk =
                 may_skip.then(|| history.log.skip_chunk(place / width, &filter.keys)).flatten();
             let steps = next_chunk.map_or(1, |_| SKIP_STEPS);
-            if !budget.take_sized(steps, current.map(Record::live_bytes)) {
+            if !budget.take(steps, current.map(Record::live_bytes)) {
                 let revision = change.revision();
                 let offset = place - first_place_of(revision);
                 (page.next, page.is_full) = (HistoryPosition { revision, offset }, true);
@@ -123,7 +127,7 @@ impl<'a> Cursor<'a> {
             }
             let wants_previous = is_wanted && is_first && filter.previous;
             if wants_previous && let Some(previous) = history.previous_for_watch(change) {
-                budget.take_sized(0, Some(previous.live_bytes()));
+                budget.take(0, Some(previous.live_bytes()));
                 page.items.push(Item::Previous(previous));
             }
             page.items.extend(current.map(Item::Change));
@@ -141,13 +145,35 @@ impl<'a> SelectedPage<'a> {
         self.items.is_empty()
     }
 
-    /// Reads the current and previous values. No other code reads a value for a page of changes.
-    pub(crate) fn load(self) -> LoadedPage<'a> {
-        let items = self.items.into_iter().map(|item| match item {
-            Item::Previous(record) => Item::Previous(record.entry()),
-            Item::Change(record) => Item::Change(record.entry()),
+    /// Joins the page with its current and previous values.
+    ///
+    /// # Errors
+    /// `loaded` lacks some stored values. The error loads all stored values of the page.
+    pub(crate) fn load(
+        self,
+        loaded: &'a LoadedValues,
+    ) -> Result<LoadedPage<'a>, Unloaded<LoadedValues>> {
+        let items = self.items.iter().map(|item| match item {
+            Item::Previous(record) => loaded.entry(record).map(Item::Previous),
+            Item::Change(record) => loaded.entry(record).map(Item::Change),
         });
-        LoadedPage { history: self.history, items: items.collect(), next: self.next }
+        match items.collect() {
+            Some(items) => Ok(LoadedPage { history: self.history, items, next: self.next }),
+            None => {
+                let records = self.items.iter().map(|(Item::Previous(it) | Item::Change(it))| *it);
+                Err(self.values.by_id(records))
+            }
+        }
+    }
+
+    /// Copies the changes of a page without previous versions, each with its minute.
+    pub(super) fn to_changes(&self) -> Unloaded<Vec<(KeyVersion, Option<u32>)>> {
+        let mut wanted = self.values.wanted();
+        let changes = self.items.iter().map(|(Item::Previous(record) | Item::Change(record))| {
+            (wanted.version(record), self.history.minute_of(record.state().mod_revision))
+        });
+        let changes = changes.collect();
+        wanted.of(changes)
     }
 
     /// Leaves the revision in which the page ends to the next page, in which it may fit.
@@ -183,11 +209,6 @@ impl<'a> LoadedPage<'a> {
             Item::Change(entry) => WatchItem::Change(entry.into(), self.minute_of(entry)),
         });
         WatchPage { next: self.next, items: items.collect() }
-    }
-
-    /// Copies the changes, each with its minute.
-    pub(super) fn to_changes(&self) -> Vec<(KeyVersion, Option<u32>)> {
-        self.events().map(|event| (event.entry.into(), self.minute_of(event.entry))).collect()
     }
 
     fn minute_of(&self, entry: EntryRef<'_>) -> Option<u32> {

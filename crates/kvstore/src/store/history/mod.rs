@@ -17,6 +17,7 @@ mod version_log;
 mod watch;
 
 pub use self::cursor::EventRef;
+pub(crate) use self::cursor::{LoadedPage, SelectedPage};
 pub(super) use self::log::KEY_OVERHEAD_BYTES;
 #[cfg(feature = "server")]
 pub(crate) use self::version_log::VersionLog;
@@ -27,6 +28,7 @@ use super::digest::Digest;
 use super::record::Record;
 use super::reply::Revision;
 use super::tree::{PREFETCHED_MAX, Tree};
+use super::value::{LoadError, Values};
 use arrayvec::ArrayVec;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -274,7 +276,7 @@ impl History {
         while let Some(own) = before.filter(is_own) {
             before = self.version_before(own);
         }
-        before.filter(|before| !before.is_tombstone())
+        before.and_then(Record::live)
     }
 
     /// Has the processor fetch the latest versions of these keys. Each step along one key waits for
@@ -307,7 +309,7 @@ impl History {
     }
 
     /// Feeds all that is replicated. A value is fed where it is replaced, or with the live keys.
-    pub(super) fn digest(&self, digest: &mut Digest) {
+    pub(super) fn digest(&self, digest: &mut Digest, values: &Values) -> Result<(), LoadError> {
         digest.word(self.start.compacted.0);
         digest.word(self.start.changes_from.0);
         digest.word(self.size().changes);
@@ -320,8 +322,8 @@ impl History {
             }
             digest.bytes(change.after.key());
             change.after.state().digest(digest);
-            if let Some(before) = change.before.as_ref().and_then(Record::live_entry) {
-                before.digest_without_key(digest);
+            if let Some(before) = change.before.as_ref().and_then(Record::live) {
+                values.load(before)?.entry().digest_without_key(digest);
             }
         }
         for (from, minute) in self.minutes() {
@@ -331,5 +333,6 @@ impl History {
         if let Some(revision) = self.empty_compaction {
             digest.word(revision.0);
         }
+        Ok(())
     }
 }

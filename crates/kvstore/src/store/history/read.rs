@@ -7,9 +7,11 @@ use crate::store::action::Rejection;
 use crate::store::keyspace::Keyspace;
 use crate::store::range::{KeyRange, Keys};
 use crate::store::record::Record;
-use crate::store::reply::{EntryRef, Revision};
+use crate::store::reply::Revision;
 use crate::store::tree::Tree;
-use crate::store::version::{HistoryPage, HistoryPosition, PageBudget, ScanStep};
+use crate::store::value::{HasValues, Unloaded, set_values_of};
+use crate::store::version::{HistoryPage, HistoryPosition, PageBudget};
+use crate::store::view::ScannedKey;
 use crate::store::watch::WatchFilter;
 
 impl Keyspace {
@@ -42,9 +44,9 @@ impl Keyspace {
     }
 
     /// A key as it was at a revision after which all changes are kept.
-    pub(in crate::store) fn get_at(&self, key: &[u8], revision: Revision) -> Option<EntryRef<'_>> {
+    pub(in crate::store) fn get_at(&self, key: &[u8], revision: Revision) -> Option<&Record> {
         let newest = self.records().get(key).or_else(|| self.history()?.tombstones.get(key))?;
-        self.version_at(newest, revision).entry
+        self.version_at(newest, revision).record
     }
 
     /// The same, from the newest version of the key.
@@ -52,7 +54,7 @@ impl Keyspace {
         &'a self,
         newest: &'a Record,
         revision: Revision,
-    ) -> ScanStep<'a> {
+    ) -> ScannedKey<'a> {
         let is_later = |version: &Record| version.state().mod_revision > revision;
         let (version, later_versions) = match self.history() {
             Some(history) => history.last_version_before(newest, is_later),
@@ -61,7 +63,7 @@ impl Keyspace {
                 (Some(newest), 0)
             }
         };
-        ScanStep { key: newest.key(), entry: version.and_then(Record::live_entry), later_versions }
+        ScannedKey { key: newest.key(), record: version.and_then(Record::live), later_versions }
     }
 
     /// The newest version of every key of a range that is there, or was within the history.
@@ -90,7 +92,7 @@ impl Keyspace {
         range: &KeyRange,
         order: Order,
         revision: Revision,
-    ) -> impl Iterator<Item = ScanStep<'a>> + use<'a> {
+    ) -> impl Iterator<Item = ScannedKey<'a>> + use<'a> {
         self.candidates(range, order, revision < self.revision())
             .map(move |newest| self.version_at(newest, revision))
     }
@@ -102,7 +104,7 @@ impl Keyspace {
         from: Option<HistoryPosition>,
         through: Revision,
         budget: PageBudget,
-    ) -> Result<HistoryPage, Rejection> {
+    ) -> Result<Unloaded<HistoryPage>, Rejection> {
         let oldest = self.history_start().changes_from;
         let from = from.unwrap_or(HistoryPosition { revision: oldest, offset: 0 });
         let cursor = self.cursor((from, through), Paging::Changes)?;
@@ -113,7 +115,13 @@ impl Keyspace {
         let filter = WatchFilter { keys: keys.clone(), puts: true, deletes: true, previous: false };
         let selected = cursor.select(&filter, budget);
         let next = selected.is_full.then_some(selected.next);
-        Ok(HistoryPage { oldest, through, changes: selected.load().to_changes(), next })
+        Ok(selected.to_changes().map(|changes| HistoryPage { oldest, through, changes, next }))
+    }
+}
+
+impl HasValues for HistoryPage {
+    fn set_values(&mut self, loaded: Vec<(usize, Record)>) {
+        set_values_of(self.changes.iter_mut().map(|(version, _)| version), loaded);
     }
 }
 

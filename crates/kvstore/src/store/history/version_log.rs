@@ -2,7 +2,7 @@
 
 use super::{FIRST_REVISION, History};
 use crate::store::record::Record;
-use crate::store::{EntryRef, Revision, Store};
+use crate::store::{Revision, Store, Values};
 
 /// The versions that reads and watches from the oldest revision on can see.
 #[derive(Debug)]
@@ -11,6 +11,7 @@ pub(crate) struct VersionLog<'a> {
     base: Vec<&'a Record>,
     history: Option<&'a History>,
     compacted: Option<Revision>,
+    pub(crate) values: &'a Values,
 }
 
 impl Store {
@@ -30,7 +31,8 @@ impl Store {
         let mut base =
             Vec::from_iter(self.keyspace.records().iter().chain(replaced).filter(is_base));
         base.sort_unstable_by_key(|version| (version.state().mod_revision, version.key()));
-        VersionLog { base, history, compacted: compacted.or(self.keyspace.last_compaction()) }
+        let compacted = compacted.or(self.keyspace.last_compaction());
+        VersionLog { base, history, compacted, values: &self.keyspace.values }
     }
 }
 
@@ -47,8 +49,8 @@ impl<'a> VersionLog<'a> {
     }
 
     /// A delete has the version 0.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = EntryRef<'a>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &'a Record> {
         let changes = self.history.into_iter().flat_map(History::kept_changes);
-        self.base.iter().copied().chain(changes.map(|change| &change.after)).map(Record::entry)
+        self.base.iter().copied().chain(changes.map(|change| &change.after))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::cursor::{Paging, SelectedPage};
 use crate::store::action::Rejection;
+use crate::store::value::{LoadedValues, not_in_memory};
 use crate::store::view::View;
 use crate::store::watch::{WatchFilter, WatchPage};
 use crate::store::{HistoryPosition, PageBudget, Revision};
@@ -69,7 +70,9 @@ impl<'a> WatchReader<'a> {
         from: HistoryPosition,
         budget: PageBudget,
     ) -> Result<WatchPage, Rejection> {
-        Ok(self.select(filter, from, budget)?.load().to_watch_page())
+        let none = LoadedValues::default();
+        let page = self.select(filter, from, budget)?.load(&none);
+        Ok(page.unwrap_or_else(not_in_memory).to_watch_page())
     }
 
     /// Selects the versions of that page, without their values.

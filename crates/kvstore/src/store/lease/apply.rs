@@ -1,9 +1,9 @@
 //! What grants, revokes and expiries do to the keys.
 
 use super::{Grant, LEASES_MAX, LeaseId, LeaseOrigin, LeaseRecord, LeaseSeed, SetLease, Ttl};
-use crate::store::action::{Applied, Rejection};
 use crate::store::keyspace::Keyspace;
-use crate::store::txn::TxnOperation;
+use crate::store::nested::Step;
+use crate::store::{Rejection, WriteOutcome, WriteResult};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +14,13 @@ impl Keyspace {
         seed: LeaseSeed,
         id: Option<LeaseId>,
         ttl: Ttl,
-    ) -> Applied {
+    ) -> WriteResult {
         if let Some(id) = id.filter(|id| self.leases().get(*id).is_some()) {
-            return Applied::Rejected(Rejection::LeaseExists(id));
+            return Err(Rejection::LeaseExists(id).into());
         }
         let has_room = self.leases().count() < LEASES_MAX;
         let granted = has_room.then(|| self.add_lease(seed, id, ttl, LeaseOrigin::Grant));
-        granted.flatten().map_or(Applied::Rejected(Rejection::TooManyLeases), Applied::Granted)
+        Ok(WriteOutcome::Granted(granted.flatten().ok_or(Rejection::TooManyLeases)?))
     }
 
     /// Adds a lease under the wanted id, or the first free one.
@@ -38,25 +38,26 @@ impl Keyspace {
     }
 
     /// Ends a lease. Its keys are deleted in one revision, in ascending order.
-    pub(in crate::store) fn revoke(&mut self, id: LeaseId) -> Applied {
+    pub(in crate::store) fn revoke(&mut self, id: LeaseId) -> WriteResult {
         if self.leases().get(id).is_none() {
-            return Applied::Rejected(Rejection::NoSuchLease(id));
+            return Err(Rejection::NoSuchLease(id).into());
         }
         let keys = self.remove_lease(id);
         self.counts.leases_mut().revoked += 1;
         if keys > 0 {
             self.end_revision();
         }
-        Applied::Revoked { revision: self.revision(), keys }
+        Ok(WriteOutcome::Revoked(self.revision(), keys))
     }
 
     /// Ends a lease whose time is over. A client may have revoked it meanwhile, and granted its id
     /// again; that lease stays.
-    pub(in crate::store) fn expire(&mut self, grant: Grant) -> Applied {
-        match self.leases().contains(grant) {
-            true => self.revoke(grant.id),
-            false => Applied::Rejected(Rejection::NoSuchLease(grant.id)),
+    pub(in crate::store) fn expire(&mut self, grant: Grant) -> WriteResult {
+        if !self.leases().contains(grant) {
+            return Err(Rejection::NoSuchLease(grant.id).into());
         }
+        self.counts.leases_mut().expired += 1;
+        self.revoke(grant.id)
     }
 
     /// Removes a lease with its keys, and says how many there were.
@@ -74,25 +75,20 @@ impl Keyspace {
         }
     }
 
-    /// Checks the leases that these operations name, and then makes the new ones. After an error
-    /// nothing has changed.
-    pub(in crate::store) fn prepare_leases(
+    /// Grants the new leases of these steps, one for each TTL. After an error nothing has changed.
+    pub(in crate::store) fn grant_for_puts(
         &mut self,
         seed: LeaseSeed,
-        operations: &[TxnOperation],
+        steps: &[&Step],
     ) -> Result<BTreeMap<Ttl, LeaseId>, Rejection> {
         let mut ttls = BTreeSet::new();
-        for operation in operations {
-            let TxnOperation::Set { key, lease, .. } = operation else { continue };
-            match *lease {
-                SetLease::Existing(id) if self.leases().get(id).is_none() => {
-                    return Err(Rejection::NoSuchLease(id));
-                }
-                // The key may have expired, and would be recreated without a lease.
-                SetLease::Keep if self.get(key).is_none() => return Err(Rejection::NoLeaseToKeep),
-                SetLease::New(ttl) => ttls.extend([ttl]),
-                SetLease::None | SetLease::Existing(_) | SetLease::Keep => {}
+        for step in steps {
+            if let Step::Put { lease: SetLease::New(ttl), .. } = step {
+                ttls.insert(*ttl);
             }
+        }
+        if ttls.is_empty() {
+            return Ok(BTreeMap::new());
         }
         if self.leases().count() + ttls.len() as u64 > LEASES_MAX {
             return Err(Rejection::TooManyLeases);

@@ -1,14 +1,19 @@
 //! Executes a transaction. Every step on the chosen path is checked before the first write, so a
 //! rejected transaction changes nothing.
 
+use std::collections::BTreeMap;
+
 use super::path::Evaluator;
-use super::{NESTED_COMPARED_KEYS_MAX, NestedTxn, PutLease, Step};
+use super::{NESTED_COMPARED_KEYS_MAX, NestedTxn, Step};
+use crate::store::execute::Failure;
 use crate::store::keyspace::Keyspace;
 use crate::store::reading::{ReadError, Work};
-use crate::store::record::Record;
 use crate::store::tree::TreePath;
-use crate::store::txn::{Branch, COMPARED_KEYS_MAX, TxnOutcome};
-use crate::store::{Applied, FeatureLevel, Outcome, Refusal, Rejection, Revision, View};
+use crate::store::txn::{Branch, COMPARED_KEYS_MAX, Transaction, TxnOutcome};
+use crate::store::{
+    Dialect, FeatureLevel, Fence, LeaseId, LeaseSeed, LoadError, Record, Refusal, Rejection,
+    Revision, SetLease, Ttl, Txn, View, WriteError,
+};
 
 impl View {
     /// Evaluates a [read-only](NestedTxn::is_read_only) transaction without a log entry.
@@ -21,28 +26,31 @@ impl View {
         work: &mut Work,
     ) -> Result<TxnOutcome, ReadError> {
         assert!(txn.is_read_only(), "a transaction that writes must go through the log");
-        let (branch, _) = self.keyspace.checked_path(txn, u64::MAX, work)?;
+        let (branch, _) = self.keyspace.checked_path(txn, (Dialect::Etcd, u64::MAX), work)?;
+        Ok(TxnOutcome { revision: self.keyspace.revision(), branch, wrote: false })
+    }
+
+    /// The same for a flat transaction. Its comparisons may load values.
+    ///
+    /// # Errors
+    /// A fence does not hold, the comparisons cover too many keys, or a value cannot be loaded.
+    #[doc(hidden)]
+    pub fn read_txn(&self, txn: &Transaction) -> Result<TxnOutcome, ReadError> {
+        let txn = Txn::from(txn.clone());
+        let (branch, _) = self.keyspace.plan(&txn, FeatureLevel::HISTORY)?;
         Ok(TxnOutcome { revision: self.keyspace.revision(), branch, wrote: false })
     }
 }
 
 impl Keyspace {
-    pub(in crate::store) fn transact_nested(
+    /// Executes all of a transaction or nothing.
+    pub(in crate::store) fn transact(
         &mut self,
-        txn: &NestedTxn,
-        level: FeatureLevel,
+        txn: &Txn,
+        (seed, level): (LeaseSeed, FeatureLevel),
         live_bytes_max: u64,
-    ) -> Applied {
-        let compared_max =
-            if level < FeatureLevel::LARGE { COMPARED_KEYS_MAX } else { NESTED_COMPARED_KEYS_MAX };
-        let (branch, steps) = match self.checked_path(txn, compared_max, &mut Work::unlimited()) {
-            Ok(path) => path,
-            Err(ReadError::Rejected(rejection)) => return Applied::Rejected(rejection),
-            // The work is unlimited, so only the limit on compared keys can end the evaluation.
-            Err(ReadError::TooMuchWork) => {
-                return Applied::Rejected(Rejection::TooManyKeysCompared);
-            }
-        };
+    ) -> Result<TxnOutcome, Failure> {
+        let (branch, steps) = self.plan(txn, level)?;
         let put_bytes = steps.iter().map(|step| match step {
             Step::Put { key, value: Some(value), .. } => (key.len() + value.len()) as u64,
             _ => 0,
@@ -50,7 +58,11 @@ impl Keyspace {
         let live_bytes = self.live_bytes();
         // Near the limit, the growth depends on what the transaction replaces and deletes.
         let undo = (live_bytes + put_bytes.sum::<u64>() > live_bytes_max).then(|| self.clone());
-        let wrote = steps.iter().fold(false, |wrote, step| self.write_step(step) | wrote);
+        let new_leases = self.grant_for_puts(seed, &steps)?;
+        let mut wrote = false;
+        for step in &steps {
+            wrote |= self.write_step(step, &new_leases)?;
+        }
         if wrote {
             self.end_revision();
         }
@@ -59,20 +71,39 @@ impl Keyspace {
         {
             *self = before;
             let full = Refusal::Full { live_bytes, live_bytes_max };
-            return Applied::Reply(self.reply(Outcome::Refused(full)));
+            return Err(WriteError::Refused(self.revision(), full).into());
         }
         self.counts.transactions += u64::from(steps.len() > 1);
-        Applied::Txn(TxnOutcome { revision: self.revision(), branch, wrote })
+        Ok(TxnOutcome { revision: self.revision(), branch, wrote })
+    }
+
+    /// Checks the fences, and returns the outermost branch and the steps that will run.
+    fn plan<'t>(
+        &self,
+        txn: &'t Txn,
+        level: FeatureLevel,
+    ) -> Result<(Branch, Vec<&'t Step>), ReadError> {
+        if let Some(failed) = txn.fences.iter().position(|fence| !self.fence_holds(fence)) {
+            return Err(Rejection::FenceFailed(failed as u32).into());
+        }
+        let compared_max = match txn.dialect {
+            Dialect::Etcd if level >= FeatureLevel::LARGE => NESTED_COMPARED_KEYS_MAX,
+            Dialect::Etcd | Dialect::Native => COMPARED_KEYS_MAX,
+        };
+        self.checked_path(&txn.tree, (txn.dialect, compared_max), &mut Work::unlimited())
+    }
+
+    fn fence_holds(&self, fence: &Fence) -> bool {
+        self.get(&fence.key).is_some_and(|record| record.state().create_revision == fence.token)
     }
 
     fn checked_path<'t>(
         &self,
         txn: &'t NestedTxn,
-        compared_max: u64,
+        rules: (Dialect, u64),
         work: &mut Work,
     ) -> Result<(Branch, Vec<&'t Step>), ReadError> {
-        let evaluator = Evaluator::new(self.present(), work).comparing_at_most(compared_max);
-        let (branch, steps) = evaluator.path(txn)?;
+        let (branch, steps) = Evaluator::new(self.present(), work).with_rules(rules).path(txn)?;
         steps.iter().try_for_each(|step| self.check_step(step))?;
         Ok((branch, steps))
     }
@@ -85,11 +116,11 @@ impl Keyspace {
                 // The history starts at revision 1 or later, so revision 0 is compacted.
                 self.check_readable(Revision(u64::try_from(*revision).unwrap_or(0)))
             }
-            Step::Put { lease: PutLease::Existing(id), .. } if self.leases().get(*id).is_none() => {
+            Step::Put { lease: SetLease::Existing(id), .. } if self.leases().get(*id).is_none() => {
                 Err(Rejection::NoSuchLease(*id))
             }
             Step::Put { key, value, lease } => {
-                let needs_key = value.is_none() || *lease == PutLease::Keep;
+                let needs_key = value.is_none() || *lease == SetLease::Keep;
                 match needs_key && self.get(key).is_none() {
                     true => Err(Rejection::NoLeaseToKeep),
                     false => Ok(()),
@@ -99,22 +130,28 @@ impl Keyspace {
     }
 
     /// Returns whether the step changed a key.
-    fn write_step(&mut self, step: &Step) -> bool {
-        match step {
-            Step::Get { .. } | Step::Txn(_) => false,
-            Step::Delete(keys) => self.remove_range(&keys.to_range()) > 0,
-            Step::Put { key, value, lease } => {
-                let keeps = value.is_none() || *lease == PutLease::Keep;
-                let current = keeps.then(|| self.records().get(key).cloned()).flatten();
-                let lease = match lease {
-                    PutLease::None => None,
-                    PutLease::Existing(id) => Some(*id),
-                    PutLease::Keep => current.as_ref().and_then(Record::lease),
-                };
-                let value = value.as_deref().or(current.as_ref().map(|it| it.entry().value));
-                self.put(key, value.unwrap_or_default(), lease, &TreePath::default());
-                true
-            }
-        }
+    fn write_step(
+        &mut self,
+        step: &Step,
+        new_leases: &BTreeMap<Ttl, LeaseId>,
+    ) -> Result<bool, LoadError> {
+        let (key, value, lease) = match step {
+            Step::Get { .. } | Step::Txn(_) => return Ok(false),
+            Step::Delete(keys) => return Ok(self.remove_range(&keys.to_range()) > 0),
+            Step::Put { key, value, lease } => (key, value, lease),
+        };
+        let lease = match lease {
+            SetLease::None => None,
+            SetLease::Existing(id) => Some(*id),
+            SetLease::Keep => self.get(key).and_then(Record::lease),
+            SetLease::New(ttl) => new_leases.get(ttl).copied(),
+        };
+        let kept = match value.is_none().then(|| self.get(key)).flatten() {
+            Some(record) => Some(self.values.load(record)?.into_owned()),
+            None => None,
+        };
+        let value = value.as_deref().or(kept.as_ref().map(|it| it.entry().value));
+        self.put(key, value.unwrap_or_default(), lease, &TreePath::default());
+        Ok(true)
     }
 }

@@ -3,13 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::{
-    Block, LARGE_ITEMS_MAX, NESTED_DEPTH_MAX, NESTED_ITEMS_MAX, NestedTxn, PutLease, Step,
-};
-use crate::store::Keys;
+use super::{Block, LARGE_ITEMS_MAX, NESTED_DEPTH_MAX, NESTED_ITEMS_MAX, NestedTxn, Step};
 use crate::store::codec::DecodeError;
 use crate::store::command::{CommandLimits, Invalid, Undecodable, Words, check_size};
 use crate::store::txn::TXN_LIST_MAX;
+use crate::store::{Keys, SetLease};
 
 impl NestedTxn {
     /// Checks a transaction that was decoded. Keys that are only read, compared or deleted may have
@@ -66,12 +64,20 @@ impl NestedTxn {
         self.check_tree().map_err(Undecodable::Body)?;
         self.check_writes(Conflicts::OfEtcd, |_| true)?;
         self.check_writes(Conflicts::All, |put| {
-            matches!(put, Step::Put { value: None, .. } | Step::Put { lease: PutLease::Keep, .. })
+            matches!(put, Step::Put { value: None, .. } | Step::Put { lease: SetLease::Keep, .. })
         })
     }
 
+    /// Checks everything that decoding a log entry requires of its transaction.
+    pub(crate) fn check_log_entry(&self) -> Result<(), DecodeError> {
+        if !self.has_short_lists() {
+            return Err(DecodeError::malformed("a transaction", "it has too many operations"));
+        }
+        self.check_tree()
+    }
+
     /// Checks what every walk through the blocks relies on.
-    pub(in crate::store) fn check_tree(&self) -> Result<(), DecodeError> {
+    fn check_tree(&self) -> Result<(), DecodeError> {
         self.check_references().map_err(|why| DecodeError::malformed("a transaction", why))
     }
 
@@ -85,6 +91,9 @@ impl NestedTxn {
         for block in self.blocks() {
             let mut depth = 1;
             for step in block.all_steps() {
+                if let Step::Put { lease: SetLease::New(_), .. } = step {
+                    return Err("a put cannot create a lease".into());
+                }
                 let Step::Txn(position) = step else { continue };
                 let inner = depths.get_mut(*position as usize).and_then(Option::take);
                 depth = depth.max(1 + inner.ok_or("a block is missing or referenced twice")?);

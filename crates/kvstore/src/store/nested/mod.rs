@@ -1,6 +1,6 @@
-//! Transactions with etcd's semantics: they can contain transactions, read earlier revisions, and
-//! keep the value of a key. This file defines them, `check` validates them, `apply` executes them,
-//! and `results` reads their results from the history.
+//! Transactions that can contain transactions, read earlier revisions, and keep the value of a key,
+//! as in etcd. The flat ones of the binary protocol are lowered to these. This file defines them,
+//! `check` validates them, `apply` executes them, and `results` reads their results.
 //!
 //! Nested blocks are stored in a list and referenced by position, so decoding does not recurse.
 
@@ -22,7 +22,7 @@ pub use self::results::{BlockResult, StepResult};
 use super::codec;
 use super::command::Words;
 use super::extension::Extension;
-use super::lease::LeaseId;
+use super::lease::SetLease;
 use super::range::Keys;
 use super::txn::{Branch, Relation};
 
@@ -71,15 +71,15 @@ pub struct Block {
 pub struct Condition {
     /// The keys. A reversed range is empty.
     pub keys: Keys,
-    /// How the field of the key relates to the target.
+    /// How the field of the key relates to the operand.
     pub relation: Relation,
     /// The field, and what it is compared with.
-    pub target: Target,
+    pub operand: SignedOperand,
 }
 
 /// The right side of a comparison. Numbers are signed, as in etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Target {
+pub enum SignedOperand {
     /// For the value.
     Value(Bytes),
     /// For the version.
@@ -110,24 +110,13 @@ pub enum Step {
         key: Bytes,
         /// The value, or `None` to keep the value of an existing key.
         value: Option<Bytes>,
-        /// The lease.
-        lease: PutLease,
+        /// The lease. Only a transaction that was lowered from a flat one may create a lease.
+        lease: SetLease,
     },
     /// Deletes keys.
     Delete(Keys),
     /// Runs the block at this position of [`NestedTxn::nested`].
     Txn(u32),
-}
-
-/// The lease that a put attaches its key to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PutLease {
-    /// No lease.
-    None,
-    /// This lease, which must exist.
-    Existing(LeaseId),
-    /// The current lease of the key, if any. The key must exist.
-    Keep,
 }
 
 impl NestedTxn {
@@ -231,14 +220,14 @@ impl fmt::Display for NestedTxn {
 
 impl fmt::Display for Condition {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (field, target): (_, &dyn fmt::Display) = match &self.target {
-            Target::Value(value) => ("value", &Words(value)),
-            Target::Version(version) => ("version", version),
-            Target::CreateRevision(revision) => ("create_revision", revision),
-            Target::ModRevision(revision) => ("mod_revision", revision),
-            Target::Lease(lease) => ("lease", &format!("{lease:x}")),
+        let (field, operand): (_, &dyn fmt::Display) = match &self.operand {
+            SignedOperand::Value(value) => ("value", &Words(value)),
+            SignedOperand::Version(version) => ("version", version),
+            SignedOperand::CreateRevision(revision) => ("create_revision", revision),
+            SignedOperand::ModRevision(revision) => ("mod_revision", revision),
+            SignedOperand::Lease(lease) => ("lease", &format!("{lease:x}")),
         };
-        write!(formatter, "{field}({}) {} {target}", self.keys, self.relation.symbol())
+        write!(formatter, "{field}({}) {} {operand}", self.keys, self.relation.symbol())
     }
 }
 
@@ -247,17 +236,10 @@ impl fmt::Display for Step {
         match self {
             Step::Get { keys, revision: 0 } => write!(formatter, "get {keys}"),
             Step::Get { keys, revision } => write!(formatter, "get {keys} --rev {revision}"),
-            Step::Put { key, value, lease } => {
-                match value {
-                    Some(value) => write!(formatter, "set {} {}", Words(key), Words(value))?,
-                    None => write!(formatter, "set {} (same value)", Words(key))?,
-                }
-                match lease {
-                    PutLease::None => Ok(()),
-                    PutLease::Existing(id) => write!(formatter, " --lease {id}"),
-                    PutLease::Keep => formatter.write_str(" --keep-lease"),
-                }
-            }
+            Step::Put { key, value, lease } => match value {
+                Some(value) => write!(formatter, "set {} {}{lease}", Words(key), Words(value)),
+                None => write!(formatter, "set {} (same value){lease}", Words(key)),
+            },
             Step::Delete(keys) => write!(formatter, "del {keys}"),
             Step::Txn(_) => formatter.write_str("txn"),
         }

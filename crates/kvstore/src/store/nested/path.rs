@@ -3,14 +3,17 @@
 //! Conditions see only the state before the transaction. The path can therefore be found again from
 //! the history, and a session needs to keep only the outermost branch.
 
-use super::{Block, Condition, NestedTxn, Step, Target};
+use std::cmp::Ordering;
+
+use super::{Block, Condition, NestedTxn, SignedOperand, Step};
 use crate::store::reading::{ReadError, Reading, Work};
 use crate::store::txn::{Branch, Relation};
-use crate::store::{EntryRef, Rejection};
+use crate::store::{Dialect, LeaseId, Record, Rejection};
 
 /// Evaluates the conditions of one transaction.
 pub(super) struct Evaluator<'a, 'w> {
     before: Reading<'a>,
+    dialect: Dialect,
     compared: u64,
     compared_max: u64,
     work: &'w mut Work,
@@ -18,12 +21,13 @@ pub(super) struct Evaluator<'a, 'w> {
 
 impl<'a, 'w> Evaluator<'a, 'w> {
     pub(super) fn new(before: Reading<'a>, work: &'w mut Work) -> Evaluator<'a, 'w> {
-        Evaluator { before, compared: 0, compared_max: u64::MAX, work }
+        Evaluator { before, dialect: Dialect::Etcd, compared: 0, compared_max: u64::MAX, work }
     }
 
-    /// Limits the number of compared keys. Unlike the work, that number is the same on all servers.
-    pub(super) fn comparing_at_most(self, compared_max: u64) -> Evaluator<'a, 'w> {
-        Evaluator { compared_max, ..self }
+    /// Sets the dialect, and limits the number of compared keys. Unlike the work, that number is
+    /// the same on all servers.
+    pub(super) fn with_rules(self, (dialect, compared_max): (Dialect, u64)) -> Evaluator<'a, 'w> {
+        Evaluator { dialect, compared_max, ..self }
     }
 
     /// The work that remains.
@@ -67,7 +71,7 @@ impl<'a, 'w> Evaluator<'a, 'w> {
         for (record, steps) in self.before.scan(&condition.keys, crate::store::Order::Ascending) {
             self.work.spend(steps)?;
             let Some(record) = record else { continue };
-            if condition.holds_for_every_key() {
+            if condition.holds_for_every_key(self.dialect) {
                 return Ok(true);
             }
             is_empty = false;
@@ -75,35 +79,54 @@ impl<'a, 'w> Evaluator<'a, 'w> {
             if self.compared > self.compared_max {
                 return Err(Rejection::TooManyKeysCompared.into());
             }
-            if !condition.holds_for(Some(record.entry())) {
+            if !self.holds_for(condition, Some(record))? {
                 return Ok(false);
             }
         }
-        Ok(!is_empty || condition.holds_for(None))
+        Ok(!is_empty || self.holds_for(condition, None)?)
+    }
+
+    fn holds_for(
+        &mut self,
+        condition: &Condition,
+        record: Option<&Record>,
+    ) -> Result<bool, ReadError> {
+        let dialect = self.dialect;
+        let compare = |field: fn(&Record) -> u64, operand: i64| -> Ordering {
+            let field = record.map_or(0, field);
+            match dialect {
+                Dialect::Native => field.cmp(&operand.cast_unsigned()),
+                Dialect::Etcd => field.cast_signed().cmp(&operand),
+            }
+        };
+        let ordering = match (&condition.operand, record) {
+            (SignedOperand::Value(_), None) => return Ok(false),
+            (SignedOperand::Value(value), Some(record)) => {
+                self.before.load(record, self.work)?.entry().value.cmp(value)
+            }
+            (SignedOperand::Version(version), _) => compare(|it| it.state().version, *version),
+            (SignedOperand::CreateRevision(at), _) => {
+                compare(|it| it.state().create_revision.0, *at)
+            }
+            (SignedOperand::ModRevision(at), _) => compare(|it| it.state().mod_revision.0, *at),
+            (SignedOperand::Lease(id), _) => compare(|it| it.lease().map_or(0, LeaseId::get), *id),
+        };
+        Ok(condition.relation.accepts(ordering))
     }
 }
 
 impl Condition {
     /// Whether it only tests that a key exists, so that a range of any size can be compared.
-    fn holds_for_every_key(&self) -> bool {
-        let (Target::Version(bound) | Target::CreateRevision(bound) | Target::ModRevision(bound)) =
-            self.target
-        else {
-            return false;
-        };
-        bound <= 0 && matches!(self.relation, Relation::Greater | Relation::NotEqual)
-    }
-
-    fn holds_for(&self, entry: Option<EntryRef<'_>>) -> bool {
-        let field = |of: fn(EntryRef<'_>) -> u64| entry.map_or(0, of).cast_signed();
-        let ordering = match (&self.target, entry) {
-            (Target::Value(_), None) => return false,
-            (Target::Value(value), Some(entry)) => entry.value.cmp(value),
-            (Target::Version(version), _) => field(|it| it.state.version).cmp(version),
-            (Target::CreateRevision(at), _) => field(|it| it.state.create_revision.0).cmp(at),
-            (Target::ModRevision(at), _) => field(|it| it.state.mod_revision.0).cmp(at),
-            (Target::Lease(id), _) => field(|it| it.lease.map_or(0, |id| id.get())).cmp(id),
-        };
-        self.relation.accepts(ordering)
+    fn holds_for_every_key(&self, dialect: Dialect) -> bool {
+        use SignedOperand::{CreateRevision, ModRevision, Version};
+        match (dialect, self.relation, &self.operand) {
+            (Dialect::Native, Relation::Greater, Version(0)) => true,
+            (
+                Dialect::Etcd,
+                Relation::Greater | Relation::NotEqual,
+                Version(bound) | CreateRevision(bound) | ModRevision(bound),
+            ) => *bound <= 0,
+            _ => false,
+        }
     }
 }

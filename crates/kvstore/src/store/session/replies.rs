@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::super::auth::Verdict;
+use crate::store::WriteResult;
 
 /// Room for so many replies is never given back, so that a client that sends in bursts does not
 /// have it allocated anew for each.
@@ -18,7 +18,7 @@ pub(super) struct CachedReply {
     pub(super) sequence: u64,
     /// Of the operation that it answers, to notice another one under the same sequence.
     pub(super) digest: u64,
-    pub(super) reply: Verdict,
+    pub(super) reply: WriteResult,
 }
 
 /// Invariants: the sequences in `queue` ascend; those in `overtaken` lie below its last, and are
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     fn replies(sequences: impl IntoIterator<Item = u64>) -> Replies {
-        let reply = Ok(crate::store::Applied::Recorded);
+        let reply = Ok(crate::store::WriteOutcome::Recorded);
         let mut replies = Replies::default();
         for sequence in sequences {
             assert!(replies.get(sequence).is_none());

@@ -12,7 +12,7 @@ use super::{
     LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, OWNED_SESSION, Older, ROLE, RestoreError, SESSION,
     Session, TOMBSTONE, UPLOAD, USER,
 };
-use crate::store::auth::{Permission, User};
+use crate::store::auth::{AuthError, Permission, User};
 use crate::store::codec::{self, DecodeError};
 use crate::store::history::{History, HistoryStart};
 use crate::store::keyspace::Keyspace;
@@ -257,14 +257,19 @@ fn read_session<R: DeserializeOwned>(
     applied: fn(R) -> Applied,
 ) -> Result<SessionRecord, DecodeError> {
     let Session { id, acked_below, last_used, replies } = codec::exact("a session", body)?;
-    let replies =
-        replies.into_iter().map(|(sequence, digest, it)| (sequence, digest, Ok(applied(it))));
+    let replies = replies
+        .into_iter()
+        .map(|(sequence, digest, it)| (sequence, digest, applied(it).into_result()));
     Ok(SessionRecord { id, acked_below, last_used, replies: replies.collect(), owner: None })
 }
 
 fn read_owned_session(body: &[u8]) -> Result<SessionRecord, DecodeError> {
     let (Session { id, acked_below, last_used, replies }, owner) = codec::exact("a session", body)?;
-    Ok(SessionRecord { id, acked_below, last_used, replies, owner })
+    let replies =
+        replies.into_iter().map(|(sequence, digest, it): (_, _, Result<_, AuthError>)| {
+            (sequence, digest, it.map_err(Into::into).and_then(Applied::into_result))
+        });
+    Ok(SessionRecord { id, acked_below, last_used, replies: replies.collect(), owner })
 }
 
 fn restore_auth(store: &mut Store, record: AuthRecord) {

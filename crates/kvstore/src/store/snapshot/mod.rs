@@ -37,7 +37,7 @@
 //!  12 auth         whether it is enabled, number of changes     after all URLs, unless that is 0
 //!  13 role         name, permissions                                                 by name
 //!  14 user         name, id, password hash, roles, digests of tokens                 by name
-//!  15 session      like 2 with `Verdict`s, then its owner     if it has an owner or an auth error
+//!  15 session      like 2 with auth errors, then its owner    if it has an owner or such an error
 //!  16 attributes   like 11 with name and peer scheme     instead of 11, if there is no short form
 //! ```
 //!
@@ -65,7 +65,8 @@ use super::history::History;
 use super::record::Record;
 use super::reply::{EntryRef, KeyState, Revision};
 use super::session::SessionRecord;
-use super::{FeatureLevel, LeaseId, PREFETCHED_MAX, SessionLimits, Store, StoreLimits};
+use super::value::{LoadError, Values, not_in_memory};
+use super::{Applied, FeatureLevel, LeaseId, PREFETCHED_MAX, SessionLimits, Store, StoreLimits};
 use crate::store::codec::{self, DecodeError};
 use crate::store::command::SessionId;
 
@@ -161,7 +162,17 @@ pub enum RestoreError {
 impl Store {
     /// Hands over every record, in order, each in one piece.
     pub fn records<E>(&self, sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        self.load_records(sink, not_in_memory)
+    }
+
+    /// Like [`records`](Self::records), and waits for stored values.
+    pub(crate) fn load_records<E>(
+        &self,
+        sink: impl FnMut(&[u8]) -> Result<(), E>,
+        not_loaded: fn(LoadError) -> E,
+    ) -> Result<(), E> {
         let mut out = RecordWriter { record: BytesMut::new(), sink };
+        let values = (&self.keyspace.values, not_loaded);
         let history = self.keyspace.history();
         if let Some(history) = history {
             let version = match self.level {
@@ -176,8 +187,8 @@ impl Store {
                 out.write(LEASE_CLOCK, &self.leases().clock_ms())?;
             }
             self.leases().checkpoints().try_for_each(|it| out.write(CHECKPOINT, &it))?;
-            out.keys(KEY, self.keyspace.records().iter(), history)?;
-            out.keys(TOMBSTONE, history.tombstones(), history)?;
+            out.keys(KEY, self.keyspace.records().iter(), history, values)?;
+            out.keys(TOMBSTONE, history.tombstones(), history, values)?;
             history.minutes().try_for_each(|minute| out.write(MINUTE, &minute))?;
             history.empty_compaction().iter().try_for_each(|it| out.write(EMPTY_COMPACTION, it))?;
             self.members.iter().try_for_each(|(member, it)| match it.short_form() {
@@ -191,13 +202,15 @@ impl Store {
             self.alarms.iter().try_for_each(|alarm| out.write(ALARM, &alarm))?;
         } else {
             out.write(HEAD, &self.head(BASE_VERSION))?;
-            for EntryRef { key, value, state, .. } in self.keyspace.iter() {
+            for record in self.keyspace.records().iter() {
+                let record = self.keyspace.values.load(record).map_err(not_loaded)?;
+                let EntryRef { key, value, state, .. } = record.entry();
                 out.write(KEY, &Key { key, value, state })?;
             }
         }
         self.sessions.records().try_for_each(|session| out.session(session, history.is_some()))?;
         let (keys, sessions) = (self.keyspace.len(), self.sessions.len());
-        out.write(END, &End { keys, sessions, digest: self.hash() })
+        out.write(END, &End { keys, sessions, digest: self.try_hash().map_err(not_loaded)? })
     }
 
     fn head(&self, version: u16) -> Head {
@@ -232,6 +245,8 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
     /// Writes a session in the oldest form that can hold it.
     fn session(&mut self, session: SessionRecord, has_history: bool) -> Result<(), E> {
         let SessionRecord { id, acked_below, last_used, replies, owner } = session;
+        let replies = replies.into_iter().map(|it| (it.0, it.1, Applied::from_result(it.2)));
+        let replies: Vec<_> = replies.collect();
         let applied = replies.iter().map(|it| Some((it.0, it.1, it.2.ok()?)));
         let (None, Some(replies)) = (owner, applied.collect::<Option<Vec<_>>>()) else {
             let session = Session { id, acked_below, last_used, replies };
@@ -260,6 +275,7 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
         kind: u8,
         mut keys: impl Iterator<Item = &'a Record>,
         history: &'a History,
+        values: (&Values, fn(LoadError) -> E),
     ) -> Result<(), E> {
         loop {
             let portion: ArrayVec<_, PREFETCHED_MAX> = keys.by_ref().take(PREFETCHED_MAX).collect();
@@ -267,17 +283,27 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
                 return Ok(());
             }
             history.prefetch_versions(portion.clone());
-            portion.into_iter().try_for_each(|newest| self.versions(kind, newest, history))?;
+            portion
+                .into_iter()
+                .try_for_each(|newest| self.versions(kind, newest, history, values))?;
         }
     }
 
     /// Writes all versions of a key, the newest first.
-    fn versions(&mut self, kind: u8, newest: &Record, history: &History) -> Result<(), E> {
-        let EntryRef { key, value, state, lease } = newest.entry();
+    fn versions(
+        &mut self,
+        kind: u8,
+        newest: &Record,
+        history: &History,
+        (values, not_loaded): (&Values, fn(LoadError) -> E),
+    ) -> Result<(), E> {
+        let loaded = values.load(newest).map_err(not_loaded)?;
+        let EntryRef { key, value, state, lease } = loaded.entry();
         self.version(kind, (Key { key, value, state }, history.kept_ordinal(newest)), lease)?;
         let mut version = newest;
         while let Some(older) = history.version_before(version) {
-            let EntryRef { value, state, lease, .. } = older.entry();
+            let loaded = values.load(older).map_err(not_loaded)?;
+            let EntryRef { value, state, lease, .. } = loaded.entry();
             let change = history.kept_ordinal(older);
             self.version(OLDER, Older { value, state, change }, lease)?;
             version = older;

@@ -9,10 +9,10 @@ use raft::StateMachine;
 use crate::store::auth::AuthError::*;
 use crate::store::auth::{
     AuthChange, Caller, Envelope, Need, PasswordHash, Permission, PermissionKind, Privilege,
-    TOKENS_PER_USER_MAX, TokenDigest, Verdict,
+    TOKENS_PER_USER_MAX, TokenDigest,
 };
 use crate::store::command::{self, Command, CommandLimits, Invalid};
-use crate::store::nested::{Block, NestedTxn, PutLease, Step};
+use crate::store::nested::{Block, NestedTxn, Step};
 use crate::store::txn::{Transaction, TxnOperation};
 use crate::store::upload::{TxnPayload, UploadId};
 use crate::store::{
@@ -33,17 +33,19 @@ fn store() -> Store {
     store
 }
 
+type Verdict = Result<Applied, crate::AuthError>;
+
 /// The index of the entry that added `ana` with her password.
 const ANAS_LOGIN: u64 = 5;
 
 fn run(store: &mut Store, caller: Caller, command: &[u8]) -> Verdict {
     let entry = Envelope { caller, ..Envelope::default() }.wrap(command);
-    store.execute(store.applied() + 1, &entry).unwrap()
+    Applied::from_result(store.execute(store.applied() + 1, &entry).unwrap())
 }
 
 fn forward(store: &mut Store, caller: Caller, command: &[u8]) -> Verdict {
     let entry = Envelope { caller, is_forwarded: true, reads: Vec::new() }.wrap(command);
-    store.execute(store.applied() + 1, &entry).unwrap()
+    Applied::from_result(store.execute(store.applied() + 1, &entry).unwrap())
 }
 
 fn change(store: &mut Store, change: AuthChange) {
@@ -91,7 +93,7 @@ fn is_foreign(verdict: Verdict) -> bool {
 #[test]
 fn a_command_without_an_envelope_is_anonymous_and_no_client_can_send_an_envelope() {
     let mut store = store();
-    assert_eq!(store.execute(store.applied() + 1, &set(None, "a")), Ok(Err(LoginRequired)));
+    assert_eq!(store.execute(store.applied() + 1, &set(None, "a")), Ok(Err(LoginRequired.into())));
     assert!(store.get(b"a").is_none());
     let forged = Envelope { caller: Caller::Server, ..Envelope::default() }.wrap(&set(None, "a"));
     assert_eq!(command::validate(&forged, &CommandLimits::default()), Err(Invalid::NotForClients));
@@ -278,7 +280,7 @@ fn a_large_transaction_needs_the_permissions_of_its_steps_and_previous_values() 
     store.apply(store.applied() + 1, &raise).unwrap();
     grant(&mut store, "ana", &Keys::Key("a".into()));
     let mut transact = |key: &'static str, read: &'static str| {
-        let put = Step::Put { key: key.into(), value: Some("1".into()), lease: PutLease::None };
+        let put = Step::Put { key: key.into(), value: Some("1".into()), lease: SetLease::None };
         let txn = NestedTxn::new(Block { then: vec![put], ..Block::default() });
         let (parts, last) =
             TxnPayload { txn, reads: vec![read.into()] }.split(UploadId([1; 16]), 4);

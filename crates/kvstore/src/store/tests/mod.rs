@@ -12,6 +12,7 @@ mod nested;
 mod selections;
 mod sessions;
 mod uploads;
+mod values;
 
 use super::command::Command;
 use super::*;

@@ -35,7 +35,7 @@ impl Log {
 
 fn put(key: &str, value: &str) -> Step {
     let (key, value) = (key.to_owned().into(), Some(value.to_owned().into()));
-    Step::Put { key, value, lease: PutLease::None }
+    Step::Put { key, value, lease: SetLease::None }
 }
 
 fn all() -> Keys {
@@ -57,7 +57,8 @@ fn describe(result: &BlockResult<'_>) -> Vec<String> {
         StepResult::Keys { seen, changed, revision } => {
             let found = seen.select(&Selector::new(all()), &mut Work::unlimited()).unwrap();
             assert_eq!(seen.count(&all(), &mut Work::unlimited()), Ok(found.count));
-            let text = found.entries.iter().flat_map(|it| [it.get().key, it.get().value].concat());
+            let text =
+                found.records.iter().flat_map(|it| [it.entry().key, it.entry().value].concat());
             format!("{revision} {changed} {}", String::from_utf8(text.collect()).unwrap())
         }
     };
@@ -70,10 +71,10 @@ fn conditions_see_the_state_before_and_steps_see_earlier_steps() {
     for (key, value) in [("a", "1"), ("b", "1"), ("c", "1")] {
         log.set(key, value);
     }
-    let target = Target::Value("1".into());
+    let target = nested::SignedOperand::Value("1".into());
     let mut txn = NestedTxn::default();
     let nested = txn.nest(Block {
-        conditions: vec![Condition { keys: "a".into(), relation: Relation::Equal, target }],
+        conditions: vec![Condition { keys: "a".into(), relation: Relation::Equal, operand }],
         then: vec![Step::Delete("b".into()), Step::Delete(Keys::Range("b".into(), None))],
         otherwise: vec![put("d", "1")],
     });
@@ -102,8 +103,8 @@ fn a_failing_step_rejects_the_transaction_before_any_write() {
         (get_all(4), Rejection::Future { revision: Revision(4), current: Revision(3) }),
         (get_all(2), Rejection::Compacted { revision: Revision(2), oldest: Revision(3) }),
         (get_all(-1), Rejection::Compacted { revision: Revision(0), oldest: Revision(3) }),
-        (keep(PutLease::None), Rejection::NoLeaseToKeep),
-        (keep(PutLease::Existing(lease)), Rejection::NoSuchLease(lease)),
+        (keep(SetLease::None), Rejection::NoLeaseToKeep),
+        (keep(SetLease::Existing(lease)), Rejection::NoSuchLease(lease)),
     ] {
         let then = vec![put("a", "3"), step.clone()];
         assert_eq!(log.transact(&NestedTxn::new(steps(then))), Err(expected));

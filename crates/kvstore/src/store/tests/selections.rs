@@ -77,7 +77,7 @@ proptest! {
             let revision = Revision(view.revision().0.saturating_sub(age).max(1));
             let reading = view.reading(Some(revision)).unwrap();
             let found = reading.select(&selector, &mut Work::unlimited()).unwrap();
-            let entries: Vec<_> = found.entries.iter().map(Entry::get).collect();
+            let entries: Vec<_> = found.records.iter().map(Record::entry).collect();
             let past = view.clone().at(revision).unwrap();
             prop_assert_eq!((entries, found.has_more, found.count), expected(&past, &selector));
         }
@@ -99,8 +99,11 @@ fn the_work_of_a_page_does_not_grow_with_the_range() {
     let page = Selector { limit: Some(100), ..Selector::new(Keys::Prefix("pod/".into())) };
     for (revision, work) in [(None, 110), (Some(revision), 250)] {
         let reading = view.reading(revision).unwrap();
-        let found = reading.select(&page, &mut Work(work)).unwrap();
-        assert_eq!((found.entries.len(), found.has_more, found.count), (100, true, 20_000));
-        assert_eq!(reading.select(&page, &mut Work(50)).err(), Some(ReadError::TooMuchWork));
+        let found = reading.select(&page, &mut Work::inline(work)).unwrap();
+        assert_eq!((found.records.len(), found.has_more, found.count), (100, true, 20_000));
+        assert_eq!(
+            reading.select(&page, &mut Work::inline(50)).err(),
+            Some(ReadError::TooMuchWork)
+        );
     }
 }

@@ -2,11 +2,12 @@
 
 use raft::StateMachine;
 
-use super::super::nested::{Block, Condition, NestedTxn, PutLease, Step, StepResult, Target};
+use super::super::nested::{Block, Condition, NestedTxn, SignedOperand, Step, StepResult};
 use super::super::txn::{COMPARED_KEYS_MAX, Relation, TXN_LIST_MAX};
 use super::super::upload::{PART_BYTES, TxnPayload, UPLOADS_MAX, UploadId};
 use super::super::watch::{WatchFilter, WatchItem};
 use super::{Log, *};
+use crate::store::SetLease;
 
 fn at_level_4() -> Log {
     let mut log = Log::at_level_3();
@@ -15,7 +16,7 @@ fn at_level_4() -> Log {
 }
 
 fn puts(count: usize) -> NestedTxn {
-    let (value, lease) = (Some(Bytes::from("v")), PutLease::None);
+    let (value, lease) = (Some(Bytes::from("v")), SetLease::None);
     let put = |key: usize| Step::Put { key: key.to_string().into(), value: value.clone(), lease };
     NestedTxn::new(Block { then: (0..count).map(put).collect(), ..Block::default() })
 }
@@ -61,7 +62,7 @@ fn a_missing_repeated_or_misplaced_part_prevents_the_transaction() {
     // The parts of this value are equal, so only their offsets tell them apart.
     let mut txn = puts(1);
     txn.root.then[0] =
-        Step::Put { key: "k".into(), value: Some(vec![0; 350].into()), lease: PutLease::None };
+        Step::Put { key: "k".into(), value: Some(vec![0; 350].into()), lease: SetLease::None };
     let (parts, last) = split(txn, 1, 100);
     for order in [&[1, 2][..], &[0, 2], &[0, 1], &[0, 1, 1], &[0, 2, 1], &[]] {
         let mut log = at_level_4();
@@ -135,9 +136,9 @@ fn an_invalid_transaction_is_not_executed() {
 
 #[test]
 fn level_4_lets_a_condition_cover_more_keys() {
-    let (keys, target) = (Keys::Prefix(Bytes::new()), Target::ModRevision(i64::MAX));
+    let (keys, target) = (Keys::Prefix(Bytes::new()), SignedOperand::ModRevision(i64::MAX));
     let mut txn = puts(1);
-    txn.root.conditions.push(Condition { keys, relation: Relation::Less, target });
+    txn.root.conditions.push(Condition { keys, relation: Relation::Less, operand: target });
     let mut log = Log::at_level_3();
     (0..=COMPARED_KEYS_MAX).for_each(|key| _ = log.set(&key.to_string(), ""));
     assert_eq!(log.run(&txn.to_command()), Applied::Rejected(Rejection::TooManyKeysCompared));
@@ -148,7 +149,7 @@ fn level_4_lets_a_condition_cover_more_keys() {
 #[test]
 fn the_bound_on_values_covers_an_upload_before_it_is_executed() {
     let mut txn = puts(1);
-    let (value, lease) = (Some(vec![0; 3 << 20].into()), PutLease::None);
+    let (value, lease) = (Some(vec![0; 3 << 20].into()), SetLease::None);
     txn.root.then[0] = Step::Put { key: "k".into(), value, lease };
     let (mut log, (parts, last)) = (at_level_4(), split(txn, 1, PART_BYTES));
     log.upload(&parts);
@@ -173,12 +174,12 @@ fn only_the_conflicts_that_etcd_overlooks_are_valid() {
         txn.check_structure().is_ok()
     };
     for is_nested in [false, true] {
-        assert!(is_valid([Step::Delete(all.clone()), put(PutLease::None)], is_nested));
-        assert!(is_valid([put(PutLease::None), Step::Delete(all.clone())], is_nested));
-        assert!(!is_valid([Step::Delete(all.clone()), put(PutLease::Keep)], is_nested));
-        assert!(!is_valid([Step::Delete(one.clone()), put(PutLease::None)], is_nested));
-        assert!(!is_valid([put(PutLease::None), put(PutLease::None)], is_nested));
-        let delete_later = [put(PutLease::None), Step::Delete(one.clone())];
+        assert!(is_valid([Step::Delete(all.clone()), put(SetLease::None)], is_nested));
+        assert!(is_valid([put(SetLease::None), Step::Delete(all.clone())], is_nested));
+        assert!(!is_valid([Step::Delete(all.clone()), put(SetLease::Keep)], is_nested));
+        assert!(!is_valid([Step::Delete(one.clone()), put(SetLease::None)], is_nested));
+        assert!(!is_valid([put(SetLease::None), put(SetLease::None)], is_nested));
+        let delete_later = [put(SetLease::None), Step::Delete(one.clone())];
         assert_eq!(is_valid(delete_later, is_nested), is_nested);
     }
 }

@@ -1,9 +1,7 @@
 //! Transactions: if all comparisons hold, one list of operations runs, else another; atomically,
-//! at one revision. This file has what a transaction says, `apply` what it does to the keys, and
-//! `results` what its operations have read.
+//! at one revision. This file defines the flat transactions of the binary protocol, and `results`
+//! reads their results. The store executes them as nested transactions.
 
-#[cfg(feature = "service")]
-mod apply;
 #[cfg(feature = "service")]
 mod results;
 

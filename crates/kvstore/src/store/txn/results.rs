@@ -7,10 +7,11 @@
 use super::{OperationResult, ResultsPage, ResultsPosition, Transaction, TxnOperation, TxnOutcome};
 use crate::store::action::Rejection;
 use crate::store::keyspace::Keyspace;
-use crate::store::reply::{EntryRef, Revision};
-use crate::store::version::{KeyVersion, PageBudget, ScanStep};
-use crate::store::view::View;
-use crate::store::{Content, Order};
+use crate::store::reply::Revision;
+use crate::store::value::{HasValues, Unloaded, WantedValues, set_values_of};
+use crate::store::version::PageBudget;
+use crate::store::view::{ScannedKey, View};
+use crate::store::{Content, Order, Record};
 use bytes::Bytes;
 
 impl View {
@@ -28,26 +29,48 @@ impl View {
         &self,
         txn: &Transaction,
         outcome: TxnOutcome,
+        position: ResultsPosition,
+        budget: PageBudget,
+    ) -> Result<ResultsPage, Rejection> {
+        self.select_txn_results(txn, outcome, position, budget).map(Unloaded::in_memory)
+    }
+
+    /// Like [`txn_results`](Self::txn_results), without loading values.
+    pub(crate) fn select_txn_results(
+        &self,
+        txn: &Transaction,
+        outcome: TxnOutcome,
         mut position: ResultsPosition,
         mut budget: PageBudget,
-    ) -> Result<ResultsPage, Rejection> {
+    ) -> Result<Unloaded<ResultsPage>, Rejection> {
         let TxnOutcome { revision, branch, wrote } = outcome;
         let keyspace = &self.keyspace;
         self.check_txn_results(outcome)?;
         let before = Revision(revision.0.saturating_sub(wrote.into()));
-        let mut results = Vec::new();
+        let (mut results, mut wanted) = (Vec::new(), self.values().wanted());
         while let Some((earlier, [operation, ..])) =
             txn.operations(branch).split_at_checked(position.operation as usize)
         {
             let reader = Reader { keyspace, earlier, before, after: revision };
-            let (result, is_complete) = reader.read(operation, &mut position, &mut budget);
+            let (result, is_complete) =
+                reader.read(operation, &mut position, &mut budget, &mut wanted);
             results.push(result);
             if !is_complete {
-                return Ok(ResultsPage { results, next: Some(position) });
+                return Ok(wanted.of(ResultsPage { results, next: Some(position) }));
             }
             position = ResultsPosition { operation: position.operation + 1, after: None, count: 0 };
         }
-        Ok(ResultsPage { results, next: None })
+        Ok(wanted.of(ResultsPage { results, next: None }))
+    }
+}
+
+impl HasValues for ResultsPage {
+    fn set_values(&mut self, loaded: Vec<(usize, Record)>) {
+        let versions = self.results.iter_mut().flat_map(|result| match result {
+            OperationResult::Keys { entries, .. } => entries.as_mut_slice(),
+            OperationResult::Set(..) => &mut [],
+        });
+        set_values_of(versions, loaded);
     }
 }
 
@@ -67,11 +90,12 @@ impl Reader<'_> {
         operation: &TxnOperation,
         position: &mut ResultsPosition,
         budget: &mut PageBudget,
+        wanted: &mut WantedValues,
     ) -> (OperationResult, bool) {
         if let TxnOperation::Set { key, .. } = operation
-            && let Some(entry) = self.keyspace.get_at(key, self.after)
+            && let Some(record) = self.keyspace.get_at(key, self.after)
         {
-            return (OperationResult::Set(entry.state, entry.lease), true);
+            return (OperationResult::Set(record.state(), record.lease()), true);
         }
         let (order, content, limit) = match operation {
             TxnOperation::Get { order, content, limit, .. } => (*order, *content, *limit),
@@ -87,24 +111,26 @@ impl Reader<'_> {
         for newest in self.keyspace.newest_versions(&range, order) {
             let is_written = self.earlier.iter().any(|earlier| earlier.writes(newest.key()));
             let revision = if is_written { self.after } else { self.before };
-            let ScanStep { entry: found, later_versions, .. } =
+            let ScannedKey { record: found, later_versions, .. } =
                 self.keyspace.version_at(newest, revision);
             if found.is_some() && position.count >= limit.unwrap_or(u64::MAX) {
                 has_more = true;
                 break;
             }
-            let shown = found.and_then(|entry| match content {
-                Content::KeysAndValues => Some(entry),
-                Content::KeysOnly => Some(EntryRef { value: &[], ..entry }),
-                Content::CountOnly => None,
-            });
+            let shown = found.filter(|_| content != Content::CountOnly);
+            let has_value = content == Content::KeysAndValues;
+            let bytes =
+                shown.map(|it| if has_value { it.live_bytes() } else { it.key().len() as u64 });
             // Within a range, every further key is compared with all earlier operations too.
             let compared = last_key.map_or(0, |_| self.earlier.len() as u64 / 8);
-            if !budget.take(1 + later_versions + compared, shown) {
+            if !budget.take(1 + later_versions + compared, bytes) {
                 is_complete = false;
                 break;
             }
-            entries.extend(shown.map(KeyVersion::from));
+            entries.extend(shown.map(|record| match has_value {
+                true => wanted.version(record),
+                false => wanted.version_without_value(record),
+            }));
             position.count += u64::from(found.is_some());
             last_key = Some(newest.key());
         }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub const SCAN_CHUNK_BYTES_MAX: usize = 256 * 1024;
 /// What an entry of a chunk takes at most beside its key and value: three numbers, two lengths, a
 /// lease.
-const ENTRY_OVERHEAD_BYTES_MAX: usize = 3 * 10 + 2 * 5 + 11;
+pub(crate) const SCAN_ENTRY_OVERHEAD_BYTES_MAX: usize = 3 * 10 + 2 * 5 + 11;
 
 /// The answer to a get.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,7 +204,7 @@ pub fn encode_scan_steps<'e>(
                 progress.last_key = Some(key);
                 continue;
             };
-            let entry_bytes = key.len() + value.len() + ENTRY_OVERHEAD_BYTES_MAX;
+            let entry_bytes = key.len() + value.len() + SCAN_ENTRY_OVERHEAD_BYTES_MAX;
             let chunk_bytes = frame::HEADER_BYTES + out.len() - start;
             if progress.entries == limit {
                 progress.end = ChunkEnd::LimitReached;
@@ -226,6 +226,27 @@ pub fn encode_scan_steps<'e>(
         }
     })?;
     Ok(progress)
+}
+
+/// Appends a chunk whose entries the caller has selected, for a client of this level.
+#[cfg(feature = "server")]
+pub(crate) fn encode_scan_entries<'e>(
+    out: &mut BytesMut,
+    request_id: u64,
+    (revision, end, client_level): (Revision, ChunkEnd, FeatureLevel),
+    entries: impl Iterator<Item = EntryRef<'e>>,
+) -> Result<(), FrameError> {
+    let with_leases = client_level >= FeatureLevel::LEASES;
+    let kind = if with_leases { Kind::KEYS_CHUNK } else { Kind::SCAN_CHUNK };
+    frame::encode_with(out, kind, request_id, RESPONSE_FRAME_BYTES_MAX, |out| {
+        codec::append(out, &ChunkHead { end, revision, count: None });
+        for EntryRef { key, value, state, lease } in entries {
+            codec::append(out, &EntryBody { state, key: Raw(key), value: Raw(value) });
+            if with_leases {
+                codec::append(out, &lease);
+            }
+        }
+    })
 }
 
 /// Appends the whole answer to a scan that only counts.

@@ -9,14 +9,16 @@ mod tests;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kvstore::store::EntryRef;
+use futures_util::{StreamExt, stream};
+use kvstore::store::{EntryRef, Values};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 pub(in crate::etcd) use self::protobuf::entry_bytes as protobuf_entry_bytes;
-use super::output::{Entries, Output};
+use super::output::{Entries, Loader, Output};
+use crate::etcd::errors;
 use crate::etcd::work::Held;
-use crate::rpc::{Encoded, Encoding, Reply};
+use crate::rpc::{Call, Encoded, Encoding, Reply, ResponseAborted};
 
 /// The approximate size of a chunk.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -24,14 +26,23 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// A large value is copied in pieces of this size. Base64 needs a multiple of 3.
 const VALUE_PIECE_BYTES: usize = 12 * 1024;
 
+/// Stored values are loaded for about this many bytes of a response at a time.
+const LOADED_BYTES: usize = 4 * CHUNK_BYTES;
+
 /// The approximate size of a message of RangeStream.
 const STREAM_MESSAGE_BYTES: usize = 512 * 1024;
 
 /// The largest message that gRPC implementations accept.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// A response, with its share of the limit on held entries.
-pub(super) struct KvReply(Output, Option<OwnedSemaphorePermit>);
+/// A response.
+pub(super) struct KvReply {
+    output: Output,
+    /// Its share of the limit on held entries.
+    held: Option<OwnedSemaphorePermit>,
+    /// Present if it has stored values.
+    loader: Option<Loader>,
+}
 
 /// A message as encoded text, interrupted by lists of entries that are yet to be encoded.
 #[derive(Default)]
@@ -53,31 +64,41 @@ struct Chunks {
     encoding: Encoding,
     /// How much of the current entry's value is written, once the fields before it are.
     value_written: Option<usize>,
+    loader: Option<Loader>,
     _held: Option<OwnedSemaphorePermit>,
-}
-
-impl From<Held<Output>> for KvReply {
-    fn from((output, held): Held<Output>) -> KvReply {
-        KvReply(output, held)
-    }
 }
 
 impl From<Output> for KvReply {
     fn from(output: Output) -> KvReply {
-        KvReply(output, None)
+        KvReply { output, held: None, loader: None }
     }
 }
 
 impl KvReply {
+    /// Loads the first stored values, so that a failure can still be reported with a status. The
+    /// others are loaded as the client reads the response.
+    pub(super) async fn load(
+        call: &Call,
+        (mut output, held): Held<Output>,
+        values: Values,
+    ) -> Result<KvReply, Status> {
+        let loader = output.has_stored_values().then(|| Loader(call.handle().clone(), values));
+        if let Some(loader) = &loader {
+            let mut bytes = LOADED_BYTES;
+            Box::pin(output.load_front(loader, &mut bytes)).await.map_err(errors::service)?;
+        }
+        Ok(KvReply { output, held, loader })
+    }
+
     /// Turns the response to a transaction of one write into the response to that write.
     pub(super) fn into_only_operation(mut self) -> KvReply {
-        if let Output::Txn { header: outer, responses, .. } = &mut self.0
+        if let Output::Txn { header: outer, responses, .. } = &mut self.output
             && let Some(mut only) = responses.pop()
         {
             if let Output::Put { header, .. } | Output::Delete { header, .. } = &mut only {
                 *header = *outer;
             }
-            self.0 = only;
+            self.output = only;
         }
         self
     }
@@ -88,22 +109,29 @@ impl KvReply {
         let wrap = |range| Output::StreamChunk(Box::new(range));
         let mut rest = Some(self);
         std::iter::from_fn(move || {
-            if let Some(KvReply(Output::Range { entries: left, .. }, _)) = &mut rest {
+            if let Some(KvReply { output: Output::Range { entries: left, .. }, loader, .. }) =
+                &mut rest
+            {
                 let entries = left.split_off_front(STREAM_MESSAGE_BYTES);
                 if left.len() > 0 {
                     let range = Output::Range { header: None, entries, has_more: false, count: 0 };
-                    return Some(wrap(range).into());
+                    return Some(KvReply {
+                        output: wrap(range),
+                        held: None,
+                        loader: loader.clone(),
+                    });
                 }
                 *left = entries;
             }
-            rest.take().map(|KvReply(last, held)| KvReply(wrap(last), held))
+            rest.take().map(|last| KvReply { output: wrap(last.output), ..last })
         })
     }
 }
 
 impl Reply for KvReply {
     fn encode(self, encoding: Encoding) -> Result<Encoded, Status> {
-        let KvReply(output, held) = self;
+        let KvReply { output, held, loader } = self;
+        let is_loaded = !output.has_stored_values();
         let length = protobuf::message_bytes(&output);
         if length > MESSAGE_BYTES_MAX {
             return Err(Status::resource_exhausted(format!(
@@ -115,9 +143,10 @@ impl Reply for KvReply {
             Encoding::Protobuf => protobuf::write(output, &mut outline),
             Encoding::Json => json::write(output, &mut outline),
         }
-        let mut chunks = Chunks { outline, encoding, value_written: None, _held: held };
-        if length > CHUNK_BYTES {
-            return Ok(Encoded::lazy(length, chunks));
+        let mut chunks = Chunks { outline, encoding, value_written: None, loader, _held: held };
+        if length > CHUNK_BYTES || !is_loaded {
+            let chunks = stream::try_unfold(chunks, Chunks::next).boxed_local();
+            return Ok(Encoded::Lazy { protobuf_length: length, chunks });
         }
         if chunks.outline.lists.is_empty() {
             return Ok(Encoded::Owned(chunks.outline.text));
@@ -137,17 +166,31 @@ impl Outline {
 }
 
 impl Chunks {
-    /// Appends to `out` until it has at least `bytes`, or the message has ended.
+    async fn next(mut self) -> Result<Option<(Bytes, Chunks)>, ResponseAborted> {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES + 2 * VALUE_PIECE_BYTES);
+        loop {
+            self.fill(&mut chunk, CHUNK_BYTES);
+            let list = self.outline.lists.front_mut().filter(|_| chunk.len() < CHUNK_BYTES);
+            let Some((_, List { entries, .. })) = list else { break };
+            let (loader, mut bytes) = (self.loader.as_ref().ok_or(ResponseAborted)?, LOADED_BYTES);
+            entries.load_front(loader, &mut bytes).await.map_err(|_| ResponseAborted)?;
+        }
+        Ok((!chunk.is_empty()).then(|| (chunk.into(), self)))
+    }
+
+    /// Appends to `out` until it has at least `bytes`, the message has ended, or the next value must
+    /// be loaded.
     fn fill(&mut self, out: &mut Vec<u8>, bytes: usize) {
         while out.len() < bytes {
             let Some((text, List { entries, field })) = self.outline.lists.front_mut() else {
                 return out.append(&mut self.outline.text);
             };
             out.append(text);
-            let Some(entry) = entries.first() else {
+            if entries.len() == 0 {
                 self.outline.lists.pop_front();
                 continue;
-            };
+            }
+            let Some(entry) = entries.first() else { return };
             self.value_written =
                 write_piece(self.encoding, (*field, entry), self.value_written, out);
             if self.value_written.is_none() {
@@ -198,14 +241,4 @@ fn write_piece(
         Encoding::Json => json::end_entry(entry, out),
     }
     None
-}
-
-impl Iterator for Chunks {
-    type Item = Bytes;
-
-    fn next(&mut self) -> Option<Bytes> {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES + 2 * VALUE_PIECE_BYTES);
-        self.fill(&mut chunk, CHUNK_BYTES);
-        (!chunk.is_empty()).then(|| chunk.into())
-    }
 }

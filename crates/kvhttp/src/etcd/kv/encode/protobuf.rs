@@ -76,25 +76,25 @@ pub(super) fn write(output: Output, out: &mut Outline) {
     }
 }
 
-/// The size of an entry as a field of another message.
-pub(in crate::etcd) fn entry_bytes(entry: EntryRef<'_>) -> usize {
-    field_bytes(key_value_bytes(entry))
+/// The size of an entry as a field of another message, if its value has this length.
+pub(in crate::etcd) fn entry_bytes(entry: EntryRef<'_>, value_len: usize) -> usize {
+    field_bytes(key_value_bytes(entry, value_len))
 }
 
-fn key_value_bytes(EntryRef { key, value, state, lease }: EntryRef<'_>) -> usize {
+fn key_value_bytes(EntryRef { key, state, lease, .. }: EntryRef<'_>, value_len: usize) -> usize {
     let numbers = [
         state.create_revision.0,
         state.mod_revision.0,
         state.version,
         lease.map_or(0, LeaseId::get),
     ];
-    let value_bytes = if value.is_empty() { 0 } else { field_bytes(value.len()) };
+    let value_bytes = if value_len == 0 { 0 } else { field_bytes(value_len) };
     field_bytes(key.len()) + value_bytes + numbers.into_iter().map(number_bytes).sum::<usize>()
 }
 
 /// Writes everything before the bytes of the value.
 pub(super) fn begin_entry(field: u32, entry: EntryRef<'_>, out: &mut Vec<u8>) {
-    begin_field(field, key_value_bytes(entry), out);
+    begin_field(field, key_value_bytes(entry, entry.value.len()), out);
     begin_field(1, entry.key.len(), out);
     out.extend_from_slice(entry.key);
     write_number(2, entry.state.create_revision.0, out);

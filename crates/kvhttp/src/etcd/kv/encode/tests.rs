@@ -1,5 +1,6 @@
 //! The hand-written encoders must produce the same bytes as the generated ones.
 
+use futures_util::FutureExt;
 use kvstore::store::txn::TxnOutcome;
 use kvstore::store::{Action, Applied, FeatureLevel, LeaseId, Store, StoreLimits, Ttl, Work};
 use prost::{Message, Name};
@@ -56,7 +57,7 @@ fn bytes_of(reply: KvReply, encoding: Encoding) -> Vec<u8> {
     match reply.encode(encoding).unwrap() {
         Encoded::Owned(bytes) | Encoded::Framed { bytes, .. } => bytes,
         Encoded::Lazy { protobuf_length, chunks } => {
-            let chunks: Vec<Bytes> = chunks.collect();
+            let chunks: Vec<Bytes> = chunks.map(Result::unwrap).collect().now_or_never().unwrap();
             assert!(chunks.iter().all(|chunk| chunk.len() < 2 * CHUNK_BYTES));
             let bytes = chunks.concat();
             assert!(encoding == Encoding::Json || bytes.len() == protobuf_length);

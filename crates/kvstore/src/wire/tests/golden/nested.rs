@@ -3,26 +3,28 @@
 use raft::StateMachine;
 
 use super::Golden;
-use crate::store::nested::{Block, Condition, NestedTxn, PutLease, Step, Target};
+use crate::store::SetLease;
+use crate::store::nested::{Block, Condition, NestedTxn, SignedOperand, Step};
 use crate::store::txn::Relation;
 use crate::store::upload::{TxnPayload, UploadId};
 use crate::store::{Action, Extension, FeatureLevel, Keys, LeaseId, Revision, Store, StoreLimits};
 
 pub(super) fn txn() -> NestedTxn {
     let targets = [
-        Target::Value("1".into()),
-        Target::Version(2),
-        Target::CreateRevision(3),
-        Target::ModRevision(-4),
-        Target::Lease(-5),
+        SignedOperand::Value("1".into()),
+        SignedOperand::Version(2),
+        SignedOperand::CreateRevision(3),
+        SignedOperand::ModRevision(-4),
+        SignedOperand::Lease(-5),
     ];
-    let compare = |target| Condition { keys: Keys::from("a"), relation: Relation::Less, target };
+    let compare =
+        |target| Condition { keys: Keys::from("a"), relation: Relation::Less, operand: target };
     let put = |key: &'static str, value, lease| Step::Put { key: key.into(), value, lease };
     let mut txn = NestedTxn::default();
     let nested = txn.nest(Block {
         conditions: targets.map(compare).into(),
-        then: vec![put("a", Some("1".into()), PutLease::None), put("b", None, PutLease::Keep)],
-        otherwise: vec![put("a", None, PutLease::Existing(LeaseId::new(6).unwrap()))],
+        then: vec![put("a", Some("1".into()), SetLease::None), put("b", None, SetLease::Keep)],
+        otherwise: vec![put("a", None, SetLease::Existing(LeaseId::new(6).unwrap()))],
     });
     txn.root.then = vec![nested, Step::Delete(Keys::Range("c".into(), None))];
     txn.root.otherwise = vec![Step::Get { keys: Keys::Prefix("d".into()), revision: 7 }];
