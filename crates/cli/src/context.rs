@@ -425,7 +425,7 @@ fn has_input(input: &io::Stdin) -> io::Result<bool> {
 impl Global {
     /// Finds and reads the configuration.
     pub(crate) fn configuration(&self) -> Result<Config, Failure> {
-        self.full_configuration().map(|config| config.base)
+        self.full_configuration().map(Config::from)
     }
 
     /// What is wrong with a `--config` that was typed, but is not used because there are endpoints.

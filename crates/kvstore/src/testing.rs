@@ -29,7 +29,7 @@ use tokio::sync::oneshot;
 
 use crate::config::{Config, Fsync, RaftConfig, ServerEntry, WalConfig};
 use crate::frontend::Handle;
-use crate::server::{self, Event, Exposure, Launch, ServeError, ServeOptions};
+use crate::server::{self, Event, Launch, ServeError};
 use crate::{Client, Error};
 
 /// How often other ports are tried, should a program take one before its server does.
@@ -300,17 +300,10 @@ impl Cluster {
 
     fn start_all(&mut self) -> Result<(), StartError> {
         for server in self.servers.iter_mut().filter(|server| server.running.is_none()) {
-            let options = ServeOptions {
-                id: server.id.clone(),
-                config: self.config.clone(),
-                data: Some(self.directory.path().join(&server.id)),
-                address: None,
-                listen: None,
-                join: None,
-                exposure: Exposure::LoopbackOnly,
-                is_temporary: true,
-            };
-            let launch = Launch { io_threads: self.io_threads, ..options.into() };
+            let mut launch = Launch::new(server.id.clone(), self.config.clone().into());
+            launch.config.node.io_threads = self.io_threads;
+            launch.data = Some(self.directory.path().join(&server.id));
+            launch.is_temporary = true;
             server.running = Some(run(launch, &self.events)?);
         }
         let failed = self.events.wait_for("a server to start listening", |state| {
@@ -351,7 +344,7 @@ fn failed(doing: &str, error: &io::Error) -> StartError {
 /// Starts a server on a thread of its own.
 fn run(mut launch: Launch, events: &Arc<ServerEvents>) -> Result<Running, StartError> {
     let (kill, killed) = oneshot::channel();
-    let (id, events) = (launch.options.id.clone(), Arc::clone(events));
+    let (id, events) = (launch.id.clone(), Arc::clone(events));
     let (noted, server) = (Arc::clone(&events), id.clone());
     launch.on_start =
         Some(Box::new(move |handle| drop(noted.state().handles.insert(server, handle))));

@@ -35,7 +35,7 @@ pub(crate) fn run(global: &Global, command: CertCommand) -> Result<(), Failure> 
 
 fn init(global: &Global, config: &FullConfig, args: &CertFileArgs) -> Result<(), Failure> {
     let directory = directory(config, args);
-    let servers = config.base.servers.iter().map(|server| Subject::server(config, &server.id, &[]));
+    let servers = config.servers.iter().map(|server| Subject::server(config, &server.id, &[]));
     let subjects = servers.chain([Subject::client(config, ROOT)]).collect::<Result<Vec<_>, _>>()?;
     let (authority, ca) = Authority::create(DAY * args.days.max(CA_DAYS))?;
     let mut pairs = vec![Pair::new(&directory, CA, Vec::new(), ca)];
@@ -52,7 +52,7 @@ fn init(global: &Global, config: &FullConfig, args: &CertFileArgs) -> Result<(),
     let table = tls_table(config, &directory)?;
     write(&pairs, args)?;
     pairs.iter().for_each(|pair| note(global, &pair.summary()));
-    let next = match &config.base.source {
+    let next = match &config.source {
         Source::File(path) => format!("add this table to {}", path.display()),
         Source::Default => format!("add this table to {CONFIG_FILE} (see: kvctl help config)"),
     };
@@ -155,7 +155,7 @@ fn directory(config: &FullConfig, args: &CertFileArgs) -> PathBuf {
 }
 
 fn config_file(config: &FullConfig) -> &Path {
-    match &config.base.source {
+    match &config.source {
         Source::File(path) => path,
         Source::Default => Path::new(CONFIG_FILE),
     }

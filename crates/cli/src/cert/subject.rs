@@ -36,17 +36,18 @@ impl Subject {
         extra_hosts: &[String],
     ) -> Result<Subject, Failure> {
         check_name("server ID", id, COMMON_NAME_BYTES_MAX - SERVER_PREFIX.len())?;
-        let address = match config.base.server(id) {
-            Ok(server) => Some(&server.address),
+        let server = match config.server(id) {
+            Ok(server) => Some(server),
             Err(_) if !extra_hosts.is_empty() => None,
             Err(error) => {
                 return Err(Failure::usage(error.to_string())
                     .hint("add the server to the configuration, or name its hosts with --host"));
             }
         };
-        let http = config.http.addresses.get(id).into_iter().flat_map(|http| &http.advertised);
+        let http = server.iter().flat_map(|it| &it.http).flat_map(|http| &http.advertised);
         let http = http.map(|url| &url.address);
-        let configured = address.into_iter().chain(http).map(|address| host_of(address));
+        let configured =
+            server.iter().map(|it| &it.address).chain(http).map(|address| host_of(address));
         let mut hosts = Vec::new();
         for host in configured.chain(extra_hosts.iter().map(String::as_str)) {
             let host = parse_host(host)?;
@@ -63,7 +64,7 @@ impl Subject {
     pub(super) fn client(config: &FullConfig, name: &str) -> Result<Subject, Failure> {
         check_name("client name", name, COMMON_NAME_BYTES_MAX)?;
         let prefix = server_file_prefix(config);
-        let mut servers = config.base.servers.iter().map(|it| format!("{prefix}{}", it.id));
+        let mut servers = config.servers.iter().map(|it| format!("{prefix}{}", it.id));
         let owner = match name {
             _ if name.eq_ignore_ascii_case(CA) => "the CA",
             _ if name.starts_with(SERVER_PREFIX) => "servers",
@@ -85,7 +86,7 @@ impl Subject {
 /// What precedes the ID in the file names of servers. All servers have the same prefix, because
 /// they share one path in the configuration.
 pub(super) fn server_file_prefix(config: &FullConfig) -> &'static str {
-    if config.base.servers.iter().any(|server| is_reserved(&server.id)) { "server-" } else { "" }
+    if config.servers.iter().any(|server| is_reserved(&server.id)) { "server-" } else { "" }
 }
 
 /// Case is ignored because some file systems ignore it.

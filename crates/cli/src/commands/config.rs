@@ -57,7 +57,7 @@ struct Checked {
 
 fn check(file: Option<&Path>, id: Option<&str>) -> Result<Checked, Failure> {
     let config = FullConfig::discover(file).map_err(|error| invalid(&error))?;
-    let Source::File(file) = config.base.source.clone() else {
+    let Source::File(file) = config.source.clone() else {
         let failure = Failure::usage(format!("there is no {CONFIG_FILE} in this directory"));
         return Err(failure.hint("name the file: kvctl config check FILE"));
     };
@@ -66,8 +66,8 @@ fn check(file: Option<&Path>, id: Option<&str>) -> Result<Checked, Failure> {
         error => error.into(),
     })?;
     let omits_certificates = config.tls.is_some() && id.is_none();
-    let servers = config.base.servers.into_iter().map(|server| server.id).collect();
-    Ok(Checked { file, cluster: config.base.cluster, servers, warnings, omits_certificates })
+    let servers = config.servers.into_iter().map(|server| server.id).collect();
+    Ok(Checked { file, cluster: config.cluster, servers, warnings, omits_certificates })
 }
 
 fn invalid(error: &ConfigError) -> Failure {
@@ -117,7 +117,7 @@ enum Origin {
 
 fn show(config: &FullConfig, id: Option<&str>) -> Result<Shown, Failure> {
     if let Some(id) = id {
-        config.base.server(id).map_err(|error| invalid(&error))?;
+        config.server(id).map_err(|error| invalid(&error))?;
     }
     let row = |Setting { name, value, line, .. }| Row {
         name,
@@ -125,7 +125,7 @@ fn show(config: &FullConfig, id: Option<&str>) -> Result<Shown, Failure> {
         origin: line.map_or(Origin::Default, Origin::Line),
     };
     let mut rows: Vec<Row> = config.settings(id).into_iter().map(row).collect();
-    let file = match &config.base.source {
+    let file = match &config.source {
         Source::File(file) => Some(file.to_string_lossy().into_owned()),
         Source::Default => None,
     };

@@ -28,12 +28,12 @@ pub(crate) const HTTP_NOTE: &str =
 /// `kvctl recover`.
 pub(crate) fn run(global: &Global, args: RecoverArgs) -> Result<(), Failure> {
     let usage = |text: String| Failure::from_text(Exit::Usage, &text);
-    let config = global.configuration()?;
+    let config = global.full_configuration()?;
     let data = match (&args.location.data, &args.location.id) {
         (Some(data), _) => data.clone(),
         (None, Some(id)) => {
-            config.data.check(id).map_err(|error| usage(error.to_string()))?;
-            config.data.directory(id)
+            config.node.data.check(id).map_err(|error| usage(error.to_string()))?;
+            config.node.data.directory(id)
         }
         (None, None) => {
             return Err(Failure::usage("no data directory specified").hint("add --data DIR"));

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use kvstore::config::{Config, FullConfig, HttpAddress, HttpConfig, HttpUrl, Source, is_loopback};
+use kvstore::config::{FullConfig, HttpAddress, HttpConfig, HttpUrl, Source, is_loopback};
 use kvstore::frontend::Handle;
 use kvstore::server::layout::Layout;
 use kvstore::server::{
     self, EtcdData, Event, Exposure, HttpLaunch, Launch, Level, Logger, MetricsLaunch, Record,
-    ServeError, ServeOptions, TakenId, TurnRunner,
+    ServeError, TakenId, TurnRunner,
 };
 use raft::node::RestoreError;
 use raft::storage::DataDirError;
@@ -56,7 +56,7 @@ pub(crate) struct Server {
 }
 
 /// Creates what runs the turns of a server in a demo.
-pub(crate) type NewTurnRunner = fn(Logger, &Config) -> Box<dyn TurnRunner>;
+pub(crate) type NewTurnRunner = fn(Logger, &FullConfig) -> Box<dyn TurnRunner>;
 
 /// `kvctl serve`.
 pub(crate) fn run(
@@ -70,7 +70,7 @@ pub(crate) fn run(
     }
     let config = global.full_configuration()?;
     let id = args.id.clone();
-    let data = args.data.clone().unwrap_or_else(|| config.base.data.directory(&id));
+    let data = args.data.clone().unwrap_or_else(|| config.node.data.directory(&id));
     // Commands that events name go to the cluster that this server joins.
     let invocation = Invocation { endpoints: args.join.clone(), ..global.invocation.clone() };
     let of_log = invocation.clone();
@@ -113,7 +113,7 @@ pub(crate) fn serve(
     launch.logger = Some(logger.clone());
     (launch.layout, launch.stops_if_id_is_taken) = (server.layout, server.may_change_id);
     launch.shares_ports = server.shares_ports;
-    launch.turn_runner = server.turn_runner.map(|new| new(logger.clone(), &launch.options.config));
+    launch.turn_runner = server.turn_runner.map(|new| new(logger.clone(), &launch.config));
     if started_when == StartedWhen::Ready {
         let announce = Arc::clone(&observer).announcing_readiness(logger.clone());
         launch.on_start = Some(Box::new(announce));
@@ -149,37 +149,17 @@ fn launch(
     join: Option<Vec<String>>,
     takeover: Option<String>,
 ) -> Launch {
-    let FullConfig {
-        base: config,
-        io_threads,
-        membership,
-        node,
-        wal_mode,
-        wal_dir,
-        http,
-        auth,
-        ..
-    } = config;
-    let metrics_listen = args.metrics_listen.clone().map(|address| vec![address.into()]);
-    let metrics_listen = metrics_listen.or_else(|| http.metrics_listen.get(&args.id).cloned());
-    let http = http_launch(&args, &config, http, takeover);
+    let configured = config.server(&args.id).map(|server| server.metrics_listen.clone());
+    let configured = configured.ok().filter(|listen| !listen.is_empty());
+    let metrics_listen = args.metrics_listen.clone().map(|it| vec![it.into()]).or(configured);
+    let http = http_launch(&args, &config, takeover);
     let metrics = metrics_listen.map(|listen| metrics_launch(listen, http.as_ref()));
-    let mut launch = Launch::from(ServeOptions {
-        id: args.id,
-        config,
-        data: args.data,
-        address: args.addr,
-        listen: args.listen,
-        join,
-        exposure: if args.insecure { Exposure::Insecure } else { Exposure::LoopbackOnly },
-        is_temporary: args.exit_with.is_some(),
-    });
-    launch.wal_mode = wal_mode;
-    launch.wal_dir = wal_dir.map(|path| path.path(&launch.options.id));
-    launch.membership = membership;
-    launch.node = node;
-    launch.auth = auth;
-    launch.io_threads = args.io_threads.or(io_threads);
+    let mut launch = Launch::new(args.id, config);
+    (launch.data, launch.address, launch.join) = (args.data, args.addr, join);
+    launch.listen.extend(args.listen);
+    launch.exposure = if args.insecure { Exposure::Insecure } else { Exposure::LoopbackOnly };
+    launch.is_temporary = args.exit_with.is_some();
+    launch.config.node.io_threads = args.io_threads.or(launch.config.node.io_threads);
     (launch.http, launch.metrics) = (http, metrics);
     launch
 }
@@ -206,13 +186,12 @@ pub(crate) fn explain(error: ServeError, data: &Path, id: &str) -> Failure {
 /// Returns how the server serves its HTTP address, if it has one.
 fn http_launch(
     args: &ServeArgs,
-    config: &Config,
-    http: HttpConfig,
+    config: &FullConfig,
     takeover: Option<String>,
 ) -> Option<HttpLaunch> {
     let chosen = match args.http.clone() {
         Some(advertised) => Some(HttpAddress::single(advertised, args.http_listen.clone())),
-        None => http.addresses.get(&args.id).cloned(),
+        None => config.server(&args.id).ok().and_then(|server| server.http.clone()),
     };
     let is_optional = chosen.is_none();
     // A server that other machines can reach would advertise a loopback URL to their clients.
@@ -220,8 +199,8 @@ fn http_launch(
     let has_default = config.source == Source::Default && is_local;
     let default = || HttpAddress::single(DEFAULT_HTTP_ADDRESS.to_owned(), None);
     let address = chosen.or_else(|| has_default.then(default))?;
-    let front_end = Arc::new(kvhttp::FrontEnd::new(http, &address).with_takeover(takeover));
-    Some(HttpLaunch { address, is_optional, front_end })
+    let front_end = kvhttp::FrontEnd::new(config.http.clone(), &address).with_takeover(takeover);
+    Some(HttpLaunch { address, is_optional, front_end: Arc::new(front_end) })
 }
 
 /// The listener for metrics shares the front end of the HTTP address, whose calls it reports.
@@ -298,7 +277,7 @@ fn reload_handler<'a>(
     logger: &'a Logger,
     observer: &'a Observer,
 ) -> impl Fn(&str) + use<'a> {
-    let reload = launch.options.config.tls().map(|_| Arc::clone(&launch.reload));
+    let reload = launch.config.tls.as_ref().map(|_| Arc::clone(&launch.reload));
     move |signal| {
         let event = Event::ReloadRequested { signal: signal.to_owned() };
         let mut record = event.record();

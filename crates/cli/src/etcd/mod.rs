@@ -132,7 +132,7 @@ fn start(flags: Settings) -> Result<(), Failure> {
     let mut translation = translate(settings, &contents, &mut warnings)?;
     let config = translation.configuration();
     let config = config.map_err(|error| hints::failure(error.into(), &translation))?;
-    warnings.extend(force_new::apply(&translation, &config.base)?);
+    warnings.extend(force_new::apply(&translation, &config)?);
     let early = EarlySignals::hold();
     let hints = Hints::new(&translation.cluster);
     let mut args = std::mem::take(&mut translation.args);

@@ -97,7 +97,7 @@ impl Translation {
         let mut config = FullConfig::from_text(LABEL, self.document.text())?;
         if self.cluster.start == Start::Join {
             // Like `kvctl serve --join` without a file, the server then accepts any cluster name.
-            config.base.source = Source::Default;
+            config.source = Source::Default;
         }
         Ok(config)
     }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kvstore::config::{Config, HttpConfig, Source, is_loopback, port_of, with_port};
+use kvstore::config::{FullConfig, Source, is_loopback, port_of, with_port};
 use raft::storage::RestoreOptions;
 
 use super::etcd_steps;
@@ -29,7 +29,7 @@ impl NextSteps {
     pub(super) fn for_target(invocation: &Invocation, target: &Target) -> NextSteps {
         let Target { config, data, first, others, etcd_flags } = target;
         let Some(flags) = etcd_flags else {
-            return NextSteps::new(invocation, &config.base, &config.http, first, others, data);
+            return NextSteps::new(invocation, config, first, others, data);
         };
         let (start, reserved) = etcd_steps::commands(flags, others, data);
         NextSteps { start, join: Vec::new(), reserved, serves_http: true }
@@ -37,8 +37,7 @@ impl NextSteps {
 
     fn new(
         invocation: &Invocation,
-        config: &Config,
-        http: &HttpConfig,
+        config: &FullConfig,
         restored: &RestoreOptions,
         others: &[InitialMember],
         data: &Path,
@@ -46,7 +45,8 @@ impl NextSteps {
         let (own_id, own_address) = (restored.id.to_string(), &restored.address);
         let own = quoted(own_address);
         let serve = |id: &str, address: &str, options: String| {
-            let listen = config.listen_address(id).unwrap_or(address);
+            let listen = config.server(id).ok().and_then(|server| server.listen.first());
+            let listen = listen.map_or(address, String::as_str);
             let insecure =
                 if config.requires_tls() || is_loopback(listen) { "" } else { " --insecure" };
             format!("{} --id {id} {options}{insecure}", invocation.typed("kvctl serve"))
@@ -64,7 +64,8 @@ impl NextSteps {
             true => format!("--data {}", quoted(data)),
             false => unlisted(own_address, data),
         };
-        let own_http = match (http.addresses.get(&own_id), &config.source) {
+        let http = config.server(&own_id).ok().and_then(|server| server.http.as_ref());
+        let own_http = match (http, &config.source) {
             (Some(address), _) => address.advertised.first().map(|url| url.address.as_str()),
             (None, Source::Default) if is_listed => Some(DEFAULT_HTTP_ADDRESS),
             (None, _) => None,

@@ -63,7 +63,7 @@ async fn restore(
     let state = check_directory(&target)?;
     let (piped, path, hash_check) =
         (piped_command(global, &args), args.file.clone(), args.hash_check);
-    let quota = target.config.base.history().quota_bytes;
+    let quota = target.config.history.quota_bytes;
     // The temporary directory may be in RAM, while the data directory must have room anyway.
     let data = path::absolute(&target.data).unwrap_or_default();
     let reader = console.clone();
@@ -177,7 +177,7 @@ fn write(
             (_, minimum) => FirstRevision::Clock(minimum.max(bumped)),
         },
     };
-    let config = &target.config.base;
+    let config = &target.config;
     let restored = match snapshot {
         Snapshot::Kvctl(file) => {
             server::restore(state, config, file, kvstore::Revision(saved.revision), &plan)
@@ -234,7 +234,7 @@ fn piped_command(global: &Global, args: &RestoreArgs) -> String {
 
 /// A restore on each server would make as many clusters of one name.
 async fn check_no_cluster_runs(global: &Global, target: &Target) -> Result<(), Failure> {
-    let (config, wanted) = (&target.config.base, &target.first);
+    let (config, wanted) = (&target.config, &target.first);
     // Without a file the configured address is a guess.
     let listed = config.servers.iter().filter(|_| config.source != Source::Default);
     let mut addresses: Vec<&String> = listed.map(|server| &server.address).collect();

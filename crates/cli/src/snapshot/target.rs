@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kvstore::config::{Config, FullConfig, Source, Url};
+use kvstore::config::{FullConfig, Source, Url};
 use kvstore::server::ServeError;
 use kvstore::server::layout::Layout;
 use raft::node::NodeId;
@@ -50,7 +50,7 @@ impl Target {
         let url = own_url(args, listed)?;
         let token = args.cluster.as_ref().or(args.etcd.initial_cluster_token.as_ref());
         let (first, etcd_flags) = match args.id {
-            Some(_) => (from_configuration(&config.base, node_id, url, token)?, None),
+            Some(_) => (from_configuration(&config, node_id, url, token)?, None),
             None => {
                 let default = || Url { has_tls: false, address: DEFAULT_PEER_ADDRESS.to_owned() };
                 let url = url.unwrap_or_else(default);
@@ -67,8 +67,8 @@ impl Target {
             Some(data) => data.to_owned(),
             None if etcd_flags.is_some() => PathBuf::from(format!("{name}.etcd")),
             None => {
-                config.base.data.check(&id).map_err(ServeError::from)?;
-                config.base.data.directory(&id)
+                config.node.data.check(&id).map_err(ServeError::from)?;
+                config.node.data.directory(&id)
             }
         };
         Ok(Target { config, data, first, others, etcd_flags })
@@ -150,7 +150,7 @@ fn own_url(args: &RestoreArgs, listed: Option<Url>) -> Result<Option<Url>, Failu
 
 /// Completes the options with the configuration.
 fn from_configuration(
-    config: &Config,
+    config: &FullConfig,
     id: NodeId,
     url: Option<Url>,
     token: Option<&String>,

@@ -2,52 +2,28 @@
 //! shell or another program replaces would become a directory of that very name, in whichever
 //! directory the server was started, and an empty cluster in it.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{ConfigError, ConfigLocation, HistoryConfig, TlsConfig};
+use super::{ConfigError, ConfigLocation};
 
 /// The path of a data directory, in which `{id}` is replaced by the server's id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DataTemplate {
+pub struct DataPath {
     path: String,
     /// Where it was written; `None` if nowhere.
     place: Option<ConfigLocation>,
-    /// See [`Config::cluster_exists`](super::Config::cluster_exists). It is kept here because
-    /// programs build a `Config` field by field, and a new field would break them.
-    pub(super) cluster_exists: bool,
-    /// See [`Config::listen_address`](super::Config::listen_address), by the servers' ids. It is
-    /// kept here for the same reason.
-    pub(super) listen: BTreeMap<String, Vec<String>>,
-    /// The full names of the servers that have one, by ID; kept here for the same reason.
-    pub(super) names: BTreeMap<String, String>,
-    /// A program has generated the configuration, so there is no file to read again.
-    pub(super) is_generated: bool,
-    /// See [`Config::history`](super::Config::history); kept here for the same reason.
-    pub(super) history: HistoryConfig,
-    /// See [`Config::tls`](super::Config::tls); kept here for the same reason.
-    pub(super) tls: Option<Box<TlsConfig>>,
 }
 
-impl Default for DataTemplate {
-    fn default() -> DataTemplate {
-        DataTemplate {
-            path: "./data/{id}".to_owned(),
-            place: None,
-            cluster_exists: false,
-            listen: BTreeMap::new(),
-            names: BTreeMap::new(),
-            is_generated: false,
-            history: HistoryConfig::default(),
-            tls: None,
-        }
+impl Default for DataPath {
+    fn default() -> DataPath {
+        DataPath { path: "./data/{id}".to_owned(), place: None }
     }
 }
 
-impl DataTemplate {
-    pub(super) fn new(path: &str, place: ConfigLocation) -> DataTemplate {
-        DataTemplate { path: path.to_owned(), place: Some(place), ..DataTemplate::default() }
+impl DataPath {
+    pub(super) fn new(path: &str, place: ConfigLocation) -> DataPath {
+        DataPath { path: path.to_owned(), place: Some(place) }
     }
 
     /// The directory of the server with this id. A relative path is relative to the working

@@ -33,7 +33,7 @@ impl FullConfig {
     #[must_use]
     pub fn settings(&self, id: Option<&str>) -> Vec<Setting> {
         let mut settings = Settings { config: self, id: id.unwrap_or("{id}"), listed: Vec::new() };
-        settings.add("cluster", &self.base.cluster);
+        settings.add("cluster", &self.cluster);
         settings.add_servers(id);
         settings.add_storage();
         settings.add_limits();
@@ -80,31 +80,25 @@ impl Settings<'_> {
     }
 
     fn add_servers(&mut self, only: Option<&str>) {
-        let FullConfig { base, http, .. } = self.config;
-        for server in base.servers.iter().filter(|it| only.is_none_or(|id| id == it.id)) {
-            let (id, name) = (&server.id, |key| format!("server.{}.{key}", server.id));
-            self.add(&name("name"), base.member_name(id));
+        for server in self.config.servers.iter().filter(|it| only.is_none_or(|id| id == it.id)) {
+            let name = |key| format!("server.{}.{key}", server.id);
+            self.add(&name("name"), server.name.as_ref().unwrap_or(&server.id));
             self.add(&name("addr"), &server.address);
-            match base.listen_addresses(id) {
-                [] => self.add(&name("listen"), &server.address),
-                listen => self.add_list(&name("listen"), listen),
-            }
-            let address = http.addresses.get(id);
-            self.add_list(&name("http"), address.map_or(&[][..], |it| &it.advertised));
-            self.add_list(&name("http_listen"), address.map_or(&[][..], |it| it.listeners()));
-            let metrics = http.metrics_listen.get(id).map_or(&[][..], Vec::as_slice);
-            self.add_list(&name("metrics_listen"), metrics);
+            self.add_list(&name("listen"), server.listeners());
+            self.add_list(&name("http"), server.http.as_ref().map_or(&[][..], |it| &it.advertised));
+            self.add_list(&name("http_listen"), server.http_listeners());
+            self.add_list(&name("metrics_listen"), &server.metrics_listen);
         }
     }
 
     fn add_storage(&mut self) {
-        let FullConfig { base, io_threads, membership, node, wal_mode, .. } = self.config;
-        let (raft, election) = (&base.raft, &base.raft.election);
-        self.add("node.data", base.data.directory(self.id).display());
-        self.add("node.cluster_exists", base.cluster_exists());
-        let majority_after = membership.bootstrap_majority_after.map(Time);
+        let FullConfig { node, raft, wal, .. } = self.config;
+        let (election, io_threads) = (&raft.election, node.io_threads);
+        self.add("node.data", node.data.directory(self.id).display());
+        self.add("node.cluster_exists", node.cluster_exists);
+        let majority_after = node.bootstrap_majority_after.map(Time);
         self.add_optional("node.bootstrap_majority_after", majority_after);
-        self.add("node.exit_when_removed", membership.exit_when_removed);
+        self.add("node.exit_when_removed", node.exit_when_removed);
         self.add("node.io_threads", io_threads.map_or("automatic".into(), |it| it.to_string()));
         self.add("node.slow_request", Time(node.slow_request));
         self.add("node.slow_apply", Time(node.slow_apply));
@@ -115,13 +109,13 @@ impl Settings<'_> {
         self.add("raft.snapshot_every", Size(raft.snapshot_every_bytes));
         self.add("raft.snapshot_rate", Size(raft.snapshot_rate_bytes));
         self.add("raft.fsync", if raft.fsync == Fsync::Always { "always" } else { "unsafe-never" });
-        self.add("wal.segment", Size(base.wal.segment_bytes));
-        self.add("wal.disk", wal_mode.name());
-        self.add_path("wal.dir", self.config.wal_dir.as_ref());
+        self.add("wal.segment", Size(wal.segment_bytes));
+        self.add("wal.disk", wal.mode.name());
+        self.add_path("wal.dir", wal.dir.as_ref());
     }
 
     fn add_limits(&mut self) {
-        let (limits, history) = (&self.config.base.limits, self.config.base.history());
+        let FullConfig { limits, history, .. } = self.config;
         self.add("limits.key", Size(limits.command.key_bytes_max.into()));
         self.add("limits.value", Size(limits.command.value_bytes_max.into()));
         self.add("limits.request", Size(limits.command.command_bytes_max.into()));

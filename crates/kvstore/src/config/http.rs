@@ -1,7 +1,6 @@
 //! The settings of the HTTP address: `http`, `http_listen` and `metrics_listen` of each server,
 //! and `[http]`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -20,14 +19,10 @@ const PREFIXES: [(&str, Scheme, bool); 6] = [
     ("unixs:", Scheme::Https, true),
 ];
 
-/// The settings of the HTTP address.
+/// The settings of `[http]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HttpConfig {
-    /// The addresses of the servers that have one, by server ID.
-    pub addresses: BTreeMap<String, HttpAddress>,
-    /// Where servers listen for health checks and metrics only, by server ID.
-    pub metrics_listen: BTreeMap<String, Vec<HttpUrl>>,
     /// The interval between the progress notifications of an idle watch.
     pub watch_progress: Duration,
     /// Whether the metrics include the duration of the calls of each gRPC method.
@@ -116,10 +111,6 @@ impl HttpAddress {
         let urls = self.advertised.iter().chain(&self.listen);
         urls.filter(|url| !url.is_unix).map(|url| url.address.as_str())
     }
-
-    pub(crate) fn advertises(&self, address: &str) -> bool {
-        self.advertised.iter().any(|url| url.address == address && url.has_fixed_port())
-    }
 }
 
 impl HttpUrl {
@@ -187,8 +178,6 @@ impl HttpConfig {
 impl Default for HttpConfig {
     fn default() -> HttpConfig {
         HttpConfig {
-            addresses: BTreeMap::new(),
-            metrics_listen: BTreeMap::new(),
             watch_progress: Duration::from_mins(10),
             allowed_hosts: Vec::new(),
             required_hosts: Vec::new(),

@@ -53,10 +53,10 @@ mod effective;
 mod encoding;
 mod history;
 mod http;
-mod membership;
 mod node;
 mod outdated;
 mod read;
+mod released;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -70,7 +70,8 @@ pub use address::{InvalidAddress, parse_address};
 pub use address::{host_of, ip_of, is_loopback, is_unspecified, port_of, with_port};
 #[doc(hidden)]
 pub use auth::AuthConfig;
-pub use data::DataTemplate;
+#[doc(hidden)]
+pub use data::DataPath;
 #[cfg(feature = "server")]
 pub(crate) use data::check_directory;
 #[doc(hidden)]
@@ -81,14 +82,13 @@ pub use history::{Compaction, HistoryConfig};
 #[doc(hidden)]
 pub use http::{HttpAddress, HttpConfig, HttpUrl, Scheme, TracingConfig};
 #[doc(hidden)]
-pub use membership::MembershipConfig;
-#[doc(hidden)]
 pub use node::NodeOptions;
 #[doc(hidden)]
 pub use outdated::Outdated;
 pub use read::keys;
 #[doc(hidden)]
 pub use read::{check_cluster_name, closest};
+pub use released::{Config, DataTemplate, ServerEntry, WalConfig, WalIo};
 #[doc(hidden)]
 pub use tls::{
     AllowedNames, CIPHER_SUITES, KeyPairPaths, PathTemplate, PeerPolicy, TlsConfig, TlsMode,
@@ -122,49 +122,36 @@ const DEFAULT_ADDRESS: &str = "127.0.0.1:10000";
 /// An election timeout below so many heartbeats would hold elections for one lost message.
 const ELECTION_HEARTBEATS_MIN: u32 = 5;
 
-/// A configuration that was checked.
+/// Everything in a configuration file, with one field for each table. The server and the `kvctl`
+/// program use this type. [`Config`] is its released form, which cannot grow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Config {
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct FullConfig {
     /// Where it came from.
     pub source: Source,
     /// The name of the cluster.
     pub cluster: String,
-    /// The servers that the cluster is founded with, in the order of the file.
-    pub servers: Vec<ServerEntry>,
-    /// Where each server keeps its data; `{id}` stands for its id.
-    pub data: DataTemplate,
-    /// Settings of the replication.
-    pub raft: RaftConfig,
-    /// Settings of the log.
-    pub wal: WalConfig,
-    /// What is refused at the door.
-    pub limits: Limits,
-}
-
-/// Everything in a configuration file. Programs build a [`Config`] field by field, so it cannot
-/// grow; later settings are here.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
-#[non_exhaustive]
-pub struct FullConfig {
-    /// The settings that released programs know.
-    pub base: Config,
-    /// Threads that serve client connections; `None` follows the number of cores.
-    pub io_threads: Option<u64>,
-    /// How the server enters and leaves its cluster.
-    pub membership: MembershipConfig,
-    /// The other keys of `[node]`.
+    /// The servers that bootstrap the cluster, in the order of the file.
+    pub servers: Vec<ServerConfig>,
+    /// `[node]`.
     pub node: NodeOptions,
-    /// `[wal] disk`. In `base`, `"auto"` appears as [`WalIo::Inline`].
-    pub wal_mode: WalMode,
-    /// `[wal] dir`.
-    pub wal_dir: Option<PathTemplate>,
-    /// The HTTP addresses of the servers, and `[http]`.
+    /// `[raft]`.
+    pub raft: RaftConfig,
+    /// `[wal]`.
+    pub wal: WalOptions,
+    /// `[limits]`, except for the quota.
+    pub limits: Limits,
+    /// `[history]` and the quota.
+    pub history: HistoryConfig,
+    /// `[http]`.
     pub http: HttpConfig,
     /// `[auth]`.
     pub auth: AuthConfig,
     /// `[tls]`, if the file has that table.
     pub tls: Option<TlsConfig>,
+    /// A program has generated the configuration, so there is no file to read again.
+    pub(crate) is_generated: bool,
     /// The line of each key in the file.
     lines: BTreeMap<String, u64>,
 }
@@ -178,14 +165,42 @@ pub enum Source {
     Default,
 }
 
-/// One server of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerEntry {
-    /// Its id, at most 32 bytes.
+/// One `[[server]]` table.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct ServerConfig {
+    /// Its ID, at most 32 bytes.
     pub id: String,
-    /// Where clients and the other servers reach it, as `host:port`. It listens there too, unless
-    /// [`Config::listen_address`] says otherwise.
+    /// Its full name, if that is not the ID.
+    pub name: Option<String>,
+    /// Where clients and the other servers reach it, as `host:port`.
     pub address: String,
+    /// Where it listens. If this is empty, it listens on `address`.
+    pub listen: Vec<String>,
+    /// Its HTTP addresses.
+    pub http: Option<HttpAddress>,
+    /// Where it listens for health checks and metrics only.
+    pub metrics_listen: Vec<HttpUrl>,
+}
+
+impl ServerConfig {
+    /// Where the server listens for the binary protocol.
+    #[must_use]
+    pub fn listeners(&self) -> &[String] {
+        if self.listen.is_empty() { std::slice::from_ref(&self.address) } else { &self.listen }
+    }
+
+    /// Where the server listens for HTTP.
+    #[must_use]
+    pub fn http_listeners(&self) -> &[HttpUrl] {
+        self.http.as_ref().map_or(&[], HttpAddress::listeners)
+    }
+
+    pub(crate) fn advertises_http(&self, address: &str) -> bool {
+        let mut urls = self.http.iter().flat_map(|http| &http.advertised);
+        urls.any(|url| url.address == address && url.has_fixed_port())
+    }
 }
 
 /// Settings of the replication.
@@ -213,23 +228,17 @@ pub enum Fsync {
     UnsafeNever,
 }
 
-/// Settings of the log.
+/// The settings of `[wal]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WalConfig {
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct WalOptions {
     /// The size of one segment file.
     pub segment_bytes: u64,
-    /// Where the disk is waited for. The file's default, `"auto"`, is read as [`WalIo::Inline`]:
-    /// only the `kvctl` program switches modes.
-    pub disk: WalIo,
-}
-
-/// Where a server waits for its disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WalIo {
-    /// On the thread that does everything else, which is the quickest where a sync is short.
-    Inline,
-    /// On a thread of its own, so that a slow disk does not keep heartbeats from leaving.
-    Thread,
+    /// Which thread waits for the disk.
+    pub mode: WalMode,
+    /// The directory of the log, if it is not in the data directory.
+    pub dir: Option<PathTemplate>,
 }
 
 /// The values of `[wal] disk`: those of [`WalIo`], which cannot grow, and `"auto"`.
@@ -253,15 +262,6 @@ impl WalMode {
             WalMode::Auto => "auto",
             WalMode::Inline => "inline",
             WalMode::Thread => "thread",
-        }
-    }
-}
-
-impl From<WalIo> for WalMode {
-    fn from(disk: WalIo) -> WalMode {
-        match disk {
-            WalIo::Inline => WalMode::Inline,
-            WalIo::Thread => WalMode::Thread,
         }
     }
 }
@@ -369,119 +369,57 @@ impl FullConfig {
 
     /// Where a setting such as `wal.segment` is written.
     pub(crate) fn place_of(&self, name: &str) -> ConfigLocation {
-        let path = match &self.base.source {
+        let path = match &self.source {
             Source::File(path) => path.clone(),
             Source::Default => PathBuf::new(),
         };
         ConfigLocation { path, line: self.lines.get(name).copied() }
-    }
-}
-
-impl From<Config> for FullConfig {
-    fn from(base: Config) -> FullConfig {
-        let (tls, wal_mode) = (base.tls().cloned(), base.wal.disk.into());
-        FullConfig { base, tls, wal_mode, ..FullConfig::default() }
-    }
-}
-
-impl Config {
-    /// Finds and reads the configuration: the named file, else the one that `KVCTL_CONFIG` names,
-    /// else `./kv.toml` if there is one, else a cluster of the single server s1.
-    pub fn discover(named: Option<&Path>) -> Result<Config, ConfigError> {
-        FullConfig::discover(named).map(|config| config.base)
-    }
-
-    /// Reads the configuration in a file.
-    pub fn load(path: &Path) -> Result<Config, ConfigError> {
-        FullConfig::load(path).map(|config| config.base)
-    }
-
-    /// Reads the configuration in `text`, which errors speak of as the file at `path`.
-    pub fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
-        read::config(path, text).map(|config| config.base)
-    }
-
-    /// Whether the file says that the cluster was founded already: then no server founds another.
-    #[must_use]
-    pub fn cluster_exists(&self) -> bool {
-        self.data.cluster_exists
-    }
-
-    /// Where the server with this id listens, if that is not where others reach it: behind a
-    /// published port or NAT, or on all addresses of its machine. Of several, it is the first.
-    #[must_use]
-    pub fn listen_address(&self, id: &str) -> Option<&str> {
-        self.listen_addresses(id).first().map(String::as_str)
-    }
-
-    /// All addresses in `listen` of the server with this ID.
-    pub(crate) fn listen_addresses(&self, id: &str) -> &[String] {
-        self.data.listen.get(id).map_or(&[], Vec::as_slice)
-    }
-
-    /// The full name of the server with this ID.
-    pub(crate) fn member_name<'a>(&'a self, id: &'a str) -> &'a str {
-        self.data.names.get(id).map_or(id, String::as_str)
-    }
-
-    /// Whether a program has generated this configuration.
-    #[cfg(feature = "server")]
-    pub(crate) fn is_generated(&self) -> bool {
-        self.data.is_generated
     }
 
     /// The file from which this configuration can be read again.
     #[cfg(feature = "server")]
     pub(crate) fn file(&self) -> Option<&Path> {
         match &self.source {
-            Source::File(path) if !self.is_generated() => Some(path),
+            Source::File(path) if !self.is_generated => Some(path),
             _ => None,
         }
     }
 
-    /// How much of the past the cluster keeps while a server with this configuration leads.
-    #[must_use]
-    pub fn history(&self) -> HistoryConfig {
-        self.data.history
-    }
-
-    /// The `[tls]` table. A server that is started with this configuration uses it.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn tls(&self) -> Option<&TlsConfig> {
-        self.data.tls.as_deref()
-    }
-
     /// Whether a server with this configuration refuses plaintext wherever the configuration does
     /// not explicitly allow it. Such a server needs no `--insecure`.
-    #[doc(hidden)]
     #[must_use]
     pub fn requires_tls(&self) -> bool {
-        self.tls().is_some_and(|tls| tls.transition.is_none())
+        self.tls.as_ref().is_some_and(|tls| tls.transition.is_none())
     }
 
-    /// The server with this id.
-    pub fn server(&self, id: &str) -> Result<&ServerEntry, ConfigError> {
-        if let Some(server) = self.servers.iter().find(|server| server.id == id) {
-            return Ok(server);
-        }
-        let ids: Vec<&str> = self.servers.iter().map(|server| server.id.as_str()).collect();
-        let (origin, remedy) = match &self.source {
-            Source::File(path) => {
-                let meant = closest(id, &ids);
-                let meant = meant.map_or(String::new(), |id| format!("did you mean {id}? "));
-                (
-                    path.display().to_string(),
-                    format!("{meant}the configured servers are {}", ids.join(", ")),
-                )
-            }
-            Source::Default => (
-                "the default single-server configuration".to_owned(),
-                format!("use s1, or list the servers in {CONFIG_FILE}"),
-            ),
-        };
-        Err(ConfigError::UnknownServer { id: id.to_owned(), origin, remedy })
+    /// The server with this ID.
+    pub fn server(&self, id: &str) -> Result<&ServerConfig, ConfigError> {
+        let found = self.servers.iter().find(|server| server.id == id);
+        found.ok_or_else(|| unknown_server(id, &self.source, self.servers.iter().map(|it| &it.id)))
     }
+}
+
+fn unknown_server<'a>(
+    id: &str,
+    source: &Source,
+    ids: impl Iterator<Item = &'a String>,
+) -> ConfigError {
+    let ids: Vec<&str> = ids.map(String::as_str).collect();
+    let (origin, remedy) = match source {
+        Source::File(path) => {
+            let meant = closest(id, &ids);
+            let meant = meant.map_or(String::new(), |id| format!("did you mean {id}? "));
+            (
+                path.display().to_string(),
+                format!("{meant}the configured servers are {}", ids.join(", ")),
+            )
+        }
+        Source::Default => (
+            "the default single-server configuration".to_owned(),
+            format!("use s1, or list the servers in {CONFIG_FILE}"),
+        ),
+    };
+    ConfigError::UnknownServer { id: id.to_owned(), origin, remedy }
 }
 
 /// Reads a configuration file of bounded size in any Unicode encoding.
@@ -509,18 +447,24 @@ fn name_missing_target(path: &Path, error: io::Error) -> io::Error {
     }
 }
 
-impl Default for Config {
+impl Default for FullConfig {
     /// A cluster of one, s1, on 127.0.0.1:10000.
-    fn default() -> Config {
-        let server = ServerEntry { id: "s1".to_owned(), address: DEFAULT_ADDRESS.to_owned() };
-        Config {
+    fn default() -> FullConfig {
+        let (id, address) = ("s1".to_owned(), DEFAULT_ADDRESS.to_owned());
+        FullConfig {
             source: Source::Default,
             cluster: "default".to_owned(),
-            servers: vec![server],
-            data: DataTemplate::default(),
+            servers: vec![ServerConfig { id, address, ..ServerConfig::default() }],
+            node: NodeOptions::default(),
             raft: RaftConfig::default(),
-            wal: WalConfig::default(),
+            wal: WalOptions::default(),
             limits: Limits::default(),
+            history: HistoryConfig::default(),
+            http: HttpConfig::default(),
+            auth: AuthConfig::default(),
+            tls: None,
+            is_generated: false,
+            lines: BTreeMap::new(),
         }
     }
 }
@@ -537,9 +481,9 @@ impl Default for RaftConfig {
     }
 }
 
-impl Default for WalConfig {
-    fn default() -> WalConfig {
-        WalConfig { segment_bytes: 64 * units::MEBIBYTE, disk: WalIo::Inline }
+impl Default for WalOptions {
+    fn default() -> WalOptions {
+        WalOptions { segment_bytes: 64 * units::MEBIBYTE, mode: WalMode::Auto, dir: None }
     }
 }
 

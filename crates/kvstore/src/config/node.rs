@@ -1,11 +1,24 @@
-//! The keys of `[node]` that concern only the server that reads them.
+//! The settings of `[node]`.
 
 use std::time::Duration;
 
-/// What a server counts as slow, and how it connects to its peers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+use super::DataPath;
+
+/// Where a server keeps its data, how it enters and leaves its cluster, and how it runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeOptions {
+    /// The data directory.
+    pub data: DataPath,
+    /// The cluster was bootstrapped before, so a server with an empty directory creates none.
+    pub cluster_exists: bool,
+    /// A majority of the listed servers bootstraps the cluster once the others have not responded
+    /// for this long. By default, all servers are needed.
+    pub bootstrap_majority_after: Option<Duration>,
+    /// Whether the server exits when it is removed, instead of only closing its HTTP address.
+    pub exit_when_removed: bool,
+    /// Threads that serve client connections; `None` follows the number of cores.
+    pub io_threads: Option<u64>,
     /// A request that takes this long is counted and logged as slow.
     pub slow_request: Duration,
     /// A command that takes this long to apply is counted as slow.
@@ -17,6 +30,11 @@ pub struct NodeOptions {
 impl Default for NodeOptions {
     fn default() -> NodeOptions {
         NodeOptions {
+            data: DataPath::default(),
+            cluster_exists: false,
+            bootstrap_majority_after: None,
+            exit_when_removed: false,
+            io_threads: None,
             slow_request: Duration::from_millis(500),
             slow_apply: Duration::from_millis(100),
             dial_from_addr: false,

@@ -8,13 +8,11 @@ mod lines;
 mod servers;
 mod tls;
 
-use self::servers::ServerList;
 use super::encoding::find_copied;
 use super::units::{self, GIBIBYTE, KIBIBYTE, Size};
 use super::{
-    Config, ConfigError, ConfigLocation, DataTemplate, ELECTION_HEARTBEATS_MIN, Fsync, FullConfig,
-    IO_THREADS_MAX, Limits, MembershipConfig, NodeOptions, RaftConfig, Source, WalConfig, WalIo,
-    WalMode,
+    ConfigError, ConfigLocation, DataPath, ELECTION_HEARTBEATS_MIN, Fsync, FullConfig,
+    IO_THREADS_MAX, Limits, NodeOptions, RaftConfig, Source, WalMode, WalOptions,
 };
 use crate::wire::handshake::CLUSTER_NAME_BYTES_MAX;
 use std::collections::BTreeMap;
@@ -76,27 +74,27 @@ const AUTH_KEYS: [&str; 7] = [
 ];
 const LIMITS_KEYS: [&str; 5] = ["key", "value", "request", "connections", "quota"];
 
+/// The tables other than `[tls]`, each with its keys.
+const TABLES: [(&str, &[&str]); 8] = [
+    ("[server]", &SERVER_KEYS),
+    ("node", &NODE_KEYS),
+    ("raft", &RAFT_KEYS),
+    ("wal", &WAL_KEYS),
+    ("limits", &LIMITS_KEYS),
+    ("history", &HISTORY_KEYS),
+    ("http", &HTTP_KEYS),
+    ("auth", &AUTH_KEYS),
+];
+
 /// Every key that a configuration may hold, tables among them.
 pub fn keys() -> impl Iterator<Item = &'static str> {
-    let tables =
-        [SERVER_KEYS.as_slice(), &NODE_KEYS, &RAFT_KEYS, &WAL_KEYS, &LIMITS_KEYS, &HISTORY_KEYS];
-    let tables = tables.into_iter().flatten().copied();
-    ROOT_KEYS.into_iter().chain(tables).chain(HTTP_KEYS).chain(AUTH_KEYS).chain(tls::keys())
+    let tables = TABLES.into_iter().flat_map(|(_, keys)| keys).copied();
+    ROOT_KEYS.into_iter().chain(tables).chain(tls::keys())
 }
 
 /// The table that has a key of this name.
 fn table_of(key: &str) -> Option<&'static str> {
-    let tables = [
-        ("[server]", SERVER_KEYS.as_slice()),
-        ("node", &NODE_KEYS),
-        ("raft", &RAFT_KEYS),
-        ("wal", &WAL_KEYS),
-        ("limits", &LIMITS_KEYS),
-        ("history", &HISTORY_KEYS),
-        ("http", &HTTP_KEYS),
-        ("auth", &AUTH_KEYS),
-    ];
-    tables.into_iter().find(|(_, keys)| keys.contains(&key)).map(|(name, _)| name)
+    TABLES.into_iter().find(|(_, keys)| keys.contains(&key)).map(|(name, _)| name)
 }
 
 /// Checks that a configuration could give a cluster this name.
@@ -166,72 +164,43 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
         file.error(error.span(), problem, "the file must be valid TOML; see https://toml.io")
     })?;
     let root = Table::new(file, "the file", document.get_ref(), &ROOT_KEYS)?;
-    let defaults = Config::default();
-
     let cluster = root.name("cluster", CLUSTER_NAME_BYTES_MAX)?.ok_or_else(|| {
         file.error(None, "the cluster has no name", "begin the file with: cluster = \"demo\"")
     })?;
-    let ServerList { servers, listen, names, http } = servers::read(&root)?;
-    let (mut io_threads, mut membership) = (None, MembershipConfig::default());
-    let mut data = match root.table("node", &NODE_KEYS)? {
-        None => defaults.data,
-        Some(node) => {
-            let mut data = data(&node)?.unwrap_or(defaults.data);
-            data.cluster_exists = node.flag("cluster_exists")?.unwrap_or(false);
-            io_threads = node.number("io_threads", 0..=IO_THREADS_MAX)?;
-            let duration = |text: &str| units::parse_duration(text).ok();
-            membership.bootstrap_majority_after =
-                node.quantity("bootstrap_majority_after", duration, units::DURATION_REMEDY)?;
-            membership.exit_when_removed = node.flag("exit_when_removed")?.unwrap_or(false);
-            data
-        }
-    };
-    (data.listen, data.names, data.is_generated) = (listen, names, file.is_generated);
-    data.history = history::read(&root)?;
-    let raft = match root.table("raft", &RAFT_KEYS)? {
-        None => defaults.raft,
-        Some(raft) => raft_config(&raft, defaults.raft)?,
-    };
-    let ((wal, wal_mode), wal_dir) = match root.table("wal", &WAL_KEYS)? {
-        None => ((defaults.wal, WalMode::default()), None),
-        Some(wal) => (wal_config(&wal, defaults.wal)?, tls::path(&wal, "dir")?),
-    };
-    let limits = match root.table("limits", &LIMITS_KEYS)? {
-        None => defaults.limits,
-        Some(limits) => limits_config(&limits, defaults.limits)?,
-    };
-    let tls = tls::read(&root)?;
-    data.tls = tls.clone().map(Box::new);
-    let source = Source::File(file.path.to_owned());
     let config = FullConfig {
-        base: Config { source, cluster, servers, data, raft, wal, limits },
-        io_threads,
-        membership,
-        node: node_options(&root)?,
-        wal_mode,
-        wal_dir,
-        http: http::read(&root, http)?,
-        auth: auth::read(&root)?,
-        tls,
+        source: Source::File(file.path.to_owned()),
+        cluster,
+        servers: servers::read(&root)?,
+        node: node_options(&root.table("node", &NODE_KEYS)?)?,
+        history: history::read(&root)?,
+        raft: raft_config(&root.table("raft", &RAFT_KEYS)?)?,
+        wal: wal_options(&root.table("wal", &WAL_KEYS)?)?,
+        limits: limits_config(&root.table("limits", &LIMITS_KEYS)?)?,
+        tls: tls::read(&root)?,
+        http: http::read(&root.table("http", &HTTP_KEYS)?)?,
+        auth: auth::read(&root.table("auth", &AUTH_KEYS)?)?,
+        is_generated: file.is_generated,
         lines: lines::of(file, document.get_ref()),
     };
     http::check_schemes(&config)?;
     Ok(config)
 }
 
-fn node_options(root: &Table<'_>) -> Result<NodeOptions, ConfigError> {
+fn node_options(node: &Table<'_>) -> Result<NodeOptions, ConfigError> {
     let defaults = NodeOptions::default();
-    let Some(node) = root.table("node", &NODE_KEYS)? else { return Ok(defaults) };
-    let parse = |text: &str| units::parse_duration(text).ok();
-    let duration = |key| node.quantity(key, parse, units::DURATION_REMEDY);
     Ok(NodeOptions {
-        slow_request: duration("slow_request")?.unwrap_or(defaults.slow_request),
-        slow_apply: duration("slow_apply")?.unwrap_or(defaults.slow_apply),
+        data: data(node)?.unwrap_or(defaults.data),
+        cluster_exists: node.flag("cluster_exists")?.unwrap_or(false),
+        io_threads: node.number("io_threads", 0..=IO_THREADS_MAX)?,
+        bootstrap_majority_after: node.duration("bootstrap_majority_after")?,
+        exit_when_removed: node.flag("exit_when_removed")?.unwrap_or(false),
+        slow_request: node.duration("slow_request")?.unwrap_or(defaults.slow_request),
+        slow_apply: node.duration("slow_apply")?.unwrap_or(defaults.slow_apply),
         dial_from_addr: node.flag("dial_from_addr")?.unwrap_or(false),
     })
 }
 
-fn data(node: &Table<'_>) -> Result<Option<DataTemplate>, ConfigError> {
+fn data(node: &Table<'_>) -> Result<Option<DataPath>, ConfigError> {
     let remedy = "specify a directory, such as \"./data/{id}\"";
     match node.text("data")? {
         None => Ok(None),
@@ -241,11 +210,12 @@ fn data(node: &Table<'_>) -> Result<Option<DataTemplate>, ConfigError> {
             "the path of the data directory begins or ends with a space",
             remedy,
         )),
-        Some(path) => Ok(Some(DataTemplate::new(path, node.place("data")))),
+        Some(path) => Ok(Some(DataPath::new(path, node.place("data")))),
     }
 }
 
-fn raft_config(raft: &Table<'_>, defaults: RaftConfig) -> Result<RaftConfig, ConfigError> {
+fn raft_config(raft: &Table<'_>) -> Result<RaftConfig, ConfigError> {
+    let defaults = RaftConfig::default();
     let heartbeat = raft.quantity("heartbeat", units::duration, units::DURATION_REMEDY)?;
     let heartbeat = heartbeat.unwrap_or(defaults.heartbeat);
     if !HEARTBEATS.contains(&heartbeat) {
@@ -301,23 +271,25 @@ fn raft_config(raft: &Table<'_>, defaults: RaftConfig) -> Result<RaftConfig, Con
     })
 }
 
-fn wal_config(wal: &Table<'_>, defaults: WalConfig) -> Result<(WalConfig, WalMode), ConfigError> {
+fn wal_options(wal: &Table<'_>) -> Result<WalOptions, ConfigError> {
+    let defaults = WalOptions::default();
     let segment_bytes = wal.size("segment", SEGMENT_BYTES)?.unwrap_or(defaults.segment_bytes);
-    let (disk, mode) = match wal.text("disk")? {
-        None | Some("auto") => (defaults.disk, WalMode::Auto),
-        Some("inline") => (WalIo::Inline, WalMode::Inline),
-        Some("thread") => (WalIo::Thread, WalMode::Thread),
+    let mode = match wal.text("disk")? {
+        None | Some("auto") => WalMode::Auto,
+        Some("inline") => WalMode::Inline,
+        Some("thread") => WalMode::Thread,
         Some(other) => {
             let problem = format!("disk cannot be \"{other}\"");
             let remedy = "use \"auto\", \"inline\" or \"thread\"";
             return Err(wal.error("disk", problem, remedy));
         }
     };
-    Ok((WalConfig { segment_bytes, disk }, mode))
+    Ok(WalOptions { segment_bytes, mode, dir: tls::path(wal, "dir")? })
 }
 
 /// Limits can only be made stricter: what one server accepts, all must be able to carry.
-fn limits_config(limits: &Table<'_>, mut config: Limits) -> Result<Limits, ConfigError> {
+fn limits_config(limits: &Table<'_>) -> Result<Limits, ConfigError> {
+    let mut config = Limits::default();
     let command = &mut config.command;
     for (key, limit) in [
         ("key", &mut command.key_bytes_max),
@@ -359,9 +331,9 @@ impl<'a> Table<'a> {
         Ok(Table { file, name, entries })
     }
 
-    /// The table inside this one.
-    fn table(&self, key: &'a str, known: &[&str]) -> Result<Option<Table<'a>>, ConfigError> {
-        self.inner_table(key, key, known)
+    /// The table inside this one. It is empty if the file does not have it.
+    fn table(&self, key: &'a str, known: &[&str]) -> Result<Table<'a>, ConfigError> {
+        self.table_or_empty(key, key, known)
     }
 
     /// The table at `key`, whose full name is `name`.
@@ -455,6 +427,10 @@ impl<'a> Table<'a> {
                 Err(self.error(key, problem, remedy))
             }
         }
+    }
+
+    fn duration(&self, key: &str) -> Result<Option<Duration>, ConfigError> {
+        self.quantity(key, |text| units::parse_duration(text).ok(), units::DURATION_REMEDY)
     }
 
     /// A size, also as a plain number of bytes.

@@ -34,11 +34,12 @@ fn a_generated_configuration_has_literal_paths_and_no_line_numbers() {
 fn http_settings_are_read_and_checked() {
     let read = |server: &str, rest: &str| {
         let text = format!("cluster = 'c'\n[[server]]\nid = 's1'\naddr = 'h:1'\n{server}\n{rest}");
-        read::config(Path::new("kv.toml"), &text).map(|config| config.http)
+        read::config(Path::new("kv.toml"), &text)
     };
     let table = "[http]\nwatch_progress = '50ms'\nallowed_hosts = ['KV.test', '::1']";
-    let http = read("http = 'h:2'\nhttp_listen = '0.0.0.0:2'", table).unwrap();
-    assert_eq!(http.addresses["s1"], HttpAddress::single("h:2".into(), Some("0.0.0.0:2".into())));
+    let FullConfig { servers, http, .. } =
+        read("http = 'h:2'\nhttp_listen = '0.0.0.0:2'", table).unwrap();
+    assert_eq!(servers[0].http, Some(HttpAddress::single("h:2".into(), Some("0.0.0.0:2".into()))));
     assert_eq!(http.watch_progress, Duration::from_millis(50));
     assert_eq!(http.allowed_hosts, ["kv.test", "::1"]);
 
@@ -115,9 +116,9 @@ fn the_disk_mode_is_automatic_unless_the_file_fixes_it() {
     ] {
         let text = format!("cluster = \"a\"\n[[server]]\nid = \"s1\"\naddr = \"a:1\"\n{wal}");
         let config = FullConfig::from_text("kv.toml", &text).unwrap();
-        assert_eq!((config.wal_mode, config.base.wal.disk), (mode, released));
+        assert_eq!((config.wal.mode, Config::from(config).wal.disk), (mode, released));
     }
-    assert_eq!(FullConfig::default().wal_mode, WalMode::Auto);
+    assert_eq!(FullConfig::default().wal.mode, WalMode::Auto);
 }
 
 /// Each mistake, added to the demo's file, is answered with its line and the remedy.
@@ -449,7 +450,7 @@ fn the_file_that_is_named_wins_over_the_variable_and_that_over_the_directory() {
     };
     let find = |named: Option<&Path>, variable: Option<&Path>| {
         let variable = variable.map(|path| path.as_os_str().to_owned());
-        FullConfig::discover_from(named, variable, directory.path()).map(|it| it.base.cluster)
+        FullConfig::discover_from(named, variable, directory.path()).map(|it| it.cluster)
     };
     assert_eq!(find(None, None).unwrap(), "default", "nothing anywhere");
     write(CONFIG_FILE, "beside");
@@ -463,4 +464,14 @@ fn the_file_that_is_named_wins_over_the_variable_and_that_over_the_directory() {
     let error = find(Some(&missing), Some(&variable)).unwrap_err();
     assert!(matches!(error, ConfigError::Unreadable { .. }), "a named file is never passed over");
     assert!(error.to_string().contains("missing.toml"), "{error}");
+}
+
+#[test]
+fn the_released_form_keeps_the_settings_that_an_embedded_server_uses() {
+    let text = "cluster = 'c'\n\
+                server = [{ id = 's1', name = 'one', addr = 'h:1', listen = 'l:1' }]\n\
+                node = { data = '/d', cluster_exists = true }\nwal = { disk = 'thread' }\n\
+                history = { revisions = 1000 }\ntls = { ca = 'ca.crt' }\n";
+    let config = FullConfig::from_text("flags", text).unwrap();
+    assert_eq!(FullConfig::from(Config::from(config.clone())), config);
 }

@@ -1,12 +1,11 @@
 //! Checks a configuration as a server does at its start, without a data directory or a socket.
 
 use super::error::ServeError;
-use super::options::{FSYNC_WARNING, log_options};
+use super::settings::{FSYNC_WARNING, log_options};
 use super::tls::ServerTls;
 use super::warnings::insecure;
 use crate::config::{
-    ConfigError, Fsync, FullConfig, HttpAddress, Scheme, ServerEntry, host_of, ip_of, is_loopback,
-    with_port,
+    ConfigError, Fsync, FullConfig, Scheme, ServerConfig, host_of, ip_of, is_loopback, with_port,
 };
 
 /// Checks what the parser cannot. With `id`, it also loads the certificates of that server, which
@@ -16,25 +15,20 @@ use crate::config::{
 /// A server would not start with this configuration.
 #[doc(hidden)]
 pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>, ServeError> {
-    let base = &config.base;
-    log_options(base).map_err(|error| ConfigError::Invalid {
+    log_options(config).map_err(|error| ConfigError::Invalid {
         place: config.place_of("wal.segment"),
         problem: "the log segment is too small".to_owned(),
         remedy: error.to_string(),
     })?;
     let servers = match id {
-        Some(id) => std::slice::from_ref(base.server(id)?),
-        None => &base.servers,
+        Some(id) => std::slice::from_ref(config.server(id)?),
+        None => &config.servers,
     };
     let (mut warnings, mut exposed) = (Vec::new(), Vec::new());
     for server in servers {
-        warnings.extend(base.data.check(&server.id)?);
+        warnings.extend(config.node.data.check(&server.id)?);
         check_metrics_listen(config, server)?;
-        let http = config.http.addresses.get(&server.id).map_or(&[][..], HttpAddress::listeners);
-        let native = match base.listen_addresses(&server.id) {
-            [] => std::slice::from_ref(&server.address),
-            listen => listen,
-        };
+        let (http, native) = (server.http_listeners(), server.listeners());
         let (explicit, implicit): (Vec<_>, Vec<_>) = http
             .iter()
             .filter(|url| !url.is_unix)
@@ -44,12 +38,12 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
         let mut unconfirmed = implicit.iter().map(|url| &url.address).chain(native);
         if let Some(mistyped) = all.find(|it| is_mistyped_ip(it)) {
             warnings.push(format!("{mistyped} of {} is not a valid IP address", server.id));
-        } else if !base.requires_tls() && !unconfirmed.all(|it| is_loopback(it)) {
+        } else if !config.requires_tls() && !unconfirmed.all(|it| is_loopback(it)) {
             exposed.push(server.id.as_str());
         }
         warnings.extend(explicit.iter().map(|url| insecure::plaintext_url(&url.address)));
     }
-    warnings.extend(base.tls().into_iter().flat_map(insecure::weak_tls));
+    warnings.extend(config.tls.iter().flat_map(insecure::weak_tls));
     if let Some(id) = id {
         warnings.extend(check_certificates(config, id)?);
     }
@@ -61,7 +55,7 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
             exposed.join(", ")
         ));
     }
-    warnings.extend((base.raft.fsync == Fsync::UnsafeNever).then(|| FSYNC_WARNING.to_owned()));
+    warnings.extend((config.raft.fsync == Fsync::UnsafeNever).then(|| FSYNC_WARNING.to_owned()));
     Ok(warnings)
 }
 
@@ -71,30 +65,27 @@ pub fn check_config(config: &FullConfig, id: Option<&str>) -> Result<Vec<String>
 /// The server would not start with these files.
 #[doc(hidden)]
 pub fn check_certificates(config: &FullConfig, id: &str) -> Result<Vec<String>, ServeError> {
-    let Some(tls) = config.base.tls() else { return Ok(Vec::new()) };
+    let Some(tls) = &config.tls else { return Ok(Vec::new()) };
     Ok(ServerTls::load(tls, id)?.credentials().warnings().map(|(_, text)| text).collect())
 }
 
 /// Servers on different machines may have the same `metrics_listen`, and others may not.
-fn check_metrics_listen(config: &FullConfig, server: &ServerEntry) -> Result<(), ConfigError> {
-    let listeners = |server: &ServerEntry| {
-        let urls = config.http.metrics_listen.get(&server.id).into_iter().flatten();
-        urls.map(|url| &url.address)
-    };
-    let shares_machine = |other: &&ServerEntry| {
+fn check_metrics_listen(config: &FullConfig, server: &ServerConfig) -> Result<(), ConfigError> {
+    let shares_machine = |other: &&ServerConfig| {
         let addresses = [&*server.address, &other.address];
         with_port(&server.address, 0) == with_port(&other.address, 0)
             || addresses.into_iter().all(is_loopback)
     };
-    let uses = |other: &ServerEntry, listen: &String| {
+    let uses = |other: &ServerConfig, listen: &String| {
         other.address == *listen
-            || config.http.addresses.get(&other.id).is_some_and(|http| http.advertises(listen))
-            || listeners(other).any(|it| it == listen)
+            || other.advertises_http(listen)
+            || other.metrics_listen.iter().any(|url| url.address == *listen)
     };
-    let others = config.base.servers.iter().filter(|other| other.id != server.id);
+    let others = config.servers.iter().filter(|other| other.id != server.id);
+    let listeners = || server.metrics_listen.iter().map(|url| &url.address);
     let conflict = others
         .filter(shares_machine)
-        .find_map(|other| Some((other, listeners(server).find(|it| uses(other, it))?)));
+        .find_map(|other| Some((other, listeners().find(|it| uses(other, it))?)));
     let Some((other, listen)) = conflict else { return Ok(()) };
     Err(ConfigError::Invalid {
         place: config.place_of(&format!("server.{}.metrics_listen", server.id)),

@@ -11,10 +11,12 @@ use tokio::time::Instant;
 
 use super::error::ServeError;
 use super::events::Event;
+use super::local::{LocalMember, Phase};
 use super::loop_timer::LoopTimer;
 use super::options::TurnRunner;
 use super::snapshot_jobs;
-use super::state::{Phase, Server, SharedServer};
+use super::state::{Server, SharedServer};
+use super::warnings::disk_space::no_space;
 use crate::clock;
 use crate::frontend::{ReplyTo, Submission, WorkerPool};
 use crate::leader::maintenance::LeaderState;
@@ -71,7 +73,7 @@ impl EventLoop {
         let over = Instant::now() + timeout;
         loop {
             let deadline = self.turn()?;
-            if self.server.borrow().has_transferred_leadership() || Instant::now() >= over {
+            if has_transferred_leadership(&self.server.borrow().local) || Instant::now() >= over {
                 return Ok(());
             }
             self.timer.until(deadline.min(over)).await;
@@ -83,7 +85,7 @@ impl EventLoop {
         {
             let server = &mut *self.server.borrow_mut();
             server.is_stopping = true;
-            self.service.begin_stop(server, server.started.elapsed());
+            self.service.begin_stop(server, server.local.started.elapsed());
         }
         let workers = Rc::clone(&self.workers);
         let mut drained = std::pin::pin!(workers.drain());
@@ -109,7 +111,7 @@ impl EventLoop {
         let server = &mut *server.borrow_mut();
         self.workers.take_submissions(&mut self.submissions);
         // The clock is read after the requests were taken, so none of them has arrived later.
-        let mut now = server.started.elapsed();
+        let mut now = server.local.started.elapsed();
         server.meter.on_progress(now);
         for (reply_to, request) in self.submissions.drain(..) {
             self.service.submit(server, now, reply_to, request);
@@ -122,7 +124,7 @@ impl EventLoop {
         self.deliver(server, now);
         let deadline = loop {
             // A server whose directory is reported as an older copy neither receives nor sends.
-            if server.running().is_none() || server.is_reported_rolled_back() {
+            if server.local.running().is_none() || server.local.is_reported_rolled_back() {
                 server.inbox.drain();
                 self.service.end_waits(server, now);
                 self.deliver(server, now);
@@ -138,7 +140,7 @@ impl EventLoop {
         };
         let deadline = self.service.next_deadline().map_or(deadline, |it| it.min(deadline));
         server.meter.on_sleep(deadline);
-        Ok(server.started + deadline)
+        Ok(server.local.started + deadline)
     }
 
     /// Passes the responses that are ready to the workers, and measures their latency.
@@ -152,7 +154,7 @@ impl EventLoop {
         responses.as_slice().iter().for_each(|response| meter.on_response(time, response));
         self.workers.deliver(responses);
         if let Some(slow) = meter.take_slow_request() {
-            server.log(slow.record());
+            server.events.log(slow.record());
         }
     }
 
@@ -163,13 +165,13 @@ impl EventLoop {
         server: &mut Server,
         now: &mut Duration,
     ) -> Result<(Duration, bool), ServeError> {
-        let level = server.level();
+        let level = server.local.level();
         server.propose_maintenance(*now);
-        let Phase::Running(running) = &mut server.phase else { return Ok((*now, false)) };
+        let Phase::Running(running) = &mut server.local.phase else { return Ok((*now, false)) };
         let lacked_space = running.node().lacks_space();
         let driver = running.driver_mut();
         driver.replica_mut().set_write_mode(server.sync_policy.mode());
-        let transport = &mut server.peers.transport();
+        let transport = &mut server.peers.connections;
         let deadline = match &mut self.turn_runner {
             None => driver.turn(server.inbox.drain(), transport)?,
             Some(runner) => runner.turn(driver, server.inbox.drain().collect(), transport, *now)?,
@@ -181,51 +183,50 @@ impl EventLoop {
         let write_time = driver.replica_mut().take_write_time();
         let is_short = !lacked_space && running.node().lacks_space();
         let resumed = server.failover.observe(&events, server.settings.tick, running.node());
-        *now = server.started.elapsed();
+        *now = server.local.started.elapsed();
         server.meter.on_progress(*now);
         write_time.into_iter().for_each(|took| server.on_log_write(*now, took));
         completions.retain(|completion| !server.maintenance.on_completion(completion, *now));
         if self.service.after_turn(server, *now, &events, completions) {
-            if let Some((term, leader)) = server.node().map(|node| (node.term(), node.leader())) {
-                server.meter.on_leadership(*now, term, leader);
-                let is_leader = leader == Some(server.me.id);
-                let heartbeat = Duration::from_millis(server.settings.timing.heartbeat_ms.into());
-                server.meter.heartbeat = is_leader.then_some(heartbeat);
+            if let Some(node) = server.local.node() {
+                server.meter.on_leadership(*now, node.term(), node.leader());
+                let is_leader = node.leader() == Some(server.local.me.id);
+                server.meter.heartbeat = is_leader.then(|| server.settings.heartbeat());
             }
-            server.leaderless_since = server.started + self.service.leaderless_since();
-            self.publish_identity(server);
+            server.local.leaderless_since = server.local.started + self.service.leaderless_since();
+            self.publish_identity(&server.local);
             // A new cluster gets its level at once, not with the next heartbeat.
             server.propose_maintenance(*now);
         }
-        if let Some(node) = server.node() {
-            self.workers.state().update(node.term(), node.leader(), server.level());
+        if let Some(node) = server.local.node() {
+            self.workers.state().update(node.term(), node.leader(), server.local.level());
         }
         self.service.take_pinned_views().iter().for_each(|it| self.workers.before_compaction(it));
         if server.emit_node_events(events) {
-            self.publish_identity(server);
+            self.publish_identity(&server.local);
         }
-        resumed.iter().for_each(|event| server.emit(event));
+        resumed.iter().for_each(|event| server.events.emit(event));
         for event in snapshot_events {
             server.meter.on_snapshot(*now, &event);
-            server.emit(&Event::Snapshot { event });
+            server.events.emit(&Event::Snapshot { event });
         }
         if is_short {
-            server.warn("disk-space", server.no_space());
+            server.events.warn("disk-space", no_space(&server.local));
         }
-        server.warn_of_disk_space();
-        server.warn_of_quota();
-        server.meter.on_applied(server.store().and_then(Store::oldest_revision));
-        if level != server.level() {
-            server.emit(&Event::LevelRaised { level: server.level() });
+        server.warnings.warn_of_disk_space(&server.local);
+        server.warnings.warn_of_quota(&server.local, &mut server.maintenance);
+        server.meter.on_applied(server.local.store().and_then(Store::oldest_revision));
+        if level != server.local.level() {
+            server.events.emit(&Event::LevelRaised { level: server.local.level() });
         }
         Ok((deadline, write_deferred))
     }
 
     /// A new server learns its number from the entry that has added it.
-    fn publish_identity(&self, server: &Server) {
-        if let Some((cluster_id, node)) = server.cluster_id().zip(server.node()) {
+    fn publish_identity(&self, local: &LocalMember) {
+        if let Some((cluster_id, node)) = local.cluster_id().zip(local.node()) {
             let number = member_number(node.configuration(), node.me());
-            self.workers.set_identity((cluster_id, server.etcd_cluster_id()), number);
+            self.workers.set_identity((cluster_id, local.etcd_cluster_id()), number);
         }
     }
 }
@@ -234,19 +235,19 @@ impl Server {
     fn on_log_write(&mut self, now: Duration, took: Duration) {
         self.meter.on_log_write(now, took);
         if self.sync_policy.on_write(now, took) {
-            self.log(self.sync_policy.record());
+            self.events.log(self.sync_policy.record());
         }
     }
 
     /// Puts the leader's own proposals in front of the requests of clients.
     fn propose_maintenance(&mut self, now: Duration) {
-        let Phase::Running(running) = &self.phase else { return };
+        let Phase::Running(running) = &self.local.phase else { return };
         let Some(machine) = running.replica().machine() else { return };
         let minute = clock::unix_time().as_secs() / 60;
         let proposals = self.maintenance.proposals(&LeaderState {
             node: running.node(),
             store: machine.store(),
-            peers: self.peers.known(),
+            peers: &self.peers.known,
             inputs: self.inbox.inputs(),
             now,
             minute: u32::try_from(minute).unwrap_or(u32::MAX),
@@ -260,18 +261,16 @@ impl Server {
         let have_members_changed =
             events.iter().any(|event| matches!(event, node::Event::MembersChanged { .. }));
         for event in &events {
-            if let node::Event::Removed { index } = event
-                && self.removal_in_log() == Some(*index)
-            {
-                self.removed.notify_one();
+            if let node::Event::Removed { index } = event {
+                self.removal.on_removal_committed(&self.local, *index);
             }
         }
-        events.into_iter().for_each(|event| self.emit(&Event::Raft { event, tick }));
+        events.into_iter().for_each(|event| self.events.emit(&Event::Raft { event, tick }));
         if have_members_changed {
-            self.follow_own_address();
+            self.own_address.follow(&mut self.local, &self.events, &self.failures);
             self.peers.on_members_changed();
-            self.answer_join_requests();
-            self.forget_peer_warnings();
+            self.peers.answer_join_requests(&self.local);
+            self.warnings.forget_peer_warnings(&self.local, &self.peers);
         }
         have_members_changed
     }
@@ -280,22 +279,22 @@ impl Server {
     /// others should not have to notice that it is gone. Says whether there is anything to wait
     /// for.
     fn begin_transfer_to_any(&mut self) -> bool {
-        let leads = self.node().is_some_and(|node| node.role() == RoleName::Leader);
+        let leads = self.local.as_leader().is_some();
         if leads {
             self.inbox.push(Input::TransferToAny(UNAWAITED_TRANSFER));
         }
         leads
     }
+}
 
-    /// Whether this server need not wait for another one to lead any more.
-    fn has_transferred_leadership(&self) -> bool {
-        let Some(node) = self.node() else { return true };
-        match node.role() {
-            // The transfer was refused, or given up.
-            RoleName::Leader => node.transferring_to().is_none(),
-            // Requests that wait are told who leads.
-            RoleName::Follower => node.leader().is_some(),
-            RoleName::PreCandidate | RoleName::Candidate => false,
-        }
+/// Whether this server need not wait for another one to lead any more.
+fn has_transferred_leadership(local: &LocalMember) -> bool {
+    let Some(node) = local.node() else { return true };
+    match node.role() {
+        // The transfer was refused, or given up.
+        RoleName::Leader => node.transferring_to().is_none(),
+        // Requests that wait are told who leads.
+        RoleName::Follower => node.leader().is_some(),
+        RoleName::PreCandidate | RoleName::Candidate => false,
     }
 }

@@ -84,7 +84,7 @@ pub(super) async fn run(server: SharedServer) {
 
 fn sample(server: &SharedServer) -> Option<Sample> {
     let server = server.borrow();
-    let (replica, store) = (server.replica()?, server.store()?);
+    let (replica, store) = (server.local.replica()?, server.local.store()?);
     let has_unfreed = store.history_size().is_some_and(|size| size.unfreed > 0);
     let is_settled = !has_unfreed && !replica.is_writing_snapshot();
     Some(Sample { bytes: store.memory_bytes(), is_settled })

@@ -1,10 +1,15 @@
 //! The server as the host of the service.
 
+use raft::bootstrap::NextStep;
 use raft::driver::Input;
 use raft::node::{Change, Index, Member};
 use raft::replica::Replica;
 
-use super::state::{Phase, Server};
+use super::local::{LocalMember, Phase};
+use super::log::log_entries;
+use super::state::Server;
+use super::warnings::disk_space::no_space;
+use super::warnings::new_cluster::missing_data_warning;
 use crate::leader::lease_timers::LeaseTimers;
 use crate::leader::quota::Quota;
 use crate::peer_identity::KnownPeers;
@@ -19,7 +24,7 @@ impl Host for Server {
     type Machine = Machine;
 
     fn replica(&self) -> Option<&Replica<Machine>> {
-        Server::replica(self)
+        self.local.replica()
     }
 
     fn push(&mut self, input: Input) {
@@ -31,9 +36,9 @@ impl Host for Server {
     }
 
     fn replica_mut(&mut self) -> Option<&mut Replica<Machine>> {
-        let Phase::Running(running) = &mut self.phase else { return None };
+        let replica = self.local.replica_mut()?;
         self.inbox.require_turn();
-        Some(running.driver_mut().replica_mut())
+        Some(replica)
     }
 
     fn machine_mut(&mut self) -> Option<&mut Machine> {
@@ -41,7 +46,7 @@ impl Host for Server {
     }
 
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)> {
-        let Phase::Running(running) = &self.phase else { return None };
+        let Phase::Running(running) = &self.local.phase else { return None };
         let leases = running.replica().machine()?.store().leases();
         Some((leases, self.maintenance.lease_timers(running.node())?))
     }
@@ -51,19 +56,38 @@ impl Host for Server {
     }
 
     fn known_peers(&self) -> &KnownPeers {
-        self.peers.known()
+        &self.peers.known
     }
 
     fn leader_hint(&self) -> Option<LeaderHint> {
-        Server::leader_hint(self)
+        self.peers.leader_hint(&self.local)
     }
 
+    /// Why this server serves no client, if it is none of the cluster's. Requests must not wait for
+    /// it to hear of a leader: other servers know one.
     fn unavailable_reason(&self) -> Option<String> {
-        self.not_serving_reason()
+        if let Some(text) = self.local.rollback_report() {
+            return Some(text);
+        }
+        let id = self.local.me.id;
+        match &self.local.phase {
+            Phase::Bootstrapping(runner) => match runner.step() {
+                NextStep::FindCluster | NextStep::RequestJoin(_) => {
+                    let waits = || format!("{id} is waiting to be added to the cluster");
+                    Some(missing_data_warning(&self.local).unwrap_or_else(waits))
+                }
+                _ => None,
+            },
+            Phase::Running(_) => self
+                .removal
+                .was_removed(&self.local)
+                .then(|| format!("{id} is no longer a member of the cluster")),
+            Phase::Stopped => None,
+        }
     }
 
     fn unconfirmed_through(&self) -> Option<Index> {
-        self.running()?.unconfirmed_through()
+        self.local.running()?.unconfirmed_through()
     }
 
     fn on_lease_renewed(&mut self) {
@@ -71,13 +95,13 @@ impl Host for Server {
     }
 
     fn no_space_message(&self) -> String {
-        self.no_space()
+        no_space(&self.local)
     }
 
     fn inspect(&mut self, inspection: Inspection) -> Result<Report, ServiceError> {
         Ok(match inspection {
             Inspection::Status => Report::Status(Box::new(self.status_report())),
-            Inspection::Features => Report::Features(self.feature_report()),
+            Inspection::Features => Report::Features(feature_report(&self.local)),
             Inspection::Certificates => {
                 let expiries = self.tls.as_ref().map(|tls| tls.credentials().expiries.clone());
                 Report::Certificates(CertificateReport(expiries.unwrap_or_default()))
@@ -85,7 +109,9 @@ impl Host for Server {
             Inspection::Details => Report::Details(Box::new(self.detail_report())),
             Inspection::Metrics => Report::Metrics(Box::new(self.metrics())),
             Inspection::Overview(reports) => Report::Overview(self.overview(reports)),
-            Inspection::Log { from, limit } => Report::Log(self.log_entries(from, limit)?),
+            Inspection::Log { from, limit } => {
+                Report::Log(log_entries(&mut self.local, from, limit)?)
+            }
         })
     }
 
@@ -94,15 +120,13 @@ impl Host for Server {
     }
 }
 
-impl Server {
-    fn feature_report(&self) -> FeatureReport {
-        let history = self.store().and_then(Store::history_size);
-        FeatureReport {
-            supported: FeatureLevel::SUPPORTED,
-            level: self.level(),
-            compacted: history.map(|history| history.compacted),
-            history_changes: history.map_or(0, |history| history.changes),
-            history_bytes: history.map_or(0, |history| history.bytes),
-        }
+fn feature_report(local: &LocalMember) -> FeatureReport {
+    let history = local.store().and_then(Store::history_size);
+    FeatureReport {
+        supported: FeatureLevel::SUPPORTED,
+        level: local.level(),
+        compacted: history.map(|history| history.compacted),
+        history_changes: history.map_or(0, |history| history.changes),
+        history_bytes: history.map_or(0, |history| history.bytes),
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raft::node::{Configuration, EntryKind, Index};
 
 use crate::server::events::members::Members;
-use crate::server::state::Server;
+use crate::server::local::LocalMember;
 use crate::service::{ErrorKind, ServiceError};
 use crate::store::command;
 use crate::wire::response::{self, LogEntries, LogEntry};
@@ -20,48 +20,46 @@ const LOG_TEXTS_BYTES_MAX: usize = 1 << 20;
 /// The longest text of an entry in such an answer; longer commands are cut.
 const LOG_TEXT_BYTES_MAX: usize = 1024;
 
-impl Server {
-    /// Entries of this server's own log.
-    pub(super) fn log_entries(
-        &mut self,
-        from: u64,
-        limit: u32,
-    ) -> Result<LogEntries, ServiceError> {
-        let Some(running) = self.running_mut() else {
-            let text = "the cluster is not bootstrapped yet, so this server has no log";
-            return Err(ServiceError::not_applied(ErrorKind::NotReady, text));
+/// Entries of this server's own log.
+pub(super) fn log_entries(
+    local: &mut LocalMember,
+    from: u64,
+    limit: u32,
+) -> Result<LogEntries, ServiceError> {
+    let Some(running) = local.running_mut() else {
+        let text = "the cluster is not bootstrapped yet, so this server has no log";
+        return Err(ServiceError::not_applied(ErrorKind::NotReady, text));
+    };
+    running.check_auth_is_current()?;
+    let status = running.replica().status();
+    let entries = running
+        .driver_mut()
+        .replica_mut()
+        .log_entries(Index(from), limit, LOG_BYTES_MAX)
+        .map_err(|error| ServiceError::not_applied(ErrorKind::Internal, error.to_string()))?;
+    let mut text_bytes = 0;
+    let entries = entries.into_iter().map(|entry| {
+        let payload = &entry.payload.bytes;
+        let (kind, mut text) = match entry.kind {
+            EntryKind::Empty => (response::EntryKind::Empty, String::new()),
+            EntryKind::Command => (response::EntryKind::Command, command::describe(payload)),
+            EntryKind::Configuration => {
+                (response::EntryKind::Configuration, describe_configuration(payload))
+            }
         };
-        running.check_auth_is_current()?;
-        let status = running.replica().status();
-        let entries = running
-            .driver_mut()
-            .replica_mut()
-            .log_entries(Index(from), limit, LOG_BYTES_MAX)
-            .map_err(|error| ServiceError::not_applied(ErrorKind::Internal, error.to_string()))?;
-        let mut text_bytes = 0;
-        let entries = entries.into_iter().map(|entry| {
-            let payload = &entry.payload.bytes;
-            let (kind, mut text) = match entry.kind {
-                EntryKind::Empty => (response::EntryKind::Empty, String::new()),
-                EntryKind::Command => (response::EntryKind::Command, command::describe(payload)),
-                EntryKind::Configuration => {
-                    (response::EntryKind::Configuration, describe_configuration(payload))
-                }
-            };
-            text.truncate(text.floor_char_boundary(LOG_TEXT_BYTES_MAX));
-            LogEntry { index: entry.index.0, term: entry.term.0, kind, text }
-        });
-        let fits = |entry: &LogEntry| {
-            text_bytes += entry.text.len() + LOG_ENTRY_BYTES;
-            text_bytes <= LOG_TEXTS_BYTES_MAX
-        };
-        Ok(LogEntries {
-            first: status.compacted.0 + 1,
-            last: status.durable.0,
-            commit: status.commit.0,
-            entries: entries.take_while(fits).collect(),
-        })
-    }
+        text.truncate(text.floor_char_boundary(LOG_TEXT_BYTES_MAX));
+        LogEntry { index: entry.index.0, term: entry.term.0, kind, text }
+    });
+    let fits = |entry: &LogEntry| {
+        text_bytes += entry.text.len() + LOG_ENTRY_BYTES;
+        text_bytes <= LOG_TEXTS_BYTES_MAX
+    };
+    Ok(LogEntries {
+        first: status.compacted.0 + 1,
+        last: status.durable.0,
+        commit: status.commit.0,
+        entries: entries.take_while(fits).collect(),
+    })
 }
 
 fn describe_configuration(payload: &Bytes) -> String {

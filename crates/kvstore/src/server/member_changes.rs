@@ -47,7 +47,7 @@ impl Server {
                 );
                 return Err(ServiceError::not_applied(ErrorKind::Invalid, text));
             }
-            if address.is_none() && self.is_unconfirmed_applicant(id) {
+            if address.is_none() && self.authorizer.is_unconfirmed_applicant(&self.local, request) {
                 let text = format!(
                     "{id} is not in the leader's configuration file, and any holder of a server \
                      certificate can request to join; if {} is the right address, repeat the \
@@ -58,7 +58,7 @@ impl Server {
             }
             return Ok((request.member, request.address.clone()));
         }
-        if let Some(configuration) = self.members() {
+        if let Some(configuration) = self.local.members() {
             let learner = configuration.learners().iter().find(|it| it.member.id == id);
             if let Some(learner) = learner {
                 return Ok((learner.member, address.unwrap_or(&learner.address).clone()));
@@ -69,9 +69,10 @@ impl Server {
                 return Ok((voter.member, address.unwrap_or(&voter.address).clone()));
             }
         }
-        let (here, at) = (shell_word(&self.settings.address), "HOST:PORT");
+        let (here, at) = (shell_word(&self.local.address), "HOST:PORT");
         let address = address.map_or(at.to_owned(), |address| shell_word(address));
-        let is_member = self.members().is_some_and(|them| them.members().any(|it| it.id == id));
+        let is_member =
+            self.local.members().is_some_and(|them| them.members().any(|it| it.id == id));
         let state = match is_member {
             true => {
                 "is already a member, and no new data directory of it is waiting to join; only if \
@@ -89,7 +90,7 @@ impl Server {
         id: NodeId,
         level: FeatureLevel,
     ) -> Result<(), ServiceError> {
-        let required = self.store().map(|store| self.maintenance.required_level(store));
+        let required = self.local.store().map(|store| self.maintenance.required_level(store));
         let Some(required) = required.filter(|required| level < *required) else { return Ok(()) };
         let text = HandshakeError::Outdated { peer: id, level: required };
         Err(ServiceError::not_applied(ErrorKind::Invalid, text.to_string()))

@@ -10,18 +10,25 @@
 //!
 //! | part | folder or file | contents |
 //! |---|---|---|
-//! | `peers` | `peer/` | the other servers: connections, identities, requests to join |
+//! | `settings` | `settings.rs` | the configuration of this server, which does not change |
+//! | `local` | `local.rs` | this server's identity, its replica, and the members in its log |
+//! | `events` | `events/` | the log |
 //! | `bootstrap` | `bootstrap/` | the steps from an empty directory into a cluster |
-//! | `phase` | `replica.rs` | the replica and its data directory, once there is a cluster |
+//! | `peers` | `peer/` | the other servers: connections, identities, requests to join |
+//! | `authorizer` | `peer/authorize.rs` | which server a peer's certificate may speak for |
+//! | `relocation` | `peer/relocate.rs` | the search for the cluster after servers have moved |
+//! | `removal` | `removal.rs` | whether the cluster has removed this server |
 //! | `maintenance` | `../leader/` | what a leader proposes: level, minutes, compactions, expiries |
 //! | `meter` | `meter/` | latency, stalls and other metrics |
 //! | `sync_policy` | `sync_policy.rs` | whether the event loop or another thread syncs the log |
 //! | `tls` | `tls/` | certificates, handshakes and reloads |
 //! | `warnings` | `warnings/` | the warnings that `kvctl status` shows |
 //!
-//! Read `state.rs` first, then `event_loop.rs`. Requests are handled in `../service/`, for which
-//! `host.rs` implements the interface to the server. Whether a message of another server is
-//! accepted is decided in [`peer_identity`](crate::peer_identity).
+//! The listeners (`net/listeners.rs`) belong to the task that starts and stops the server.
+//!
+//! Read `state.rs` and `local.rs` first, then `event_loop.rs`. Requests are handled in
+//! `../service/`, for which `host.rs` implements the interface to the server. Whether a message of
+//! another server is accepted is decided in [`peer_identity`](crate::peer_identity).
 
 mod bootstrap;
 mod check;
@@ -36,6 +43,7 @@ mod host;
 mod inbox;
 #[doc(hidden)]
 pub mod layout;
+mod local;
 mod log;
 mod log_directory;
 mod loop_timer;
@@ -52,6 +60,7 @@ mod replica;
 #[doc(hidden)]
 pub mod root_reset;
 mod scrub;
+mod settings;
 mod silent_followers;
 mod snapshot_jobs;
 mod state;
@@ -66,7 +75,6 @@ mod warnings;
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -75,7 +83,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::Notify;
-use tokio::task::{JoinHandle, JoinSet, spawn_local};
+use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 #[doc(hidden)]
@@ -111,16 +119,15 @@ pub use tls::StandaloneTls;
 
 use self::error::Failures;
 use self::event_loop::EventLoop;
-use self::events::EventSink;
 pub(crate) use self::events::LogFeed;
+use self::events::{EventLog, EventSink};
 use self::loop_timer::LoopTimer;
-use self::net::bind::{Bound, SHARES_PORTS};
-use self::net::connection_limits::ConnectionLimits;
-use self::net::http_listener::BoundHttp;
+use self::net::bind::SHARES_PORTS;
+use self::net::listeners::{BoundAddresses, Listeners};
 use self::net::metrics_listener::BoundMetrics;
 use self::net::process_limits::{self, ClientLimit};
-use self::options::Settings;
 use self::rarely::rarely_ready;
+use self::settings::Settings;
 use self::state::{Server, SharedServer};
 use self::tls::ServerTls;
 use crate::frontend::{HttpFrontEnd, PoolOptions, WorkerPool};
@@ -220,69 +227,54 @@ fn start_workers(
     wake: Arc<Notify>,
     http: Option<Arc<dyn HttpFrontEnd>>,
 ) -> Result<(Rc<WorkerPool>, EventLoop), ServeError> {
-    let Server { settings, started, logger, .. } = &*server.borrow();
+    let Server { settings, local, events, .. } = &*server.borrow();
     let workers = WorkerPool::start(&PoolOptions {
         io_threads,
-        started: started.into_std(),
-        limits: settings.limits,
-        heartbeat: Duration::from_millis(settings.timing.heartbeat_ms.into()),
+        started: local.started.into_std(),
+        limits: settings.config.limits.command,
+        heartbeat: settings.heartbeat(),
         election_timeout: settings.election_timeout_max(),
         wake_event_loop: Arc::clone(&wake),
         http,
         login_policy: Arc::clone(&settings.login_policy),
-        log: logger.feed(),
+        log: events.logger().feed(),
         runtime: local_runtime,
     });
     let workers = Rc::new(workers.map_err(ServeError::Runtime)?);
     let mut service = Service::new(ServiceOptions {
         election_timeout: settings.election_timeout_max(),
-        limits: settings.limits,
+        limits: settings.config.limits.command,
         nonce: getrandom::u64()?,
     });
-    service.advertise(server.borrow().attributes());
+    service.advertise(settings.attributes());
     let timer = LoopTimer::new(wake);
     Ok((Rc::clone(&workers), EventLoop::new(Rc::clone(server), service, workers, timer)))
 }
 
 /// Loads the certificates, takes the addresses and opens the data directory.
 async fn open(
-    options: &ServeOptions,
     mut settings: Settings,
-    http: Option<HttpLaunch>,
-    sinks: (EventSink, Logger),
+    (http, metrics): (Option<HttpLaunch>, Option<MetricsLaunch>),
+    events: EventLog,
     wake: &Arc<Notify>,
-    failures: &Failures,
-) -> Result<(Server, Vec<Bound>, Option<BoundHttp>), ServeError> {
-    let tls = options.config.tls().map(|tls| ServerTls::load(tls, &options.id)).transpose()?;
-    let exposure = options.allowed_exposure();
-    let mut bound = Vec::new();
-    for listen in &settings.listen {
-        bound.push(Bound::take(listen, exposure).await?);
-    }
-    settings.name_port(&listening_addresses(&bound));
-    let http = match http {
-        Some(http) => BoundHttp::take(http, exposure, options.config.tls(), &mut settings).await?,
+    failures: Failures,
+) -> Result<(Server, BoundAddresses), ServeError> {
+    let metrics = match metrics {
+        Some(metrics) => Some(BoundMetrics::take(metrics).await?),
         None => None,
     };
+    let id = settings.id.to_string();
+    let tls = settings.config.tls.as_ref().map(|tls| ServerTls::load(tls, &id)).transpose()?;
+    let bound = BoundAddresses::take(&mut settings, http, metrics).await?;
     let data_dir = settings.open_data_dir()?;
-    let own = http.iter().flat_map(|http| http.launch.address.all());
-    let own: Vec<&str> = own.chain([settings.address.as_str()]).collect();
-    let tls = tls.map(|tls| tls.add_self_signed(&options.id, &settings.data, &own)).transpose()?;
-    for bound in &bound {
-        for text in bound.warnings(&settings.address, exposure) {
-            settings.add_warning("listen-address", text);
-        }
-    }
-    let warnings = settings.warnings.clone();
-    let mut server = Server::new(settings, data_dir, sinks, Arc::clone(wake), failures.clone());
-    server.tls = tls.map(Rc::new);
-    server.set_configured_servers(&options.config);
-    warnings.into_iter().for_each(|(kind, text)| server.warn_of_start(kind, text));
-    Ok((server, bound, http))
-}
-
-fn listening_addresses(bound: &[Bound]) -> Vec<SocketAddr> {
-    bound.iter().flat_map(Bound::addresses).copied().collect()
+    let own: Vec<&str> = bound.http_addresses().chain([&*settings.initial_address]).collect();
+    let tls = tls.map(|tls| tls.add_self_signed(&id, &settings.data, &own)).transpose()?;
+    bound.add_warnings(&mut settings);
+    let warnings = std::mem::take(&mut settings.warnings);
+    let mut server = Server::new(settings, data_dir, tls, events, Arc::clone(wake), failures);
+    server.authorizer.set_configured_servers(&server.local, &server.settings.config);
+    warnings.into_iter().for_each(|(kind, text)| server.warnings.warn_of_start(kind, text));
+    Ok((server, bound))
 }
 
 /// Runs the server, and logs the remaining summaries however it ends.
@@ -291,11 +283,11 @@ async fn run(
     events: EventSink,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let default = || events::warnings_to(Arc::clone(&events), &launch.options.id);
+    let default = || events::warnings_to(Arc::clone(&events), &launch.id);
     let logger = launch.logger.take().unwrap_or_else(default);
     spawn_local(logger.clone().log_summaries());
     let shares_ports = launch.shares_ports;
-    let server = run_server(launch, (events, logger.clone()), shutdown);
+    let server = run_server(launch, EventLog::new(events, logger.clone()), shutdown);
     let result = SHARES_PORTS.scope(shares_ports, server).await;
     logger.close();
     result
@@ -303,75 +295,57 @@ async fn run(
 
 async fn run_server(
     launch: Launch,
-    sinks: (EventSink, Logger),
+    events: EventLog,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
     let wake = Arc::new(Notify::new());
-    let (io_threads, settings) = (launch.io_threads(), Settings::new(&launch, &wake)?);
-    let Launch { options, on_start, http, metrics, reload, turn_runner, .. } = launch;
+    let settings = Settings::new(&launch, &wake)?;
+    let Launch { on_start, http, metrics, reload, turn_runner, .. } = launch;
+    let (io_threads, connections_max) =
+        (settings.io_threads(), settings.config.limits.connections_max);
     let metrics_limit = metrics.as_ref().map(|_| ClientLimit::of_metrics());
-    let limit =
-        ClientLimit::of_process(options.config.limits.connections_max, io_threads, metrics_limit);
-    let metrics = match metrics {
-        Some(metrics) => Some(BoundMetrics::take(metrics).await?),
-        None => None,
-    };
+    let limit = ClientLimit::of_process(connections_max, io_threads, metrics_limit);
     let (failures, mut failed) = Failures::new();
-    let (mut server, bound, http) = open(&options, settings, http, sinks, &wake, &failures).await?;
+    let (mut server, bound) = open(settings, (http, metrics), events, &wake, failures).await?;
     let limited = [limit.warning(), process_limits::file_size_warning()].into_iter().flatten();
-    limited.for_each(|text| server.warn_of_start("resource-limit", text));
+    limited.for_each(|text| server.warnings.warn_of_start("resource-limit", text));
     let server = Rc::new(RefCell::new(server));
     // While a log is being opened, dials are refused: a server that asks whether the last process
     // of this one is gone is not kept waiting for its answer.
-    if server.borrow().is_member_of_cluster() {
+    if server.borrow().local.is_member_of_cluster() {
         server.borrow_mut().advance_bootstrap()?;
     }
-    let listens_on = listening_addresses(&bound);
-    let discovery_time = bootstrap::advance::discovery_time(&listens_on);
+    let discovery_time = bootstrap::advance::discovery_time(&bound.listens_on());
     let mut shutdown = pin!(shutdown);
     if is_over(shutdown.as_mut()).await {
-        return server.borrow_mut().close();
+        return server.borrow_mut().local.close();
     }
-    let front_end = http.as_ref().map(|http| Arc::clone(&http.launch.front_end));
-    let front_end = front_end.or(metrics.as_ref().map(|it| Arc::clone(&it.launch.front_end)));
-    let (workers, mut event_loop) = start_workers(&server, io_threads, wake, front_end)?;
+    let (workers, mut event_loop) = start_workers(&server, io_threads, wake, bound.front_end())?;
     event_loop.turn_runner = turn_runner;
     if let Some(on_start) = on_start {
         on_start(workers.handle());
     }
-    let listeners = bound.into_iter().map(Bound::listen).collect::<Result<Vec<_>, _>>()?;
-    let listeners = listeners.into_iter().flatten().collect();
-    let limits = Rc::new(ConnectionLimits::new(limit));
-    server.borrow_mut().meter.clients = Some(limits.clients());
-    let mut accepting = net::listener::accept_all(&server, &workers, listeners, &limits);
-    let mut accepting_http = JoinSet::new();
-    let http_listening = http
-        .map(|http| http.accept(&server.borrow(), &mut accepting_http, &workers, &limits))
-        .transpose()?;
-    server.borrow().emit_listening(listens_on);
-    http_listening.into_iter().for_each(|record| server.borrow().log(record));
-    let _probed = metrics.map(|it| it.accept(&server.borrow(), &workers)).transpose()?;
+    let mut listeners = bound.listen(&server, &workers, limit)?;
     server.borrow_mut().advance_bootstrap()?;
-    spawn_tasks(&server, &workers, &failures, discovery_time, reload);
-    let scrubbing = spawn_local(scrub::run(Rc::clone(&server), failures));
+    spawn_tasks(&server, &workers, discovery_time, reload);
+    let scrubbing = spawn_local(scrub::run(Rc::clone(&server)));
     let moving = spawn_local(layout::schedule::run(Rc::clone(&server)));
     tokio::select! {
         error = event_loop.run() => return Err(error),
         Some(error) = rarely_ready(failed.recv()) => return Err(error),
         () = rarely_ready(shutdown) => {}
-        () = rarely_ready(removal::run(&server, &workers, accepting_http)) => {}
+        () = rarely_ready(removal::run(&server, &workers, listeners.take_http())) => {}
     }
-    accepting.abort_all();
+    listeners.close_native();
     scrubbing.abort();
     workers.state().set_stopping();
-    stop(&server, &mut event_loop, &limits, moving).await
+    stop(&server, &mut event_loop, &listeners, moving).await
 }
 
 /// Starts the tasks that run next to the event loop until the server ends.
 fn spawn_tasks(
     server: &SharedServer,
     workers: &WorkerPool,
-    failures: &Failures,
     discovery_time: Duration,
     reload: Arc<Notify>,
 ) {
@@ -379,47 +353,41 @@ fn spawn_tasks(
     spawn_local(peer::join::request_to_join(Rc::clone(server)));
     spawn_local(peer::claims::run(Rc::clone(server)));
     spawn_local(peer::relocate::run(Rc::clone(server)));
-    spawn_local(end_discovery_after(discovery_time, Rc::clone(server), failures.clone()));
+    spawn_local(end_discovery_after(discovery_time, Rc::clone(server)));
     spawn_local(tls::reload::run(Rc::clone(server), reload));
     spawn_local(warnings::security::log_changes(Rc::clone(server)));
     spawn_local(silent_followers::run(Rc::clone(server)));
     spawn_local(root_reset::run(Rc::clone(server), workers.handle()));
     spawn_local(free_memory::run(Rc::clone(server)));
-    spawn_local(bootstrap::presence::run(Rc::clone(server), failures.clone()));
+    spawn_local(bootstrap::presence::run(Rc::clone(server)));
 }
 
 /// Stops in good order: another server leads, every client has its answer, the log is closed.
 async fn stop(
     server: &SharedServer,
     event_loop: &mut EventLoop,
-    limits: &ConnectionLimits,
+    listeners: &Listeners,
     moving: JoinHandle<()>,
 ) -> Result<(), ServeError> {
-    server.borrow().emit(&Event::Stopping);
+    server.borrow().events.emit(&Event::Stopping);
     event_loop.transfer_leadership().await?;
     let deadline = Instant::now() + STOP_TIMEOUT;
     // etcd's clients do not retry writes, so requests are served until the clients have moved to
     // another server.
     tokio::select! {
         biased;
-        _ = timeout(HTTP_STOP_TIMEOUT, http_closed(limits)) => {}
+        _ = timeout(HTTP_STOP_TIMEOUT, listeners.http_closed()) => {}
         error = event_loop.run() => return Err(error),
     }
     // What has not ended by then is unknown to its client, as after any lost connection.
     if let Ok(result) = timeout_at(deadline, event_loop.drain()).await {
         result?;
     }
-    server.borrow_mut().close()?;
+    server.borrow_mut().local.close()?;
     // The task reports its own errors, and the next start completes its work.
     let _ = moving.await;
-    server.borrow().emit(&Event::Stopped);
+    server.borrow().events.emit(&Event::Stopped);
     Ok(())
-}
-
-async fn http_closed(limits: &ConnectionLimits) {
-    while limits.has_http_connections() {
-        sleep(Duration::from_millis(2)).await;
-    }
 }
 
 /// Whether the server was asked to end before it listens. The first poll of `shutdown` also begins
@@ -431,13 +399,13 @@ async fn is_over(mut shutdown: Pin<&mut impl Future<Output = ()>>) -> bool {
 
 /// A server creates a cluster only after the servers that know it from another one, if there are
 /// any, have dialled it: they try again and again while it is away.
-async fn end_discovery_after(time: Duration, server: SharedServer, failures: Failures) {
+async fn end_discovery_after(time: Duration, server: SharedServer) {
     sleep(time).await;
     while server.borrow_mut().bootstrap.take_postponement() {
         sleep(time).await;
     }
     let advanced = server.borrow_mut().end_discovery();
     if let Err(error) = advanced {
-        failures.report(error);
+        server.borrow().failures.report(error);
     }
 }

@@ -10,7 +10,7 @@ use raft::replica::{Fatal, ReclaimOptions, Replica};
 use raft::storage::{DataDir, StartupState};
 
 use super::error::ServeError;
-use super::options::Settings;
+use super::settings::Settings;
 use super::unapplied_auth::UnappliedAuth;
 use crate::service::Machine;
 use crate::service::ServiceError;
@@ -40,8 +40,12 @@ impl RunningReplica {
     ) -> Result<Self, ServeError> {
         let identity = data_dir.identity();
         let mut config = NodeConfig::new(identity.member, identity.boot);
-        (config.election_ticks_min, config.election_ticks_max) = settings.election_ticks;
-        config.snapshot_every_bytes = settings.snapshot_every_bytes;
+        let (raft, tick) = (&settings.config.raft, settings.tick.as_nanos().max(1));
+        let ticks =
+            |time: &Duration| u32::try_from(time.as_nanos().div_ceil(tick)).unwrap_or(u32::MAX);
+        config.election_ticks_min = ticks(raft.election.start());
+        config.election_ticks_max = ticks(raft.election.end());
+        config.snapshot_every_bytes = raft.snapshot_every_bytes;
         config.tail_bytes = config.tail_bytes.min(config.snapshot_every_bytes / 4);
         // What one message, and one follower's share of a batch, may bring must fit the log.
         let wal = &settings.log.wal;
@@ -121,7 +125,8 @@ impl RunningReplica {
 fn reclaim_options(settings: &Settings, seed: u64) -> ReclaimOptions {
     let ticks = Duration::from_secs(5).div_duration_f32(settings.tick) as u32;
     let interval_ticks = ticks.min(100 * NodeConfig::TICKS_PER_HEARTBEAT);
-    ReclaimOptions { interval_ticks, freed_bytes_min: settings.snapshot_every_bytes / 4, seed }
+    let freed_bytes_min = settings.config.raft.snapshot_every_bytes / 4;
+    ReclaimOptions { interval_ticks, freed_bytes_min, seed }
 }
 
 /// The clock of a server that started at `started`.

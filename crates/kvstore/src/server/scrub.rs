@@ -3,41 +3,28 @@
 
 use std::time::Duration;
 
+use raft::replica::Replica;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::error::{Failures, ServeError};
-use super::state::{Server, SharedServer};
+use super::state::SharedServer;
 
 /// Between two segments. With segments of 64 MiB, a little more than 2 MB a second.
 const PAUSE: Duration = Duration::from_secs(30);
 
 /// Reads one full segment after the other, with pauses, on a thread of its own.
-pub(super) async fn run(server: SharedServer, failures: Failures) {
+pub(super) async fn run(server: SharedServer) {
     loop {
         sleep(PAUSE).await;
-        let Some(scrub) = server.borrow_mut().scrub() else { continue };
+        let scrub = server.borrow_mut().local.replica_mut().and_then(Replica::scrub);
+        let Some(scrub) = scrub else { continue };
         // Should the thread not be there, the next segment is read at its time.
         let Ok(scrubbed) = spawn_blocking(|| scrub.run()).await else { continue };
-        let result = server.borrow_mut().on_scrubbed(scrubbed);
-        if let Err(error) = result {
-            failures.report(error);
-            return;
+        let mut server = server.borrow_mut();
+        match server.local.replica_mut().map(|replica| replica.on_scrubbed(scrubbed)) {
+            Some(Ok(())) => server.inbox.wake(),
+            Some(Err(error)) => return server.failures.report(error.into()),
+            None => {}
         }
-    }
-}
-
-impl Server {
-    /// The next part of the log to be read again, if there is a log and one is full.
-    fn scrub(&mut self) -> Option<wal::Scrub> {
-        self.running_mut()?.driver_mut().replica_mut().scrub()
-    }
-
-    fn on_scrubbed(&mut self, scrubbed: wal::Scrubbed) -> Result<(), ServeError> {
-        if let Some(running) = self.running_mut() {
-            running.driver_mut().replica_mut().on_scrubbed(scrubbed)?;
-            self.inbox.wake();
-        }
-        Ok(())
     }
 }

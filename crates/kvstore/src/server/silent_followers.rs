@@ -6,8 +6,9 @@ use std::time::Duration;
 use raft::node::{FollowerStatus, Member, ProgressState, Term};
 use tokio::time::{Instant, sleep};
 
-use super::events::{Level, Record};
-use super::state::{Server, SharedServer};
+use super::events::{EventLog, Level, Record};
+use super::peer::Peers;
+use super::state::SharedServer;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -30,36 +31,43 @@ pub(super) async fn run(server: SharedServer) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let server = server.borrow();
-        let Some(node) = server.node() else { continue };
+        let Some(node) = server.local.node() else { continue };
+        let timeout = server.settings.election_timeout_max();
         let check = |follower: &FollowerStatus| {
             let key = (node.term(), follower.member);
             let first = Contact { last: Instant::now(), silent_checks: 0 };
-            (key, server.check_follower(follower, contacts.get(&key).copied().unwrap_or(first)))
+            let before = contacts.get(&key).copied().unwrap_or(first);
+            (key, before.check(follower, &server.peers, timeout, &server.events))
         };
         // Only a leader has followers.
         contacts = node.status().followers.iter().map(check).collect();
     }
 }
 
-impl Server {
-    fn check_follower(&self, follower: &FollowerStatus, before: Contact) -> Contact {
+impl Contact {
+    fn check(
+        self,
+        follower: &FollowerStatus,
+        peers: &Peers,
+        timeout: Duration,
+        events: &EventLog,
+    ) -> Contact {
         let id = follower.member.id;
         // A server that has lost its data sends messages under the same ID, but is no follower.
-        let heard =
-            self.peers.last_contact(id).filter(|_| follower.state != ProgressState::Inactive);
-        let last = heard.map_or(before.last, |heard| heard.max(before.last));
-        let silent = before.last.elapsed();
+        let heard = peers.last_contact(id).filter(|_| follower.state != ProgressState::Inactive);
+        let last = heard.map_or(self.last, |heard| heard.max(self.last));
+        let silent = self.last.elapsed();
         let seconds = silent.as_secs_f64();
         let log =
-            |record: Record| self.log(record.field("follower", id).field("silent_ms", silent));
-        if last > before.last || silent < self.settings.election_timeout_max() {
-            if before.silent_checks >= SILENT_CHECKS_MIN {
+            |record: Record| events.log(record.field("follower", id).field("silent_ms", silent));
+        if last > self.last || silent < timeout {
+            if self.silent_checks >= SILENT_CHECKS_MIN {
                 let message = format!("{id} responds again after {seconds:.1} s");
                 log(Record::new(Level::Info, "follower-back", message));
             }
             return Contact { last, silent_checks: 0 };
         }
-        let silent_checks = before.silent_checks.saturating_add(1);
+        let silent_checks = self.silent_checks.saturating_add(1);
         if silent_checks == SILENT_CHECKS_MIN {
             let message = format!(
                 "{id} has not responded for {seconds:.1} s; check that it is running and reachable"

@@ -5,56 +5,30 @@ use std::rc::Rc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use raft::node::StateMachineStatus;
 use raft::replica::{Job, JobDone};
-use raft::storage::SnapshotFindings;
 use tokio::sync::oneshot::channel;
 
-use super::state::{Server, SharedServer};
+use super::state::SharedServer;
 use crate::service::Machine;
-
-impl Server {
-    /// Warns of snapshots that the start found damaged.
-    pub(super) fn report_found_snapshots(
-        &mut self,
-        found: &SnapshotFindings,
-        state: StateMachineStatus,
-    ) {
-        for damaged in &found.damaged {
-            self.warn_of_start("damage-at-start", format!("a snapshot is damaged: {damaged}"));
-        }
-        if state == StateMachineStatus::Missing {
-            let text = "no usable snapshot is left: this server votes and stores the log, but \
-                        serves no requests until the leader has sent it a snapshot";
-            self.warn("no-snapshot", text.to_owned());
-        }
-    }
-
-    fn take_job(&mut self) -> Option<Job<Machine>> {
-        self.running_mut()?.driver_mut().take_job()
-    }
-
-    fn finish_job(&mut self, done: JobDone<Machine>, took: Duration) {
-        if let Some(running) = self.running_mut() {
-            running.driver_mut().finish_job(done, took);
-        }
-        self.inbox.wake();
-    }
-}
 
 /// Has helper threads do the long work that there is.
 pub(super) fn run_all(server: &SharedServer) {
     loop {
-        let Some(job) = server.borrow_mut().take_job() else { return };
+        let job = server.borrow_mut().local.running_mut().and_then(|it| it.driver_mut().take_job());
+        let Some(job) = job else { return };
         let server = Rc::clone(server);
         tokio::task::spawn_local(async move {
             let is_command = job.is_urgent();
             // One that panicked has told so; the server ends with it.
             if let Some((done, took)) = run_elsewhere(job).await {
+                let mut server = server.borrow_mut();
                 if is_command {
-                    server.borrow_mut().meter.on_background_command(took);
+                    server.meter.on_background_command(took);
                 }
-                server.borrow_mut().finish_job(done, took);
+                if let Some(running) = server.local.running_mut() {
+                    running.driver_mut().finish_job(done, took);
+                }
+                server.inbox.wake();
             }
         });
     }

@@ -2,6 +2,8 @@
 
 use raft::node::{self, Configuration, LearnerPlan, RoleName, SnapshotId};
 
+use super::local::LocalMember;
+use super::peer::Peers;
 use super::state::Server;
 use crate::service::role_of;
 use crate::store::Revision;
@@ -11,15 +13,14 @@ use crate::wire::response::{
 
 impl Server {
     pub(super) fn status_report(&self) -> StatusReport {
-        let settings = &self.settings;
-        let uptime = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let uptime = u64::try_from(self.local.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         let mut report = StatusReport {
-            node: self.me.id.to_string(),
-            address: settings.address.clone(),
-            cluster: settings.cluster.clone(),
-            cluster_id: self.cluster_id(),
-            incarnation: self.me.incarnation.0,
-            boot: self.boot_id.boot.0,
+            node: self.local.me.id.to_string(),
+            address: self.local.address.clone(),
+            cluster: self.local.cluster.clone(),
+            cluster_id: self.local.cluster_id(),
+            incarnation: self.local.me.incarnation.0,
+            boot: self.local.boot_id.boot.0,
             uptime_ms: uptime,
             role: ServerRole::Joining,
             term: 0,
@@ -33,28 +34,34 @@ impl Server {
             durable: 0,
             last: 0,
             snapshot: 0,
-            timing: settings.timing,
+            timing: self.settings.timing,
             members: Vec::new(),
             joint: false,
             members_committed: false,
             receiving: None,
             warnings: self.current_warnings(),
         };
-        let Some(replica) = self.replica() else { return report };
+        let Some(replica) = self.local.replica() else { return report };
         let status = replica.status();
         let configuration = replica.node().configuration();
         report.role = match role_of(status.role) {
-            _ if status.leader.is_none() && self.awaits_listing() => ServerRole::Joining,
-            ServerRole::Follower if configuration.learner(self.me).is_some() => ServerRole::Learner,
-            ServerRole::Follower | ServerRole::PreCandidate if self.was_removed() => {
+            _ if status.leader.is_none() && self.relocation.awaits_listing(&self.local) => {
+                ServerRole::Joining
+            }
+            ServerRole::Follower if configuration.learner(self.local.me).is_some() => {
+                ServerRole::Learner
+            }
+            ServerRole::Follower | ServerRole::PreCandidate
+                if self.removal.was_removed(&self.local) =>
+            {
                 ServerRole::Removed
             }
-            ServerRole::Follower if !configuration.contains(self.me) => ServerRole::Joining,
+            ServerRole::Follower if !configuration.contains(self.local.me) => ServerRole::Joining,
             role => role,
         };
         report.term = status.term.0;
-        report.leader = self.leader_hint().filter(|_| status.leader.is_some());
-        if let Some(store) = self.store() {
+        report.leader = self.peers.leader_hint(&self.local).filter(|_| status.leader.is_some());
+        if let Some(store) = self.local.store() {
             let size = store.size();
             report.revision = store.revision();
             (report.keys, report.live_bytes, report.sessions) =
@@ -63,7 +70,7 @@ impl Server {
         (report.commit, report.applied) = (status.commit.0, status.applied.0);
         (report.durable, report.last) = (status.durable.0, status.last.0);
         report.snapshot = status.snapshot.0;
-        report.members = self.members_report(&status);
+        report.members = members_report(&self.local, &self.peers, &status);
         report.joint = configuration.is_joint();
         let since = replica.node().configuration_index();
         report.members_committed = since <= status.commit;
@@ -74,48 +81,47 @@ impl Server {
         });
         report
     }
+}
 
-    /// The members, and those that wait to be.
-    fn members_report(&self, status: &node::Status) -> Vec<Member> {
-        let Some(replica) = self.replica() else { return Vec::new() };
-        let configuration = replica.node().configuration();
-        let sending = replica.sending();
-        let listed = configuration.addresses().map(|(member, address)| {
-            let matched = status.followers.iter().find(|other| other.member == member);
-            let leads = member == self.me && status.role == RoleName::Leader;
-            let sending = sending.iter().find(|it| it.to == member);
-            Member {
-                feed: matched.map(|it| feed_of(it.state)),
-                sending: sending.map(|it| progress_of(it.snapshot, it.sent_bytes)),
-                matched: matched.map(|it| it.matched.0).or(leads.then_some(status.durable.0)),
-                ..self.seen(member, address, kind_of(configuration, member))
-            }
-        });
-        let waiting = self.peers.join_requests().filter(|it| !configuration.contains(it.member));
-        let waiting =
-            waiting.map(|request| self.seen(request.member, &request.address, MemberKind::Joining));
-        // What it was called when the newest list was written, which its own log may lack.
-        let is_listed = self.is_member(self.me);
-        let previous = self.previous().filter(|it| !is_listed && !self.is_member(*it));
-        let previous =
-            previous.map(|it| self.seen(it, &self.settings.address, MemberKind::Joining));
-        let mut members: Vec<Member> = listed.chain(waiting).chain(previous).collect();
-        members.sort_by(|left, right| left.id.cmp(&right.id));
-        members
-    }
-
-    pub(super) fn seen(&self, member: node::Member, address: &str, kind: MemberKind) -> Member {
-        let last_contact = self.peers.last_contact(member.id).map(|at| at.elapsed());
+/// The members, and those that wait to be.
+fn members_report(local: &LocalMember, peers: &Peers, status: &node::Status) -> Vec<Member> {
+    let Some(replica) = local.replica() else { return Vec::new() };
+    let configuration = replica.node().configuration();
+    let sending = replica.sending();
+    let listed = configuration.addresses().map(|(member, address)| {
+        let matched = status.followers.iter().find(|other| other.member == member);
+        let leads = member == local.me && status.role == RoleName::Leader;
+        let sending = sending.iter().find(|it| it.to == member);
         Member {
-            id: member.id.to_string(),
-            address: address.to_string(),
-            incarnation: member.incarnation.0,
-            kind,
-            matched: None,
-            feed: None,
-            sending: None,
-            heard_ms_ago: last_contact.and_then(|ago| u64::try_from(ago.as_millis()).ok()),
+            feed: matched.map(|it| feed_of(it.state)),
+            sending: sending.map(|it| progress_of(it.snapshot, it.sent_bytes)),
+            matched: matched.map(|it| it.matched.0).or(leads.then_some(status.durable.0)),
+            ..seen(peers, member, address, kind_of(configuration, member))
         }
+    });
+    let waiting = peers.join_requests().filter(|it| !configuration.contains(it.member));
+    let waiting =
+        waiting.map(|request| seen(peers, request.member, &request.address, MemberKind::Joining));
+    // What it was called when the newest list was written, which its own log may lack.
+    let is_listed = local.is_member(local.me);
+    let previous = local.previous().filter(|it| !is_listed && !local.is_member(*it));
+    let previous = previous.map(|it| seen(peers, it, &local.address, MemberKind::Joining));
+    let mut members: Vec<Member> = listed.chain(waiting).chain(previous).collect();
+    members.sort_by(|left, right| left.id.cmp(&right.id));
+    members
+}
+
+pub(super) fn seen(peers: &Peers, member: node::Member, address: &str, kind: MemberKind) -> Member {
+    let last_contact = peers.last_contact(member.id).map(|at| at.elapsed());
+    Member {
+        id: member.id.to_string(),
+        address: address.to_string(),
+        incarnation: member.incarnation.0,
+        kind,
+        matched: None,
+        feed: None,
+        sending: None,
+        heard_ms_ago: last_contact.and_then(|ago| u64::try_from(ago.as_millis()).ok()),
     }
 }
 

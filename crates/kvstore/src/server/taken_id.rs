@@ -14,8 +14,8 @@ use wal::RealDisk;
 
 use super::error::ServeError;
 use super::layout::Layout;
+use super::local::LocalMember;
 use super::peer::authorize::is_refusal_of_host;
-use super::state::Server;
 
 /// The cluster has a server with this server's ID at another address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,31 +59,32 @@ impl TakenId {
     }
 }
 
-impl Server {
-    /// Fails if the cluster expects a new member at this address, and has the ID elsewhere. Without
-    /// that reservation, the server may be waiting for `kvctl member replace`.
-    pub(super) fn check_id_is_free(&self, cluster: &ClusterInfo) -> Result<(), ServeError> {
-        let (members, address) = (&cluster.members, &self.settings.address);
-        let is_taken = members.reservation_at(address).is_some()
-            && !members.contains(self.me)
-            && members.address_of(self.me.id).is_some();
-        if is_taken { self.give_up_id() } else { Ok(()) }
-    }
+/// Fails if the cluster expects a new member at this address, and has the ID elsewhere. Without
+/// that reservation, the server may be waiting for `kvctl member replace`.
+pub(super) fn check_id_is_free(
+    local: &LocalMember,
+    cluster: &ClusterInfo,
+) -> Result<(), ServeError> {
+    let (members, address) = (&cluster.members, &local.address);
+    let is_taken = members.reservation_at(address).is_some()
+        && !members.contains(local.me)
+        && members.address_of(local.me.id).is_some();
+    if is_taken { give_up_id(local) } else { Ok(()) }
+}
 
-    /// With TLS, a member reports nothing to a server whose ID it knows on another host.
-    pub(super) fn check_refusal_for_taken_id(&self, refusal: &str) -> Result<(), ServeError> {
-        let is_taken = is_refusal_of_host(refusal, self.me.id, &self.settings.address);
-        if is_taken { self.give_up_id() } else { Ok(()) }
-    }
+/// With TLS, a member reports nothing to a server whose ID it knows on another host.
+pub(super) fn check_refusal_for_taken_id(
+    local: &LocalMember,
+    refusal: &str,
+) -> Result<(), ServeError> {
+    let is_taken = is_refusal_of_host(refusal, local.me.id, &local.address);
+    if is_taken { give_up_id(local) } else { Ok(()) }
+}
 
-    fn give_up_id(&self) -> Result<(), ServeError> {
-        let is_new = self.data_dir().is_some_and(|it| it.identity().stage == Stage::New);
-        if !(self.settings.stops_if_id_is_taken && is_new) {
-            return Ok(());
-        }
-        Err(ServeError::Data {
-            path: self.settings.data.clone(),
-            source: io::Error::other(TakenId),
-        })
+fn give_up_id(local: &LocalMember) -> Result<(), ServeError> {
+    let is_new = local.data_dir().is_some_and(|it| it.identity().stage == Stage::New);
+    if !(local.settings.stops_if_id_is_taken && is_new) {
+        return Ok(());
     }
+    Err(ServeError::Data { path: local.settings.data.clone(), source: io::Error::other(TakenId) })
 }

@@ -12,7 +12,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 use std::{mem, thread};
 
-use kvstore::config::Config;
+use kvstore::config::FullConfig;
 use kvstore::server::{Level, Logger, Record, TurnRunner};
 use kvstore::service::Machine;
 use raft::node::{Envelope, Message, Node};
@@ -71,7 +71,7 @@ struct DemoTurns {
 }
 
 impl DemoTurns {
-    fn start(logger: Logger, config: &Config) -> Box<dyn TurnRunner> {
+    fn start(logger: Logger, config: &FullConfig) -> Box<dyn TurnRunner> {
         let read = || {
             let line = io::stdin().lock().lines().next()?.ok()?;
             serde_json::from_str::<Control>(&line).ok()

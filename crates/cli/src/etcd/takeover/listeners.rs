@@ -15,7 +15,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use kvstore::config::{FullConfig, HttpAddress, HttpUrl, Scheme};
+use kvstore::config::{FullConfig, HttpUrl, Scheme, ServerConfig};
 use kvstore::server::{StandaloneTls, TAKEOVER_PATH, raise_file_limit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -59,13 +59,13 @@ impl Ports {
         config: &FullConfig,
         tls: StandaloneTls,
     ) -> Result<Ports, Failure> {
-        let id = &translation.cluster.id;
+        let server = config.server(&translation.cluster.id).ok();
         let tcp =
             |urls: &[HttpUrl]| Vec::from_iter(urls.iter().filter(|url| !url.is_unix).cloned());
         Ok(Ports {
             peer: PeerListeners::new(&translation.settings)?.bound_addresses(),
-            clients: tcp(config.http.addresses.get(id).map_or(&[], HttpAddress::listeners)),
-            metrics: tcp(config.http.metrics_listen.get(id).map_or(&[], Vec::as_slice)),
+            clients: tcp(server.map_or(&[], ServerConfig::http_listeners)),
+            metrics: tcp(server.map_or(&[], |server| &server.metrics_listen)),
             tls: Rc::new(tls),
             checks_source: !translation.settings.is_set("peer-skip-client-san-verification"),
         })

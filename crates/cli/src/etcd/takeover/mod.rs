@@ -241,7 +241,7 @@ async fn install(
     reporter: &Reporter,
 ) -> Result<(), Failure> {
     let (record, directory, config) =
-        (voter.record().clone(), voter.directory.clone(), config.base.clone());
+        (voter.record().clone(), voter.directory.clone(), config.clone());
     let message = format!(
         "etcd's cluster continues after its entry {}; etcd's files are in {}, and can be deleted \
          once all members are ready",

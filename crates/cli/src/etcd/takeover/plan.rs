@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
 
-use kvstore::config::Config;
+use kvstore::config::FullConfig;
 use kvstore::server::{restore_member, takeover_cluster_name};
 use kvstore::store::{Conversion, MemberAttributes, MemberKey, Store, UrlList};
 use raft::StateMachine;
@@ -141,7 +141,7 @@ impl Plan {
         &self,
         (me, has_state): (&Peer, bool),
         directory: &Directory,
-        config: &Config,
+        config: &FullConfig,
     ) -> Result<(), Failure> {
         let configuration = self.configuration()?;
         let cluster = InitialCluster {

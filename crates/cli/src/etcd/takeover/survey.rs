@@ -115,7 +115,7 @@ impl Survey {
             ));
         }
         let checked = configure(settings, record).and_then(|(translation, config)| {
-            let quota = config.base.history().quota_bytes;
+            let quota = config.history.quota_bytes;
             if contents.check_quota(quota) {
                 *exceeded_quota = contents.quota_exceeded_by_history(quota);
             } else {

@@ -1,12 +1,11 @@
 //! Reads `[auth]`.
 
-use super::{AUTH_KEYS, Table, tls};
+use super::{Table, tls};
 use crate::config::auth::JWT_ALGORITHMS;
-use crate::config::{AuthConfig, ConfigError, units};
+use crate::config::{AuthConfig, ConfigError};
 
-pub(super) fn read(root: &Table<'_>) -> Result<AuthConfig, ConfigError> {
-    let Some(auth) = root.table("auth", &AUTH_KEYS)? else { return Ok(AuthConfig::default()) };
-    let jwt = match (auth.text("jwt_algorithm")?, tls::path(&auth, "jwt_key")?) {
+pub(super) fn read(auth: &Table<'_>) -> Result<AuthConfig, ConfigError> {
+    let jwt = match (auth.text("jwt_algorithm")?, tls::path(auth, "jwt_key")?) {
         (None, None) => None,
         (Some(name), Some(key)) if JWT_ALGORITHMS.contains(&name) => Some((name.to_owned(), key)),
         (_, Some(_)) => {
@@ -19,16 +18,15 @@ pub(super) fn read(root: &Table<'_>) -> Result<AuthConfig, ConfigError> {
             return Err(auth.error("jwt_algorithm", problem, "add the path of the issuer's key"));
         }
     };
-    let jwt_signing_key = tls::path(&auth, "jwt_signing_key")?;
+    let jwt_signing_key = tls::path(auth, "jwt_signing_key")?;
     if jwt_signing_key.is_some() && jwt.is_none() {
         let problem = "\"jwt_signing_key\" requires \"jwt_algorithm\" and \"jwt_key\"";
         return Err(auth.error("jwt_signing_key", problem, "add them; the file may be the same"));
     }
-    let duration = |text: &str| units::parse_duration(text).ok();
     let costs = AuthConfig::COST_DEFAULT.into()..=AuthConfig::COST_MAX.into();
     let cost = auth.number("bcrypt_cost", costs)?.and_then(|it| it.try_into().ok());
     Ok(AuthConfig {
-        token_ttl: auth.quantity("token_ttl", duration, units::DURATION_REMEDY)?,
+        token_ttl: auth.duration("token_ttl")?,
         extend_tokens: auth.flag("extend_tokens")?.unwrap_or(false),
         password_login: auth.flag("password_login")?.unwrap_or(true),
         bcrypt_cost: cost.unwrap_or(AuthConfig::COST_DEFAULT),

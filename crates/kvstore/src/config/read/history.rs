@@ -12,13 +12,9 @@ use crate::config::{Compaction, ConfigError, HistoryConfig};
 const SIZE_BYTES: RangeInclusive<u64> = 64 * KIBIBYTE..=1024 * GIBIBYTE;
 
 pub(super) fn read(root: &Table<'_>) -> Result<HistoryConfig, ConfigError> {
-    let mut config = match root.table("history", &HISTORY_KEYS)? {
-        Some(history) => history_table(&history)?,
-        None => HistoryConfig::default(),
-    };
-    if let Some(limits) = root.table("limits", &LIMITS_KEYS)? {
-        config.quota_bytes = limits.size("quota", SIZE_BYTES)?.or(config.quota_bytes);
-    }
+    let mut config = history_table(&root.table("history", &HISTORY_KEYS)?)?;
+    let quota = root.table("limits", &LIMITS_KEYS)?.size("quota", SIZE_BYTES)?;
+    config.quota_bytes = quota.or(config.quota_bytes);
     Ok(config)
 }
 

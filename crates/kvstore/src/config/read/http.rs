@@ -1,39 +1,31 @@
 //! Reads `[http]` and the HTTP address of each server.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::{HTTP_KEYS, Table, servers};
+use super::{Table, servers};
 use crate::config::{
-    ConfigError, FullConfig, HttpAddress, HttpConfig, HttpUrl, InvalidAddress, Scheme, ServerEntry,
-    TlsMode, TracingConfig, parse_address, units,
+    ConfigError, FullConfig, HttpAddress, HttpConfig, HttpUrl, InvalidAddress, Scheme,
+    ServerConfig, TlsMode, TracingConfig, parse_address,
 };
 use crate::store::upload::REQUEST_BYTES_MAX;
 
-/// The HTTP addresses by server ID.
-type Addresses = BTreeMap<String, HttpAddress>;
-
-/// Completes `config`, which has the addresses of the servers.
-pub(super) fn read(root: &Table<'_>, mut config: HttpConfig) -> Result<HttpConfig, ConfigError> {
-    let interval = |text: &str| units::parse_duration(text).ok();
-    let Some(http) = root.table("http", &HTTP_KEYS)? else { return Ok(config) };
-    if let Some(interval) = http.quantity("watch_progress", interval, units::DURATION_REMEDY)? {
-        config.watch_progress = interval;
-    }
-    let duration = |key| http.quantity(key, interval, units::DURATION_REMEDY);
-    config.keepalive_interval = duration("keepalive_interval")?;
-    config.keepalive_timeout = duration("keepalive_timeout")?.unwrap_or(config.keepalive_timeout);
+pub(super) fn read(http: &Table<'_>) -> Result<HttpConfig, ConfigError> {
+    let mut config = HttpConfig::default();
+    config.watch_progress = http.duration("watch_progress")?.unwrap_or(config.watch_progress);
+    config.keepalive_interval = http.duration("keepalive_interval")?;
+    config.keepalive_timeout =
+        http.duration("keepalive_timeout")?.unwrap_or(config.keepalive_timeout);
     config.grpc_histograms = http.flag("grpc_histograms")?.unwrap_or(config.grpc_histograms);
     let sizes = HttpConfig::DEFAULT_REQUEST_BYTES as u64..=REQUEST_BYTES_MAX.into();
     let or = |read: Option<u64>, default| read.and_then(|it| it.try_into().ok()).unwrap_or(default);
     config.request_bytes_max = or(http.size("request_size", sizes)?, config.request_bytes_max);
     let counts = 0..=HttpConfig::TXN_OPS_MAX as u64;
     config.txn_ops_max = or(http.number("txn_ops", counts)?, config.txn_ops_max);
-    config.allowed_hosts = allowed_hosts(&http)?;
+    config.allowed_hosts = allowed_hosts(http)?;
     config.required_hosts = http.list("required_hosts")?.into_iter().map(str::to_owned).collect();
     config.cors = http.list("cors")?.into_iter().map(str::to_owned).collect();
     config.json_apis = http.flag("json_apis")?.unwrap_or(true);
-    read_tracing(&http, &mut config.tracing)?;
+    read_tracing(http, &mut config.tracing)?;
     Ok(config)
 }
 
@@ -66,37 +58,35 @@ fn allowed_hosts(http: &Table<'_>) -> Result<Vec<String>, ConfigError> {
     })
 }
 
-/// Reads the HTTP address of the last of `servers`, and checks that no address is used twice.
+/// Reads the HTTP address of a server, and checks that no address is used twice.
 pub(super) fn read_address(
     table: &Table<'_>,
-    servers: &[ServerEntry],
-    addresses: &mut Addresses,
-) -> Result<(), ConfigError> {
-    let Some(server) = servers.last() else { return Ok(()) };
+    (id, native): (&str, &str),
+    earlier: &[ServerConfig],
+) -> Result<Option<HttpAddress>, ConfigError> {
     let conflict = |key, other: &str, address: &str| {
         let problem = format!("{address} is already an address of {other}");
         Err(table.error(key, problem, "give each \"addr\" and \"http\" a unique address"))
     };
-    let http_of = |address: &str| addresses.iter().find(|(_, http)| http.advertises(address));
-    if let Some((other, _)) = http_of(&server.address) {
-        return conflict("addr", other, &server.address);
+    let http_of = |address: &str| earlier.iter().find(|other| other.advertises_http(address));
+    if let Some(other) = http_of(native) {
+        return conflict("addr", &other.id, native);
     }
     let (listen, advertised) = (urls(table, "http_listen")?, urls(table, "http")?);
     if advertised.is_empty() {
         let remedy = "add the address that clients use, for example: http = \"kv1.internal:2379\"";
         return match listen.is_empty() {
-            true => Ok(()),
+            true => Ok(None),
             false => Err(table.error("http_listen", "\"http_listen\" requires \"http\"", remedy)),
         };
     }
     for HttpUrl { address, .. } in &advertised {
-        let native = servers.iter().find(|other| other.address == *address).map(|other| &other.id);
-        if let Some(other) = native.or(http_of(address).map(|(id, _)| id)) {
+        let other = earlier.iter().find(|other| other.address == *address).or(http_of(address));
+        if let Some(other) = (address == native).then_some(id).or(other.map(|it| &*it.id)) {
             return conflict("http", other, address);
         }
     }
-    addresses.insert(server.id.clone(), HttpAddress { advertised, listen });
-    Ok(())
+    Ok(Some(HttpAddress { advertised, listen }))
 }
 
 /// The addresses of a key, each with an optional scheme.
@@ -114,10 +104,11 @@ pub(super) fn check_schemes(config: &FullConfig) -> Result<(), ConfigError> {
     if config.tls.as_ref().is_some_and(|tls| tls.mode != TlsMode::Off) {
         return Ok(());
     }
-    let http = config.http.addresses.iter().map(|(id, http)| {
-        (id, if http.listen.is_empty() { "http" } else { "http_listen" }, http.listeners())
+    let http = config.servers.iter().filter_map(|server| {
+        let key = if server.http.as_ref()?.listen.is_empty() { "http" } else { "http_listen" };
+        Some((&server.id, key, server.http_listeners()))
     });
-    let metrics = config.http.metrics_listen.iter().map(|(id, it)| (id, "metrics_listen", &it[..]));
+    let metrics = config.servers.iter().map(|it| (&it.id, "metrics_listen", &*it.metrics_listen));
     for (id, key, urls) in http.chain(metrics) {
         if let Some(url) = urls.iter().find(|url| url.scheme == Some(Scheme::Https)) {
             return Err(ConfigError::Invalid {
@@ -130,25 +121,25 @@ pub(super) fn check_schemes(config: &FullConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Reads `metrics_listen` of the last of `servers`. Servers on different machines may have the same
-/// value, such as `0.0.0.0:2381`.
+/// Reads `metrics_listen` of a server. Servers on different machines may have the same value, such
+/// as `0.0.0.0:2381`.
 pub(super) fn read_metrics_listen(
     table: &Table<'_>,
-    servers: &[ServerEntry],
-    config: &mut HttpConfig,
-) -> Result<(), ConfigError> {
+    id: &str,
+) -> Result<Vec<HttpUrl>, ConfigError> {
     const KEY: &str = "metrics_listen";
     let listen = urls(table, KEY)?;
-    let Some(server) = servers.last().filter(|_| !listen.is_empty()) else { return Ok(()) };
+    if listen.is_empty() {
+        return Ok(listen);
+    }
     for other in ["addr", "listen", "http", "http_listen"] {
         let is_taken = |used: &HttpUrl| {
             used.has_fixed_port() && listen.iter().any(|url| url.address == used.address)
         };
         if let Some(HttpUrl { address, .. }) = urls(table, other)?.into_iter().find(is_taken) {
-            let problem = format!("{address} is already the \"{other}\" of {}", server.id);
+            let problem = format!("{address} is already the \"{other}\" of {id}");
             return Err(table.error(KEY, problem, "use a port of its own, such as 2381"));
         }
     }
-    config.metrics_listen.insert(server.id.clone(), listen);
-    Ok(())
+    Ok(listen)
 }

@@ -1,28 +1,15 @@
 //! Reads the `[[server]]` tables.
 
-use std::collections::BTreeMap;
-
 use super::{SERVER_KEYS, Table, http};
-use crate::config::{
-    ConfigError, HttpConfig, InvalidAddress, SERVERS_MAX, ServerEntry, parse_address,
-};
+use crate::config::{ConfigError, InvalidAddress, SERVERS_MAX, ServerConfig, parse_address};
 use crate::wire::handshake::NODE_ID_BYTES_MAX;
 
 /// The most addresses in one key. A member can publish as many client URLs.
 const ADDRESSES_MAX: usize = 16;
 const MEMBER_NAME_BYTES_MAX: usize = 255;
 
-/// What the tables say. The maps are keyed by server ID.
-#[derive(Default)]
-pub(super) struct ServerList {
-    pub(super) servers: Vec<ServerEntry>,
-    pub(super) listen: BTreeMap<String, Vec<String>>,
-    pub(super) names: BTreeMap<String, String>,
-    pub(super) http: HttpConfig,
-}
-
 /// Ids and addresses must differ, or servers would take each other's place.
-pub(super) fn read(root: &Table<'_>) -> Result<ServerList, ConfigError> {
+pub(super) fn read(root: &Table<'_>) -> Result<Vec<ServerConfig>, ConfigError> {
     let remedy = "add for each server:\n[[server]]\nid = \"s1\"\naddr = \"127.0.0.1:10000\"";
     let Some((span, value)) = root.entries.get("server") else {
         return Err(root.file.error(None, "no servers are listed", remedy));
@@ -36,8 +23,7 @@ pub(super) fn read(root: &Table<'_>) -> Result<ServerList, ConfigError> {
         let remedy = format!("the limit is {SERVERS_MAX}, and three or five are recommended");
         return Err(root.file.error(Some(span.clone()), problem, remedy));
     }
-    let mut list = ServerList::default();
-    let ServerList { servers, listen, names, http } = &mut list;
+    let mut servers: Vec<ServerConfig> = Vec::new();
     for value in listed {
         let Some(table) = value.get_ref().as_table() else {
             return Err(root.file.error(Some(value.span()), "each server must be a table", remedy));
@@ -63,17 +49,15 @@ pub(super) fn read(root: &Table<'_>) -> Result<ServerList, ConfigError> {
             let problem = format!("{id} and {} have the same address {address}", other.id);
             return Err(server.error("addr", problem, "give each server a unique address"));
         }
-        let own = addresses(&server, "listen")?;
-        listen.extend((!own.is_empty()).then(|| (id.clone(), own)));
-        names.extend(member_name(&server)?.map(|name| (id.clone(), name)));
-        servers.push(ServerEntry { id, address });
-        http::read_address(&server, servers, &mut http.addresses)?;
-        http::read_metrics_listen(&server, servers, http)?;
+        let (listen, name) = (addresses(&server, "listen")?, member_name(&server)?);
+        let http = http::read_address(&server, (&id, &address), &servers)?;
+        let metrics_listen = http::read_metrics_listen(&server, &id)?;
+        servers.push(ServerConfig { id, name, address, listen, http, metrics_listen });
     }
     if servers.is_empty() {
         return Err(root.file.error(Some(span.clone()), "no servers are listed", remedy));
     }
-    Ok(list)
+    Ok(servers)
 }
 
 fn address(server: &Table<'_>) -> Result<Option<String>, ConfigError> {

@@ -57,7 +57,7 @@ pub(super) fn keys() -> impl Iterator<Item = &'static str> {
 
 /// Returns `None` if neither clients nor peers use TLS.
 pub(super) fn read(root: &Table<'_>) -> Result<Option<TlsConfig>, ConfigError> {
-    let Some(tls) = root.table("tls", &TLS_KEYS)? else { return Ok(None) };
+    let Some(tls) = root.inner_table("tls", "tls", &TLS_KEYS)? else { return Ok(None) };
     let peer = tls.table_or_empty("peer", "tls.peer", &PEER_KEYS)?;
     let http = tls.table_or_empty("http", "tls.http", &HTTP_KEYS)?;
     let client = tls.table_or_empty("client", "tls.client", &CLIENT_KEYS)?;

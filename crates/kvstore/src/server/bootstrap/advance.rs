@@ -4,42 +4,44 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use raft::bootstrap::{self, BootstrapRunner, InitialCluster, NextStep, Progress};
-use raft::node::StateMachineStatus;
 use raft::storage::{DataDir, TornTail};
 use tokio::time::Instant;
 
-use super::blocked_reason;
+use super::{BootstrapState, blocked_reason};
 use crate::clock::unix_time;
 use crate::peer_identity::RETRY_AFTER;
 use crate::server::error::ServeError;
-use crate::server::events::Event;
-use crate::server::options::Settings;
+use crate::server::events::{Event, EventLog};
+use crate::server::local::{LocalMember, Phase};
 use crate::server::peer::dial::CONNECT_TIMEOUT;
+use crate::server::peer::{OwnAddress, Peers};
 use crate::server::replica::{RunningReplica, clock_since};
-use crate::server::state::{Phase, Server};
+use crate::server::settings::Settings;
+use crate::server::state::Server;
+use crate::server::warnings::new_cluster::missing_data_warning;
 use crate::service::Machine;
 use crate::store::{Store, StoreLimits};
 
 impl Settings {
     /// The bootstrap of a server with these settings.
-    pub(crate) fn bootstrap_runner(&self, data_dir: DataDir) -> BootstrapRunner {
-        let (me, cluster) = (data_dir.identity().member, self.cluster.clone());
+    pub(crate) fn bootstrap_runner(&self, cluster: &str, data_dir: DataDir) -> BootstrapRunner {
+        let (me, cluster) = (data_dir.identity().member, cluster.to_owned());
         let agreed = data_dir.initial_cluster().cloned();
         let bootstrap = match &self.join {
             None => {
                 let servers = self.initial_servers.clone();
                 let bootstrap = bootstrap::Bootstrap::new(me, cluster, servers, agreed);
-                match self.cluster_exists {
+                match self.config.node.cluster_exists {
                     true => bootstrap.of_existing_cluster(),
-                    false if self.membership.bootstrap_majority_after.is_some() => {
-                        bootstrap.by_majority(self.peer_has_tls)
+                    false if self.config.node.bootstrap_majority_after.is_some() => {
+                        bootstrap.by_majority(self.peer_has_tls())
                     }
                     false => bootstrap,
                 }
             }
             Some(_) => {
                 let cluster = Some(cluster).filter(|name| !name.is_empty());
-                bootstrap::Bootstrap::joining(me, self.address.clone(), cluster, agreed)
+                bootstrap::Bootstrap::joining(me, self.initial_address.clone(), cluster, agreed)
             }
         };
         BootstrapRunner::new(bootstrap, data_dir)
@@ -62,16 +64,16 @@ impl Server {
     /// Takes the next steps towards a cluster, as far as they go without news.
     pub(crate) fn advance_bootstrap(&mut self) -> Result<(), ServeError> {
         loop {
-            if let Some(text) = self.rollback_report() {
+            if let Some(text) = self.local.rollback_report() {
                 if !std::mem::replace(&mut self.bootstrap.has_reported_rollback, true) {
-                    self.warn("rolled-back", text);
+                    self.events.warn("rolled-back", text);
                 }
                 return Ok(());
             }
-            let Phase::Bootstrapping(runner) = &mut self.phase else { return Ok(()) };
+            let Phase::Bootstrapping(runner) = &mut self.local.phase else { return Ok(()) };
             match runner.advance(&self.settings.log)? {
                 Progress::Ready => return self.start_replica(),
-                Progress::Agreed => self.send_bootstrap_status(),
+                Progress::Agreed => self.peers.send_bootstrap_status(&self.local),
                 Progress::Created(cluster) => {
                     self.bootstrap.has_created_cluster_alone =
                         cluster.configuration.voters().len() == 1;
@@ -80,7 +82,7 @@ impl Server {
                 Progress::Discovering => return Ok(()),
                 Progress::Waiting(step) => {
                     self.set_join_targets(&step);
-                    self.report_step(step);
+                    self.bootstrap.report_step(&self.local, &self.peers, &self.events, step);
                     return Ok(());
                 }
             }
@@ -89,90 +91,50 @@ impl Server {
 
     /// Every server that knows this one has had time to dial it.
     pub(crate) fn end_discovery(&mut self) -> Result<(), ServeError> {
-        if let Phase::Bootstrapping(runner) = &mut self.phase {
+        if let Phase::Bootstrapping(runner) = &mut self.local.phase {
             runner.end_discovery();
         }
         self.advance_bootstrap()
     }
 
-    fn discovery_is_over(&self) -> bool {
-        matches!(&self.phase, Phase::Bootstrapping(runner) if runner.discovery_is_over())
-    }
-
     /// Announces this server to every member of the cluster that it may join.
     fn set_join_targets(&mut self, step: &NextStep) {
         let NextStep::RequestJoin(cluster) = step else { return };
-        if self.settings.cluster.is_empty() {
-            self.settings.cluster.clone_from(&cluster.name);
+        if self.local.cluster.is_empty() {
+            self.local.cluster.clone_from(&cluster.name);
         }
-        if self.bootstrap.join_targets != cluster.members {
-            self.bootstrap.join_targets.clone_from(&cluster.members);
+        if self.local.join_targets != cluster.members {
+            self.local.join_targets.clone_from(&cluster.members);
             self.peers.on_members_changed();
         }
     }
 
-    fn report_step(&mut self, step: NextStep) {
-        let is_early = self.settings.cluster_exists && !self.discovery_is_over();
-        // Until then other servers may still say that they know this one.
-        let is_reported = self.bootstrap.last_reported_step.as_ref() == Some(&step);
-        if is_reported || step == NextStep::FindCluster && is_early {
-            return;
-        }
-        match &step {
-            NextStep::WaitForPeers(missing) => {
-                self.emit(&Event::Waiting { missing: missing.clone() });
-            }
-            NextStep::Blocked(reason) => {
-                self.emit(&Event::Stuck { reason: blocked_reason(reason) })
-            }
-            NextStep::RequestJoin(cluster) => {
-                self.emit(&Event::Joining { cluster: cluster.clone() });
-                // Servers that the configuration names have connections already.
-                self.send_bootstrap_status();
-            }
-            NextStep::FindCluster if self.settings.cluster_exists => {
-                if let Some(reason) = self.missing_data_warning() {
-                    self.emit(&Event::Stuck { reason });
-                }
-            }
-            NextStep::FindCluster => {
-                self.emit(&Event::Seeking { join: self.settings.join.clone() })
-            }
-            NextStep::Agree(_) | NextStep::Create(_) => {}
-        }
-        self.bootstrap.last_reported_step = Some(step);
-    }
-
     /// Opens the log and begins to take part.
     fn start_replica(&mut self) -> Result<(), ServeError> {
-        let Phase::Bootstrapping(runner) = std::mem::replace(&mut self.phase, Phase::Stopped)
+        let Phase::Bootstrapping(runner) = std::mem::replace(&mut self.local.phase, Phase::Stopped)
         else {
             return Ok(());
         };
         let data_dir = runner.into_data_dir();
         let Some(cluster) = data_dir.initial_cluster().cloned() else { return Ok(()) };
         self.bootstrap.cluster_created_at = data_dir.founded_at();
-        self.warn_of_repaired_identity(&data_dir);
+        self.warnings.warn_of_repaired_identity(&data_dir);
         let start = Instant::now();
         let empty = || Machine::new(Store::new(StoreLimits::default()));
         let recovered = data_dir.load(&self.settings.log, empty)?;
-        self.emit(&Event::Recovered {
+        self.events.emit(&Event::Recovered {
             term: recovered.state.hard_state.term.0,
             entries: recovered.log_findings.entries,
             snapshot: recovered.state.snapshot.map_or(0, |snapshot| snapshot.position.index.0),
             took: start.elapsed(),
         });
-        let status = match recovered.machine {
-            Some(_) => StateMachineStatus::Intact,
-            None => StateMachineStatus::Missing,
-        };
-        self.report_found_snapshots(&recovered.snapshot_findings, status);
+        self.warnings.warn_of_snapshots(&recovered.snapshot_findings, recovered.machine.as_ref());
         if let Some(TornTail { segment, offset, bytes }) = recovered.log_findings.torn_tail.clone()
         {
-            self.emit(&Event::TornTail { segment, offset, bytes });
+            self.events.emit(&Event::TornTail { segment, offset, bytes });
         }
         if let Some(damage) = &recovered.log_findings.discarded {
-            self.warn_of_start(
+            self.warnings.warn_of_start(
                 "damage-at-start",
                 format!(
                     "discarded the oldest part of the log because it is damaged ({damage}); a \
@@ -180,46 +142,70 @@ impl Server {
                 ),
             );
         }
-        let clock = clock_since(self.started.into_std());
+        let clock = clock_since(self.local.started.into_std());
         let running = RunningReplica::start(data_dir, cluster, recovered, &self.settings, clock)?;
-        self.phase = Phase::Running(Box::new(running));
-        self.load_own_address();
-        self.leaderless_since = Instant::now();
+        self.local.phase = Phase::Running(Box::new(running));
+        self.own_address = OwnAddress::load(&mut self.local, &self.failures);
+        self.local.leaderless_since = Instant::now();
         self.peers.on_members_changed();
         // Connections made before have not said which cluster this server belongs to.
-        self.peers.reconnect();
+        self.peers.connections.reconnect();
         self.bootstrap.joined.notify_waiters();
         self.inbox.wake();
         Ok(())
     }
 
-    fn warn_of_repaired_identity(&mut self, data_dir: &DataDir) {
-        if data_dir.identity_was_repaired() {
-            let text = "one of the two copies of this server's identity was damaged and has been \
-                        rewritten";
-            self.warn_of_start("damage-at-start", text.to_owned());
-        }
-        if let Some(problem) = data_dir.peer_epochs().file_problem() {
-            self.warn_of_start("damage-at-start", problem.to_owned());
-        }
-    }
-
-    fn send_bootstrap_status(&self) {
-        if let Some(status) = self.bootstrap_status() {
-            self.peers.send_bootstrap_status(&status);
-        }
-    }
-
     /// This server has created its cluster: it says where, and remembers when.
     fn on_cluster_created(&self, created: &InitialCluster) -> Result<(), ServeError> {
-        if let Some(data_dir) = self.data_dir() {
+        if let Some(data_dir) = self.local.data_dir() {
             data_dir.note_founded_at(unix_time().as_secs())?;
         }
-        self.emit(&Event::Founded {
+        self.events.emit(&Event::Founded {
             cluster: created.cluster_id().to_string(),
             members: created.configuration.members().map(|member| member.id).collect(),
             data: self.settings.data_path().display().to_string(),
         });
         Ok(())
+    }
+}
+
+impl BootstrapState {
+    fn report_step(
+        &mut self,
+        local: &LocalMember,
+        peers: &Peers,
+        events: &EventLog,
+        step: NextStep,
+    ) {
+        let is_over = matches!(&local.phase, Phase::Bootstrapping(it) if it.discovery_is_over());
+        let is_early = local.settings.config.node.cluster_exists && !is_over;
+        // Until then other servers may still say that they know this one.
+        let is_reported = self.last_reported_step.as_ref() == Some(&step);
+        if is_reported || step == NextStep::FindCluster && is_early {
+            return;
+        }
+        match &step {
+            NextStep::WaitForPeers(missing) => {
+                events.emit(&Event::Waiting { missing: missing.clone() });
+            }
+            NextStep::Blocked(reason) => {
+                events.emit(&Event::Stuck { reason: blocked_reason(reason) })
+            }
+            NextStep::RequestJoin(cluster) => {
+                events.emit(&Event::Joining { cluster: cluster.clone() });
+                // Servers that the configuration names have connections already.
+                peers.send_bootstrap_status(local);
+            }
+            NextStep::FindCluster if local.settings.config.node.cluster_exists => {
+                if let Some(reason) = missing_data_warning(local) {
+                    events.emit(&Event::Stuck { reason });
+                }
+            }
+            NextStep::FindCluster => {
+                events.emit(&Event::Seeking { join: local.settings.join.clone() })
+            }
+            NextStep::Agree(_) | NextStep::Create(_) => {}
+        }
+        self.last_reported_step = Some(step);
     }
 }

@@ -7,14 +7,12 @@ pub(super) mod presence;
 
 use std::rc::Rc;
 
-use raft::bootstrap::{BootstrapError, NextStep, ServerAddr};
+use raft::bootstrap::{BootstrapError, NextStep};
 use tokio::sync::Notify;
 
 /// What a server remembers of its bootstrap.
 #[derive(Debug, Default)]
 pub(super) struct BootstrapState {
-    /// The members of the cluster that it asks to be added to.
-    join_targets: Vec<ServerAddr>,
     /// It has become a member.
     joined: Rc<Notify>,
     /// The last step that could not be finished, so that its event is emitted once.
@@ -30,11 +28,6 @@ pub(super) struct BootstrapState {
 }
 
 impl BootstrapState {
-    /// The members of the cluster that this server asks to be added to.
-    pub(super) fn join_targets(&self) -> &[ServerAddr] {
-        &self.join_targets
-    }
-
     /// Keeps this server from bootstrapping a cluster for a while. It may have lost its directory,
     /// and with it the addresses by which it would recognize the members of its cluster.
     pub(super) fn postpone_discovery(&mut self) {

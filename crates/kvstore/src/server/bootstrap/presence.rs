@@ -6,14 +6,14 @@ use std::time::Duration;
 use raft::bootstrap::Presence;
 use tokio::time::sleep;
 
-use crate::server::error::Failures;
-use crate::server::state::{Phase, SharedServer};
+use crate::server::local::Phase;
+use crate::server::state::SharedServer;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs until this server belongs to a cluster.
-pub(in crate::server) async fn run(server: SharedServer, failures: Failures) {
-    let Some(silence_max) = server.borrow().settings.membership.bootstrap_majority_after else {
+pub(in crate::server) async fn run(server: SharedServer) {
+    let Some(silence_max) = server.borrow().settings.config.node.bootstrap_majority_after else {
         return;
     };
     // Counting intervals, instead of reading a clock, leaves out a pause of this process.
@@ -21,19 +21,19 @@ pub(in crate::server) async fn run(server: SharedServer, failures: Failures) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let server = &mut *server.borrow_mut();
-        let Phase::Bootstrapping(runner) = &mut server.phase else { return };
+        let Phase::Bootstrapping(runner) = &mut server.local.phase else { return };
         if runner.discovery_is_over() && server.bootstrap.take_postponement() {
             silences.clear();
         }
         for listed in &server.settings.initial_servers {
             let silence: &mut Duration = silences.entry(listed.id).or_default();
-            let response = server.peers.response_of(listed);
+            let response = server.peers.connections.response_of(listed);
             *silence = if response.is_some() { Duration::ZERO } else { *silence + CHECK_INTERVAL };
             let silent = if *silence < silence_max { Presence::Awaited } else { Presence::Absent };
             runner.set_presence(listed.id, response.unwrap_or(silent));
         }
         if let Err(error) = server.advance_bootstrap() {
-            return failures.report(error);
+            return server.failures.report(error);
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
@@ -10,8 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{Layout, is_member_state, upgrade};
 use crate::server::events::{Level, Record};
-use crate::server::options::Settings;
-use crate::server::state::{Phase, SharedServer};
+use crate::server::local::Phase;
+use crate::server::settings::Settings;
+use crate::server::state::SharedServer;
 use crate::store::FeatureLevel;
 
 /// The highest level of the releases that have only the flat layout.
@@ -24,12 +26,13 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs until the server has closed its directory. It returns at once if there is nothing to move.
 pub(crate) async fn run(server: SharedServer) {
-    let Settings { layout, data, state, .. } = server.borrow().settings.clone();
-    if layout != Layout::Member || state != data || is_member_state(&data) {
+    let settings = Rc::clone(&server.borrow().settings);
+    let Settings { layout, data, state, .. } = &*settings;
+    if *layout != Layout::Member || state != data || is_member_state(data) {
         return;
     }
-    let is_stopped = || matches!(server.borrow().phase, Phase::Stopped);
-    while server.borrow().level() <= LAST_FLAT_LEVEL {
+    let is_stopped = || matches!(server.borrow().local.phase, Phase::Stopped);
+    while server.borrow().local.level() <= LAST_FLAT_LEVEL {
         if is_stopped() {
             return;
         }
@@ -37,7 +40,7 @@ pub(crate) async fn run(server: SharedServer) {
     }
     let directory = data.clone();
     let begun = spawn_blocking(move || upgrade::begin(&directory)).await;
-    let warn = |text| server.borrow().warn("data-directory", text);
+    let warn = |text| server.borrow().events.warn("data-directory", text);
     if let Err(error) = begun.map_err(io::Error::other).and_then(|begun| begun) {
         return warn(format!("cannot create `member` in {}: {error}", data.display()));
     }
@@ -46,11 +49,11 @@ pub(crate) async fn run(server: SharedServer) {
          stops, or at its next start",
         data.display()
     );
-    server.borrow().log(Record::new(Level::Info, "data-move-due", &text));
+    server.borrow().events.log(Record::new(Level::Info, "data-move-due", &text));
     while !is_stopped() {
         sleep(POLL_INTERVAL).await;
     }
-    match finish(&data).await {
+    match finish(data).await {
         Ok(warning) => warning.into_iter().for_each(warn),
         Err(error) => warn(format!("the files move to `member` at the next start: {error}")),
     }

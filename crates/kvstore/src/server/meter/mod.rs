@@ -58,7 +58,7 @@ pub(super) struct SlowRequest {
 }
 
 impl Meter {
-    pub(super) fn new(options: NodeOptions) -> Meter {
+    pub(super) fn new(options: &NodeOptions) -> Meter {
         let slow_request_us = u32::try_from(options.slow_request.as_micros()).unwrap_or(u32::MAX);
         Meter { slow_request_us, slow_apply: options.slow_apply, ..Meter::default() }
     }

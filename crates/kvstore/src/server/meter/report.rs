@@ -5,20 +5,23 @@ use std::collections::BTreeMap;
 use raft::node::{Node, RoleName, StateMachineStatus};
 use raft::storage::WriteMode;
 
-use super::SlowRequest;
+use super::{Meter, SlowRequest};
 use crate::frontend::Permits;
 use crate::leader::quota::StorageUsage;
 use crate::metrics::{
     DiskMetrics, FollowerMetrics, MemberMetrics, RaftMetrics, ServerMetrics, SlowCause,
     StoreMetrics,
 };
+use crate::server::details::write_refusal;
 use crate::server::events::{Level, Record};
+use crate::server::local::LocalMember;
+use crate::server::peer::Peers;
 use crate::server::state::Server;
 use crate::service::member_number;
 
 impl Server {
     pub(in crate::server) fn metrics(&self) -> ServerMetrics {
-        let store = self.store().map(|store| StoreMetrics {
+        let store = self.local.store().map(|store| StoreMetrics {
             revision: store.revision().0,
             compacted: store.view().last_compaction().map(|it| it.0),
             auth_revision: store.auth().revision(),
@@ -31,40 +34,49 @@ impl Server {
             size_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
         });
         let expiries = self.tls.iter().flat_map(|tls| tls.credentials().expiries.clone());
-        let sending = self.replica().map(|it| it.sending()).unwrap_or_default();
-        let receiving = self.replica().and_then(|it| it.receiving());
+        let sending = self.local.replica().map(|it| it.sending()).unwrap_or_default();
+        let receiving = self.local.replica().and_then(|it| it.receiving());
         ServerMetrics {
-            server: self.me.id.to_string(),
-            cluster: self.settings.cluster.clone(),
+            server: self.local.me.id.to_string(),
+            cluster: self.local.cluster.clone(),
             counters: self.meter.counters.clone(),
-            raft: self.node().map(|node| self.raft_metrics(node)).unwrap_or_default(),
+            raft: self
+                .local
+                .node()
+                .map(|node| self.meter.raft_metrics(&self.local, &self.peers, node))
+                .unwrap_or_default(),
             store: store.unwrap_or_default(),
-            changes: self.store().map(|it| it.change_counts().clone()).unwrap_or_default(),
-            log_bytes_written: self.replica().map_or(0, |it| it.log_bytes_written()),
-            round_trips: self.peers.round_trips(),
-            peers: self.peers.traffic(),
+            changes: self.local.store().map(|it| it.change_counts().clone()).unwrap_or_default(),
+            log_bytes_written: self.local.replica().map_or(0, |it| it.log_bytes_written()),
+            round_trips: self.peers.connections.round_trips(),
+            peers: self.peers.connections.traffic(),
             sending_snapshots_to: sending.iter().map(|it| it.to.id).collect(),
             receiving_snapshot_from: receiving.map(|(from, ..)| from.id),
             is_loading_snapshot: receiving.is_some_and(|(_, it, bytes)| bytes == it.bytes),
             disk,
-            syncs_on_thread: self.replica().is_some_and(|it| it.write_mode() != WriteMode::Inline),
-            refuses_writes: self.write_refusal().is_some(),
-            alarms: self.store().map(|it| it.alarms().clone()).unwrap_or_default(),
+            syncs_on_thread: self
+                .local
+                .replica()
+                .is_some_and(|it| it.write_mode() != WriteMode::Inline),
+            refuses_writes: write_refusal(&self.local, self.maintenance.quota()).is_some(),
+            alarms: self.local.store().map(|it| it.alarms().clone()).unwrap_or_default(),
             client_connections: self.meter.clients.as_ref().map_or(0, Permits::taken),
             client_connections_max: self.meter.clients.as_ref().map_or(0, Permits::count_max),
             certificates: expiries.map(|file| (file.used_as.name(), file.not_after)).collect(),
         }
     }
+}
 
-    fn raft_metrics(&self, node: &Node) -> RaftMetrics {
+impl Meter {
+    fn raft_metrics(&self, local: &LocalMember, peers: &Peers, node: &Node) -> RaftMetrics {
         let (status, configuration) = (node.status(), node.configuration());
-        let elected = self.meter.delays.leader_since.unwrap_or_default();
-        let since_election = self.started.elapsed().saturating_sub(elected);
+        let elected = self.delays.leader_since.unwrap_or_default();
+        let since_election = local.started.elapsed().saturating_sub(elected);
         // While a member is replaced, two members have its ID, and a series must occur once.
         let followers = status.followers.iter().map(|follower| {
             let id = follower.member.id;
             let is_learner = !configuration.is_voter(follower.member);
-            let silence = self.peers.last_contact(id).map_or(since_election, |at| at.elapsed());
+            let silence = peers.last_contact(id).map_or(since_election, |at| at.elapsed());
             let lag_entries = status.commit.0.saturating_sub(follower.matched.0);
             let silence = silence.min(since_election);
             ((id, is_learner), FollowerMetrics { id, is_learner, lag_entries, silence })
@@ -72,16 +84,16 @@ impl Server {
         let members = configuration.members().map(|member| MemberMetrics {
             id: member.id,
             number: member_number(configuration, member),
-            is_connected: self.peers.is_connected_to(member),
+            is_connected: peers.is_connected_to(member),
         });
         RaftMetrics {
-            number: member_number(configuration, self.me),
+            number: member_number(configuration, local.me),
             members: members.collect(),
             is_corrupt: status.state_machine == StateMachineStatus::Missing
                 || node.first_damaged().is_some_and(|index| index > status.applied),
             has_leader: status.leader.is_some(),
             is_leader: status.role == RoleName::Leader,
-            is_learner: configuration.learner(self.me).is_some(),
+            is_learner: configuration.learner(local.me).is_some(),
             voters: configuration.members().filter(|it| configuration.is_voter(*it)).count() as u64,
             commit: status.commit.0,
             applied: status.applied.0,

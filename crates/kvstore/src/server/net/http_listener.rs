@@ -14,11 +14,12 @@ use super::endpoint::{Accepts, Endpoint, advertised_url, endpoints, with_port};
 use super::listener::{ACCEPT_PAUSE, ACCEPTS_PER_TURN};
 use super::plaintext_http;
 use super::stream_listener::StreamListener;
-use crate::config::{TlsConfig, is_loopback};
+use crate::config::is_loopback;
 use crate::frontend::{ConnectionSlot, DetachedHttpStream, HttpConnection, Layer, WorkerPool};
 use crate::server::error::ServeError;
 use crate::server::events::{Record, process};
-use crate::server::options::{Exposure, HttpLaunch, Settings};
+use crate::server::options::{Exposure, HttpLaunch};
+use crate::server::settings::Settings;
 use crate::server::state::Server;
 use crate::server::tls::{
     HANDSHAKE_TIMEOUT, Port, Rejections, ServerTls, close_gently, starts_with_tls,
@@ -33,12 +34,12 @@ pub(crate) struct BoundHttp {
 }
 
 struct BoundEndpoint {
-    listeners: Listeners,
+    listeners: Sockets,
     listens_on: Vec<SocketAddr>,
     accepts: Accepts,
 }
 
-pub(super) enum Listeners {
+pub(super) enum Sockets {
     /// Connections are refused until the server has opened its data.
     Later(Bound),
     /// An optional address listens at once, because another program could still take a port that
@@ -48,12 +49,12 @@ pub(super) enum Listeners {
     Unix(String),
 }
 
-impl Listeners {
+impl Sockets {
     pub(super) fn listen(self) -> Result<Vec<StreamListener>, ServeError> {
         let listeners = match self {
-            Listeners::Later(bound) => bound.listen()?,
-            Listeners::Listening(listeners) => listeners,
-            Listeners::Unix(path) => return Ok(vec![StreamListener::unix(&path)?]),
+            Sockets::Later(bound) => bound.listen()?,
+            Sockets::Listening(listeners) => listeners,
+            Sockets::Unix(path) => return Ok(vec![StreamListener::unix(&path)?]),
         };
         Ok(listeners.into_iter().map(StreamListener::Tcp).collect())
     }
@@ -64,13 +65,12 @@ impl BoundHttp {
     /// the address is optional and cannot be used.
     pub(in crate::server) async fn take(
         launch: HttpLaunch,
-        exposure: Exposure,
-        tls: Option<&TlsConfig>,
         settings: &mut Settings,
     ) -> Result<Option<BoundHttp>, ServeError> {
         let mut bound = Vec::new();
-        for endpoint in endpoints(launch.address.listeners(), Accepts::by_default(tls)) {
-            match BoundEndpoint::take(&endpoint, &launch, exposure, settings).await {
+        let accepts = Accepts::by_default(settings.config.tls.as_ref());
+        for endpoint in endpoints(launch.address.listeners(), accepts) {
+            match BoundEndpoint::take(&endpoint, &launch, settings).await {
                 Ok(endpoint) => bound.push(endpoint),
                 Err(ServeError::Listen { address, source }) if launch.is_optional => {
                     let text = format!(
@@ -85,6 +85,7 @@ impl BoundHttp {
         }
         let chosen = bound.iter().find_map(|endpoint| endpoint.listens_on.first());
         let advertised = launch.address.advertised.iter().map(|url| with_port(url, chosen));
+        let tls = settings.config.tls.as_ref();
         settings.client_urls = advertised.map(|url| advertised_url(&url, tls)).collect();
         Ok(Some(BoundHttp { endpoints: bound, launch }))
     }
@@ -115,15 +116,14 @@ impl BoundEndpoint {
     async fn take(
         endpoint: &Endpoint,
         launch: &HttpLaunch,
-        exposure: Exposure,
         settings: &mut Settings,
     ) -> Result<BoundEndpoint, ServeError> {
         let Endpoint { address, is_unix, accepts, is_explicitly_plaintext } = endpoint;
         if *is_unix {
-            let listeners = Listeners::Unix(address.clone());
+            let listeners = Sockets::Unix(address.clone());
             return Ok(BoundEndpoint { listeners, listens_on: Vec::new(), accepts: *accepts });
         }
-        let allowed = if *is_explicitly_plaintext { Exposure::Insecure } else { exposure };
+        let allowed = if *is_explicitly_plaintext { Exposure::Insecure } else { settings.exposure };
         let bound = Bound::take(address, allowed).await?;
         // One address that other machines can use is enough.
         let advertised = launch.address.advertised.iter().map(|url| &url.address);
@@ -131,8 +131,8 @@ impl BoundEndpoint {
         let warnings = bound.http_warnings(advertised, allowed);
         let listens_on = bound.addresses().to_vec();
         let listeners = match launch.is_optional {
-            true => Listeners::Listening(bound.listen()?),
-            false => Listeners::Later(bound),
+            true => Sockets::Listening(bound.listen()?),
+            false => Sockets::Later(bound),
         };
         warnings.into_iter().for_each(|text| settings.add_warning("listen-address", text));
         if *is_explicitly_plaintext {

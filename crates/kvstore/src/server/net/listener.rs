@@ -215,7 +215,7 @@ async fn shake_hands(
             return Ok(());
         }
     };
-    let welcome = server.borrow().local().welcome(version);
+    let welcome = server.borrow().local.identity().welcome(version);
     socket
         .append(|out| frame::encode(out, 0, &welcome, HANDSHAKE_FRAME_BYTES_MAX))
         .map_err(io::Error::other)?;
@@ -252,7 +252,7 @@ async fn admit(
             ConnectionKind::Client
         }
         Accepted::Peer(peer) | Accepted::Snapshots(peer) => {
-            match server.borrow().is_listed(peer.member.id) {
+            match server.borrow().local.is_listed(peer.member.id) {
                 true => ConnectionKind::Member,
                 false => ConnectionKind::UnknownServer,
             }
@@ -303,7 +303,12 @@ fn authorize(
             Err("an unverified peer connection claims to be a client; connect as a client"
                 .to_owned())
         }
-        (Credential::Peer(certificate), role) => server.authorize_hello(certificate, role),
+        (Credential::Peer(certificate), role) => server.authorizer.authorize_hello(
+            &server.local,
+            &mut server.bootstrap,
+            certificate,
+            role,
+        ),
         (Credential::PeerHttp, _) => {
             Err("the connection has the TLS settings of HTTP; offer the ALPN protocol \"kvctl\""
                 .to_owned())
@@ -344,7 +349,7 @@ fn identify(
     let level = level_of_version(version);
     let accepted = match role {
         Role::Client(claim) => {
-            check_claim(&claim, &server.settings.cluster, server.cluster_id())?;
+            check_claim(&claim, &server.local.cluster, server.local.cluster_id())?;
             Accepted::Client(level)
         }
         Role::Peer(hello) => Accepted::Peer(server.check_hello(&hello, level)?),

@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use super::bind::Bound;
 use super::connection_limits::ConnectionLimits;
 use super::endpoint::{Accepts, advertised_url, endpoints, with_port};
-use super::http_listener::{Acceptor, Listeners};
+use super::http_listener::{Acceptor, Sockets};
 use super::process_limits::ClientLimit;
 use crate::frontend::WorkerPool;
 use crate::server::error::ServeError;
@@ -18,7 +18,7 @@ use crate::server::tls::Port;
 
 /// The addresses, before the server listens on them.
 pub(crate) struct BoundMetrics {
-    bound: Vec<(Listeners, Accepts)>,
+    bound: Vec<(Sockets, Accepts)>,
     pub(crate) launch: MetricsLaunch,
 }
 
@@ -28,14 +28,14 @@ impl BoundMetrics {
         let mut bound = Vec::new();
         for endpoint in endpoints(&launch.listen, Accepts::Plaintext) {
             if endpoint.is_unix {
-                bound.push((Listeners::Unix(endpoint.address), endpoint.accepts));
+                bound.push((Sockets::Unix(endpoint.address), endpoint.accepts));
                 continue;
             }
             let taken = Bound::take(&endpoint.address, Exposure::Insecure).await?;
             for url in launch.listen.iter_mut().filter(|url| url.address == endpoint.address) {
                 *url = with_port(url, taken.addresses().first());
             }
-            bound.push((Listeners::Later(taken), endpoint.accepts));
+            bound.push((Sockets::Later(taken), endpoint.accepts));
         }
         Ok(BoundMetrics { bound, launch })
     }
@@ -56,7 +56,7 @@ impl BoundMetrics {
         }
         for url in self.launch.listen.iter().map(|url| advertised_url(url, None)) {
             let message = format!("serving health checks and metrics at {url}");
-            server.log(Record::new(Level::Info, "metrics", message).field("url", url));
+            server.events.log(Record::new(Level::Info, "metrics", message).field("url", url));
         }
         Ok(tasks)
     }

@@ -2,11 +2,12 @@
 //! peers.
 
 pub(super) mod bind;
-pub(super) mod connection_limits;
+mod connection_limits;
 mod endpoint;
 mod http_connections;
-pub(super) mod http_listener;
+mod http_listener;
 pub(super) mod listener;
+pub(super) mod listeners;
 pub(super) mod metrics_listener;
 mod peer_http;
 mod plaintext_http;

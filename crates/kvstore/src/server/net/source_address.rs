@@ -9,7 +9,10 @@ use crate::config::{NodeOptions, ip_of};
 
 /// The IP address from which the server at `own_address` connects to its peers. With `None`, the
 /// route decides.
-pub(in crate::server) fn source_address(options: NodeOptions, own_address: &str) -> Option<IpAddr> {
+pub(in crate::server) fn source_address(
+    options: &NodeOptions,
+    own_address: &str,
+) -> Option<IpAddr> {
     ip_of(own_address).filter(|ip| options.dial_from_addr && !ip.is_unspecified())
 }
 

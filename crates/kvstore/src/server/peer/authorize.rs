@@ -5,19 +5,21 @@
 //! An address that a peer claims for itself counts for nothing. A server that is not named may only
 //! request to join under an unused ID. See `docs/decisions/security.md#peer-certificates`.
 
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use raft::bootstrap::{BootstrapStatus, ClusterInfo, ServerAddr};
-use raft::node::{Configuration, Node, NodeId};
+use raft::node::{Configuration, Index, Node, NodeId};
 use tokio::time::Instant;
 
 use super::credential::PeerCredential;
+use super::join_requests::JoinRequest;
 use super::open_connection::OpenConnection;
-use super::trusted_addresses::{Report, TrustedAddresses};
-use crate::config::{Config, host_of};
-use crate::server::state::{Phase, Server};
-use crate::server::tls::{PeerCertificate, Port};
+use super::{Peers, server_addresses};
+use crate::config::{FullConfig, TlsConfig, host_of};
+use crate::server::bootstrap::BootstrapState;
+use crate::server::local::{LocalMember, Phase};
+use crate::server::tls::{PeerCertificate, Port, Rejections};
 use crate::wire::handshake::Role;
 
 /// How often the certificate of an open connection is compared with the trusted addresses.
@@ -38,15 +40,49 @@ pub(super) enum Permission {
     None,
 }
 
-impl Server {
+/// Authorizes peers. It has the addresses that this server trusts in addition to those in its log.
+pub(crate) struct Authorizer {
+    /// Servers dial with separate certificates, so a peer may present one for clients.
+    accepts_client_certificates: bool,
+    rejections: Rejections,
+    /// The servers of the configuration file, as it was read last.
+    configured: Vec<ServerAddr>,
+    /// The member lists of authorized peers. They introduce the members that were added while this
+    /// server was away, one of which may be the leader.
+    reported: Vec<Report>,
+    /// The committed member list that this server has last sent to its peers.
+    announced: Option<Index>,
+}
+
+/// The member list of a peer. It ends with the connection that brought it.
+#[derive(Debug)]
+struct Report {
+    connection: Weak<OpenConnection>,
+    members: Configuration,
+    /// The index of the list, if it is committed.
+    index: Option<Index>,
+}
+
+impl Authorizer {
+    pub(in crate::server) fn new(tls: Option<&TlsConfig>, rejections: Rejections) -> Authorizer {
+        Authorizer {
+            accepts_client_certificates: tls
+                .is_some_and(|it| it.peer_policy.client_identity.is_some()),
+            rejections,
+            configured: Vec::new(),
+            reported: Vec::new(),
+            announced: None,
+        }
+    }
+
     /// Records the servers of the configuration file.
-    pub(crate) fn set_configured_servers(&mut self, config: &Config) {
-        if self.settings.cluster.is_empty() || self.settings.cluster == config.cluster {
-            let servers = config.servers.iter().filter_map(|server| {
-                let address = server.address.clone();
-                Some(ServerAddr { id: NodeId::new(&server.id).ok()?, address })
-            });
-            self.peers.trusted.configured = servers.collect();
+    pub(in crate::server) fn set_configured_servers(
+        &mut self,
+        local: &LocalMember,
+        config: &FullConfig,
+    ) {
+        if local.cluster.is_empty() || local.cluster == config.cluster {
+            self.configured = server_addresses(config);
         }
     }
 
@@ -56,7 +92,7 @@ impl Server {
         from: &Rc<OpenConnection>,
         cluster: &ClusterInfo,
     ) {
-        let (reported, connection) = (&mut self.peers.trusted.reported, Rc::downgrade(from));
+        let (reported, connection) = (&mut self.reported, Rc::downgrade(from));
         reported
             .retain(|it| it.connection.strong_count() > 0 && !it.connection.ptr_eq(&connection));
         let (members, index) = (cluster.members.clone(), cluster.config_index);
@@ -65,63 +101,73 @@ impl Server {
 
     /// Sends a member list that has been committed to the peers, once. One that lags learns from it
     /// which certificates to accept.
-    pub(crate) fn announce_committed_members(&mut self) {
-        let index = self.node().filter(|node| node.configuration_index() <= node.commit());
+    pub(in crate::server) fn announce_committed_members(
+        &mut self,
+        local: &LocalMember,
+        peers: &Peers,
+    ) {
+        let index = local.node().filter(|node| node.configuration_index() <= node.commit());
         let index = index.map(Node::configuration_index);
-        if index.is_some()
-            && std::mem::replace(&mut self.peers.trusted.announced, index) != index
-            && let Some(status) = self.bootstrap_status()
-        {
-            self.peers.send_bootstrap_status(&status);
+        if index.is_some() && std::mem::replace(&mut self.announced, index) != index {
+            peers.send_bootstrap_status(local);
         }
     }
 
     /// Whether a report is newer than the log, and its sender is trusted without any report. A
     /// removed member could otherwise keep itself listed.
-    fn is_credible(&self, report: &Report) -> bool {
+    fn is_credible(&self, local: &LocalMember, report: &Report) -> bool {
         let Some(connection) = report.connection.upgrade() else { return false };
-        let Some(node) = self.node().filter(|_| self.knows_members()) else { return true };
+        let Some(node) = local.node().filter(|_| local.knows_members()) else { return true };
         let sender = connection.session.member.id;
         // A server that was just added replays old lists, which may have no current member.
-        let is_sender_trusted = !self.is_member(self.me)
+        let is_sender_trusted = !local.is_member(local.me)
             || node.configuration().members().any(|member| member.id == sender)
-            || self.peers.trusted.configured.iter().any(|server| server.id == sender);
+            || self.configured.iter().any(|server| server.id == sender);
         is_sender_trusted && report.index > Some(node.configuration_index())
     }
 
     /// Every server with an address that an administrator has given it.
-    fn trusted_addresses(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        let TrustedAddresses { configured, reported, .. } = &self.peers.trusted;
-        let reported = reported.iter().filter(|it| self.is_credible(it)).map(|it| &it.members);
-        let lists = self.members().into_iter().chain(reported);
+    fn trusted_addresses<'a>(
+        &'a self,
+        local: &'a LocalMember,
+    ) -> impl Iterator<Item = (NodeId, &'a str)> {
+        let Authorizer { configured, reported, .. } = self;
+        let reported =
+            reported.iter().filter(|it| self.is_credible(local, it)).map(|it| &it.members);
+        let lists = local.members().into_iter().chain(reported);
         let listed = lists.flat_map(Configuration::addresses).map(|(member, at)| (member.id, at));
         let configured = configured.iter().map(|server| (server.id, server.address.as_str()));
-        listed.chain(configured).chain([(self.me.id, self.settings.address.as_str())])
+        listed.chain(configured).chain([(local.me.id, local.address.as_str())])
     }
 
     /// A configured name counts only for a known ID, or its holder could choose an ID to match it.
-    fn names_server(&self, certificate: &PeerCertificate, id: NodeId) -> bool {
-        self.trusted_addresses()
+    fn names_server(&self, local: &LocalMember, certificate: &PeerCertificate, id: NodeId) -> bool {
+        self.trusted_addresses(local)
             .any(|(known, address)| known == id && certificate.names(id, address))
     }
 
     /// Decides what the holder of a certificate may do as the server `id`, or says why it may do
     /// nothing.
-    fn permission_of(&self, peer: &PeerCredential, id: NodeId) -> Result<Permission, String> {
+    fn permission_of(
+        &self,
+        local: &LocalMember,
+        peer: &PeerCredential,
+        id: NodeId,
+    ) -> Result<Permission, String> {
         let certificate = &peer.certificate;
         let is_named_within = |time| peer.named_at.get().is_some_and(|at| at.elapsed() < time);
         if is_named_within(RECHECK_INTERVAL) {
             return Ok(Permission::Member);
         }
         self.check_usage(certificate)?;
-        if self.names_server(certificate, id) {
+        if self.names_server(local, certificate, id) {
             peer.named_at.set(Some(Instant::now()));
         }
         if is_named_within(REMOVAL_GRACE) {
             return Ok(Permission::Member);
         }
-        match self.trusted_addresses().find(|(known, _)| *known == id) {
-            None if matches!(self.phase, Phase::Running(_)) => Ok(Permission::Applicant),
+        match self.trusted_addresses(local).find(|(known, _)| *known == id) {
+            None if matches!(local.phase, Phase::Running(_)) => Ok(Permission::Applicant),
             None => Err(not_a_member(certificate, id)),
             Some((_, address)) => Err(format!(
                 "{}{}; if {id} has moved, update the configuration file of every server. It names \
@@ -134,34 +180,36 @@ impl Server {
     }
 
     /// Checks the certificate of a peer against the server that its hello claims to be.
-    pub(crate) fn authorize_hello(
-        &mut self,
+    pub(in crate::server) fn authorize_hello(
+        &self,
+        local: &LocalMember,
+        bootstrap: &mut BootstrapState,
         peer: &PeerCredential,
         role: &Role,
     ) -> Result<(), String> {
         let hello = match role {
-            Role::Client(_) => return self.authorize_server(peer),
+            Role::Client(_) => return self.authorize_server(local, peer),
             Role::Peer(hello) | Role::Snapshots(hello) => hello,
         };
         let may_apply = hello.cluster_id.is_none() && matches!(role, Role::Peer(_));
         let id = NodeId::new(&hello.node).map_err(|error| error.to_string())?;
-        let refusal = match self.permission_of(peer, id) {
+        let refusal = match self.permission_of(local, peer, id) {
             Ok(Permission::Applicant) if !may_apply => not_a_member(&peer.certificate, id),
             Ok(_) => return Ok(()),
             Err(refusal) => refusal,
         };
         let is_listed_there = hello.cluster_id.is_some() && hello.to_incarnation.is_some();
-        if is_listed_there && hello.cluster == self.settings.cluster {
-            self.bootstrap.postpone_discovery();
+        if is_listed_there && hello.cluster == local.cluster {
+            bootstrap.postpone_discovery();
         }
         Err(refusal)
     }
 
     /// A server that searches for its cluster sends the requests of a client, without its ID.
-    fn authorize_server(&self, peer: &PeerCredential) -> Result<(), String> {
+    fn authorize_server(&self, local: &LocalMember, peer: &PeerCredential) -> Result<(), String> {
         let certificate = &peer.certificate;
         self.check_usage(certificate)?;
-        match self.trusted_addresses().any(|(id, address)| certificate.names(id, address)) {
+        match self.trusted_addresses(local).any(|(id, address)| certificate.names(id, address)) {
             true => Ok(()),
             false => Err(format!(
                 "the peer's certificate names no member; if a server has moved, update the \
@@ -173,9 +221,13 @@ impl Server {
 
     /// What the peer on a connection may do now. One without a credential leads to a `--join`
     /// address, or is unverified, which is accepted only where the configuration allows it.
-    pub(super) fn permission(&self, connection: &OpenConnection) -> Permission {
+    pub(super) fn permission(
+        &self,
+        local: &LocalMember,
+        connection: &OpenConnection,
+    ) -> Permission {
         let Some(peer) = &connection.certificate else { return Permission::Member };
-        self.permission_of(peer, connection.session.member.id).unwrap_or_else(|refusal| {
+        self.permission_of(local, peer, connection.session.member.id).unwrap_or_else(|refusal| {
             self.rejections.report(Port::Native, peer.remote, refusal);
             Permission::None
         })
@@ -207,16 +259,18 @@ impl Server {
         false
     }
 
-    /// Whether only the server that waits to join says that its address belongs to `id`.
-    pub(crate) fn is_unconfirmed_applicant(&self, id: NodeId) -> bool {
-        let request = self.peers.join_request(id);
-        request.is_some_and(|it| self.permission(&it.connection) != Permission::Member)
+    /// Whether only the server that waits to join says that its address belongs to its ID.
+    pub(in crate::server) fn is_unconfirmed_applicant(
+        &self,
+        local: &LocalMember,
+        request: &JoinRequest,
+    ) -> bool {
+        self.permission(local, &request.connection) != Permission::Member
     }
 
     /// A client's certificate is a peer's only if servers dial with separate ones.
     fn check_usage(&self, certificate: &PeerCertificate) -> Result<(), String> {
-        let policy = self.tls.as_ref().map(|tls| &tls.config.peer_policy);
-        if certificate.is_for_servers() || policy.is_some_and(|it| it.client_identity.is_some()) {
+        if certificate.is_for_servers() || self.accepts_client_certificates {
             return Ok(());
         }
         Err(format!(

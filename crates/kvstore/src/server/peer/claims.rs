@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use raft::bootstrap::ServerAddr;
-use raft::node::{Member, RoleName};
+use raft::node::{Member, Node};
 use tokio::time::sleep;
 
+use super::Peers;
 use super::dial::{self, Purpose};
-use crate::server::state::{Server, SharedServer};
+use crate::server::local::LocalMember;
+use crate::server::state::SharedServer;
 use crate::service::{Host, awaited_members};
 use crate::store::FeatureLevel;
 
@@ -18,12 +20,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) async fn run(server: SharedServer) {
     let mut last_logged = None;
     loop {
-        let awaited = server.borrow().members().and_then(awaited_members);
+        let awaited = server.borrow().local.members().and_then(awaited_members);
         if let Some(text) = awaited.as_ref().filter(|_| awaited != last_logged) {
-            server.borrow().warn("awaiting-members", text.clone());
+            server.borrow().events.warn("awaiting-members", text.clone());
         }
         last_logged = awaited;
-        let claimants = server.borrow().claimants();
+        let claimants = server.borrow().peers.claimants(&server.borrow().local);
         for (member, at) in claimants {
             claim(&server, member, &at).await;
         }
@@ -49,14 +51,13 @@ async fn claim(server: &SharedServer, member: Member, at: &ServerAddr) {
     }
 }
 
-impl Server {
+impl Peers {
     /// On the leader, the servers that request to join and may claim a reservation.
-    fn claimants(&self) -> Vec<(Member, ServerAddr)> {
-        let leader = self.node().filter(|node| node.role() == RoleName::Leader);
-        let Some(configuration) = leader.map(|node| node.configuration()) else {
+    fn claimants(&self, local: &LocalMember) -> Vec<(Member, ServerAddr)> {
+        let Some(configuration) = local.as_leader().map(Node::configuration) else {
             return Vec::new();
         };
-        let requests = self.peers.join_requests.iter();
+        let requests = self.join_requests.iter();
         let requests =
             requests.filter(|it| configuration.claim_by(it.member, &it.address).is_some());
         let claimant = |member: Member, address: &String| {
@@ -66,16 +67,15 @@ impl Server {
     }
 
     /// On the leader, a line for each open reservation.
-    pub(crate) fn reservation_warnings(&self) -> Vec<String> {
-        let leader = self.node().filter(|node| node.role() == RoleName::Leader);
-        let Some(configuration) = leader.map(|node| node.configuration()) else {
+    pub(crate) fn reservation_warnings(&self, local: &LocalMember) -> Vec<String> {
+        let Some(configuration) = local.as_leader().map(Node::configuration) else {
             return Vec::new();
         };
         if let Some(text) = awaited_members(configuration) {
             return vec![text];
         }
         let describe = |(number, address): (u64, &str)| {
-            let request = self.peers.join_requests.iter().find(|it| it.address == address);
+            let request = self.join_requests.iter().find(|it| it.address == address);
             let problem = match request.map(|it| it.member.id) {
                 Some(id) if configuration.address_of(id).is_some() => {
                     format!("the server there is named {id}, like a member; give it another name")

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use raft::bootstrap::{BootstrapStatus, Presence, ServerAddr};
 use raft::node::{Boot, Envelope, Member, Message, NodeId, Term};
-use raft::replica::{Carried, SnapshotEnvelope};
+use raft::replica::{Carried, SnapshotEnvelope, Transport};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -36,7 +36,7 @@ const FORWARD_QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// All connections that this server keeps.
 #[derive(Debug, Default)]
-pub(super) struct PeerConnections {
+pub(crate) struct PeerConnections {
     connections: BTreeMap<ServerAddr, Rc<PeerConnection>>,
     /// Those that are needed no more, and since when.
     unneeded: BTreeMap<ServerAddr, Instant>,
@@ -121,7 +121,7 @@ impl PeerConnection {
 impl PeerConnections {
     /// A program that has refused this server may have data, for example if it is etcd. It stays
     /// awaited even after it has stopped. A frozen server may have data too.
-    pub(super) fn response_of(&self, listed: &ServerAddr) -> Option<Presence> {
+    pub(crate) fn response_of(&self, listed: &ServerAddr) -> Option<Presence> {
         let connection = self.connections.get(listed)?;
         let may_have_data =
             connection.is_mute.get() || !connection.last_refusal.borrow().is_empty();
@@ -198,26 +198,6 @@ impl PeerConnections {
         self.connections.values().find(|connection| connection.leads_to(member))
     }
 
-    /// Queues a message, unless there is no connection to exactly its receiver.
-    pub(super) fn send(&self, envelope: &Envelope) {
-        let Some(connection) = self.to_member(envelope.to) else {
-            return self.count_dropped(envelope.to.id);
-        };
-        let open = connection.open.borrow();
-        let Some(open) = open.as_ref() else { return };
-        if open.socket.queued_bytes() > QUEUED_BYTES_MAX {
-            return self.count_dropped(envelope.to.id);
-        }
-        let to = open.session.recipient();
-        // A message too long for a frame cannot be sent at all; limits in bytes keep appends far
-        // below it.
-        let bytes = open.queue(|out| peer::encode_raft(out, to, envelope.term, &envelope.message));
-        connection.sent_bytes.update(|sent| sent + bytes);
-        if let Message::Append { heartbeat_seq, .. } = envelope.message {
-            connection.round_trips.borrow_mut().on_append(envelope.term, heartbeat_seq);
-        }
-    }
-
     #[cold]
     fn count_dropped(&self, id: NodeId) {
         if let Some(connection) = self.iter().find(|connection| connection.to.id == id) {
@@ -245,7 +225,7 @@ impl PeerConnections {
         }
     }
 
-    pub(super) fn round_trips(&self) -> BTreeMap<NodeId, Histogram> {
+    pub(crate) fn round_trips(&self) -> BTreeMap<NodeId, Histogram> {
         let mut peers = BTreeMap::<NodeId, Histogram>::new();
         for connection in self.iter() {
             peers
@@ -256,7 +236,7 @@ impl PeerConnections {
         peers
     }
 
-    pub(super) fn traffic(&self) -> BTreeMap<NodeId, PeerTraffic> {
+    pub(crate) fn traffic(&self) -> BTreeMap<NodeId, PeerTraffic> {
         let mut peers = BTreeMap::<NodeId, PeerTraffic>::new();
         for connection in self.iter() {
             let peer = peers.entry(connection.to.id).or_default();
@@ -313,24 +293,6 @@ impl PeerConnections {
         }
     }
 
-    /// Queues a message about a snapshot on the connection that is for them.
-    pub(super) fn send_snapshot(&self, envelope: &SnapshotEnvelope) -> Carried {
-        match self.to_member(envelope.to) {
-            Some(connection) => connection.snapshots.send(envelope),
-            None => Carried::NotNow,
-        }
-    }
-
-    /// Writes what is queued.
-    pub(super) fn flush(&self) {
-        for connection in self.connections.values() {
-            if let Some(open) = connection.open.borrow().as_ref() {
-                open.flush();
-            }
-            connection.snapshots.flush();
-        }
-    }
-
     /// Tells every connected server what this one says of itself.
     pub(super) fn send_bootstrap_status(&self, status: &BootstrapStatus) {
         for connection in self.connections.values() {
@@ -359,7 +321,47 @@ impl PeerConnections {
     }
 
     /// Makes every connection anew, at once.
-    pub(super) fn reconnect(&self) {
+    pub(crate) fn reconnect(&self) {
         self.connections.values().for_each(|connection| connection.reconnect.notify_one());
+    }
+}
+
+impl Transport for PeerConnections {
+    /// Queues a message, unless there is no connection to exactly its receiver.
+    fn send(&mut self, envelope: Envelope) {
+        let Some(connection) = self.to_member(envelope.to) else {
+            return self.count_dropped(envelope.to.id);
+        };
+        let open = connection.open.borrow();
+        let Some(open) = open.as_ref() else { return };
+        if open.socket.queued_bytes() > QUEUED_BYTES_MAX {
+            return self.count_dropped(envelope.to.id);
+        }
+        let to = open.session.recipient();
+        // A message too long for a frame cannot be sent at all; limits in bytes keep appends far
+        // below it.
+        let bytes = open.queue(|out| peer::encode_raft(out, to, envelope.term, &envelope.message));
+        connection.sent_bytes.update(|sent| sent + bytes);
+        if let Message::Append { heartbeat_seq, .. } = envelope.message {
+            connection.round_trips.borrow_mut().on_append(envelope.term, heartbeat_seq);
+        }
+    }
+
+    /// Queues a message about a snapshot on the connection that is for them.
+    fn send_snapshot(&mut self, envelope: &SnapshotEnvelope) -> Carried {
+        match self.to_member(envelope.to) {
+            Some(connection) => connection.snapshots.send(envelope),
+            None => Carried::NotNow,
+        }
+    }
+
+    /// Writes what is queued.
+    fn flush(&mut self) {
+        for connection in self.connections.values() {
+            if let Some(open) = connection.open.borrow().as_ref() {
+                open.flush();
+            }
+            connection.snapshots.flush();
+        }
     }
 }

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use raft::driver::Input;
 
+use super::Peers;
 use super::connections::LeaderCrashCheck;
 use super::dial::{ConnectError, Handshaken};
+use crate::server::local::LocalMember;
 use crate::server::state::Server;
 
 /// A check that no dial has decided for so long is given up.
@@ -51,17 +53,19 @@ impl LeaderCrashCheck {
     }
 }
 
-impl Server {
+impl Peers {
     /// The other side closed a connection over which it had sent appends. Unless its term is over,
     /// a dial is to tell whether it still leads.
-    pub(super) fn check_leader_crash(&self, check: LeaderCrashCheck) {
+    pub(super) fn check_leader_crash(&self, local: &LocalMember, check: LeaderCrashCheck) {
         // Its last appends may still be in the inbox, so what the replica knows is not asked.
-        if self.node().is_some_and(|node| node.term() <= check.term) {
-            let address = self.address_of(check.leader).map(str::to_string);
-            self.peers.connections.check_leader_crash(check, address);
+        if local.node().is_some_and(|node| node.term() <= check.term) {
+            let address = self.address_of(local, check.leader).map(str::to_string);
+            self.connections.check_leader_crash(check, address);
         }
     }
+}
 
+impl Server {
     /// A dial has told: the process that led that term is gone.
     pub(super) fn on_leader_crashed(&mut self, check: LeaderCrashCheck) {
         let LeaderCrashCheck { leader, term, since, .. } = check;

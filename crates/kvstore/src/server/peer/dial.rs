@@ -97,7 +97,7 @@ pub(super) async fn connect(
     purpose: Purpose,
 ) -> Result<Handshaken, ConnectError> {
     let scheme =
-        if server.borrow().settings.peer_has_tls { Scheme::Tls } else { Scheme::Plaintext };
+        if server.borrow().settings.peer_has_tls() { Scheme::Tls } else { Scheme::Plaintext };
     let mut result = shake_hands(server, to, (scheme, address), purpose).await;
     // Members move to TLS one at a time. A connection never falls back in the other direction.
     let transition = server.borrow().tls.as_ref().and_then(|it| it.config.peer_transition());
@@ -120,7 +120,8 @@ async fn open(
     (scheme, address): (Scheme, &str),
 ) -> Result<(BufferedSocket, BytesMut, Option<PeerCredential>), ConnectError> {
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
-    let source = source_address(server.borrow().settings.node, &server.borrow().settings.address);
+    let source =
+        source_address(&server.borrow().settings.config.node, &server.borrow().local.address);
     let socket =
         timeout(CONNECT_TIMEOUT, connect_from(source, address)).await.map_err(timed_out)??;
     socket.set_nodelay(true)?;
@@ -167,7 +168,7 @@ async fn shake_hands(
     let (socket, mut input, certificate) = open(server, (scheme, address)).await?;
     id.map_or(Ok(()), |id| check_name(certificate.as_ref(), id, address))?;
     let socket = Rc::new(socket);
-    let (me, hello) = (server.borrow().me, server.borrow().local().hello_to(to));
+    let (me, hello) = (server.borrow().local.me, server.borrow().local.identity().hello_to(to));
     let epoch = DirEpoch::from(hello.epoch);
     let role = match purpose {
         Purpose::Raft => Role::Peer(hello),
@@ -194,16 +195,16 @@ async fn shake_hands(
         }
         Answer::Refused(refused) => {
             if let (RefusedReason::Cluster, Some(id)) = (&refused.reason, id) {
-                server.borrow().log(etcd::cluster_mismatch(id));
+                server.borrow().events.log(etcd::cluster_mismatch(id));
             }
             Err(ConnectError::Refused(refused.text))
         }
         Answer::Welcome(welcome) => {
-            let session = server.borrow().local().check_welcome(id, address, &welcome);
+            let session = server.borrow().local.identity().check_welcome(id, address, &welcome);
             let session = session.map_err(ConnectError::Refused)?;
             check_name(certificate.as_ref(), session.member.id, address)?;
             // This server may have taken another incarnation meanwhile.
-            if me != server.borrow().me {
+            if me != server.borrow().local.me {
                 return Err(ConnectError::Unreachable);
             }
             Ok(Handshaken { socket, session, certificate, timing: welcome.timing, input })

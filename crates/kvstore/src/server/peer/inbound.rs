@@ -14,11 +14,13 @@ use super::authorize::Permission;
 use super::connections::LeaderCrashCheck;
 use super::open_connection::OpenConnection;
 use super::verify::verify_by_dial_back;
-use super::{PeerCredential, UNKNOWN_CONTACTS_MAX};
+use super::{PeerCredential, Peers};
 use crate::peer_identity::{Decision, HandshakeError, PeerSession};
 use crate::server::error::ServeError;
 use crate::server::events::etcd;
-use crate::server::state::{Phase, Server, SharedServer};
+use crate::server::local::{LocalMember, Phase};
+use crate::server::state::{Server, SharedServer};
+use crate::server::taken_id::check_id_is_free;
 use crate::server::warnings::PeerWarning;
 use crate::store::FeatureLevel;
 use crate::transport::buffered_socket::{BufferedSocket, Reading};
@@ -47,10 +49,11 @@ pub(crate) async fn serve(
         // A connection that times out was closed by neither side.
         Err(error) => error.kind() == io::ErrorKind::ConnectionReset,
     };
-    if let Some(term) = led.filter(|_| closed_there && server.borrow().is_verified(session)) {
+    let Server { peers, local, .. } = &*server.borrow();
+    if let Some(term) = led.filter(|_| closed_there && peers.is_verified(local, session)) {
         let (leader, boot) = (session.member, session.epoch.boot_id.boot);
         let check = LeaderCrashCheck { leader, boot, term, since: Instant::now() };
-        server.borrow().check_leader_crash(check);
+        peers.check_leader_crash(local, check);
     }
     result.map(|_| ())
 }
@@ -145,7 +148,7 @@ async fn read_each(
 
 fn unreadable(server: &SharedServer, from: &PeerSession, error: DecodeError) -> io::Error {
     let text = format!("cannot decode a message from {}: {error}", from.member);
-    server.borrow().warn("peer-message", text);
+    server.borrow().events.warn("peer-message", text);
     server.borrow().peers.connections.count_invalid(from.member);
     io::Error::other(error)
 }
@@ -178,6 +181,11 @@ async fn decide_verified(
     }
 }
 
+fn permission(server: &SharedServer, connection: &OpenConnection) -> Permission {
+    let Server { authorizer, local, .. } = &*server.borrow();
+    authorizer.permission(local, connection)
+}
+
 /// Calls `handle` with the sender of a forwarded message or a report message, if that sender is
 /// verified. False if the connection is to be closed.
 async fn accept_addressed(
@@ -186,14 +194,16 @@ async fn accept_addressed(
     to: Recipient,
     handle: impl FnOnce(&mut Server, Member),
 ) -> bool {
-    match server.borrow().permission(connection) {
+    match permission(server, connection) {
         Permission::Member => {}
-        Permission::Applicant => return server.borrow().admits_from_applicant(connection, None),
+        Permission::Applicant => {
+            return server.borrow().authorizer.admits_from_applicant(connection, None);
+        }
         Permission::None => return false,
     }
     let session = &connection.session;
-    let decide = |server: &mut Server| match server.local_and_peers() {
-        Some((local, epochs, known)) => local.decide_forwarded(known, epochs, session, to),
+    let decide = |server: &mut Server| match server.local.identity_and_epochs() {
+        Some((local, epochs)) => local.decide_forwarded(&server.peers.known, epochs, session, to),
         None => Decision::Ignore,
     };
     match decide_verified(server, session, decide).await {
@@ -211,8 +221,7 @@ async fn accept(
     connection: &Rc<OpenConnection>,
     message: PeerMessage,
 ) -> bool {
-    let permission = server.borrow().permission(connection);
-    match permission {
+    match permission(server, connection) {
         Permission::Member => {}
         Permission::Applicant => return server.borrow_mut().on_applicant(connection, &message),
         Permission::None => return false,
@@ -221,7 +230,7 @@ async fn accept(
     let decide = |server: &mut Server| {
         let decision = server.decide(session, &message);
         if !matches!(decision, Decision::StaleBoot | Decision::Verify(_)) {
-            server.record_contact(session.member.id);
+            server.peers.record_contact(&server.local, session.member.id);
         }
         decision
     };
@@ -232,39 +241,47 @@ async fn accept(
         }
         Verdict::Ignore => true,
         Verdict::Close => {
-            server.borrow_mut().look_for_updated_address(session, &message);
+            let Server { peers, local, .. } = &mut *server.borrow_mut();
+            peers.look_for_updated_address(local, session, &message);
             false
         }
     }
 }
 
-impl Server {
+impl Peers {
     /// The address that a member claims is dialed only if this server cannot reach that member at
     /// its listed address. A program that poses as a running member therefore redirects no peer.
-    fn look_for_updated_address(&mut self, from: &PeerSession, message: &PeerMessage) {
+    fn look_for_updated_address(
+        &mut self,
+        local: &LocalMember,
+        from: &PeerSession,
+        message: &PeerMessage,
+    ) {
         let PeerMessage::BootstrapStatus(BootstrapStatus::Member(cluster)) = message else {
             return;
         };
-        let listed = self.members().and_then(|members| members.address_of_member(from.member));
+        let listed = local.members().and_then(|members| members.address_of_member(from.member));
         if let (Some(listed), Some(claimed)) =
             (listed, cluster.members.address_of_member(from.member))
             && listed != claimed
             && from.was_missing_at(listed)
-            && !self.peers.is_connected_to(from.member)
+            && !self.is_connected_to(from.member)
         {
-            self.record_contact(from.member.id);
-            self.peers.known.add_updated_address(from.member, claimed);
-            self.peers.on_members_changed();
+            self.record_contact(local, from.member.id);
+            self.known.add_updated_address(from.member, claimed);
+            self.on_members_changed();
         }
     }
+}
 
+impl Server {
     /// Checks the hello of another server. An event or a warning says what it did wrong.
     pub(crate) fn check_hello(
         &mut self,
         hello: &PeerHello,
         level: FeatureLevel,
     ) -> Result<PeerSession, Refused> {
-        let Some((local, epochs, _)) = self.local_and_peers() else {
+        let Some((local, epochs)) = self.local.identity_and_epochs() else {
             let text = "this server has stopped";
             return Err(Refused::new(RefusedReason::ShuttingDown, text));
         };
@@ -277,17 +294,23 @@ impl Server {
         match &error {
             HandshakeError::OtherCluster { name, peer } => {
                 self.on_other_cluster(*peer, hello);
-                if self.was_recovered {
+                if self.local.was_recovered {
                     text = format!(
                         "cluster {name:?} was recovered from another; if that one has permanently \
                          lost its majority, move the directory of {peer} away and start it with \
                          --join {}",
-                        self.settings.address
+                        self.local.address
                     );
                 }
             }
             HandshakeError::RolledBack { member, .. } => {
-                self.warn_about_peer(*member, PeerWarning::RolledBack, text.clone());
+                self.warnings.warn_about_peer(
+                    &self.local,
+                    &self.peers,
+                    *member,
+                    PeerWarning::RolledBack,
+                    text.clone(),
+                );
             }
             _ => {}
         }
@@ -299,16 +322,19 @@ impl Server {
     /// stops. Otherwise it only warns: the claim is not verified, and may come from a cluster that
     /// was given up.
     pub(super) fn on_other_cluster(&mut self, from: NodeId, peer: &PeerHello) {
-        let Phase::Running(running) = &self.phase else { return };
-        let knows_another = peer.to_incarnation.is_some_and(|it| it != self.me.incarnation.0);
-        if !knows_another || self.was_recovered || peer.cluster != running.initial_cluster().name {
+        let Phase::Running(running) = &self.local.phase else { return };
+        let knows_another = peer.to_incarnation.is_some_and(|it| it != self.local.me.incarnation.0);
+        if !knows_another
+            || self.local.was_recovered
+            || peer.cluster != running.initial_cluster().name
+        {
             return;
         }
         if !self.bootstrap.has_created_cluster_alone() {
-            self.note_other_cluster(from);
+            self.warnings.note_other_cluster(&self.local, from);
         } else {
             self.failures.report(ServeError::FoundedAgain {
-                id: self.me.id,
+                id: self.local.me.id,
                 cluster: peer.cluster.clone(),
                 peer: from,
                 path: self.settings.data.clone(),
@@ -316,25 +342,16 @@ impl Server {
         }
     }
 
-    fn record_contact(&mut self, id: NodeId) {
-        if self.peers.refresh_contact(id) {
-            return;
-        }
-        let is_unknown = |id: &&NodeId| !self.is_listed(**id);
-        let unknown = self.peers.last_contact.keys().filter(is_unknown).count();
-        self.peers.add_contact(id, is_unknown(&&id) && unknown >= UNKNOWN_CONTACTS_MAX);
-    }
-
     /// A server that may only request to join has sent a message. False if the connection is to be
     /// closed.
     fn on_applicant(&mut self, connection: &Rc<OpenConnection>, message: &PeerMessage) -> bool {
         let PeerMessage::BootstrapStatus(status) = message else {
-            return self.admits_from_applicant(connection, None);
+            return self.authorizer.admits_from_applicant(connection, None);
         };
-        let is_admitted = self.admits_from_applicant(connection, Some(status));
+        let is_admitted = self.authorizer.admits_from_applicant(connection, Some(status));
         if is_admitted {
-            self.record_contact(connection.session.member.id);
-            self.on_non_member(connection, status);
+            self.peers.record_contact(&self.local, connection.session.member.id);
+            self.peers.on_non_member(&self.local, &self.events, connection, status);
         }
         is_admitted
     }
@@ -354,21 +371,21 @@ impl Server {
                 }
                 // A server that has missed its removal campaigns; this status informs it.
                 if matches!(message, Message::PreVoteRequest { .. })
-                    && self.knows_members()
-                    && !self.is_member(from)
-                    && let Some(status) = self.bootstrap_status()
+                    && self.local.knows_members()
+                    && !self.local.is_member(from)
+                    && let Some(status) = self.local.bootstrap_status()
                 {
                     connection.send_bootstrap_status(&status);
                 }
                 // A server that is added to a cluster learns it by the first part of its log.
-                let is_member = !matches!(self.phase, Phase::Bootstrapping(_));
+                let is_member = !matches!(self.local.phase, Phase::Bootstrapping(_));
                 if is_member || self.join_by_append(&connection.session, &message)? {
-                    let envelope = Envelope { from, to: self.me, term, message };
+                    let envelope = Envelope { from, to: self.local.me, term, message };
                     self.inbox.push(Input::Message(envelope));
                 }
             }
-            PeerMessage::Snapshot { snapshot, message, .. } if self.running().is_some() => {
-                let envelope = SnapshotEnvelope { from, to: self.me, snapshot, message };
+            PeerMessage::Snapshot { snapshot, message, .. } if self.local.running().is_some() => {
+                let envelope = SnapshotEnvelope { from, to: self.local.me, snapshot, message };
                 self.inbox.push(Input::Snapshot(envelope));
             }
             PeerMessage::Snapshot { .. } => {}
@@ -383,12 +400,12 @@ impl Server {
         status: BootstrapStatus,
     ) -> Result<(), ServeError> {
         let from = connection.session.member;
-        match (status, &mut self.phase) {
+        match (status, &mut self.local.phase) {
             (status, Phase::Bootstrapping(runner)) => {
                 runner.record_status(from, status.clone());
                 self.peers.join_requests.record(connection, &status);
                 if let BootstrapStatus::Member(cluster) = status {
-                    self.check_id_is_free(&cluster)?;
+                    check_id_is_free(&self.local, &cluster)?;
                     self.learn_address(connection, &cluster);
                 }
                 self.advance_bootstrap()?;
@@ -397,41 +414,26 @@ impl Server {
                 if cluster.initial_cluster == *running.initial_cluster() =>
             {
                 self.learn_address(connection, &cluster);
-                if self.is_verified(&connection.session) {
-                    self.notice_removal(&cluster);
+                if self.peers.is_verified(&self.local, &connection.session) {
+                    self.removal.notice(&self.local, &self.events, &cluster);
                 }
             }
-            (status, Phase::Running(_)) => self.on_non_member(connection, &status),
+            (status, Phase::Running(_)) => {
+                self.peers.on_non_member(&self.local, &self.events, connection, &status)
+            }
             (_, Phase::Stopped) => {}
         }
         Ok(())
     }
 
     fn learn_address(&mut self, from: &Rc<OpenConnection>, cluster: &ClusterInfo) {
-        if self.is_verified(&from.session) && !self.is_removed_from(&cluster.members) {
-            self.log(etcd::peer_connected(from.session.member.id));
-        }
-        self.record_reported_members(from, cluster);
-        self.peers.known.learn_address(from.session.member, &cluster.members);
-        if self.peers.known.take_new_addresses() {
-            self.peers.on_members_changed();
-        }
-    }
-
-    /// A server that was away while it was removed hears nothing of it from the log: no member
-    /// sends it any more. Only a configuration that is committed, and later than its own, says so.
-    pub(super) fn notice_removal(&mut self, cluster: &ClusterInfo) {
-        // Until the log of a new server lists it, a later list may still precede its addition.
-        let listed = self.node().filter(|node| !self.is_removed_from(node.configuration()));
-        let earliest = listed.map(|node| node.configuration_index().next());
-        let Some(earliest) = earliest.or(self.removal_in_log()) else { return };
-        let Some(since) = cluster.config_index.filter(|index| *index >= earliest) else { return };
-        if self.is_removed_from(&cluster.members)
-            && self.warnings.set_removed_since(since)
-            && let Some(text) = self.removal_warning()
+        if self.peers.is_verified(&self.local, &from.session)
+            && !self.local.is_removed_from(&cluster.members)
         {
-            self.warn("removed", text);
-            self.removed.notify_one();
+            self.events.log(etcd::peer_connected(from.session.member.id));
         }
+        self.authorizer.record_reported_members(from, cluster);
+        self.peers.known.learn_address(from.session.member, &cluster.members);
+        self.peers.dial_new_addresses();
     }
 }

@@ -13,48 +13,52 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::dial::{self, ConnectError, Handshaken, Purpose};
-use super::inbound;
 use super::join_requests::JOIN_REQUESTS_MAX;
 use super::open_connection::OpenConnection;
+use super::{Peers, inbound};
 use crate::peer_identity::PeerSession;
 use crate::server::error::ServeError;
-use crate::server::events::Event;
-use crate::server::state::{Phase, Server, SharedServer};
+use crate::server::events::{Event, EventLog};
+use crate::server::local::{LocalMember, Phase};
+use crate::server::state::{Server, SharedServer};
+use crate::server::taken_id::check_refusal_for_taken_id;
 
 /// Between two attempts to reach a member.
 const ANNOUNCE_RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// The side of the cluster.
-impl Server {
+impl Peers {
     /// A server that is in no cluster says so. It is told of this one on the same connection, since
     /// there may be no other.
     pub(super) fn on_non_member(
         &mut self,
+        local: &LocalMember,
+        events: &EventLog,
         connection: &Rc<OpenConnection>,
         status: &BootstrapStatus,
     ) {
         let member = connection.session.member;
-        if !self.local().is_non_member(member, status) {
+        if !local.identity().is_non_member(member, status) {
             return;
         }
         if let BootstrapStatus::Joining { address } = status
-            && self.is_member_of_cluster()
-            && self.peers.join_request(member.id).is_none_or(|request| request.member != member)
+            && local.is_member_of_cluster()
+            && self.join_request(member.id).is_none_or(|request| request.member != member)
         {
-            self.emit(&Event::JoinRequested { server: member.id, address: address.clone() });
+            events.emit(&Event::JoinRequested { server: member.id, address: address.clone() });
         }
-        self.peers.join_requests.record(connection, status);
-        if let Some(status) = self.bootstrap_status() {
+        self.join_requests.record(connection, status);
+        if let Some(status) = local.bootstrap_status() {
             connection.send_bootstrap_status(&status);
         }
     }
 
     /// The members have changed: servers that ask to be added should know where to ask now.
-    pub(crate) fn answer_join_requests(&mut self) {
-        let Some(status) = self.bootstrap_status() else { return };
-        self.peers.join_requests.answer_all(&status);
-        if let Phase::Running(running) = &self.phase {
-            self.peers.join_requests.remove_members(running.node());
+    pub(crate) fn answer_join_requests(&mut self, local: &LocalMember) {
+        let Some(status) = local.bootstrap_status() else { return };
+        self.join_requests.answer_all(&status);
+        if let Phase::Running(running) = &local.phase {
+            self.join_requests.remove_members(running.node());
         }
     }
 }
@@ -67,14 +71,14 @@ impl Server {
         from: &PeerSession,
         message: &Message,
     ) -> Result<bool, ServeError> {
-        let Phase::Bootstrapping(runner) = &mut self.phase else { return Ok(false) };
+        let Phase::Bootstrapping(runner) = &mut self.local.phase else { return Ok(false) };
         let cluster = from.cluster.map(ClusterId);
         let Some(joined) = runner.join_by_append(cluster, message, &self.settings.log)? else {
             return Ok(false);
         };
-        self.emit(&Event::Admitted { cluster: joined.name, by: from.member.id });
+        self.events.emit(&Event::Admitted { cluster: joined.name, by: from.member.id });
         self.advance_bootstrap()?;
-        Ok(self.running().is_some())
+        Ok(self.local.running().is_some())
     }
 }
 
@@ -83,7 +87,7 @@ impl Server {
 pub(crate) async fn request_to_join(server: SharedServer) {
     let mut join = server.borrow().settings.join.clone().unwrap_or_default();
     if join.len() > 1 {
-        join.retain(|address| *address != server.borrow().settings.address);
+        join.retain(|address| *address != server.borrow().local.address);
     }
     for address in join.into_iter().take(JOIN_REQUESTS_MAX) {
         spawn_local(announce(Rc::clone(&server), address));
@@ -94,17 +98,17 @@ pub(crate) async fn request_to_join(server: SharedServer) {
 async fn announce(server: SharedServer, address: String) {
     let joined = server.borrow().bootstrap.joined();
     let mut last_refusal = String::new();
-    while matches!(server.borrow().phase, Phase::Bootstrapping(_)) {
+    while matches!(server.borrow().local.phase, Phase::Bootstrapping(_)) {
         tokio::select! {
             () = joined.notified() => return,
             refusal = announce_once(&server, &address) => {
                 if let Some(refusal) = refusal.filter(|refusal| *refusal != last_refusal) {
-                    let checked = server.borrow().check_refusal_for_taken_id(&refusal);
+                    let checked = check_refusal_for_taken_id(&server.borrow().local, &refusal);
                     if let Err(error) = checked {
                         return server.borrow().failures.report(error);
                     }
                     let text = format!("{address}: {refusal}");
-                    server.borrow().warn("join-refused", text);
+                    server.borrow().events.warn("join-refused", text);
                     last_refusal = refusal;
                 }
             }
@@ -142,7 +146,7 @@ async fn announce_once(server: &SharedServer, address: &str) -> Option<String> {
         };
     // The operator has named this address, so the server there may report the members.
     let connection = OpenConnection::new(socket, session, None);
-    let status = server.borrow().bootstrap_status()?;
+    let status = server.borrow().local.bootstrap_status()?;
     connection.send_bootstrap_status(&status);
     // However it ends, another attempt follows.
     let _ = inbound::read_messages(server, &connection, &mut input, &mut None).await;

@@ -10,10 +10,11 @@ use crate::wire::response::{self, MemberKind, StatusReport};
 /// The members that a server lists.
 pub(super) fn listed(report: &StatusReport) -> impl Iterator<Item = (Member, &str)> {
     let members = report.members.iter().filter(|it| it.kind != MemberKind::Joining);
-    members.filter_map(|it| {
-        let (id, incarnation) = (NodeId::new(&it.id).ok()?, Incarnation(it.incarnation));
-        Some((Member { id, incarnation }, it.address.as_str()))
-    })
+    members.filter_map(|it| Some((identity_of(it)?, it.address.as_str())))
+}
+
+pub(super) fn identity_of(listed: &response::Member) -> Option<Member> {
+    Some(Member { id: NodeId::new(&listed.id).ok()?, incarnation: Incarnation(listed.incarnation) })
 }
 
 pub(super) fn is_same_member(listed: &response::Member, member: Member) -> bool {

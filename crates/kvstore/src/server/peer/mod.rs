@@ -25,7 +25,6 @@ pub(super) mod dial;
 pub(super) mod inbound;
 pub(super) mod join;
 mod join_requests;
-mod local;
 mod member_reports;
 mod open_connection;
 mod other_program;
@@ -40,28 +39,30 @@ mod snapshot_channel;
 pub(super) mod snapshots;
 #[cfg(test)]
 mod tests;
-mod trusted_addresses;
 mod verify;
 
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use raft::bootstrap::{BootstrapStatus, Presence, ServerAddr};
-use raft::node::{Envelope, Member, NodeId};
-use raft::replica::{Carried, SnapshotEnvelope, Transport};
+use raft::bootstrap::ServerAddr;
+use raft::node::{Member, NodeId};
+use raft::replica::Transport;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+pub(super) use self::authorize::Authorizer;
 use self::connections::PeerConnections;
 pub(super) use self::credential::PeerCredential;
 use self::join_requests::{JoinRequest, JoinRequests};
-use self::relocation::Relocation;
+pub(super) use self::own_address::OwnAddress;
+pub(super) use self::relocation::Relocation;
 use self::report_cache::ReportCache;
-use self::trusted_addresses::TrustedAddresses;
-use crate::metrics::{Histogram, PeerTraffic};
+use super::local::LocalMember;
+use crate::config::FullConfig;
 use crate::peer_identity::{KnownPeers, SILENCE_MAX};
 use crate::service::{ForwardMessage, SendError};
 use crate::transport::buffered_socket::BufferedSocket;
+use crate::wire::response::LeaderHint;
 
 /// Servers outside the cluster of which it is remembered when they were heard.
 const UNKNOWN_CONTACTS_MAX: usize = 64;
@@ -69,18 +70,15 @@ const UNKNOWN_CONTACTS_MAX: usize = 64;
 /// What this server has to do with the others.
 #[derive(Debug, Default)]
 pub(super) struct Peers {
-    connections: PeerConnections,
-    known: KnownPeers,
-    trusted: TrustedAddresses,
+    pub(super) connections: PeerConnections,
+    /// What dials have found out about the peers.
+    pub(super) known: KnownPeers,
     /// Servers that ask to be added to the cluster.
     join_requests: JoinRequests,
     /// When each server was last heard from.
     last_contact: BTreeMap<NodeId, Instant>,
     /// Connections for snapshots that others have made.
     snapshot_connection_count: u32,
-    /// Whether this server and its cluster find each other.
-    relocation: Relocation,
-    own_address: own_address::OwnAddress,
     reports: ReportCache,
     /// The sockets that are read, whichever side has connected.
     sockets: Vec<Weak<BufferedSocket>>,
@@ -96,14 +94,28 @@ impl Peers {
         self.members_changed.notify_one();
     }
 
-    /// What dials have found out about the peers.
-    pub(super) fn known(&self) -> &KnownPeers {
-        &self.known
+    /// Has the addresses dialed that were learned since the last call.
+    fn dial_new_addresses(&mut self) {
+        if self.known.take_new_addresses() {
+            self.on_members_changed();
+        }
     }
 
-    /// Makes every connection anew, at once.
-    pub(super) fn reconnect(&self) {
-        self.connections.reconnect();
+    /// Where a member listens, if that is known.
+    pub(super) fn address_of<'a>(
+        &'a self,
+        local: &'a LocalMember,
+        member: Member,
+    ) -> Option<&'a str> {
+        self.known.address_of(&local.identity(), member)
+    }
+
+    /// The last leader that was heard from, and where it listens.
+    pub(super) fn leader_hint(&self, local: &LocalMember) -> Option<LeaderHint> {
+        let node = local.node()?;
+        let (id, term) = node.last_leader()?;
+        let address = self.address_of(local, node.last_leading_member()?)?.to_string();
+        Some(LeaderHint { id: id.to_string(), address, term: term.0 })
     }
 
     /// Ends every connection. Those that are needed are made anew.
@@ -120,13 +132,10 @@ impl Peers {
     }
 
     /// Tells every connected server what this one says of itself.
-    pub(super) fn send_bootstrap_status(&self, status: &BootstrapStatus) {
-        self.connections.send_bootstrap_status(status);
-    }
-
-    /// The way of the replica's messages to the other servers.
-    pub(super) fn transport(&mut self) -> PeerTransport<'_> {
-        PeerTransport { connections: &self.connections }
+    pub(super) fn send_bootstrap_status(&self, local: &LocalMember) {
+        if let Some(status) = local.bootstrap_status() {
+            self.connections.send_bootstrap_status(&status);
+        }
     }
 
     /// Queues a forwarded request, or the response to one.
@@ -153,16 +162,6 @@ impl Peers {
         warnings.flatten().flatten()
     }
 
-    /// The traffic with each server that this one dials.
-    pub(super) fn traffic(&self) -> BTreeMap<NodeId, PeerTraffic> {
-        self.connections.traffic()
-    }
-
-    /// The round-trip times to each server that this one dials.
-    pub(super) fn round_trips(&self) -> BTreeMap<NodeId, Histogram> {
-        self.connections.round_trips()
-    }
-
     /// Whether this server has a connection to exactly this member.
     pub(super) fn is_connected_to(&self, member: Member) -> bool {
         self.connections.iter().any(|connection| connection.leads_to(member))
@@ -183,47 +182,30 @@ impl Peers {
         self.last_contact.get(&id).copied()
     }
 
-    /// A server has said something. False if it was not heard from before.
-    fn refresh_contact(&mut self, id: NodeId) -> bool {
-        let at = self.last_contact.get_mut(&id);
-        at.map(|at| *at = Instant::now()).is_some()
-    }
-
-    /// A server is heard for the first time. With too many unknown ones it is not remembered, and
-    /// those are forgotten that are silent.
-    fn add_contact(&mut self, id: NodeId, are_too_many_unknown: bool) {
+    /// A server has said something. If it is unknown and there are too many of those, it is not
+    /// remembered, and the silent servers are forgotten.
+    fn record_contact(&mut self, local: &LocalMember, id: NodeId) {
         let now = Instant::now();
-        match are_too_many_unknown {
-            false => drop(self.last_contact.insert(id, now)),
-            true => self.last_contact.retain(|_, at| now.duration_since(*at) < SILENCE_MAX),
+        if let Some(at) = self.last_contact.get_mut(&id) {
+            *at = now;
+            return;
+        }
+        let unknown = self.last_contact.keys().filter(|id| !local.is_listed(**id)).count();
+        match local.is_listed(id) || unknown < UNKNOWN_CONTACTS_MAX {
+            true => drop(self.last_contact.insert(id, now)),
+            false => self.last_contact.retain(|_, at| now.duration_since(*at) < SILENCE_MAX),
         }
     }
 
     fn is_heard(&self, id: NodeId) -> bool {
         self.last_contact(id).is_some_and(|at| at.elapsed() < SILENCE_MAX)
     }
-
-    /// How a listed server responds to the dials of this one, if it does.
-    pub(super) fn response_of(&self, listed: &ServerAddr) -> Option<Presence> {
-        self.connections.response_of(listed)
-    }
 }
 
-/// Hands the replica's messages to the connections.
-pub(super) struct PeerTransport<'a> {
-    connections: &'a PeerConnections,
-}
-
-impl Transport for PeerTransport<'_> {
-    fn send(&mut self, envelope: Envelope) {
-        self.connections.send(&envelope);
-    }
-
-    fn send_snapshot(&mut self, envelope: &SnapshotEnvelope) -> Carried {
-        self.connections.send_snapshot(envelope)
-    }
-
-    fn flush(&mut self) {
-        self.connections.flush();
-    }
+/// The servers of a configuration file that was read while this server runs.
+fn server_addresses(config: &FullConfig) -> Vec<ServerAddr> {
+    let servers = config.servers.iter().filter_map(|server| {
+        Some(ServerAddr { id: NodeId::new(&server.id).ok()?, address: server.address.clone() })
+    });
+    servers.collect()
 }

@@ -1,6 +1,7 @@
 //! Keeps the connections that this server makes to the others. On them the other side only says
 //! which cluster it belongs to.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,9 +16,10 @@ use super::crash_check::CrashCheckResult;
 use super::dial::{ConnectError, Handshaken, Purpose, connect, read_late_answer};
 use super::open_connection::OpenConnection;
 use super::other_program::OtherProgram;
-use super::{inbound, snapshots};
+use super::{Peers, Relocation, inbound, rollback, snapshots};
 use crate::peer_identity::{RETRY_AFTER, rollback_evidence};
 use crate::server::events::Event;
+use crate::server::local::{LocalMember, Phase};
 use crate::server::state::{Server, SharedServer};
 use crate::server::warnings::PeerWarning;
 use crate::wire::handshake::Timing;
@@ -31,7 +33,10 @@ const RETRY_SOON_AFTER: Duration = Duration::from_millis(5);
 pub(crate) async fn follow_members(server: SharedServer) {
     let changed = Rc::clone(&server.borrow().peers.members_changed);
     loop {
-        let new = server.borrow_mut().follow_peers();
+        let new = {
+            let Server { peers, local, relocation, .. } = &mut *server.borrow_mut();
+            peers.follow(local, relocation)
+        };
         for connection in new {
             spawn_local(snapshots::run(Rc::clone(&server), Rc::clone(&connection)));
             spawn_local(run(Rc::clone(&server), connection));
@@ -47,12 +52,37 @@ pub(crate) async fn follow_members(server: SharedServer) {
     }
 }
 
-impl Server {
-    /// Makes the connections fit the servers that there are; returns the new ones.
-    fn follow_peers(&mut self) -> Vec<Rc<PeerConnection>> {
-        self.forget_learned_addresses();
-        let peers = self.peers_to_dial();
-        self.peers.connections.follow(&peers)
+impl Peers {
+    /// Makes the connections fit the servers that there are; returns the new ones. It first forgets
+    /// the learned addresses that the log lists, and those of peers that are not heard any more.
+    fn follow(&mut self, local: &LocalMember, relocation: &Relocation) -> Vec<Rc<PeerConnection>> {
+        let mut known = std::mem::take(&mut self.known);
+        let is_needed = |id| relocation.is_searching || self.is_heard(id);
+        known.forget_learned_addresses(&local.identity(), is_needed);
+        self.known = known;
+        let peers = self.peers_to_dial(local);
+        self.connections.follow(&peers)
+    }
+
+    /// The servers that this one may have to send something to. One whose directory is reported as
+    /// an older copy, and that has opened no log for that, only asks the others whether they say so
+    /// too. Where it cannot tell how far its directory has come it asks no peer, since it would be
+    /// refused for that.
+    ///
+    /// The log may list a former incarnation of this server at this server's own address. That one
+    /// is gone, and a dial would reach this server itself.
+    fn peers_to_dial(&self, local: &LocalMember) -> BTreeSet<ServerAddr> {
+        let reports = match &local.phase {
+            Phase::Bootstrapping(runner) => runner.data_dir().rollback_reports(),
+            _ => None,
+        };
+        let mut peers = match reports {
+            None => self.known.peers(&local.identity()),
+            Some(reports) if reports.term.is_some() => rollback::reporters(local),
+            Some(_) => BTreeSet::new(),
+        };
+        peers.retain(|peer| peer.id != local.me.id || peer.address != local.address);
+        peers
     }
 }
 
@@ -157,7 +187,7 @@ fn warn_of_program(
         && *connection.last_refusal.borrow() != text
     {
         connection.last_refusal.replace(text.clone());
-        server.borrow().warn("other-program", text);
+        server.borrow().events.warn("other-program", text);
     }
 }
 
@@ -172,10 +202,11 @@ fn report_refusal(server: &SharedServer, connection: &PeerConnection, error: &Co
     if *connection.last_refusal.borrow() != *reason {
         connection.last_refusal.replace(reason.clone());
         let event = Event::PeerRefused { peer: connection.to.id, reason: reason.clone() };
-        server.borrow().emit(&event);
+        server.borrow().events.emit(&event);
     }
     if let ConnectError::RolledBack(reason) = error {
-        server.borrow_mut().on_reported_rolled_back(&connection.to, reason);
+        let Server { local, peers, failures, .. } = &mut *server.borrow_mut();
+        rollback::on_report(local, peers, failures, &connection.to, reason);
     }
 }
 
@@ -210,7 +241,8 @@ async fn serve(
         )),
     };
     if let Some((warning, text)) = objection {
-        server.borrow_mut().warn_about_peer(session.member, warning, text);
+        let Server { warnings, local, peers, .. } = &mut *server.borrow_mut();
+        warnings.warn_about_peer(local, peers, session.member, warning, text);
         return ConnectionEnd::Lost;
     }
     update_peer_warnings(server, session.member, timing);
@@ -219,7 +251,7 @@ async fn serve(
     connection.open.replace(Some(Rc::clone(&open)));
     // A server that is in no cluster yet needs to know, and so does one that was away while this
     // one became a member.
-    if let Some(status) = server.borrow().bootstrap_status() {
+    if let Some(status) = server.borrow().local.bootstrap_status() {
         open.send_bootstrap_status(&status);
     }
     let mut led = None;
@@ -235,18 +267,18 @@ async fn serve(
 
 /// A member answers where the cluster says that it listens: what was odd about that is over.
 fn update_peer_warnings(server: &SharedServer, member: Member, timing: Timing) {
-    let mut server = server.borrow_mut();
-    server.clear_peer_warning(member, PeerWarning::RolledBack);
-    server.clear_peer_warning(member, PeerWarning::Unverified);
-    server.clear_peer_warning(member, PeerWarning::Implausible);
-    if timing == server.settings.timing {
-        server.clear_peer_warning(member, PeerWarning::TimingMismatch);
+    let Server { warnings, local, peers, .. } = &mut *server.borrow_mut();
+    warnings.clear_peer_warning(member, PeerWarning::RolledBack);
+    warnings.clear_peer_warning(member, PeerWarning::Unverified);
+    warnings.clear_peer_warning(member, PeerWarning::Implausible);
+    if timing == local.settings.timing {
+        warnings.clear_peer_warning(member, PeerWarning::TimingMismatch);
     } else {
         let id = member.id;
         let text = format!(
             "{id} and this server have different heartbeat or election settings; use the same \
              values on all servers"
         );
-        server.warn_about_peer(member, PeerWarning::TimingMismatch, text);
+        warnings.warn_about_peer(local, peers, member, PeerWarning::TimingMismatch, text);
     }
 }

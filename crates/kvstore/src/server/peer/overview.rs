@@ -4,10 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::node::{Incarnation, Index, Member, Node, NodeId, Position};
+use raft::node::{Index, Member, Node, Position};
 
+use super::Peers;
+use super::member_reports::identity_of;
 use super::report_cache::{Exchange, REPORT_AGE_MAX};
-use crate::server::state::{Phase, Server};
+use crate::server::local::{LocalMember, Phase};
+use crate::server::state::Server;
+use crate::server::status::seen;
 use crate::service::{MemberOverview, MemberState, Overview, PeerReports};
 use crate::wire::response::{self, MemberKind, StatusReport};
 use crate::wire::server_report::{ENTRIES_MAX, ReportMessage, ServerReport, WARNINGS_MAX};
@@ -15,19 +19,19 @@ use crate::wire::server_report::{ENTRIES_MAX, ReportMessage, ServerReport, WARNI
 impl Server {
     pub(crate) fn overview(&mut self, reports: PeerReports) -> Overview {
         if reports == PeerReports::Request {
-            self.request_reports();
+            self.peers.request_reports(&self.local);
         }
         let status = self.status_report();
         let mut listed = status.members.clone();
-        if !listed.iter().any(|member| identity_of(member) == Some(self.me)) {
-            listed.push(self.seen(self.me, &self.settings.address, MemberKind::Joining));
+        if !listed.iter().any(|member| identity_of(member) == Some(self.local.me)) {
+            listed.push(seen(&self.peers, self.local.me, &self.local.address, MemberKind::Joining));
             listed.sort_by(|left, right| left.id.cmp(&right.id));
         }
         let own = Arc::new(self.own_report(status));
         let members = listed.into_iter().filter_map(|listed| {
             let member = identity_of(&listed)?;
-            if member != self.me {
-                return Some(self.peer_overview(member, listed, reports, &own));
+            if member != self.local.me {
+                return Some(self.peers.peer_overview(&self.local, member, listed, reports, &own));
             }
             let report = Some((Duration::ZERO, Arc::clone(&own)));
             Some(MemberOverview { listed, state: MemberState::Up, is_awaited: false, report })
@@ -35,63 +39,20 @@ impl Server {
         Overview { members: members.collect(), own }
     }
 
-    fn peer_overview(
-        &self,
-        member: Member,
-        listed: response::Member,
-        reports: PeerReports,
-        own: &ServerReport,
-    ) -> MemberOverview {
-        let is_local = reports == PeerReports::Omit;
-        let exchange = self.peers.reports.get(member).filter(|_| !is_local);
-        let report = exchange.and_then(Exchange::report);
-        let is_recent = report.as_ref().is_some_and(|(age, _)| *age <= REPORT_AGE_MAX);
-        let state = match self.peers.connections.accepts_reports(member) {
-            // A server that is not a member yet sends no reports.
-            _ if !self.is_member(member) => {
-                let is_waiting = self.peers.join_requests().any(|it| it.member == member);
-                if is_waiting { MemberState::Up } else { MemberState::Unreachable }
-            }
-            Some(false) => MemberState::Unsupported,
-            Some(true) if is_recent || is_local => MemberState::Up,
-            Some(true) | None => MemberState::Unreachable,
-        };
-        // A server that has not yet applied the entry that enables auth has not checked its caller.
-        let is_unchecked = |report: &ServerReport| {
-            let is_behind = own.status.applied < report.status.applied || self.store().is_none();
-            report.is_auth_enabled && !own.is_auth_enabled && is_behind
-        };
-        let report = report.filter(|(_, report)| !is_unchecked(report));
-        let is_awaited = exchange.is_some_and(Exchange::is_awaited);
-        MemberOverview { listed, state, is_awaited, report }
-    }
-
     fn own_report(&self, mut status: StatusReport) -> ServerReport {
         status.members.retain(|member| member.feed.is_some());
         status.warnings.truncate(WARNINGS_MAX);
         ServerReport {
             status,
-            is_auth_enabled: self.store().is_some_and(|store| store.auth().is_enabled()),
-            log: self.node().map(last_entries).unwrap_or_default(),
-            events: self.logger.recent_events(),
-        }
-    }
-
-    fn request_reports(&mut self) {
-        let Some(node) = self.node().filter(|_| !self.is_reported_rolled_back()) else { return };
-        let members: Vec<Member> = node.configuration().members().collect();
-        for member in members {
-            if self.peers.connections.accepts_reports(member) == Some(true)
-                && self.exchange_with(member).is_some_and(Exchange::admit_request)
-            {
-                self.peers.connections.send_report_message(member, &ReportMessage::Request);
-            }
+            is_auth_enabled: self.local.store().is_some_and(|store| store.auth().is_enabled()),
+            log: self.local.node().map(last_entries).unwrap_or_default(),
+            events: self.events.logger().recent_events(),
         }
     }
 
     /// Handles a message from a verified server. Only members get or give reports.
     pub(super) fn on_report_message(&mut self, from: Member, message: ReportMessage) {
-        let Some(exchange) = self.exchange_with(from) else { return };
+        let Some(exchange) = self.peers.exchange_with(&self.local, from) else { return };
         match message {
             ReportMessage::Report(report) => exchange.on_report(report),
             ReportMessage::Request => {
@@ -103,16 +64,58 @@ impl Server {
             }
         }
     }
-
-    fn exchange_with(&mut self, member: Member) -> Option<&mut Exchange> {
-        let Phase::Running(running) = &self.phase else { return None };
-        let configuration = running.node().configuration();
-        self.peers.reports.entry(member, |it| configuration.contains(it))
-    }
 }
 
-fn identity_of(listed: &response::Member) -> Option<Member> {
-    Some(Member { id: NodeId::new(&listed.id).ok()?, incarnation: Incarnation(listed.incarnation) })
+impl Peers {
+    fn peer_overview(
+        &self,
+        local: &LocalMember,
+        member: Member,
+        listed: response::Member,
+        reports: PeerReports,
+        own: &ServerReport,
+    ) -> MemberOverview {
+        let is_local = reports == PeerReports::Omit;
+        let exchange = self.reports.get(member).filter(|_| !is_local);
+        let report = exchange.and_then(Exchange::report);
+        let is_recent = report.as_ref().is_some_and(|(age, _)| *age <= REPORT_AGE_MAX);
+        let state = match self.connections.accepts_reports(member) {
+            // A server that is not a member yet sends no reports.
+            _ if !local.is_member(member) => {
+                let is_waiting = self.join_requests().any(|it| it.member == member);
+                if is_waiting { MemberState::Up } else { MemberState::Unreachable }
+            }
+            Some(false) => MemberState::Unsupported,
+            Some(true) if is_recent || is_local => MemberState::Up,
+            Some(true) | None => MemberState::Unreachable,
+        };
+        // A server that has not yet applied the entry that enables auth has not checked its caller.
+        let is_unchecked = |report: &ServerReport| {
+            let is_behind = own.status.applied < report.status.applied || local.store().is_none();
+            report.is_auth_enabled && !own.is_auth_enabled && is_behind
+        };
+        let report = report.filter(|(_, report)| !is_unchecked(report));
+        let is_awaited = exchange.is_some_and(Exchange::is_awaited);
+        MemberOverview { listed, state, is_awaited, report }
+    }
+
+    fn request_reports(&mut self, local: &LocalMember) {
+        let Some(node) = local.node().filter(|_| !local.is_reported_rolled_back()) else { return };
+        let members: Vec<Member> = node.configuration().members().collect();
+        for member in members {
+            if self.connections.accepts_reports(member) == Some(true)
+                && self.exchange_with(local, member).is_some_and(Exchange::admit_request)
+            {
+                self.connections.send_report_message(member, &ReportMessage::Request);
+            }
+        }
+    }
+
+    fn exchange_with(&mut self, local: &LocalMember, member: Member) -> Option<&mut Exchange> {
+        let Phase::Running(running) = &local.phase else { return None };
+        let configuration = running.node().configuration();
+        self.reports.entry(member, |it| configuration.contains(it))
+    }
 }
 
 fn last_entries(node: &Node) -> Vec<Position> {

@@ -102,7 +102,7 @@ impl Server {
     /// A connection for snapshots is gone, and with it what was on its way: it is asked for again
     /// at once.
     fn on_snapshot_connection_lost(&mut self, other: Member) {
-        if self.running().is_some() {
+        if self.local.running().is_some() {
             self.inbox.push(Input::SnapshotStreamLost(other));
             self.inbox.wake();
         }

@@ -16,11 +16,12 @@ use super::authorize::Permission;
 use super::dial::{self, ConnectError, Purpose};
 use super::open_connection::OpenConnection;
 use super::verify::verify_by_dial_back;
-use crate::config::Config;
+use crate::config::{Config, FullConfig};
 use crate::peer_identity::{Decision, PeerSession};
 use crate::server::error::{Failures, ServeError};
-use crate::server::events::{Event, EventSink, Logger};
-use crate::server::options::{Exposure, ServeOptions, Settings};
+use crate::server::events::{Event, EventLog, EventSink, Logger};
+use crate::server::options::Launch;
+use crate::server::settings::Settings;
 use crate::server::state::{Server, SharedServer};
 use crate::server::tls::{PeerCertificate, PeerNames};
 use crate::store::FeatureLevel;
@@ -52,24 +53,29 @@ fn server(medium: &SimDisk) -> (SharedServer, mpsc::UnboundedReceiver<ServeError
 }
 
 fn server_of(medium: &SimDisk, file: &str) -> (SharedServer, mpsc::UnboundedReceiver<ServeError>) {
-    let options = ServeOptions {
-        id: "s1".to_owned(),
-        config: Config::parse(Path::new("kv.toml"), file).unwrap(),
-        data: None,
-        address: None,
-        listen: None,
-        join: None,
-        exposure: Exposure::LoopbackOnly,
-        is_temporary: false,
-    };
     let wake = Arc::new(Notify::new());
-    let settings = Settings::new(&options.clone().into(), &wake).unwrap();
+    let settings = Settings::new(&Launch::new("s1".to_owned(), config(file)), &wake).unwrap();
     let data_dir = DataDir::open(medium.disk(), settings.id, "demo", || Incarnation(1)).unwrap();
     let (failures, failed) = Failures::new();
     let events: EventSink = Arc::new(|_: &Event| {});
-    let server =
-        Server::new(settings, data_dir, (events, Logger::new("s1", |_| {})), wake, failures);
+    let events = EventLog::new(events, Logger::new("s1", |_| {}));
+    let server = Server::new(settings, data_dir, None, events, wake, failures);
     (Rc::new(server.into()), failed)
+}
+
+fn config(file: &str) -> FullConfig {
+    Config::parse(Path::new("kv.toml"), file).unwrap().into()
+}
+
+/// The server reads its configuration file again.
+fn configure(server: &SharedServer, file: &str) {
+    let Server { authorizer, local, .. } = &mut *server.borrow_mut();
+    authorizer.set_configured_servers(local, &config(file));
+}
+
+fn authorize(server: &SharedServer, peer: &PeerCredential, role: &Role) -> Result<(), String> {
+    let Server { authorizer, local, bootstrap, .. } = &mut *server.borrow_mut();
+    authorizer.authorize_hello(local, bootstrap, peer, role)
 }
 
 /// What s2 says of itself at one of its starts.
@@ -168,7 +174,7 @@ async fn who_has_seen_no_later_start_of_this_server_cannot_stop_it_for_good() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (server, _failed) = server(&SimDisk::new());
-    let epoch = Epoch::from(server.borrow().local().epoch);
+    let epoch = Epoch::from(server.borrow().local.identity().epoch);
     let Epoch { boot, nonce, term } = epoch;
     let cases = [
         (Epoch { boot: boot - 1, ..epoch }, false),
@@ -243,14 +249,9 @@ fn holder(common_name: &str, profile: Profile<'_>) -> PeerCredential {
 #[test]
 fn a_certificate_speaks_only_for_the_server_that_it_names() {
     let (server, _failed) = server(&SimDisk::new());
-    let configure = |text: &str| {
-        let config = Config::parse(Path::new("kv.toml"), text).unwrap();
-        server.borrow_mut().set_configured_servers(&config);
-    };
-    let as_s2 = |peer| server.borrow_mut().authorize_hello(&peer, &Role::Peer(hello(1)));
-    let as_client =
-        |peer| server.borrow_mut().authorize_hello(&peer, &Role::Client(ClusterClaim::Any));
-    configure(FILE);
+    let as_s2 = |peer| authorize(&server, &peer, &Role::Peer(hello(1)));
+    let as_client = |peer| authorize(&server, &peer, &Role::Client(ClusterClaim::Any));
+    configure(&server, FILE);
     assert_eq!(as_s2(holder("any", Profile::Server("127.0.0.1"))), Ok(()));
     assert_eq!(as_s2(holder("s2.example", Profile::Server("other"))), Ok(()));
     assert!(as_s2(holder("s2.example", Profile::Client)).unwrap_err().contains("client certif"));
@@ -259,7 +260,7 @@ fn a_certificate_speaks_only_for_the_server_that_it_names() {
         assert!(refusal.contains("does not name s2"), "{refusal}");
         assert!(as_client(holder(name, Profile::Server(host))).is_err());
     }
-    configure(&FILE.replace("127.0.0.1:10001", "other:10001"));
+    configure(&server, &FILE.replace("127.0.0.1:10001", "other:10001"));
     assert_eq!(as_s2(holder("any", Profile::Server("other"))), Ok(()));
     assert_eq!(as_client(holder("any", Profile::Server("other"))), Ok(()));
 }
@@ -267,11 +268,11 @@ fn a_certificate_speaks_only_for_the_server_that_it_names() {
 #[test]
 fn a_cluster_that_cannot_be_authorized_still_postpones_the_bootstrap() {
     let (server, _failed) = server(&SimDisk::new());
-    let (mut server, peer) = (server.borrow_mut(), holder("any", Profile::Server("other")));
+    let peer = holder("any", Profile::Server("other"));
     let member = PeerHello { cluster_id: Some([1; 16]), to_incarnation: Some(7), ..hello(1) };
     for (hello, is_postponed) in [(hello(1), false), (member, true)] {
-        assert!(server.authorize_hello(&peer, &Role::Peer(hello)).is_err());
-        assert_eq!(server.bootstrap.take_postponement(), is_postponed);
+        assert!(authorize(&server, &peer, &Role::Peer(hello)).is_err());
+        assert_eq!(server.borrow_mut().bootstrap.take_postponement(), is_postponed);
     }
 }
 
@@ -280,8 +281,8 @@ fn only_member(medium: &SimDisk) -> SharedServer {
     let alone = "cluster = 'demo'\nserver = [{ id = 's1', addr = '127.0.0.1:10000' }]";
     let (server, _failed) = server_of(medium, alone);
     server.borrow_mut().end_discovery().unwrap();
-    server.borrow_mut().set_configured_servers(&Config::parse(Path::new("kv.toml"), FILE).unwrap());
-    assert!(server.borrow().is_member(server.borrow().me));
+    configure(&server, FILE);
+    assert!(server.borrow().local.is_member(server.borrow().local.me));
     server
 }
 
@@ -301,13 +302,16 @@ async fn a_configured_name_does_not_let_its_holder_choose_an_id() {
     let server = only_member(&SimDisk::new());
     let credential = || holder("any", Profile::Server("www.example"));
     let connection = connection_of("www", Some(credential())).await;
-    let mut server = server.borrow_mut();
-    assert_eq!(server.permission(&connection), Permission::Applicant);
-    let joining = BootstrapStatus::Joining { address: "10.0.0.9:1".to_owned() };
-    assert!(server.admits_from_applicant(&connection, Some(&joining)));
-    assert!(!server.admits_from_applicant(&connection, None));
-    let claim = PeerHello { node: "www".to_owned(), cluster_id: server.cluster_id(), ..hello(1) };
-    assert!(server.authorize_hello(&credential(), &Role::Peer(claim)).is_err());
+    let cluster_id = {
+        let Server { authorizer, local, .. } = &*server.borrow();
+        assert_eq!(authorizer.permission(local, &connection), Permission::Applicant);
+        let joining = BootstrapStatus::Joining { address: "10.0.0.9:1".to_owned() };
+        assert!(authorizer.admits_from_applicant(&connection, Some(&joining)));
+        assert!(!authorizer.admits_from_applicant(&connection, None));
+        local.cluster_id()
+    };
+    let claim = PeerHello { node: "www".to_owned(), cluster_id, ..hello(1) };
+    assert!(authorize(&server, &credential(), &Role::Peer(claim)).is_err());
 }
 
 #[tokio::test]
@@ -317,7 +321,7 @@ async fn only_a_connected_and_trusted_peer_introduces_a_member() {
     let members = Configuration::new(vec![voter]).unwrap();
     let is_s3_named = || {
         let credential = holder("any", Profile::Server("kv3"));
-        server.borrow_mut().authorize_hello(&credential, &Role::Client(ClusterClaim::Any)).is_ok()
+        authorize(&server, &credential, &Role::Client(ClusterClaim::Any)).is_ok()
     };
     for (sender, config_index, is_credible) in
         [("s3", Some(Index(99)), false), ("s2", None, false), ("s2", Some(Index(99)), true)]
@@ -326,7 +330,7 @@ async fn only_a_connected_and_trusted_peer_introduces_a_member() {
         let initial_cluster =
             InitialCluster { name: "demo".into(), configuration: members.clone() };
         let report = ClusterInfo { initial_cluster, members: members.clone(), config_index };
-        server.borrow_mut().record_reported_members(&connection, &report);
+        server.borrow_mut().authorizer.record_reported_members(&connection, &report);
         assert_eq!(is_s3_named(), is_credible, "{sender} {config_index:?}");
         drop(connection);
         assert!(!is_s3_named());
@@ -341,13 +345,13 @@ async fn a_member_list_from_before_a_server_was_added_does_not_remove_it() {
     let report = ClusterInfo { initial_cluster, members, config_index: Some(Index(99)) };
     for is_catching_up in [false, true] {
         let server = only_member(&SimDisk::new());
-        let mut server = server.borrow_mut();
+        let server = &mut *server.borrow_mut();
         if is_catching_up {
             // The log has the first member list, but not yet the entry that adds s4.
-            server.me = member("s4");
+            server.local.me = member("s4");
         }
-        server.notice_removal(&report);
-        let warning = server.removal_warning();
+        server.removal.notice(&server.local, &server.events, &report);
+        let warning = server.removal.warning(&server.local);
         assert_eq!(warning.is_none(), is_catching_up, "{warning:?}");
     }
 }

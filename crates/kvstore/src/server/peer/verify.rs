@@ -8,11 +8,29 @@ use raft::driver::Input;
 use raft::storage::{DataDirError, EpochCheck};
 use tokio::time::{sleep, timeout};
 
+use super::Peers;
 use super::dial::{self, Purpose};
 use crate::peer_identity::{Decision, PeerSession, RETRY_AFTER, VERIFY_TIMEOUT};
+use crate::server::local::LocalMember;
 use crate::server::state::{Server, SharedServer};
 use crate::server::warnings::PeerWarning;
 use crate::wire::peer::PeerMessage;
+
+impl Peers {
+    /// Whether a dial has reached the start of a peer that its connection names.
+    pub(super) fn is_verified(&self, local: &LocalMember, peer: &PeerSession) -> bool {
+        self.known.is_verified(local.cluster_id(), peer)
+    }
+
+    /// Whether no further dial can change what a peer's messages are worth: one has reached the
+    /// start that its connection names, or a later one.
+    fn is_decided(&self, local: &LocalMember, peer: &PeerSession) -> bool {
+        let is_latest = local.data_dir().is_none_or(|data_dir| {
+            data_dir.peer_epochs().is_latest(peer.member, peer.epoch.boot_id)
+        });
+        !is_latest || self.is_verified(local, peer)
+    }
+}
 
 impl Server {
     /// A dial to `address` has reached a peer: records how far its data directory has come.
@@ -20,10 +38,10 @@ impl Server {
     /// `None` if the own disk failed. That says nothing of the peer: this server stops, and acts on
     /// nothing that comes over the connection.
     pub(super) fn record_dial(&mut self, peer: &PeerSession, address: &str) -> Option<EpochCheck> {
-        let (local, epochs, known_peers) = self.local_and_peers()?;
-        let recorded = known_peers.record_dial(&local, epochs, peer, address);
+        let (local, epochs) = self.local.identity_and_epochs()?;
+        let recorded = self.peers.known.record_dial(&local, epochs, peer, address);
         let check = self.report_disk_failure(recorded)?;
-        if check == EpochCheck::Restarted && self.running().is_some() {
+        if check == EpochCheck::Restarted && self.local.running().is_some() {
             self.inbox.push(Input::Restarted(peer.member));
             self.inbox.wake();
         }
@@ -33,13 +51,11 @@ impl Server {
     /// Whether a message of a peer counts; see
     /// [`LocalServer::decide`](crate::peer_identity::LocalServer::decide).
     pub(super) fn decide(&mut self, peer: &PeerSession, message: &PeerMessage) -> Decision {
-        let Some((local, epochs, known_peers)) = self.local_and_peers() else {
+        let Some((local, epochs)) = self.local.identity_and_epochs() else {
             return Decision::Ignore;
         };
-        let decision = local.decide(known_peers, epochs, peer, message);
-        if known_peers.take_new_addresses() {
-            self.peers.on_members_changed();
-        }
+        let decision = local.decide(&mut self.peers.known, epochs, peer, message);
+        self.peers.dial_new_addresses();
         self.report_disk_failure(decision).unwrap_or(Decision::Ignore)
     }
 
@@ -51,37 +67,14 @@ impl Server {
         };
         result.map_err(report).ok()
     }
-
-    /// Whether a dial has reached the start of a peer that its connection names.
-    pub(super) fn is_verified(&self, peer: &PeerSession) -> bool {
-        self.peers.known.is_verified(self.cluster_id(), peer)
-    }
-
-    /// Whether no further dial can change what a peer's messages are worth: one has reached the
-    /// start that its connection names, or a later one.
-    fn is_decided(&self, peer: &PeerSession) -> bool {
-        let is_latest = self.data_dir().is_none_or(|data_dir| {
-            data_dir.peer_epochs().is_latest(peer.member, peer.epoch.boot_id)
-        });
-        !is_latest || self.is_verified(peer)
-    }
-
-    fn warn_of_unverified(&mut self, peer: &PeerSession, at: &ServerAddr) {
-        let (ServerAddr { id, address }, boot) = (at, peer.epoch.boot_id.boot);
-        let text = format!(
-            "ignoring a connection that claims to be {id} in boot {boot}: this could not be \
-             verified at {address}, the address of {id} in the cluster"
-        );
-        self.warn_about_peer(peer.member, PeerWarning::Unverified, text);
-    }
 }
 
 /// Dials a peer that has connected, if that must be done before its messages count. False if its
 /// connection is to be closed.
 pub(super) async fn verify_session(server: &SharedServer, peer: &PeerSession) -> bool {
     let address = match server.borrow() {
-        server if server.is_reported_rolled_back() => None,
-        server => server.peers.known.address_to_verify(&server.local(), peer),
+        server if server.local.is_reported_rolled_back() => None,
+        server => server.peers.known.address_to_verify(&server.local.identity(), peer),
     };
     match address {
         Some(address) => verify_by_dial_back(server, peer, address).await,
@@ -97,10 +90,11 @@ pub(super) async fn verify_by_dial_back(
     peer: &PeerSession,
     at: ServerAddr,
 ) -> bool {
+    let is_decided = || server.borrow().peers.is_decided(&server.borrow().local, peer);
     let reached = async {
-        while !server.borrow().is_decided(peer) {
+        while !is_decided() {
             dial_back(server, &at).await;
-            if server.borrow().is_decided(peer) {
+            if is_decided() {
                 return;
             }
             sleep(RETRY_AFTER).await;
@@ -109,9 +103,14 @@ pub(super) async fn verify_by_dial_back(
     if timeout(VERIFY_TIMEOUT, reached).await.is_ok() {
         return true;
     }
-    server.borrow_mut().warn_of_unverified(peer, &at);
-    let server = server.borrow();
-    server.peers.known.verification_failed(&server.local(), peer, at)
+    let (ServerAddr { id, address }, boot) = (&at, peer.epoch.boot_id.boot);
+    let text = format!(
+        "ignoring a connection that claims to be {id} in boot {boot}: this could not be \
+         verified at {address}, the address of {id} in the cluster"
+    );
+    let Server { warnings, local, peers, .. } = &mut *server.borrow_mut();
+    warnings.warn_about_peer(local, peers, peer.member, PeerWarning::Unverified, text);
+    peers.known.verification_failed(&local.identity(), peer, at)
 }
 
 /// Finds out who answers at an address. The connection that this server keeps to it may not have

@@ -18,7 +18,7 @@ use raft::storage::{
 
 use super::error::ServeError;
 use super::layout::Layout;
-use crate::config::Config;
+use crate::config::{Config, FullConfig};
 use crate::service::member_number;
 use crate::store::{Revision, Store, StoreLimits};
 
@@ -53,7 +53,7 @@ pub fn prepare_recovery(
     config: &Config,
     wanted: &RecoveryOptions,
 ) -> Result<Recovery, ServeError> {
-    prepare_recovery_at(directory, config, wanted, None).map_err(serve_error)
+    prepare_recovery_at(directory, &config.clone().into(), wanted, None).map_err(serve_error)
 }
 
 /// Like [`prepare_recovery`], but the member keeps its ID in etcd's API.
@@ -63,7 +63,7 @@ pub fn prepare_recovery(
 #[doc(hidden)]
 pub fn prepare_forced_cluster(
     directory: &Path,
-    config: &Config,
+    config: &FullConfig,
     wanted: &RecoveryOptions,
 ) -> Result<Recovery, ServeError> {
     prepare(directory, config, wanted, None, Some(member_number)).map_err(serve_error)
@@ -82,7 +82,7 @@ fn serve_error(error: NewClusterError) -> ServeError {
 /// The same as for `prepare_recovery`.
 pub fn prepare_recovery_at(
     directory: &Path,
-    config: &Config,
+    config: &FullConfig,
     wanted: &RecoveryOptions,
     min_revision: Option<u64>,
 ) -> Result<Recovery, NewClusterError> {
@@ -91,7 +91,7 @@ pub fn prepare_recovery_at(
 
 fn prepare(
     directory: &Path,
-    config: &Config,
+    config: &FullConfig,
     wanted: &RecoveryOptions,
     min_revision: Option<u64>,
     number: Option<fn(&Configuration, Member) -> u64>,

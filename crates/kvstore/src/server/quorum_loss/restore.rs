@@ -15,7 +15,7 @@ use raft::storage::{
 
 use super::first_revision::FirstRevision;
 use super::new_cluster::{NewClusterError, offline_log_options};
-use crate::config::{Config, check_directory};
+use crate::config::{FullConfig, check_directory};
 use crate::machine::write_imported;
 use crate::server::error::ServeError;
 use crate::store::{FeatureLevel, ImportedState, KeyVersion, Revision, Store};
@@ -77,7 +77,7 @@ pub fn check_restore_directory(directory: &Path) -> Result<(), ServeError> {
 /// safe first revision.
 pub fn restore(
     directory: &Path,
-    config: &Config,
+    config: &FullConfig,
     snapshot: &SnapshotFile,
     saved: Revision,
     plan: &RestorePlan,
@@ -110,7 +110,7 @@ pub fn restore(
 /// The same as for `restore`, or `keys` returned an error or an invalid key.
 pub fn restore_imported(
     directory: &Path,
-    config: &Config,
+    config: &FullConfig,
     state: &ImportedState,
     keys: impl ExactSizeIterator<Item = io::Result<KeyVersion>>,
     plan: &RestorePlan,
@@ -135,7 +135,7 @@ pub fn restore_imported(
 /// The same as for `restore`.
 pub fn restore_with_history(
     directory: &Path,
-    config: &Config,
+    config: &FullConfig,
     mut store: Store,
     plan: &RestorePlan,
 ) -> Result<Restored, NewClusterError> {
@@ -160,7 +160,7 @@ pub fn restore_with_history(
 /// The directory is in use or not empty, or the disk failed.
 pub fn restore_member(
     directory: &Path,
-    config: &Config,
+    config: &FullConfig,
     member: (&InitialCluster, Member),
     state: Option<(SnapshotPoint, impl FnOnce(&mut dyn Write) -> io::Result<()>)>,
 ) -> Result<(), ServeError> {
@@ -187,7 +187,7 @@ impl Prepared {
     /// The directory is created last, so an error before that leaves nothing behind.
     fn new(
         directory: &Path,
-        config: &Config,
+        config: &FullConfig,
         saved: Revision,
         plan: &RestorePlan,
     ) -> Result<Prepared, NewClusterError> {

@@ -17,9 +17,9 @@ use super::credentials::Purpose;
 use super::paths::Files;
 use super::{Credentials, Rejections, ServerTls};
 use crate::clock::{unix_now, utc_time};
-use crate::config::{Config, host_of};
+use crate::config::{FullConfig, host_of};
 use crate::server::events;
-use crate::server::state::SharedServer;
+use crate::server::state::{Server, SharedServer};
 use crate::tls::{
     CertificateInfo, Identity, PemFile, Remote, explain_tls, valid_from, verify_host,
 };
@@ -33,20 +33,23 @@ pub(crate) async fn run(server: SharedServer, requested: Arc<Notify>) {
     let Some(tls) = server.borrow().tls.clone() else { return };
     let rejections = server.borrow().rejections.clone();
     let mut is_requested = false;
-    tls.own_host.replace(host_of(&server.borrow().settings.address).to_owned());
+    tls.own_host.replace(host_of(&server.borrow().local.address).to_owned());
     // Helper threads fail only when the runtime shuts down.
     while let Ok(outcome) = tls.reload(is_requested).await {
         match outcome {
             Outcome::Unchanged => {}
             Outcome::Loaded => {
                 let expiries = &tls.credentials().expiries;
-                server.borrow().log(events::tls::reloaded(expiries));
+                server.borrow().events.log(events::tls::reloaded(expiries));
             }
-            Outcome::Failed(text) => server.borrow().warn("tls-reload-failed", text),
+            Outcome::Failed(text) => server.borrow().events.warn("tls-reload-failed", text),
         }
         tls.verify_sessions(&rejections).await;
         read_addresses(&server, &tls).await;
-        server.borrow_mut().announce_committed_members();
+        {
+            let Server { authorizer, local, peers, .. } = &mut *server.borrow_mut();
+            authorizer.announce_committed_members(local, peers);
+        }
         is_requested = timeout(CHECK_INTERVAL, requested.notified()).await.is_ok();
     }
 }
@@ -203,10 +206,11 @@ fn is_renewal(new: Option<&Identity>, old: Option<&Identity>) -> bool {
 /// Reads the servers' addresses from the configuration file again. They decide which certificates
 /// may speak for a server, so an operator can admit a moved server without restarting the others.
 async fn read_addresses(server: &SharedServer, tls: &ServerTls) {
-    let Some(path) = server.borrow().settings.config_file.clone() else { return };
-    let read = |path: &Path| path.is_file().then(|| Config::load(path).ok()).flatten();
+    let Some(path) = server.borrow().settings.config.file().map(Path::to_owned) else { return };
+    let read = |path: &Path| path.is_file().then(|| FullConfig::load(path).ok()).flatten();
     // A file that is being written may be invalid for a moment.
     if let Ok(Some(config)) = tls.lanes.reloads.spawn(move || read(&path)).await {
-        server.borrow_mut().set_configured_servers(&config);
+        let Server { authorizer, local, .. } = &mut *server.borrow_mut();
+        authorizer.set_configured_servers(local, &config);
     }
 }

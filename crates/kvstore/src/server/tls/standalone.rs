@@ -28,11 +28,11 @@ impl StandaloneTls {
     /// # Errors
     /// The server would not start with these files.
     pub fn load(config: &FullConfig, id: &str, data: &Path) -> Result<StandaloneTls, ServeError> {
-        let address = config.base.server(id)?.address.as_str();
-        let source = source_address(config.node, address);
-        let Some(tls) = config.base.tls() else { return Ok(StandaloneTls { tls: None, source }) };
-        let mut addresses = vec![address];
-        addresses.extend(config.http.addresses.get(id).into_iter().flat_map(|http| http.all()));
+        let server = config.server(id)?;
+        let source = source_address(&config.node, &server.address);
+        let Some(tls) = &config.tls else { return Ok(StandaloneTls { tls: None, source }) };
+        let mut addresses = vec![server.address.as_str()];
+        addresses.extend(server.http.iter().flat_map(|http| http.all()));
         let tls = Some(ServerTls::load(tls, id)?.add_self_signed(id, data, &addresses)?);
         Ok(StandaloneTls { tls, source })
     }

@@ -3,64 +3,70 @@
 
 use std::fmt;
 
+use raft::node::Node;
 use raft::replica::{DiskSpace, Replica, SpaceShortage};
 
+use super::Warnings;
 use crate::config::format_size;
-use crate::server::state::Server;
-use crate::wire::details::WriteRefusal;
+use crate::server::local::LocalMember;
 
-impl Server {
-    /// The disk as the replica saw it last.
-    fn disk_space(&self) -> Option<DiskSpace> {
-        self.replica().and_then(Replica::disk_space)
+/// The disk as the replica saw it last.
+fn disk_space(local: &LocalMember) -> Option<DiskSpace> {
+    local.replica().and_then(Replica::disk_space)
+}
+
+/// Why writes are refused, and what to do.
+pub(crate) fn no_space(local: &LocalMember) -> String {
+    // If the data directory has space, the log's own disk is the one that is full.
+    let has_space = disk_space(local).is_none_or(|space| space.shortage.is_none());
+    let log = local.settings.wal_dir().filter(|_| has_space);
+    let space = disk_space(local).filter(|_| log.is_none());
+    let cause = space.map(|space| format!(": {}", DoesNotFit(space)));
+    format!(
+        "no space on the disk of {}, at {}{}. Free disk space, or delete keys with `kvctl \
+         del` (deletes still work)",
+        local.me.id,
+        log.unwrap_or_else(|| local.settings.data_path()).display(),
+        cause.unwrap_or_default()
+    )
+}
+
+/// What is wrong with the disk's space at this moment, if anything.
+pub(super) fn disk_problem(local: &LocalMember) -> Option<String> {
+    if local.node().is_some_and(is_disk_full) {
+        return Some(no_space(local));
     }
+    let space = disk_space(local).filter(|space| space.shortage.is_some())?;
+    Some(format!(
+        "the disk of {}, at {}, is nearly full: {}. The server will soon accept only deletes; \
+         free disk space, or delete unneeded keys",
+        local.me.id,
+        local.settings.data_path().display(),
+        DoesNotFit(space)
+    ))
+}
 
-    /// Why writes are refused, and what to do.
-    pub(crate) fn no_space(&self) -> String {
-        // If the data directory has space, the log's own disk is the one that is full.
-        let has_space = self.disk_space().is_none_or(|space| space.shortage.is_none());
-        let log = self.settings.wal_dir.clone().filter(|_| has_space);
-        let space = self.disk_space().filter(|_| log.is_none());
-        let cause = space.map(|space| format!(": {}", DoesNotFit(space)));
-        format!(
-            "no space on the disk of {}, at {}{}. Free disk space, or delete keys with `kvctl \
-             del` (deletes still work)",
-            self.me.id,
-            log.unwrap_or_else(|| self.settings.data_path()).display(),
-            cause.unwrap_or_default()
-        )
-    }
+/// Whether the disk has no space for writes that add data.
+pub(crate) fn is_disk_full(node: &Node) -> bool {
+    node.lacks_space() || node.is_nearly_full() && node.free_bytes() == 0
+}
 
-    /// What is wrong with the disk's space at this moment, if anything.
-    pub(super) fn disk_problem(&self) -> Option<String> {
-        if self.write_refusal() == Some(WriteRefusal::DISK_FULL) {
-            return Some(self.no_space());
-        }
-        let space = self.disk_space().filter(|space| space.shortage.is_some())?;
-        Some(format!(
-            "the disk of {}, at {}, is nearly full: {}. The server will soon accept only deletes; \
-             free disk space, or delete unneeded keys",
-            self.me.id,
-            self.settings.data_path().display(),
-            DoesNotFit(space)
-        ))
-    }
-
+impl Warnings {
     /// Warns once when the disk gets full, and again only after it had space in between.
-    pub(crate) fn warn_of_disk_space(&mut self) {
-        let Some(DiskSpace { free, shortage }) = self.disk_space() else { return };
-        let has_reported = self.warnings.has_reported_disk;
+    pub(crate) fn warn_of_disk_space(&mut self, local: &LocalMember) {
+        let Some(DiskSpace { free, shortage }) = disk_space(local) else { return };
+        let has_reported = self.has_reported_disk;
         match shortage {
             Some(_) if !has_reported => {
-                self.warnings.has_reported_disk = true;
-                if let Some(text) = self.disk_problem() {
-                    self.warn("disk-space", text);
+                self.has_reported_disk = true;
+                if let Some(text) = disk_problem(local) {
+                    self.events.warn("disk-space", text);
                 }
             }
             // Free space goes up and down with every segment: that is no reason for an event each
             // time.
-            None if has_reported && free >= 2 * self.settings.log.wal.segment_bytes => {
-                self.warnings.has_reported_disk = false;
+            None if has_reported && free >= 2 * local.settings.log.wal.segment_bytes => {
+                self.has_reported_disk = false;
             }
             _ => {}
         }

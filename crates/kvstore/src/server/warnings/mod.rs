@@ -3,8 +3,8 @@
 //! members or in the replica, so that no warning outlives its cause by more than
 //! [`REPEATED_WITHIN`]. How much that can be does not depend on what others say.
 
-mod current;
-mod disk_space;
+pub(super) mod current;
+pub(super) mod disk_space;
 pub(super) mod insecure;
 pub(super) mod new_cluster;
 mod quota;
@@ -13,8 +13,14 @@ pub(super) mod security;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::node::{Index, Member};
+use raft::node::{Member, NodeId};
+use raft::storage::{DataDir, SnapshotFindings};
 use tokio::time::Instant;
+
+use super::events::EventLog;
+use super::local::LocalMember;
+use super::peer::Peers;
+use crate::service::Machine;
 
 /// Findings of the start that are remembered.
 const FINDINGS_MAX: usize = 32;
@@ -25,16 +31,14 @@ const FINDINGS_MAX: usize = 32;
 const REPEATED_WITHIN: Duration = Duration::from_secs(7);
 
 /// What is remembered to be warned of.
-#[derive(Debug, Default)]
 pub(super) struct Warnings {
+    events: EventLog,
     /// What the start found.
     findings: Vec<String>,
     /// What is wrong with other servers of the cluster.
     about_peers: BTreeMap<(Member, PeerWarning), Observation>,
     /// What was heard of another cluster of the same name, and when last.
     other_cluster: Option<Observation>,
-    /// The entry since which this server is no member of the cluster any more.
-    removed_since: Option<Index>,
     /// An event has said that the disk is nearly full.
     has_reported_disk: bool,
     quota: quota::QuotaEvents,
@@ -56,6 +60,17 @@ impl Observation {
     /// Whether it was seen so lately that it may go on.
     fn is_recent(&self) -> bool {
         self.last.elapsed() < REPEATED_WITHIN
+    }
+
+    /// Whether a warning about another server still holds.
+    fn is_current(&self, peers: &Peers, about: Member, warning: PeerWarning) -> bool {
+        let is_connected = || peers.is_connected_to(about);
+        self.is_recent()
+            || match warning {
+                PeerWarning::TimingMismatch => is_connected(),
+                PeerWarning::RolledBack => !is_connected(),
+                PeerWarning::Unverified | PeerWarning::Implausible => false,
+            }
     }
 }
 
@@ -87,16 +102,113 @@ impl PeerWarning {
 }
 
 impl Warnings {
-    /// The entry since which this server is no member of the cluster any more.
-    pub(super) fn removed_since(&self) -> Option<Index> {
-        self.removed_since
+    pub(super) fn new(events: EventLog) -> Warnings {
+        Warnings {
+            events,
+            findings: Vec::new(),
+            about_peers: BTreeMap::new(),
+            other_cluster: None,
+            has_reported_disk: false,
+            quota: quota::QuotaEvents::default(),
+        }
     }
 
-    /// This server is no member any more since that entry. True if that is news.
-    pub(super) fn set_removed_since(&mut self, entry: Index) -> bool {
-        let is_news = self.removed_since.is_none();
-        self.removed_since.get_or_insert(entry);
-        is_news
+    /// Warns of what the start found, in an event and in every status.
+    pub(super) fn warn_of_start(&mut self, kind: &'static str, text: String) {
+        if self.findings.len() < FINDINGS_MAX {
+            self.findings.push(text.clone());
+        }
+        self.events.warn(kind, text);
+    }
+
+    /// Warns of snapshots that the start found damaged.
+    pub(super) fn warn_of_snapshots(
+        &mut self,
+        found: &SnapshotFindings,
+        machine: Option<&Machine>,
+    ) {
+        for damaged in &found.damaged {
+            self.warn_of_start("damage-at-start", format!("a snapshot is damaged: {damaged}"));
+        }
+        if machine.is_none() {
+            let text = "no usable snapshot is left: this server votes and stores the log, but \
+                        serves no requests until the leader has sent it a snapshot";
+            self.events.warn("no-snapshot", text.to_owned());
+        }
+    }
+
+    pub(super) fn warn_of_repaired_identity(&mut self, data_dir: &DataDir) {
+        if data_dir.identity_was_repaired() {
+            let text = "one of the two copies of this server's identity was damaged and has been \
+                        rewritten";
+            self.warn_of_start("damage-at-start", text.to_owned());
+        }
+        if let Some(problem) = data_dir.peer_epochs().file_problem() {
+            self.warn_of_start("damage-at-start", problem.to_owned());
+        }
+    }
+
+    /// Warns of another server, in one event and in every status until that is
+    /// [over](Self::clear_peer_warning) or is not seen [any more](Observation::is_current). There
+    /// are no warnings about servers outside the cluster: any program can claim any name.
+    pub(super) fn warn_about_peer(
+        &mut self,
+        local: &LocalMember,
+        peers: &Peers,
+        about: Member,
+        warning: PeerWarning,
+        text: String,
+    ) {
+        self.forget_peer_warnings(local, peers);
+        if !self.belongs(local, about) {
+            return;
+        }
+        let observation = Observation::new(text.clone());
+        if self.about_peers.insert((about, warning), observation).is_none() {
+            self.events.warn(warning.kind(), text);
+        }
+    }
+
+    /// A server of another cluster of the same name knows this one by another disk.
+    pub(super) fn note_other_cluster(&mut self, local: &LocalMember, server: NodeId) {
+        let text = format!(
+            "{server} belongs to another cluster that is also named {:?} and lists {} with a \
+             different data directory. One of the two clusters is obsolete, or was bootstrapped \
+             after the other was lost. Check its data, then stop it",
+            local.cluster, local.me.id
+        );
+        if self.other_cluster().is_none() {
+            self.events.warn("other-cluster", text.clone());
+        }
+        self.other_cluster = Some(Observation::new(text));
+    }
+
+    /// What another server was warned of is over.
+    pub(super) fn clear_peer_warning(&mut self, about: Member, warning: PeerWarning) {
+        self.about_peers.remove(&(about, warning));
+    }
+
+    /// Forgets the warnings that are over, and those about servers that are no members any more.
+    pub(super) fn forget_peer_warnings(&mut self, local: &LocalMember, peers: &Peers) {
+        let mut about_peers = std::mem::take(&mut self.about_peers);
+        about_peers.retain(|(about, warning), seen| {
+            self.belongs(local, *about) && seen.is_current(peers, *about, *warning)
+        });
+        self.about_peers = about_peers;
+    }
+
+    /// Whether a server is a member of the cluster, or one of those that are to found it. Before
+    /// that any incarnation of such a server may be meant, but only one at a time.
+    fn belongs(&self, local: &LocalMember, other: Member) -> bool {
+        match local.knows_members() {
+            true => local.is_member(other),
+            false => {
+                let is_other_incarnation =
+                    |(about, _): &&(Member, PeerWarning)| about.id == other.id && *about != other;
+                local.settings.initial_servers.iter().any(|server| server.id == other.id)
+                    && !self.about_peers.keys().any(|key| is_other_incarnation(&key))
+            }
+        }
     }
 
     /// What is said of another cluster, for as long as that is heard.

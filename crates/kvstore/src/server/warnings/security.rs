@@ -8,7 +8,8 @@ use tokio::time::sleep;
 
 use crate::clock::{unix_now, utc_time};
 use crate::config::Transition;
-use crate::server::state::{Server, SharedServer};
+use crate::server::local::LocalMember;
+use crate::server::state::SharedServer;
 use crate::server::tls::{Credentials, Purpose, ServerTls};
 use crate::tls::{Remote, explain_tls, valid_from};
 use crate::wire::tls::CertificateExpiry;
@@ -24,71 +25,72 @@ pub(crate) async fn log_changes(server: SharedServer) {
     loop {
         {
             let server = server.borrow();
-            let mut current = server.tls_warnings();
+            let (local, tls) = (&server.local, server.tls.as_deref());
+            let mut current = tls_warnings(tls);
             // Until the log is applied, authentication may only seem to be disabled.
-            let auth = server.auth_warning().filter(|_| server.has_applied_log());
+            let auth = auth_warning(local, tls).filter(|_| has_applied_log(local));
             current.extend(auth.map(|text| ("authentication", text)));
             for (kind, text) in current.iter().filter(|it| !logged.contains(*it)) {
-                server.warn(kind, text.clone());
+                server.events.warn(kind, text.clone());
             }
-            logged.retain(|it| current.contains(it) || !server.has_applied_log());
+            logged.retain(|it| current.contains(it) || !has_applied_log(local));
             logged.extend(current);
         }
         sleep(LOG_INTERVAL).await;
     }
 }
 
-impl Server {
-    /// The warnings for a status.
-    pub(super) fn security_warnings(&self) -> impl Iterator<Item = String> {
-        let reload_error = self.tls.as_deref().and_then(ServerTls::reload_error);
-        let texts = self.tls_warnings().into_iter().map(|(_, text)| text);
-        texts.chain(self.auth_warning()).chain(reload_error)
-    }
+/// The warnings for a status.
+pub(super) fn security_warnings(
+    local: &LocalMember,
+    tls: Option<&ServerTls>,
+) -> impl Iterator<Item = String> {
+    let reload_error = tls.and_then(ServerTls::reload_error);
+    let texts = tls_warnings(tls).into_iter().map(|(_, text)| text);
+    texts.chain(auth_warning(local, tls)).chain(reload_error)
+}
 
-    fn has_applied_log(&self) -> bool {
-        self.replica().is_some_and(|replica| {
-            let node = replica.node();
-            node.term_at(node.commit()) == Some(node.term())
-                && node.leader().is_some()
-                && replica.status().applied >= node.commit()
-        })
-    }
+fn has_applied_log(local: &LocalMember) -> bool {
+    local.replica().is_some_and(|replica| {
+        let node = replica.node();
+        node.term_at(node.commit()) == Some(node.term())
+            && node.leader().is_some()
+            && replica.status().applied >= node.commit()
+    })
+}
 
-    fn auth_warning(&self) -> Option<String> {
-        let is_enabled = self.store()?.auth().is_enabled();
-        let tls = self.tls.as_deref().filter(|tls| tls.config.peer_transition().is_none());
-        let Some(tls) = tls else {
-            let text = "authentication is enabled, but this server accepts plaintext: passwords \
-                        can be read on the network, and any host can act as a peer; require TLS";
-            return is_enabled.then(|| text.to_owned());
-        };
-        let credentials = tls.credentials();
-        // Plaintext has a warning of its own.
-        let is_open =
-            |purpose| credentials.profile(purpose).is_some_and(|it| !it.requires_certificate());
-        (!is_enabled && (is_open(Purpose::Client) || is_open(Purpose::Http))).then(|| {
-            "clients are not authenticated: any client that can reach the port can read and write \
-             all data; set client_ca in [tls], or run `kvctl auth enable`"
-                .to_owned()
-        })
-    }
+fn auth_warning(local: &LocalMember, tls: Option<&ServerTls>) -> Option<String> {
+    let is_enabled = local.store()?.auth().is_enabled();
+    let tls = tls.filter(|tls| tls.config.peer_transition().is_none());
+    let Some(tls) = tls else {
+        let text = "authentication is enabled, but this server accepts plaintext: passwords \
+                    can be read on the network, and any host can act as a peer; require TLS";
+        return is_enabled.then(|| text.to_owned());
+    };
+    let credentials = tls.credentials();
+    // Plaintext has a warning of its own.
+    let is_open =
+        |purpose| credentials.profile(purpose).is_some_and(|it| !it.requires_certificate());
+    (!is_enabled && (is_open(Purpose::Client) || is_open(Purpose::Http))).then(|| {
+        "clients are not authenticated: any client that can reach the port can read and write \
+         all data; set client_ca in [tls], or run `kvctl auth enable`"
+            .to_owned()
+    })
+}
 
-    /// The kind and the text of each warning.
-    fn tls_warnings(&self) -> Vec<(&'static str, String)> {
-        let Some(tls) = &self.tls else { return Vec::new() };
-        let credentials = tls.credentials();
-        let transition = tls.config.transition.map(|it| ("tls-transition", transition_warning(it)));
-        let mut warnings = Vec::from_iter(transition);
-        warnings.extend(credentials.warnings());
-        warnings.extend(credentials.world_readable_keys.iter().map(|key| {
-            let key = key.display();
-            let text =
-                format!("the private key {key} is world-readable; restrict it with `chmod 600`");
-            ("key-permissions", text)
-        }));
-        warnings
-    }
+/// The kind and the text of each warning.
+fn tls_warnings(tls: Option<&ServerTls>) -> Vec<(&'static str, String)> {
+    let Some(tls) = tls else { return Vec::new() };
+    let credentials = tls.credentials();
+    let transition = tls.config.transition.map(|it| ("tls-transition", transition_warning(it)));
+    let mut warnings = Vec::from_iter(transition);
+    warnings.extend(credentials.warnings());
+    warnings.extend(credentials.world_readable_keys.iter().map(|key| {
+        let key = key.display();
+        let text = format!("the private key {key} is world-readable; restrict it with `chmod 600`");
+        ("key-permissions", text)
+    }));
+    warnings
 }
 
 impl Credentials {

@@ -71,7 +71,7 @@ fn conditions_see_the_state_before_and_steps_see_earlier_steps() {
     for (key, value) in [("a", "1"), ("b", "1"), ("c", "1")] {
         log.set(key, value);
     }
-    let target = nested::SignedOperand::Value("1".into());
+    let operand = SignedOperand::Value("1".into());
     let mut txn = NestedTxn::default();
     let nested = txn.nest(Block {
         conditions: vec![Condition { keys: "a".into(), relation: Relation::Equal, operand }],

@@ -1,0 +1,291 @@
+//! This server as a member of its cluster: its identity, its replica, and what its log says about
+//! the membership. Every other part of the server reads it, and it refers to none of them.
+
+use std::rc::Rc;
+
+use raft::bootstrap::{BootstrapRunner, BootstrapStatus, ServerAddr};
+use raft::node::{Configuration, Member, Node, NodeId, RoleName, Term};
+use raft::replica::{Fatal, Replica};
+use raft::storage::{BootId, DataDir, DirEpoch, PeerEpochs};
+use tokio::time::Instant;
+
+use super::error::ServeError;
+use super::replica::RunningReplica;
+use super::settings::Settings;
+use crate::peer_identity::LocalServer;
+use crate::service::Machine;
+use crate::store::{FeatureLevel, Store};
+
+/// How far a server has come.
+pub(super) enum Phase {
+    /// It belongs to no cluster yet.
+    Bootstrapping(Box<BootstrapRunner>),
+    /// It is a member of a cluster.
+    Running(Box<RunningReplica>),
+    /// Its log is closed.
+    Stopped,
+}
+
+/// The identity and the replica of this server.
+pub(super) struct LocalMember {
+    pub(super) settings: Rc<Settings>,
+    /// Its id and incarnation.
+    pub(super) me: Member,
+    /// This start of it.
+    pub(super) boot_id: BootId,
+    /// Where clients and the other servers reach it now.
+    pub(super) address: String,
+    /// The name of the cluster; empty as long as a server that joins has not been told.
+    pub(super) cluster: String,
+    /// Its cluster was made out of what was left of another one.
+    pub(super) was_recovered: bool,
+    pub(super) started: Instant,
+    pub(super) phase: Phase,
+    /// The members of the cluster that it asks to be added to.
+    pub(super) join_targets: Vec<ServerAddr>,
+    /// When it last lost its leader, as the service has observed it.
+    pub(super) leaderless_since: Instant,
+    /// It has moved, and the leader does not list its present incarnation.
+    pub(super) is_unlisted: bool,
+}
+
+impl LocalMember {
+    pub(super) fn new(settings: Rc<Settings>, data_dir: DataDir) -> LocalMember {
+        let identity = data_dir.identity().clone();
+        let cluster = data_dir.initial_cluster().map_or(&settings.initial_cluster, |it| &it.name);
+        let cluster = cluster.clone();
+        LocalMember {
+            me: identity.member,
+            boot_id: identity.boot_id(),
+            address: settings.initial_address.clone(),
+            was_recovered: identity.recovery > 0,
+            started: Instant::now(),
+            phase: Phase::Bootstrapping(Box::new(settings.bootstrap_runner(&cluster, data_dir))),
+            cluster,
+            join_targets: Vec::new(),
+            leaderless_since: Instant::now(),
+            is_unlisted: false,
+            settings,
+        }
+    }
+
+    /// This server as the others see it.
+    pub(super) fn identity(&self) -> LocalServer<'_> {
+        LocalServer {
+            me: self.me,
+            epoch: self.epoch(),
+            cluster: &self.cluster,
+            cluster_id: self.cluster_id(),
+            node: self.node(),
+            initial_servers: &self.settings.initial_servers,
+            join_targets: &self.join_targets,
+            timing: self.settings.timing,
+            level: self.level(),
+            is_reported_rolled_back: self.is_reported_rolled_back(),
+        }
+    }
+
+    /// The same, with what it records of the others. `None` once its directory is closed.
+    pub(super) fn identity_and_epochs(&mut self) -> Option<(LocalServer<'_>, &mut PeerEpochs)> {
+        let LocalServer { me, epoch, cluster_id, timing, level, is_reported_rolled_back, .. } =
+            self.identity();
+        let (node, data_dir) = match &mut self.phase {
+            Phase::Bootstrapping(runner) => (None, runner.data_dir_mut()),
+            Phase::Running(running) => {
+                let (node, data_dir) = running.node_and_data_dir_mut();
+                (Some(node), data_dir)
+            }
+            Phase::Stopped => return None,
+        };
+        let identity = LocalServer {
+            me,
+            epoch,
+            cluster: &self.cluster,
+            cluster_id,
+            node,
+            initial_servers: &self.settings.initial_servers,
+            join_targets: &self.join_targets,
+            timing,
+            level,
+            is_reported_rolled_back,
+        };
+        Some((identity, data_dir.peer_epochs_mut()))
+    }
+
+    /// The node, while this server is the leader.
+    pub(super) fn as_leader(&self) -> Option<&Node> {
+        self.node().filter(|node| node.role() == RoleName::Leader)
+    }
+
+    pub(super) fn has_leader(&self) -> bool {
+        self.node().is_some_and(|node| node.leader().is_some())
+    }
+
+    pub(super) fn replica_mut(&mut self) -> Option<&mut Replica<Machine>> {
+        Some(self.running_mut()?.driver_mut().replica_mut())
+    }
+
+    /// The replica with its directory, of a member of a cluster.
+    pub(super) fn running(&self) -> Option<&RunningReplica> {
+        match &self.phase {
+            Phase::Running(running) => Some(running),
+            _ => None,
+        }
+    }
+
+    pub(super) fn running_mut(&mut self) -> Option<&mut RunningReplica> {
+        match &mut self.phase {
+            Phase::Running(running) => Some(running),
+            _ => None,
+        }
+    }
+
+    pub(super) fn replica(&self) -> Option<&Replica<Machine>> {
+        self.running().map(RunningReplica::replica)
+    }
+
+    pub(super) fn node(&self) -> Option<&Node> {
+        self.running().map(RunningReplica::node)
+    }
+
+    pub(super) fn store(&self) -> Option<&Store> {
+        self.replica()?.machine().map(Machine::store)
+    }
+
+    /// The level of the cluster, as far as this server has applied the log.
+    pub(super) fn level(&self) -> FeatureLevel {
+        self.store().map_or(FeatureLevel::BASE, Store::level)
+    }
+
+    /// The data directory; `None` once it is closed.
+    pub(super) fn data_dir(&self) -> Option<&DataDir> {
+        match &self.phase {
+            Phase::Bootstrapping(runner) => Some(runner.data_dir()),
+            Phase::Running(running) => Some(running.data_dir()),
+            Phase::Stopped => None,
+        }
+    }
+
+    /// The same, to be changed.
+    pub(super) fn data_dir_mut(&mut self) -> Option<&mut DataDir> {
+        match &mut self.phase {
+            Phase::Bootstrapping(runner) => Some(runner.data_dir_mut()),
+            Phase::Running(running) => Some(running.data_dir_mut()),
+            Phase::Stopped => None,
+        }
+    }
+
+    /// Whether this server belongs to a cluster already.
+    pub(super) fn is_member_of_cluster(&self) -> bool {
+        match &self.phase {
+            Phase::Bootstrapping(runner) => runner.data_dir().is_founded(),
+            Phase::Running(_) | Phase::Stopped => true,
+        }
+    }
+
+    /// What this server says of itself to servers that are in no cluster yet.
+    pub(super) fn bootstrap_status(&self) -> Option<BootstrapStatus> {
+        match &self.phase {
+            Phase::Bootstrapping(runner) => Some(runner.bootstrap_status()),
+            Phase::Running(_) if self.awaits_replacement() => {
+                Some(BootstrapStatus::Joining { address: self.address.clone() })
+            }
+            Phase::Running(running) => Some(BootstrapStatus::Member(running.cluster_info())),
+            Phase::Stopped => None,
+        }
+    }
+
+    /// Closes the log.
+    pub(super) fn close(&mut self) -> Result<(), ServeError> {
+        match std::mem::replace(&mut self.phase, Phase::Stopped) {
+            Phase::Running(running) => running.close().map_err(Fatal::into),
+            Phase::Bootstrapping(_) | Phase::Stopped => Ok(()),
+        }
+    }
+
+    pub(super) fn cluster_id(&self) -> Option<[u8; 16]> {
+        match &self.phase {
+            Phase::Running(running) => Some(running.cluster_id()),
+            Phase::Bootstrapping(runner) if runner.data_dir().is_founded() => {
+                let cluster = runner.data_dir().initial_cluster();
+                cluster.map(|cluster| cluster.cluster_id().0)
+            }
+            _ => None,
+        }
+    }
+
+    /// The ID of etcd's cluster, if this one has taken it over.
+    pub(super) fn etcd_cluster_id(&self) -> Option<u64> {
+        let Phase::Running(running) = &self.phase else { return None };
+        crate::server::etcd_cluster_id(&running.data_dir().initial_cluster()?.name)
+    }
+
+    /// How far this server's data directory has come.
+    pub(super) fn epoch(&self) -> DirEpoch {
+        let term = match &self.phase {
+            Phase::Running(running) => running.node().durable_term(),
+            Phase::Bootstrapping(runner) => {
+                let reports = runner.data_dir().rollback_reports();
+                reports.and_then(|reports| reports.term).unwrap_or_default()
+            }
+            Phase::Stopped => Term(0),
+        };
+        DirEpoch { boot_id: self.boot_id, term }
+    }
+
+    /// The members of the cluster, as this server's log lists them; `None` before there is a log.
+    pub(super) fn members(&self) -> Option<&Configuration> {
+        self.node().map(Node::configuration)
+    }
+
+    /// Whether the configuration in force lists exactly this member.
+    pub(super) fn is_member(&self, member: Member) -> bool {
+        self.members().is_some_and(|members| members.contains(member))
+    }
+
+    /// Whether the log or the configuration file lists a server of this id.
+    pub(super) fn is_listed(&self, id: NodeId) -> bool {
+        self.members().is_some_and(|members| members.members().any(|member| member.id == id))
+            || self.settings.initial_servers.iter().any(|server| server.id == id)
+    }
+
+    /// Whether the log says who belongs to the cluster.
+    pub(super) fn knows_members(&self) -> bool {
+        self.identity().knows_members()
+    }
+
+    /// This server in its previous incarnation, if it has taken another one with the same log.
+    pub(super) fn previous(&self) -> Option<Member> {
+        let incarnation = self.data_dir()?.identity().previous?;
+        Some(Member { id: self.me.id, incarnation })
+    }
+
+    /// Whether the cluster lists this server in its previous incarnation, which it is to replace.
+    pub(super) fn awaits_replacement(&self) -> bool {
+        self.previous().is_some() && (self.is_unlisted || !self.is_member(self.me))
+    }
+
+    /// Whether these members list this server in no incarnation that it has had.
+    pub(super) fn is_removed_from(&self, members: &Configuration) -> bool {
+        !members.contains(self.me) && !self.previous().is_some_and(|it| members.contains(it))
+    }
+
+    /// Whether another server has reported this one's directory as an older copy. Then it neither
+    /// hears nor sends anything.
+    pub(super) fn is_reported_rolled_back(&self) -> bool {
+        self.data_dir().is_some_and(|data_dir| data_dir.rollback_reports().is_some())
+    }
+
+    /// Why this server takes no part though it has a log: which servers report its directory.
+    pub(super) fn rollback_report(&self) -> Option<String> {
+        let reports = &self.data_dir()?.rollback_reports()?.reports;
+        let by: Vec<&str> = reports.iter().map(|it| it.by.as_str()).collect();
+        let by = if by.is_empty() { "another server".to_owned() } else { by.join(" and ") };
+        Some(format!(
+            "{by} reported that the data directory of {} was rolled back to an older copy; this \
+             server does not serve clients or vote; see {}/accused",
+            self.me.id,
+            self.settings.data.display()
+        ))
+    }
+}

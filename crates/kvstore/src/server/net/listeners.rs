@@ -1,0 +1,123 @@
+//! All addresses of a server: they are bound before it opens its data directory, and accept
+//! connections once it has read its log.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::bind::Bound;
+use super::connection_limits::ConnectionLimits;
+use super::http_listener::BoundHttp;
+use super::listener;
+use super::metrics_listener::BoundMetrics;
+use super::process_limits::ClientLimit;
+use crate::frontend::{HttpFrontEnd, WorkerPool};
+use crate::server::error::ServeError;
+use crate::server::events::Event;
+use crate::server::options::HttpLaunch;
+use crate::server::settings::Settings;
+use crate::server::state::SharedServer;
+
+/// The addresses of a server that does not listen yet.
+pub(in crate::server) struct BoundAddresses {
+    native: Vec<Bound>,
+    http: Option<BoundHttp>,
+    metrics: Option<BoundMetrics>,
+}
+
+/// The tasks that accept connections. Dropping this value ends them.
+pub(in crate::server) struct Listeners {
+    native: JoinSet<()>,
+    http: JoinSet<()>,
+    _metrics: Option<JoinSet<()>>,
+    limits: Rc<ConnectionLimits>,
+}
+
+impl BoundAddresses {
+    /// Binds the addresses, and records in `settings` the ports that the system has chosen.
+    pub(in crate::server) async fn take(
+        settings: &mut Settings,
+        http: Option<HttpLaunch>,
+        metrics: Option<BoundMetrics>,
+    ) -> Result<BoundAddresses, ServeError> {
+        let mut bound = BoundAddresses { native: Vec::new(), http: None, metrics };
+        for listen in &settings.listen {
+            bound.native.push(Bound::take(listen, settings.exposure).await?);
+        }
+        settings.name_port(&bound.listens_on());
+        if let Some(http) = http {
+            bound.http = BoundHttp::take(http, settings).await?;
+        }
+        Ok(bound)
+    }
+
+    /// Where the server is going to listen for the binary protocol.
+    pub(in crate::server) fn listens_on(&self) -> Vec<SocketAddr> {
+        self.native.iter().flat_map(Bound::addresses).copied().collect()
+    }
+
+    pub(in crate::server) fn http_addresses(&self) -> impl Iterator<Item = &str> {
+        self.http.iter().flat_map(|http| http.launch.address.all())
+    }
+
+    /// Records what may keep others from reaching `addr`.
+    pub(in crate::server) fn add_warnings(&self, settings: &mut Settings) {
+        for bound in &self.native {
+            for text in bound.warnings(&settings.initial_address, settings.exposure) {
+                settings.add_warning("listen-address", text);
+            }
+        }
+    }
+
+    /// The front end that the workers need for these addresses.
+    pub(in crate::server) fn front_end(&self) -> Option<Arc<dyn HttpFrontEnd>> {
+        let http = self.http.as_ref().map(|it| &it.launch.front_end);
+        http.or(self.metrics.as_ref().map(|it| &it.launch.front_end)).cloned()
+    }
+
+    /// Starts to accept connections, and logs the addresses.
+    pub(in crate::server) fn listen(
+        self,
+        server: &SharedServer,
+        workers: &Rc<WorkerPool>,
+        limit: ClientLimit,
+    ) -> Result<Listeners, ServeError> {
+        let listens_on = self.listens_on();
+        let sockets = self.native.into_iter().map(Bound::listen).collect::<Result<Vec<_>, _>>()?;
+        let sockets = sockets.into_iter().flatten().collect();
+        let limits = Rc::new(ConnectionLimits::new(limit));
+        server.borrow_mut().meter.clients = Some(limits.clients());
+        let native = listener::accept_all(server, workers, sockets, &limits);
+        let (server, mut http) = (&*server.borrow(), JoinSet::new());
+        let record =
+            self.http.map(|it| it.accept(server, &mut http, workers, &limits)).transpose()?;
+        let (address, data) = (server.local.address.clone(), server.settings.data.display());
+        server.events.emit(&Event::Listening { address, listens_on, data: data.to_string() });
+        record.into_iter().for_each(|record| server.events.log(record));
+        let metrics = self.metrics.map(|it| it.accept(server, workers)).transpose()?;
+        Ok(Listeners { native, http, _metrics: metrics, limits })
+    }
+}
+
+impl Listeners {
+    /// The tasks of the HTTP addresses, which a removed server ends before the others.
+    pub(in crate::server) fn take_http(&mut self) -> JoinSet<()> {
+        std::mem::take(&mut self.http)
+    }
+
+    /// Stops accepting connections at `addr`.
+    pub(in crate::server) fn close_native(&mut self) {
+        self.native.abort_all();
+    }
+
+    /// Completes when no HTTP connection is open.
+    pub(in crate::server) async fn http_closed(&self) {
+        while self.limits.has_http_connections() {
+            sleep(Duration::from_millis(2)).await;
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! The configuration of one server: the file, and what follows from it and from the [`Launch`].
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::bootstrap::ServerAddr;
+use raft::node::{Config as NodeConfig, Incarnation, InvalidNodeId, NodeId};
+use raft::storage::{DataDir, LogIo, LogOptions, Preallocation, SnapshotOptions, Waker};
+use tokio::sync::Notify;
+
+use super::error::ServeError;
+use super::layout::{Layout, Prepared};
+use super::options::{Exposure, Launch};
+use super::warnings::insecure;
+use crate::config::{
+    Fsync, FullConfig, RaftConfig, ServerConfig, Source, TlsConfig, WalMode, check_directory,
+};
+use crate::frontend::LoginPolicy;
+use crate::store::{MemberAttributes, UrlList};
+use crate::wire::handshake::Timing;
+
+/// What a server was started with, checked. It does not change once the server has bound its
+/// addresses and opened its data directory. A key of the file is read from `config`, and has no
+/// copy here.
+#[derive(Debug)]
+pub(super) struct Settings {
+    pub(super) config: FullConfig,
+    pub(super) id: NodeId,
+    /// Where clients and the other servers reach it, until an operator updates the address.
+    pub(super) initial_address: String,
+    /// The name of the cluster; empty if a server that joins does not know it at its start.
+    pub(super) initial_cluster: String,
+    /// The servers of the configuration file, which found the cluster.
+    pub(super) initial_servers: Vec<ServerAddr>,
+    /// Where it listens. Each may be a name with several addresses.
+    pub(super) listen: Vec<String>,
+    /// The addresses on which it may listen.
+    pub(super) exposure: Exposure,
+    /// The URLs at which clients reach its HTTP addresses.
+    pub(super) client_urls: Vec<String>,
+    /// Where a server that only joins announces itself.
+    pub(super) join: Option<Vec<String>>,
+    pub(super) data: PathBuf,
+    pub(super) layout: Layout,
+    /// The directory of the state: `data` or one below it. It is known once that is open.
+    pub(super) state: PathBuf,
+    pub(super) stops_if_id_is_taken: bool,
+    /// Its data directory is removed when it ends.
+    pub(super) is_temporary: bool,
+    pub(super) tick: Duration,
+    pub(super) timing: Timing,
+    /// The keys and values that `kvctl status` compares between servers.
+    pub(super) shared: Vec<(String, String)>,
+    pub(super) log: LogOptions,
+    pub(super) login_policy: Arc<LoginPolicy>,
+    /// The kind and the text of each warning about these settings.
+    pub(super) warnings: Vec<(&'static str, String)>,
+}
+
+impl Settings {
+    /// Checks the options. `wake` wakes the event loop when the log has written.
+    pub(super) fn new(launch: &Launch, wake: &Arc<Notify>) -> Result<Self, ServeError> {
+        let config = &launch.config;
+        let id = NodeId::new(&launch.id)?;
+        let server = |server: &ServerConfig| -> Result<ServerAddr, InvalidNodeId> {
+            Ok(ServerAddr { id: NodeId::new(&server.id)?, address: server.address.clone() })
+        };
+        let mut initial_servers =
+            config.servers.iter().map(server).collect::<Result<Vec<_>, _>>()?;
+        initial_servers.sort();
+        let (data, odd_name) = match &launch.data {
+            Some(data) if config.is_generated => (data.clone(), None),
+            Some(data) => (data.clone(), check_directory(data)?),
+            None => (config.node.data.directory(&launch.id), config.node.data.check(&launch.id)?),
+        };
+        let (cluster, address) = cluster_and_address(launch, &data)?;
+        if launch.join.is_some() {
+            initial_servers.clear();
+        }
+        let raft = &config.raft;
+        Ok(Settings {
+            config: config.clone(),
+            id,
+            listen: listen_addresses(launch, &address),
+            initial_address: address,
+            initial_cluster: cluster,
+            initial_servers,
+            exposure: if config.requires_tls() { Exposure::Insecure } else { launch.exposure },
+            client_urls: Vec::new(),
+            join: launch.join.clone(),
+            state: data.clone(),
+            data,
+            layout: launch.layout,
+            stops_if_id_is_taken: launch.stops_if_id_is_taken,
+            is_temporary: launch.is_temporary,
+            tick: raft.heartbeat / NodeConfig::TICKS_PER_HEARTBEAT,
+            timing: timing(raft),
+            shared: super::details::shared_settings(config),
+            log: LogOptions {
+                wal: log_options(config)?,
+                recent_bytes_max: 16 << 20,
+                preallocation: Preallocation::Thread,
+                snapshots: snapshot_options(raft),
+                log_io: log_io(config.wal.mode, wake),
+            },
+            login_policy: Arc::new(LoginPolicy::load(&config.auth, &launch.id)?),
+            warnings: warnings(launch, odd_name),
+        })
+    }
+
+    /// The number of I/O threads. With one or two cores, passing requests between threads costs
+    /// more than it gains. Otherwise half of the cores are left to the event loop and its helpers.
+    pub(super) fn io_threads(&self) -> u16 {
+        const DEFAULT_MAX: u64 = 8;
+        let default = || match std::thread::available_parallelism().map_or(1, usize::from) {
+            ..=2 => 0,
+            cores => DEFAULT_MAX.min(cores as u64 / 2),
+        };
+        u16::try_from(self.config.node.io_threads.unwrap_or_else(default)).unwrap_or(u16::MAX)
+    }
+
+    /// Whether servers dial each other with TLS.
+    pub(super) fn peer_has_tls(&self) -> bool {
+        self.config.tls.as_ref().is_some_and(TlsConfig::dials_peers_with_tls)
+    }
+
+    /// The directory of the log, if it is not in the data directory.
+    pub(super) fn wal_dir(&self) -> Option<PathBuf> {
+        self.config.wal.dir.as_ref().map(|dir| dir.path(self.id.as_str()))
+    }
+
+    /// The attributes that this server publishes. The configuration limits their sizes.
+    pub(super) fn attributes(&self) -> MemberAttributes {
+        let id = self.id.as_str();
+        let name = self.config.server(id).ok().and_then(|it| it.name.as_deref()).unwrap_or(id);
+        UrlList::new(self.client_urls.clone())
+            .and_then(|urls| MemberAttributes::new(id, name, self.peer_has_tls(), urls))
+            .unwrap_or_default()
+    }
+
+    pub(super) fn heartbeat(&self) -> Duration {
+        Duration::from_millis(self.timing.heartbeat_ms.into())
+    }
+
+    /// Several listeners may have the same problem, which is reported once.
+    pub(super) fn add_warning(&mut self, kind: &'static str, text: String) {
+        let warning = (kind, text);
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
+    /// A server that listens on port 0 is reached at the port that the system has chosen.
+    pub(super) fn name_port(&mut self, listens_on: &[SocketAddr]) {
+        let (Some(host), Some(first)) =
+            (self.initial_address.strip_suffix(":0"), listens_on.first())
+        else {
+            return;
+        };
+        let address = format!("{host}:{}", first.port());
+        for server in self.initial_servers.iter_mut().filter(|server| server.id == self.id) {
+            server.address.clone_from(&address);
+        }
+        self.initial_address = address;
+    }
+
+    /// The longest that a server waits before it asks for votes.
+    pub(super) fn election_timeout_max(&self) -> Duration {
+        Duration::from_millis(self.timing.election_max_ms.into())
+    }
+
+    /// The data directory, from the root.
+    pub(super) fn data_path(&self) -> PathBuf {
+        std::path::absolute(&self.data).unwrap_or_else(|_| self.data.clone())
+    }
+
+    /// Opens and locks the data directory, or makes a new one.
+    pub(super) fn open_data_dir(&mut self) -> Result<DataDir, ServeError> {
+        let Prepared { state, warning } = self.layout.prepare(&self.data)?;
+        self.state = state;
+        warning.into_iter().for_each(|text| self.add_warning("data-directory", text));
+        let failed = |source| ServeError::Data { path: self.data.clone(), source };
+        let disk = wal::RealDisk::open(&self.state).map_err(failed)?;
+        if let Some(directory) = &self.wal_dir() {
+            super::log_directory::place(&*disk, &self.state, directory)?;
+        }
+        let mut drawn = [getrandom::u64()?, getrandom::u64()?].into_iter();
+        let name = Some(self.initial_cluster.as_str()).filter(|name| !name.is_empty());
+        Ok(DataDir::open(disk, self.id, name, || Incarnation(drawn.next().unwrap_or_default()))?)
+    }
+}
+
+/// The name of the cluster, and where others reach the server.
+fn cluster_and_address(launch: &Launch, data: &Path) -> Result<(String, String), ServeError> {
+    let config = &launch.config;
+    let listed = config.server(&launch.id).map(|server| server.address.clone());
+    if launch.join.is_none() {
+        let listed = listed.map_err(|unlisted| match data.is_dir() {
+            true => ServeError::JoinedLater { unlisted, path: data.to_owned() },
+            false => unlisted.into(),
+        })?;
+        return Ok((config.cluster.clone(), launch.address.clone().unwrap_or(listed)));
+    }
+    let (cluster, listed) = match config.source {
+        Source::File(_) => (config.cluster.clone(), listed.ok()),
+        Source::Default => (String::new(), None),
+    };
+    let address = launch.address.clone().or(listed);
+    Ok((cluster, address.ok_or_else(|| ServeError::NoAddress { id: launch.id.clone() })?))
+}
+
+/// Where a server that is dialed at `address` listens.
+fn listen_addresses(launch: &Launch, address: &str) -> Vec<String> {
+    let configured = launch.config.server(&launch.id).map_or(&[][..], |server| &server.listen);
+    match (&launch.listen[..], configured) {
+        ([], []) => vec![address.to_owned()],
+        ([], listen) | (listen, _) => listen.to_vec(),
+    }
+}
+
+/// The heartbeat and the election timeout, as other servers are told.
+fn timing(raft: &RaftConfig) -> Timing {
+    let ms = |time: &Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+    Timing {
+        heartbeat_ms: ms(&raft.heartbeat),
+        election_min_ms: ms(raft.election.start()),
+        election_max_ms: ms(raft.election.end()),
+    }
+}
+
+pub(super) const FSYNC_WARNING: &str =
+    "fsync is \"unsafe-never\": a power failure can lose acknowledged writes";
+
+/// What is dangerous about how a server is started.
+fn warnings(launch: &Launch, odd_name: Option<String>) -> Vec<(&'static str, String)> {
+    let mut warnings = Vec::from_iter(odd_name.map(|text| ("data-directory", text)));
+    if launch.config.raft.fsync == Fsync::UnsafeNever {
+        warnings.push(("unsafe-fsync", FSYNC_WARNING.to_owned()));
+    }
+    let weak = launch.config.tls.as_ref().map(insecure::weak_tls).unwrap_or_default();
+    if launch.exposure == Exposure::Insecure && weak.is_empty() {
+        let text = match launch.config.requires_tls() {
+            true => "--insecure has no effect, because this server requires TLS; remove it",
+            false => "--insecure: any client that can reach the port can read and write all data",
+        };
+        warnings.push(("insecure", text.to_owned()));
+    }
+    warnings.extend(weak.into_iter().map(|text| ("insecure", text)));
+    warnings
+}
+
+/// How snapshots are written and sent, at the pace that is asked for.
+fn snapshot_options(raft: &RaftConfig) -> SnapshotOptions {
+    let bytes = u128::from(raft.snapshot_rate_bytes) * raft.heartbeat.as_nanos() / 1_000_000_000;
+    let bytes_per_heartbeat = u64::try_from(bytes).unwrap_or(u64::MAX).max(1);
+    SnapshotOptions { bytes_per_heartbeat, ..SnapshotOptions::default() }
+}
+
+/// Where the log waits for its disk; from a thread of its own it wakes the loop.
+fn log_io(mode: WalMode, wake: &Arc<Notify>) -> LogIo {
+    match mode {
+        WalMode::Inline => LogIo::Inline,
+        WalMode::Auto | WalMode::Thread => {
+            let wake = Arc::clone(wake);
+            LogIo::Thread(Waker::new(move || wake.notify_one()))
+        }
+    }
+}
+
+/// Settings of a log that can hold every command that this server lets in.
+pub(super) fn log_options(config: &FullConfig) -> Result<wal::Options, ServeError> {
+    let mut options = wal::Options::with_segment_bytes(config.wal.segment_bytes);
+    let command_bytes_max = u64::from(config.limits.command.command_bytes_max);
+    options.record_bytes_max = options.record_bytes_max.max(command_bytes_max);
+    options.batch_bytes_max =
+        options.batch_bytes_max.max(options.record_bytes_max + LOG_BATCH_MARGIN_BYTES);
+    if config.raft.fsync == Fsync::UnsafeNever {
+        options.fsync = wal::Fsync::UnsafeNever;
+    }
+    options.validate().map_err(|_| ServeError::SegmentTooSmall {
+        segment_bytes: config.wal.segment_bytes,
+        command_bytes_max,
+    })?;
+    Ok(options)
+}
+
+/// A batch of the log takes less than this beside its records.
+const LOG_BATCH_MARGIN_BYTES: u64 = 4096;
