@@ -13,6 +13,7 @@ use super::layout::Layout;
 use crate::config::{Config, FullConfig, HttpAddress, HttpUrl};
 use crate::frontend::{Handle, HttpFrontEnd};
 use crate::service::Machine;
+use crate::store::ValueStore;
 
 /// How a server is started.
 #[derive(Clone, Debug)]
@@ -74,6 +75,8 @@ pub struct Launch {
     pub reload: Arc<Notify>,
     /// Only the servers of `kvctl demo` have one.
     pub turn_runner: Option<Box<dyn TurnRunner>>,
+    /// Takes the values of writes, until the server loads a snapshot. Only tests have one.
+    pub values: Option<Arc<dyn ValueStore>>,
 }
 
 /// Runs each turn of the replica in place of the event loop, so that it can observe the replica and
@@ -135,6 +138,7 @@ impl Launch {
             logger: None,
             reload: Arc::default(),
             turn_runner: None,
+            values: None,
         }
     }
 }

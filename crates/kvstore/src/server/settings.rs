@@ -18,6 +18,7 @@ use crate::config::{
     Fsync, FullConfig, RaftConfig, ServerConfig, Source, TlsConfig, WalMode, check_directory,
 };
 use crate::frontend::LoginPolicy;
+use crate::store::ValueStore;
 use crate::store::{MemberAttributes, UrlList};
 use crate::wire::handshake::Timing;
 
@@ -54,6 +55,7 @@ pub(super) struct Settings {
     /// The keys and values that `kvctl status` compares between servers.
     pub(super) shared: Vec<(String, String)>,
     pub(super) log: LogOptions,
+    pub(super) values: Option<Arc<dyn ValueStore>>,
     pub(super) login_policy: Arc<LoginPolicy>,
     /// The kind and the text of each warning about these settings.
     pub(super) warnings: Vec<(&'static str, String)>,
@@ -95,6 +97,7 @@ impl Settings {
             layout: launch.layout,
             stops_if_id_is_taken: launch.stops_if_id_is_taken,
             is_temporary: launch.is_temporary,
+            values: launch.values.clone(),
             tick: raft.heartbeat / NodeConfig::TICKS_PER_HEARTBEAT,
             timing: timing(raft),
             shared: super::details::shared_settings(config),

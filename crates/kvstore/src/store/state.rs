@@ -70,8 +70,8 @@ impl Store {
     /// the methods that return a [`Record`] or can fail.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_values(mut self, values: Arc<dyn ValueStore>) -> Store {
-        self.keyspace.values = Values::new(values);
+    pub fn with_values(mut self, values: Option<Arc<dyn ValueStore>>) -> Store {
+        self.keyspace.values = Values(values);
         self
     }
 

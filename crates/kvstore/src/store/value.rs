@@ -41,7 +41,7 @@ pub struct LoadError(Box<str>);
 
 /// Loads the values of a store's records. It keeps no record in memory.
 #[derive(Clone, Debug, Default)]
-pub struct Values(Option<Arc<dyn ValueStore>>);
+pub struct Values(pub(super) Option<Arc<dyn ValueStore>>);
 
 /// A result that is selected, and whose stored values are not loaded yet.
 #[derive(Debug)]
@@ -75,10 +75,6 @@ pub trait HasValues {
 }
 
 impl Values {
-    pub(super) fn new(store: Arc<dyn ValueStore>) -> Values {
-        Values(Some(store))
-    }
-
     #[inline]
     pub(super) fn insert(&self, value: &[u8]) -> Option<ValueId> {
         self.0.as_ref().filter(|_| !value.is_empty())?.insert(value)

@@ -120,7 +120,10 @@ impl Server {
         self.bootstrap.cluster_created_at = data_dir.founded_at();
         self.warnings.warn_of_repaired_identity(&data_dir);
         let start = Instant::now();
-        let empty = || Machine::new(Store::new(StoreLimits::default()));
+        let empty = || {
+            let store = Store::new(StoreLimits::default());
+            Machine::new(store.with_values(self.settings.values.clone()))
+        };
         let recovered = data_dir.load(&self.settings.log, empty)?;
         self.events.emit(&Event::Recovered {
             term: recovered.state.hard_state.term.0,

@@ -92,7 +92,7 @@ fn apply(machine: &mut Machine, values: &CountingValues, command: &Bytes) -> (Wr
 fn filled() -> (Machine, Arc<CountingValues>, Store) {
     let (values, mut inline) =
         (Arc::<CountingValues>::default(), Store::new(StoreLimits::default()));
-    let mut machine = Machine::new(inline.clone().with_values(values.clone()));
+    let mut machine = Machine::new(inline.clone().with_values(Some(values.clone())));
     let raise = Action::RaiseLevel(FeatureLevel::SUPPORTED).to_bytes(None);
     for command in [raise, plain(set("a", "old")), plain(set("a", "2")), plain(set("b", "1"))] {
         inline.execute(inline.applied() + 1, &command).unwrap().unwrap();
