@@ -229,7 +229,9 @@ impl Messages {
     async fn read(&mut self) -> Result<Bytes, Status> {
         let mut prefix = [0; PREFIX_BYTES];
         for byte in &mut prefix {
-            self.fill().await?;
+            if self.unread.is_empty() {
+                self.fill().await?;
+            }
             *byte = self.unread.get_u8();
         }
         let [flags, length @ ..] = prefix;

@@ -109,7 +109,8 @@ impl HttpFrontEnd for FrontEnd {
         let browser = self.browser.clone();
         let routes = etcd::routes();
         self.shared.counts.register(routes.counts());
-        let router = Rc::new(Router { worker, routes, browser, takeover: self.takeover.clone() });
+        let (takeover, stream_tasks) = (self.takeover.clone(), Rc::default());
+        let router = Rc::new(Router { worker, routes, browser, takeover, stream_tasks });
         Box::new(move |connection| {
             tokio::task::spawn_local(transport::serve(Rc::clone(&router), connection));
         })

@@ -14,7 +14,7 @@ use crate::etcd::{health, peer_port};
 use crate::metrics::{self, Api};
 use crate::probes::Probe;
 use crate::rpc::{Call, Encoding, Routes, Worker};
-use crate::transport::{RequestBody, ResponseBody};
+use crate::transport::{RequestBody, ResponseBody, StreamTasks};
 use crate::{gateway, rest, ui};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
@@ -26,6 +26,7 @@ pub(crate) struct Router {
     pub(crate) browser: BrowserRules,
     /// The response at `TAKEOVER_PATH`.
     pub(crate) takeover: Bytes,
+    pub(crate) stream_tasks: Rc<StreamTasks>,
 }
 
 impl Router {

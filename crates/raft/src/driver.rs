@@ -153,10 +153,9 @@ impl<M: StateMachine> Driver<M> {
         let ticks_per_turn_max = replica.node().heartbeat_ticks();
         let ticked = clock();
         let watched = Arc::clone(&clock);
-        let tick_nanos = tick.as_nanos().max(1);
-        replica.set_disk_timer(Box::new(move || {
-            u64::try_from(watched().as_nanos() / tick_nanos).unwrap_or(u64::MAX)
-        }));
+        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        let tick_nanos = nanos(tick).max(1);
+        replica.set_disk_timer(Box::new(move || nanos(watched()) / tick_nanos));
         Self { replica, clock, tick, ticked, ticks_per_turn_max }
     }
 

@@ -430,8 +430,7 @@ impl<M: StateMachine> Replica<M> {
     /// only commands that make the state smaller: without a snapshot the log could never be
     /// shortened.
     fn update_free_bytes(&mut self) {
-        let room = self.on_disk(LogStore::free_bytes);
-        let kept = self.on_disk(LogStore::kept);
+        let (room, kept) = self.on_disk(|log| (log.free_bytes(), log.kept()));
         let kept = match self.snapshots.is_short_of_space() {
             true => Some(DeleteReserve {
                 as_leader: room,

@@ -13,7 +13,6 @@ use h2::{Ping, PingPong, Reason, RecvStream};
 use http::{Method, Request, Response};
 use kvstore::config::HttpConfig;
 use tokio::io::{AsyncRead, AsyncWrite, join};
-use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use super::HEADER_BYTES_MAX;
@@ -43,6 +42,9 @@ const SEND_BUFFER_BYTES: usize = 128 << 10;
 /// The allowance for the overhead of small frames that have been read from the socket and not yet
 /// by their streams. A client renews thousands of leases in one burst, with one frame for each.
 const FRAME_OVERHEAD_BYTES_MAX: usize = 32 << 20;
+
+/// A stream that the client has opened.
+pub(super) type NewStream = (InFlight, Request<RecvStream>, SendResponse<Bytes>);
 
 pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
     connection: &Rc<Connection>,
@@ -75,7 +77,8 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
                 stream = protocol.accept() => {
                     let Some(Ok((mut request, respond))) = stream else { return };
                     connection.identify(&mut request);
-                    spawn_local(serve_stream(connection.begin_request(), request, respond));
+                    let stream = (connection.begin_request(), request, respond);
+                    connection.router.stream_tasks.serve(stream);
                 }
             }
         }
@@ -122,11 +125,7 @@ async fn keep_alive<T: AsyncWrite + Unpin>(
     }
 }
 
-async fn serve_stream(
-    in_flight: InFlight,
-    request: Request<RecvStream>,
-    mut respond: SendResponse<Bytes>,
-) {
+pub(super) async fn serve_stream((in_flight, request, mut respond): NewStream) {
     let Connection { router, channel, .. } = &*in_flight.0;
     let Ok(_reservation) = router.worker.shared.responses.reserve(STREAM_BYTES) else {
         return respond.send_reset(Reason::REFUSED_STREAM);

@@ -9,6 +9,7 @@ mod http2;
 mod probe_delay;
 mod sender;
 mod socket;
+mod stream_tasks;
 mod websocket;
 
 use std::rc::Rc;
@@ -22,6 +23,7 @@ pub(crate) use self::body::{MayPause, RequestBody, ResponseBody};
 use self::connection::Connection;
 pub(crate) use self::sender::{Responder, Sender};
 use self::socket::Socket;
+pub(crate) use self::stream_tasks::StreamTasks;
 pub(crate) use self::websocket::{Reader as WebSocketReader, Received};
 use crate::browser::Channel;
 use crate::router::Router;

@@ -48,6 +48,9 @@ impl FramePosition {
             let skipped = self.payload_bytes_left.min(data.len());
             self.payload_bytes_left -= skipped;
             data = data.get(skipped..).unwrap_or_default();
+            if let (0, Some((header, rest))) = (self.header_bytes, data.split_first_chunk()) {
+                (self.header, self.header_bytes, data) = (*header, FRAME_HEADER_BYTES, rest);
+            }
             for byte in self.header.iter_mut().skip(self.header_bytes) {
                 let Some(next) = data.split_off_first() else { return };
                 (*byte, self.header_bytes) = (*next, self.header_bytes + 1);

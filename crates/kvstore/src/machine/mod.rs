@@ -139,10 +139,13 @@ pub(crate) fn apply_prefetched<'a>(
         &TreePath,
     ) -> Result<ControlFlow<()>, LoadError>,
 ) -> Result<(), Undecodable> {
+    // It is filled in place, because moving it would copy its whole capacity.
+    let mut portion = ArrayVec::<_, PREFETCHED_MAX>::new();
     loop {
-        let portion = commands.by_ref().take(PREFETCHED_MAX);
-        let portion = portion.map(|entry| (entry, LogCommand::from_bytes(entry.1)));
-        let mut portion: ArrayVec<_, PREFETCHED_MAX> = portion.collect();
+        portion.clear();
+        for entry in commands.by_ref().take(PREFETCHED_MAX) {
+            portion.push((entry, LogCommand::from_bytes(entry.1)));
+        }
         if portion.is_empty() {
             return Ok(());
         }

@@ -71,7 +71,7 @@ async fn put(call: Call, put: PutRequest) -> Result<KvReply, Status> {
     request::check_put(&put)?;
     let is_large = put.encoded_len() > HttpConfig::DEFAULT_REQUEST_BYTES;
     if put.lease != 0 || put.prev_kv || put.ignore_value || put.ignore_lease || is_large {
-        return single_operation(call, Op::RequestPut(put)).await;
+        return Box::pin(single_operation(call, Op::RequestPut(put))).await;
     }
     let operation = Operation::Set { key: &put.key, value: &put.value, condition: Condition::None };
     let response = call.write_key(operation).await?;
@@ -88,7 +88,7 @@ async fn delete_range(call: Call, delete: DeleteRangeRequest) -> Result<KvReply,
     // Only a transaction may name a key that exceeds a limit.
     let key_bytes_max = call.handle().limits().key_bytes_max.min(SHORT_KEY_BYTES_MAX);
     if *prev_kv || !range_end.is_empty() || key.len() > key_bytes_max as usize {
-        return single_operation(call, Op::RequestDeleteRange(delete)).await;
+        return Box::pin(single_operation(call, Op::RequestDeleteRange(delete))).await;
     }
     let operation = Operation::Delete { key, condition: Condition::None };
     let response = call.write_key(operation).await?;
@@ -99,7 +99,7 @@ async fn delete_range(call: Call, delete: DeleteRangeRequest) -> Result<KvReply,
     Ok(Output::Delete { header, deleted: keys, previous: Entries::default() }.into())
 }
 
-/// Runs a put or a delete that only a transaction can express.
+/// Runs a put or a delete that only a transaction can express. Callers box its large future.
 async fn single_operation(call: Call, operation: Op) -> Result<KvReply, Status> {
     let success = vec![RequestOp { request: Some(operation) }];
     let request = TxnRequest { success, ..TxnRequest::default() };
