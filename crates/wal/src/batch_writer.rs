@@ -36,7 +36,7 @@ const SECTOR_BYTES: u64 = DIRECT_ALIGNMENT as u64;
 
 /// Where and how bytes are appended.
 #[derive(Debug)]
-pub(crate) struct Target {
+pub(crate) struct BatchTarget {
     pub(crate) file: Arc<dyn File>,
     pub(crate) capacity: u64,
     /// The end of the log in this segment. Only zeros follow it.
@@ -69,7 +69,7 @@ pub(crate) struct BatchWriter {
 
 impl BatchWriter {
     /// Writes `bytes` at the end of the log. It does not sync them.
-    pub(crate) fn append(&mut self, target: &Target, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn append(&mut self, target: &BatchTarget, bytes: &[u8]) -> io::Result<()> {
         if target.fsync == Fsync::UnsafeNever {
             self.file = None;
             return write_all_at(&*target.file, bytes, target.offset);
@@ -99,7 +99,7 @@ impl BatchWriter {
     }
 
     /// Returns the end of the zeros that are written after a batch that ends at `end`.
-    fn plan_zeros(&mut self, target: &Target, end: u64) -> u64 {
+    fn plan_zeros(&mut self, target: &BatchTarget, end: u64) -> u64 {
         let ahead = FILL_AHEAD_BYTES.min(target.capacity / 8);
         if self.average_bytes > ahead / BATCHES_PER_FILL_MIN || end <= self.filled {
             return end;
@@ -110,7 +110,12 @@ impl BatchWriter {
     }
 
     /// Writes the tail, `bytes` and zeros as whole sectors. Returns false if that is not possible.
-    fn write_sectors(&mut self, target: &Target, bytes: &[u8], zeros_end: u64) -> io::Result<bool> {
+    fn write_sectors(
+        &mut self,
+        target: &BatchTarget,
+        bytes: &[u8],
+        zeros_end: u64,
+    ) -> io::Result<bool> {
         let Some(direct) = &self.direct else { return Ok(false) };
         let begin = target.offset.saturating_sub(self.tail.len() as u64);
         let end = zeros_end.next_multiple_of(SECTOR_BYTES);

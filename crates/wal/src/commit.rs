@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use crate::active::Active;
 use crate::batch::Before;
-use crate::batch_writer::{BatchWriter, Target};
+use crate::batch_writer::{BatchTarget, BatchWriter};
 use crate::disk::{File, Lock, uninterrupted};
 use crate::entry::{Entry, Position, Ticket};
 use crate::error::{Failure, WalError};
@@ -55,7 +55,7 @@ pub(crate) struct FlushPlan {
 
 #[derive(Debug)]
 enum FlushStep {
-    Write { target: Target, path: Arc<str>, bytes: Range<usize> },
+    Write { target: BatchTarget, path: Arc<str>, bytes: Range<usize> },
     Sync { file: Arc<dyn File>, path: Arc<str> },
 }
 
@@ -86,7 +86,7 @@ impl FlushPlan {
     /// Plans to write what was encoded into the buffer since `begin`, and to sync it.
     fn plan(&mut self, active: &mut Active, begin: usize, fsync: Fsync) {
         let bytes = begin..self.buffer.len();
-        let target = Target {
+        let target = BatchTarget {
             file: Arc::clone(&active.file),
             capacity: active.capacity,
             offset: active.end,

@@ -6,7 +6,7 @@ use kvstore::config::{FullConfig, Source, is_loopback, port_of, with_port};
 use raft::storage::RestoreOptions;
 
 use super::etcd_steps;
-use super::target::Target;
+use super::target::RestoreTarget;
 use crate::commands::serve::DEFAULT_HTTP_ADDRESS;
 use crate::etcd::names::{InitialMember, server_id};
 use crate::invocation::Invocation;
@@ -26,8 +26,8 @@ pub(super) struct NextSteps {
 
 impl NextSteps {
     /// The commands are spelled like the options of the restore.
-    pub(super) fn for_target(invocation: &Invocation, target: &Target) -> NextSteps {
-        let Target { config, data, first, others, etcd_flags } = target;
+    pub(super) fn for_target(invocation: &Invocation, target: &RestoreTarget) -> NextSteps {
+        let RestoreTarget { config, data, first, others, etcd_flags } = target;
         let Some(flags) = etcd_flags else {
             return NextSteps::new(invocation, config, first, others, data);
         };

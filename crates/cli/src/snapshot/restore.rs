@@ -16,7 +16,7 @@ use super::file;
 use super::input::{Input, Snapshot};
 use super::next_steps::NextSteps;
 use super::restore_report::{RestoreReport, Saved};
-use super::target::Target;
+use super::target::RestoreTarget;
 use crate::args::{Global, RestoreArgs};
 use crate::commands::recover::no_first_revision;
 use crate::credentials::{Credentials, check_access};
@@ -59,7 +59,7 @@ async fn restore(
     args: RestoreArgs,
     console: Console,
 ) -> Result<RestoreReport, Failure> {
-    let target = Target::new(global, &args)?;
+    let target = RestoreTarget::new(global, &args)?;
     let state = check_directory(&target)?;
     let (piped, path, hash_check) =
         (piped_command(global, &args), args.file.clone(), args.hash_check);
@@ -99,7 +99,7 @@ async fn on_thread<T: Send + 'static>(
 }
 
 /// Returns the directory that receives the state.
-fn check_directory(target: &Target) -> Result<PathBuf, Failure> {
+fn check_directory(target: &RestoreTarget) -> Result<PathBuf, Failure> {
     let (data, member) = (&target.data, target.data.join("member"));
     match target.layout().locate_for_restore(data) {
         Err(error) if EtcdData::in_error(&error).is_some() && member.is_dir() => {}
@@ -159,7 +159,7 @@ fn open(
 fn write(
     snapshot: &Snapshot,
     saved: &Saved,
-    (target, state): (&Target, &Path),
+    (target, state): (&RestoreTarget, &Path),
     args: &RestoreArgs,
     console: &Console,
 ) -> Result<Restored, Failure> {
@@ -233,7 +233,7 @@ fn piped_command(global: &Global, args: &RestoreArgs) -> String {
 }
 
 /// A restore on each server would make as many clusters of one name.
-async fn check_no_cluster_runs(global: &Global, target: &Target) -> Result<(), Failure> {
+async fn check_no_cluster_runs(global: &Global, target: &RestoreTarget) -> Result<(), Failure> {
     let (config, wanted) = (&target.config, &target.first);
     // Without a file the configured address is a guess.
     let listed = config.servers.iter().filter(|_| config.source != Source::Default);

@@ -8,7 +8,7 @@ use raft::storage::RestoreOptions;
 use serde_json::{Value, json};
 
 use super::next_steps::NextSteps;
-use super::target::Target;
+use super::target::RestoreTarget;
 use crate::commands::recover::HTTP_NOTE;
 use crate::output::Answer;
 use crate::quote::quoted;
@@ -28,7 +28,7 @@ pub(super) struct Saved {
 
 pub(super) struct RestoreReport {
     pub(super) file: PathBuf,
-    pub(super) target: Target,
+    pub(super) target: RestoreTarget,
     pub(super) saved: Saved,
     pub(super) restored: Restored,
     pub(super) next: NextSteps,
@@ -75,7 +75,7 @@ impl RestoreReport {
 
 impl Answer for RestoreReport {
     fn text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Target { data, first, others, etcd_flags, .. } = &self.target;
+        let RestoreTarget { data, first, others, etcd_flags, .. } = &self.target;
         let RestoreOptions { cluster, id, address } = first;
         let (Restored { cluster_id, gap, .. }, saved) = (self.restored, self.saved.revision);
         writeln!(out, "restored  {} into {}", self.file.display(), data.display())?;
@@ -116,7 +116,7 @@ impl Answer for RestoreReport {
     }
 
     fn json(&self) -> Value {
-        let Target { data, first, others, .. } = &self.target;
+        let RestoreTarget { data, first, others, .. } = &self.target;
         let join = self.next.join.iter().map(|[start, add]| json!({ "start": start, "add": add }));
         let reserved = others.iter().zip(&self.next.reserved).map(|(member, start)| {
             json!({ "name": member.name, "address": member.url.address, "start": start })

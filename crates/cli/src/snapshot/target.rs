@@ -22,7 +22,7 @@ const DEFAULT_PEER_ADDRESS: &str = "localhost:2380";
 
 /// What a restore creates.
 #[derive(Debug)]
-pub(super) struct Target {
+pub(super) struct RestoreTarget {
     pub(super) config: FullConfig,
     pub(super) data: PathBuf,
     /// The cluster and its first server.
@@ -40,8 +40,8 @@ pub(super) struct EtcdFlags {
     pub(super) token: String,
 }
 
-impl Target {
-    pub(super) fn new(global: &Global, args: &RestoreArgs) -> Result<Target, Failure> {
+impl RestoreTarget {
+    pub(super) fn new(global: &Global, args: &RestoreArgs) -> Result<RestoreTarget, Failure> {
         let config = configuration(global, args)?;
         let name = args.etcd.name.as_deref().unwrap_or(DEFAULT_NAME);
         let id = args.id.clone().unwrap_or_else(|| server_id(name));
@@ -71,7 +71,7 @@ impl Target {
                 config.node.data.directory(&id)
             }
         };
-        Ok(Target { config, data, first, others, etcd_flags })
+        Ok(RestoreTarget { config, data, first, others, etcd_flags })
     }
 
     pub(super) fn layout(&self) -> Layout {

@@ -16,7 +16,7 @@ pub struct Config {
     pub source: Source,
     /// The name of the cluster.
     pub cluster: String,
-    /// The servers that the cluster is founded with, in the order of the file.
+    /// The servers that the cluster is bootstrapped with, in the order of the file.
     pub servers: Vec<ServerEntry>,
     /// Where each server keeps its data; `{id}` stands for its id.
     pub data: DataTemplate,
@@ -24,7 +24,7 @@ pub struct Config {
     pub raft: RaftConfig,
     /// Settings of the log.
     pub wal: WalConfig,
-    /// What is refused at the door.
+    /// The limits for requests.
     pub limits: Limits,
 }
 
@@ -116,6 +116,12 @@ impl Config {
     #[must_use]
     pub fn cluster_exists(&self) -> bool {
         self.data.rest.cluster_exists
+    }
+
+    /// The full name of the server with this ID in the file, if it has one.
+    #[cfg(feature = "server")]
+    pub(crate) fn name_of(&self, id: &str) -> Option<String> {
+        self.data.rest.names.get(id).cloned()
     }
 
     /// Where the server with this id listens, if that is not where others reach it: behind a

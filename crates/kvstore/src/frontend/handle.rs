@@ -8,7 +8,7 @@ use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 
 use super::limits::Permits;
 use super::passwords::Passwords;
-use super::queue::{ReplyTo, Submission, SubmissionQueue, Target};
+use super::queue::{Recipient, ReplyTo, Submission, SubmissionQueue};
 use super::server_state::{PublishedState, ServerState};
 use super::tokens::{IssuedTokens, LoginPolicy};
 use super::watch::poll::Subscription;
@@ -91,7 +91,7 @@ impl Handle {
     ) -> Result<Response, ServiceError> {
         let effect = operation.effect_without_result();
         let (now, (sender, receiver)) = (self.now(), oneshot::channel());
-        let reply_to = ReplyTo::new(self.worker, Target::Task(sender), &operation, now);
+        let reply_to = ReplyTo::new(self.worker, Recipient::Task(sender), &operation, now);
         let deadline = now + timeout.min(TIMEOUT_MAX);
         let request = Request { caller, deadline, routing: Routing::Forward, operation };
         self.shared.queue.push((reply_to, request))?;

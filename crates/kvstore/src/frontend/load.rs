@@ -1,8 +1,10 @@
 //! Loads stored values on helper threads, because a worker may share the thread of the event loop.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use super::handle::Handle;
 use crate::service::{ErrorKind, ServiceError};
@@ -11,11 +13,14 @@ use crate::store::{HasValues, LoadError, Unloaded};
 /// The number of results whose values a server loads at a time.
 pub(super) const LOADS_MAX: usize = 16;
 
+/// A request or a watch hub waits for its values at most this long.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
 impl Handle {
     /// Completes a result. It does not wait if all values are inline.
     ///
     /// # Errors
-    /// A stored value cannot be read.
+    /// A stored value cannot be read, or not in time.
     pub async fn load<T>(&self, unloaded: Unloaded<T>) -> Result<T, ServiceError>
     where
         T: HasValues + Send + 'static,
@@ -24,14 +29,17 @@ impl Handle {
             Ok(complete) => return Ok(complete),
             Err(unloaded) => unloaded,
         };
-        // The box keeps the futures of all reads small.
-        Box::pin(async {
+        let loading = async {
             let permit = Arc::clone(self.loads()).acquire_owned().await;
             // The permit stays with the thread, which continues if the request is cancelled.
             let loading = spawn_blocking(move || (unloaded.load(), drop(permit)).0);
             Ok(loading.await.map_err(|_| ServiceError::shutting_down())??)
+        };
+        // The box keeps the futures of all reads small.
+        Box::pin(timeout(WAIT_MAX, loading)).await.unwrap_or_else(|_| {
+            let message = "reading stored values has timed out; use another server";
+            Err(ServiceError::not_applied(ErrorKind::NotReady, message))
         })
-        .await
     }
 }
 

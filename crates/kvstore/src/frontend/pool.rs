@@ -16,7 +16,7 @@ use super::limits::Permits;
 use super::load::LOADS_MAX;
 use super::native::NewClient;
 use super::passwords::Passwords;
-use super::queue::{Outcome, ReplyTo, Submission, SubmissionQueue, Target};
+use super::queue::{Recipient, ReplyTo, ServiceResult, Submission, SubmissionQueue};
 use super::server_state::PublishedState;
 use super::tokens::LoginPolicy;
 use super::watch::registry::SharedRegistry;
@@ -68,7 +68,7 @@ pub(crate) struct WorkerPool {
 struct IoThread {
     mailbox: mpsc::UnboundedSender<Mail>,
     /// The responses of the current batch.
-    batch: Cell<Vec<(Target, Outcome)>>,
+    batch: Cell<Vec<(Recipient, ServiceResult)>>,
     thread: JoinHandle<()>,
 }
 
@@ -173,7 +173,7 @@ impl WorkerPool {
     }
 
     /// Passes a batch of responses to the workers. Those of worker 0 are written before it returns.
-    pub(crate) fn deliver(&self, responses: impl Iterator<Item = (ReplyTo, Outcome)>) {
+    pub(crate) fn deliver(&self, responses: impl Iterator<Item = (ReplyTo, ServiceResult)>) {
         for (ReplyTo { worker, target, .. }, outcome) in responses {
             match usize::from(worker).checked_sub(1).and_then(|at| self.threads.get(at)) {
                 None => self.local.deliver(target, outcome),

@@ -8,7 +8,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::metrics::RequestType;
 use crate::service::{Operation, PENDING_BYTES_MAX, Request, Requester, Response, ServiceError};
 
-pub(super) type Outcome = Result<Response, ServiceError>;
+pub(super) type ServiceResult = Result<Response, ServiceError>;
 
 /// A request with its return address.
 pub(crate) type Submission = (ReplyTo, Request);
@@ -17,7 +17,7 @@ pub(crate) type Submission = (ReplyTo, Request);
 #[derive(Debug)]
 pub(crate) struct ReplyTo {
     pub(super) worker: u16,
-    pub(super) target: Target,
+    pub(super) target: Recipient,
     /// `None` for a wait, whose duration is no latency.
     request_type: Option<RequestType>,
     arrived_us: u32,
@@ -26,7 +26,12 @@ pub(crate) struct ReplyTo {
 impl ReplyTo {
     /// The return address of a request that has arrived at `now`.
     #[inline]
-    pub(super) fn new(worker: u16, target: Target, operation: &Operation, now: Duration) -> Self {
+    pub(super) fn new(
+        worker: u16,
+        target: Recipient,
+        operation: &Operation,
+        now: Duration,
+    ) -> Self {
         let request_type = match operation {
             Operation::Read { .. } => Some(RequestType::Read),
             Operation::Propose(_) => Some(RequestType::Write),
@@ -53,16 +58,16 @@ impl ReplyTo {
 
 /// What waits for a response on a worker.
 #[derive(Debug)]
-pub(super) enum Target {
+pub(super) enum Recipient {
     /// This entry in the table of the native front end.
     Native(usize),
     /// A task that has called the [`Handle`](super::Handle).
-    Task(oneshot::Sender<Outcome>),
+    Task(oneshot::Sender<ServiceResult>),
 }
 
 impl Requester for ReplyTo {
     fn is_cancelled(&self) -> bool {
-        matches!(&self.target, Target::Task(sender) if sender.is_closed())
+        matches!(&self.target, Recipient::Task(sender) if sender.is_closed())
     }
 }
 

@@ -12,7 +12,7 @@ use super::handle::Handle;
 use super::http::{HttpConnection, HttpFrontEnd};
 use super::limits::{MemoryBudget, Permits};
 use super::native::{Native, NewClient};
-use super::queue::{Outcome, Target};
+use super::queue::{Recipient, ServiceResult};
 use super::watch::hub::WatchHub;
 use super::watch::poll::Subscription;
 use crate::transport::buffered_socket::DetachedSocket;
@@ -24,7 +24,7 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// belongs to a request that is within a limit, and each client holds a permit.
 #[derive(Debug)]
 pub(super) enum Mail {
-    Responses(Vec<(Target, Outcome)>),
+    Responses(Vec<(Recipient, ServiceResult)>),
     Client(Box<NewClient<DetachedSocket>>),
     Http(Box<HttpConnection>),
     /// The worker is to signal when its clients have all their responses.
@@ -76,11 +76,11 @@ impl Worker {
     }
 
     #[inline(always)]
-    pub(super) fn deliver(&self, target: Target, outcome: Outcome) {
+    pub(super) fn deliver(&self, target: Recipient, outcome: ServiceResult) {
         match target {
-            Target::Native(key) => self.native.on_response(key, outcome),
+            Recipient::Native(key) => self.native.on_response(key, outcome),
             // The task may have been cancelled.
-            Target::Task(sender) => drop(sender.send(outcome)),
+            Recipient::Task(sender) => drop(sender.send(outcome)),
         }
     }
 

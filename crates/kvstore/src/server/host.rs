@@ -42,7 +42,7 @@ impl Host for Server {
     }
 
     fn machine_mut(&mut self) -> Option<&mut Machine> {
-        self.running_mut()?.driver_mut().replica_mut().machine_mut()
+        self.local.running_mut()?.driver_mut().replica_mut().machine_mut()
     }
 
     fn lease_timers(&mut self) -> Option<(&Leases, &mut LeaseTimers)> {

@@ -1,5 +1,6 @@
 //! This server as a member of its cluster: its identity, its replica, and what its log says about
-//! the membership. Every other part of the server reads it, and it refers to none of them.
+//! the membership. All other parts share it, and it refers to none of them. Bootstrap and changes of
+//! the address update it.
 
 use std::rc::Rc;
 
@@ -16,7 +17,7 @@ use crate::peer_identity::LocalServer;
 use crate::service::Machine;
 use crate::store::{FeatureLevel, Store};
 
-/// How far a server has come.
+/// The stage of a server between its start and its shutdown.
 pub(super) enum Phase {
     /// It belongs to no cluster yet.
     Bootstrapping(Box<BootstrapRunner>),
@@ -31,7 +32,7 @@ pub(super) struct LocalMember {
     pub(super) settings: Rc<Settings>,
     /// Its id and incarnation.
     pub(super) me: Member,
-    /// This start of it.
+    /// Identifies this run of the process.
     pub(super) boot_id: BootId,
     /// Where clients and the other servers reach it now.
     pub(super) address: String,
@@ -85,7 +86,7 @@ impl LocalMember {
         }
     }
 
-    /// The same, with what it records of the others. `None` once its directory is closed.
+    /// The identity, and the recorded epochs of the peers. `None` once its directory is closed.
     pub(super) fn identity_and_epochs(&mut self) -> Option<(LocalServer<'_>, &mut PeerEpochs)> {
         let LocalServer { me, epoch, cluster_id, timing, level, is_reported_rolled_back, .. } =
             self.identity();

@@ -49,6 +49,8 @@ pub struct Launch {
     pub data: Option<PathBuf>,
     /// Replaces `addr` in the configuration.
     pub address: Option<String>,
+    /// Replaces `name` in the configuration.
+    pub name: Option<String>,
     /// Replaces `listen` in the configuration, unless it is empty.
     pub listen: Vec<String>,
     /// Where the server requests to join. With any list, even an empty one, it never bootstraps.
@@ -117,7 +119,7 @@ pub struct MetricsLaunch {
 }
 
 impl Launch {
-    /// Starts the server with this ID as the configuration says, without an HTTP address.
+    /// The default options for the server with this ID, without an HTTP address.
     #[must_use]
     pub fn new(id: String, config: FullConfig) -> Launch {
         Launch {
@@ -139,6 +141,7 @@ impl Launch {
             reload: Arc::default(),
             turn_runner: None,
             values: None,
+            name: None,
         }
     }
 }
@@ -148,8 +151,10 @@ impl From<ServeOptions> for Launch {
         let ServeOptions { id, config, data, address, listen, join, exposure, is_temporary } =
             options;
         let listen = listen.map_or_else(|| config.listen_addresses(&id).to_vec(), |it| vec![it]);
+        // A program may have removed its own server from the list, in order to join.
+        let name = config.name_of(&id);
         let launch = Launch::new(id, config.into());
-        Launch { data, address, listen, join, exposure, is_temporary, ..launch }
+        Launch { data, address, name, listen, join, exposure, is_temporary, ..launch }
     }
 }
 

@@ -23,17 +23,20 @@ use crate::store::{MemberAttributes, UrlList};
 use crate::wire::handshake::Timing;
 
 /// What a server was started with, checked. It does not change once the server has bound its
-/// addresses and opened its data directory. A key of the file is read from `config`, and has no
-/// copy here.
+/// addresses and opened its data directory. Its other fields take precedence over `config`,
+/// because they include overrides. Read all remaining keys from `config`.
 #[derive(Debug)]
 pub(super) struct Settings {
     pub(super) config: FullConfig,
     pub(super) id: NodeId,
-    /// Where clients and the other servers reach it, until an operator updates the address.
+    /// Its full name, if that was given outside `config`.
+    name: Option<String>,
+    /// Where clients and the other servers reach it, at its start. `LocalMember` has the current
+    /// address.
     pub(super) initial_address: String,
     /// The name of the cluster; empty if a server that joins does not know it at its start.
     pub(super) initial_cluster: String,
-    /// The servers of the configuration file, which found the cluster.
+    /// The servers of the configuration file, which bootstrap the cluster.
     pub(super) initial_servers: Vec<ServerAddr>,
     /// Where it listens. Each may be a name with several addresses.
     pub(super) listen: Vec<String>,
@@ -98,6 +101,7 @@ impl Settings {
             stops_if_id_is_taken: launch.stops_if_id_is_taken,
             is_temporary: launch.is_temporary,
             values: launch.values.clone(),
+            name: launch.name.clone(),
             tick: raft.heartbeat / NodeConfig::TICKS_PER_HEARTBEAT,
             timing: timing(raft),
             shared: super::details::shared_settings(config),
@@ -137,7 +141,8 @@ impl Settings {
     /// The attributes that this server publishes. The configuration limits their sizes.
     pub(super) fn attributes(&self) -> MemberAttributes {
         let id = self.id.as_str();
-        let name = self.config.server(id).ok().and_then(|it| it.name.as_deref()).unwrap_or(id);
+        let configured = || self.config.server(id).ok()?.name.as_deref();
+        let name = self.name.as_deref().or_else(configured).unwrap_or(id);
         UrlList::new(self.client_urls.clone())
             .and_then(|urls| MemberAttributes::new(id, name, self.peer_has_tls(), urls))
             .unwrap_or_default()

@@ -1,4 +1,4 @@
-//! The server's state, which consists of parts that own their fields. Tasks read sockets and put
+//! The server's state, which consists of parts. Tasks read sockets and put
 //! what they read into the inbox; the event loop hands the whole inbox to the replica at once. So
 //! everything that arrives while a disk write runs shares the next one.
 //!

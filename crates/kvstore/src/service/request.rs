@@ -11,7 +11,7 @@ use crate::store::auth::Caller;
 use crate::store::command::{
     self, Command, CommandLimits, EncodedBody, Invalid, SHORT_KEY_BYTES_MAX,
 };
-use crate::store::growth::growth_max;
+use crate::store::cost::growth_max;
 use crate::store::nested::{NESTED_ITEMS_MAX, NestedTxn};
 use crate::store::{
     self, Extension, FeatureLevel, Keys, LogCommand, Mutation, Revision, SessionTag, Store,

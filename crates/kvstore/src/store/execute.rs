@@ -56,7 +56,8 @@ impl Store {
         self.execute(index, command).map(Applied::without_auth)
     }
 
-    /// Like [`apply`](Self::apply), with the complete result.
+    /// Like [`apply`](Self::apply), with the complete result. If a stored value cannot be read, it
+    /// reports that as an undecodable command, and the store must be discarded.
     #[doc(hidden)]
     pub fn execute(&mut self, index: u64, command: &Bytes) -> Result<WriteResult, Undecodable> {
         let command = LogCommand::from_bytes(command)?;

@@ -38,14 +38,14 @@ mod admission;
 #[cfg(feature = "service")]
 mod conversion;
 #[cfg(feature = "service")]
+pub(crate) mod cost;
+#[cfg(feature = "service")]
 #[doc(hidden)]
 pub mod counts;
 #[cfg(feature = "service")]
 mod digest;
 #[cfg(feature = "service")]
 mod execute;
-#[cfg(feature = "service")]
-pub(crate) mod growth;
 #[cfg(feature = "service")]
 mod history;
 #[cfg(feature = "service")]
@@ -73,8 +73,6 @@ mod tree;
 mod value;
 #[cfg(feature = "service")]
 mod view;
-#[cfg(feature = "service")]
-mod work;
 
 pub use action::{Action, Applied, Rejection};
 #[doc(hidden)]

@@ -1,7 +1,8 @@
 //! The one form in which the store and the service see a command.
 //!
 //! The log has three encodings, one for each release that added commands. Each is lowered to a
-//! [`Mutation`] when it is decoded, and nothing after that depends on the encoding.
+//! [`Mutation`] when it is decoded. Afterwards the encoding matters only to sessions, and as the
+//! [`Dialect`] of a transaction.
 
 use super::alarm::Alarm;
 use super::auth::{AuthChange, Envelope};

@@ -47,7 +47,7 @@ pub enum SortKey {
 /// The result of a query.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// The selected records, whose values are not loaded yet.
+    /// The selected records, whose values may have to be loaded.
     pub records: Vec<Record>,
     /// Whether the limit has cut off entries.
     pub has_more: bool,

@@ -23,8 +23,8 @@ pub struct ValueId(pub u64);
 
 /// Keeps values outside their records. Members may differ in which values they keep there.
 pub trait ValueStore: fmt::Debug + Send + Sync + std::panic::RefUnwindSafe {
-    /// Takes a value that is being written, or returns `None` to leave it inline. It is called on
-    /// the event loop, and must not wait.
+    /// Takes a value that is being written, or returns `None` to leave it inline. It must not
+    /// wait, because the event loop may call it. The write may still be undone.
     fn insert(&self, value: &[u8]) -> Option<ValueId>;
 
     /// Fills `value`, which has the length of the value that was inserted. It may wait.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 
-use crate::snapshot::etcd::bolt::{Database, Entry, Error, Meta};
+use crate::snapshot::etcd::bolt::{BucketEntry, Database, Error, Meta};
 use crate::snapshot::etcd::contents::{Tables, Visit};
 
 /// etcd commits every 100 ms, or after each delete.
@@ -43,7 +43,7 @@ impl Tables for LiveBuckets<'_> {
             let Some((last, _)) = batch.last() else { return Ok(()) };
             after.clone_from(last);
             for (key, value) in &batch {
-                visit(Entry { key, value, offset: 0, is_bucket: false })?;
+                visit(BucketEntry { key, value, offset: 0, is_bucket: false })?;
             }
         }
     }
@@ -52,7 +52,7 @@ impl Tables for LiveBuckets<'_> {
 fn read_batch(database: &mut Database<'_>, name: &str, after: &[u8]) -> Result<Batch, Error> {
     let Some(bucket) = database.buckets()?.remove(name.as_bytes()) else { return Ok(Vec::new()) };
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    let read = database.for_each_after(bucket, after, |Entry { key, value, .. }| {
+    let read = database.for_each_after(bucket, after, |BucketEntry { key, value, .. }| {
         bytes += key.len() + value.len();
         batch.push((key.to_vec(), value.to_vec()));
         // An error is the only way to end the walk.

@@ -11,7 +11,7 @@ use prost::Message;
 use raft::takeover::{MemberId, Quorums};
 use serde::Deserialize;
 
-use super::wal::{ConfState, Entry};
+use super::wal::{ConfState, EtcdEntry};
 use crate::snapshot::etcd::contents::Member;
 
 /// The type of an entry that changes one member.
@@ -70,7 +70,7 @@ impl Membership {
     }
 
     /// Applies a change, unless etcd rejects it. Returns `None` if the entry is not understood.
-    pub(super) fn apply(&mut self, entry: &Entry) -> Option<()> {
+    pub(super) fn apply(&mut self, entry: &EtcdEntry) -> Option<()> {
         let ConfChange { kind, member: id, context } =
             ConfChange::decode(entry.data.clone()).ok()?;
         let Context { name, peer_urls, is_promotion } = match kind {
@@ -160,16 +160,16 @@ impl Membership {
 mod tests {
     use super::*;
 
-    fn change(index: u64, kind: i32, member: u64, context: &str) -> Entry {
+    fn change(index: u64, kind: i32, member: u64, context: &str) -> EtcdEntry {
         let data = ConfChange { kind, member, context: context.to_owned().into() }.encode_to_vec();
-        Entry { kind: CONF_CHANGE, term: 2, index, data: data.into() }
+        EtcdEntry { kind: CONF_CHANGE, term: 2, index, data: data.into() }
     }
 
     fn stored(id: u64, is_learner: bool) -> Member {
         Member { id, peer_urls: vec![format!("u{id}")], is_learner, ..Member::default() }
     }
 
-    fn replay(stored: &[Member], changes: &[Entry]) -> (Vec<Vec<u64>>, usize) {
+    fn replay(stored: &[Member], changes: &[EtcdEntry]) -> (Vec<Vec<u64>>, usize) {
         let mut members =
             Membership::new(ConfState { voters: vec![1, 2], learners: vec![3] }, stored, 10, 12);
         changes.iter().for_each(|entry| members.apply(entry).unwrap());

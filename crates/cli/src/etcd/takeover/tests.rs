@@ -7,7 +7,7 @@ use prost::Message;
 
 use super::messages::Peer;
 use super::relay::targets;
-use super::wal::{Entry, Error, HardState, Log, Metadata, Reader, Record, Snapshot};
+use super::wal::{Error, EtcdEntry, HardState, Log, Metadata, Reader, Record, Snapshot};
 
 /// Writes segments as etcd does.
 #[derive(Default)]
@@ -40,8 +40,8 @@ impl Writer {
         self.record(1, Metadata { member: 7, cluster: 9 }.encode_to_vec());
     }
 
-    fn entry(&mut self, term: u64, index: u64, bytes: usize) -> Entry {
-        let entry = Entry { kind: 0, term, index, data: vec![0xaa; bytes].into() };
+    fn entry(&mut self, term: u64, index: u64, bytes: usize) -> EtcdEntry {
+        let entry = EtcdEntry { kind: 0, term, index, data: vec![0xaa; bytes].into() };
         self.record(2, entry.encode_to_vec());
         entry
     }
@@ -70,10 +70,10 @@ fn steps() -> impl Strategy<Value = Vec<(usize, usize, bool)>> {
 }
 
 /// Returns the entries after each step.
-fn write(steps: &[(usize, usize, bool)]) -> (Writer, Vec<Vec<Entry>>) {
+fn write(steps: &[(usize, usize, bool)]) -> (Writer, Vec<Vec<EtcdEntry>>) {
     let (mut writer, mut logs) = (Writer::new(), vec![Vec::new()]);
     for (term, &(replaced, bytes, cuts)) in (1..).zip(steps) {
-        let mut log: Vec<Entry> = logs.last().unwrap().clone();
+        let mut log: Vec<EtcdEntry> = logs.last().unwrap().clone();
         log.truncate(log.len().saturating_sub(replaced));
         if cuts {
             writer.cut();

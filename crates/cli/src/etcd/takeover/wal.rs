@@ -64,7 +64,7 @@ pub(crate) struct Metadata {
 
 /// An entry of the Raft log.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Entry {
+pub(crate) struct EtcdEntry {
     #[prost(int32, tag = "1")]
     pub(crate) kind: i32,
     #[prost(uint64, tag = "2")]
@@ -112,7 +112,7 @@ pub(crate) struct Log {
     /// The last snapshot that is known to be committed. A new log has one at index 0.
     pub(crate) snapshot: Snapshot,
     /// All entries after it. Requests that the database has applied have no data.
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<EtcdEntry>,
 }
 
 impl Log {
@@ -143,7 +143,7 @@ pub(crate) struct Reader {
     records: u64,
     snapshots: Vec<(u64, Snapshot)>,
     /// The indexes are consecutive.
-    entries: Vec<(u64, Entry)>,
+    entries: Vec<(u64, EtcdEntry)>,
 }
 
 impl Reader {
@@ -215,7 +215,8 @@ impl Reader {
                 }
             }
             ENTRY => {
-                let entry = Entry::decode(data).ok().filter(|it| is_possible([it.term, it.index]));
+                let entry =
+                    EtcdEntry::decode(data).ok().filter(|it| is_possible([it.term, it.index]));
                 self.add_entry(entry.ok_or(INVALID)?);
             }
             HARD_STATE => {
@@ -235,7 +236,7 @@ impl Reader {
 
     /// A repeated index replaces that entry and all later ones. A skipped index follows a received
     /// snapshot, which `finish` checks.
-    fn add_entry(&mut self, mut entry: Entry) {
+    fn add_entry(&mut self, mut entry: EtcdEntry) {
         let first = self.entries.first().map_or(0, |(_, first)| first.index);
         let kept = entry.index.checked_sub(first).filter(|kept| *kept <= self.entries.len() as u64);
         self.entries.truncate(kept.unwrap_or(0) as usize);

@@ -11,7 +11,7 @@ use kvstore::store::auth::{
 use kvstore::store::command::SHORT_KEY_BYTES_MAX;
 use kvstore::{Permission, PermissionKind};
 
-use super::bolt::{Entry, Error, corrupt};
+use super::bolt::{BucketEntry, Error, corrupt};
 use super::findings::{Findings, Kind};
 use super::records;
 
@@ -27,7 +27,7 @@ fn valid_name(name: &[u8]) -> Option<&str> {
 
 /// Adds an entry of the bucket `authUsers`.
 pub(super) fn add_user(
-    entry: &Entry<'_>,
+    entry: &BucketEntry<'_>,
     state: &mut ImportedState,
     findings: &mut Findings,
 ) -> Result<(), Error> {
@@ -71,7 +71,7 @@ fn password(user: &records::User, findings: &mut Findings) -> Password {
 
 /// Adds an entry of the bucket `authRoles`.
 pub(super) fn add_role(
-    entry: &Entry<'_>,
+    entry: &BucketEntry<'_>,
     state: &mut ImportedState,
     findings: &mut Findings,
 ) -> Result<(), Error> {

@@ -193,7 +193,7 @@ pub(crate) struct Bucket {
 
 /// A key of a bucket, with its value.
 #[derive(Debug)]
-pub(crate) struct Entry<'a> {
+pub(crate) struct BucketEntry<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
     /// The offset of the value in the file.
@@ -225,7 +225,7 @@ impl Page {
 
 /// The state of the traversal of one bucket.
 struct Walk<'a> {
-    visit: &'a mut dyn FnMut(Entry<'_>) -> Result<(), Error>,
+    visit: &'a mut dyn FnMut(BucketEntry<'_>) -> Result<(), Error>,
     /// The last key. No key is empty.
     last_key: Vec<u8>,
     /// The highest branch key so far. bbolt would not find a later key that is lower.
@@ -262,7 +262,7 @@ impl<'a> Database<'a> {
     pub(crate) fn buckets(&mut self) -> Result<BTreeMap<Vec<u8>, Bucket>, Error> {
         let mut buckets = BTreeMap::new();
         let root = self.read_page(self.meta.root, 0)?;
-        self.walk(&root, &[], &mut |Entry { key, value, offset, is_bucket }| {
+        self.walk(&root, &[], &mut |BucketEntry { key, value, offset, is_bucket }| {
             let bytes = value.len() as u64;
             if !is_bucket || bytes < BUCKET_BYTES || buckets.len() == BUCKETS_MAX {
                 return corrupt(offset, "invalid bucket");
@@ -277,7 +277,7 @@ impl<'a> Database<'a> {
     pub(crate) fn for_each(
         &mut self,
         bucket: Bucket,
-        visit: impl FnMut(Entry<'_>) -> Result<(), Error>,
+        visit: impl FnMut(BucketEntry<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         self.for_each_after(bucket, &[], visit)
     }
@@ -287,7 +287,7 @@ impl<'a> Database<'a> {
         &mut self,
         bucket: Bucket,
         after: &[u8],
-        mut visit: impl FnMut(Entry<'_>) -> Result<(), Error>,
+        mut visit: impl FnMut(BucketEntry<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let root = match u64_at(&self.source.bytes_at(bucket.offset, BUCKET_BYTES)?, 0) {
             0 => {
@@ -308,7 +308,7 @@ impl<'a> Database<'a> {
         &mut self,
         root: &Page,
         after: &[u8],
-        visit: &mut dyn FnMut(Entry<'_>) -> Result<(), Error>,
+        visit: &mut dyn FnMut(BucketEntry<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         self.walk_page(
             root,
@@ -359,7 +359,7 @@ impl<'a> Database<'a> {
                 key.clone_into(&mut walk.last_key);
                 let offset = page.offset + start + u64::from(key_bytes);
                 let is_bucket = u32_at(element, 0) & BUCKET_ELEMENT != 0;
-                (walk.visit)(Entry { key, value, offset, is_bucket })?;
+                (walk.visit)(BucketEntry { key, value, offset, is_bucket })?;
             } else {
                 key.clone_into(&mut walk.lower_bound);
                 if page.branch_key(number + 1).is_some_and(|next| next <= walk.after) {

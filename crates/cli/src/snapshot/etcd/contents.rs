@@ -10,7 +10,7 @@ use kvstore::store::{
 };
 use serde::Deserialize;
 
-use super::bolt::{Bucket, Database, Entry, Error, corrupt};
+use super::bolt::{Bucket, BucketEntry, Database, Error, corrupt};
 use super::findings::{Findings, Kind};
 use super::keys::{KeyIndex, decode_version, key_state, parse_revision};
 use super::{auth, records};
@@ -65,7 +65,7 @@ pub(crate) struct Contents {
 }
 
 /// Receives the entries of a bucket.
-pub(crate) type Visit<'a> = &'a mut dyn FnMut(Entry<'_>) -> Result<(), Error>;
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(BucketEntry<'_>) -> Result<(), Error>;
 
 /// The buckets of a database. Each is read at most once.
 pub(crate) trait Tables {
@@ -124,7 +124,7 @@ pub(crate) fn applied_index(tables: &mut dyn Tables) -> Result<u64, Error> {
     Ok(contents.index.unwrap_or(0))
 }
 
-fn number(entry: &Entry<'_>) -> Result<u64, Error> {
+fn number(entry: &BucketEntry<'_>) -> Result<u64, Error> {
     let bytes = entry.value.try_into();
     bytes.map(u64::from_be_bytes).or_else(|_| corrupt(entry.offset, "invalid number"))
 }
@@ -204,7 +204,7 @@ impl Contents {
         needed < quota
     }
 
-    fn add_meta(&mut self, entry: &Entry<'_>) -> Result<(), Error> {
+    fn add_meta(&mut self, entry: &BucketEntry<'_>) -> Result<(), Error> {
         match entry.key {
             // A compaction may have removed the last revision, if that was a delete.
             b"finishedCompactRev" | b"scheduledCompactRev" => {
@@ -219,7 +219,7 @@ impl Contents {
         Ok(())
     }
 
-    fn add_lease(&mut self, entry: &Entry<'_>) -> Result<(), Error> {
+    fn add_lease(&mut self, entry: &BucketEntry<'_>) -> Result<(), Error> {
         let lease: records::Lease = records::decode(entry.value, entry.offset)?;
         if entry.key != lease.id.to_be_bytes() {
             return corrupt(entry.offset, "lease with inconsistent IDs");

@@ -9,7 +9,7 @@ use kvstore::store::command::KEY_BYTES_MAX;
 use kvstore::store::upload::REQUEST_BYTES_MAX;
 use kvstore::store::{ImportedState, KeyState, KeyVersion, LeaseId, Revision, StoreLimits};
 
-use super::bolt::{Entry, Error, Source, corrupt};
+use super::bolt::{BucketEntry, Error, Source, corrupt};
 use super::findings::{Findings, Kind};
 use super::records::{self, KeyValue};
 use crate::output::size;
@@ -56,7 +56,7 @@ pub(crate) struct KeyIndex {
 /// Decodes an entry of the bucket `key`. A tombstone gets its revision, and has the version 0.
 /// `known` is a revision that is at least that of the last compaction.
 pub(super) fn decode_version(
-    entry: &Entry<'_>,
+    entry: &BucketEntry<'_>,
     known: Revision,
 ) -> Result<Option<KeyValue>, Error> {
     let (revision, is_tombstone) = parse_revision(entry.key, entry.offset)?;
@@ -102,7 +102,11 @@ impl KeyIndex {
     ///
     /// An unfinished compaction does not matter: etcd removes versions oldest first, so it never
     /// removes a tombstone before the versions that the tombstone hides.
-    pub(super) fn add(&mut self, entry: &Entry<'_>, state: &ImportedState) -> Result<(), Error> {
+    pub(super) fn add(
+        &mut self,
+        entry: &BucketEntry<'_>,
+        state: &ImportedState,
+    ) -> Result<(), Error> {
         self.revision = parse_revision(entry.key, entry.offset)?.0;
         let Some(record) = decode_version(entry, state.revision())? else { return Ok(()) };
         self.versions += 1;

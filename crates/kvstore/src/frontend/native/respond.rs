@@ -13,7 +13,7 @@ use super::load::txn_answer;
 use super::snapshot::Format;
 use super::state::{Native, Pending};
 use crate::frontend::limits::Reservation;
-use crate::frontend::queue::Outcome;
+use crate::frontend::queue::ServiceResult;
 use crate::service::{Effect, ErrorKind, Report, ResponseBody, ServiceError, TxnResults};
 use crate::store::txn::{ResultsPosition, TXN_LIST_MAX};
 use crate::store::{
@@ -30,7 +30,7 @@ const HISTORY_TIME_MAX: Duration = Duration::from_millis(2);
 impl Native {
     /// Takes the response to the request with this key.
     #[inline]
-    pub(in crate::frontend) fn on_response(&self, key: usize, outcome: Outcome) {
+    pub(in crate::frontend) fn on_response(&self, key: usize, outcome: ServiceResult) {
         let Some(pending) = self.requests.borrow_mut().pending.try_remove(key) else { return };
         let Pending { client, request_id: id, query, deadline, is_report, memory } = pending;
         let Some(client) = &client.upgrade() else { return };

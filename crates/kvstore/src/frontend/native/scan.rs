@@ -17,13 +17,15 @@ use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::query::{PinnedRevision, StoreAnswer};
 use crate::wire::request::{Content, Order, Scan};
 use crate::wire::response::{
-    ChunkEnd, SCAN_CHUNK_BYTES_MAX, SCAN_ENTRY_OVERHEAD_BYTES_MAX, encode_scan_count,
-    encode_scan_entries,
+    ChunkEnd, SCAN_CHUNK_BYTES_MAX, encode_scan_count, encode_scan_entries,
 };
 
 /// A view keeps every value in memory that is replaced while it is held. After this time a scan
 /// gives up its view, and reads its revision from the history of a new one.
 const VIEW_AGE_MAX: Duration = Duration::from_secs(600);
+
+/// The frame header of a chunk, with its end, its revision and the tag of its count.
+const CHUNK_HEAD_BYTES_MAX: usize = frame::HEADER_BYTES + 1 + 10 + 1;
 
 impl Native {
     pub(super) fn begin_scan(
@@ -87,8 +89,9 @@ struct Chunk<'a> {
 /// keys and versions of other revisions, even if it is empty, so that other requests do not wait.
 fn select<'a>(view: &'a View, range: &KeyRange, scan: &Scan, limit: Option<u64>) -> Chunk<'a> {
     let mut chunk = Chunk { records: Vec::new(), end: ChunkEnd::Complete, last_key: &[] };
-    // The first overhead is that of the frame.
-    let (mut bytes, mut skipped) = (SCAN_ENTRY_OVERHEAD_BYTES_MAX, 0);
+    let (mut bytes, mut skipped) = (CHUNK_HEAD_BYTES_MAX, 0);
+    // An entry has two lengths, and three numbers that do not exceed the revision.
+    let overhead = 3 + 4 + 3 * (view.revision().0.max(1).ilog2() as usize / 7 + 1);
     for ScannedKey { key, record, later_versions } in view.scan_records(range, scan.order) {
         if skipped >= PageBudget::default().steps {
             return Chunk { end: ChunkEnd::Continues, ..chunk };
@@ -97,7 +100,8 @@ fn select<'a>(view: &'a View, range: &KeyRange, scan: &Scan, limit: Option<u64>)
         if let Some(record) = record {
             let value_bytes =
                 if scan.content == Content::KeysOnly { 0 } else { record.value_len() };
-            bytes += key.len() + value_bytes + SCAN_ENTRY_OVERHEAD_BYTES_MAX;
+            let lease_bytes = record.lease().map_or(1, |_| 11);
+            bytes += key.len() + value_bytes + lease_bytes + overhead;
             if Some(chunk.records.len() as u64) == limit {
                 return Chunk { end: ChunkEnd::LimitReached, ..chunk };
             }

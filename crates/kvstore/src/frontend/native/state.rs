@@ -12,7 +12,7 @@ use super::connection::ClientConnection;
 use super::decode::{Decoded, Query, decode};
 use crate::frontend::handle::Handle;
 use crate::frontend::limits::{MemoryBudget, Permits, Reservation};
-use crate::frontend::queue::{ReplyTo, Submission, Target};
+use crate::frontend::queue::{Recipient, ReplyTo, Submission};
 use crate::frontend::watch::hub::WatchHub;
 use crate::service::{Admin, Operation, Request, Routing, ServiceError, TIMEOUT_MAX};
 use crate::store::PageBudget;
@@ -138,7 +138,7 @@ impl Native {
         let (client, request_id) = (Rc::downgrade(client), frame.request_id);
         let key =
             pending.insert(Pending { client, request_id, query, deadline, is_report, memory });
-        let reply_to = ReplyTo::new(self.handle.worker(), Target::Native(key), &operation, now);
+        let reply_to = ReplyTo::new(self.handle.worker(), Recipient::Native(key), &operation, now);
         batch.push((reply_to, Request { caller, deadline, routing, operation }));
         Ok(())
     }

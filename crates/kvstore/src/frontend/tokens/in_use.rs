@@ -13,11 +13,11 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct TokensInUse {
     lifetime: Duration,
-    entries: Mutex<HashMap<[u8; 16], Entry>>,
+    entries: Mutex<HashMap<[u8; 16], TokenUse>>,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct TokenUse {
     caller: Caller,
     /// The index of the password for which the token was issued.
     login: u64,
@@ -66,12 +66,12 @@ impl TokensInUse {
         if entries.len() == entries.capacity() {
             entries.retain(|_, entry| now < entry.last_use + self.lifetime);
         }
-        let entry = Entry { caller: caller.clone(), login, last_use: now, last_lookup: now };
+        let entry = TokenUse { caller: caller.clone(), login, last_use: now, last_lookup: now };
         entries.insert(digest.0, entry);
         caller
     }
 
-    fn entries(&self) -> MutexGuard<'_, HashMap<[u8; 16], Entry>> {
+    fn entries(&self) -> MutexGuard<'_, HashMap<[u8; 16], TokenUse>> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

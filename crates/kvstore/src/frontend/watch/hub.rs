@@ -134,7 +134,9 @@ impl WatchHub {
     /// passed from one round to the next.
     async fn round(&self, view: &View, is_crowded: &mut bool, flush: &impl Fn()) -> Duration {
         let mut slice_end = Instant::now() + SLICE_MAX;
-        let (turns, mut reader) = self.update(|registry| registry.begin_round(view));
+        // Collecting the changed keys takes too long for the lock, which the event loop also takes.
+        let recent = view.watch_reader(self.update(|registry| registry.next_revision));
+        let (turns, mut reader) = self.update(|registry| registry.begin_round(view, recent));
         reader.is_crowded = *is_crowded;
         let (mut pages, mut stream_turns, mut poll_pause) = (PageCache::new(), 0, Duration::ZERO);
         for _ in 0..turns {

@@ -164,14 +164,14 @@ impl PageValues {
 impl<'a> PageReader<'a> {
     pub(super) fn new(
         view: &'a View,
-        first_unseen: Revision,
+        (first_unseen, recent): (Revision, WatchReader<'a>),
         earlier: Vec<Arc<View>>,
         memory: PageMemory,
     ) -> Self {
         PageReader {
             view,
             first_unseen,
-            recent: view.watch_reader(first_unseen),
+            recent,
             served: 0,
             is_crowded: false,
             values: PageValues::default(),

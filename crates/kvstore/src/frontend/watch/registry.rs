@@ -15,7 +15,7 @@ use crate::metrics::WatchMetrics;
 use crate::service::{Caller, ErrorKind, ServiceError};
 use crate::store::auth::Auth;
 use crate::store::watch::WatchFilter;
-use crate::store::{Revision, View};
+use crate::store::{Revision, View, WatchReader};
 
 /// When the memory for pages is exhausted, streams end that were not read for this time.
 const UNREAD_MAX: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ pub(super) struct Registry {
     /// The number of the latest round whose view was requested.
     round: u64,
     /// The first revision that the latest round has not seen.
-    next_revision: Revision,
+    pub(super) next_revision: Revision,
     /// The store before recent compactions, oldest first, and since when each view is kept.
     earlier_views: VecDeque<(Instant, Arc<View>)>,
     page_memory: PageMemory,
@@ -178,11 +178,15 @@ impl Registry {
     }
 
     /// Wakes the watches whose keys have changed or whose wait is over. Returns the number of turns
-    /// in this round, and the reader of its pages.
-    pub(super) fn begin_round<'v>(&mut self, view: &'v View) -> (usize, PageReader<'v>) {
+    /// in this round, and the reader of its pages. `recent` has the changes from `next_revision` on.
+    pub(super) fn begin_round<'v>(
+        &mut self,
+        view: &'v View,
+        recent: WatchReader<'v>,
+    ) -> (usize, PageReader<'v>) {
         let first = std::mem::replace(&mut self.next_revision, Revision(view.revision().0 + 1));
         let earlier = self.earlier_views.iter().map(|(_, view)| Arc::clone(view)).collect();
-        let reader = PageReader::new(view, first, earlier, self.page_memory.clone());
+        let reader = PageReader::new(view, (first, recent), earlier, self.page_memory.clone());
         if first < self.next_revision {
             self.index.touched(&reader.recent).into_iter().for_each(|it| self.wake(it, first));
         }

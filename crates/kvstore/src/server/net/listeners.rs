@@ -29,7 +29,7 @@ pub(in crate::server) struct BoundAddresses {
     metrics: Option<BoundMetrics>,
 }
 
-/// The tasks that accept connections. Dropping this value ends them.
+/// The tasks that accept connections. Dropping this value ends those that it still holds.
 pub(in crate::server) struct Listeners {
     native: JoinSet<()>,
     http: JoinSet<()>,
@@ -38,7 +38,7 @@ pub(in crate::server) struct Listeners {
 }
 
 impl BoundAddresses {
-    /// Binds the addresses, and records in `settings` the ports that the system has chosen.
+    /// Binds all addresses except those for metrics, and records the chosen ports in `settings`.
     pub(in crate::server) async fn take(
         settings: &mut Settings,
         http: Option<HttpLaunch>,
@@ -64,7 +64,7 @@ impl BoundAddresses {
         self.http.iter().flat_map(|http| http.launch.address.all())
     }
 
-    /// Records what may keep others from reaching `addr`.
+    /// Adds warnings if peers may be unable to reach `addr`.
     pub(in crate::server) fn add_warnings(&self, settings: &mut Settings) {
         for bound in &self.native {
             for text in bound.warnings(&settings.initial_address, settings.exposure) {

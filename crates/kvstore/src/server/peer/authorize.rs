@@ -42,7 +42,7 @@ pub(super) enum Permission {
 
 /// Authorizes peers. It has the addresses that this server trusts in addition to those in its log.
 pub(crate) struct Authorizer {
-    /// Servers dial with separate certificates, so a peer may present one for clients.
+    /// Whether a peer may present a client certificate, because servers dial with separate ones.
     accepts_client_certificates: bool,
     rejections: Rejections,
     /// The servers of the configuration file, as it was read last.

@@ -94,7 +94,7 @@ impl Peers {
         self.members_changed.notify_one();
     }
 
-    /// Has the addresses dialed that were learned since the last call.
+    /// Dials the addresses that were learned since the last call.
     fn dial_new_addresses(&mut self) {
         if self.known.take_new_addresses() {
             self.on_members_changed();
@@ -182,7 +182,7 @@ impl Peers {
         self.last_contact.get(&id).copied()
     }
 
-    /// A server has said something. If it is unknown and there are too many of those, it is not
+    /// Records a message from a server. If it is unknown and there are too many of those, it is not
     /// remembered, and the silent servers are forgotten.
     fn record_contact(&mut self, local: &LocalMember, id: NodeId) {
         let now = Instant::now();
@@ -202,7 +202,7 @@ impl Peers {
     }
 }
 
-/// The servers of a configuration file that was read while this server runs.
+/// The servers of a configuration that have valid IDs.
 fn server_addresses(config: &FullConfig) -> Vec<ServerAddr> {
     let servers = config.servers.iter().filter_map(|server| {
         Some(ServerAddr { id: NodeId::new(&server.id).ok()?, address: server.address.clone() })

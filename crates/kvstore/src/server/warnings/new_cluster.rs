@@ -48,7 +48,7 @@ pub(crate) fn missing_data_warning(local: &LocalMember) -> Option<String> {
              instead of bootstrapping a cluster. If its disk is not mounted or its data is in \
              another directory, fix that and restart {id}. If its data is lost, start the \
              other servers, then run `kvctl member replace {id}`. Remove cluster_exists only \
-                 to create a new, empty cluster",
+             to create a new, empty cluster",
             data.display()
         )
     })

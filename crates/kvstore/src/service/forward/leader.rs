@@ -15,6 +15,10 @@ use crate::service::request::{
 use crate::service::response::ResponseBody;
 use crate::service::state::Service;
 use crate::service::table::Origin;
+use crate::store::command::CommandLimits;
+
+/// An encoded session tag has four numbers.
+const SESSION_TAG_BYTES_MAX: u32 = 4 * 10;
 
 impl<R: Requester> Service<R> {
     /// Takes a message from `from`, whose identity the host has verified.
@@ -62,12 +66,16 @@ impl<R: Requester> Service<R> {
         operation: ForwardedOperation,
     ) -> Result<Operation, ServiceError> {
         check_member(host, from)?;
+        // The member has added a session, which does not count toward the limit of its client.
+        let limits = self.options.limits;
+        let command_bytes_max = limits.command_bytes_max.saturating_add(SESSION_TAG_BYTES_MAX);
+        let limits = CommandLimits { command_bytes_max, ..limits };
         Ok(match operation {
             ForwardedOperation::Write(command) => {
-                Operation::Propose(Proposal::new(command, &self.options.limits)?)
+                Operation::Propose(Proposal::new(command, &limits)?)
             }
             ForwardedOperation::WriteAndRead(command, reads) => {
-                Operation::Propose(Proposal::new(command, &self.options.limits)?.reading(reads)?)
+                Operation::Propose(Proposal::new(command, &limits)?.reading(reads)?)
             }
             ForwardedOperation::Lease(subject) => Operation::Lease(Box::new(subject)),
             ForwardedOperation::Members(change) => {

@@ -301,3 +301,24 @@ fn a_large_transaction_needs_the_permissions_of_its_steps_and_previous_values() 
     assert!(matches!(transact("a", "a"), Ok(Applied::Txn(_))));
     assert_eq!(store.size().keys, 1);
 }
+
+#[test]
+fn each_kind_of_transaction_reports_the_missing_privilege_that_its_release_did() {
+    let (mut store, lease) = (store(), LeaseId::new(7).unwrap());
+    let on_lease = |key: &'static str| (key.into(), "1".into(), SetLease::Existing(lease));
+    let flat = |(key, value, lease)| TxnOperation::Set { key, value, lease };
+    let nested = |(key, value, lease)| Step::Put { key, value: Some(value), lease };
+    let ttl = Ttl(NonZeroU32::MAX);
+    run(&mut store, Caller::Server, &Action::Grant(Some(lease), ttl).to_bytes(None)).unwrap();
+    run(&mut store, Caller::Server, &txn(None, flat(on_lease("secret")))).unwrap();
+    grant(&mut store, "ana", &Keys::Key("own".into()));
+    let puts = || ["own", "other"].map(on_lease).into_iter();
+    let first = Transaction { then: puts().map(flat).collect(), ..Transaction::default() };
+    let second = NestedTxn::new(Block { then: puts().map(nested).collect(), ..Block::default() });
+    let results = [Action::Txn(first).to_bytes(None), second.to_command()]
+        .map(|command| run(&mut store, user("ana"), &command));
+    assert_eq!(
+        results,
+        [Privilege::Write, Privilege::WriteLeaseKeys].map(PermissionDenied).map(Err)
+    );
+}

@@ -217,3 +217,28 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn numbers_are_unsigned_only_in_a_flat_transaction() {
+    use super::super::txn::{Comparison, Operand, Transaction};
+    let mut log = Log::at_level_3();
+    let (keys, relation) = (Keys::Key("a".into()), Relation::Less);
+    let condition = Condition { keys: keys.clone(), relation, operand: SignedOperand::Version(-1) };
+    let nested = NestedTxn::new(Block { conditions: vec![condition], ..Block::default() });
+    assert_eq!(log.transact(&nested).unwrap().branch, Branch::Else);
+    let comparisons = vec![Comparison { keys, relation, operand: Operand::Version(u64::MAX) }];
+    let flat = Action::Txn(Transaction { comparisons, ..Transaction::default() });
+    let applied = log.run(&flat.to_bytes(None));
+    assert!(matches!(applied, Applied::Txn(TxnOutcome { branch: Branch::Then, .. })));
+}
+
+#[test]
+fn no_encoding_of_a_nested_transaction_creates_a_lease() {
+    use super::super::upload::{TxnPayload, UploadId};
+    let lease = SetLease::New(Ttl(9.try_into().unwrap()));
+    let txn = NestedTxn::new(steps(vec![Step::Put { key: "a".into(), value: None, lease }]));
+    assert!(LogCommand::from_bytes(&txn.to_command()).is_err());
+    let (_, last) = TxnPayload { txn, reads: Vec::new() }.split(UploadId([0; 16]), 1 << 20);
+    let Extension::LargeTxn(large) = last else { panic!("{last}") };
+    assert_eq!(TxnPayload::from_bytes(&large.last.bytes), None);
+}

@@ -6,12 +6,12 @@ mod read;
 mod report;
 
 pub use error::{ErrorCode, ErrorReply, LeaderHint, RequestOutcome, ServerState};
+#[cfg(feature = "server")]
+pub(crate) use read::encode_scan_entries;
 pub use read::{
     ChunkEnd, ChunkProgress, Entry, Found, KeysChunk, SCAN_CHUNK_BYTES_MAX, ScanChunk, ScanContent,
     Value, encode_scan_chunk, encode_scan_count, encode_scan_steps, encode_value,
 };
-#[cfg(feature = "server")]
-pub(crate) use read::{SCAN_ENTRY_OVERHEAD_BYTES_MAX, encode_scan_entries};
 pub(crate) use report::oversized_revision_prefix;
 pub use report::{
     EntryKind, Feed, LogEntries, LogEntry, Member, MemberKind, Receiving, ServerRole,

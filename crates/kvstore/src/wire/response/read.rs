@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub const SCAN_CHUNK_BYTES_MAX: usize = 256 * 1024;
 /// What an entry of a chunk takes at most beside its key and value: three numbers, two lengths, a
 /// lease.
-pub(crate) const SCAN_ENTRY_OVERHEAD_BYTES_MAX: usize = 3 * 10 + 2 * 5 + 11;
+const ENTRY_OVERHEAD_BYTES_MAX: usize = 3 * 10 + 2 * 5 + 11;
 
 /// The answer to a get.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,7 +204,7 @@ pub fn encode_scan_steps<'e>(
                 progress.last_key = Some(key);
                 continue;
             };
-            let entry_bytes = key.len() + value.len() + SCAN_ENTRY_OVERHEAD_BYTES_MAX;
+            let entry_bytes = key.len() + value.len() + ENTRY_OVERHEAD_BYTES_MAX;
             let chunk_bytes = frame::HEADER_BYTES + out.len() - start;
             if progress.entries == limit {
                 progress.end = ChunkEnd::LimitReached;
