@@ -182,7 +182,7 @@ async fn a_compaction_right_after_a_forwarded_transaction_does_not_remove_its_re
         assert_eq!(applied(&compacted.unwrap()), Applied::Compacted(Revision(before.0 + 2)));
         let ResponseBody::Txn(_, txn) = txn.unwrap().body else { panic!("not a transaction") };
         let page = txn.page(ResultsPosition::default(), PageBudget::default()).unwrap().unwrap();
-        let OperationResult::Keys { entries, .. } = &page.load().unwrap().results[0] else {
+        let OperationResult::Keys { entries, .. } = &page.selected().results[0] else {
             panic!("{page:?}")
         };
         assert_eq!(entries[0].value, "old");
