@@ -37,6 +37,7 @@ mod session;
 mod snapshot_transfer;
 mod snapshots;
 mod stopping;
+mod stored_values;
 mod tables;
 mod txn;
 mod untrusted_peers;

@@ -1,0 +1,205 @@
+//! A server in this process, with known keys and a value store whose loads a test controls.
+
+use std::net::SocketAddrV4;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
+use std::{env, io, thread};
+
+use kvstore::config::{Config, Fsync, HttpAddress, ServerEntry};
+use kvstore::server::{Event, HttpLaunch, Launch, ServeError, serve_launch};
+use kvstore::store::{ValueId, ValueStore};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::sync::oneshot;
+use verify::cluster::free_addresses;
+use verify::http::{Gateway, LIMIT, base64};
+
+/// The revision that sets `k` to "old value". The next one sets it to "new value".
+pub(super) const OLD: u64 = 10;
+
+/// The revision that replaces each [`small`] value under `big/` with a [`large`] one.
+pub(super) const LARGE: u64 = OLD + 3;
+
+/// The large values add up to 660 kB, which exceeds a chunk, a page and a message of RangeStream.
+pub(super) const BIG_KEYS: usize = 20;
+
+/// The lease of the leader of the election `e`.
+pub(super) const LEASE: u64 = 7;
+
+/// The error of a load that fails.
+pub(super) const CAUSE: &str = "injected read error";
+
+pub(super) fn small(number: usize) -> String {
+    format!("small {number:02}")
+}
+
+/// The order of these values is the reverse of the order of their keys.
+pub(super) fn large(number: usize) -> String {
+    format!("{:02}-", 99 - number).repeat(11_000)
+}
+
+/// What happens to a load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Loads {
+    #[default]
+    Succeed,
+    /// It waits until the test chooses something else.
+    Block,
+    Fail,
+    /// Only the last large value fails, so a long response has already begun.
+    FailLate,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TestStore {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+/// The counts start at the latest call of [`TestStore::set`].
+#[derive(Debug, Default)]
+pub(super) struct State {
+    values: Vec<Vec<u8>>,
+    loads: Loads,
+    pub(super) read_count: usize,
+    pub(super) failure_count: usize,
+}
+
+impl TestStore {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    pub(super) fn set(&self, loads: Loads) {
+        let mut state = self.state();
+        (state.loads, state.read_count, state.failure_count) = (loads, 0, 0);
+        self.changed.notify_all();
+    }
+
+    pub(super) fn is_failing(&self) -> bool {
+        matches!(self.state().loads, Loads::Fail | Loads::FailLate)
+    }
+}
+
+impl ValueStore for TestStore {
+    fn insert(&self, value: &[u8]) -> Option<ValueId> {
+        let mut state = self.state();
+        state.values.push(value.to_vec());
+        Some(ValueId(state.values.len() as u64 - 1))
+    }
+
+    fn read(&self, id: ValueId, value: &mut [u8]) -> io::Result<()> {
+        let mut state = self.state();
+        state.read_count += 1;
+        let mut state = self.changed.wait_while(state, |it| it.loads == Loads::Block).unwrap();
+        let stored = &state.values[usize::try_from(id.0).unwrap()];
+        let is_last = || stored == large(BIG_KEYS - 1).as_bytes();
+        if state.loads == Loads::Fail || state.loads == Loads::FailLate && is_last() {
+            state.failure_count += 1;
+            return Err(io::Error::other(CAUSE));
+        }
+        value.copy_from_slice(stored);
+        Ok(())
+    }
+}
+
+pub(super) struct Server {
+    pub(super) store: Arc<TestStore>,
+    pub(super) native: SocketAddrV4,
+    pub(super) gateway: Gateway,
+    /// Dropping it shuts the server down.
+    running: Option<oneshot::Sender<()>>,
+    result: Mutex<mpsc::Receiver<Result<(), ServeError>>>,
+    _directory: TempDir,
+}
+
+impl Server {
+    /// Starts a server that keeps every value in its store.
+    pub(super) fn start() -> Server {
+        Server::start_with(|store| Some(store))
+    }
+
+    /// Starts a server that keeps every value inline.
+    pub(super) fn start_without_store() -> Server {
+        Server::start_with(|_| None)
+    }
+
+    fn start_with(values: fn(Arc<TestStore>) -> Option<Arc<dyn ValueStore>>) -> Server {
+        let [native, http] = free_addresses(2)[..] else { unreachable!() };
+        let (directory, store) = (TempDir::new().unwrap(), Arc::<TestStore>::default());
+        let servers = vec![ServerEntry { id: "s1".to_owned(), address: native.to_string() }];
+        let mut config = Config { cluster: "test".to_owned(), servers, ..Config::default() };
+        config.raft.fsync = Fsync::UnsafeNever;
+        config.wal.segment_bytes = 8 << 20;
+
+        let mut launch = Launch::new("s1".to_owned(), config.into());
+        // Without I/O threads, a load on a worker would stop the event loop.
+        let io_threads = env::var("KVCTL_IO_THREADS").map_or(0, |it| it.parse().unwrap());
+        launch.config.node.io_threads = Some(io_threads);
+        (launch.data, launch.is_temporary) = (Some(directory.path().join("s1")), true);
+        launch.values = values(Arc::clone(&store));
+        let address = HttpAddress::single(http.to_string(), None);
+        let front_end = Arc::new(kvhttp::FrontEnd::new(launch.config.http.clone(), &address));
+        launch.http = Some(HttpLaunch { address, is_optional: false, front_end });
+
+        let ((running, stopped), (ended, result)) = (oneshot::channel(), mpsc::channel());
+        let shutdown = async { drop(stopped.await) };
+        thread::spawn(move || ended.send(serve_launch(launch, Arc::new(|_: &Event| {}), shutdown)));
+        let (gateway, running, result) = (Gateway { address: http }, Some(running), result.into());
+        let server = Server { store, native, gateway, running, result, _directory: directory };
+        gateway.wait_until_healthy();
+        server.fill();
+        server.store.set(Loads::Succeed);
+        server
+    }
+
+    fn fill(&self) {
+        // Fixed revisions let the table of operations name them.
+        assert!((0..OLD).any(|_| self.put("padding", "") == OLD - 1));
+        self.put("k", "old value");
+        self.put("k", "new value");
+        for value in [small, large] {
+            let put = |number| {
+                let (key, value) = (base64(format!("big/{number:02}")), base64(value(number)));
+                json!({ "request_put": { "key": key, "value": value } })
+            };
+            let puts: Vec<Value> = (0..BIG_KEYS).map(put).collect();
+            self.gateway.call("/v3/kv/txn", &json!({ "success": puts }));
+        }
+        assert_eq!(self.put("w", "before"), LARGE + 1);
+        self.gateway.call("/v3/lease/grant", &json!({ "ID": LEASE, "TTL": 3600 }));
+        self.gateway.call("/v3/election/campaign", &campaign());
+    }
+
+    /// Returns the revision of the write.
+    pub(super) fn put(&self, key: &str, value: &str) -> u64 {
+        self.revision_after("/v3/kv/put", &json!({ "key": base64(key), "value": base64(value) }))
+    }
+
+    pub(super) fn revision(&self) -> u64 {
+        self.revision_after("/v3/kv/range", &json!({ "key": base64("k"), "count_only": true }))
+    }
+
+    fn revision_after(&self, path: &str, request: &Value) -> u64 {
+        self.gateway.call(path, request)["header"]["revision"].as_str().unwrap().parse().unwrap()
+    }
+
+    /// Waits until the server stops by itself.
+    pub(super) fn wait_for_error(&self) -> ServeError {
+        let result = self.result.lock().unwrap().recv_timeout(LIMIT);
+        result.expect("the server must stop").unwrap_err()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.store.set(Loads::Succeed);
+        self.running = None;
+        // The directory must outlive the server.
+        let _ = self.result.get_mut().map(|result| result.recv_timeout(LIMIT));
+    }
+}
+
+/// The request with which the leader of the election `e` was elected.
+pub(super) fn campaign() -> Value {
+    json!({ "name": base64("e"), "lease": LEASE, "value": base64("leader") })
+}
