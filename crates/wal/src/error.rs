@@ -27,6 +27,7 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// The failure of an operation on `path`.
     #[doc(hidden)]
     pub fn new(operation: &'static str, path: impl AsRef<str>, source: io::Error) -> Failure {
         let (path, source) = (path.as_ref().to_owned(), Arc::new(source));

@@ -1,6 +1,6 @@
 //! This server as a member of its cluster: its identity, its replica, and what its log says about
-//! the membership. All other parts share it, and it refers to none of them. Bootstrap and changes of
-//! the address update it.
+//! the membership. All other parts share it, and it refers to none of them. Bootstrap and changes
+//! of the address update it.
 
 use std::rc::Rc;
 

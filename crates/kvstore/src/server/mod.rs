@@ -119,8 +119,9 @@ pub use tls::StandaloneTls;
 
 use self::error::Failures;
 use self::event_loop::EventLoop;
+use self::events::EventSink;
 pub(crate) use self::events::LogFeed;
-use self::events::{EventLog, EventSink};
+use self::events::event_log::EventLog;
 use self::loop_timer::LoopTimer;
 use self::net::bind::SHARES_PORTS;
 use self::net::listeners::{BoundAddresses, Listeners};
@@ -330,11 +331,13 @@ async fn run_server(
     spawn_tasks(&server, &workers, discovery_time, reload);
     let scrubbing = spawn_local(scrub::run(Rc::clone(&server)));
     let moving = spawn_local(layout::schedule::run(Rc::clone(&server)));
+    let removed =
+        server.borrow().removal.wait(&server.borrow().local, &workers, listeners.take_http());
     tokio::select! {
         error = event_loop.run() => return Err(error),
         Some(error) = rarely_ready(failed.recv()) => return Err(error),
         () = rarely_ready(shutdown) => {}
-        () = rarely_ready(removal::run(&server, &workers, listeners.take_http())) => {}
+        () = rarely_ready(removed) => {}
     }
     listeners.close_native();
     scrubbing.abort();

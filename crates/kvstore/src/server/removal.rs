@@ -11,22 +11,10 @@ use raft::node::Index;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::events::EventLog;
+use super::events::event_log::EventLog;
 use super::local::LocalMember;
-use super::state::SharedServer;
 use super::text::shell_word;
 use crate::frontend::WorkerPool;
-
-/// Keeps the HTTP listeners until the server is removed. Completes if it must then exit.
-pub(super) async fn run(server: &SharedServer, workers: &WorkerPool, listeners: JoinSet<()>) {
-    let removed = Rc::clone(&server.borrow().removal.confirmed);
-    removed.notified().await;
-    drop(listeners);
-    workers.state().set_removed();
-    if !server.borrow().settings.config.node.exit_when_removed {
-        pending::<()>().await;
-    }
-}
 
 /// What this server knows of its removal.
 #[derive(Debug, Default)]
@@ -38,6 +26,25 @@ pub(super) struct Removal {
 }
 
 impl Removal {
+    /// Keeps the HTTP listeners until the server is removed. Completes if it must then exit.
+    pub(super) fn wait<'a>(
+        &self,
+        local: &LocalMember,
+        workers: &'a WorkerPool,
+        listeners: JoinSet<()>,
+    ) -> impl Future<Output = ()> + use<'a> {
+        let (removed, exits) =
+            (Rc::clone(&self.confirmed), local.settings.config.node.exit_when_removed);
+        async move {
+            removed.notified().await;
+            drop(listeners);
+            workers.state().set_removed();
+            if !exits {
+                pending::<()>().await;
+            }
+        }
+    }
+
     /// The node has reported that the configuration at `index` lacks this server.
     pub(super) fn on_removal_committed(&self, local: &LocalMember, index: Index) {
         if removal_in_log(local) == Some(index) {

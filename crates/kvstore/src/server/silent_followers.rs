@@ -6,7 +6,8 @@ use std::time::Duration;
 use raft::node::{FollowerStatus, Member, ProgressState, Term};
 use tokio::time::{Instant, sleep};
 
-use super::events::{EventLog, Level, Record};
+use super::events::event_log::EventLog;
+use super::events::{Level, Record};
 use super::peer::Peers;
 use super::state::SharedServer;
 

@@ -14,12 +14,13 @@ use tokio::sync::Notify;
 
 use super::bootstrap::BootstrapState;
 use super::error::Failures;
-use super::events::EventLog;
+use super::events::event_log::EventLog;
 use super::failover::Failover;
 use super::inbox::Inbox;
 use super::local::LocalMember;
 use super::meter::Meter;
-use super::peer::{Authorizer, OwnAddress, Peers, Relocation};
+use super::peer::authorize::Authorizer;
+use super::peer::{OwnAddress, Peers, Relocation};
 use super::removal::Removal;
 use super::settings::Settings;
 use super::sync_policy::SyncPolicy;

@@ -1,9 +1,9 @@
-//! Estimates what a command costs before it is applied. No estimate is part of the replicated state.
+//! Estimates what a command costs before it is applied. The estimates are not replicated state.
 //!
 //! Its *work* decides on which thread a server applies it. One unit is a key that is deleted or
 //! compared, or a page of memory that may be freed. This estimate also finds the records whose
-//! values the command may read. If one of these is stored, the work exceeds every limit, so the event
-//! loop never waits for a value.
+//! values the command may read. If one of these is stored, the work exceeds every limit, so the
+//! event loop never waits for a value.
 //!
 //! Its *growth* is the memory that it may add to the current keys, which the leader's quota needs.
 

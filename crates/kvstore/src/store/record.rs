@@ -8,8 +8,8 @@ use super::reply::{EntryRef, KeyState, Revision};
 use super::tree::LINE_BYTES;
 use super::value::{IN_MEMORY, ValueId};
 
-/// The numbers that a piece begins with: create revision, mod revision, version, the layout, and the
-/// number of the change that wrote it.
+/// The numbers that a piece begins with: create revision, mod revision, version, the layout, and
+/// the number of the change that wrote it.
 const HEADER_WORDS: usize = 5;
 const HEADER_BYTES: usize = HEADER_WORDS * size_of::<u64>();
 

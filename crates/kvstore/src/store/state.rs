@@ -8,7 +8,7 @@ use super::keyspace::Keyspace;
 use super::member_attributes::MemberTable;
 use super::session::Sessions;
 use super::upload::Uploads;
-use super::value::not_in_memory;
+use super::value::in_memory;
 use super::{
     EntryRef, FeatureLevel, Leases, LoadError, Record, Revision, SessionTag, StoreLimits,
     ValueStore, Values, View,
@@ -265,7 +265,7 @@ impl Store {
     /// A digest of everything that is replicated. Two servers that have applied the log up to the
     /// same index have the same one. Reads the whole store.
     pub fn hash(&self) -> u64 {
-        self.try_hash().unwrap_or_else(not_in_memory)
+        in_memory(self.try_hash())
     }
 
     /// Like [`hash`](Self::hash), and waits for stored values.

@@ -189,7 +189,8 @@ impl<T> Unloaded<T> {
 
     /// The result of a store whose values are all inline.
     pub(super) fn in_memory(self) -> T {
-        self.ready().unwrap_or_else(not_in_memory)
+        assert!(self.wanted.records.is_empty(), "{IN_MEMORY}");
+        self.selected
     }
 
     /// Waits for the stored values, and returns the complete result.
@@ -262,7 +263,8 @@ impl From<LoadError> for io::Error {
 
 pub(super) const IN_MEMORY: &str = "this method requires that all values are inline";
 
-/// Handles an error in a released method, which only a store with a [`ValueStore`] can have.
-pub(super) fn not_in_memory<E, T>(_: E) -> T {
-    unreachable!("{IN_MEMORY}")
+/// Unwraps the result of a released method. Only a store with a [`ValueStore`] can have an error.
+pub(super) fn in_memory<T: Default, E>(result: Result<T, E>) -> T {
+    assert!(result.is_ok(), "{IN_MEMORY}");
+    result.unwrap_or_default()
 }

@@ -178,7 +178,8 @@ impl Registry {
     }
 
     /// Wakes the watches whose keys have changed or whose wait is over. Returns the number of turns
-    /// in this round, and the reader of its pages. `recent` has the changes from `next_revision` on.
+    /// in this round, and the reader of its pages. `recent` has the changes from `next_revision`
+    /// on.
     pub(super) fn begin_round<'v>(
         &mut self,
         view: &'v View,
@@ -215,8 +216,8 @@ impl Registry {
         }
     }
 
-    /// Takes a client out of the queue, so that it can have a turn out of order. Returns false if it
-    /// has no work.
+    /// Takes a client out of the queue, so that it can have a turn out of order. Returns false if
+    /// it has no work.
     pub(super) fn dequeue(&mut self, client: Client) -> bool {
         let position = self.due.iter().rposition(|due| *due == client);
         position.and_then(|position| self.due.remove(position)).is_some()

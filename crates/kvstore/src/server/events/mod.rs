@@ -10,7 +10,7 @@ mod description;
 mod disk;
 mod election;
 pub(super) mod etcd;
-mod event_log;
+pub(super) mod event_log;
 mod field;
 mod format;
 mod logger;
@@ -34,7 +34,6 @@ use ::raft::node::{Event as NodeEvent, NodeId};
 use ::raft::replica::SnapshotEvent;
 
 pub use self::description::EVENT_NAMES;
-pub(super) use self::event_log::EventLog;
 pub use self::field::Field;
 pub(crate) use self::logger::LogFeed;
 pub use self::logger::{LogSubscription, Logger};

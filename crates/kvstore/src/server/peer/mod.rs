@@ -50,7 +50,6 @@ use raft::replica::Transport;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub(super) use self::authorize::Authorizer;
 use self::connections::PeerConnections;
 pub(super) use self::credential::PeerCredential;
 use self::join_requests::{JoinRequest, JoinRequests};

@@ -4,7 +4,7 @@
 //! with that address, it would conclude that it has moved, and would undo the update.
 
 use crate::server::error::Failures;
-use crate::server::events::EventLog;
+use crate::server::events::event_log::EventLog;
 use crate::server::local::LocalMember;
 
 /// What a server remembers of its own address.

@@ -30,7 +30,8 @@ use crate::client::{
 };
 use crate::config::FullConfig;
 use crate::server::error::ServeError;
-use crate::server::events::{Event, EventLog};
+use crate::server::events::Event;
+use crate::server::events::event_log::EventLog;
 use crate::server::inbox::Inbox;
 use crate::server::local::LocalMember;
 use crate::server::state::{Server, SharedServer};

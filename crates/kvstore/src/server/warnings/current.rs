@@ -10,7 +10,7 @@ use super::security::security_warnings;
 use crate::config::{Compaction, HistoryConfig, Outdated};
 use crate::leader::maintenance::size_after_compaction;
 use crate::server::bootstrap::blocked_reason;
-use crate::server::events::EventLog;
+use crate::server::events::event_log::EventLog;
 use crate::server::local::{LocalMember, Phase};
 use crate::server::long_revision_warning;
 use crate::server::peer::Peers;

@@ -17,7 +17,7 @@ use raft::node::{Member, NodeId};
 use raft::storage::{DataDir, SnapshotFindings};
 use tokio::time::Instant;
 
-use super::events::EventLog;
+use super::events::event_log::EventLog;
 use super::local::LocalMember;
 use super::peer::Peers;
 use crate::service::Machine;

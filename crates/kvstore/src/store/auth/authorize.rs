@@ -168,8 +168,8 @@ impl Rights<'_> {
         }
     }
 
-    /// `conditions` and `steps` cover both branches of every block. Sessions keep the privilege that
-    /// is missing first, so the order of the checks is part of the replicated state.
+    /// `conditions` and `steps` cover both branches of every block. Sessions keep the privilege
+    /// that is missing first, so the order of the checks is part of the replicated state.
     fn txn(&self, Txn { tree, fences, dialect }: &Txn) -> Result<(), Privilege> {
         tree.conditions().try_for_each(|condition| self.read(&condition.keys))?;
         fences.iter().try_for_each(|fence| self.read_key(&fence.key))?;

@@ -2,7 +2,7 @@
 
 use super::cursor::{Paging, SelectedPage};
 use crate::store::action::Rejection;
-use crate::store::value::{LoadedValues, not_in_memory};
+use crate::store::value::{LoadedValues, in_memory};
 use crate::store::view::View;
 use crate::store::watch::{WatchFilter, WatchPage};
 use crate::store::{HistoryPosition, PageBudget, Revision};
@@ -71,8 +71,9 @@ impl<'a> WatchReader<'a> {
         budget: PageBudget,
     ) -> Result<WatchPage, Rejection> {
         let none = LoadedValues::default();
-        let page = self.select(filter, from, budget)?.load(&none);
-        Ok(page.unwrap_or_else(not_in_memory).to_watch_page())
+        let page = self.select(filter, from, budget)?;
+        let (next, loaded) = (page.next, page.load(&none));
+        Ok(WatchPage { next, items: in_memory(loaded.map(|page| page.to_watch_page().items)) })
     }
 
     /// Selects the versions of that page, without their values.

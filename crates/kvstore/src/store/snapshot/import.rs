@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use super::{AUTH, END, End, HEAD, KEY, Key, LARGE_VERSION, LEASE, ROLE, RecordWriter, USER};
 use crate::store::auth::{Auth, Password, Permission};
 use crate::store::history::{FIRST_REVISION, HistoryStart, KEY_OVERHEAD_BYTES};
-use crate::store::value::not_in_memory;
+use crate::store::value::in_memory;
 use crate::store::{
     EntryRef, FeatureLevel, Grant, KeyState, KeyVersion, LeaseId, LeaseOrigin, LeaseRecord, Leases,
     Revision, Store, StoreLimits, Ttl,
@@ -145,7 +145,7 @@ impl ImportedState {
         store.auth.head().iter().try_for_each(|head| out.write(AUTH, head))?;
         store.auth.roles().try_for_each(|role| out.write(ROLE, &role))?;
         store.auth.users().try_for_each(|user| out.write(USER, user))?;
-        let digest = store.digest_after_keys(digest).unwrap_or_else(not_in_memory);
+        let digest = in_memory(store.digest_after_keys(digest));
         out.write(END, &End { keys: count, sessions: 0, digest })
     }
 }

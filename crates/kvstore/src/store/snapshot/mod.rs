@@ -65,7 +65,7 @@ use super::history::History;
 use super::record::Record;
 use super::reply::{EntryRef, KeyState, Revision};
 use super::session::SessionRecord;
-use super::value::{LoadError, Values, not_in_memory};
+use super::value::{LoadError, Values, in_memory};
 use super::{Applied, FeatureLevel, LeaseId, PREFETCHED_MAX, SessionLimits, Store, StoreLimits};
 use crate::store::codec::{self, DecodeError};
 use crate::store::command::SessionId;
@@ -161,8 +161,12 @@ pub enum RestoreError {
 
 impl Store {
     /// Hands over every record, in order, each in one piece.
-    pub fn records<E>(&self, sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        self.load_records(sink, not_in_memory)
+    pub fn records<E>(&self, mut sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        match self.load_records(|record| sink(record).map_err(Some), |_| None) {
+            Err(Some(error)) => return Err(error),
+            other => in_memory(other),
+        }
+        Ok(())
     }
 
     /// Like [`records`](Self::records), and waits for stored values.

@@ -178,8 +178,8 @@ impl Chunks {
         Ok((!chunk.is_empty()).then(|| (chunk.into(), self)))
     }
 
-    /// Appends to `out` until it has at least `bytes`, the message has ended, or the next value must
-    /// be loaded.
+    /// Appends to `out` until it has at least `bytes`, the message has ended, or the next value
+    /// must be loaded.
     fn fill(&mut self, out: &mut Vec<u8>, bytes: usize) {
         while out.len() < bytes {
             let Some((text, List { entries, field })) = self.outline.lists.front_mut() else {
