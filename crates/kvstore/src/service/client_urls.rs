@@ -46,7 +46,12 @@ impl<R: Requester> Service<R> {
     fn announce_attributes(&mut self, host: &mut impl Host, now: Duration) {
         let (Some(node), Some(store)) = (host.node(), host.store()) else { return };
         let me = node.me();
-        if self.publisher.is_published(store, me) || !node.configuration().contains(me) {
+        if self.publisher.is_published(store, me) {
+            // Comparing the attributes in every turn would add to the cost of each request.
+            self.publisher.announce_at = now + self.options.election_timeout;
+            return;
+        }
+        if !node.configuration().contains(me) {
             return;
         }
         let Some(leader) = current_leader(node) else { return };

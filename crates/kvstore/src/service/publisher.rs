@@ -12,7 +12,7 @@ use crate::store::{MemberAttributes, Store};
 pub(super) struct Publisher {
     /// The attributes that this server is configured with.
     pub(super) own: MemberAttributes,
-    /// The earliest time of the next announcement.
+    /// The earliest time at which this server checks and announces its attributes again.
     pub(super) announce_at: Duration,
     /// The earliest time at which the leader looks for removed members again.
     pub(super) prune_at: Duration,
