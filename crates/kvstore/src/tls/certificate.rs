@@ -23,8 +23,6 @@ pub struct CertificateInfo {
     pub not_after: i64,
     /// Whether the extended key usage allows the certificate to identify a server.
     pub allows_server_auth: bool,
-    /// Whether the extended key usage allows the certificate to identify a client.
-    pub allows_client_auth: bool,
 }
 
 impl CertificateInfo {
@@ -42,7 +40,6 @@ impl CertificateInfo {
             not_before: certificate.validity().not_before.timestamp(),
             not_after: certificate.validity().not_after.timestamp(),
             allows_server_auth: allows(&certificate, Usage::Server),
-            allows_client_auth: allows(&certificate, Usage::Client),
         })
     }
 }

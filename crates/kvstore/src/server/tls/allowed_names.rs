@@ -10,7 +10,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use x509_parser::parse_x509_certificate;
 
 use crate::config::AllowedNames;
-use crate::tls::{CertificateInfo, verify_host};
+use crate::tls::{CertificateInfo, handshake_signature_methods, verify_host};
 
 /// Checks that a certificate matches each list that is not empty.
 pub(super) fn check(allowed: &AllowedNames, leaf: &CertificateDer<'_>) -> Result<(), Error> {
@@ -65,25 +65,5 @@ impl ClientCertVerifier for RestrictedVerifier {
         check(&self.allowed, leaf).map(|()| verified)
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
-    }
+    handshake_signature_methods!();
 }

@@ -11,10 +11,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use super::allowed_names;
 use crate::clock::unix_time;
 use crate::config::AllowedNames;
-use crate::tls::{
-    CertificateInfo, provider, server_name, verify_host, verify_tls12_signature,
-    verify_tls13_signature,
-};
+use crate::tls::{CertificateInfo, handshake_signature_methods, server_name, verify_host};
 
 /// Accepts any certificate of a peer that connects. `PeerVerifier` does not know this name, so a
 /// peer that is dialed must still have a certificate for its host.
@@ -156,25 +153,5 @@ impl ServerCertVerifier for PeerVerifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
-    }
+    handshake_signature_methods!();
 }

@@ -31,10 +31,8 @@ use rustls::{
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 
-use super::provider;
 use super::revoked::Revoked;
 use chain::{ChainError, Fault, Usage, check_certificate, check_issuers};
-use signature::{verify_tls12_signature, verify_tls13_signature};
 
 /// The certificates of a CA file, and the CRLs.
 #[derive(Debug)]
@@ -97,7 +95,7 @@ impl Verifier {
 }
 
 /// Implements the methods that both of rustls's traits have. They verify that the other side
-/// possesses the key of its certificate.
+/// possesses the key of its certificate. The caller imports the types of rustls that they name.
 macro_rules! handshake_signature_methods {
     () => {
         fn verify_tls12_signature(
@@ -106,7 +104,7 @@ macro_rules! handshake_signature_methods {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, certificate, signature)
+            $crate::tls::verify_tls12_signature(message, certificate, signature)
         }
 
         fn verify_tls13_signature(
@@ -115,14 +113,16 @@ macro_rules! handshake_signature_methods {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, certificate, signature)
+            $crate::tls::verify_tls13_signature(message, certificate, signature)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            provider().signature_verification_algorithms.supported_schemes()
+            $crate::tls::provider().signature_verification_algorithms.supported_schemes()
         }
     };
 }
+#[cfg(feature = "server")]
+pub(crate) use handshake_signature_methods;
 
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
