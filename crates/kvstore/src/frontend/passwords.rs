@@ -161,7 +161,7 @@ impl Passwords {
         let is_slow = cost > self.cost.max(QUICK_COST_MAX);
         let threads = if is_slow { &self.slow_thread } else { &self.threads };
         let thread = timeout(wait_max, Arc::clone(threads).acquire_owned()).await;
-        thread.map_err(|_| busy())?.map_err(|_| stopped())
+        thread.map_err(|_| busy())?.map_err(|_| ServiceError::shutting_down())
     }
 }
 
@@ -174,10 +174,6 @@ async fn on_thread<T: Send + 'static>(
     let thread = std::thread::Builder::new().name("password".into());
     thread.spawn(move || drop(sender.send(work()))).map_err(internal)?;
     receiver.await.map_err(internal)
-}
-
-fn stopped() -> ServiceError {
-    ServiceError::shutting_down()
 }
 
 fn internal(error: impl std::fmt::Display) -> ServiceError {
