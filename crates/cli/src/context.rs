@@ -304,7 +304,7 @@ impl CommandContext {
     /// Prints an answer on stdout.
     pub(crate) fn answer(&self, answer: &dyn Answer) -> Result<(), Failure> {
         let Some(console) = &self.console else {
-            return Ok(output::print(answer, self.format, &mut io::stdout().lock())?);
+            return output::print_stdout(answer, self.format);
         };
         let mut text = Vec::new();
         output::print(answer, self.format, &mut text)?;

@@ -4,12 +4,12 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 pub(crate) use kvstore::config::parse_ttl as ttl;
-use kvstore::config::{IO_THREADS_MAX, InvalidAddress, parse_address, parse_duration};
+use kvstore::config::{IO_THREADS_MAX, parse_address};
+pub(super) use kvstore::config::{parse_address as address, parse_duration as duration};
 
 /// Keys are bytes: whatever the shell hands over is taken as it is.
 pub(super) fn raw() -> impl TypedValueParser<Value = Bytes> {
@@ -41,20 +41,10 @@ pub(super) fn value_source() -> impl TypedValueParser<Value = ValueSource> {
     })
 }
 
-/// A duration such as `500ms`, `5s`, `2m`.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    parse_duration(text)
-}
-
 /// A number of I/O threads.
 pub(crate) fn io_threads(text: &str) -> Result<u64, String> {
     let threads = text.parse().ok().filter(|threads| *threads <= IO_THREADS_MAX);
     threads.ok_or_else(|| format!("expected a number from 0 to {IO_THREADS_MAX}"))
-}
-
-/// `HOST:PORT`. Names are resolved when they are needed.
-pub(super) fn address(text: &str) -> Result<String, InvalidAddress> {
-    parse_address(text)
 }
 
 /// One of several addresses with commas between them.

@@ -57,7 +57,7 @@ fn init(global: &Global, config: &FullConfig, args: &CertFileArgs) -> Result<(),
         Source::Default => format!("add this table to {CONFIG_FILE} (see: kvctl help config)"),
     };
     note(global, &format!("{next}; a server needs only ca.crt and its own two files"));
-    Ok(output::print(&Initialized { pairs, table }, global.output, &mut io::stdout().lock())?)
+    output::print_stdout(&Initialized { pairs, table }, global.output)
 }
 
 fn issue(global: &Global, config: &FullConfig, args: &IssueArgs) -> Result<(), Failure> {
@@ -89,7 +89,7 @@ fn issue(global: &Global, config: &FullConfig, args: &IssueArgs) -> Result<(), F
     if global.quiet && global.output == Format::Text {
         return Ok(());
     }
-    Ok(output::print(&pair, global.output, &mut io::stdout().lock())?)
+    output::print_stdout(&pair, global.output)
 }
 
 /// A certificate and its key, with their paths.

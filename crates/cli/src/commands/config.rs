@@ -44,7 +44,7 @@ pub(crate) fn run(global: &Global, command: ConfigCommand) -> Result<(), Failure
             &show(&config.map_err(|error| invalid(&error))?, id.as_deref())?
         }
     };
-    Ok(output::print(answer, global.output, &mut io::stdout().lock())?)
+    output::print_stdout(answer, global.output)
 }
 
 struct Checked {

@@ -48,7 +48,7 @@ pub(crate) fn run(global: &Global, args: RecoverArgs) -> Result<(), Failure> {
         Err(NewClusterError::Serve(ServeError::QuorumLoss(
             error @ QuorumLossError::NotNeeded { .. },
         ))) => {
-            return print(global, &NotNeeded(error.to_string()));
+            return output::print_stdout(&NotNeeded(error.to_string()), global.output);
         }
         Err(NewClusterError::Serve(error)) => return Err(failure(error, &data)),
         Err(NewClusterError::FirstRevision(error)) => return Err(no_first_revision(error)),
@@ -64,7 +64,7 @@ pub(crate) fn run(global: &Global, args: RecoverArgs) -> Result<(), Failure> {
         return Err(refusal);
     }
     let report = recovery.carry_out().map_err(|error| failure(error.into(), &data))?;
-    print(global, &RecoveryResult { report, data })
+    output::print_stdout(&RecoveryResult { report, data }, global.output)
 }
 
 /// The command as it was given, but for the name of the cluster and `--yes`.
@@ -81,10 +81,6 @@ fn command_again(args: &RecoverArgs, data: &Path) -> String {
         command.push_str(" --force");
     }
     command
-}
-
-fn print(global: &Global, answer: &dyn Answer) -> Result<(), Failure> {
-    Ok(output::print(answer, global.output, &mut io::stdout().lock())?)
 }
 
 /// Asks the other servers of the old cluster whether they are there. One that is may belong to a

@@ -14,6 +14,8 @@ use clap::ValueEnum;
 pub(crate) use kvhttp::json::{json_bytes, json_key};
 use serde_json::Value;
 
+use crate::failure::Failure;
+
 pub(crate) use self::bytes::{visible, visible_short};
 pub(crate) use self::table::{Table, described, fitted};
 pub(crate) use self::time::{utc_minute, whole_seconds};
@@ -63,6 +65,11 @@ pub(crate) trait Answer {
     fn value(&self, out: &mut dyn Write) -> io::Result<()> {
         self.text(out)
     }
+}
+
+/// Prints an answer on stdout.
+pub(crate) fn print_stdout(answer: &dyn Answer, format: Format) -> Result<(), Failure> {
+    Ok(print(answer, format, &mut io::stdout().lock())?)
 }
 
 /// Prints an answer.

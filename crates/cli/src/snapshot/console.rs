@@ -71,7 +71,7 @@ impl Console {
 
     /// Prints the result of the command.
     pub(super) fn print(&self, answer: &dyn Answer) -> Result<(), Failure> {
-        Ok(output::print(answer, self.format, &mut io::stdout().lock())?)
+        output::print_stdout(answer, self.format)
     }
 }
 

@@ -8,10 +8,10 @@ use kvstore::store::SnapshotSummary;
 use raft::storage::{CORRUPT_RANGES_MAX, CorruptRange, SnapshotError, SnapshotFile};
 use serde_json::{Value, json};
 
-use super::{Described, print};
+use super::Described;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::{Answer, Format};
+use crate::output::{Answer, Format, print_stdout};
 use crate::quote::quoted;
 
 /// The directory that a file is in, and its name there.
@@ -64,7 +64,7 @@ pub(super) fn inspect(format: Format, file: &SnapshotFile, path: &Path) -> Resul
     let summary = read.as_ref().ok().copied();
     let described =
         Described { path: path.display().to_string(), metadata: file.metadata(), summary };
-    print(format, &described)?;
+    print_stdout(&described, format)?;
     read.map(|_| ())
         .map_err(|failure| failure.hint("list all corrupt ranges: kvctl snapshot verify"))
 }
@@ -109,10 +109,8 @@ pub(super) fn verify(format: Format, file: &SnapshotFile, path: &Path) -> Result
         // Every byte is as it was written; what was written must be a state as well.
         summary(file, path)?;
     }
-    print(
-        format,
-        &VerifyReport { path: shown.clone(), bytes: file.metadata().bytes, corrupt_ranges },
-    )?;
+    let report = VerifyReport { path: shown.clone(), bytes: file.metadata().bytes, corrupt_ranges };
+    print_stdout(&report, format)?;
     match count {
         0 => Ok(()),
         CORRUPT_RANGES_MAX => {

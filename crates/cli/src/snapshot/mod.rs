@@ -26,7 +26,7 @@ use self::input::{Input, Snapshot};
 use crate::args::{Global, SnapshotCommand, SnapshotFileArgs, SnapshotShowArgs};
 use crate::context::{CommandContext, Stdin};
 use crate::failure::Failure;
-use crate::output::{self, Answer, Format};
+use crate::output::Answer;
 
 /// The parts of `kvctl snapshot` that need no server.
 pub(crate) fn offline(global: &Global, command: SnapshotCommand) -> Result<(), Failure> {
@@ -85,11 +85,6 @@ fn verify(console: &Console, args: &SnapshotFileArgs) -> Result<(), Failure> {
 fn show(console: &Console, args: SnapshotShowArgs) -> Result<(), Failure> {
     let snapshot = open(console, "show", &args.input)?;
     show::show(console, snapshot, &args.input.file, &args.keys.into_prefix())
-}
-
-/// Prints an answer on stdout.
-fn print(format: Format, answer: &dyn Answer) -> Result<(), Failure> {
-    Ok(output::print(answer, format, &mut io::stdout().lock())?)
 }
 
 /// A snapshot's file, as far as it is known.

@@ -11,8 +11,6 @@ mod verify;
 
 pub(crate) use location::path as data_directory;
 
-use std::io;
-
 use crate::args::{Global, WalArgs, WalCommand};
 use crate::failure::Failure;
 use crate::output::{self, Answer};
@@ -27,11 +25,6 @@ pub(crate) fn run(global: &Global, args: WalArgs) -> Result<(), Failure> {
     }
 }
 
-/// Prints an answer on stdout.
-fn print(global: &Global, answer: &dyn Answer) -> Result<(), Failure> {
-    Ok(output::print(answer, global.output, &mut io::stdout().lock())?)
-}
-
 /// Prints an answer, and ends as it says. A reader that goes away early must not make a damaged log
 /// look like a whole one.
 fn conclude(
@@ -39,6 +32,6 @@ fn conclude(
     answer: &dyn Answer,
     exit_result: Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let printed = print(global, answer);
+    let printed = output::print_stdout(answer, global.output);
     exit_result.and(printed)
 }

@@ -20,7 +20,7 @@ pub(super) fn run(global: &Global, args: &LogLocationArgs) -> Result<(), Failure
             .failure(error)
             .hint(format!("check the whole log: kvctl wal verify --data {}", location.typed()))
     })?;
-    super::print(global, &Stat { location, summary })
+    output::print_stdout(&Stat { location, summary }, global.output)
 }
 
 struct Stat {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::time::{Duration, Instant};
-use std::{fs, io, thread};
+use std::{fs, thread};
 
 use kvstore::server::layout::Layout;
 use kvstore::server::root_reset::{REQUEST_FILE, REQUEST_LIFETIME, ResetRequest, ResetState};
@@ -45,7 +45,7 @@ pub(crate) fn reset_root(global: &Global, args: &LogLocationArgs) -> Result<(), 
         return Ok(());
     }
     let done = Done("the root password was reset".to_owned(), json!({ "user": "root" }));
-    Ok(output::print(&done, global.output, &mut io::stdout().lock())?)
+    output::print_stdout(&done, global.output)
 }
 
 fn wait(request: &ResetRequest, data: &Path, timeout: Duration) -> Result<(), Failure> {
