@@ -24,13 +24,13 @@ pub(crate) use kvstore::config::format_size as size;
 /// What `-o` chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people: whatever fits the answer best
+    /// Readable text, in a layout that suits the result
     Text,
     /// A table
     Table,
     /// One JSON document
     Json,
-    /// One JSON object a line
+    /// One JSON object per line
     Jsonl,
     /// The bytes of the value and nothing else
     Value,

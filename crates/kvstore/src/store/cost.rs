@@ -50,7 +50,17 @@ impl Store {
             Mutation::Expire(grant) => keyspace.lease_work(grant.id, limit),
             Mutation::Compact(..) => COMPACTION_WORK,
             Mutation::LargeTxn(_) => UNKNOWN_WORK,
-            _ => 0,
+            Mutation::Put(..)
+            | Mutation::Delete(..)
+            | Mutation::UploadPart(_)
+            | Mutation::Grant(..)
+            | Mutation::CheckpointLeases(_)
+            | Mutation::RaiseLevel(_)
+            | Mutation::MarkMinute(_)
+            | Mutation::SetAttributes(_)
+            | Mutation::Auth(_)
+            | Mutation::RaiseAlarm(_)
+            | Mutation::ClearAlarm(_) => 0,
         }
     }
 }
@@ -184,7 +194,22 @@ impl Mutation<'_> {
                     }
                 }
             }
-            _ => {}
+            // There is no wildcard, because a forgotten variant would bypass the quota.
+            Mutation::Delete(..)
+            | Mutation::DeletePrefix(_)
+            | Mutation::LargeTxn(_)
+            | Mutation::Revoke(_)
+            | Mutation::Expire(_)
+            | Mutation::Compact(..)
+            | Mutation::UploadPart(_)
+            | Mutation::Grant(..)
+            | Mutation::CheckpointLeases(_)
+            | Mutation::RaiseLevel(_)
+            | Mutation::MarkMinute(_)
+            | Mutation::SetAttributes(_)
+            | Mutation::Auth(_)
+            | Mutation::RaiseAlarm(_)
+            | Mutation::ClearAlarm(_) => {}
         }
     }
 }

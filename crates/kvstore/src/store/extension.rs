@@ -85,7 +85,14 @@ impl Extension {
         match self {
             Extension::Txn(txn) => txn.validate(limits),
             Extension::Auth(change) => change.validate(),
-            _ => Ok(()),
+            Extension::CheckpointLeases(_)
+            | Extension::Compact(_)
+            | Extension::SetClientUrls(..)
+            | Extension::SetAttributes(..)
+            | Extension::UploadPart(_)
+            | Extension::LargeTxn(_)
+            | Extension::RaiseAlarm(_)
+            | Extension::ClearAlarm(_) => Ok(()),
         }
     }
 
