@@ -111,9 +111,10 @@ impl Table {
         let call = native_watch(Keys::prefix("big/"), Some(LARGE));
         self.add(Read, "watch of a large revision", call, &large_events());
 
+        // Only a backup in etcd's format has the history.
         let all = [HISTORY.map(str::to_owned).to_vec(), big()].concat();
         let call = native(async |it| backup(it.cluster().snapshot(Linearizable).await?).await);
-        self.add(Read, "backup", call, &all);
+        self.add(Read, "backup", call, &all[1..]);
         let call = native(async |it| backup(it.cluster().etcd_snapshot(Linearizable).await?).await);
         self.add(Read, "backup in etcd's format", call, &all);
 
