@@ -143,7 +143,9 @@ impl Server {
 
         let ((running, stopped), (ended, result)) = (oneshot::channel(), mpsc::channel());
         let shutdown = async { drop(stopped.await) };
-        thread::spawn(move || ended.send(serve_launch(launch, Arc::new(|_: &Event| {}), shutdown)));
+        thread::spawn(move || {
+            ended.send(serve_launch(launch, Arc::new(|_: &Event| {}), shutdown)).ok();
+        });
         let (gateway, running, result) = (Gateway { address: http }, Some(running), result.into());
         let server = Server { store, native, gateway, running, result, _directory: directory };
         gateway.wait_until_healthy();
