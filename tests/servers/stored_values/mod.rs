@@ -53,7 +53,9 @@ fn check_progress_while_blocked(blocked: &[Kind], others: &[Kind]) {
     }
 
     let others = operations(others);
-    for (operation, server) in cases(blocked) {
+    // The other operations expect the large keys, which one of the writes deletes.
+    let keeps_keys = |it: &Operation| it.kind != Write || it.expected.len() != BIG_KEYS;
+    for (operation, server) in cases(blocked).filter(|(operation, _)| keeps_keys(operation)) {
         server.store.set(Loads::Block);
         thread::scope(|scope| {
             let _gate = Gate(&server);
