@@ -175,8 +175,10 @@ impl World {
         let applied = Index(process.store().map_or(0, Store::applied));
         checks.switches.judge(checks.forwarding.on_told(write, told, (it.member(), applied)))?;
         let Ok(ResponseBody::Txn(index, results)) = result else { return Ok(()) };
-        checks.on_nested_results(index, &results)?;
-        if let Ok(Decoded { session: Some(tag), body: Body::Action(action), .. }) =
+        // The response has the command as it was submitted, before the server added its session.
+        let Some(tag) = checks.agreement.session_at(index) else { return Ok(()) };
+        checks.on_nested_results((index, tag), &results)?;
+        if let Ok(Decoded { body: Body::Action(action), .. }) =
             Decoded::from_bytes(&results.command)
             && let Action::Txn(txn) = *action
             && let Some(due) = checks.model.results(tag)

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvstore::store::Applied;
 use kvstore::store::command::EncodedCommand;
+use kvstore::store::{Applied, SessionTag};
 use raft::node::Index;
 
 use super::Broken;
@@ -104,6 +104,11 @@ impl Agreement {
     /// The same, including the commands that a session refused.
     pub fn all_commands(&self) -> impl Iterator<Item = (Index, &Bytes, Applied)> {
         self.applied.iter().filter_map(|(index, it)| Some((*index, &it.command, it.verdict.ok()?)))
+    }
+
+    /// The session tag of the entry that was applied at `index`.
+    pub fn session_at(&self, index: Index) -> Option<SessionTag> {
+        EncodedCommand::from_bytes(&self.applied.get(&index)?.bytes).ok()?.session
     }
 
     /// The applied entries after `index`, as they are in the log.

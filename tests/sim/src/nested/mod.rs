@@ -119,7 +119,7 @@ impl World {
     pub(super) fn note_nested_commands(&mut self) {
         for (_, command, _) in self.checks.agreement.commands() {
             if command.contains(&MARK)
-                && let Some((_, txn)) = nested_txn_of(command)
+                && let Some(txn) = nested_txn_of(command)
                 && let Some(place) =
                     self.nested_txns.by_command.get(&Extension::Txn(txn).to_bytes(None))
             {
@@ -133,10 +133,10 @@ impl Checks {
     /// Checks the response from the entry at `index`, if that is a nested transaction.
     pub(super) fn on_nested_results(
         &mut self,
-        index: Index,
+        (index, tag): (Index, SessionTag),
         TxnResults { command, outcome, view }: &TxnResults,
     ) -> Result<(), Broken> {
-        let Some((Some(tag), txn)) = nested_txn_of(command) else { return Ok(()) };
+        let Some(txn) = nested_txn_of(command) else { return Ok(()) };
         // The model has no results only if it has already reported another outcome.
         let Some(expected) = self.model.nested_results(tag) else { return Ok(()) };
         let response = (&txn, *outcome, index);
@@ -152,9 +152,9 @@ impl Checks {
     }
 }
 
-fn nested_txn_of(command: &[u8]) -> Option<(Option<SessionTag>, NestedTxn)> {
-    let EncodedCommand { session, body, .. } = EncodedCommand::from_bytes(command).ok()?;
+fn nested_txn_of(command: &[u8]) -> Option<NestedTxn> {
+    let body = EncodedCommand::from_bytes(command).ok()?.body;
     let EncodedBody::Extension(extension) = body else { return None };
     let Extension::Txn(txn) = *extension else { return None };
-    Some((session, txn))
+    Some(txn)
 }
