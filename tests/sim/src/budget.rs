@@ -123,6 +123,10 @@ impl Budget {
         }
     }
 
+    pub(super) fn scars(&self, member: Member) -> &[Scar] {
+        self.damaged.get(&member).map_or(&[], Vec::as_slice)
+    }
+
     /// Those whose directories are damaged.
     pub(super) fn damaged(&self) -> impl Iterator<Item = Member> + '_ {
         self.damaged.keys().copied()

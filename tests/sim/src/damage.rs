@@ -94,6 +94,19 @@ fn harmable(disk: &SimDisk) -> Option<Harmable> {
 struct LastBatch {
     stretch: Stretch,
     first: Index,
+    claims_synced: bool,
+}
+
+/// Whether the log still shows that this damage is corruption once the batches `lost` are gone.
+/// Otherwise it looks like a torn write, and the server forgets everything from there on.
+fn stays_evident(scar: &Scar, (kept, lost): (&[LastBatch], &[LastBatch])) -> bool {
+    let is_lost = |LastBatch { stretch: (file, range), .. }: &LastBatch| {
+        *file == scar.file && range.start <= scar.range.start && scar.range.end <= range.end
+    };
+    let is_evidence = |LastBatch { stretch: (file, range), claims_synced, .. }: &LastBatch| {
+        *claims_synced && (file, range.start) >= (&scar.file, scar.range.end)
+    };
+    !scar.file.starts_with("log/") || lost.iter().any(is_lost) || kept.iter().any(is_evidence)
 }
 
 /// The batches at the end of the log on a disk that hold nothing but entries. What else there is, a
@@ -108,10 +121,10 @@ fn last_batches(disk: &SimDisk) -> Option<Vec<LastBatch>> {
         match item {
             // Behind the last one another may be ready, and empty.
             Item::Segment { path, .. } => segment = path,
-            Item::Batch { offset, bytes, first_index, .. } => {
+            Item::Batch { offset, bytes, first_index, claims_synced, .. } => {
                 last.retain(|it| it.stretch.0 == segment);
                 let stretch = (segment.clone(), offset..offset + bytes);
-                last.push(LastBatch { stretch, first: Index(first_index) });
+                last.push(LastBatch { stretch, first: Index(first_index), claims_synced });
             }
             Item::Record(Record::Entry { .. }) => {}
             _ => last.clear(),
@@ -137,6 +150,10 @@ impl World {
         let rng = self.rng.fault(FaultKind::LostEnd);
         let lost = rng.between(1, batches.len().min(4) as u64);
         let kept = batches.len() - usize::try_from(lost).unwrap_or(1);
+        let scars = self.budget.scars(self.servers[server].member());
+        if !scars.iter().all(|scar| stays_evident(scar, batches.split_at(kept))) {
+            return false;
+        }
         self.cut_power(server);
         let it = &self.servers[server];
         for LastBatch { stretch: (file, Range { start, end }), .. } in &batches[kept..] {
