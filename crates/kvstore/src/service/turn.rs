@@ -113,7 +113,7 @@ impl<R: Requester> Service<R> {
                     return;
                 };
                 let Operation::Propose(proposal) = request.operation else { return };
-                // The forwarder takes the result from the state machine, whoever leads.
+                // `on_own_apply` responds when this server applies the entry, as on a follower.
                 if matches!(origin, Origin::Own(_)) && !matches!(applied, Err(WriteError::Auth(_)))
                 {
                     return;

@@ -213,7 +213,9 @@ impl<T> Unloaded<T> {
 impl HasValues for Vec<Record> {
     fn set_values(&mut self, loaded: Vec<(usize, Record)>) {
         for (position, record) in loaded {
-            self.get_mut(position).into_iter().for_each(|place| *place = record.clone());
+            if let Some(place) = self.get_mut(position) {
+                *place = record;
+            }
         }
     }
 }
