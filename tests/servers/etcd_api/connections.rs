@@ -91,3 +91,15 @@ fn a_client_that_ignores_a_ping_is_disconnected() {
     let stream = Gateway::of(cluster.server("s1")).connect();
     assert_eq!(pings(&stream).take(2).count(), 1);
 }
+
+#[test]
+fn a_connection_announces_the_configured_limit_on_streams() {
+    let cluster = started(1, "[http]\nstreams = 65536");
+    let mut socket = Gateway::of(cluster.server("s1")).connect();
+    socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    let mut header = [0; 9];
+    socket.read_exact(&mut header).unwrap();
+    let mut settings = vec![0; header[2].into()];
+    socket.read_exact(&mut settings).unwrap();
+    assert!(settings.chunks(6).any(|setting| setting == [0, 3, 0, 1, 0, 0]), "{settings:?}");
+}

@@ -186,7 +186,7 @@ fn an_error_names_the_flag_and_the_alternative() {
         ("--auth-token=jwt,pub-key=k,sign-method=HS256", 1, "priv-key for HMAC"),
         ("--initial-cluster-state=existing", 1, "no other member is listed"),
         ("--initial-cluster=s1=http://h:1", 1, "\"default\", is not listed"),
-        ("--listen-peer-urls=unix://socket:0", 1, "only TCP"),
+        ("--listen-peer-urls=unix://", 1, "must have a path"),
         ("--client-cert-auth", 0, "no client listener has an https URL"),
         (https, 1, "add --cert-file and --key-file, or --auto-tls"),
         (&format!("{https} --auto-tls --trusted-ca-file=ca"), 0, "clients are NOT verified"),

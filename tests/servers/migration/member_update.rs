@@ -8,7 +8,7 @@ use verify::pki::Ca;
 use super::machine::{LIMIT, Machine, Member, gateway, member, member_with_tls};
 
 /// The ID and the peer URLs of the member `s0`.
-fn first_member(through: &str) -> (Value, Value) {
+pub(super) fn first_member(through: &str) -> (Value, Value) {
     let list = eventually("the member list", LIMIT, || {
         let request = json!({ "linearizable": true });
         Some(gateway(through).post("/v3/cluster/member/list", &request).1)
@@ -19,8 +19,8 @@ fn first_member(through: &str) -> (Value, Value) {
 }
 
 /// Returns what [`first_member`] must return from then on.
-fn update(through: &str, url: &str) -> (Value, Value) {
-    let (id, urls) = (first_member(through).0, json!([url]));
+pub(super) fn update(through: &str, urls: &str) -> (Value, Value) {
+    let (id, urls) = (first_member(through).0, json!(Vec::from_iter(urls.split(','))));
     // The outcome is unknown if the request meets an election.
     eventually("the update", LIMIT, || {
         let request = json!({ "ID": id, "peerURLs": urls });
@@ -29,14 +29,14 @@ fn update(through: &str, url: &str) -> (Value, Value) {
     (id, urls)
 }
 
-fn put(through: &str) {
+pub(super) fn put(through: &str) {
     eventually("a write", LIMIT, || {
         (gateway(through).post("/v3/kv/put", &json!({ "key": base64("k") })).0 == 200).then_some(())
     });
 }
 
 /// Starts three members, and returns them with their peer addresses and flags.
-fn three_members(machine: &Machine) -> ([Member; 3], [(String, String); 3]) {
+pub(super) fn three_members(machine: &Machine) -> ([Member; 3], [(String, String); 3]) {
     let members = ["s0", "s1", "s2"].map(member);
     let list = members.iter().enumerate().map(|(at, (peer, _))| format!("s{at}=http://{peer}"));
     let list = Vec::from_iter(list).join(",");
@@ -144,11 +144,9 @@ fn members_with_http_with_https_and_with_both_bootstrap_one_cluster() {
 }
 
 #[test]
-fn an_http_listener_neither_opens_a_verified_one_nor_needs_usable_files() {
+fn an_http_listener_needs_no_usable_files() {
     let machine = Machine::new();
-    let (peer, flags) = member_with_tls(&machine, &Ca::new("peers"), "s0");
-    let both = flags.replace(&peer, &format!("{peer},http://{}", free_addresses(1)[0]));
-    machine.etcd(&both).expect_text(1, "would accept unverified peers");
+    let (_, flags) = member_with_tls(&machine, &Ca::new("peers"), "s0");
     std::fs::write(machine.path().join("ca.crt"), "").unwrap();
     let member = machine.start(&flags.replace("https:", "http:")).ready();
     assert!(member.has_logged("peers are NOT verified"));

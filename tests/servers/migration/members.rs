@@ -119,7 +119,7 @@ fn invalid_changes_get_the_errors_of_etcd() {
         assert_refused(first, ADD, json!({ "peerURLs": [url] }), "Peer URLs already exists");
     }
     let long = format!("http://{}:1", "a".repeat(300));
-    for url in ["", "a:1", "unix://a:1", "http://a", "http://a:1/path", "http://a\n:1", &long] {
+    for url in ["", "a:1", "unix://", "http://a", "http://a:1/path", "http://a\n:1", &long] {
         assert_refused(first, ADD, json!({ "peerURLs": [url] }), "given member URLs are invalid");
     }
     for path in [REMOVE, PROMOTE] {

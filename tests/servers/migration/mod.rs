@@ -12,4 +12,5 @@ mod member_directory;
 mod member_update;
 mod members;
 mod names;
+mod peer_urls;
 mod snapshot;

@@ -281,7 +281,6 @@ fn the_options_of_etcdutl_are_honored_or_refused_with_advice() {
             "--name a --initial-cluster a=http://[::1]:1 --addr [::1]:2",
             "lists it at http://[::1]:1",
         ),
-        ("--name a --initial-cluster a=http://h:1,b=https://h:2", "different schemes"),
         ("--name a --initial-advertise-peer-urls h:1", "must start with http://"),
     ] {
         site.sh(&format!("kvctl snapshot restore backup --force {options}")).expect_text(2, words);

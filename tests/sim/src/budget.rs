@@ -138,7 +138,9 @@ impl Budget {
         self.promotions.clear();
         for change in changes {
             match change {
-                NumberedChange::Reserve(_) | NumberedChange::Update(..) => {}
+                NumberedChange::Reserve(_)
+                | NumberedChange::ReserveWithUrls(..)
+                | NumberedChange::Update(..) => {}
                 NumberedChange::Remove(number) => self.removals.extend([number]),
                 NumberedChange::Promote(number) => self.promotions.extend([number]),
             }
@@ -148,7 +150,9 @@ impl Budget {
     /// Whether one more change may be undecided.
     pub(super) fn bears_undecided(&self, change: &NumberedChange) -> bool {
         match *change {
-            NumberedChange::Reserve(_) | NumberedChange::Update(..) => true,
+            NumberedChange::Reserve(_)
+            | NumberedChange::ReserveWithUrls(..)
+            | NumberedChange::Update(..) => true,
             NumberedChange::Promote(number) => !self.named(number).any(|it| self.is_harmed(it)),
             NumberedChange::Remove(number) => {
                 let is_free = self.removals.contains(&number) || self.names_lost(number);

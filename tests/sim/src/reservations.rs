@@ -4,7 +4,7 @@
 use kvstore::service::{
     Admin, Effect, NumberedChange, Operation, ResponseBody, Routing, ServiceError, member_number,
 };
-use kvstore::store::FeatureLevel;
+use kvstore::store::{FeatureLevel, UrlList};
 use raft::bootstrap::{BootstrapStatus, NextStep};
 use raft::node::{
     Change, Configuration, Event, Learner, LearnerPlan, Member, Reservation, ReservedRole,
@@ -53,6 +53,7 @@ impl World {
         let process = it.process.as_ref().filter(|process| process.level() >= FeatureLevel::ETCD);
         let Some(process) = process.filter(|_| it.busy_until <= now) else { return Ok(()) };
         let members = process.node().configuration().clone();
+        let level = process.level();
         let wants_move = !members.reservations().is_empty() && rng.permille(100);
         if wants_move && self.may_harm(server) && self.move_all()? {
             return Ok(());
@@ -64,7 +65,7 @@ impl World {
             return self.submit_member_change(server, change, rng);
         }
         let change = match rng.below(20) {
-            0..=8 => Some(self.draw_reservation(&members, rng)),
+            0..=8 => Some(self.draw_reservation(&members, level, rng)),
             9..=13 => self.draw_removal(&members, rng),
             14..=16 => draw_promotion(&members, rng),
             17..=18 => return self.wipe_a_joiner(&members, rng),
@@ -93,14 +94,24 @@ impl World {
     }
 
     /// Most addresses are those of servers outside the cluster. At some, no server ever starts.
-    fn draw_reservation(&self, members: &Configuration, rng: &mut Random) -> NumberedChange {
+    fn draw_reservation(
+        &self,
+        members: &Configuration,
+        level: FeatureLevel,
+        rng: &mut Random,
+    ) -> NumberedChange {
         let outside = self.servers.iter().filter(|it| members.address_of(it.member().id).is_none());
         let server = any(outside.map(|it| it.number), rng).filter(|_| rng.permille(800));
         let server = server.unwrap_or_else(|| rng.place(SERVERS_MAX + 1));
         let role = rng.pick(&[ReservedRole::Voter, ReservedRole::Learner]);
         // The operator acts once at a time, so this number is unique.
         let number = SECOND + self.now().0;
-        NumberedChange::Reserve(Reservation::new(number, address(server), false, role))
+        let reservation = Reservation::new(number, address(server), false, role);
+        if level < FeatureLevel::LARGE || rng.permille(400) {
+            return NumberedChange::Reserve(reservation);
+        }
+        let urls = UrlList::new(vec![format!("http://u{number}:1")]).unwrap();
+        NumberedChange::ReserveWithUrls(reservation, urls)
     }
 
     fn draw_removal(&self, members: &Configuration, rng: &mut Random) -> Option<NumberedChange> {

@@ -12,7 +12,7 @@ use super::names::{
 };
 use super::settings::Settings;
 use super::urls::{PeerListeners, advertised_for};
-use super::{discovery, dns, tls};
+use super::{discovery, dns};
 use crate::failure::Failure;
 
 const LIST: &str = "initial-cluster";
@@ -85,6 +85,17 @@ impl Cluster {
         if self.start == Start::Join && is_free { Cluster { id, ..self } } else { self }
     }
 
+    /// The `peer_urls` of a member. There are none if each member has one URL with the same scheme.
+    pub(super) fn peer_urls(&self, member: &InitialMember) -> Vec<String> {
+        let is_implied = |it: &InitialMember| {
+            it.urls.len() <= 1 && it.urls.iter().all(|url| url.has_tls == self.me.url.has_tls)
+        };
+        match is_implied(&self.me) && self.others.iter().all(is_implied) {
+            true => Vec::new(),
+            false => Url::sorted_texts(&member.urls),
+        }
+    }
+
     /// The ID that this server takes if a member has the one that follows from its name.
     pub(super) fn spare_id(&self) -> Option<String> {
         let id = server_id(&format!("{} {}", self.me.name, self.me.url.address));
@@ -104,6 +115,7 @@ fn restart(
     let name = settings.text("name").unwrap_or(DEFAULT_NAME).to_owned();
     let listed = address.map(|address| Url { has_tls: listeners.has_tls, address });
     // Another spelling of the listed address must not move the member.
+    let advertised_urls = Url::sorted_texts(advertised);
     let mut advertised =
         advertised.iter().map(|url| Url { has_tls: listeners.has_tls, ..url.clone() });
     let is_listed = |url| listed.as_ref().is_some_and(|it| is_same_endpoint(&url, it));
@@ -114,15 +126,22 @@ fn restart(
     })?;
     let mut others =
         parse_initial_cluster(settings.text(LIST).unwrap_or_default()).unwrap_or_default();
-    others.retain(|other| server_id(&other.name) != id && other.url.address != url.address);
+    // If the list predates a change of this member's URL, it may have outdated schemes for all.
+    let mut me = InitialMember::new(name, url);
+    let is_me = |it: &&InitialMember| {
+        let is_current = match advertised_urls.is_empty() {
+            true => it.urls.contains(&me.url),
+            false => Url::sorted_texts(&it.urls) == advertised_urls,
+        };
+        is_current && it.urls.iter().any(|url| url.is_at(&me.url.address))
+    };
+    match others.iter().find(is_me) {
+        Some(listed) => me.urls.clone_from(&listed.urls),
+        None => others.iter_mut().for_each(|other| other.urls.clear()),
+    }
+    others.retain(|other| server_id(&other.name) != id && other.url.address != me.url.address);
     others.truncate(kvstore::config::SERVERS_MAX - 1);
-    Ok(Cluster {
-        name: cluster,
-        start: Start::Restart,
-        id,
-        me: InitialMember { name, url },
-        others,
-    })
+    Ok(Cluster { name: cluster, start: Start::Restart, id, me, others })
 }
 
 fn first_start(
@@ -141,15 +160,6 @@ fn first_start(
         }
     };
     let id = server_id(&std::mem::replace(&mut me.name, name.to_owned()));
-    // A member with a certificate can connect to the others with either scheme.
-    if !me.url.has_tls
-        && let Some(other) = others.iter().find(|other| other.url.has_tls)
-        && !tls::has_peer_certificate(settings)
-    {
-        return Err(settings
-            .error(LIST, format!("{} and {} have different schemes", me.url, other.url))
-            .hint("add --peer-cert-file and --peer-key-file, or --peer-auto-tls"));
-    }
     if start == Start::Join && others.is_empty() {
         return Err(settings
             .error(
@@ -174,7 +184,9 @@ fn listed_members(
         Some(list) => parse_initial_cluster(list).map_err(|it| settings.error(LIST, it))?,
         None => {
             let url = advertised.first().cloned().unwrap_or_else(|| advertised_for(listeners));
-            vec![InitialMember { name: name.to_owned(), url }]
+            let mut me = InitialMember::new(name.to_owned(), url);
+            advertised.iter().for_each(|url| me.add_url(url.clone()));
+            vec![me]
         }
     };
     let (mut mine, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|it| it.name == name);

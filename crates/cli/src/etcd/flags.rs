@@ -62,7 +62,7 @@ pub(super) static HONORED: &[Group] = &[
     honored(&[("data-dir", Text)], "`[node] data`; the default is `NAME.etcd`"),
     honored(&[("wal-dir", Text)], "`[wal] dir`"),
     honored(&[("listen-peer-urls", Text)], "`listen`; the scheme selects `[tls.peer] mode`"),
-    honored(&[("initial-advertise-peer-urls", Text)], "`addr`"),
+    honored(&[("initial-advertise-peer-urls", Text)], "`addr` and `peer_urls`"),
     honored(&[("listen-client-urls", Text), ("listen-client-http-urls", Text)], "`http_listen`"),
     honored(&[("advertise-client-urls", Text)], "`http`"),
     honored(&[("listen-metrics-urls", Text)], "`metrics_listen`"),
@@ -100,6 +100,7 @@ pub(super) static HONORED: &[Group] = &[
         &[("max-request-bytes", Integer)],
         "`[http] request_size`, up to 32 MiB; below 1.5 MiB, `[limits] request`",
     ),
+    honored(&[("max-concurrent-streams", Integer)], "`[http] streams`; the highest by default"),
     honored(&[("max-txn-ops", Integer)], "`[http] txn_ops`, up to 100,000"),
     honored(
         &[("auto-compaction-mode", Text), ("auto-compaction-retention", Text)],
@@ -222,10 +223,6 @@ pub(super) static IGNORED: &[Group] = &[
     ignored(
         &[("strict-reconfig-check", Bool)],
         "harmless: kvctl refuses only a removal after which the cluster would have no quorum",
-    ),
-    ignored(
-        &[("max-concurrent-streams", Integer)],
-        "missing above 16,384, which is the limit of each connection",
     ),
     ignored(
         &[("max-learners", Integer)],

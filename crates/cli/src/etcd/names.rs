@@ -15,13 +15,36 @@ pub(crate) const DEFAULT_TOKEN: &str = "etcd-cluster";
 /// How many bytes of a name's SHA-256 a derived name contains.
 const HASH_BYTES: usize = 5;
 
+/// The most peer URLs of one member.
+const URLS_MAX: usize = 16;
+
 /// One member of `--initial-cluster`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InitialMember {
     /// The name as it was written; see [`server_id`].
     pub(crate) name: String,
-    /// The advertised peer URL.
+    /// The peer URL that supplies the member's address.
     pub(crate) url: Url,
+    /// All its peer URLs.
+    pub(crate) urls: Vec<Url>,
+}
+
+impl InitialMember {
+    pub(crate) fn new(name: String, url: Url) -> InitialMember {
+        InitialMember { name, urls: vec![url.clone()], url }
+    }
+
+    pub(crate) fn add_url(&mut self, url: Url) {
+        if !self.urls.contains(&url) {
+            self.urls.push(url.clone());
+            self.url = std::cmp::min_by_key(self.url.clone(), url, Url::rank);
+        }
+    }
+
+    /// Its part of `--initial-cluster`.
+    pub(crate) fn entries(&self) -> String {
+        Vec::from_iter(self.urls.iter().map(|url| format!("{}={url}", self.name))).join(",")
+    }
 }
 
 /// The id of the member with this name: the name itself if it is a valid id.
@@ -62,15 +85,19 @@ pub(crate) fn parse_initial_cluster(text: &str) -> Result<Vec<InitialMember>, St
             let url = Url::parse(entry).map_or("http://HOST:2380".to_owned(), |it| it.to_string());
             return Err(format!("each member must have the form NAME=URL, such as s1={url}"));
         };
-        let (name, url) = (name.trim().to_owned(), Url::parse(url)?);
-        let is_taken =
-            |other: &&InitialMember| other.url.address == url.address && other.name != name;
+        let (name, url) = (name.trim().to_owned(), Url::parse_peer(url)?);
+        let is_taken = |other: &&InitialMember| {
+            other.urls.iter().any(|it| it.address == url.address) && other.name != name
+        };
         if let Some(other) = members.iter().find(is_taken) {
             let (other, address) = (&other.name, &url.address);
             return Err(format!("{other:?} and {name:?} have the same address {address}"));
         }
         if let Some(earlier) = members.iter_mut().find(|other| other.name == name) {
-            earlier.url = std::cmp::min_by_key(earlier.url.clone(), url, Url::rank);
+            if earlier.urls.len() == URLS_MAX {
+                return Err(format!("{name:?} has too many URLs (limit {URLS_MAX})"));
+            }
+            earlier.add_url(url);
             continue;
         }
         if let Some(other) = members.iter().find(|it| server_id(&it.name) == server_id(&name)) {
@@ -79,7 +106,7 @@ pub(crate) fn parse_initial_cluster(text: &str) -> Result<Vec<InitialMember>, St
         if members.len() == SERVERS_MAX {
             return Err(format!("too many members (limit {SERVERS_MAX})"));
         }
-        members.push(InitialMember { name, url });
+        members.push(InitialMember::new(name, url));
     }
     if members.is_empty() {
         return Err("no member is listed; use NAME=URL,NAME=URL,...".to_owned());

@@ -85,7 +85,7 @@ impl Settings {
 
     /// The distinct peer URLs of a list.
     pub(super) fn urls(&self, name: &str) -> Result<Vec<Url>, Failure> {
-        self.parsed_urls(name, Url::parse)
+        self.parsed_urls(name, Url::parse_peer)
     }
 
     /// The distinct URLs of a list that may also have Unix sockets and port 0.

@@ -97,6 +97,9 @@ pub(super) fn write(
     PEERS.write_identity(settings, peers, document);
     document.set("guards_clients", true);
     document.set_from("listen-peer-urls", "transition", transition.map(Transition::name));
+    if verifies_peers && listeners.has_both_schemes {
+        document.set_from("listen-peer-urls", "plaintext_listen", listeners.plaintext.clone());
+    }
     if peers == Mode::On {
         write_peer_verification(settings, document)?;
     }
@@ -120,22 +123,15 @@ fn peer_mode(
         (false, _) => Transition::DialPlaintext,
     };
     let mode = PEERS.mode(settings, Some(LISTEN), warnings)?;
-    match (PEERS.verifies(settings, mode), listeners.has_both_schemes) {
-        (false, _) => {}
-        (true, false) => {
-            warnings.push(settings.about(LISTEN, "peers are NOT verified, because it is http"));
-        }
-        (true, true) => {
-            let problem = "the https URLs would accept unverified peers, as the http URLs do";
-            return Err(settings.error(LISTEN, problem).hint("use either http or https"));
-        }
+    if PEERS.verifies(settings, mode) {
+        warnings.push(settings.about(LISTEN, "peers are NOT verified on a URL with http"));
     }
     Ok((mode, Some(transition)))
 }
 
 /// Whether the flags give this member a usable peer certificate. Without an https listener, other
 /// files must not stop the start.
-pub(super) fn has_peer_certificate(settings: &Settings) -> bool {
+fn has_peer_certificate(settings: &Settings) -> bool {
     let read = |flag| PemFile::read(settings.text(flag)?.as_ref()).ok();
     let is_pair = |[cert, key]: [&'static str; 2]| {
         read(cert).zip(read(key)).is_some_and(|(cert, key)| Identity::new(&cert, &key).is_ok())

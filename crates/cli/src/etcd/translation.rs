@@ -53,6 +53,7 @@ impl Translation {
         document.set("id", cluster.id.as_str());
         document.set_from("name", "name", Some(&*cluster.me.name).filter(|it| *it != cluster.id));
         document.set_from(ADVERTISE, "addr", cluster.me.url.address.as_str());
+        document.set_from(ADVERTISE, "peer_urls", cluster.peer_urls(&cluster.me));
         peers.write(&mut document);
         clients.write(&mut document);
         for other in &cluster.others {
@@ -61,6 +62,7 @@ impl Translation {
             document.set("id", id.as_str());
             document.set_from("initial-cluster", "name", Some(&*other.name).filter(|it| *it != id));
             document.set_from("initial-cluster", "addr", other.url.address.as_str());
+            document.set_from("initial-cluster", "peer_urls", cluster.peer_urls(other));
         }
         document.table("[node]");
         document.set("data", path);
@@ -69,6 +71,7 @@ impl Translation {
             Start::Restart => document.set("cluster_exists", true),
             Start::Join => {}
         }
+        document.set("prefer_listed_addr", true);
         document.set("exit_when_removed", true);
         Tuning { settings: &settings, document: &mut document, warnings }.node();
         if let Some(directory) = settings.text("wal-dir") {
@@ -145,10 +148,6 @@ impl Translation {
 }
 
 fn warn_of_unused(settings: &Settings, cluster: &Cluster, warnings: &mut Vec<String>) {
-    if settings.list(ADVERTISE).len() > 1 {
-        let text = format!("the other members connect only to {}", cluster.me.url);
-        warnings.push(settings.about(ADVERTISE, text));
-    }
     let token = settings.text("initial-cluster-token");
     if cluster.start == Start::Restart
         && etcd_cluster_id(&cluster.name).is_none()

@@ -180,6 +180,10 @@ impl Tuning<'_> {
 
     fn raised_limits(&mut self, request: u64) {
         const OPERATIONS: &str = "max-txn-ops";
+        // In etcd, both 0 and the default mean no limit.
+        let streams = self.settings.number("max-concurrent-streams");
+        let streams = streams.and_then(|it| u32::try_from(it).ok()).filter(|it| *it > 0);
+        self.document.set("streams", streams.unwrap_or(u32::MAX).min(HttpConfig::STREAMS_MAX));
         if i128::from(request) > DEFAULT_REQUEST_BYTES {
             self.document.set("request_size", request);
         }

@@ -15,12 +15,14 @@ const DEFAULT_CLIENT_ADDRESS: &str = "localhost:2379";
 /// `--listen-peer-urls`.
 #[derive(Clone, Debug)]
 pub(super) struct PeerListeners {
-    /// Whether the peer URL of this member is https. With both schemes, the listeners accept both,
-    /// and it is https unless an advertised URL is http.
+    /// Whether the peer URL of this member is https. With both schemes, it is https unless an
+    /// advertised URL is http.
     pub(super) has_tls: bool,
     pub(super) has_both_schemes: bool,
     /// Empty if the system chooses the port.
     pub(super) addresses: Vec<String>,
+    /// The bound addresses of the URLs without TLS.
+    pub(super) plaintext: Vec<String>,
     /// `HOST:0`. Kubernetes' test frameworks start a single member so.
     pub(super) any_port: Option<String>,
 }
@@ -34,7 +36,13 @@ impl PeerListeners {
         {
             let any_port = Some(with_port(&url.address, 0));
             let (has_tls, addresses) = (url.has_tls, Vec::new());
-            return Ok(PeerListeners { has_tls, has_both_schemes: false, addresses, any_port });
+            return Ok(PeerListeners {
+                has_tls,
+                has_both_schemes: false,
+                addresses,
+                plaintext: Vec::new(),
+                any_port,
+            });
         }
         let urls = settings.urls(FLAG)?;
         let has_https = urls.iter().any(|url| url.has_tls);
@@ -43,12 +51,16 @@ impl PeerListeners {
             true => settings.urls(ADVERTISE)?.iter().all(|url| url.has_tls),
             false => has_https,
         };
+        let plaintext =
+            urls.iter().filter(|url| !url.has_tls).map(|url| bound_address(&url.address));
+        let mut plaintext = Vec::from_iter(plaintext);
         let mut addresses: Vec<String> = urls.into_iter().map(|url| url.address).collect();
         addresses.dedup();
         if addresses.is_empty() {
+            plaintext.push(DEFAULT_PEER_ADDRESS.to_owned());
             addresses.push(DEFAULT_PEER_ADDRESS.to_owned());
         }
-        Ok(PeerListeners { has_tls, has_both_schemes, addresses, any_port: None })
+        Ok(PeerListeners { has_tls, has_both_schemes, addresses, plaintext, any_port: None })
     }
 
     pub(super) fn bound_addresses(&self) -> Vec<String> {

@@ -17,13 +17,14 @@ pub(super) fn commands(
     data: &Path,
 ) -> (String, Vec<String>) {
     let all: Vec<&InitialMember> = [first].into_iter().chain(others).collect();
-    let list: Vec<String> = all.iter().map(|it| format!("{}={}", it.name, it.url)).collect();
-    let command = |InitialMember { name, url }: &InitialMember, data: &Path| {
+    let list: Vec<String> = all.iter().map(|it| it.entries()).collect();
+    let command = |InitialMember { name, url, urls }: &InitialMember, data: &Path| {
+        let listen = Vec::from_iter(urls.iter().map(listen_url));
         let mut flags = vec![
             ("name", quoted(name)),
             ("data-dir", quoted(data)),
-            ("initial-advertise-peer-urls", quoted(url.to_string())),
-            ("listen-peer-urls", quoted(listen_url(url).to_string())),
+            ("initial-advertise-peer-urls", quoted(Url::sorted_texts(urls).join(","))),
+            ("listen-peer-urls", quoted(Url::sorted_texts(&listen).join(","))),
             ("initial-cluster", quoted(list.join(","))),
             ("initial-cluster-token", quoted(token)),
         ];

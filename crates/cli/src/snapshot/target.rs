@@ -47,7 +47,7 @@ impl RestoreTarget {
         let id = args.id.clone().unwrap_or_else(|| server_id(name));
         let node_id = NodeId::new(&id).map_err(ServeError::from)?;
         let (listed, others) = members(args, &id)?;
-        let url = own_url(args, listed)?;
+        let url = own_url(args, listed.as_ref().map(|it| it.url.clone()))?;
         let token = args.cluster.as_ref().or(args.etcd.initial_cluster_token.as_ref());
         let (first, etcd_flags) = match args.id {
             Some(_) => (from_configuration(&config, node_id, url, token)?, None),
@@ -56,7 +56,7 @@ impl RestoreTarget {
                 let url = url.unwrap_or_else(default);
                 let token = token.map_or(DEFAULT_TOKEN, String::as_str).to_owned();
                 let (cluster, address) = (cluster_name(&token), url.address.clone());
-                let member = InitialMember { name: name.to_owned(), url };
+                let member = listed.unwrap_or_else(|| InitialMember::new(name.to_owned(), url));
                 (
                     RestoreOptions { cluster, id: node_id, address },
                     Some(EtcdFlags { member, token }),
@@ -99,7 +99,10 @@ fn given_directory(args: &RestoreArgs) -> Result<Option<&Path>, Failure> {
 }
 
 /// Splits `--initial-cluster` into the URL of the server with this ID and the other members.
-fn members(args: &RestoreArgs, id: &str) -> Result<(Option<Url>, Vec<InitialMember>), Failure> {
+fn members(
+    args: &RestoreArgs,
+    id: &str,
+) -> Result<(Option<InitialMember>, Vec<InitialMember>), Failure> {
     let Some(list) = &args.etcd.initial_cluster else { return Ok((None, Vec::new())) };
     let mut members = parse_initial_cluster(list)
         .map_err(|error| Failure::usage(format!("invalid --initial-cluster: {error}")))?;
@@ -114,12 +117,7 @@ fn members(args: &RestoreArgs, id: &str) -> Result<(Option<Url>, Vec<InitialMemb
         ))
         .hint(format!("set {option} to one of {}", names.join(", "))));
     };
-    let own = members.remove(own).url;
-    if let Some(other) = members.iter().find(|other| other.url.has_tls != own.has_tls) {
-        let what =
-            format!("invalid --initial-cluster: {own} and {} have different schemes", other.url);
-        return Err(Failure::usage(what).hint("use either http or https in all peer URLs"));
-    }
+    let own = members.remove(own);
     Ok((Some(own), members))
 }
 
@@ -129,7 +127,7 @@ fn own_url(args: &RestoreArgs, listed: Option<Url>) -> Result<Option<Url>, Failu
         |error: &str| Failure::usage(format!("invalid --initial-advertise-peer-urls: {error}"));
     let given = match (&args.etcd.initial_advertise_peer_urls, &args.addr) {
         (Some(urls), _) => {
-            let urls: Result<Vec<Url>, _> = urls.split(',').map(Url::parse).collect();
+            let urls: Result<Vec<Url>, _> = urls.split(',').map(Url::parse_peer).collect();
             let first = urls.map_err(|error| invalid(&error))?.into_iter().min_by_key(Url::rank);
             first.ok_or_else(|| invalid("the list is empty"))?
         }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use kvstore::Revision;
 use kvstore::config::Url;
 use kvstore::service::{
-    Admin, ClusterReport, MemberReport, NumberedChange, Reservation, ReservedRole, Scope,
+    Admin, ClusterReport, MemberReport, NumberedChange, Reservation, ReservedRole, Scope, peer_urls,
 };
-use kvstore::store::FeatureLevel;
+use kvstore::store::{FeatureLevel, UrlList};
 use kvstore::wire::request::Consistency;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -44,20 +44,25 @@ async fn list(call: Call, request: MemberListRequest) -> Result<MemberListRespon
         true => report(&call, Consistency::Linearizable).await?,
         false => local_report(&call).await?,
     };
-    Ok(MemberListResponse { header: header(&call, &report), members: members(report) })
+    Ok(MemberListResponse { header: header(&call, &report), members: members(&report) })
 }
 
 async fn add(call: Call, request: MemberAddRequest) -> Result<MemberAddResponse, Status> {
     let deadline = Instant::now() + call.timeout();
     call.authorize(Scope::Root).await?;
-    let peer = choose_peer_url(&request.peer_ur_ls)?;
+    let (first, urls) = parse_peer_urls(&request.peer_ur_ls)?;
+    let before = report(&call, Consistency::Stale).await?;
+    let is_implied = urls.as_slice().len() == 1
+        && before.configuration.urls().is_empty()
+        && before.members.iter().all(|it| it.peer_has_tls == first.has_tls);
+    let peer = (first, Some(urls).filter(|_| !is_implied && before.level >= FeatureLevel::LARGE));
     let role = if request.is_learner { ReservedRole::Learner } else { ReservedRole::Voter };
     let reserved = call.handle().reserve(call.caller(), peer, role, remaining(deadline)).await;
-    let member = reserved_member(&reserved.map_err(errors::service)?);
+    let reserved = reserved.map_err(errors::service)?;
     // kubeadm builds the new server's `--initial-cluster` from this list.
     let report = wait_until(&call, deadline, |_| true).await?;
-    let header = header(&call, &report);
-    Ok(MemberAddResponse { header, member: Some(member), members: members(report) })
+    let (header, member) = (header(&call, &report), reserved_member(&report, &reserved));
+    Ok(MemberAddResponse { header, member: Some(member), members: members(&report) })
 }
 
 async fn remove(call: Call, request: MemberRemoveRequest) -> Result<MemberRemoveResponse, Status> {
@@ -70,7 +75,7 @@ async fn remove(call: Call, request: MemberRemoveRequest) -> Result<MemberRemove
         report = wait_until(&call, deadline, |it| find(it, request.id).is_none()).await?;
     }
     report.members.retain(|member| member.number != request.id);
-    Ok(MemberRemoveResponse { header: header(&call, &report), members: members(report) })
+    Ok(MemberRemoveResponse { header: header(&call, &report), members: members(&report) })
 }
 
 /// Responds when the learner votes.
@@ -83,18 +88,20 @@ async fn promote(
     change(&call, NumberedChange::Promote(request.id), deadline).await?;
     let votes = |report: &ClusterReport| find(report, request.id).is_some_and(|it| !it.is_learner);
     let report = wait_until(&call, deadline, votes).await?;
-    Ok(MemberPromoteResponse { header: header(&call, &report), members: members(report) })
+    Ok(MemberPromoteResponse { header: header(&call, &report), members: members(&report) })
 }
 
 async fn update(call: Call, request: MemberUpdateRequest) -> Result<MemberUpdateResponse, Status> {
     let deadline = Instant::now() + call.timeout();
     call.authorize(Scope::Root).await?;
-    let (address, has_tls) = choose_peer_url(&request.peer_ur_ls)?;
+    let (first, urls) = parse_peer_urls(&request.peer_ur_ls)?;
     let mut report = report(&call, Consistency::Linearizable).await?;
     let is_updated = |report: &ClusterReport| {
-        find(report, request.id).is_some_and(|it| it.address.eq_ignore_ascii_case(&address))
-            || (report.reservations.iter())
-                .any(|it| it.id == request.id && it.is_at(&address) && it.has_tls == has_tls)
+        // Below that level, a member has one URL and publishes its scheme itself.
+        let is_same_address = report.level < FeatureLevel::LARGE
+            && find(report, request.id).is_some_and(|it| first.is_at(&it.address));
+        let has_urls = |it: &Member| it.id == request.id && it.peer_ur_ls == urls.as_slice();
+        is_same_address || members(report).iter().any(has_urls)
     };
     if !is_updated(&report) {
         // An older leader could not decode the request.
@@ -103,11 +110,11 @@ async fn update(call: Call, request: MemberUpdateRequest) -> Result<MemberUpdate
                 "a new peer URL needs feature level 4; upgrade all members, and see `kvctl status`",
             ));
         }
-        let update = NumberedChange::Update(request.id, address.clone(), has_tls);
+        let update = NumberedChange::Update(request.id, urls.clone());
         change(&call, update, deadline).await?;
         report = wait_until(&call, deadline, is_updated).await?;
     }
-    Ok(MemberUpdateResponse { header: header(&call, &report), members: members(report) })
+    Ok(MemberUpdateResponse { header: header(&call, &report), members: members(&report) })
 }
 
 async fn change(call: &Call, change: NumberedChange, deadline: Instant) -> Result<(), Status> {
@@ -137,11 +144,12 @@ fn remaining(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
-/// Returns the address of the URL that the members will use, and whether that URL has TLS.
-fn choose_peer_url(urls: &[String]) -> Result<(String, bool), Status> {
-    let urls = urls.iter().map(|url| Url::parse(url)).collect::<Result<Vec<_>, _>>();
-    let chosen = urls.ok().and_then(|urls| urls.into_iter().min_by_key(Url::rank));
-    chosen.map(|url| (url.address, url.has_tls)).ok_or_else(errors::member_bad_urls)
+/// Returns the URL that supplies the member's address, and all URLs in etcd's order.
+fn parse_peer_urls(texts: &[String]) -> Result<(Url, UrlList), Status> {
+    let urls = texts.iter().map(|url| Url::parse_peer(url)).collect::<Result<Vec<_>, _>>();
+    let urls = urls.map_err(|_| errors::member_bad_urls())?;
+    let list = UrlList::new(Url::sorted_texts(&urls));
+    urls.into_iter().min_by_key(Url::rank).zip(list).ok_or_else(errors::member_bad_urls)
 }
 
 /// Clients replace their endpoints with the listed URLs. If a member has none, it may have
@@ -165,34 +173,31 @@ fn header(call: &Call, report: &ClusterReport) -> Option<ResponseHeader> {
     call.header(report.term, Revision(0))
 }
 
-pub(super) fn members(report: ClusterReport) -> Vec<Member> {
-    let reserved = report.reservations.iter().map(reserved_member);
-    let mut members: Vec<Member> = report.members.into_iter().map(member).chain(reserved).collect();
+pub(super) fn members(report: &ClusterReport) -> Vec<Member> {
+    let reserved = report.configuration.reservations().iter().map(|it| reserved_member(report, it));
+    let started = report.members.iter().map(|it| member(report, it));
+    let mut members: Vec<Member> = started.chain(reserved).collect();
     members.sort_by_key(|member| member.id);
     members
 }
 
-fn member(report: MemberReport) -> Member {
+fn member(cluster: &ClusterReport, report: &MemberReport) -> Member {
     Member {
         id: report.number,
-        name: report.name,
-        peer_ur_ls: peer_urls(&report.address, report.peer_has_tls),
-        client_ur_ls: report.client_urls,
+        name: report.name.clone(),
+        peer_ur_ls: peer_urls(&cluster.configuration, &report.address, report.peer_has_tls),
+        client_ur_ls: report.client_urls.clone(),
         is_learner: report.is_learner,
     }
 }
 
 /// Clients recognize a member that has not started by its empty name.
-fn reserved_member(reservation: &Reservation) -> Member {
+fn reserved_member(cluster: &ClusterReport, reservation: &Reservation) -> Member {
     Member {
         id: reservation.id,
         name: String::new(),
-        peer_ur_ls: peer_urls(&reservation.address, reservation.has_tls),
+        peer_ur_ls: peer_urls(&cluster.configuration, &reservation.address, reservation.has_tls),
         client_ur_ls: Vec::new(),
         is_learner: reservation.role == ReservedRole::Learner,
     }
-}
-
-fn peer_urls(address: &str, has_tls: bool) -> Vec<String> {
-    vec![Url { has_tls, address: address.to_owned() }.to_string()]
 }

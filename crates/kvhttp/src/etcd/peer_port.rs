@@ -24,7 +24,7 @@ struct Member {
 /// The members that this server knows. As in etcd, this needs neither a leader nor a login.
 pub(crate) async fn member_list(call: Call) -> Result<String, Status> {
     let report = local_report(&call.with_caller(Caller::Server)).await?;
-    let members = members(report).into_iter().map(|member| Member {
+    let members = members(&report).into_iter().map(|member| Member {
         id: member.id,
         peer_urls: member.peer_ur_ls,
         is_learner: member.is_learner,

@@ -25,9 +25,8 @@ use super::socket::Socket;
 use crate::grpc;
 use crate::rpc::{Budget, ResponseAborted};
 
-/// The most streams of one connection. gRPC clients put all their calls on one connection, and
-/// make further calls wait.
-const STREAMS_MAX: u32 = 16_384;
+/// How many streams a client may cancel before the server has read them, whatever its limit is.
+const CANCELED_STREAMS_MIN: u32 = 16_384;
 
 /// The memory that a stream is assumed to use until its response has been sent.
 const STREAM_BYTES: usize = 4 << 10;
@@ -53,17 +52,17 @@ pub(super) async fn serve<T: AsyncRead + AsyncWrite + Unpin>(
     // Each stream has a timeout of its own.
     socket.allow_pauses(connection.router.worker.shared.responses.empty());
     let halves = join(AuthorityFilter::new(socket.share()), ProbeDelay::new(socket.share()));
+    let settings = &connection.router.worker.shared.settings;
     let handshake = Builder::new()
-        .max_concurrent_streams(STREAMS_MAX)
+        .max_concurrent_streams(settings.streams_max)
         // A client cancels all its calls at once when their common deadline passes.
-        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        .max_pending_accept_reset_streams(settings.streams_max.max(CANCELED_STREAMS_MIN) as usize)
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEADER_BYTES_MAX)
         .data_frame_budget(FRAME_OVERHEAD_BYTES_MAX)
         .handshake::<_, Bytes>(halves);
-    let settings = &connection.router.worker.shared.settings;
     let (mut protocol, pings) = (None, Cell::new(None));
     let accept = async {
         let Ok(ready) = handshake.await else { return };

@@ -12,6 +12,9 @@ const PORT_BYTES_MAX: usize = 5;
 /// The port that is proposed where none was typed.
 const DEFAULT_PORT: u16 = 10_000;
 
+/// The start of a peer address that is the path of a Unix socket.
+pub(super) const UNIX_PREFIX: &str = "unix://";
+
 /// Why a text is not an address, and what to type instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the address {problem}; {remedy}")]
@@ -36,9 +39,18 @@ pub fn parse_address(text: &str) -> Result<String, InvalidAddress> {
     })
 }
 
+/// The path of a peer address, if it is that of a Unix socket.
+#[must_use]
+pub fn socket_path(address: &str) -> Option<&str> {
+    address.strip_prefix(UNIX_PREFIX)
+}
+
 /// The host of `host:port`, without the brackets and the zone of an IPv6 address.
 #[must_use]
 pub fn host_of(address: &str) -> &str {
+    // etcd names the sockets of peers like addresses, such as `unix://localhost:2380`.
+    let address =
+        socket_path(address).map_or(address, |it| if it.contains('/') { "localhost" } else { it });
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host.split_once('%').map_or(host, |(host, _)| host)
@@ -53,7 +65,7 @@ pub fn ip_of(address: &str) -> Option<IpAddr> {
 /// The port of `host:port`.
 #[must_use]
 pub fn port_of(address: &str) -> Option<u16> {
-    address.rsplit_once(':')?.1.parse().ok()
+    address.rsplit_once(':').filter(|_| socket_path(address).is_none())?.1.parse().ok()
 }
 
 /// The address of another port on the same host.
@@ -65,7 +77,9 @@ pub fn with_port(address: &str, port: u16) -> String {
 /// Whether a `host:port` means this machine only. Other names than `localhost` are not looked up.
 #[must_use]
 pub fn is_loopback(address: &str) -> bool {
-    address.starts_with("localhost:") || ip_of(address).is_some_and(|ip| ip.is_loopback())
+    socket_path(address).is_some()
+        || address.starts_with("localhost:")
+        || ip_of(address).is_some_and(|ip| ip.is_loopback())
 }
 
 /// Whether a `host:port` has the host `0.0.0.0` or `[::]`.

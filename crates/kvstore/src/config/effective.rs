@@ -47,6 +47,7 @@ impl FullConfig {
         settings.add("http.keepalive_timeout", Time(self.http.keepalive_timeout));
         settings.add("http.request_size", Size(self.http.request_bytes_max as u64));
         settings.add("http.txn_ops", self.http.txn_ops_max);
+        settings.add("http.streams", self.http.streams_max);
         let tracing = &self.http.tracing;
         settings.add_optional("http.trace_collector", tracing.collector.as_ref());
         settings.add("http.traces_per_million", tracing.per_million);
@@ -84,6 +85,7 @@ impl Settings<'_> {
             let name = |key| format!("server.{}.{key}", server.id);
             self.add(&name("name"), server.name.as_ref().unwrap_or(&server.id));
             self.add(&name("addr"), &server.address);
+            self.add_list(&name("peer_urls"), &server.peer_urls);
             self.add_list(&name("listen"), server.listeners());
             self.add_list(&name("http"), server.http.as_ref().map_or(&[][..], |it| &it.advertised));
             self.add_list(&name("http_listen"), server.http_listeners());
@@ -103,6 +105,7 @@ impl Settings<'_> {
         self.add("node.slow_request", Time(node.slow_request));
         self.add("node.slow_apply", Time(node.slow_apply));
         self.add("node.dial_from_addr", node.dial_from_addr);
+        self.add("node.prefer_listed_addr", node.prefer_listed_addr);
         self.add("raft.heartbeat", Time(raft.heartbeat));
         let (shortest, longest) = (Time(*election.start()), Time(*election.end()));
         self.add("raft.election", format!("{shortest}..{longest}"));
@@ -169,6 +172,7 @@ impl Settings<'_> {
         self.add_path("tls.peer.client_cert", dialing.map(|pair| &pair.cert));
         self.add_path("tls.peer.client_key", dialing.map(|pair| &pair.key));
         self.add_allowed_names("tls.peer", &policy.allowed);
+        self.add_list("tls.peer.plaintext_listen", &policy.plaintext_listen);
         self.add("tls.peer.guards_clients", policy.guards_clients);
         self.add_optional("tls.peer.transition", tls.peer_transition().map(|step| step.name()));
     }

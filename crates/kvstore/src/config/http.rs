@@ -44,6 +44,8 @@ pub struct HttpConfig {
     pub request_bytes_max: usize,
     /// The most comparisons or operations in one list of a transaction of etcd's API.
     pub txn_ops_max: usize,
+    /// The most concurrent streams of one HTTP/2 connection. Further gRPC calls wait.
+    pub streams_max: u32,
     /// Which gRPC calls are traced, and where their spans go.
     pub tracing: TracingConfig,
 }
@@ -162,6 +164,9 @@ impl fmt::Display for HttpUrl {
 }
 
 impl HttpConfig {
+    /// The highest `streams`. The memory for requests runs out before a connection has so many.
+    pub const STREAMS_MAX: u32 = 65_536;
+
     /// etcd's default for the size of a write. It is also the lowest setting.
     pub const DEFAULT_REQUEST_BYTES: usize = 1536 << 10;
 
@@ -184,6 +189,7 @@ impl Default for HttpConfig {
             cors: Vec::new(),
             json_apis: true,
             grpc_histograms: false,
+            streams_max: 16_384,
             keepalive_interval: None,
             keepalive_timeout: Duration::from_secs(20),
             request_bytes_max: HttpConfig::DEFAULT_REQUEST_BYTES,

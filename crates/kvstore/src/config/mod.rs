@@ -67,7 +67,7 @@ mod url;
 pub use crate::compat::{Disk, Place};
 pub use address::{InvalidAddress, parse_address};
 #[doc(hidden)]
-pub use address::{host_of, ip_of, is_loopback, is_unspecified, port_of, with_port};
+pub use address::{host_of, ip_of, is_loopback, is_unspecified, port_of, socket_path, with_port};
 #[doc(hidden)]
 pub use auth::AuthConfig;
 #[doc(hidden)]
@@ -176,6 +176,9 @@ pub struct ServerConfig {
     pub name: Option<String>,
     /// Where clients and the other servers reach it, as `host:port`.
     pub address: String,
+    /// The URLs through which peers reach it until the cluster has recorded some. If this is
+    /// empty, they use `address`.
+    pub peer_urls: Vec<Url>,
     /// Where it listens. If this is empty, it listens on `address`.
     pub listen: Vec<String>,
     /// Its HTTP addresses.

@@ -25,6 +25,8 @@ pub struct NodeOptions {
     pub slow_apply: Duration,
     /// Whether connections to peers come from the IP address in `addr`, if it has one.
     pub dial_from_addr: bool,
+    /// Whether a member ignores a changed `addr`, unless its listeners show that it has moved.
+    pub prefer_listed_addr: bool,
 }
 
 impl Default for NodeOptions {
@@ -38,6 +40,7 @@ impl Default for NodeOptions {
             slow_request: Duration::from_millis(500),
             slow_apply: Duration::from_millis(100),
             dial_from_addr: false,
+            prefer_listed_addr: false,
         }
     }
 }

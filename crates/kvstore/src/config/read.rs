@@ -31,9 +31,9 @@ const ELECTION_MAX: Duration = Duration::from_secs(3600);
 // What stands in the file outside of tables, and in each of its tables.
 const ROOT_KEYS: [&str; 10] =
     ["cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls", "auth"];
-const SERVER_KEYS: [&str; 7] =
-    ["id", "name", "addr", "listen", "http", "http_listen", "metrics_listen"];
-const NODE_KEYS: [&str; 8] = [
+const SERVER_KEYS: [&str; 8] =
+    ["id", "name", "addr", "peer_urls", "listen", "http", "http_listen", "metrics_listen"];
+const NODE_KEYS: [&str; 9] = [
     "data",
     "cluster_exists",
     "bootstrap_majority_after",
@@ -42,12 +42,13 @@ const NODE_KEYS: [&str; 8] = [
     "slow_request",
     "slow_apply",
     "dial_from_addr",
+    "prefer_listed_addr",
 ];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 3] = ["segment", "disk", "dir"];
 const HISTORY_KEYS: [&str; 6] =
     ["compaction", "age", "size", "revisions", "revisions_delay", "grace"];
-const HTTP_KEYS: [&str; 14] = [
+const HTTP_KEYS: [&str; 15] = [
     "trace_collector",
     "traces_per_million",
     "trace_service",
@@ -60,6 +61,7 @@ const HTTP_KEYS: [&str; 14] = [
     "keepalive_interval",
     "keepalive_timeout",
     "grpc_histograms",
+    "streams",
     "request_size",
     "txn_ops",
 ];
@@ -196,6 +198,7 @@ fn node_options(node: &Table<'_>) -> Result<NodeOptions, ConfigError> {
         exit_when_removed: node.flag("exit_when_removed")?.unwrap_or(false),
         slow_request: node.duration("slow_request")?.unwrap_or(defaults.slow_request),
         slow_apply: node.duration("slow_apply")?.unwrap_or(defaults.slow_apply),
+        prefer_listed_addr: node.flag("prefer_listed_addr")?.unwrap_or(false),
         dial_from_addr: node.flag("dial_from_addr")?.unwrap_or(false),
     })
 }

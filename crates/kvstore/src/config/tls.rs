@@ -76,6 +76,14 @@ impl TlsConfig {
         self.peer_policy.transition.or(self.transition)
     }
 
+    /// Whether peers may use plaintext at this entry of `listen`.
+    #[cfg(feature = "server")]
+    pub(crate) fn accepts_plaintext_peers(&self, listen: &str) -> bool {
+        let PeerPolicy { mode, plaintext_listen: only, .. } = &self.peer_policy;
+        let is_open = only.is_empty() || only.iter().any(|it| it == listen);
+        *mode == TlsMode::Off || self.peer_transition().is_some() && is_open
+    }
+
     /// Whether peers are dialed with TLS, because all are known to accept it.
     #[cfg(feature = "server")]
     pub(crate) fn dials_peers_with_tls(&self) -> bool {
@@ -87,7 +95,9 @@ impl TlsConfig {
     /// any client through a port that is otherwise protected.
     #[cfg(feature = "client")]
     pub(crate) fn treats_clients_as_peers(&self) -> bool {
-        let is_protected = self.verifies_peers() && self.peer_policy.transition.is_none();
+        let PeerPolicy { transition, plaintext_listen, .. } = &self.peer_policy;
+        let is_protected =
+            self.verifies_peers() && (transition.is_none() || !plaintext_listen.is_empty());
         self.peer_policy.guards_clients && is_protected && self.client_ca.is_none()
     }
 
@@ -155,6 +165,8 @@ pub struct PeerPolicy {
     pub guards_clients: bool,
     /// The step of a move from plaintext to TLS that concerns only peers.
     pub transition: Option<Transition>,
+    /// The listeners that accept plaintext during that step. If this is empty, all of them do.
+    pub plaintext_listen: Vec<String>,
 }
 
 /// Restricts the certificates that a CA has signed. An empty list restricts nothing.

@@ -1,15 +1,19 @@
 //! The URLs of etcd's flags and of its member API.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
-use super::address::{is_loopback, parse_address};
+use super::address::{UNIX_PREFIX, is_loopback, parse_address, socket_path};
+
+/// The longest path of a Unix socket on Linux.
+const PATH_BYTES_MAX: usize = 107;
 
 /// `http://HOST:PORT` or `https://HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
     /// Whether the scheme is `https`.
     pub has_tls: bool,
-    /// `HOST:PORT`.
+    /// `HOST:PORT`, or for a peer also `unix://PATH`.
     pub address: String,
 }
 
@@ -29,7 +33,7 @@ impl Url {
             "http" => false,
             "https" => true,
             _ if text.starts_with("unix:") || text.starts_with("unixs:") => {
-                return Err(format!("{text:?} is a Unix socket, but peers support only TCP"));
+                return Err(format!("{text:?} is a Unix socket, but only TCP is supported here"));
             }
             _ => return Err(format!("{text:?} must start with http:// or https://")),
         };
@@ -42,6 +46,41 @@ impl Url {
         }
     }
 
+    /// Like [`parse`](Self::parse), and also accepts `unix://PATH` and `unixs://PATH`.
+    ///
+    /// # Errors
+    /// A sentence that says what is wrong with `text`.
+    pub fn parse_peer(text: &str) -> Result<Url, String> {
+        let Some((scheme @ ("unix" | "unixs"), rest)) = text.trim().split_once(':') else {
+            return Url::parse(text);
+        };
+        let path = rest.strip_prefix("//").unwrap_or(rest);
+        let is_separator = |it: char| it.is_control() || it.is_whitespace() || it == ',';
+        if !(1..=PATH_BYTES_MAX).contains(&path.len()) || path.contains(is_separator) {
+            return Err(format!(
+                "{text:?} must have a path of 1 to {PATH_BYTES_MAX} bytes, without spaces or commas"
+            ));
+        }
+        Ok(Url { has_tls: scheme == "unixs", address: format!("{UNIX_PREFIX}{path}") })
+    }
+
+    /// The valid URLs of a member's list.
+    pub fn parse_peers(texts: &[String]) -> impl Iterator<Item = Url> {
+        texts.iter().filter_map(|text| Url::parse_peer(text).ok())
+    }
+
+    /// A member's list, in the order in which etcd shows it.
+    #[must_use]
+    pub fn sorted_texts(urls: &[Url]) -> Vec<String> {
+        Vec::from_iter(BTreeSet::from_iter(urls.iter().map(Url::to_string)))
+    }
+
+    /// Whether it has this address. Host names are not case-sensitive.
+    #[must_use]
+    pub fn is_at(&self, address: &str) -> bool {
+        self.address.eq_ignore_ascii_case(address)
+    }
+
     /// Orders the peer URLs of a member that has several; the first becomes its address. All
     /// servers must make the same choice, in whatever order the URLs were given.
     #[must_use]
@@ -52,6 +91,9 @@ impl Url {
 
 impl fmt::Display for Url {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(path) = socket_path(&self.address) {
+            return write!(formatter, "{}://{path}", if self.has_tls { "unixs" } else { "unix" });
+        }
         let scheme = if self.has_tls { "https" } else { "http" };
         // A URL escapes the `%` before the zone of an IPv6 address, and always has brackets.
         let address = self.address.replace('%', "%25");

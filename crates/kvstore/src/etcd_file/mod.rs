@@ -15,8 +15,7 @@ use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use serde_json::json;
 
 use self::bolt::{Bucket, Layout, Value};
-use crate::config::Url;
-use crate::service::member_number;
+use crate::service::{member_number, peer_urls};
 use crate::store::auth::{Password, Permission, PermissionKind, User};
 use crate::store::{EntryRef, Record, Revision, Store, Values, VersionLog};
 
@@ -129,10 +128,9 @@ impl Contents<'_> {
         let records = configuration.addresses().map(|(member, address)| {
             let id = member_number(configuration, member);
             let attributes = self.store.members().of(member.id.as_str(), member.incarnation.0);
-            let url = Url { has_tls: attributes.peer_has_tls(), address: address.to_owned() };
             let record = json!({
                 "id": id,
-                "peerURLs": [url.to_string()],
+                "peerURLs": peer_urls(configuration, address, attributes.peer_has_tls()),
                 "isLearner": !configuration.is_voter(member),
                 "name": attributes.name().unwrap_or(member.id.as_str()),
                 "clientURLs": attributes.client_urls(),

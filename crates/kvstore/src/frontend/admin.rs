@@ -6,11 +6,13 @@ use raft::node::{Reservation, ReservedRole, SnapshotPoint};
 
 use super::backup::Backup;
 use super::handle::Handle;
+use crate::config::Url;
 use crate::service::{
     Admin, Caller, ClusterReport, ErrorKind, NumberedChange, Operation, Response, ResponseBody,
     ServiceError,
 };
 use crate::store::Store;
+use crate::store::UrlList;
 use crate::wire::request::Consistency;
 
 impl Handle {
@@ -61,21 +63,24 @@ impl Handle {
         Backup::start(state, permit.ok_or_else(too_many_downloads)?).await
     }
 
-    /// Reserves a place for a new member under a random number.
+    /// Reserves a place for a new member under a random number, and records `urls` for it.
     ///
     /// # Errors
     /// As for [`call`](Self::call).
     pub async fn reserve(
         &self,
         caller: Caller,
-        (address, has_tls): (String, bool),
+        (Url { address, has_tls }, urls): (Url, Option<UrlList>),
         role: ReservedRole,
         timeout: Duration,
     ) -> Result<Reservation, ServiceError> {
         let number = getrandom::u64()
             .map_err(|error| ServiceError::not_applied(ErrorKind::Internal, error.to_string()))?;
         let reservation = Reservation::new(number.max(1), address, has_tls, role);
-        let change = Admin::ChangeByNumber(NumberedChange::Reserve(reservation.clone()));
+        let change = Admin::ChangeByNumber(match urls {
+            Some(urls) => NumberedChange::ReserveWithUrls(reservation.clone(), urls),
+            None => NumberedChange::Reserve(reservation.clone()),
+        });
         self.admin(caller, change, timeout).await.map(|_| reservation)
     }
 

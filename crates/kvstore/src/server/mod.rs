@@ -99,7 +99,7 @@ pub use events::{Level, LogSubscription, Logger, Record};
 #[doc(hidden)]
 pub use net::process_limits::raise_file_limit;
 #[doc(hidden)]
-pub use net::source_address::connect_from;
+pub use net::{source_address::connect_from, stream_listener::StreamListener};
 pub use options::{Exposure, ServeOptions};
 #[doc(hidden)]
 pub use options::{HttpLaunch, Launch, MetricsLaunch, TurnRunner};

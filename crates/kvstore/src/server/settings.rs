@@ -16,6 +16,7 @@ use super::options::{Exposure, Launch};
 use super::warnings::insecure;
 use crate::config::{
     Fsync, FullConfig, RaftConfig, ServerConfig, Source, TlsConfig, WalMode, check_directory,
+    socket_path,
 };
 use crate::frontend::LoginPolicy;
 use crate::store::ValueStore;
@@ -162,9 +163,10 @@ impl Settings {
 
     /// A server that listens on port 0 is reached at the port that the system has chosen.
     pub(super) fn name_port(&mut self, listens_on: &[SocketAddr]) {
-        let (Some(host), Some(first)) =
-            (self.initial_address.strip_suffix(":0"), listens_on.first())
-        else {
+        let (Some(host), Some(first)) = (
+            self.initial_address.strip_suffix(":0").filter(|it| socket_path(it).is_none()),
+            listens_on.first(),
+        ) else {
             return;
         };
         let address = format!("{host}:{}", first.port());

@@ -51,7 +51,7 @@ impl<R: Requester> Service<R> {
             leader: current_leader(node),
             leader_number: current_leader(node).map_or(0, number),
             members: members.collect(),
-            reservations: configuration.reservations().to_vec(),
+            configuration: configuration.clone(),
             term: node.term(),
             commit: node.commit(),
             applied,

@@ -8,14 +8,16 @@ use std::time::Duration;
 
 use raft::node::{
     Change, ChangeError, Configuration, Index, LearnerPlan, Member, Node, ProgressState,
-    Reservation, ReservationChange, RoleName, Term, majority,
+    ReservationChange, RoleName, Term, majority,
 };
 use raft::replica::Token;
 
 use super::error::{ErrorKind, MemberError, ServiceError};
 use super::host::Host;
+use super::peer_urls::{plan_member_update, plan_reservation, plan_reservation_update};
 use super::refusal;
 use super::request::{Admin, NumberedChange, Operation};
+use crate::store::Store;
 use crate::wire::admin::MemberChange;
 
 /// A learner may be promoted if it lacks at most this many committed entries. It votes only after
@@ -26,7 +28,7 @@ const LEARNER_LAG_ENTRIES_MAX: u64 = 4096;
 enum Plan {
     Members(Change),
     Reservations(ReservationChange),
-    /// The learner is already going to vote, or the address is the same.
+    /// The learner is already going to vote.
     Nothing,
 }
 
@@ -90,7 +92,8 @@ impl MemberChanges {
             let text = ChangeError::Pending.to_string();
             return Err(ServiceError::not_applied(ErrorKind::Busy, text));
         }
-        let (plan, commit) = (self.plan(node, now, change)?, node.commit());
+        let store = host.store().ok_or_else(|| refusal::state_missing(host))?;
+        let (plan, commit) = (self.plan((node, store), now, change)?, node.commit());
         match (plan, host.replica_mut()) {
             (Plan::Members(change), Some(it)) => it.change_membership(token, &change),
             (Plan::Reservations(change), Some(it)) => it.change_reservations(token, &change),
@@ -101,7 +104,7 @@ impl MemberChanges {
 
     fn plan(
         &mut self,
-        node: &Node,
+        (node, store): (&Node, &Store),
         now: Duration,
         change: &NumberedChange,
     ) -> Result<Plan, ServiceError> {
@@ -112,7 +115,13 @@ impl MemberChanges {
             configuration.members().find(has_number).ok_or(MemberError::NotFound)
         };
         match *change {
-            NumberedChange::Reserve(ref reservation) => Ok(plan_reservation(node, reservation)?),
+            NumberedChange::Reserve(ref reservation) => {
+                Ok(Plan::Reservations(plan_reservation(configuration, reservation, &[])?))
+            }
+            NumberedChange::ReserveWithUrls(ref reservation, ref urls) => {
+                let change = plan_reservation(configuration, reservation, urls.as_slice())?;
+                Ok(Plan::Reservations(change))
+            }
             NumberedChange::Remove(number) if is_reserved(number) => {
                 Ok(Plan::Reservations(ReservationChange::Cancel(number)))
             }
@@ -121,15 +130,12 @@ impl MemberChanges {
                 Err(MemberError::LearnerNotReady.into())
             }
             NumberedChange::Promote(number) => Ok(plan_promotion(node, member(number)?)?),
-            NumberedChange::Update(number, ref address, has_tls) => {
+            NumberedChange::Update(number, ref urls) => {
                 let reserved = configuration.reservations().iter().find(|it| it.id == number);
-                Ok(match reserved {
-                    Some(old) => {
-                        let new = Reservation::new(number, address, has_tls, old.role);
-                        plan_reservation_update(configuration, old, new)?
-                    }
-                    None => plan_address(configuration, member(number)?, address)?,
-                })
+                Ok(Plan::Reservations(match reserved {
+                    Some(old) => plan_reservation_update(configuration, old, urls)?,
+                    None => plan_member_update((configuration, store), member(number)?, urls)?,
+                }))
             }
         }
     }
@@ -174,41 +180,6 @@ impl MemberChanges {
         let text = "a majority of the remaining voters has not responded yet; retry later";
         Err(ServiceError::not_applied(ErrorKind::Busy, text))
     }
-}
-
-fn plan_reservation(node: &Node, reservation: &Reservation) -> Result<Plan, MemberError> {
-    check_unused(node.configuration(), &reservation.address)?;
-    Ok(Plan::Reservations(ReservationChange::Reserve(reservation.clone())))
-}
-
-fn plan_reservation_update(
-    configuration: &Configuration,
-    old: &Reservation,
-    new: Reservation,
-) -> Result<Plan, MemberError> {
-    if !old.is_at(&new.address) {
-        check_unused(configuration, &new.address)?;
-    }
-    Ok(if new == *old { Plan::Nothing } else { Plan::Reservations(ReservationChange::Update(new)) })
-}
-
-/// A member publishes the scheme of its URL itself, so only the address can change.
-fn plan_address(
-    configuration: &Configuration,
-    member: Member,
-    address: &str,
-) -> Result<Plan, MemberError> {
-    if configuration.address_of_member(member).is_some_and(|it| it.eq_ignore_ascii_case(address)) {
-        return Ok(Plan::Nothing);
-    }
-    check_unused(configuration, address)?;
-    Ok(Plan::Reservations(ReservationChange::SetAddress(member, address.to_owned())))
-}
-
-fn check_unused(configuration: &Configuration, address: &str) -> Result<(), MemberError> {
-    let is_used = configuration.addresses().any(|(_, it)| it.eq_ignore_ascii_case(address))
-        || configuration.reservation_at(address).is_some();
-    if is_used { Err(MemberError::AddressInUse) } else { Ok(()) }
 }
 
 fn plan_promotion(node: &Node, member: Member) -> Result<Plan, MemberError> {

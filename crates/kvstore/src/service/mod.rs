@@ -35,6 +35,7 @@ mod forward;
 mod host;
 mod lease;
 mod members;
+mod peer_urls;
 mod publisher;
 mod quota;
 mod refusal;
@@ -52,6 +53,7 @@ pub use error::{Effect, ErrorKind, MemberError, Outage, ServiceError};
 pub use forward::message::{Attempt, ForwardMessage, ForwardedOperation};
 pub use host::{Host, SendError};
 pub use members::member_number;
+pub use peer_urls::peer_urls;
 pub use raft::node::{Reservation, ReservedRole};
 pub use request::{
     Admin, Inspection, NumberedChange, Operation, PeerReports, Proposal, REQUEST_OVERHEAD_BYTES,

@@ -15,7 +15,7 @@ use crate::store::cost::growth_max;
 use crate::store::nested::{NESTED_ITEMS_MAX, NestedTxn};
 use crate::store::{
     self, Extension, FeatureLevel, Keys, LogCommand, Mutation, Revision, SessionTag, Store,
-    Undecodable,
+    Undecodable, UrlList,
 };
 use crate::wire::admin::MemberChange;
 use crate::wire::lease::LeaseSubject;
@@ -139,9 +139,11 @@ pub enum NumberedChange {
     Remove(u64),
     /// Makes the learner with this number a voter.
     Promote(u64),
-    /// Gives the member or the reservation with this number an address, with or without TLS. It
-    /// needs [`FeatureLevel::LARGE`].
-    Update(u64, String, bool),
+    /// Gives the member or the reservation with this number these peer URLs. It needs
+    /// [`FeatureLevel::LARGE`].
+    Update(u64, UrlList),
+    /// Like `Reserve`, and records the peer URLs of the server. It needs [`FeatureLevel::LARGE`].
+    ReserveWithUrls(Reservation, UrlList),
 }
 
 /// What a server can report about itself.
@@ -390,7 +392,9 @@ impl Operation {
             Operation::Lease(_) => FeatureLevel::LEASES,
             Operation::WaitForRevision(_) => FeatureLevel::BASE,
             Operation::Admin(_) => match self.numbered_change() {
-                Some(NumberedChange::Update(..)) => FeatureLevel::LARGE,
+                Some(NumberedChange::Update(..) | NumberedChange::ReserveWithUrls(..)) => {
+                    FeatureLevel::LARGE
+                }
                 Some(_) => FeatureLevel::ETCD,
                 None => FeatureLevel::BASE,
             },

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::node::{Index, Member, NodeId, Reservation, SnapshotPoint, Term};
+use raft::node::{Configuration, Index, Member, NodeId, SnapshotPoint, Term};
 
 use crate::leader::quota::StorageUsage;
 use crate::metrics::ServerMetrics;
@@ -129,8 +129,8 @@ pub struct ClusterReport {
     pub leader_number: u64,
     /// The members as of the last applied entry.
     pub members: Vec<MemberReport>,
-    /// The places that are reserved for servers that have not started, as of the same entry.
-    pub reservations: Vec<Reservation>,
+    /// The configuration that lists them, with the reservations and the recorded peer URLs.
+    pub configuration: Configuration,
     /// The Raft term of this server.
     pub term: Term,
     /// The last index that this server knows to be committed.

@@ -54,8 +54,8 @@ pub use disk::DeleteReserve;
 pub use election::TransferError;
 pub use events::{CampaignBlocker, DamageEvent, Event, StepDown, VoteKind, VoteRefusal};
 pub use membership::{
-    Change, ChangeError, Configuration, ConfigurationError, ConfigurationParts, Learner,
-    LearnerPlan, Reservation, ReservationChange, ReservedRole, Voter,
+    AddressUrls, Change, ChangeError, Configuration, ConfigurationError, ConfigurationParts,
+    Learner, LearnerPlan, Reservation, ReservationChange, ReservedRole, Voter,
 };
 pub use message::{CampaignReason, Envelope, Message};
 pub use quorum::{Quorum, VoteResult, majority};

@@ -1,7 +1,7 @@
 //! Changes of the membership and of its reservations.
 
 use super::{Completion, Replica, Token};
-use crate::node::{Change, Index, Member, ProposeError, ReservationChange};
+use crate::node::{AddressUrls, Change, Index, Member, ProposeError, ReservationChange};
 use crate::state_machine::StateMachine;
 
 impl<M: StateMachine> Replica<M> {
@@ -20,6 +20,11 @@ impl<M: StateMachine> Replica<M> {
     /// See [`Node::claim_reservation`](crate::node::Node::claim_reservation).
     pub fn claim_reservation(&mut self, member: Member, address: &str) -> bool {
         self.node.claim_reservation(member, address)
+    }
+
+    /// See [`Node::record_urls`](crate::node::Node::record_urls).
+    pub fn record_urls(&mut self, urls: Vec<AddressUrls>) -> bool {
+        self.node.record_urls(urls)
     }
 
     fn track_change(&mut self, token: Token, begun: Result<Index, ProposeError>) {

@@ -36,7 +36,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 91] = [
+pub const INVARIANTS: [&str; 92] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -66,6 +66,7 @@ pub const INVARIANTS: [&str; 91] = [
     "a request ends once",
     "a request is carried out once",
     "a reservation is claimed once",
+    "URLs last as long as their address",
     "a reservation lasts until it is claimed or removed",
     "a restart restores no permission",
     "a restored cluster waits for its voters",

@@ -19,10 +19,12 @@ const PERSISTS: &str = "a reservation lasts until it is claimed or removed";
 const KEEPS_NUMBER: &str = "a member keeps its number";
 const HAS_ROLE: &str = "a member has its reserved role";
 const TRUTHFUL: &str = "a member change is reported truthfully";
+const KEEPS_URLS: &str = "URLs last as long as their address";
 const AWAITS_VOTERS: &str = "a restored cluster waits for its voters";
 
 /// The situations that must occur in some run, by their names in the report.
-const NAMES: [&str; 17] = [
+const NAMES: [&str; 18] = [
+    "member_has_urls",
     "reservation_made",
     "reservation_removed",
     "reservation_claimed_by_a_voter",
@@ -79,6 +81,8 @@ pub(crate) struct Reservations {
     checked: Index,
     committed: Configuration,
     reserved: BTreeMap<u64, (Reservation, State)>,
+    /// The URLs that each listed address was reserved with.
+    urls: BTreeMap<String, Vec<String>>,
     requests: Vec<(NumberedChange, Told)>,
     /// The requests before this position can no longer take effect.
     ended_requests: usize,
@@ -261,7 +265,10 @@ impl Reservations {
 
     fn has_taken_effect(&self, change: &NumberedChange) -> bool {
         match change {
-            NumberedChange::Reserve(reservation) => self.reserved.contains_key(&reservation.id),
+            NumberedChange::Reserve(reservation)
+            | NumberedChange::ReserveWithUrls(reservation, _) => {
+                self.reserved.contains_key(&reservation.id)
+            }
             NumberedChange::Remove(number) => self.removed.contains(number),
             NumberedChange::Promote(number) => self.promoted.contains(number),
             NumberedChange::Update(..) => unreachable!("simulated servers have fixed addresses"),
@@ -289,6 +296,7 @@ impl Reservations {
             }
         }
         self.check_numbers(next)?;
+        self.check_urls(next)?;
         match has_moved {
             true => Ok(()),
             false => self.check_members(&leaving, &before, next),
@@ -311,12 +319,32 @@ impl Reservations {
                 None => {
                     self.reserved.insert(reservation.id, (reservation.clone(), State::Open));
                     self.count_if("reservation_made", true);
-                    let request = NumberedChange::Reserve(reservation.clone());
+                    let request = self.request_for(reservation);
+                    if let NumberedChange::ReserveWithUrls(_, urls) = &request {
+                        self.urls.insert(reservation.address.clone(), urls.as_slice().to_vec());
+                    }
                     self.add_effect(TRUTHFUL, format!("{reservation:?} is made"), &[request])?;
                 }
             }
         }
         Ok(())
+    }
+
+    fn request_for(&self, reservation: &Reservation) -> NumberedChange {
+        let has_urls = |it: &&NumberedChange| matches!(it, NumberedChange::ReserveWithUrls(requested, _) if requested == reservation);
+        let request = self.requests.iter().map(|(change, _)| change).find(has_urls);
+        request.cloned().unwrap_or_else(|| NumberedChange::Reserve(reservation.clone()))
+    }
+
+    fn check_urls(&mut self, next: &Configuration) -> Result<(), Broken> {
+        let is_member = |address: &str| next.addresses().any(|(_, at)| at == address);
+        self.urls.retain(|at, _| is_member(at) || next.reservation_at(at).is_some());
+        self.count_if("member_has_urls", self.urls.keys().any(|at| is_member(at)));
+        let found = next.urls().iter().map(|it| (it.address.clone(), it.urls.clone()));
+        match BTreeMap::from_iter(found) {
+            found if found == self.urls => Ok(()),
+            found => Err(Broken::new(KEEPS_URLS, format!("{found:?} instead of {:?}", self.urls))),
+        }
     }
 
     /// A reservation that is no longer open was claimed by a new member, or removed on request.

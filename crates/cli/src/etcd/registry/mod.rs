@@ -112,7 +112,7 @@ async fn advance(client: &mut Client, token: &str, me: &InitialMember) -> io::Re
     if entries.len() < size && !entries.iter().any(is_mine) {
         let hash = digest(&SHA256, me.url.to_string().as_bytes());
         let id: String = hash.as_ref().iter().take(8).map(|it| format!("{it:02x}")).collect();
-        client.put(&format!("{first}{id}"), &format!("{}={}", me.name, me.url)).await?;
+        client.put(&format!("{first}{id}"), &me.entries()).await?;
         return Ok(Progress::Waiting(format!("registered {} at {}", me.name, me.url)));
     }
     entries.truncate(size);

@@ -88,7 +88,8 @@ pub(in crate::etcd) fn check(settings: &Settings) -> Result<(), Failure> {
 fn relay_warnings(settings: &Settings, record: &Record) -> Vec<String> {
     let others = || record.members.iter().filter(|it| it.id != record.me() && !it.is_learner);
     let is_closed = |url: &&Url| others().all(|peer| targets(peer, url.has_tls).is_empty());
-    let urls = settings.urls("listen-client-urls").unwrap_or_default();
+    let urls = settings.list("listen-client-urls").into_iter();
+    let urls = Vec::from_iter(urls.filter_map(|url| Url::parse(url).ok()));
     let closed = urls.iter().filter(|_| others().count() > 1).filter(is_closed);
     let warn = |url| {
         format!(

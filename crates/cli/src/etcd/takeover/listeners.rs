@@ -15,8 +15,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use kvstore::config::{FullConfig, HttpUrl, Scheme, ServerConfig};
-use kvstore::server::{StandaloneTls, TAKEOVER_PATH, raise_file_limit};
+use kvstore::config::{FullConfig, HttpUrl, Scheme, ServerConfig, socket_path};
+use kvstore::server::{StandaloneTls, StreamListener, TAKEOVER_PATH, raise_file_limit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, spawn_blocking, spawn_local};
@@ -43,9 +43,9 @@ const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 
 type Reply = Response<Full<Bytes>>;
 
-/// The addresses at which the server will listen, except for Unix sockets.
+/// The addresses at which the server will listen, except for the Unix sockets of clients.
 pub(super) struct Ports {
-    peer: Vec<String>,
+    peer: PeerListeners,
     clients: Vec<HttpUrl>,
     metrics: Vec<HttpUrl>,
     tls: Rc<StandaloneTls>,
@@ -63,7 +63,7 @@ impl Ports {
         let tcp =
             |urls: &[HttpUrl]| Vec::from_iter(urls.iter().filter(|url| !url.is_unix).cloned());
         Ok(Ports {
-            peer: PeerListeners::new(&translation.settings)?.bound_addresses(),
+            peer: PeerListeners::new(&translation.settings)?,
             clients: tcp(server.map_or(&[], ServerConfig::http_listeners)),
             metrics: tcp(server.map_or(&[], |server| &server.metrics_listen)),
             tls: Rc::new(tls),
@@ -85,11 +85,12 @@ impl Ports {
             let serve = move |socket, _| relay::relay(socket, has_tls, Rc::clone(&peers));
             relays.spawn_local(accept_all(bind(&url.address).await?, serve));
         }
-        for address in &self.peer {
+        for address in &self.peer.bound_addresses() {
             let (voter, tls, checks_source) =
                 (Rc::clone(voter), Rc::clone(&self.tls), self.checks_source);
+            let tls = Some(tls).filter(|_| !self.peer.plaintext.contains(address));
             let serve = move |socket, source| {
-                serve_peer(socket, (source, checks_source), Rc::clone(&tls), Rc::clone(&voter))
+                serve_peer(socket, (source, checks_source), tls.clone(), Rc::clone(&voter))
             };
             spawn_local(accept_all(bind(address).await?, serve));
         }
@@ -109,15 +110,18 @@ impl Ports {
     }
 }
 
-async fn bind(address: &str) -> Result<TcpListener, Failure> {
-    let bound = TcpListener::bind(address).await;
+async fn bind(address: &str) -> Result<StreamListener, Failure> {
+    if let Some(path) = socket_path(address) {
+        return Ok(StreamListener::unix(path)?);
+    }
+    let bound = TcpListener::bind(address).await.map(StreamListener::Tcp);
     bound.map_err(|error| {
         Failure::new(Exit::Unexpected, format!("cannot listen on {address}: {error}"))
     })
 }
 
 /// The connections end with this task. An error of one of them concerns only its other side.
-async fn accept_all<F>(listener: TcpListener, serve: impl Fn(TcpStream, SocketAddr) -> F)
+async fn accept_all<F>(listener: StreamListener, serve: impl Fn(TcpStream, SocketAddr) -> F)
 where
     F: Future<Output = io::Result<()>> + 'static,
 {
@@ -126,7 +130,8 @@ where
         tokio::select! {
             Some(_) = connections.join_next() => {}
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((socket, source)) => drop(connections.spawn_local(serve(socket, source))),
+                Ok(None) => {}
+                Ok(Some((socket, source))) => drop(connections.spawn_local(serve(socket, source))),
                 Err(_) => sleep(ACCEPT_DELAY).await,
             },
         }
@@ -158,10 +163,9 @@ fn reply(status: StatusCode, body: impl Into<Bytes>) -> Reply {
 async fn serve_peer(
     socket: TcpStream,
     (source, checks_source): (SocketAddr, bool),
-    tls: Rc<StandaloneTls>,
+    tls: Option<Rc<StandaloneTls>>,
     voter: Rc<Voter>,
 ) -> io::Result<()> {
-    socket.set_nodelay(true)?;
     let respond = async |request| match respond_to_peer(request, &voter).await {
         Ok(Some(json)) => reply(StatusCode::OK, json),
         // etcd's members send their messages here. To them, 403 and 410 mean "removed".
@@ -171,10 +175,11 @@ async fn serve_peer(
         ),
         Err(error) => reply(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    let Some(config) = tls.for_accepting_peers() else { return serve_http(socket, &respond).await };
+    let Some(tls) = tls else { return serve_http(socket, &respond).await };
+    let config = tls.for_accepting_peers().ok_or(io::ErrorKind::Unsupported)?;
     let socket = timeout(READ_TIMEOUT, TlsAcceptor::from(config).accept(socket)).await??;
     let chain = socket.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-    let members = Vec::from_iter(voter.record().members.iter().map(|it| it.address.clone()));
+    let members = Vec::from_iter(voter.record().members.iter().flat_map(|it| it.addresses(true)));
     match !checks_source || tls.admits_peer(chain, source.ip(), &members).await {
         true => serve_http(socket, &respond).await,
         false => {

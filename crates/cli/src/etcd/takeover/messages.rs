@@ -8,6 +8,7 @@
 //!
 //! Members of different releases may take over together, so fields can only be added.
 
+use kvstore::config::{Url, is_loopback};
 use raft::takeover::{Acceptor, Ballot, LogEnd, MemberId, Quorums, Rank, Status, Value};
 use serde::{Deserialize, Serialize};
 
@@ -40,8 +41,24 @@ pub(super) struct Peer {
     pub(super) name: String,
     /// `HOST:PORT` of its peer URL.
     pub(super) address: String,
+    /// All its peer URLs.
+    #[serde(default)]
+    pub(super) peer_urls: Vec<String>,
     pub(super) client_urls: Vec<String>,
     pub(super) is_learner: bool,
+}
+
+impl Peer {
+    /// Its address, and those of its other peer URLs with this scheme.
+    pub(super) fn addresses(&self, has_tls: bool) -> impl Iterator<Item = String> {
+        // The loopback URL of a member on another machine would lead to the wrong member.
+        let is_other = move |url: &Url| {
+            let is_reachable = is_loopback(&self.address) || !is_loopback(&url.address);
+            url.has_tls == has_tls && !url.is_at(&self.address) && is_reachable
+        };
+        let others = Url::parse_peers(&self.peer_urls).filter(is_other).map(|url| url.address);
+        [self.address.clone()].into_iter().chain(others)
+    }
 }
 
 /// The cluster that continues etcd's.

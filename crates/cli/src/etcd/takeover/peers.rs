@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_ok};
 use futures_util::stream;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
@@ -35,6 +35,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A call waits for a few syncs of the other member's disk.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const CHUNK_BYTES: u64 = 1 << 20;
+
+/// A connection with or without TLS.
+trait Socket: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
 
 type Body = BoxBody<Bytes, io::Error>;
 
@@ -198,11 +203,16 @@ impl Peers {
         let request =
             hyper::Request::builder().method(method).uri(path).header(HOST, &peer.address);
         let request = request.body(body).map_err(io::Error::other)?;
-        let socket = connect_from(self.source, &peer.address).await?;
-        socket.set_nodelay(true)?;
-        let Some(tls) = &self.tls else { return exchange(socket, request).await };
-        let host = server_name(&peer.address).ok_or(io::ErrorKind::InvalidInput)?;
-        exchange(tls.connect(host, socket).await?, request).await
+        let dials = peer.addresses(self.tls.is_some()).map(|at| Box::pin(self.connect(at)));
+        let socket = select_ok(dials).await?.0;
+        exchange(socket, request).await
+    }
+
+    async fn connect(&self, address: String) -> io::Result<Box<dyn Socket>> {
+        let socket = connect_from(self.source, &address).await?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
+        let host = server_name(&address).ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(Box::new(tls.connect(host, socket).await?))
     }
 }
 

@@ -9,8 +9,8 @@ use kvstore::store::{Conversion, MemberAttributes, MemberKey, Store, UrlList};
 use raft::StateMachine;
 use raft::bootstrap::InitialCluster;
 use raft::node::{
-    Configuration, ConfigurationParts, Incarnation, Index, Learner, LearnerPlan, Member, NodeId,
-    Position, SnapshotPoint, Term, Voter,
+    AddressUrls, Configuration, ConfigurationParts, Incarnation, Index, Learner, LearnerPlan,
+    Member, NodeId, Position, SnapshotPoint, Term, Voter,
 };
 use raft::takeover::LogEnd;
 use ring::rand::{SystemRandom, generate};
@@ -132,7 +132,11 @@ impl Plan {
             }
             ids.push((member, peer.id));
         }
-        Configuration::from_parts(parts).and_then(|it| it.with_claimed_ids(ids)).map_err(invalid)
+        let urls = self.members.iter().filter(|peer| !peer.peer_urls.is_empty());
+        let urls =
+            Vec::from_iter(urls.map(|it| AddressUrls::new(&it.address, it.peer_urls.clone())));
+        let members = Configuration::from_parts(parts).and_then(|it| it.with_claimed_ids(ids));
+        members.and_then(|it| it.with_urls(&urls)).map_err(invalid)
     }
 
     /// Creates the directory of the server of `me`. Without `has_state`, the server receives the

@@ -12,7 +12,6 @@ use super::directory::Directory;
 use super::messages::{Origin, Peer, Record};
 use super::plan::server_id_of;
 use super::source::{DRAIN, Lock, Source};
-use crate::etcd::cluster::{ADVERTISE, is_same_endpoint};
 use crate::etcd::directory::{Contents, Membership};
 use crate::etcd::hints;
 use crate::etcd::settings::Settings;
@@ -76,7 +75,7 @@ impl Survey {
         let disk = (SERVER_BYTES + 2 * keys.version_bytes, free_disk_bytes(&directory.member));
         let mut survey =
             Survey { source, record, conversion: None, memory, disk, exceeded_quota: None };
-        survey.check_flags(settings, has_tls)?;
+        survey.check_flags(settings)?;
         survey.check_machine(directory, lock);
         if survey.source.problems.is_empty() && !lock.is_etcd_running {
             match survey.source.convert(ttl_min(settings))? {
@@ -92,10 +91,10 @@ impl Survey {
         Ok(survey)
     }
 
-    fn check_flags(&mut self, settings: &Settings, has_tls: bool) -> Result<(), Failure> {
+    fn check_flags(&mut self, settings: &Settings) -> Result<(), Failure> {
         let Survey { source, record, exceeded_quota, .. } = self;
         let Source { members, problems, contents, .. } = source;
-        let Some(me) = record.members.iter().find(|peer| peer.id == record.me()) else {
+        if record.members.iter().all(|peer| peer.id != record.me()) {
             if members.iter().all(|member| member.id != record.me()) {
                 problems.push(format!(
                     "this member is not in its own list of members; if it was removed, delete its \
@@ -103,16 +102,6 @@ impl Survey {
                 ));
             }
             return Ok(());
-        };
-        // etcd ignores this flag after its first start, but a server would move to that URL.
-        let (listed, advertised) =
-            (Url { has_tls, address: me.address.clone() }, settings.urls(ADVERTISE)?);
-        let is_listed = |url: &Url| is_same_endpoint(&Url { has_tls, ..url.clone() }, &listed);
-        if !advertised.is_empty() && !advertised.iter().any(is_listed) {
-            problems.push(settings.about(
-                ADVERTISE,
-                format!("the cluster lists this member at {listed}; set the flag to that URL"),
-            ));
         }
         let checked = configure(settings, record).and_then(|(translation, config)| {
             let quota = config.history.quota_bytes;
@@ -198,7 +187,7 @@ fn peer(member: &Member, has_tls: bool) -> Result<Peer, String> {
              {id:x}`"
         ));
     }
-    let urls = peer_urls.iter().filter_map(|url| Url::parse(url).ok());
+    let urls = Url::parse_peers(&peer_urls);
     let url = urls.filter(|url| url.has_tls == has_tls).min_by_key(Url::rank).ok_or_else(|| {
         let name = visible_short(name.as_bytes());
         let scheme = if has_tls { "https" } else { "http" };
@@ -207,7 +196,7 @@ fn peer(member: &Member, has_tls: bool) -> Result<Peer, String> {
              give all members one scheme"
         )
     })?;
-    Ok(Peer { id, name, address: url.address, client_urls, is_learner })
+    Ok(Peer { id, name, address: url.address, peer_urls, client_urls, is_learner })
 }
 
 /// The settings that the server of this member will have.

@@ -157,7 +157,7 @@ fn a_relay_never_leads_back_to_this_machine() {
     let urls =
         ["http://127.0.0.1:1", "http://0.0.0.0:2", "https://b:3", "http://b:4", "unix://b:5"];
     let (name, address, client_urls) = ("b".into(), "b:2380".into(), urls.map(String::from).into());
-    let peer = Peer { id: 1, name, address, client_urls, is_learner: false };
+    let peer = Peer { id: 1, name, address, peer_urls: Vec::new(), client_urls, is_learner: false };
     assert_eq!(targets(&peer, false), ["b:2", "b:4"]);
     assert_eq!(targets(&peer, true), ["b:3"]);
 }

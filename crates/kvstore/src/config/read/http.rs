@@ -21,6 +21,8 @@ pub(super) fn read(http: &Table<'_>) -> Result<HttpConfig, ConfigError> {
     config.request_bytes_max = or(http.size("request_size", sizes)?, config.request_bytes_max);
     let counts = 0..=HttpConfig::TXN_OPS_MAX as u64;
     config.txn_ops_max = or(http.number("txn_ops", counts)?, config.txn_ops_max);
+    let streams = http.number("streams", 1..=HttpConfig::STREAMS_MAX.into())?;
+    config.streams_max = streams.and_then(|it| it.try_into().ok()).unwrap_or(config.streams_max);
     config.allowed_hosts = allowed_hosts(http)?;
     config.required_hosts = http.list("required_hosts")?.into_iter().map(str::to_owned).collect();
     config.cors = http.list("cors")?.into_iter().map(str::to_owned).collect();

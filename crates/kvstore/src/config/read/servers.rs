@@ -1,7 +1,9 @@
 //! Reads the `[[server]]` tables.
 
 use super::{SERVER_KEYS, Table, http};
-use crate::config::{ConfigError, InvalidAddress, SERVERS_MAX, ServerConfig, parse_address};
+use crate::config::{
+    ConfigError, InvalidAddress, SERVERS_MAX, ServerConfig, Url, parse_address, socket_path,
+};
 use crate::wire::handshake::NODE_ID_BYTES_MAX;
 
 /// The most addresses in one key. A member can publish as many client URLs.
@@ -52,7 +54,8 @@ pub(super) fn read(root: &Table<'_>) -> Result<Vec<ServerConfig>, ConfigError> {
         let (listen, name) = (addresses(&server, "listen")?, member_name(&server)?);
         let http = http::read_address(&server, (&id, &address), &servers)?;
         let metrics_listen = http::read_metrics_listen(&server, &id)?;
-        servers.push(ServerConfig { id, name, address, listen, http, metrics_listen });
+        let peer_urls = peer_urls(&server, &address)?;
+        servers.push(ServerConfig { id, name, address, peer_urls, listen, http, metrics_listen });
     }
     if servers.is_empty() {
         return Err(root.file.error(Some(span.clone()), "no servers are listed", remedy));
@@ -61,12 +64,36 @@ pub(super) fn read(root: &Table<'_>) -> Result<Vec<ServerConfig>, ConfigError> {
 }
 
 fn address(server: &Table<'_>) -> Result<Option<String>, ConfigError> {
-    server.text("addr")?.map(|text| parse(server, "addr", text)).transpose()
+    server.text("addr")?.map(|text| parse_peer(server, "addr", text)).transpose()
 }
 
 /// The addresses of a key that takes one or several.
-fn addresses(server: &Table<'_>, key: &str) -> Result<Vec<String>, ConfigError> {
-    address_texts(server, key)?.into_iter().map(|text| parse(server, key, text)).collect()
+pub(super) fn addresses(server: &Table<'_>, key: &str) -> Result<Vec<String>, ConfigError> {
+    address_texts(server, key)?.into_iter().map(|text| parse_peer(server, key, text)).collect()
+}
+
+/// Reads `HOST:PORT` or `unix://PATH`.
+fn parse_peer(server: &Table<'_>, key: &str, text: &str) -> Result<String, ConfigError> {
+    match socket_path(text) {
+        Some(_) => Ok(parse_url(server, key, text)?.address),
+        None => parse(server, key, text),
+    }
+}
+
+fn parse_url(server: &Table<'_>, key: &str, text: &str) -> Result<Url, ConfigError> {
+    let remedy = "use a URL such as https://10.0.0.1:2380 or unix:///run/kvctl/peer.sock";
+    Url::parse_peer(text).map_err(|problem| server.error(key, problem, remedy))
+}
+
+fn peer_urls(server: &Table<'_>, address: &str) -> Result<Vec<Url>, ConfigError> {
+    const KEY: &str = "peer_urls";
+    let urls = address_texts(server, KEY)?.into_iter().map(|text| parse_url(server, KEY, text));
+    let urls = urls.collect::<Result<Vec<Url>, _>>()?;
+    if !urls.is_empty() && !urls.iter().any(|url| url.is_at(address)) {
+        let problem = format!("\"{KEY}\" has no URL with the server's address {address}");
+        return Err(server.error(KEY, problem, "add that URL"));
+    }
+    Ok(urls)
 }
 
 pub(super) fn address_texts<'a>(

@@ -30,7 +30,7 @@ const TLS_KEYS: [&str; 18] = [
     "http",
     "client",
 ];
-const PEER_KEYS: [&str; 13] = [
+const PEER_KEYS: [&str; 14] = [
     "mode",
     "cert",
     "key",
@@ -43,6 +43,7 @@ const PEER_KEYS: [&str; 13] = [
     "allowed_cns",
     "allowed_hosts",
     "guards_clients",
+    "plaintext_listen",
     "transition",
 ];
 const HTTP_KEYS: [&str; 4] = ["cert", "key", "client_ca", "crl"];
@@ -110,6 +111,10 @@ fn peer_policy(peer: &Table<'_>, client_mode: TlsMode) -> Result<PeerPolicy, Con
     if !client_auth {
         reject_unused(peer, &ALLOWED_KEYS, "with client_auth = false")?;
     }
+    let transition = transition(peer)?;
+    if transition.is_none() {
+        reject_unused(peer, &["plaintext_listen"], "without \"transition\" in the same table")?;
+    }
     Ok(PeerPolicy {
         mode,
         client_auth,
@@ -117,7 +122,8 @@ fn peer_policy(peer: &Table<'_>, client_mode: TlsMode) -> Result<PeerPolicy, Con
         names: names(peer)?,
         allowed: allowed_names(peer)?,
         guards_clients: peer.flag("guards_clients")?.unwrap_or(client_mode != TlsMode::On),
-        transition: transition(peer)?,
+        transition,
+        plaintext_listen: super::servers::addresses(peer, "plaintext_listen")?,
     })
 }
 

@@ -149,7 +149,7 @@ impl Server {
         let clock = clock_since(self.local.started.into_std());
         let running = RunningReplica::start(data_dir, cluster, recovered, &self.settings, clock)?;
         self.local.phase = Phase::Running(Box::new(running));
-        self.own_address = OwnAddress::load(&mut self.local, &self.failures);
+        self.own_address = OwnAddress::load(&mut self.local, &self.events, &self.failures);
         self.local.leaderless_since = Instant::now();
         self.peers.on_members_changed();
         // Connections made before have not said which cluster this server belongs to.

@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 
 use tokio::net::{TcpListener, TcpSocket};
 
-use crate::config::ip_of;
+use super::stream_listener::StreamListener;
+use crate::config::{ip_of, socket_path};
 use crate::server::error::ServeError;
 use crate::server::options::Exposure;
 use crate::server::platform::{self, ReservedAddress};
@@ -61,6 +62,17 @@ impl Bound {
         Ok(Bound { listen: listen.to_owned(), ..Bound::take_all(&resolved).map_err(failed)? })
     }
 
+    /// Like [`take`](Self::take). A Unix socket is created only when it listens.
+    pub(super) async fn take_for_peers(
+        listen: &str,
+        exposure: Exposure,
+    ) -> Result<Bound, ServeError> {
+        match socket_path(listen) {
+            Some(_) => Ok(Bound { listen: listen.to_owned(), ..Bound::default() }),
+            None => Bound::take(listen, exposure).await,
+        }
+    }
+
     /// Takes the addresses that can be taken. One is enough: a machine without IPv6 may still have
     /// an IPv6 address for `localhost`.
     fn take_all(addresses: &[SocketAddr]) -> io::Result<Bound> {
@@ -112,6 +124,13 @@ impl Bound {
             Exposure::LoopbackOnly => None,
         };
         taken.chain(hidden).chain(unreachable_address(names, &self.addresses, address)).collect()
+    }
+
+    pub(super) fn listen_for_peers(self) -> Result<Vec<StreamListener>, ServeError> {
+        match socket_path(&self.listen) {
+            Some(path) => Ok(vec![StreamListener::unix(path)?]),
+            None => Ok(self.listen()?.into_iter().map(StreamListener::Tcp).collect()),
+        }
     }
 
     /// Lets connections come.

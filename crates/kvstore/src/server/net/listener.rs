@@ -7,12 +7,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::task::{JoinSet, spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
 use super::connection_limits::{ConnectionKind, ConnectionLimits, PendingHandshake};
 use super::peer_http;
+use super::stream_listener::{StreamListener, UNIX_REMOTE};
 use crate::frontend::{NewClient, Permit, WorkerPool};
 use crate::peer_identity::{PeerSession, read_hello};
 use crate::server::peer::{self, PeerCredential};
@@ -36,11 +37,24 @@ pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// would otherwise keep the thread busy for longer than an election timeout.
 pub(super) const ACCEPTS_PER_TURN: u64 = 16;
 
+/// One socket of `listen`.
+pub(super) struct NativeListener {
+    pub(super) socket: StreamListener,
+    pub(super) accepts_plaintext_peers: bool,
+}
+
+/// A connection that a [`NativeListener`] has accepted.
+struct Incoming {
+    socket: TcpStream,
+    remote: SocketAddr,
+    accepts_plaintext_peers: bool,
+}
+
 /// Accepts connections on every listener, for as long as the tasks are kept.
-pub(crate) fn accept_all(
+pub(super) fn accept_all(
     server: &SharedServer,
     workers: &Rc<WorkerPool>,
-    listeners: Vec<TcpListener>,
+    listeners: Vec<NativeListener>,
     limits: &Rc<ConnectionLimits>,
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
@@ -54,7 +68,7 @@ pub(crate) fn accept_all(
 async fn accept(
     server: SharedServer,
     workers: Rc<WorkerPool>,
-    listener: TcpListener,
+    NativeListener { socket: listener, accepts_plaintext_peers }: NativeListener,
     limits: Rc<ConnectionLimits>,
 ) {
     let has_tls = server.borrow().tls.is_some();
@@ -62,17 +76,19 @@ async fn accept(
         if has_tls && count.is_multiple_of(ACCEPTS_PER_TURN) {
             yield_now().await;
         }
-        let Ok((socket, address)) = listener.accept().await else {
+        let Ok(accepted) = listener.accept().await else {
             // Nothing is wrong with the listener itself: wait for files to be closed.
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let pending = limits.add_pending(address.ip());
+        let Some((socket, remote)) = accepted else { continue };
+        let incoming = Incoming { socket, remote, accepts_plaintext_peers };
+        let pending = limits.add_pending(remote.ip());
         let (server, workers) = (Rc::clone(&server), Rc::clone(&workers));
         let limits = Rc::clone(&limits);
         spawn_local(async move {
             // A connection that ends badly concerns its other end alone.
-            let _ = shake_hands(&server, &workers, (socket, address), &limits, &pending).await;
+            let _ = shake_hands(&server, &workers, incoming, &limits, &pending).await;
             limits.handshake_done(&pending);
         });
     }
@@ -134,9 +150,11 @@ struct Opened {
 }
 
 /// Completes the TLS handshake, if the connection begins with one, and reads the first frame.
-async fn open(server: &SharedServer, socket: TcpStream, remote: SocketAddr) -> io::Result<Opened> {
-    socket.set_nodelay(true)?;
-    notice_vanished(&socket)?;
+async fn open(server: &SharedServer, incoming: Incoming) -> io::Result<Opened> {
+    let Incoming { socket, remote, accepts_plaintext_peers } = incoming;
+    if remote != UNIX_REMOTE {
+        notice_vanished(&socket)?;
+    }
     let tls = server.borrow().tls.clone();
     let (mut session, mut input) = (None, BytesMut::new());
     let credential = match tls {
@@ -162,7 +180,7 @@ async fn open(server: &SharedServer, socket: TcpStream, remote: SocketAddr) -> i
         }
         Some(tls) => Credential::Plaintext {
             for_clients: tls.accepts_plaintext_clients(),
-            for_peers: tls.accepts_plaintext_peers(),
+            for_peers: accepts_plaintext_peers,
         },
         None => Credential::Plaintext { for_clients: true, for_peers: true },
     };
@@ -175,13 +193,15 @@ async fn open(server: &SharedServer, socket: TcpStream, remote: SocketAddr) -> i
 async fn shake_hands(
     server: &SharedServer,
     workers: &WorkerPool,
-    (socket, remote): (TcpStream, SocketAddr),
+    incoming: Incoming,
     limits: &ConnectionLimits,
     pending: &Rc<PendingHandshake>,
 ) -> io::Result<()> {
+    let remote = incoming.remote;
     let opening = async {
-        let opened = open(server, socket, remote).await?;
+        let opened = open(server, incoming).await?;
         let is_http = opened.first.is_err()
+            && !matches!(opened.credential, Credential::Plaintext { for_peers: false, .. })
             && peer_http::admits(server, &opened.socket, &opened.input, remote).await;
         io::Result::Ok((opened, is_http))
     };

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::bind::Bound;
 use super::connection_limits::ConnectionLimits;
 use super::http_listener::BoundHttp;
-use super::listener;
+use super::listener::{self, NativeListener};
 use super::metrics_listener::BoundMetrics;
 use super::process_limits::ClientLimit;
 use crate::frontend::{HttpFrontEnd, WorkerPool};
@@ -46,7 +46,7 @@ impl BoundAddresses {
     ) -> Result<BoundAddresses, ServeError> {
         let mut bound = BoundAddresses { native: Vec::new(), http: None, metrics };
         for listen in &settings.listen {
-            bound.native.push(Bound::take(listen, settings.exposure).await?);
+            bound.native.push(Bound::take_for_peers(listen, settings.exposure).await?);
         }
         settings.name_port(&bound.listens_on());
         if let Some(http) = http {
@@ -87,8 +87,13 @@ impl BoundAddresses {
         limit: ClientLimit,
     ) -> Result<Listeners, ServeError> {
         let listens_on = self.listens_on();
-        let sockets = self.native.into_iter().map(Bound::listen).collect::<Result<Vec<_>, _>>()?;
-        let sockets = sockets.into_iter().flatten().collect();
+        let (settings, mut sockets) = (Rc::clone(&server.borrow().settings), Vec::new());
+        for (bound, listen) in self.native.into_iter().zip(&settings.listen) {
+            let tls = settings.config.tls.as_ref();
+            let accepts_plaintext_peers = tls.is_none_or(|tls| tls.accepts_plaintext_peers(listen));
+            let listener = |socket| NativeListener { socket, accepts_plaintext_peers };
+            sockets.extend(bound.listen_for_peers()?.into_iter().map(listener));
+        }
         let limits = Rc::new(ConnectionLimits::new(limit));
         server.borrow_mut().meter.clients = Some(limits.clients());
         let native = listener::accept_all(server, workers, sockets, &limits);

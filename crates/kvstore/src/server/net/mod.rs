@@ -13,4 +13,4 @@ mod peer_http;
 mod plaintext_http;
 pub(super) mod process_limits;
 pub(super) mod source_address;
-mod stream_listener;
+pub(super) mod stream_listener;

@@ -17,7 +17,8 @@ use crate::transport::buffered_socket::BufferedSocket;
 /// As the length of a frame, each of these is far above the limit for a hello.
 const METHOD_STARTS: [&[u8]; 7] = [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"OPTI", b"PATC"];
 
-/// Whether a connection that begins with `input` is to be served as HTTP.
+/// Whether a connection that begins with `input` is to be served as HTTP. The caller has
+/// checked that its listener accepts plaintext peers, unless it uses TLS.
 pub(super) async fn admits(
     server: &SharedServer,
     socket: &BufferedSocket,
@@ -29,7 +30,7 @@ pub(super) async fn admits(
         return false;
     }
     let Some(tls) = server.borrow().tls.clone() else { return true };
-    let Some(chain) = socket.tls_chain() else { return tls.accepts_plaintext_peers() };
+    let Some(chain) = socket.tls_chain() else { return true };
     // The members of a takeover are peers, whose source address is not checked. The response to
     // this request closes the connection.
     let is_takeover = input.starts_with(format!("GET {TAKEOVER_PATH} HTTP/1.1\r\n").as_bytes());
@@ -49,7 +50,7 @@ pub(super) async fn serve(
     limits.make_room_for_client().await;
     let Some(slot) = limits.admit_http() else { return Ok(()) };
     let (socket, session) = socket.into_parts();
-    let is_loopback = socket.local_addr()?.ip().to_canonical().is_loopback();
+    let is_loopback = socket.local_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
     let layer = session.map_or(Layer::Plaintext(None), |it| Layer::Tls(it, BytesMut::new()));
     workers.serve_http(HttpConnection {
         stream: DetachedHttpStream { socket: socket.into_std()?, layer },

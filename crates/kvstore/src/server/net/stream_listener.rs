@@ -1,17 +1,30 @@
-//! A listener for HTTP, on a TCP port or on a Unix socket.
+//! A listener on a TCP port or on a Unix socket.
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt;
 
-use tokio::net::{TcpListener, TcpStream, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use super::listener::probe_when_idle;
 use crate::server::error::ServeError;
 
-pub(super) enum StreamListener {
+/// The address that stands for the other side of a Unix socket.
+pub(in crate::server) const UNIX_REMOTE: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+/// An established connection is only read, written and shut down. Those system calls are the same
+/// for every stream socket, so one type serves both kinds.
+pub(super) fn as_tcp_stream(socket: UnixStream) -> io::Result<TcpStream> {
+    TcpStream::from_std(OwnedFd::from(socket.into_std()?).into())
+}
+
+/// Accepts both kinds of connections as a [`TcpStream`].
+#[derive(Debug)]
+pub enum StreamListener {
+    /// A TCP port.
     Tcp(TcpListener),
     /// Dropping it removes the file at the path.
     Unix(UnixListener, String),
@@ -19,7 +32,10 @@ pub(super) enum StreamListener {
 
 impl StreamListener {
     /// Replaces a socket that a killed server has left, but no other file.
-    pub(super) fn unix(path: &str) -> Result<StreamListener, ServeError> {
+    ///
+    /// # Errors
+    /// The path is in use, or cannot be created.
+    pub fn unix(path: &str) -> Result<StreamListener, ServeError> {
         let failed = |source| ServeError::Listen { address: path.to_owned(), source };
         let is_abandoned = fs::symlink_metadata(path).is_ok_and(|it| it.file_type().is_socket())
             && std::os::unix::net::UnixStream::connect(path)
@@ -37,7 +53,10 @@ impl StreamListener {
     }
 
     /// Returns a connection and its source, or `None` if the client has already closed it.
-    pub(super) async fn accept(&self) -> io::Result<Option<(TcpStream, SocketAddr)>> {
+    ///
+    /// # Errors
+    /// The process lacks a resource, such as a file descriptor.
+    pub async fn accept(&self) -> io::Result<Option<(TcpStream, SocketAddr)>> {
         match self {
             StreamListener::Tcp(listener) => {
                 let (socket, remote) = listener.accept().await?;
@@ -45,11 +64,8 @@ impl StreamListener {
                 let set_up = socket.set_nodelay(true).and_then(|()| probe_when_idle(&socket));
                 Ok(set_up.ok().map(|()| (socket, remote)))
             }
-            // From here on, a connection is only read, written and shut down. Those system calls
-            // are the same for every stream socket, so one type serves both kinds.
             StreamListener::Unix(listener, _) => {
-                let socket = OwnedFd::from(listener.accept().await?.0.into_std()?);
-                Ok(Some((TcpStream::from_std(socket.into())?, (Ipv4Addr::LOCALHOST, 0).into())))
+                Ok(Some((as_tcp_stream(listener.accept().await?.0)?, UNIX_REMOTE)))
             }
         }
     }

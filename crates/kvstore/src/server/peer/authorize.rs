@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use super::credential::PeerCredential;
 use super::join_requests::JoinRequest;
 use super::open_connection::OpenConnection;
-use super::{Peers, server_addresses};
-use crate::config::{FullConfig, TlsConfig, host_of};
+use super::{Peers, server_addresses, urls};
+use crate::config::{FullConfig, TlsConfig, Url, host_of, is_loopback};
 use crate::server::bootstrap::BootstrapState;
 use crate::server::local::{LocalMember, Phase};
 use crate::server::tls::{PeerCertificate, Port, Rejections};
@@ -140,10 +140,40 @@ impl Authorizer {
         listed.chain(configured).chain([(local.me.id, local.address.as_str())])
     }
 
+    /// The URLs that an administrator has given the server at `address`, in the order in which to
+    /// try them. Most servers have none, and are dialed at that address.
+    pub(super) fn urls_of(&self, local: &LocalMember, address: &str) -> Vec<Url> {
+        // A report may come from an unverified peer, so it must not redirect a listed address.
+        let mut listed = local.members().into_iter().flat_map(Configuration::addresses);
+        let is_listed = listed.any(|(_, at)| at == address);
+        let reported = self.reported.iter().filter(|it| !is_listed && self.is_credible(local, it));
+        let mut lists = local.members().into_iter().chain(reported.map(|it| &it.members));
+        let mut urls = match lists.find_map(|members| members.urls_of(address)) {
+            Some(recorded) => Url::parse_peers(recorded).collect(),
+            None => urls::configured(local, address).unwrap_or_default().to_vec(),
+        };
+        // A loopback URL of a server on another machine leads to some other process, and many
+        // certificates name `localhost`.
+        urls.retain(|url| is_loopback(address) || !is_loopback(&url.address));
+        urls.sort_by_cached_key(Url::rank);
+        urls
+    }
+
+    /// Whether a certificate names the server `id` by its address or by one of its URLs.
+    fn names(
+        &self,
+        local: &LocalMember,
+        certificate: &PeerCertificate,
+        (id, address): (NodeId, &str),
+    ) -> bool {
+        let is_named = |url: &Url| certificate.names(id, &url.address);
+        certificate.names(id, address) || self.urls_of(local, address).iter().any(is_named)
+    }
+
     /// A configured name counts only for a known ID, or its holder could choose an ID to match it.
     fn names_server(&self, local: &LocalMember, certificate: &PeerCertificate, id: NodeId) -> bool {
         self.trusted_addresses(local)
-            .any(|(known, address)| known == id && certificate.names(id, address))
+            .any(|(known, address)| known == id && self.names(local, certificate, (id, address)))
     }
 
     /// Decides what the holder of a certificate may do as the server `id`, or says why it may do
@@ -209,7 +239,7 @@ impl Authorizer {
     fn authorize_server(&self, local: &LocalMember, peer: &PeerCredential) -> Result<(), String> {
         let certificate = &peer.certificate;
         self.check_usage(certificate)?;
-        match self.trusted_addresses(local).any(|(id, address)| certificate.names(id, address)) {
+        match self.trusted_addresses(local).any(|server| self.names(local, certificate, server)) {
             true => Ok(()),
             false => Err(format!(
                 "the peer's certificate names no member; if a server has moved, update the \
@@ -237,6 +267,7 @@ impl Authorizer {
     /// must name the address with which it requests to join.
     pub(super) fn admits_from_applicant(
         &self,
+        local: &LocalMember,
         connection: &OpenConnection,
         status: Option<&BootstrapStatus>,
     ) -> bool {
@@ -244,7 +275,9 @@ impl Authorizer {
         let (certificate, id) = (&peer.certificate, connection.session.member.id);
         let refusal = match status {
             Some(BootstrapStatus::New { .. } | BootstrapStatus::Agreed(_)) => return true,
-            Some(BootstrapStatus::Joining { address }) if certificate.names(id, address) => {
+            Some(BootstrapStatus::Joining { address })
+                if self.names(local, certificate, (id, address)) =>
+            {
                 return true;
             }
             Some(BootstrapStatus::Joining { address }) => format!(

@@ -29,6 +29,7 @@ pub(crate) async fn run(server: SharedServer) {
         for (member, at) in claimants {
             claim(&server, member, &at).await;
         }
+        server.borrow_mut().record_configured_urls();
         sleep(CHECK_INTERVAL).await;
     }
 }

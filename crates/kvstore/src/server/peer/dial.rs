@@ -8,17 +8,20 @@ use bytes::BytesMut;
 use raft::bootstrap::ServerAddr;
 use raft::node::NodeId;
 use raft::storage::DirEpoch;
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use super::PeerCredential;
 use super::other_program::OtherProgram;
-use crate::config::{Transition, host_of};
+use crate::config::{TlsMode, Url, host_of, socket_path};
 use crate::peer_identity::PeerSession;
 use crate::server::events::etcd;
 use crate::server::net::listener::TLS_REQUIRED;
 use crate::server::net::source_address::{connect_from, source_address};
+use crate::server::net::stream_listener::UNIX_REMOTE;
 use crate::server::platform;
 use crate::server::state::SharedServer;
+use crate::server::tls::connect_unverified;
 use crate::tls::{Remote, explain};
 use crate::transport::buffered_socket::BufferedSocket;
 use crate::wire::frame::{self, HANDSHAKE_FRAME_BYTES_MAX};
@@ -29,6 +32,9 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the TLS handshake may take. The other server queues the handshakes of peers.
 const TLS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a dial may take before the next URL of the same peer is tried in parallel.
+const NEXT_URL_AFTER: Duration = Duration::from_millis(100);
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +71,21 @@ pub(super) enum ConnectError {
     Tls(String),
 }
 
+impl ConnectError {
+    /// Orders the errors of the URLs of one peer; the highest is reported. In particular, its
+    /// process counts as gone only if every URL refuses the connection.
+    fn weight(&self) -> u8 {
+        match self {
+            Self::NobodyListens => 0,
+            Self::Unreachable => 1,
+            Self::NoAnswer(_) | Self::NoTlsAnswer | Self::OtherProgram(_) => 2,
+            Self::Tls(_) => 3,
+            Self::Refused(_) => 4,
+            Self::RolledBack(_) => 5,
+        }
+    }
+}
+
 impl From<io::Error> for ConnectError {
     fn from(error: io::Error) -> Self {
         match (explain(&error, Remote::Peer), error.kind()) {
@@ -89,22 +110,68 @@ pub(super) struct Handshaken {
 }
 
 /// Connects and shakes hands with the server at an address, which is that of `to` if it is known
-/// who listens there.
+/// who listens there. Of several URLs of that server, the first that succeeds is used.
 pub(super) async fn connect(
     server: &SharedServer,
     to: Option<&ServerAddr>,
     address: &str,
     purpose: Purpose,
 ) -> Result<Handshaken, ConnectError> {
-    let scheme =
-        if server.borrow().settings.peer_has_tls() { Scheme::Tls } else { Scheme::Plaintext };
+    let urls = server.borrow().authorizer.urls_of(&server.borrow().local, address);
+    if urls.is_empty() {
+        let has_tls = server.borrow().settings.peer_has_tls();
+        let url = Url { has_tls, address: address.to_owned() };
+        return connect_url(server, to, &url, purpose).await;
+    }
+    let (mut urls, mut dials) = (urls.into_iter().peekable(), JoinSet::new());
+    let mut failure = ConnectError::NobodyListens;
+    loop {
+        let mut patience = NEXT_URL_AFTER;
+        if let Some(url) = urls.next() {
+            // Plaintext must not win merely because a TLS handshake takes longer.
+            if url.has_tls && urls.peek().is_some_and(|next| !next.has_tls) {
+                patience = CONNECT_TIMEOUT;
+            }
+            let (server, to) = (Rc::clone(server), to.cloned());
+            dials
+                .spawn_local(async move { connect_url(&server, to.as_ref(), &url, purpose).await });
+        }
+        let ended = tokio::select! {
+            ended = dials.join_next() => ended,
+            () = sleep(patience), if urls.len() > 0 => continue,
+        };
+        match ended.map(|result| result.unwrap_or(Err(ConnectError::Unreachable))) {
+            Some(Ok(handshaken)) => return Ok(handshaken),
+            Some(Err(error)) => {
+                failure = std::cmp::max_by_key(error, failure, ConnectError::weight)
+            }
+            None => return Err(failure),
+        }
+    }
+}
+
+async fn connect_url(
+    server: &SharedServer,
+    to: Option<&ServerAddr>,
+    url: &Url,
+    purpose: Purpose,
+) -> Result<Handshaken, ConnectError> {
+    let settings = Rc::clone(&server.borrow().settings);
+    let tls = settings.config.tls.as_ref().filter(|tls| tls.peer_policy.mode != TlsMode::Off);
+    // A server that admits only verified peers never sends its data in plaintext.
+    let is_strict = tls.is_some_and(|tls| tls.verifies_peers() && tls.peer_transition().is_none());
+    let scheme = if url.has_tls || is_strict { Scheme::Tls } else { Scheme::Plaintext };
+    let address = url.address.as_str();
     let mut result = shake_hands(server, to, (scheme, address), purpose).await;
-    // Members move to TLS one at a time. A connection never falls back in the other direction.
-    let transition = server.borrow().tls.as_ref().and_then(|it| it.config.peer_transition());
-    if transition == Some(Transition::DialPlaintext)
+    // Members move to TLS one at a time. A URL with TLS never falls back to plaintext.
+    if (tls.is_some() || server.borrow().local.knows_members())
         && matches!(&result, Err(ConnectError::Refused(text)) if text.starts_with(TLS_REQUIRED))
     {
-        result = Box::pin(shake_hands(server, to, (Scheme::Tls, address), purpose)).await;
+        let upgraded = Box::pin(shake_hands(server, to, (Scheme::Tls, address), purpose)).await;
+        // For a server without a certificate, the first refusal has the better advice.
+        if upgraded.is_ok() || tls.is_some() {
+            result = upgraded;
+        }
     }
     result.map_err(|error| match (error, to) {
         (ConnectError::Tls(reason), Some(_)) => {
@@ -124,16 +191,22 @@ async fn open(
         source_address(&server.borrow().settings.config.node, &server.borrow().local.address);
     let socket =
         timeout(CONNECT_TIMEOUT, connect_from(source, address)).await.map_err(timed_out)??;
-    socket.set_nodelay(true)?;
     // What the other side does not acknowledge for so long is lost with the connection: after a
     // partition a new one works at once, where the old one would wait for its own timers.
     let unacknowledged_max = server.borrow().settings.election_timeout_max();
-    platform::set_unacknowledged_max(&socket, unacknowledged_max)?;
-    let Some(tls) = server.borrow().tls.clone().filter(|_| scheme == Scheme::Tls) else {
+    if socket_path(address).is_none() {
+        platform::set_unacknowledged_max(&socket, unacknowledged_max)?;
+    }
+    if scheme == Scheme::Plaintext {
         return Ok((BufferedSocket::new(socket), BytesMut::new(), None));
+    }
+    let tls = server.borrow().tls.clone().filter(|it| it.config.peer_policy.mode != TlsMode::Off);
+    let needs_certificate = tls.as_ref().is_some_and(|tls| tls.config.verifies_peers());
+    let remote = socket.peer_addr().unwrap_or(UNIX_REMOTE);
+    let tls = match tls {
+        Some(tls) => timeout(TLS_TIMEOUT, tls.connect(&socket, address)).await,
+        None => timeout(TLS_TIMEOUT, connect_unverified(&socket, address)).await,
     };
-    let (remote, needs_certificate) = (socket.peer_addr()?, tls.config.verifies_peers());
-    let tls = timeout(TLS_TIMEOUT, tls.connect(&socket, address)).await;
     let tls = tls.map_err(|_| ConnectError::NoTlsAnswer)??;
     if needs_certificate && tls.peer.is_none() {
         return Err(ConnectError::Unreachable);

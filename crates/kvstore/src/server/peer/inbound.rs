@@ -197,7 +197,8 @@ async fn accept_addressed(
     match permission(server, connection) {
         Permission::Member => {}
         Permission::Applicant => {
-            return server.borrow().authorizer.admits_from_applicant(connection, None);
+            let server = server.borrow();
+            return server.authorizer.admits_from_applicant(&server.local, connection, None);
         }
         Permission::None => return false,
     }
@@ -346,9 +347,10 @@ impl Server {
     /// closed.
     fn on_applicant(&mut self, connection: &Rc<OpenConnection>, message: &PeerMessage) -> bool {
         let PeerMessage::BootstrapStatus(status) = message else {
-            return self.authorizer.admits_from_applicant(connection, None);
+            return self.authorizer.admits_from_applicant(&self.local, connection, None);
         };
-        let is_admitted = self.authorizer.admits_from_applicant(connection, Some(status));
+        let is_admitted =
+            self.authorizer.admits_from_applicant(&self.local, connection, Some(status));
         if is_admitted {
             self.peers.record_contact(&self.local, connection.session.member.id);
             self.peers.on_non_member(&self.local, &self.events, connection, status);

@@ -39,6 +39,7 @@ mod snapshot_channel;
 pub(super) mod snapshots;
 #[cfg(test)]
 mod tests;
+mod urls;
 mod verify;
 
 use std::collections::BTreeMap;

@@ -307,8 +307,8 @@ async fn a_configured_name_does_not_let_its_holder_choose_an_id() {
         let Server { authorizer, local, .. } = &*server.borrow();
         assert_eq!(authorizer.permission(local, &connection), Permission::Applicant);
         let joining = BootstrapStatus::Joining { address: "10.0.0.9:1".to_owned() };
-        assert!(authorizer.admits_from_applicant(&connection, Some(&joining)));
-        assert!(!authorizer.admits_from_applicant(&connection, None));
+        assert!(authorizer.admits_from_applicant(local, &connection, Some(&joining)));
+        assert!(!authorizer.admits_from_applicant(local, &connection, None));
         local.cluster_id()
     };
     let claim = PeerHello { node: "www".to_owned(), cluster_id, ..hello(1) };

@@ -8,17 +8,21 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rustls::server::{Accepted, AcceptedAlert, Acceptor};
-use rustls::{ClientConnection, Connection};
+use rustls::{ClientConfig, ClientConnection, Connection};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::credentials::{Credentials, HTTP1_PROTOCOLS, Purpose};
-use super::peer_names::PeerCertificate;
+use super::peer_names::{PeerCertificate, PeerNames, PeerVerifier};
 use super::port::Port;
 use super::state::ServerTls;
+use crate::config::AllowedNames;
+use crate::server::net::stream_listener::UNIX_REMOTE;
 use crate::service::Caller;
-use crate::tls::{CLIENT_PROTOCOL, CertificateInfo, PEER_PROTOCOL, Remote, explain, server_name};
+use crate::tls::{
+    CLIENT_PROTOCOL, CertificateInfo, PEER_PROTOCOL, Remote, explain, provider, server_name,
+};
 use crate::transport::tls_session::{NonBlocking, TlsSession, tls_error};
 
 /// How long an accepted connection may take for its handshake, including the time in the queue.
@@ -116,15 +120,9 @@ impl ServerTls {
         socket: &TcpStream,
         address: &str,
     ) -> io::Result<Established> {
-        let host = server_name(address).ok_or_else(|| {
-            tls_error(rustls::Error::General("a certificate cannot name this host".to_owned()))
-        })?;
-        let (credentials, remote) = (self.credentials(), socket.peer_addr()?);
+        let (credentials, remote) = (self.credentials(), socket.peer_addr().unwrap_or(UNIX_REMOTE));
         let dialer = credentials.dialer.as_ref().ok_or(io::ErrorKind::Unsupported)?;
-        let connection = ClientConnection::new(Arc::clone(&dialer.config), host);
-        let connection = connection.map_err(tls_error)?.into();
-        let step = async |connection| Ok(process(connection));
-        let connection = complete(socket, connection, step).await?;
+        let connection = dial(socket, Arc::clone(&dialer.config), address).await?;
         Ok(self.establish(connection, credentials, Purpose::Dial, remote))
     }
 
@@ -161,6 +159,43 @@ impl ServerTls {
             Purpose::Peer | Purpose::Dial | Purpose::Metrics | Purpose::PeerHttp => false,
         }
     }
+}
+
+/// Completes the handshake with an https peer for a server that has no TLS settings for peers. Such
+/// a server accepts any host as a peer, so it does not verify this one either.
+pub(in crate::server) async fn connect_unverified(
+    socket: &TcpStream,
+    address: &str,
+) -> io::Result<Established> {
+    let (names, allowed) = (PeerNames::new(&[]), AllowedNames::default());
+    let mut config = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(tls_error)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(PeerVerifier { chains: None, names, allowed }))
+        .with_no_client_auth();
+    config.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
+    let (connection, mut input) = (dial(socket, Arc::new(config), address).await?, BytesMut::new());
+    let session = TlsSession::new(connection, Arc::default(), &mut input);
+    Ok(Established {
+        session,
+        input,
+        purpose: Purpose::Dial,
+        caller: Caller::Anonymous,
+        peer: None,
+    })
+}
+
+async fn dial(
+    socket: &TcpStream,
+    config: Arc<ClientConfig>,
+    address: &str,
+) -> io::Result<Connection> {
+    let host = server_name(address).ok_or_else(|| {
+        tls_error(rustls::Error::General("a certificate cannot name this host".to_owned()))
+    })?;
+    let connection = ClientConnection::new(config, host).map_err(tls_error)?.into();
+    complete(socket, connection, async |connection| Ok(process(connection))).await
 }
 
 /// Peers and clients share a port, and may have different certificates and CAs.

@@ -35,7 +35,9 @@ mod state;
 mod tests;
 
 pub(super) use self::credentials::{Credentials, Purpose};
-pub(super) use self::handshake::{HANDSHAKE_TIMEOUT, close_gently, starts_with_tls};
+pub(super) use self::handshake::{
+    HANDSHAKE_TIMEOUT, close_gently, connect_unverified, starts_with_tls,
+};
 pub(super) use self::peer_names::PeerCertificate;
 #[cfg(test)]
 pub(super) use self::peer_names::PeerNames;

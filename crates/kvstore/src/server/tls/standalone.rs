@@ -55,7 +55,6 @@ impl StandaloneTls {
     /// `None` if peers use plaintext.
     #[must_use]
     pub fn for_accepting_peers(&self) -> Option<Arc<ServerConfig>> {
-        self.tls.as_ref().filter(|tls| tls.config.dials_peers_with_tls())?;
         self.server_config(Purpose::PeerHttp)
     }
 

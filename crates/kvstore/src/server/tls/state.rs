@@ -98,10 +98,6 @@ impl ServerTls {
         self.config.transition.is_some() || !self.config.covers_native_clients()
     }
 
-    pub(in crate::server) fn accepts_plaintext_peers(&self) -> bool {
-        self.config.peer_transition().is_some() || self.config.peer_policy.mode == TlsMode::Off
-    }
-
     /// The configuration with which this server sends the requests of a client to its peers. They
     /// accept that only from a peer that they verify.
     pub(in crate::server) fn client_config_for_peers(&self) -> Option<Arc<ClientConfig>> {

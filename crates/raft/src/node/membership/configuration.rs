@@ -1,10 +1,13 @@
 //! Who belongs to the cluster: who votes, who voted before the change that is under way, and who
 //! only learns. Its bytes stand in the log, in snapshots and in the founding charter.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::reservation::Reservations;
+use super::urls::AddressUrls;
 use crate::node::quorum::Quorum;
 use crate::node::types::{Member, NodeId};
 
@@ -64,6 +67,8 @@ pub struct ConfigurationParts {
 pub struct Configuration {
     parts: ConfigurationParts,
     pub(super) reservations: Reservations,
+    /// `None` if there are none. The pointer keeps the messages that contain this type small.
+    pub(super) urls: Option<Arc<Vec<AddressUrls>>>,
 }
 
 /// Why lists or bytes are not a configuration.
@@ -103,6 +108,7 @@ pub enum ConfigurationError {
 pub(in crate::node) static EMPTY: Configuration = Configuration {
     parts: ConfigurationParts { voters: Vec::new(), outgoing: Vec::new(), learners: Vec::new() },
     reservations: Reservations::NONE,
+    urls: None,
 };
 
 impl Configuration {
@@ -118,6 +124,8 @@ impl Configuration {
     const ALL_PARTS: u8 = 2;
     /// All lists, then the reservations. It is written only if there are any.
     const WITH_RESERVATIONS: u8 = 3;
+    /// The same, then the URLs. It is written only if there are any.
+    const WITH_URLS: u8 = 4;
 
     /// A configuration of these voters alone, in any order.
     ///
@@ -138,7 +146,7 @@ impl Configuration {
         check_once(parts.voters.iter().map(|voter| voter.member))?;
         check_once(parts.outgoing.iter().map(|voter| voter.member))?;
         check_once(parts.learners.iter().map(|learner| learner.member))?;
-        let configuration = Self { parts, reservations: Reservations::NONE };
+        let configuration = Self { parts, reservations: Reservations::NONE, urls: None };
         let voting = |member: &Member| configuration.is_voter(*member);
         if let Some(member) =
             configuration.learners().iter().map(|learner| learner.member).find(voting)
@@ -172,16 +180,17 @@ impl Configuration {
     ) -> Result<Self, ConfigurationError> {
         reservations.check(&self)?;
         self.reservations = reservations;
+        self.drop_unused_urls();
         Ok(self)
     }
 
-    /// This configuration as the successor of `previous`, whose reservations it takes over.
+    /// This configuration as the successor of `previous`, whose reservations and URLs it keeps.
     pub(super) fn following(self, previous: &Self) -> Result<Self, ConfigurationError> {
         let reservations = previous.reservations.carried_into(&self);
-        self.with_reservations(reservations)
+        Self { urls: previous.urls.clone(), ..self }.with_reservations(reservations)
     }
 
-    /// Its lists, to make another one of. They do not include the reservations.
+    /// Its lists, to make another one of. They do not include the reservations and URLs.
     #[must_use]
     pub fn into_parts(self) -> ConfigurationParts {
         self.parts
@@ -282,13 +291,17 @@ impl Configuration {
     pub(in crate::node) fn drop_outgoing(&mut self) {
         self.parts.outgoing.clear();
         self.reservations = self.reservations.carried_into(self);
+        self.drop_unused_urls();
     }
 
     /// Its bytes: a version, then the lists in postcard's encoding.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let ConfigurationParts { voters, outgoing, learners } = &self.parts;
-        let encoded = if self.reservations != Reservations::NONE {
+        let encoded = if self.urls.is_some() {
+            let all = (&self.parts, &self.reservations, self.urls());
+            postcard::to_extend(&all, vec![Self::WITH_URLS])
+        } else if self.reservations != Reservations::NONE {
             postcard::to_extend(&(&self.parts, &self.reservations), vec![Self::WITH_RESERVATIONS])
         } else if outgoing.is_empty() && learners.is_empty() {
             postcard::to_extend(voters, vec![Self::VOTERS_ONLY])
@@ -308,16 +321,19 @@ impl Configuration {
         let Some((&version, body)) = bytes.split_first() else {
             return Err(ConfigurationError::Malformed("it is empty".into()));
         };
-        let mut reservations = Reservations::NONE;
+        let (mut reservations, mut urls) = (Reservations::NONE, Vec::new());
         let (parts, rest) = match version {
             Self::VOTERS_ONLY => {
                 let (voters, rest) = postcard::take_from_bytes(body).map_err(malformed)?;
                 (ConfigurationParts { voters, ..ConfigurationParts::default() }, rest)
             }
             Self::ALL_PARTS => postcard::take_from_bytes(body).map_err(malformed)?,
-            Self::WITH_RESERVATIONS => {
+            Self::WITH_RESERVATIONS | Self::WITH_URLS => {
                 let (parts, mut rest) = postcard::take_from_bytes(body).map_err(malformed)?;
                 (reservations, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
+                if version == Self::WITH_URLS {
+                    (urls, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
+                }
                 (parts, rest)
             }
             version => return Err(ConfigurationError::Version(version)),
@@ -325,7 +341,7 @@ impl Configuration {
         if !rest.is_empty() {
             return Err(ConfigurationError::Malformed("it has trailing bytes".into()));
         }
-        Self::from_parts(parts)?.with_reservations(reservations)
+        Self::from_parts(parts)?.with_reservations(reservations)?.with_urls(&urls)
     }
 }
 

@@ -13,6 +13,7 @@ mod history;
 mod reconfiguration;
 mod relocation;
 mod reservation;
+mod urls;
 
 pub use change::{Change, ChangeError};
 pub use configuration::{
@@ -22,3 +23,4 @@ pub use reservation::{Reservation, ReservationChange, ReservedRole};
 
 pub(in crate::node) use history::Membership;
 pub(in crate::node) use reconfiguration::Reconfiguration;
+pub use urls::AddressUrls;

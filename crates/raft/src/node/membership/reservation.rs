@@ -8,7 +8,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
-use crate::node::membership::{Change, ChangeError, Configuration, ConfigurationError, Learner};
+use crate::node::membership::{
+    AddressUrls, Change, ChangeError, Configuration, ConfigurationError, Learner,
+};
 use crate::node::quorum::majority;
 use crate::node::replication::ProposeError;
 use crate::node::types::{Index, Member};
@@ -49,6 +51,9 @@ pub enum ReservationChange {
     /// Gives a member another address. It remains the same member, so the caller must ensure that
     /// no copy of its directory runs at one of the two addresses while it runs at the other.
     SetAddress(Member, String),
+    /// Replaces the URLs of some addresses, after an optional other change and in the same entry.
+    /// Versions of this crate without this variant cannot read the resulting configuration.
+    SetUrls(Vec<AddressUrls>, Option<Box<ReservationChange>>),
 }
 
 /// The part of a [`Configuration`] that concerns reservations.
@@ -204,7 +209,7 @@ impl Configuration {
     }
 
     /// The joint configuration that begins `change`.
-    fn joint_reserving(&self, change: &ReservationChange) -> Result<Self, ChangeError> {
+    pub(super) fn joint_reserving(&self, change: &ReservationChange) -> Result<Self, ChangeError> {
         let mut reservations = self.reservations.clone();
         match change {
             ReservationChange::Reserve(reservation) => reservations.open.push(reservation.clone()),
@@ -215,6 +220,13 @@ impl Configuration {
             }
             ReservationChange::SetAddress(member, address) => {
                 return self.joint_with_address(*member, address);
+            }
+            ReservationChange::SetUrls(urls, first) => {
+                let joint = match first {
+                    Some(first) => self.joint_reserving(first)?,
+                    None => self.joint_with(self.clone().into_parts())?,
+                };
+                return Ok(joint.with_urls(urls)?);
             }
         }
         if reservations == self.reservations {

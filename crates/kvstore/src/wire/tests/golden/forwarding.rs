@@ -72,7 +72,13 @@ fn messages() -> Vec<(&'static str, ForwardMessage)> {
             request(O::Members(NumberedChange::Promote(7)))
         },
         "update" M::Request { operation: O::Members(NumberedChange::Update(..)), .. } => {
-            request(O::Members(NumberedChange::Update(7, "a:1".into(), true)))
+            request(O::Members(NumberedChange::Update(7, urls())))
+        },
+        "reserve-with-urls" M::Request {
+            operation: O::Members(NumberedChange::ReserveWithUrls(..)), ..
+        } => {
+            let reservation = Reservation::new(7, "a:1", true, ReservedRole::Voter);
+            request(O::Members(NumberedChange::ReserveWithUrls(reservation, urls())))
         },
         "members-changed" M::MembersChanged(..) => M::MembersChanged(ATTEMPT, 9),
         "failed" M::Failed(..) => M::Failed(ATTEMPT, ServiceError::unknown(ErrorKind::Busy, "why")),

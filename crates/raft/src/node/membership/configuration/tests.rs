@@ -48,7 +48,7 @@ fn all_parts_survive_their_encoding_in_these_very_bytes() {
 
 #[test]
 fn bytes_that_are_no_configuration_are_refused() {
-    assert_eq!(Configuration::decode(b"\x04\x00"), Err(ConfigurationError::Version(4)));
+    assert_eq!(Configuration::decode(b"\x05\x00"), Err(ConfigurationError::Version(5)));
     for bytes in [b"".as_slice(), b"\x01", b"\x01\x00\x00", b"\x02\x00\x00"] {
         let refused = Configuration::decode(bytes);
         assert!(matches!(refused, Err(ConfigurationError::Malformed(_))), "{bytes:?}");

@@ -157,3 +157,16 @@ fn an_updated_reservation_keeps_its_id() {
     assert_eq!(update(7, "new:1").unwrap().reservations(), [reservation(7, "new:1")]);
     assert!(update(8, "new:1").is_err() && update(7, "s1:1").is_err());
 }
+
+#[test]
+fn urls_have_fixed_bytes_and_a_limit_and_end_with_their_address() {
+    let with_url = |at, url: &str| alone().with_urls(&[AddressUrls::new(at, vec![url.into()])]);
+    let recorded = with_url("s1:1", "u").unwrap();
+    let bytes = b"\x04\x01\x02s1\x01\x04s1:1\0\0\0\0\0\x01\x04s1:1\x01\x01u";
+    assert_eq!(recorded.encode(), &bytes[..]);
+    assert_eq!(Configuration::decode(bytes).unwrap(), recorded);
+    assert!(with_url("s2:1", "u").is_err() && with_url("s1:1", &"u".repeat(8192)).is_err());
+    assert_eq!(add(&recorded, "s2").final_configuration().urls_of("S1:1").unwrap(), ["u"]);
+    let moved = ReservationChange::SetAddress(member("s1"), "s1:2".into());
+    assert_eq!(recorded.joint_reserving(&moved).unwrap().urls(), []);
+}
