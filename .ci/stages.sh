@@ -71,7 +71,7 @@ count_last_line() { tee -a /dev/stderr | tail -n 1 | sed 's/^/count: /'; }
 # Installs the system packages of the other stages.
 stage_tools() {
     install_packages strace valgrind btrfs-progs xfsprogs etcd-server faketime shellcheck chromium \
-        etcd-client iproute2 curl openssl python3-venv
+        etcd-client iproute2 curl openssl python3-venv e2fsprogs
 }
 
 # Installs the system packages of the release tier.
@@ -146,6 +146,16 @@ stage_demo() {
 stage_interop_quick() {
     build_programs
     KVCTL_BIN=$DEBUG/kvctl-under-test tests/interop/run --quick differential kubernetes-storage
+}
+
+# Injects each fault once under the traffic of etcd's robustness tests.
+stage_robustness() {
+    [ "$(id -u)" = 0 ] || skip "needs root"
+    losetup --find >/dev/null || skip "needs loop devices"
+    build_programs
+    git apply --check tests/interop/bugs/*.patch
+    KVCTL_BIN=$DEBUG/kvctl-under-test tests/interop/suites/robustness \
+        -duration 0 -seed "$PROPTEST_RNG_SEED"
 }
 
 # Tests the web UI in Chromium.

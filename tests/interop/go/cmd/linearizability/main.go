@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"kvctl/interop/internal/cluster"
+	"kvctl/interop/internal/faults"
 	"kvctl/interop/internal/suite"
 	"kvctl/interop/internal/summary"
 )
@@ -30,27 +31,30 @@ func main() {
 		if *etcds != "" {
 			return runTakeovers()
 		}
-		links := newNetwork()
-		defer links.close()
-		options := cluster.Options{System: system, ClientCompaction: true, PeerProxy: links.proxy}
+		links := faults.NewNetwork()
+		defer links.Close()
+		options := cluster.Options{System: system, ClientCompaction: true, PeerProxy: links.Proxy}
 		return suite.WithCluster(options, func(c *cluster.Cluster) error {
-			links.attach(c)
+			links.Attach(c)
 			return runFaults(c, links)
 		})
 	})
 }
 
-func runFaults(c *cluster.Cluster, links *network) error {
-	injector := injector{cluster: c, links: links, random: rand.New(rand.NewPCG(*seed, 0))}
-	faults := 0
+func runFaults(c *cluster.Cluster, links *faults.Network) error {
+	injector := faults.Injector{Cluster: c, Links: links, Random: rand.New(rand.NewPCG(*seed, 0))}
+	count := 0
 	recorded, term, err := record(c, func() (err error) {
-		faults, err = injector.run(*duration)
+		// Even the shortest run has a partition, a kill and a pause.
+		for start := time.Now(); err == nil && (count < 3 || time.Since(start) < *duration); count++ {
+			err = injector.Inject(faults.Basic[count%len(faults.Basic)])
+		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	summary.Printf("%s: %v, %d faults, final term %d, %s", c.System(), *duration, faults,
+	summary.Printf("%s: %v, %d faults, final term %d, %s", c.System(), *duration, count,
 		term, recorded.counts())
 	if err := recorded.check(filepath.Join(c.Dir(), "history.html")); err != nil {
 		return err

@@ -39,8 +39,10 @@ type member struct {
 	peerAdvertised string
 	// program replaces Options.Binary, if it is set.
 	program []string
-	process atomic.Pointer[process.Process]
-	paused  atomic.Bool
+	// joinFlags are set once the member has been replaced.
+	joinFlags []string
+	process   atomic.Pointer[process.Process]
+	paused    atomic.Bool
 	// earlierCPUTime is the CPU time of the member's earlier processes, in nanoseconds.
 	earlierCPUTime atomic.Int64
 }
@@ -93,6 +95,11 @@ func (c *Cluster) bootstrap(network string) (err error) {
 			}
 		}
 		c.members = append(c.members, m)
+		if c.options.PrepareData != nil {
+			if err := c.options.PrepareData(c.DataDir(i)); err != nil {
+				return err
+			}
+		}
 	}
 	if err := c.prepareTLS(); err != nil {
 		return err

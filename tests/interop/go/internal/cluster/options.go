@@ -59,6 +59,8 @@ type Options struct {
 	KvctlConfig map[string][]string
 	// EtcdFlags has additional arguments for each etcd server.
 	EtcdFlags []string
+	// PrepareData, if set, is called with the path of each data directory before any server starts.
+	PrepareData func(path string) error
 	// PeerProxy, if set, is called once for each member before any server starts. It receives
 	// the HOST:PORT on which the member listens for peers, and returns the HOST:PORT that the
 	// other members connect to. Port 2381 of the member's host is free for a proxy.
@@ -91,7 +93,7 @@ func (c *Cluster) command(m *member) *exec.Cmd {
 	if program == nil {
 		program = []string{c.options.Binary}
 	}
-	words := slices.Concat(c.options.Wrapper, program, c.arguments(m))
+	words := slices.Concat(c.options.Wrapper, program, c.arguments(m), m.joinFlags)
 	return exec.Command(words[0], words[1:]...)
 }
 

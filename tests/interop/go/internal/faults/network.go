@@ -1,4 +1,4 @@
-package main
+package faults
 
 import (
 	"fmt"
@@ -18,26 +18,30 @@ type link struct{ from, to int }
 // notMember is the source of a connection whose process is not a running member.
 const notMember = -1
 
-// network is a TCP proxy in front of the peer port of each member. While a link is blocked, its
+// Network is a TCP proxy in front of the peer port of each member. While a link is blocked, its
 // data is held back and arrives later, as it does when a real network drops packets.
-type network struct {
+type Network struct {
 	cluster   atomic.Pointer[cluster.Cluster]
 	listeners []net.Listener
 	changed   *sync.Cond
 	blocked   map[link]bool
+	// hasHeldData reports whether the current partition has stopped any traffic.
+	hasHeldData atomic.Bool
 }
 
-func newNetwork() *network {
-	return &network{changed: sync.NewCond(new(sync.Mutex))}
+// NewNetwork returns a network without blocked links.
+func NewNetwork() *Network {
+	return &Network{changed: sync.NewCond(new(sync.Mutex))}
 }
 
-// attach tells the network which processes are members.
-func (n *network) attach(c *cluster.Cluster) { n.cluster.Store(c) }
+// Attach tells the network which processes are members.
+func (n *Network) Attach(c *cluster.Cluster) { n.cluster.Store(c) }
 
 // block replaces the set of blocked links.
-func (n *network) block(links ...link) {
+func (n *Network) block(links ...link) {
 	n.changed.L.Lock()
 	defer n.changed.L.Unlock()
+	n.hasHeldData.Store(false)
 	n.blocked = map[link]bool{}
 	for _, l := range links {
 		n.blocked[l] = true
@@ -45,15 +49,16 @@ func (n *network) block(links ...link) {
 	n.changed.Broadcast()
 }
 
-func (n *network) close() {
+// Close stops the proxies.
+func (n *Network) Close() {
 	n.block()
 	for _, listener := range n.listeners {
 		listener.Close()
 	}
 }
 
-// proxy implements cluster.Options.PeerProxy.
-func (n *network) proxy(member int, target string) (string, error) {
+// Proxy implements cluster.Options.PeerProxy.
+func (n *Network) Proxy(member int, target string) (string, error) {
 	host, _, _ := net.SplitHostPort(target)
 	listener, err := net.Listen("tcp", net.JoinHostPort(host, "2381"))
 	if err != nil {
@@ -72,9 +77,9 @@ func (n *network) proxy(member int, target string) (string, error) {
 	return listener.Addr().String(), nil
 }
 
-func (n *network) forward(incoming net.Conn, member int, target string) {
+func (n *Network) forward(incoming net.Conn, member int, target string) {
 	defer incoming.Close()
-	// The source is looked up at the first fault, because the members connect before attach.
+	// The source is looked up at the first fault, because the members connect before Attach.
 	source := sync.OnceValue(func() int { return n.source(incoming) })
 	outbound := func() link { return link{source(), member} }
 	inbound := func() link { return link{member, source()} }
@@ -87,7 +92,7 @@ func (n *network) forward(incoming net.Conn, member int, target string) {
 	n.copy(outgoing, incoming, outbound)
 }
 
-func (n *network) copy(to io.WriteCloser, from io.Reader, direction func() link) {
+func (n *Network) copy(to io.WriteCloser, from io.Reader, direction func() link) {
 	defer to.Close()
 	buffer := make([]byte, 32<<10)
 	for {
@@ -99,17 +104,18 @@ func (n *network) copy(to io.WriteCloser, from io.Reader, direction func() link)
 	}
 }
 
-func (n *network) waitUntilOpen(direction func() link) {
+func (n *Network) waitUntilOpen(direction func() link) {
 	n.changed.L.Lock()
 	defer n.changed.L.Unlock()
 	for len(n.blocked) > 0 && n.blocked[direction()] {
+		n.hasHeldData.Store(true)
 		n.changed.Wait()
 	}
 }
 
 // source returns the member that opened a connection. All loopback connections have the same
 // source address, so it finds the socket in /proc and then the process that owns it.
-func (n *network) source(connection net.Conn) int {
+func (n *Network) source(connection net.Conn) int {
 	c := n.cluster.Load()
 	table, _ := os.ReadFile("/proc/net/tcp")
 	local, remote := procAddress(connection.RemoteAddr()), procAddress(connection.LocalAddr())

@@ -1,0 +1,96 @@
+package faults
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"kvctl/interop/internal/cluster"
+	"kvctl/interop/internal/process"
+)
+
+// OfDisks lists the faults that need Injector.Disks and strace.
+var OfDisks = []Fault{
+	{"power-loss", (*Injector).powerLoss},
+	{"slow-disk", (*Injector).slowDisk},
+	{"failing-disk", (*Injector).failingDisk},
+	{"full-disk", (*Injector).fullDisk},
+}
+
+func (in *Injector) powerLoss(r roles) error {
+	all := []int{r.leader, r.follower, r.other}
+	if err := in.killNow(all); err != nil {
+		return err
+	}
+	return errors.Join(
+		forEach(all, func(i int) error { return in.Disks.volumes[i].cutPower() }),
+		forEach(all, func(i int) error { return in.Disks.volumes[i].restorePower() }),
+		forEach(all, in.Cluster.Restart))
+}
+
+func (in *Injector) slowDisk(r roles) error {
+	delay := []string{"20ms", "200ms", "1500ms"}[in.Random.IntN(3)]
+	return in.alterSyncs(in.victim(r), "delay_enter="+delay, func(trace string) error {
+		defer in.hold()
+		return waitFor("a delayed sync", func() bool { return count(trace, "(DELAYED)") > 0 })
+	})
+}
+
+// failingDisk requires the server to exit. The data of the failed sync is then lost.
+func (in *Injector) failingDisk(r roles) error {
+	member := in.victim(r)
+	err := in.alterSyncs(member, "error=EIO", func(trace string) error {
+		return waitFor("an exit after a failed sync", func() bool {
+			return !in.Cluster.Running(member) && count(trace, "(INJECTED)") > 0
+		})
+	})
+	if err != nil {
+		return err
+	}
+	v := in.Disks.volumes[member]
+	return errors.Join(v.cutPower(), v.restorePower(), in.Cluster.Restart(member))
+}
+
+// alterSyncs applies an action of strace to the syncs of a member while during runs.
+func (in *Injector) alterSyncs(member int, action string, during func(trace string) error) error {
+	trace := filepath.Join(in.Cluster.Dir(), fmt.Sprint("strace-", time.Now().UnixMilli()))
+	strace, err := process.StartLogged(exec.Command("strace", "-f", "-e", "trace=fsync,fdatasync",
+		"-e", "inject=fsync,fdatasync:"+action, "-p", fmt.Sprint(in.Cluster.Pid(member))), trace)
+	if err != nil {
+		return err
+	}
+	// strace has already exited if the server has.
+	defer func() { _ = strace.Stop(time.Minute) }()
+	return during(trace)
+}
+
+// fullDisk requires kvctl to report the full disk and to keep running. etcd either has enough
+// preallocated space, or exits.
+func (in *Injector) fullDisk(r roles) error {
+	member := in.victim(r)
+	v, log := in.Disks.volumes[member], in.Cluster.LogFile(member)
+	isEtcd, reports := in.Cluster.System() == cluster.Etcd, count(log, "disk-full")
+	var fillErr error
+	// The server frees space whenever it removes a segment.
+	err := waitFor("a report of the full disk", func() bool {
+		fillErr = v.fill()
+		return fillErr != nil || isEtcd || count(log, "disk-full") > reports ||
+			!in.Cluster.Running(member)
+	})
+	in.hold()
+	err = errors.Join(err, fillErr, os.Remove(v.filler()))
+	if isEtcd {
+		return errors.Join(err, in.Cluster.Restart(member))
+	}
+	return err
+}
+
+// count returns how often a file contains text. A missing file counts as empty.
+func count(path, text string) int {
+	contents, _ := os.ReadFile(path)
+	return bytes.Count(contents, []byte(text))
+}
