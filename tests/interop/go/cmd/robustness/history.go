@@ -61,7 +61,7 @@ func (h history) check(expectUniqueRevisions bool, dir string) error {
 	}
 	config := validate.Config{ExpectRevisionUnique: expectUniqueRevisions}
 	result := validate.ValidateAndReturnVisualize(log, config, reports, persisted, checkLimit)
-	if err = errors.Join(err, result.Error()); err == nil {
+	if err = errors.Join(err, result.Error(), h.checkRefusals()); err == nil {
 		if result.Watch.Status != validate.Success || result.Serializable.Status != validate.Success {
 			return errors.New("the checks of watches and old revisions were skipped")
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/anishathalye/porcupine"
 	"go.etcd.io/etcd/tests/v3/robustness/model"
@@ -45,9 +46,16 @@ func (h history) reconstruct() (
 		}
 	}
 	for revision := int64(2); revision <= last; revision++ {
-		requests, problem := r.explain(revision, h.Changes[revision])
+		// A request that began after any client knew of a revision cannot have caused it.
+		c := h.Changes[revision]
+		for _, o := range all {
+			if o.response.Revision >= revision {
+				c.Seen = min(c.Seen, time.Duration(o.Return))
+			}
+		}
+		requests, problem := r.explain(revision, c)
 		if err == nil && problem != "" {
-			err = fmt.Errorf("revision %d %s: %v", revision, problem, h.Changes[revision].Events)
+			err = fmt.Errorf("revision %d %s: %v", revision, problem, c.Events)
 		}
 		persisted = append(persisted, requests...)
 	}
@@ -171,12 +179,11 @@ func eventsOf(writes []model.EtcdOperation) (events []model.Event) {
 	return events
 }
 
-// mayHaveCompacted reports whether a failed compaction is needed to explain a refused request.
+// mayHaveCompacted reports whether a failed compaction is needed to explain a refused one.
 func mayHaveCompacted(compaction operation, all []operation) bool {
 	covers := func(compaction, refused operation) bool {
-		revision, request := compaction.request.Compact.Revision, refused.request
-		return request.Range != nil && request.Range.Revision < revision ||
-			request.Compact != nil && request.Compact.Revision <= revision
+		request := refused.request.Compact
+		return request != nil && request.Revision <= compaction.request.Compact.Revision
 	}
 	return slices.ContainsFunc(all, func(refused operation) bool {
 		return refused.response.ClientError != "" && compaction.Call <= refused.Return &&

@@ -23,7 +23,14 @@ var OfDisks = []Fault{
 
 func (in *Injector) powerLoss(r roles) error {
 	all := []int{r.leader, r.follower, r.other}
-	if err := in.killNow(all); err != nil {
+	kill := func() error { return in.killNow(all) }
+	// A sync that has begun completes despite the kill. Delaying the syncs before they begin exposes
+	// a server that acknowledges a write too early.
+	for _, member := range all[:len(all)*in.Random.IntN(2)] {
+		next := kill
+		kill = func() error { return in.delaySyncs(member, "100ms", next) }
+	}
+	if err := kill(); err != nil {
 		return err
 	}
 	return errors.Join(
@@ -34,9 +41,17 @@ func (in *Injector) powerLoss(r roles) error {
 
 func (in *Injector) slowDisk(r roles) error {
 	delay := []string{"20ms", "200ms", "1500ms"}[in.Random.IntN(3)]
-	return in.alterSyncs(in.victim(r), "delay_enter="+delay, func(trace string) error {
-		defer in.hold()
-		return waitFor("a delayed sync", func() bool { return count(trace, "(DELAYED)") > 0 })
+	return in.delaySyncs(in.victim(r), delay, func() error {
+		in.hold()
+		return nil
+	})
+}
+
+// delaySyncs runs during once a sync of the member has been delayed.
+func (in *Injector) delaySyncs(member int, delay string, during func() error) error {
+	return in.alterSyncs(member, "delay_enter="+delay, func(trace string) error {
+		isDelayed := func() bool { return count(trace, "(DELAYED)") > 0 }
+		return errors.Join(waitFor("a delayed sync", isDelayed), during())
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"syscall"
 	"time"
 
 	"kvctl/interop/internal/cluster"
@@ -116,7 +117,7 @@ func (in *Injector) killNow(members []int) error {
 			return fmt.Errorf("s%d has crashed", member+1)
 		}
 	}
-	err := forEach(members, in.Cluster.Pause)
+	err := forEach(members, func(i int) error { return syscall.Kill(in.Cluster.Pid(i), syscall.SIGKILL) })
 	for _, member := range members {
 		in.Cluster.Kill(member)
 	}
