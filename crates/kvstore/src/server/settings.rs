@@ -15,7 +15,7 @@ use super::layout::{Layout, Prepared};
 use super::options::{Exposure, Launch};
 use super::warnings::insecure;
 use crate::config::{
-    Fsync, FullConfig, RaftConfig, ServerConfig, Source, TlsConfig, WalMode, check_directory,
+    Fsync, FullConfig, RaftConfig, ServerConfig, Source, TlsConfig, Url, WalMode, check_directory,
     socket_path,
 };
 use crate::frontend::LoginPolicy;
@@ -132,6 +132,12 @@ impl Settings {
     /// Whether servers dial each other with TLS.
     pub(super) fn peer_has_tls(&self) -> bool {
         self.config.tls.as_ref().is_some_and(TlsConfig::dials_peers_with_tls)
+    }
+
+    /// The URLs in the configuration file of the server at `address`.
+    pub(super) fn peer_urls_of(&self, address: &str) -> Option<&[Url]> {
+        let server = self.config.servers.iter().find(|it| it.address == address)?;
+        Some(server.peer_urls.as_slice()).filter(|urls| !urls.is_empty())
     }
 
     /// The directory of the log, if it is not in the data directory.

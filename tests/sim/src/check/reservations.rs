@@ -331,7 +331,10 @@ impl Reservations {
     }
 
     fn request_for(&self, reservation: &Reservation) -> NumberedChange {
-        let has_urls = |it: &&NumberedChange| matches!(it, NumberedChange::ReserveWithUrls(requested, _) if requested == reservation);
+        let has_urls = |change: &&NumberedChange| match change {
+            NumberedChange::ReserveWithUrls(requested, _) => requested == reservation,
+            _ => false,
+        };
         let request = self.requests.iter().map(|(change, _)| change).find(has_urls);
         request.cloned().unwrap_or_else(|| NumberedChange::Reserve(reservation.clone()))
     }

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::connection_limits::{ConnectionKind, ConnectionLimits, PendingHandshake};
 use super::peer_http;
-use super::stream_listener::{StreamListener, UNIX_REMOTE};
+use super::stream_listener::{StreamListener, UNIX_REMOTE, probe_when_idle};
 use crate::frontend::{NewClient, Permit, WorkerPool};
 use crate::peer_identity::{PeerSession, read_hello};
 use crate::server::peer::{self, PeerCredential};
@@ -101,18 +101,6 @@ fn notice_vanished(socket: &TcpStream) -> io::Result<()> {
     probe_when_idle(socket)?;
     platform::set_unacknowledged_max(socket, UNACKNOWLEDGED_MAX)
 }
-
-/// Enables TCP keepalive.
-pub(super) fn probe_when_idle(socket: &TcpStream) -> io::Result<()> {
-    use rustix::net::sockopt;
-    sockopt::set_socket_keepalive(socket, true)?;
-    sockopt::set_tcp_keepidle(socket, KEEPALIVE_AFTER)?;
-    sockopt::set_tcp_keepintvl(socket, KEEPALIVE_AFTER / 2)?;
-    Ok(sockopt::set_tcp_keepcnt(socket, 3)?)
-}
-
-/// Silence after which the kernel asks.
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
 
 /// How long sent data may stay without an acknowledgement. By itself the kernel sends it again for
 /// a quarter of an hour.

@@ -5,10 +5,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt;
+use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
-use super::listener::probe_when_idle;
 use crate::server::error::ServeError;
 
 /// The address that stands for the other side of a Unix socket.
@@ -20,6 +20,18 @@ pub(in crate::server) const UNIX_REMOTE: SocketAddr =
 pub(super) fn as_tcp_stream(socket: UnixStream) -> io::Result<TcpStream> {
     TcpStream::from_std(OwnedFd::from(socket.into_std()?).into())
 }
+
+/// Enables TCP keepalive.
+pub(super) fn probe_when_idle(socket: &TcpStream) -> io::Result<()> {
+    use rustix::net::sockopt;
+    sockopt::set_socket_keepalive(socket, true)?;
+    sockopt::set_tcp_keepidle(socket, KEEPALIVE_AFTER)?;
+    sockopt::set_tcp_keepintvl(socket, KEEPALIVE_AFTER / 2)?;
+    Ok(sockopt::set_tcp_keepcnt(socket, 3)?)
+}
+
+/// Silence after which the kernel asks.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
 
 /// Accepts both kinds of connections as a [`TcpStream`].
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::credential::PeerCredential;
 use super::join_requests::JoinRequest;
 use super::open_connection::OpenConnection;
-use super::{Peers, server_addresses, urls};
+use super::{Peers, server_addresses};
 use crate::config::{FullConfig, TlsConfig, Url, host_of, is_loopback};
 use crate::server::bootstrap::BootstrapState;
 use crate::server::local::{LocalMember, Phase};
@@ -150,7 +150,7 @@ impl Authorizer {
         let mut lists = local.members().into_iter().chain(reported.map(|it| &it.members));
         let mut urls = match lists.find_map(|members| members.urls_of(address)) {
             Some(recorded) => Url::parse_peers(recorded).collect(),
-            None => urls::configured(local, address).unwrap_or_default().to_vec(),
+            None => local.settings.peer_urls_of(address).unwrap_or_default().to_vec(),
         };
         // A loopback URL of a server on another machine leads to some other process, and many
         // certificates name `localhost`.

@@ -10,7 +10,7 @@ use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 
 use crate::config::{Url, socket_path};
 use crate::server::error::Failures;
-use crate::server::etcd_cluster_id;
+use crate::server::etcd_data::etcd_cluster_id;
 use crate::server::events::event_log::EventLog;
 use crate::server::local::LocalMember;
 

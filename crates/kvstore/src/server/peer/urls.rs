@@ -4,16 +4,9 @@
 use raft::node::{AddressUrls, Node};
 
 use crate::config::Url;
-use crate::server::local::LocalMember;
 use crate::server::state::Server;
 use crate::service::Host;
 use crate::store::FeatureLevel;
-
-/// The URLs in the configuration file of the server at `address`.
-pub(super) fn configured<'a>(local: &'a LocalMember, address: &str) -> Option<&'a [Url]> {
-    let server = local.settings.config.servers.iter().find(|it| it.address == address)?;
-    Some(server.peer_urls.as_slice()).filter(|urls| !urls.is_empty())
-}
 
 impl Server {
     /// On the leader, records the configured URLs of the addresses that have none in the log. The
@@ -26,7 +19,7 @@ impl Server {
         let reserved = members.reservations().iter().map(|it| it.address.as_str());
         let listed = members.addresses().map(|(_, address)| address).chain(reserved);
         let missing = listed.filter(|at| members.urls_of(at).is_none()).filter_map(|at| {
-            Some(AddressUrls::new(at, Url::sorted_texts(configured(&self.local, at)?)))
+            Some(AddressUrls::new(at, Url::sorted_texts(self.settings.peer_urls_of(at)?)))
         });
         let missing = Vec::from_iter(missing);
         if !missing.is_empty()
