@@ -114,8 +114,8 @@ fn restart(
     // The name is only an attribute, which the server publishes again. Its ID never changes.
     let name = settings.text("name").unwrap_or(DEFAULT_NAME).to_owned();
     let listed = address.map(|address| Url { has_tls: listeners.has_tls, address });
-    // Another spelling of the listed address must not move the member.
     let advertised_urls = Url::sorted_texts(advertised);
+    // Another spelling of the listed address must not move the member.
     let mut advertised =
         advertised.iter().map(|url| Url { has_tls: listeners.has_tls, ..url.clone() });
     let is_listed = |url| listed.as_ref().is_some_and(|it| is_same_endpoint(&url, it));
