@@ -41,5 +41,6 @@ mod stored_values;
 mod tables;
 mod txn;
 mod untrusted_peers;
+mod value_files;
 mod wal_tools;
 mod watch;

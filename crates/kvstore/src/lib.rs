@@ -99,6 +99,9 @@ pub mod testing;
 pub mod tls;
 #[cfg(feature = "server")]
 mod transport;
+#[cfg(feature = "service")]
+#[doc(hidden)]
+pub mod value_files;
 pub mod wire;
 
 #[cfg(feature = "client")]
@@ -124,7 +127,7 @@ pub use machine::read_summary;
 pub use machine::snapshot_keys::read_keys;
 #[cfg(feature = "service")]
 #[doc(hidden)]
-pub use machine::{read_state_version, write_imported};
+pub use machine::{read_saved_state, read_state_version, write_imported};
 pub use store::auth::{AuthError, Permission, PermissionKind};
 pub use store::txn::Relation;
 pub use store::{Fence, Keys, LeaseId, ParseFenceError, ParseLeaseIdError, Revision};

@@ -226,4 +226,6 @@ pub use bytes::Bytes;
 pub use compat::{founding, newcomer, newcomer::Newcomer};
 pub use driver::{Driver, Input};
 pub use replica::{Replica, Transport};
+#[doc(hidden)]
+pub use state_machine::BackgroundWork;
 pub use state_machine::{SlowCommand, StateMachine, Undecodable};

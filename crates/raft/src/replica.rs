@@ -13,6 +13,7 @@ mod job;
 mod membership;
 mod proposals;
 mod reclaim;
+mod snapshot_event;
 mod snapshot_transfer;
 mod snapshots;
 mod space;
@@ -34,8 +35,8 @@ pub use fatal::Fatal;
 pub use job::{Job, JobDone};
 #[doc(hidden)]
 pub use reclaim::ReclaimOptions;
+pub use snapshot_event::SnapshotEvent;
 pub use snapshot_transfer::{SendingStatus, SnapshotEnvelope, SnapshotMessage};
-pub use snapshots::SnapshotEvent;
 pub use space::{DiskSpace, SpaceShortage};
 pub use transport::{Carried, Transport};
 
@@ -186,6 +187,7 @@ impl<M: StateMachine> Replica<M> {
     pub fn tick(&mut self) {
         self.node.tick();
         self.tick_snapshots();
+        self.snapshots.jobs.extend(self.unapplied.tick().map(job::JobKind::RunCommand));
     }
 
     /// Replaces the random timeout of the running election timer, to demonstrate one outcome.
@@ -509,7 +511,8 @@ impl<M: StateMachine> Replica<M> {
     /// Ticks until the passing of time alone makes this replica do something.
     #[must_use]
     pub fn ticks_until_due(&self) -> u32 {
-        if self.snapshots.is_busy() { 1 } else { self.node.ticks_until_due() }
+        let is_busy = self.snapshots.is_busy() || self.unapplied.is_paused();
+        if is_busy { 1 } else { self.node.ticks_until_due() }
     }
 
     /// The node.

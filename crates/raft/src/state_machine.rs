@@ -6,6 +6,7 @@ use std::io::{self, Read, Write};
 use bytes::Bytes;
 
 use crate::node::Index;
+use crate::storage::{Attachment, Attachments};
 
 /// A deterministic state machine. Given the same commands at the same indexes it must end in the
 /// same state and give the same replies, on every server and in every run: it may look at nothing
@@ -187,13 +188,83 @@ pub trait StateMachine: Sized + Send + 'static {
     /// # Errors
     /// Those of `input`, or what is read is no state; [`io::ErrorKind::InvalidData`] then.
     fn restore(input: &mut dyn Read) -> io::Result<Self>;
+
+    // The remaining methods serve a machine that keeps a part of its state in `Attachments`.
+
+    /// Lets a machine that was not restored from a snapshot use attachments.
+    #[doc(hidden)]
+    #[must_use]
+    fn attach(self, attachments: &Attachments) -> Self {
+        let _ = attachments;
+        self
+    }
+
+    /// Returns the attachments that the snapshot of `image` will refer to. It runs in a job, and
+    /// may add attachments.
+    #[doc(hidden)]
+    fn prepare_snapshot(image: &Self::Image) -> Vec<Attachment> {
+        let _ = image;
+        Vec::new()
+    }
+
+    /// Like [`write`](Self::write), but the bytes may refer to `listed`, and may differ between
+    /// equal states.
+    #[doc(hidden)]
+    fn write_attached(
+        image: Self::Image,
+        listed: &[Attachment],
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
+        let _ = listed;
+        Self::write(image, out)
+    }
+
+    /// Reads back what `write` or `write_attached` wrote. It may add attachments.
+    #[doc(hidden)]
+    fn restore_attached(
+        input: &mut dyn Read,
+        attachments: &Attachments,
+        listed: Vec<Attachment>,
+    ) -> io::Result<Self> {
+        let _ = (attachments, listed);
+        Self::restore(input)
+    }
+
+    /// Work that writes attachments between snapshots. The replica calls this in every turn, unless
+    /// such work is running or has just failed.
+    #[doc(hidden)]
+    fn background_work(&self) -> Option<BackgroundWork> {
+        None
+    }
+
+    /// The size of its attachments. It is called at every tick, and must be quick.
+    #[doc(hidden)]
+    fn attached_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Whether a snapshot would now free or replace attachments, although the log has not grown.
+    #[doc(hidden)]
+    fn wants_snapshot(&self) -> bool {
+        false
+    }
 }
+
+/// See [`StateMachine::background_work`].
+#[doc(hidden)]
+pub type BackgroundWork = Box<dyn FnOnce() -> io::Result<()> + Send + Sync>;
 
 /// A committed command that is applied in a [job](crate::replica::Job), typically to a copy of the
 /// state. It is also dropped in a job, so it may keep the state that it has replaced.
 pub trait SlowCommand<M: StateMachine>: Send + Sync {
     /// Does the slow part. The state machine must not change.
     fn run(&mut self);
+
+    /// Whether [`run`](Self::run) could not finish yet. The replica then calls it again after a
+    /// heartbeat interval.
+    fn must_run_again(&self) -> bool {
+        false
+    }
 
     /// Why [`run`](Self::run) has failed, if it has. The replica then stops with a fatal error,
     /// because skipping the command would make its state differ from that of the other members.

@@ -13,12 +13,14 @@
 )]
 
 mod coverage;
+mod intercepted_disk;
 pub mod linearizability;
 mod store;
 #[cfg(test)]
 mod store_test;
 
 pub use coverage::Coverage;
+pub use intercepted_disk::{InterceptedDisk, OpenValueFile};
 pub use store::*;
 
 /// A difference between the store and the model.

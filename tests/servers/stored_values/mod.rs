@@ -1,4 +1,4 @@
-//! Values that are kept outside their records, in a store whose loads block or fail. Each test runs
+//! Values that are only in files, on a disk whose reads block or fail. Each test runs
 //! the table in `operations`, which has every operation that shows or needs a value.
 
 mod calls;
@@ -125,7 +125,7 @@ fn a_command_whose_value_cannot_be_loaded_stops_the_server_with_the_cause() {
     for (operation, server) in cases(&[Command]) {
         fail(&operation, &server, Loads::Fail);
         let error = server.wait_for_error().to_string();
-        assert!(error.contains(&format!("cannot read a stored value: {CAUSE}")), "{error}");
+        assert!(error.contains("cannot read a stored value") && error.contains(CAUSE), "{error}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! A server in this process, with known keys and a value store whose loads a test controls.
+//! A server in this process, with known keys and value files whose reads a test controls.
 
 use std::net::SocketAddrV4;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
@@ -6,12 +6,14 @@ use std::{env, io, thread};
 
 use kvstore::config::{Config, Fsync, HttpAddress, ServerEntry};
 use kvstore::server::{Event, HttpLaunch, Launch, ServeError, serve_launch};
-use kvstore::store::{ValueId, ValueStore};
+use kvstore::value_files::ValueOptions;
+use model::InterceptedDisk;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::oneshot;
-use verify::cluster::free_addresses;
+use verify::cluster::{eventually, free_addresses};
 use verify::http::{Gateway, LIMIT, base64};
+use wal::{Disk, File, RealDisk};
 
 /// The revision that sets `k` to "old value". The next one sets it to "new value".
 pub(super) const OLD: u64 = 10;
@@ -58,7 +60,6 @@ pub(super) struct TestStore {
 /// The counts start at the latest call of [`TestStore::set`].
 #[derive(Debug, Default)]
 pub(super) struct State {
-    values: Vec<Vec<u8>>,
     loads: Loads,
     pub(super) read_count: usize,
     pub(super) failure_count: usize,
@@ -78,27 +79,23 @@ impl TestStore {
     pub(super) fn is_failing(&self) -> bool {
         matches!(self.state().loads, Loads::Fail | Loads::FailLate)
     }
-}
 
-impl ValueStore for TestStore {
-    fn insert(&self, value: &[u8]) -> Option<ValueId> {
-        let mut state = self.state();
-        state.values.push(value.to_vec());
-        Some(ValueId(state.values.len() as u64 - 1))
-    }
-
-    fn read(&self, id: ValueId, value: &mut [u8]) -> io::Result<()> {
+    /// Each file has one value, and each load opens it.
+    fn open(&self, disk: &dyn Disk, name: &str) -> io::Result<Box<dyn File>> {
         let mut state = self.state();
         state.read_count += 1;
         let mut state = self.changed.wait_while(state, |it| it.loads == Loads::Block).unwrap();
-        let stored = &state.values[usize::try_from(id.0).unwrap()];
-        let is_last = || stored == large(BIG_KEYS - 1).as_bytes();
+        // The compressed value contains its first characters.
+        let start = &large(BIG_KEYS - 1)[..3];
+        let is_last = || {
+            let content = std::fs::read(disk.path(name)).unwrap();
+            content.windows(3).any(|bytes| bytes == start.as_bytes())
+        };
         if state.loads == Loads::Fail || state.loads == Loads::FailLate && is_last() {
             state.failure_count += 1;
             return Err(io::Error::other(CAUSE));
         }
-        value.copy_from_slice(stored);
-        Ok(())
+        disk.open(name)
     }
 }
 
@@ -113,17 +110,17 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Starts a server that keeps every value in its store.
+    /// Starts a server that keeps every value in a file of its own, and none in memory.
     pub(super) fn start() -> Server {
-        Server::start_with(|store| Some(store))
+        Server::start_with(0)
     }
 
     /// Starts a server that keeps every value inline.
     pub(super) fn start_without_store() -> Server {
-        Server::start_with(|_| None)
+        Server::start_with(u64::MAX)
     }
 
-    fn start_with(values: fn(Arc<TestStore>) -> Option<Arc<dyn ValueStore>>) -> Server {
+    fn start_with(inline_bytes_max: u64) -> Server {
         let [native, http] = free_addresses(2)[..] else { unreachable!() };
         let (directory, store) = (TempDir::new().unwrap(), Arc::<TestStore>::default());
         let servers = vec![ServerEntry { id: "s1".to_owned(), address: native.to_string() }];
@@ -136,7 +133,16 @@ impl Server {
         let io_threads = env::var("KVCTL_IO_THREADS").map_or(0, |it| it.parse().unwrap());
         launch.config.node.io_threads = Some(io_threads);
         (launch.data, launch.is_temporary) = (Some(directory.path().join("s1")), true);
-        launch.values = values(Arc::clone(&store));
+        launch.values = Some(ValueOptions {
+            inline_bytes_max,
+            file_bytes: 1,
+            cache_bytes: 0,
+            load_attempts_max: 2,
+            scrub_bytes_per_second: 0,
+        });
+        let (disk, reads) = (RealDisk::open(directory.path().join("s1")), Arc::clone(&store));
+        let open = Arc::new(move |disk: &dyn Disk, name: &str| reads.open(disk, name));
+        launch.disk = Some(InterceptedDisk::around(disk.unwrap(), open));
         let address = HttpAddress::single(http.to_string(), None);
         let front_end = Arc::new(kvhttp::FrontEnd::new(launch.config.http.clone(), &address));
         launch.http = Some(HttpLaunch { address, is_optional: false, front_end });
@@ -150,6 +156,7 @@ impl Server {
         let server = Server { store, native, gateway, running, result, _directory: directory };
         gateway.wait_until_healthy();
         server.fill();
+        server.wait_until_flushed();
         server.store.set(Loads::Succeed);
         server
     }
@@ -170,6 +177,15 @@ impl Server {
         assert_eq!(self.put("w", "before"), LARGE + 1);
         self.gateway.call("/v3/lease/grant", &json!({ "ID": LEASE, "TTL": 3600 }));
         self.gateway.call("/v3/election/campaign", &campaign());
+    }
+
+    /// Waits until no value is in memory.
+    pub(super) fn wait_until_flushed(&self) {
+        eventually("the flush of all values", LIMIT, || {
+            let metrics = self.gateway.get("/metrics").1;
+            let is_empty = |name| metrics.contains(&format!("kvctl_value_{name}_bytes 0\n"));
+            (is_empty("pending") && is_empty("cache")).then_some(())
+        });
     }
 
     /// Returns the revision of the write.

@@ -42,6 +42,7 @@ use super::maintenance::leader_action;
 use super::plan::Plan;
 use super::recording_store::{AppliedCommand, Recording};
 use super::server::Process;
+use super::stored_values::ValueCounts;
 
 /// A state is hashed at every so many entries: it takes time in proportion to its size.
 const HASH_EVERY: u64 = 64;
@@ -76,6 +77,7 @@ pub(super) struct Checks {
     pub(super) leases: LeaseTimes,
     pub(super) tokens: Tokens,
     pub(super) levels: Levels,
+    pub(super) values: ValueCounts,
     pub(super) retention: Retention,
     pub(super) quota: QuotaChecks,
     pub(super) alarm_refusals: u64,
@@ -165,8 +167,12 @@ impl Checks {
         for image in &images {
             let level = self.model.bounds_at(Index(image.applied())).level();
             switches.judge(self.levels.on_snapshot(image, level))?;
+            self.values.on_snapshot(image);
         }
         let store = machine.store();
+        if is_restored {
+            self.values.on_restored(store);
+        }
         let has_loaded_users = is_restored && store.auth().is_enabled();
         self.auth.counts.add_if("auth_loaded_from_a_snapshot", has_loaded_users);
         let is_due = self.looks_closely || store.applied().is_multiple_of(HASH_EVERY);

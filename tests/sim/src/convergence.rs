@@ -2,6 +2,7 @@
 //! cut off: it must come to rest alone, and serve. Then everybody is healed, and must come to the
 //! same state and serve; and a cold start of all must lead to that state again.
 
+use kvstore::store::Store;
 use raft::StateMachine;
 use raft::node::{Configuration, Index, Learner, LearnerPlan, Member, Node, Term};
 
@@ -405,6 +406,10 @@ impl World {
         let leader = self.leader().and_then(|leader| self.servers[leader].process.as_ref());
         let machine = leader.and_then(|process| process.driver.replica().machine());
         let Some(before) = machine.map(|machine| machine.store().image()) else { return Ok(()) };
+        // Its value files may be gone after the restart.
+        let mut snapshot = Vec::new();
+        Store::write(before, &mut snapshot).expect("its values can be read");
+        let mut before = Store::restore(&mut &snapshot[..]).expect("it was just written");
         for server in all {
             self.cut_power(*server);
         }
@@ -413,7 +418,6 @@ impl World {
         let leader = self.leader().and_then(|leader| self.servers[leader].process.as_ref());
         let machine = leader.and_then(|process| process.driver.replica().machine());
         let Some(after) = machine.map(|machine| machine.store()) else { return Ok(()) };
-        let mut before = before;
         let was_at = before.applied();
         for (index, command) in self.checks.agreement.entries_after(Index(was_at)) {
             let is_own = || {

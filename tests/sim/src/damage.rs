@@ -272,6 +272,7 @@ impl World {
     /// Changes durable bytes. False if they are as before.
     fn harm(&mut self, server: usize, file: &str, offset: u64, bytes: &[u8], of: Part) -> bool {
         let it = &self.servers[server];
+        it.value_reads.preserve(&it.disk, file);
         let has_changed = it.disk.damage(file, offset, bytes);
         if has_changed {
             let (member, life) = (it.member(), it.life);
@@ -286,13 +287,14 @@ impl World {
         has_changed
     }
 
-    /// A server that may be damaged reads a part of its log again.
+    /// A server that may be damaged reads its values and a part of its log again.
     pub(super) fn scrub(&mut self, server: usize, life: u64) -> Result<(), Broken> {
         let is_harmed = self.budget.is_harmed(self.servers[server].member());
         if !self.is_alive(server, life) || !is_harmed {
             return Ok(());
         }
         self.plan_in(SCRUB_EVERY, Happening::Scrub { server, life });
+        self.scrub_values(server)?;
         let Some(process) = &mut self.servers[server].process else { return Ok(()) };
         let replica = process.driver.replica_mut();
         let Some(scrub) = replica.scrub() else { return Ok(()) };

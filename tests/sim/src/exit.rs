@@ -57,6 +57,7 @@ impl From<Fatal> for End {
     fn from(fatal: Fatal) -> End {
         let cause = match &fatal {
             Fatal::Log(error) if error.is_damage() => Cause::Damage,
+            Fatal::Log(error) if error.to_string().contains("a stored value") => Cause::Damage,
             Fatal::Log(_) => Cause::Disk,
             Fatal::Undecodable(_) => Cause::Nonsense,
         };

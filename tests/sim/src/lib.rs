@@ -75,6 +75,7 @@ mod run;
 mod schedule;
 pub mod script;
 mod server;
+mod stored_values;
 mod trace;
 mod uploads;
 mod users;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kvstore::config::{Compaction, HistoryConfig};
 use kvstore::store::{PageBudget, StoreLimits};
+use kvstore::value_files::ValueOptions;
 use raft::node::Config;
 use raft::storage::SnapshotOptions;
 use wal::sim_disk::Random;
@@ -44,6 +45,7 @@ pub(super) struct Plan {
     pub(super) limits: LimitPlan,
     pub(super) store: StorePlan,
     pub(super) reclaim: ReclaimPlan,
+    pub(super) values: ValueOptions,
 }
 
 /// A time that does not come, or a limit that is not set.
@@ -358,6 +360,7 @@ impl Plan {
             limits: LimitPlan::draw(rng),
             store: StorePlan::default(),
             reclaim: ReclaimPlan::default(),
+            values: ValueOptions::default(),
         };
         // What came later is drawn last, so that a seed's other faults stay as they were.
         plan.clients_per_session = rng.pick(&[1, 1, 3, 6]);
@@ -372,6 +375,7 @@ impl Plan {
         plan_restore(&mut plan, rng);
         plan.disk.switch_permille = rng.pick(&[0, 0, 0, 0, 10, 300]);
         plan_alarms(&mut plan, rng);
+        plan.values = super::stored_values::draw_options(rng);
         plan.turn_off(allowed);
         plan
     }

@@ -8,10 +8,14 @@ use kvstore::service::{BackgroundCommand, Machine};
 use kvstore::store::{Applied, Store, StoreLimits, WriteResult};
 use model::Verdict;
 use raft::node::Index;
-use raft::{SlowCommand, StateMachine, Undecodable};
+use raft::storage::{Attachment, Attachments};
+use raft::{BackgroundWork, SlowCommand, StateMachine, Undecodable};
 
 /// In one of so many portions, every command that deletes or compacts is applied in a job.
 const SLOW_EVERY: u64 = 8;
+
+/// In the other portions, only commands that wait for the disk or are very large exceed this work.
+const WORK_MAX: u64 = 1 << 19;
 
 /// A command that was applied, and the answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +53,11 @@ impl RecordingStore {
         RecordingStore { machine: Machine::new(Store::new(limits)), recording: Mutex::default() }
     }
 
+    fn restored(machine: Machine) -> RecordingStore {
+        let recording = Mutex::new(Recording { is_restored: true, ..Recording::default() });
+        RecordingStore { machine, recording }
+    }
+
     pub(super) fn store(&self) -> &Store {
         self.machine.store()
     }
@@ -67,6 +76,14 @@ impl AsRef<Machine> for RecordingStore {
 impl SlowCommand<RecordingStore> for BackgroundCommand {
     fn run(&mut self) {
         SlowCommand::<Machine>::run(self);
+    }
+
+    fn must_run_again(&self) -> bool {
+        SlowCommand::<Machine>::must_run_again(self)
+    }
+
+    fn failure(&self) -> Option<io::Error> {
+        SlowCommand::<Machine>::failure(self)
     }
 
     fn finish(&mut self, store: &mut RecordingStore) -> WriteResult {
@@ -105,7 +122,7 @@ impl StateMachine for RecordingStore {
     ) -> Result<Option<Box<dyn SlowCommand<Self>>>, Undecodable> {
         // Simulated stores are small. Each server begins its portions at other indexes, so a
         // command is slow on some servers only.
-        let work_max = if self.store().applied().is_multiple_of(SLOW_EVERY) { 0 } else { u64::MAX };
+        let work_max = if self.store().applied().is_multiple_of(SLOW_EVERY) { 0 } else { WORK_MAX };
         let applied_log = &mut self.recording.get_mut().expect("nobody panics with it").commands;
         let commands: Vec<(Index, &Bytes)> = commands.collect();
         let mut answered = commands.iter();
@@ -151,7 +168,38 @@ impl StateMachine for RecordingStore {
     }
 
     fn restore(input: &mut dyn Read) -> io::Result<RecordingStore> {
-        let recording = Mutex::new(Recording { is_restored: true, ..Recording::default() });
-        Ok(RecordingStore { machine: Machine::restore(input)?, recording })
+        Machine::restore(input).map(RecordingStore::restored)
+    }
+
+    fn attach(self, attachments: &Attachments) -> RecordingStore {
+        RecordingStore { machine: self.machine.attach(attachments), ..self }
+    }
+
+    fn prepare_snapshot(image: &Store) -> Vec<Attachment> {
+        Machine::prepare_snapshot(image)
+    }
+
+    fn write_attached(image: Store, listed: &[Attachment], out: &mut dyn Write) -> io::Result<()> {
+        Machine::write_attached(image, listed, out)
+    }
+
+    fn restore_attached(
+        input: &mut dyn Read,
+        attachments: &Attachments,
+        listed: Vec<Attachment>,
+    ) -> io::Result<RecordingStore> {
+        Machine::restore_attached(input, attachments, listed).map(RecordingStore::restored)
+    }
+
+    fn background_work(&self) -> Option<BackgroundWork> {
+        self.machine.background_work()
+    }
+
+    fn attached_bytes(&self) -> u64 {
+        self.machine.attached_bytes()
+    }
+
+    fn wants_snapshot(&self) -> bool {
+        self.machine.wants_snapshot()
     }
 }

@@ -25,6 +25,7 @@ use super::network;
 use super::plan::FaultKind;
 use super::rng::{RandomExt, Single};
 use super::server::{Asked, Scanning, Server};
+use super::stored_values::{loaded, loaded_range};
 use super::world::World;
 use crate::recording_store::released;
 
@@ -269,7 +270,7 @@ impl World {
         }
         match what {
             Sent::Read(key) => {
-                let value = view.get(&key_bytes(key)).map(|found| value_of(found.value));
+                let value = view.record(&key_bytes(key)).map(|it| value_of(&loaded(it).value));
                 self.answer(asked, Answer::Read(value));
             }
             Sent::Scan(next, to) => {
@@ -313,8 +314,8 @@ impl World {
         let end = (scan.next + SCANNED_AT_ONCE).min(scan.to);
         let bytes = |key| Bytes::from(key_bytes(key));
         let range = KeyRange::between(bytes(scan.next), Some(bytes(end)));
-        for found in scan.view.range(&range, kvstore::wire::request::Order::Ascending) {
-            scan.values[place(key_of(found.key))] = Some(value_of(found.value));
+        for found in loaded_range(&scan.view, &range) {
+            scan.values[place(key_of(&found.key))] = Some(value_of(&found.value));
         }
         scan.next = end;
         let Scanning { asked, to, values, .. } = *scan;

@@ -200,6 +200,7 @@ impl World {
                 .chain(self.checks.model.uploads.named())
                 .chain(self.checks.selections.named())
                 .chain(self.checks.quota.named())
+                .chain(self.checks.values.named())
                 .chain([("alarm_refuses_a_write", self.checks.alarm_refusals)])
                 .chain(self.checks.client_urls.named())
                 .chain(self.checks.reservations.named())

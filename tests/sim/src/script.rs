@@ -62,7 +62,7 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
     use Field::{Count, Flag, Number, Short};
     let Plan { servers, founders, is_restored, clients, clients_per_session, .. } = plan;
     let Plan { reads_anywhere_permille, keys, length, looks_closely, network, disk, .. } = plan;
-    let Plan { faults, limits, store, reclaim, .. } = plan;
+    let Plan { faults, limits, store, reclaim, values, .. } = plan;
     let mut fields = vec![
         ("servers", Count(servers)),
         ("founders", Count(founders)),
@@ -115,6 +115,10 @@ pub(super) fn fields(plan: &mut Plan) -> Vec<(&'static str, Field<'_>)> {
     fields.extend([
         ("reclaim_interval_ticks", Short(&mut reclaim.interval_ticks)),
         ("reclaim_freed_bytes_min", Number(&mut reclaim.freed_bytes_min)),
+        ("value_inline_bytes_max", Number(&mut values.inline_bytes_max)),
+        ("value_file_bytes", Number(&mut values.file_bytes)),
+        ("value_cache_bytes", Number(&mut values.cache_bytes)),
+        ("value_load_attempts_max", Short(&mut values.load_attempts_max)),
     ]);
     fields
 }

@@ -34,6 +34,7 @@ use super::host::Waiter;
 use super::network::Outbox;
 use super::plan::Plan;
 use super::recording_store::RecordingStore;
+use super::stored_values::ValueReads;
 
 /// A tick: a tenth of a heartbeat of 50 ms.
 const TICK: Duration = Duration::from_micros(TICK_MICROS);
@@ -74,6 +75,7 @@ pub(super) struct Server {
     /// The members of a cluster that may take it in, as it was told.
     join_targets: Vec<ServerAddr>,
     pub(super) disk: SimDisk,
+    pub(super) value_reads: ValueReads,
     pub(super) clock: ServerClock,
     /// What runs, of a member of a cluster.
     pub(super) process: Option<Process>,
@@ -263,6 +265,7 @@ impl Server {
             initial_servers: Vec::new(),
             join_targets: Vec::new(),
             disk: new_disk(number as u64),
+            value_reads: ValueReads::default(),
             clock,
             process: None,
             entrance: None,
@@ -387,7 +390,7 @@ impl Server {
         let mut drawn = is_new.then_some(incarnation);
         let nonce = Incarnation(u64::MAX - self.life);
         let draw = || drawn.take().unwrap_or(nonce);
-        let data_dir = DataDir::open(self.disk.disk(), id, CLUSTER, draw);
+        let data_dir = DataDir::open(self.value_reads.disk(&self.disk), id, CLUSTER, draw);
         let data_dir = data_dir.map_err(StartError::DataDir)?;
         let (me, initial_cluster) =
             (data_dir.identity().member, data_dir.initial_cluster().cloned());
@@ -433,7 +436,9 @@ impl Server {
 
     fn boot(&self, plan: &Plan, data_dir: DataDir, seed: u64) -> Result<Process, StartError> {
         let options = self.log_options(plan);
-        let loaded = data_dir.load(&options, || RecordingStore::new(plan.store_limits()));
+        let (values, empty) = (Arc::new(plan.values), || RecordingStore::new(plan.store_limits()));
+        let load = || data_dir.load_with_attachments(&options, Some(values), empty);
+        let loaded = self.value_reads.as_server(load);
         let loaded = loaded.map_err(StartError::DataDir)?;
         let mut config = Config::new(data_dir.identity().member, data_dir.identity().boot);
         plan.limits.apply_to(&mut config);
@@ -472,7 +477,7 @@ impl Server {
     pub(super) fn turn(&mut self, outbox: &mut Outbox) -> Result<Moment, Fatal> {
         let process = self.process.as_mut().expect("only a running server takes a turn");
         let inbox = std::mem::take(&mut process.inbox);
-        let deadline = process.driver.turn(inbox, outbox)?;
+        let deadline = self.value_reads.as_server(|| process.driver.turn(inbox, outbox))?;
         Ok(self.clock.moment(deadline))
     }
 

@@ -556,7 +556,7 @@ impl World {
         let Some(process) = &mut self.servers[server].process else { return Ok(()) };
         let Some(job) = process.jobs.remove(&job) else { return Ok(()) };
         self.trace.count_event();
-        let done = job.run();
+        let done = self.servers[server].value_reads.as_server(|| job.run());
         if self.servers[server].disk.disk().list().is_err() {
             self.cut_power(server);
             return Ok(());

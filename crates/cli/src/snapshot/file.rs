@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use kvstore::read_summary;
 use kvstore::store::SnapshotSummary;
+use kvstore::{read_saved_state, read_summary};
 use raft::storage::{CORRUPT_RANGES_MAX, CorruptRange, SnapshotError, SnapshotFile};
 use serde_json::{Value, json};
 
@@ -43,7 +43,7 @@ pub(super) fn failure(error: &SnapshotError) -> Failure {
 
 /// Reads what is in the state, which must be of the entry that the header names.
 fn summary(file: &SnapshotFile, path: &Path) -> Result<SnapshotSummary, Failure> {
-    let summary = file.read_state(|input| read_summary(input)).map_err(|error| failure(&error))?;
+    let summary = read_saved_state(file, read_summary).map_err(|error| failure(&error))?;
     let index = file.metadata().position.index;
     match summary.applied == index.0 {
         true => Ok(summary),

@@ -55,7 +55,8 @@ impl Input<'_> {
             true => open_on(&*Unnamed::of(opened.try_clone().map_err(unreadable)?), unnamed::NAME),
             false => {
                 let (parent, name) = file::split(path)?;
-                open_on(&*ReadOnlyDisk::open(parent).map_err(unreadable)?, name)
+                let directory = ReadOnlyDisk::open(parent).map_err(unreadable)?;
+                open_on(&*directory, name).map(|file| file.with_attachments(directory))
             }
         };
         // The values in a snapshot can look like anything, so its own header decides.

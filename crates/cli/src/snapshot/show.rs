@@ -4,7 +4,7 @@
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use kvstore::{KeyValue, read_keys};
+use kvstore::{KeyValue, read_keys, read_saved_state};
 use raft::storage::SnapshotFile;
 
 use super::console::Console;
@@ -63,7 +63,7 @@ fn print_keys(
     file::check(snapshot, path)?;
     // An error of the output is kept apart: it is no damage of the file.
     let mut printed = Ok(());
-    let read = snapshot.read_state(|input| {
+    let read = read_saved_state(snapshot, |input| {
         read_keys(input, prefix, |entry| {
             printed = print(&entry);
             printed.as_ref().copied().map_err(|error| error.kind().into())

@@ -8,6 +8,7 @@ use kvstore::metrics::{
     Counters, FollowerMetrics, RaftMetrics, RequestType, ServerMetrics, SlowCause,
 };
 use kvstore::store::{Alarm, AlarmKind};
+use kvstore::value_files::ValueUsage;
 
 use super::family::Sample::{self, Counter, FloatGauge, Gauge, Histogram, Seconds, SignedGauge};
 use super::family::{Families, Labels};
@@ -24,6 +25,7 @@ pub(super) fn encode(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Re
     raft(out, &metrics.raft, &metrics.counters)?;
     latency(out, &metrics.counters)?;
     storage(out, metrics)?;
+    value_files(out, &metrics.values)?;
     network(out, metrics)
 }
 
@@ -115,9 +117,9 @@ fn storage(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
         ("kvctl_revision", "The current revision.", store.revision),
         ("kvctl_keys", "The number of keys.", store.keys),
         ("kvctl_leases", "The number of leases.", store.leases),
-        ("kvctl_keys_bytes", "The memory of the current keys.", usage.key_bytes),
-        ("kvctl_history_bytes", "The memory of the history.", history_bytes),
-        ("etcd_mvcc_db_total_size_in_bytes", "The memory of keys and history.", usage.used_bytes),
+        ("kvctl_keys_bytes", "The size of the current keys.", usage.key_bytes),
+        ("kvctl_history_bytes", "The size of the history.", history_bytes),
+        ("etcd_mvcc_db_total_size_in_bytes", "The size of keys and history.", usage.used_bytes),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", "Equal to the total size.", usage.used_bytes),
         ("etcd_disk_wal_write_bytes_total", "Bytes of log entries.", metrics.log_bytes_written),
         ("etcd_server_quota_backend_bytes", "The storage quota.", usage.quota_bytes),
@@ -131,6 +133,24 @@ fn storage(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
     let help = "The free space in the file system of the data directory.";
     out.one("kvctl_disk_free_bytes", help, Gauge(disk.free_bytes))?;
     out.one("kvctl_disk_size_bytes", "The size of that file system.", Gauge(disk.size_bytes))
+}
+
+fn value_files(out: &mut Families<'_>, usage: &ValueUsage) -> fmt::Result {
+    let metrics = [
+        ("files", "The number of value files.", Gauge(usage.files)),
+        ("file_bytes", "The size of the value files.", Gauge(usage.file_bytes)),
+        ("garbage_bytes", "Their part that dead values take.", Gauge(usage.garbage_bytes)),
+        ("pending_bytes", "The memory of values in no file yet.", Gauge(usage.pending_bytes)),
+        ("cache_bytes", "The memory of the cache.", Gauge(usage.cached_bytes)),
+        ("cache_hits", "Reads of stored values from memory.", Counter(usage.cache_hits)),
+        ("file_reads", "Reads of stored values from files.", Counter(usage.file_reads)),
+        ("read_errors", "Reads from files that failed.", Counter(usage.read_errors)),
+        ("damaged", "Values that cannot be read.", Gauge(usage.damaged_values)),
+        ("repairs", "Values that were copied from another member.", Counter(usage.repairs)),
+        ("flushed_bytes", "Bytes written for new values.", Counter(usage.flushed_bytes)),
+        ("collected_bytes", "Bytes rewritten to free space.", Counter(usage.collected_bytes)),
+    ];
+    out.each("kvctl_value_", &metrics)
 }
 
 fn network(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {

@@ -26,7 +26,7 @@ pub(super) async fn get(context: &Context, key: Bytes) -> Result<Response<Respon
     let view = context.read(&Keys::Key(key.clone()), (consistency, FeatureLevel::BASE)).await?;
     let view = view_at(view, at, consistency)?;
     context.worker.pacer.pace(view.record(&key).map_or(0, Record::value_len)).await;
-    let (revision, found) = (view.revision(), view.record(&key).map(|it| view.values().of(it)));
+    let (revision, found) = (view.revision(), view.record(&key).map(Unloaded::version));
     drop(view);
     let Some(found) = found else {
         return Err(Error::not_found(&key).with_header(REVISION, revision.0.into()));

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use kvstore::Revision;
 use kvstore::store::{
-    Content, FeatureLevel, HistoryPosition, KeyVersion, Keys, Order, PageBudget, Rejection, View,
+    Content, FeatureLevel, HistoryPosition, KeyVersion, Keys, Order, PageBudget, Rejection,
+    Unloaded, View,
 };
 use serde_json::{Map, Value};
 
@@ -73,7 +74,7 @@ pub(super) async fn list(context: &Context) -> Result<Response<ResponseBody>, Er
             }
             let item = match content {
                 Content::KeysAndValues if record.is_stored() => {
-                    let loaded = context.call.handle().load(view.values().of(record)).await?;
+                    let loaded = context.call.handle().load(Unloaded::version(record)).await?;
                     json::entry(borrowed(&loaded), content)
                 }
                 Content::KeysAndValues => json::entry(record.entry(), content),

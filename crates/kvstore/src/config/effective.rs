@@ -124,6 +124,7 @@ impl Settings<'_> {
         self.add("limits.request", Size(limits.command.command_bytes_max.into()));
         self.add("limits.connections", limits.connections_max);
         self.add_optional("limits.quota", history.quota_bytes.map(Size));
+        self.add("limits.cache", Size(self.config.cache_bytes));
         let is_auto = history.compaction == Compaction::Auto;
         let time = |time: Duration| is_auto.then_some(Age(time));
         self.add("history.compaction", if is_auto { "auto" } else { "clients" });

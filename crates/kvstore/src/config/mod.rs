@@ -140,8 +140,10 @@ pub struct FullConfig {
     pub raft: RaftConfig,
     /// `[wal]`.
     pub wal: WalOptions,
-    /// `[limits]`, except for the quota.
+    /// `[limits]`, except for the quota and the cache.
     pub limits: Limits,
+    /// `[limits] cache`: the memory for values that are also on disk.
+    pub cache_bytes: u64,
     /// `[history]` and the quota.
     pub history: HistoryConfig,
     /// `[http]`.
@@ -155,6 +157,9 @@ pub struct FullConfig {
     /// The line of each key in the file.
     lines: BTreeMap<String, u64>,
 }
+
+/// The default of `[limits] cache`. The page cache of the operating system serves the other reads.
+pub(crate) const CACHE_BYTES: u64 = 128 << 20;
 
 /// Where a configuration came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -462,6 +467,7 @@ impl Default for FullConfig {
             raft: RaftConfig::default(),
             wal: WalOptions::default(),
             limits: Limits::default(),
+            cache_bytes: CACHE_BYTES,
             history: HistoryConfig::default(),
             http: HttpConfig::default(),
             auth: AuthConfig::default(),

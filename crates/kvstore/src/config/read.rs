@@ -74,7 +74,7 @@ const AUTH_KEYS: [&str; 7] = [
     "jwt_key",
     "jwt_signing_key",
 ];
-const LIMITS_KEYS: [&str; 5] = ["key", "value", "request", "connections", "quota"];
+const LIMITS_KEYS: [&str; 6] = ["key", "value", "request", "connections", "quota", "cache"];
 
 /// The tables other than `[tls]`, each with its keys.
 const TABLES: [(&str, &[&str]); 8] = [
@@ -178,6 +178,7 @@ fn document(file: File<'_>) -> Result<FullConfig, ConfigError> {
         raft: raft_config(&root.table("raft", &RAFT_KEYS)?)?,
         wal: wal_options(&root.table("wal", &WAL_KEYS)?)?,
         limits: limits_config(&root.table("limits", &LIMITS_KEYS)?)?,
+        cache_bytes: cache_bytes(&root.table("limits", &LIMITS_KEYS)?)?,
         tls: tls::read(&root)?,
         http: http::read(&root.table("http", &HTTP_KEYS)?)?,
         auth: auth::read(&root.table("auth", &AUTH_KEYS)?)?,
@@ -307,6 +308,10 @@ fn limits_config(limits: &Table<'_>) -> Result<Limits, ConfigError> {
         config.connections_max = u32::try_from(connections).unwrap_or(u32::MAX);
     }
     Ok(config)
+}
+
+fn cache_bytes(limits: &Table<'_>) -> Result<u64, ConfigError> {
+    Ok(limits.size("cache", 0..=1024 * GIBIBYTE)?.unwrap_or(super::CACHE_BYTES))
 }
 
 impl<'a> Table<'a> {

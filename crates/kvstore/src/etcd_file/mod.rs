@@ -17,7 +17,7 @@ use serde_json::json;
 use self::bolt::{Bucket, Layout, Value};
 use crate::service::{member_number, peer_urls};
 use crate::store::auth::{Password, Permission, PermissionKind, User};
-use crate::store::{EntryRef, Record, Revision, Store, Values, VersionLog};
+use crate::store::{EntryRef, Record, Revision, Store, VersionLog};
 
 /// The buckets, in ascending order.
 const BUCKETS: [&str; 10] = [
@@ -113,7 +113,7 @@ impl Contents<'_> {
             position = (revision, if position.0 == revision { position.1 + 1 } else { 0 });
             let mut key = revision_key(position);
             key.extend((version.state().version == 0).then_some(b't'));
-            bucket.add(&key, &KeyValue(version, self.versions.values))
+            bucket.add(&key, &KeyValue(version))
         })?;
         // `etcdutl` takes the revision from the last record, and writes this one after a bump.
         let revision = self.store.revision();
@@ -195,7 +195,7 @@ fn role(name: &str, permissions: &[Permission]) -> records::Role {
 }
 
 /// A [`records::KeyValue`]. Its size is known without loading its value.
-struct KeyValue<'a>(&'a Record, &'a Values);
+struct KeyValue<'a>(&'a Record);
 
 impl Value for KeyValue<'_> {
     fn bytes(&self) -> usize {
@@ -205,7 +205,7 @@ impl Value for KeyValue<'_> {
     }
 
     fn append_to(&self, out: &mut Vec<u8>) -> io::Result<()> {
-        let record = self.1.load(self.0)?;
+        let record = self.0.load()?;
         for (tag, number, data) in fields(record.entry(), record.value_len()) {
             out.push(tag);
             encode_varint(number, out);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 
 use super::limits::Permits;
+use super::load_threads::LoadThreads;
 use super::passwords::Passwords;
 use super::queue::{Recipient, ReplyTo, Submission, SubmissionQueue};
 use super::server_state::{PublishedState, ServerState};
@@ -33,8 +34,7 @@ pub(super) struct Shared {
     pub(super) snapshot_downloads: Permits,
     /// One permit for each byte of the large writes in flight.
     pub(super) uploading: Semaphore,
-    /// One permit for each thread that may wait for stored values.
-    pub(super) loads: Arc<Semaphore>,
+    pub(super) loads: LoadThreads,
     pub(super) cluster_id: OnceLock<[u8; 16]>,
     pub(super) state: PublishedState,
     /// The watches of all workers.
@@ -199,7 +199,7 @@ impl Handle {
         &self.shared.snapshot_downloads
     }
 
-    pub(super) fn loads(&self) -> &Arc<Semaphore> {
+    pub(super) fn loads(&self) -> &LoadThreads {
         &self.shared.loads
     }
 

@@ -1,23 +1,18 @@
 //! Loads stored values on helper threads, because a worker may share the thread of the event loop.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::handle::Handle;
 use crate::service::{ErrorKind, ServiceError};
 use crate::store::{HasValues, LoadError, Unloaded};
 
-/// The number of results whose values a server loads at a time.
-pub(super) const LOADS_MAX: usize = 16;
-
 /// A request or a watch hub waits for its values at most this long.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl Handle {
-    /// Completes a result. It does not wait if all values are inline.
+    /// Completes a result. It does not wait if all values are in memory.
     ///
     /// # Errors
     /// A stored value cannot be read, or not in time.
@@ -30,10 +25,8 @@ impl Handle {
             Err(unloaded) => unloaded,
         };
         let loading = async {
-            let permit = Arc::clone(self.loads()).acquire_owned().await;
-            // The permit stays with the thread, which continues if the request is cancelled.
-            let loading = spawn_blocking(move || (unloaded.load(), drop(permit)).0);
-            Ok(loading.await.map_err(|_| ServiceError::shutting_down())??)
+            let loaded = self.loads().run(move || unloaded.load()).await;
+            Ok(loaded.ok_or_else(ServiceError::shutting_down)??)
         };
         // The box keeps the futures of all reads small.
         Box::pin(timeout(WAIT_MAX, loading)).await.unwrap_or_else(|_| {

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `handle.rs`, `queue.rs` | the way to the event loop |
 //! | `large_txn.rs` | writes that take several log entries |
-//! | `load.rs` | loads stored values on helper threads |
+//! | `load.rs` | loads stored values on the threads of `load_threads.rs` |
 //! | `admin.rs`, `backup.rs` | the calls for operators, and the download of a backup |
 //! | `auth.rs`, `passwords.rs`, `tokens.rs` | logins, and the management of users and roles |
 //! | `pool.rs`, `worker.rs` | the workers, and the way back from the event loop |
@@ -27,6 +27,7 @@ mod http_stream;
 mod large_txn;
 mod limits;
 mod load;
+mod load_threads;
 mod native;
 mod passwords;
 mod pool;

@@ -13,7 +13,7 @@ use super::handle::{Handle, Shared};
 use super::http::{HttpConnection, HttpFrontEnd};
 use super::large_txn::UPLOADING_BYTES_MAX;
 use super::limits::Permits;
-use super::load::LOADS_MAX;
+use super::load_threads::LoadThreads;
 use super::native::NewClient;
 use super::passwords::Passwords;
 use super::queue::{Recipient, ReplyTo, ServiceResult, Submission, SubmissionQueue};
@@ -82,7 +82,7 @@ impl WorkerPool {
             election_timeout: options.election_timeout,
             snapshot_downloads: Permits::new(SNAPSHOT_DOWNLOADS_MAX),
             uploading: Semaphore::new(UPLOADING_BYTES_MAX as usize),
-            loads: Arc::new(Semaphore::new(LOADS_MAX)),
+            loads: LoadThreads::new()?,
             cluster_id: OnceLock::new(),
             state: PublishedState::default(),
             watches: OnceLock::new(),

@@ -5,6 +5,7 @@ use std::io;
 use bytes::Bytes;
 use raft::SlowCommand;
 use raft::node::Index;
+use wal::disk::{is_exhaustion, is_no_space};
 
 use super::observed::Machine;
 use crate::store::{LoadError, LogCommand, Store, TreePath, WriteOutcome, WriteResult};
@@ -13,7 +14,7 @@ use crate::store::{LoadError, LogCommand, Store, TreePath, WriteOutcome, WriteRe
 pub(crate) const INLINE_WORK_MAX: u64 = 2048;
 
 /// A command that would delay heartbeats if the event loop applied it, because it touches many keys
-/// or reads stored values.
+/// or reads values from disk, or because it must wait until pending values are written.
 #[derive(Debug)]
 pub struct BackgroundCommand {
     /// The copy. After `finish` it is the replaced store, which is slow to drop.
@@ -21,11 +22,16 @@ pub struct BackgroundCommand {
     index: Index,
     command: Bytes,
     reply: Option<Result<WriteResult, LoadError>>,
+    /// How often it may still run, while it waits for the repair of a value.
+    attempts_left: u32,
+    flush_error: Option<io::Error>,
 }
 
 impl BackgroundCommand {
     pub(super) fn new(store: Store, (index, command): (Index, &Bytes)) -> BackgroundCommand {
-        BackgroundCommand { store, index, command: command.clone(), reply: None }
+        let attempts_left = store.value_files().map_or(1, |it| it.options().load_attempts_max);
+        let command = command.clone();
+        BackgroundCommand { store, index, command, reply: None, attempts_left, flush_error: None }
     }
 
     /// The index and the bytes of the command.
@@ -36,13 +42,32 @@ impl BackgroundCommand {
 
 impl SlowCommand<Machine> for BackgroundCommand {
     fn run(&mut self) {
-        let command = LogCommand::from_bytes(&self.command).ok();
-        let (store, index) = (&mut self.store, self.index.0);
-        self.reply = command.map(|it| store.apply_decoded(index, &it, &TreePath::default()));
+        let files = self.store.writable_files().cloned();
+        if let Some(files) = files.as_ref().filter(|files| files.must_flush()) {
+            // A full disk bounds the pending values too, because the log cannot grow either.
+            let is_temporary = |error: &io::Error| is_no_space(error) || is_exhaustion(error);
+            self.flush_error = files.flush().err().filter(|error| !is_temporary(error));
+        }
+        let (command, mut store) = (LogCommand::from_bytes(&self.command).ok(), self.store.clone());
+        self.reply = command.map(|it| store.apply_decoded(self.index.0, &it, &TreePath::default()));
+        self.attempts_left = self.attempts_left.saturating_sub(1);
+        match (&self.reply, files) {
+            (Some(Ok(_)), _) => self.store = store,
+            // If this fails, the next start reaches the same command and tries again.
+            (_, Some(files)) if self.attempts_left == 0 => drop(files.set_aside_unreadable()),
+            _ => {}
+        }
+    }
+
+    fn must_run_again(&self) -> bool {
+        matches!(self.reply, Some(Err(_))) && self.attempts_left > 0
     }
 
     fn failure(&self) -> Option<io::Error> {
-        self.reply.clone()?.err().map(io::Error::from)
+        match &self.flush_error {
+            Some(error) => Some(io::Error::new(error.kind(), error.to_string())),
+            None => self.reply.clone()?.err().map(io::Error::from),
+        }
     }
 
     fn finish(&mut self, machine: &mut Machine) -> WriteResult {

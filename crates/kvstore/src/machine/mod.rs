@@ -2,6 +2,7 @@
 //! behind its length.
 
 pub(crate) mod background;
+mod checkpoint;
 pub(crate) mod observed;
 pub(crate) mod snapshot_keys;
 
@@ -11,8 +12,10 @@ use std::ops::ControlFlow;
 use arrayvec::ArrayVec;
 use bytes::Bytes;
 use raft::node::Index;
+use raft::storage::{Attachment, Attachments};
 use raft::{StateMachine, Undecodable};
 
+pub use self::checkpoint::read_saved_state;
 use crate::store::{
     Applied, FeatureLevel, ImportedState, KeyVersion, LoadError, LogCommand, PREFETCHED_MAX,
     RECORD_BYTES_MAX, SnapshotCounter, SnapshotLoader, SnapshotSummary, Store, TreePath,
@@ -64,7 +67,7 @@ impl StateMachine for Store {
 
     fn write(image: Store, out: &mut dyn Write) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
-        image.load_records(|record| write_record(&mut out, record), io::Error::from)?;
+        image.load_records(None, |record| write_record(&mut out, record), io::Error::from)?;
         out.flush()
     }
 
@@ -73,11 +76,11 @@ impl StateMachine for Store {
     }
 
     fn state_bytes_max(&self) -> Option<u64> {
-        Some(self.records_bytes_max())
+        Some(self.snapshot_space_bytes())
     }
 
     fn history_bytes(&self) -> u64 {
-        let bytes = self.history_size().map_or(0, |size| size.bytes);
+        let bytes = self.snapshot_history_bytes();
         if bytes < POSTPONING_BYTES_MIN { 0 } else { bytes.min(POSTPONING_BYTES_MAX) }
     }
 
@@ -86,10 +89,31 @@ impl StateMachine for Store {
     }
 
     fn restore(input: &mut dyn Read) -> io::Result<Store> {
-        let mut loader = SnapshotLoader::default();
-        each_record(input, |record| loader.take(record))?;
-        loader.finish().map_err(malformed)
+        load(input, SnapshotLoader::default())
     }
+
+    // A plain store writes no files, but it can open the checkpoint of a server.
+    fn restore_attached(
+        input: &mut dyn Read,
+        attachments: &Attachments,
+        listed: Vec<Attachment>,
+    ) -> io::Result<Store> {
+        if listed.is_empty() {
+            return Self::restore(input);
+        }
+        let store = checkpoint::restore(input, attachments, listed)?;
+        // The program of a replica may use the released methods, which need inline values.
+        if attachments.is_read_only() {
+            Ok(store)
+        } else {
+            checkpoint::convert(store, Self::restore)
+        }
+    }
+}
+
+fn load(input: &mut dyn Read, mut loader: SnapshotLoader) -> io::Result<Store> {
+    each_record(input, |record| loader.take(record))?;
+    loader.finish().map_err(malformed)
 }
 
 fn write_record(out: &mut impl Write, record: &[u8]) -> io::Result<()> {

@@ -7,13 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft::node::Index;
-use raft::{SlowCommand, StateMachine, Undecodable};
+use raft::storage::{Attachment, Attachments};
+use raft::{BackgroundWork, SlowCommand, StateMachine, Undecodable};
 
-use super::apply_prefetched;
 use super::background::{BackgroundCommand, INLINE_WORK_MAX};
+use super::{apply_prefetched, checkpoint};
 use crate::store::{
     LoadError, LogCommand, Mutation, Revision, SessionTag, Store, TreePath, View, WriteResult,
 };
+use crate::value_files::ValueFiles;
 
 /// A store that is observed while it applies commands. Observations are not replicated state.
 #[derive(Debug)]
@@ -68,7 +70,8 @@ impl Machine {
     }
 
     /// Applies commands until the next one would take their total work above `work_max`, and
-    /// returns that command.
+    /// returns that command. With any limit, it returns the first one if too many values are
+    /// pending.
     ///
     /// # Errors
     /// A command cannot be decoded.
@@ -80,9 +83,11 @@ impl Machine {
     ) -> Result<Option<BackgroundCommand>, Undecodable> {
         let observer = &mut self.observer;
         let (mut work_left, mut slow) = (work_max, None);
+        let is_behind =
+            work_max < u64::MAX && self.store.writable_files().is_some_and(|it| it.must_flush());
         apply_prefetched(&mut self.store, commands, |store, entry, command, path| {
-            let Some(left) = work_left.checked_sub(store.work_of(&command.mutation, work_left))
-            else {
+            let left = work_left.checked_sub(store.work_of(&command.mutation, work_left));
+            let Some(left) = left.filter(|_| !is_behind) else {
                 slow = Some(BackgroundCommand::new(store.clone(), entry));
                 return Ok(ControlFlow::Break(()));
             };
@@ -226,6 +231,40 @@ impl StateMachine for Machine {
 
     fn restore(input: &mut dyn Read) -> io::Result<Machine> {
         <Store as StateMachine>::restore(input).map(Machine::new)
+    }
+
+    fn attach(self, attachments: &Attachments) -> Machine {
+        Machine { store: self.store.with_value_files(ValueFiles::new(attachments)), ..self }
+    }
+
+    fn prepare_snapshot(image: &Store) -> Vec<Attachment> {
+        checkpoint::prepare(image)
+    }
+
+    fn write_attached(image: Store, listed: &[Attachment], out: &mut dyn Write) -> io::Result<()> {
+        checkpoint::write(image, listed, out)
+    }
+
+    fn restore_attached(
+        input: &mut dyn Read,
+        attachments: &Attachments,
+        listed: Vec<Attachment>,
+    ) -> io::Result<Machine> {
+        checkpoint::restore(input, attachments, listed).map(Machine::new)
+    }
+
+    fn background_work(&self) -> Option<BackgroundWork> {
+        let files = Arc::clone(self.store.writable_files().filter(|files| files.can_flush())?);
+        Some(Box::new(move || files.flush_in_background()))
+    }
+
+    fn attached_bytes(&self) -> u64 {
+        self.store.value_files().map_or(0, |files| files.file_bytes())
+    }
+
+    fn wants_snapshot(&self) -> bool {
+        let files = self.store.writable_files();
+        files.is_some_and(|files| files.wants_checkpoint(self.store.checkpoint_bytes_max()))
     }
 }
 

@@ -27,6 +27,8 @@ pub struct ServerMetrics {
     pub raft: RaftMetrics,
     /// The size of its store. All zero until it has one.
     pub store: StoreMetrics,
+    /// Its value files and their cache.
+    pub values: crate::value_files::ValueUsage,
     /// The changes that its store has applied.
     pub changes: ChangeCounts,
     /// The size of the entries that it has written to its log.

@@ -70,6 +70,7 @@ mod taken_id;
 mod text;
 mod tls;
 mod unapplied_auth;
+mod value_repair;
 mod warnings;
 
 use std::cell::RefCell;
@@ -362,6 +363,8 @@ fn spawn_tasks(
     spawn_local(silent_followers::run(Rc::clone(server)));
     spawn_local(root_reset::run(Rc::clone(server), workers.handle()));
     spawn_local(free_memory::run(Rc::clone(server)));
+    spawn_local(value_repair::scrub(Rc::clone(server)));
+    spawn_local(value_repair::repair(Rc::clone(server)));
     spawn_local(bootstrap::presence::run(Rc::clone(server)));
 }
 

@@ -13,7 +13,7 @@ use super::layout::Layout;
 use crate::config::{Config, FullConfig, HttpAddress, HttpUrl};
 use crate::frontend::{Handle, HttpFrontEnd};
 use crate::service::Machine;
-use crate::store::ValueStore;
+use crate::value_files::ValueOptions;
 
 /// How a server is started.
 #[derive(Clone, Debug)]
@@ -77,8 +77,10 @@ pub struct Launch {
     pub reload: Arc<Notify>,
     /// Only the servers of `kvctl demo` have one.
     pub turn_runner: Option<Box<dyn TurnRunner>>,
-    /// Takes the values of writes, until the server loads a snapshot. Only tests have one.
-    pub values: Option<Arc<dyn ValueStore>>,
+    /// Replaces the settings of the value files that follow from `config`.
+    pub values: Option<ValueOptions>,
+    /// Replaces the disk of the data directory, which must be the same directory.
+    pub disk: Option<Arc<dyn wal::Disk>>,
 }
 
 /// Runs each turn of the replica in place of the event loop, so that it can observe the replica and
@@ -141,6 +143,7 @@ impl Launch {
             reload: Arc::default(),
             turn_runner: None,
             values: None,
+            disk: None,
             name: None,
         }
     }

@@ -19,8 +19,8 @@ use crate::config::{
     socket_path,
 };
 use crate::frontend::LoginPolicy;
-use crate::store::ValueStore;
 use crate::store::{MemberAttributes, UrlList};
+use crate::value_files::ValueOptions;
 use crate::wire::handshake::Timing;
 
 /// What a server was started with, checked. It does not change once the server has bound its
@@ -59,7 +59,8 @@ pub(super) struct Settings {
     /// The keys and values that `kvctl status` compares between servers.
     pub(super) shared: Vec<(String, String)>,
     pub(super) log: LogOptions,
-    pub(super) values: Option<Arc<dyn ValueStore>>,
+    pub(super) values: ValueOptions,
+    disk: Option<Arc<dyn wal::Disk>>,
     pub(super) login_policy: Arc<LoginPolicy>,
     /// The kind and the text of each warning about these settings.
     pub(super) warnings: Vec<(&'static str, String)>,
@@ -101,7 +102,8 @@ impl Settings {
             layout: launch.layout,
             stops_if_id_is_taken: launch.stops_if_id_is_taken,
             is_temporary: launch.is_temporary,
-            values: launch.values.clone(),
+            values: launch.values.unwrap_or_else(|| value_options(config)),
+            disk: launch.disk.clone(),
             name: launch.name.clone(),
             tick: raft.heartbeat / NodeConfig::TICKS_PER_HEARTBEAT,
             timing: timing(raft),
@@ -198,7 +200,8 @@ impl Settings {
         self.state = state;
         warning.into_iter().for_each(|text| self.add_warning("data-directory", text));
         let failed = |source| ServeError::Data { path: self.data.clone(), source };
-        let disk = wal::RealDisk::open(&self.state).map_err(failed)?;
+        let open = || wal::RealDisk::open(&self.state).map_err(failed);
+        let disk = self.disk.clone().map_or_else(open, Ok)?;
         if let Some(directory) = &self.wal_dir() {
             super::log_directory::place(&*disk, &self.state, directory)?;
         }
@@ -206,6 +209,13 @@ impl Settings {
         let name = Some(self.initial_cluster.as_str()).filter(|name| !name.is_empty());
         Ok(DataDir::open(disk, self.id, name, || Incarnation(drawn.next().unwrap_or_default()))?)
     }
+}
+
+/// Frequent snapshots are configured to save disk space, so they make the files smaller too.
+fn value_options(config: &FullConfig) -> ValueOptions {
+    let defaults = ValueOptions::default();
+    let file_bytes = defaults.file_bytes.min(config.raft.snapshot_every_bytes.div_ceil(2));
+    ValueOptions { file_bytes, cache_bytes: config.cache_bytes, ..defaults }
 }
 
 /// The name of the cluster, and where others reach the server.

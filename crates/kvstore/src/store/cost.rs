@@ -2,15 +2,15 @@
 //!
 //! Its *work* decides on which thread a server applies it. One unit is a key that is deleted or
 //! compared, or a page of memory that may be freed. This estimate also finds the records whose
-//! values the command may read. If one of these is stored, the work exceeds every limit, so the
-//! event loop never waits for a value.
+//! values the command may read. If one of these is only on disk, the work exceeds every limit,
+//! so the event loop does not wait for it.
 //!
 //! Its *growth* is the memory that it may add to the current keys, which the leader's quota needs.
 
 use bytes::Bytes;
 
 use super::command::CommandLimits;
-use super::history::{History, KEY_OVERHEAD_BYTES};
+use super::history::KEY_OVERHEAD_BYTES;
 use super::keyspace::Keyspace;
 use super::nested::{NestedTxn, SignedOperand, Step};
 use super::txn::Transaction;
@@ -107,15 +107,15 @@ impl Keyspace {
     }
 
     fn load_work(&self, key: &[u8]) -> u64 {
-        let is_stored = self.values.0.is_some() && self.get(key).is_some_and(Record::is_stored);
-        if is_stored { UNKNOWN_WORK } else { 0 }
+        let is_on_disk = self.stored_bytes() > 0 && self.get(key).is_some_and(Record::is_on_disk);
+        if is_on_disk { UNKNOWN_WORK } else { 0 }
     }
 }
 
 fn sum_work<'a>(records: impl Iterator<Item = (&'a Record, Access)>, limit: u64) -> u64 {
     let mut work = 0;
     for (record, access) in records {
-        work += match access == Access::Value && record.is_stored() {
+        work += match access == Access::Value && record.is_on_disk() {
             true => UNKNOWN_WORK,
             false => 1 + record.live_bytes() / PAGE_BYTES,
         };
@@ -127,14 +127,16 @@ fn sum_work<'a>(records: impl Iterator<Item = (&'a Record, Access)>, limit: u64)
 }
 
 impl Store {
-    /// The memory of the current keys and values, with the overhead of each key.
+    /// The size of the current keys and values, with the overhead of each key.
     pub(crate) fn key_bytes(&self) -> u64 {
         self.keyspace.live_bytes() + self.keyspace.len() * KEY_OVERHEAD_BYTES
     }
 
     /// The memory of the keys and the history, including compacted changes that are not freed yet.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.key_bytes() + self.keyspace.history().map_or(0, History::memory_bytes)
+        let history = self.keyspace.history().map_or(0, |it| it.memory_bytes() - it.stored_bytes());
+        let values = self.value_files().map_or(0, |files| files.memory_bytes());
+        self.key_bytes() - self.keyspace.stored_bytes() + history + values
     }
 
     /// An upper bound of the size of a value, now and after the writes that are in flight.

@@ -3,7 +3,9 @@
 
 use super::action::Applied;
 use super::mutation::LogCommand;
+use super::record::Record;
 use super::reply::{EntryRef, KeyState, Outcome, Reply};
+use super::value::LoadError;
 use crate::store::codec;
 use arrayvec::ArrayVec;
 use bytes::BytesMut;
@@ -23,6 +25,15 @@ const LANES: usize = 4;
 #[derive(Clone, Debug)]
 pub(crate) struct Digest {
     state: u64,
+}
+
+/// What a digest of a store is fed for each value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Coverage {
+    /// Its bytes. This is the released digest.
+    Values,
+    /// Its length and checksum, so that no value is loaded.
+    Checksums,
 }
 
 impl Digest {
@@ -160,6 +171,24 @@ impl Reply {
                 digest.bytes(refusal.to_string().as_bytes());
             }
         }
+    }
+}
+
+impl Record {
+    /// Feeds value, numbers and lease.
+    pub(super) fn digest_without_key(
+        &self,
+        digest: &mut Digest,
+        coverage: Coverage,
+    ) -> Result<(), LoadError> {
+        match coverage {
+            Coverage::Values => self.load()?.entry().digest_without_key(digest),
+            Coverage::Checksums => {
+                digest.word((self.value_len() as u64) << 32 | u64::from(self.value_checksum()));
+                self.without_value().digest_without_key(digest);
+            }
+        }
+        Ok(())
     }
 }
 

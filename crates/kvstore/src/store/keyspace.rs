@@ -3,7 +3,7 @@
 
 use super::command::Condition;
 use super::counts::ChangeCounts;
-use super::digest::Digest;
+use super::digest::{Coverage, Digest};
 use super::execute::Failure;
 use super::history::{History, HistoryStart};
 use super::lease::{LeaseId, Leases};
@@ -12,7 +12,8 @@ use super::record::Record;
 use super::reply::{EntryRef, KeyState, Refusal, Revision};
 use super::result::{WriteError, WriteOutcome};
 use super::tree::{Records, Tree, TreePath};
-use super::value::{LoadError, Values};
+use super::value::LoadError;
+use crate::value_files::ValueFiles;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -21,17 +22,20 @@ use std::sync::Arc;
 /// Invariants:
 /// - `revision` grows by one with each command that changes keys, and never falls;
 /// - no key has a `mod_revision` above `revision`;
-/// - `live_bytes` is the sum of the lengths of all keys and values.
+/// - `live_bytes` is the sum of the lengths of all keys and values, and `stored_bytes` that of the
+///   stored values among them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keyspace {
     revision: Revision,
     records: Tree,
     live_bytes: u64,
+    stored_bytes: u64,
     /// `None` until the feature level is raised.
     history: Option<Arc<History>>,
     leases: Arc<Leases>,
     pub(super) counts: ChangeCounts,
-    pub(super) values: Values,
+    /// `None` if all values are inline.
+    pub(super) files: Option<Arc<ValueFiles>>,
 }
 
 impl Keyspace {
@@ -111,6 +115,10 @@ impl Keyspace {
         self.live_bytes
     }
 
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.stored_bytes
+    }
+
     pub(super) fn get(&self, key: &[u8]) -> Option<&Record> {
         self.records.get(key)
     }
@@ -166,9 +174,7 @@ impl Keyspace {
             (Condition::ModRevision(revision), Some(found)) => {
                 found.state().mod_revision == Revision(revision)
             }
-            (Condition::Value(value), Some(found)) => {
-                self.values.load(found)?.entry().value == value
-            }
+            (Condition::Value(value), Some(found)) => found.load()?.entry().value == value,
             (Condition::Absent, Some(_))
             | (Condition::ModRevision(_) | Condition::Value(_), None) => false,
         };
@@ -216,10 +222,11 @@ impl Keyspace {
         let history = self.history.as_mut().map(Arc::make_mut);
         let change = history.as_ref().map_or(0, |history| history.next_change());
         self.live_bytes += (key.len() + value.len()) as u64;
-        let stored = self.values.insert(value);
-        let new_record = |state| match stored {
-            None => Record::new(EntryRef { key, value, state, lease }, change),
-            Some(id) => Record::stored(EntryRef { key, value, state, lease }, id, change),
+        let mut new_record = |state| {
+            let entry = EntryRef { key, value, state, lease };
+            let record = Record::new_in(self.files.as_ref(), entry, change);
+            self.stored_bytes += record.stored_bytes();
+            record
         };
         if let Some(record) = self.records.find_mut(key, path) {
             let before = record.state();
@@ -229,6 +236,7 @@ impl Keyspace {
                 Arc::make_mut(&mut self.leases).move_key(key, replaced.lease(), lease);
             }
             self.live_bytes -= replaced.live_bytes();
+            self.stored_bytes -= replaced.stored_bytes();
             if let Some(history) = history {
                 history.record(record.clone(), Some(replaced));
             }
@@ -251,6 +259,7 @@ impl Keyspace {
         let Some(removed) = self.records.remove(key) else { return false };
         self.counts.deletes += 1;
         self.live_bytes -= removed.live_bytes();
+        self.stored_bytes -= removed.stored_bytes();
         if removed.lease().is_some() {
             self.leases_mut().move_key(key, removed.lease(), None);
         }
@@ -270,6 +279,7 @@ impl Keyspace {
     /// Adds entries as they were, behind all that are there.
     pub(super) fn restore(&mut self, records: Records) {
         self.live_bytes += records.iter().map(Record::live_bytes).sum::<u64>();
+        self.stored_bytes += records.iter().map(Record::stored_bytes).sum::<u64>();
         self.records.append(records);
     }
 
@@ -313,8 +323,12 @@ impl Keyspace {
     }
 
     /// Feeds the leases and the history.
-    pub(super) fn digest_without_keys(&self, digest: &mut Digest) -> Result<(), LoadError> {
+    pub(super) fn digest_without_keys(
+        &self,
+        digest: &mut Digest,
+        coverage: Coverage,
+    ) -> Result<(), LoadError> {
         self.leases.digest(digest);
-        self.history().map_or(Ok(()), |history| history.digest(digest, &self.values))
+        self.history().map_or(Ok(()), |history| history.digest(digest, coverage))
     }
 }

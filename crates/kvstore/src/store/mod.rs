@@ -64,6 +64,8 @@ mod session;
 mod snapshot;
 #[cfg(feature = "service")]
 mod state;
+#[cfg(feature = "service")]
+mod stored;
 #[cfg(test)]
 #[cfg(feature = "service")]
 mod tests;
@@ -95,6 +97,8 @@ pub use member_attributes::{
 pub use mutation::{Class, Compaction, Dialect, LogCommand, Mutation, Txn};
 pub use range::{Content, KeyRange, Keys, Order};
 pub use reply::{EntryRef, KeyState, Outcome, Refusal, Reply, Revision};
+#[doc(hidden)]
+pub use version::ValueName;
 pub use version::{HistoryPage, HistoryPosition, KeyVersion, PageBudget, ScanStep};
 
 #[cfg(feature = "server")]
@@ -141,7 +145,7 @@ pub(crate) use tree::{PREFETCHED_MAX, TreePath};
 pub(crate) use value::LoadedValues;
 #[cfg(feature = "service")]
 #[doc(hidden)]
-pub use value::{HasValues, LoadError, Unloaded, ValueId, ValueStore, Values, WantedValues};
+pub use value::{HasValues, LoadError, Unloaded, WantedValues};
 #[cfg(feature = "service")]
 #[doc(hidden)]
 pub use view::ScannedKey;

@@ -81,9 +81,9 @@ impl<'a> Reading<'a> {
         record: &'r Record,
         work: &Work,
     ) -> Result<Cow<'r, Record>, ReadError> {
-        match record.is_stored() && !work.may_wait {
+        match record.is_on_disk() && !work.may_wait {
             true => Err(ReadError::TooMuchWork),
-            false => Ok(self.keyspace.values.load(record)?),
+            false => Ok(record.load()?),
         }
     }
 

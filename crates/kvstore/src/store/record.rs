@@ -1,21 +1,20 @@
-//! A key with all that the store keeps under it, in one piece of memory: a command that has found
-//! the key has the rest at hand.
+//! One version of a key. The metadata and a small value are in one piece of memory, so that a
+//! command that has found the key needs no further cache miss. A large value is a [`StoredValue`].
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::lease::LeaseId;
 use super::reply::{EntryRef, KeyState, Revision};
 use super::tree::LINE_BYTES;
-use super::value::{IN_MEMORY, ValueId};
+use super::value::{IN_MEMORY, LoadError};
+use crate::value_files::{StoredValue, ValueFiles};
 
 /// The numbers that a piece begins with: create revision, mod revision, version, the layout, and
-/// the number of the change that wrote it.
+/// the number of the change that wrote it. The layout has the length of the key in its low 32 bits,
+/// and that of the lease above them.
 const HEADER_WORDS: usize = 5;
 const HEADER_BYTES: usize = HEADER_WORDS * size_of::<u64>();
-
-/// The layout has the length of the key in its low 32 bits, that of the lease in the next 8, and
-/// this bit if the value is stored elsewhere.
-const STORED: u64 = 1 << 63;
 
 /// So many lines of the processor's cache are touched of each record: its numbers and its key.
 const TOUCHED_LINES: usize = 2;
@@ -23,60 +22,51 @@ const TOUCHED_LINES: usize = 2;
 /// One version of a key. It owns its bytes: a slice of the command would keep the whole network
 /// buffer alive that the command came in, for as long as the key lives.
 ///
-/// A clone shares the piece, which never changes.
+/// A clone shares them, and they never change.
 #[derive(Clone, Debug)]
-pub struct Record {
-    /// The numbers, little endian; the key; the value; the id of a lease, if it has one. A stored
-    /// value is replaced with its [`ValueId`] and its length.
-    piece: Arc<[u8]>,
+pub struct Record(Form);
+
+/// A piece has the numbers, little endian; the key; the id of a lease, if there is one; the value.
+#[derive(Clone, Debug)]
+enum Form {
+    Inline(Arc<[u8]>),
+    /// Its head is the piece without the value.
+    Stored(Arc<StoredValue>),
 }
+
+// The second form must not make the leaves of the tree larger.
+const _: () = assert!(size_of::<Record>() == size_of::<Arc<[u8]>>());
 
 impl Record {
     #[inline]
     pub(super) fn new(entry: EntryRef<'_>, change: u64) -> Record {
-        let fill = |place: &mut [u8]| place.copy_from_slice(entry.value);
-        Record::build(entry, (0, entry.value.len()), change, fill).0
+        Record(Form::Inline(piece(entry, change)))
     }
 
-    /// A record whose value is in a [`ValueStore`](super::ValueStore).
-    #[cold]
-    pub(super) fn stored(entry: EntryRef<'_>, id: ValueId, change: u64) -> Record {
-        let words = [id.0, entry.value.len() as u64].map(u64::to_le_bytes);
-        let fill = |place: &mut [u8]| place.copy_from_slice(words.as_flattened());
-        Record::build(entry, (STORED, size_of_val(&words)), change, fill).0
-    }
-
-    /// A copy of a stored record, whose value `read` fills in.
-    pub(super) fn with_inline_value<E>(
-        &self,
-        read: impl FnOnce(&mut [u8]) -> Result<(), E>,
-    ) -> Result<Record, E> {
-        let (record, result) =
-            Record::build(self.without_value(), (0, self.value_len()), self.change(), read);
-        result.map(|()| record)
-    }
-
-    /// Ignores the value of `entry`, and lets `fill` write `value_bytes` in its place.
+    /// Like [`new`](Self::new), but `files` take the value if it is large.
     #[inline]
-    fn build<T>(
-        EntryRef { key, state, lease, .. }: EntryRef<'_>,
-        (flags, value_bytes): (u64, usize),
+    pub(super) fn new_in(
+        files: Option<&Arc<ValueFiles>>,
+        entry: EntryRef<'_>,
         change: u64,
-        fill: impl FnOnce(&mut [u8]) -> T,
-    ) -> (Record, T) {
-        let lease_bytes = lease.map_or(0, |_| size_of::<LeaseId>());
-        let mut piece: Arc<[u8]> =
-            std::iter::repeat_n(0, HEADER_BYTES + key.len() + value_bytes + lease_bytes).collect();
-        let (header, rest) = Arc::make_mut(&mut piece).split_at_mut(HEADER_BYTES);
-        write_header(header, state, flags | (lease_bytes as u64) << 32 | key.len() as u64, change);
-        let (key_place, rest) = rest.split_at_mut(key.len());
-        let (value_place, lease_place) = rest.split_at_mut(value_bytes);
-        key_place.copy_from_slice(key);
-        if let Some(lease) = lease {
-            lease_place.copy_from_slice(&lease.get().to_le_bytes());
+    ) -> Record {
+        let piece = piece(entry, change);
+        match files.filter(|it| entry.value.len() as u64 > it.options().inline_bytes_max) {
+            Some(files) => {
+                let head_bytes = piece.len() - entry.value.len();
+                Record::of_stored(files.insert(piece, head_bytes))
+            }
+            None => Record(Form::Inline(piece)),
         }
-        let filled = fill(value_place);
-        (Record { piece }, filled)
+    }
+
+    /// The head of a stored value for `entry`, whose own value must be empty.
+    pub(super) fn head(entry: EntryRef<'_>, change: u64) -> Box<[u8]> {
+        Box::from(&*piece(entry, change))
+    }
+
+    pub(super) fn of_stored(value: Arc<StoredValue>) -> Record {
+        Record(Form::Stored(value))
     }
 
     /// What stands for a key that was deleted at `revision`.
@@ -98,16 +88,16 @@ impl Record {
     #[must_use]
     #[inline]
     pub fn key(&self) -> &[u8] {
-        let key_and_value = self.piece.split_at(HEADER_BYTES).1;
+        let key_and_value = self.bytes().split_at(HEADER_BYTES).1;
         key_and_value.split_at(self.key_length()).0
     }
 
-    /// The key with its value, which must be inline or [loaded](super::Values::load).
+    /// The key with its value, which must be inline or [loaded](Self::load).
     #[must_use]
     #[inline]
     pub fn entry(&self) -> EntryRef<'_> {
         assert!(!self.is_stored(), "{IN_MEMORY}");
-        EntryRef { value: self.value_place(), ..self.without_value() }
+        EntryRef { value: self.inline_value(), ..self.without_value() }
     }
 
     /// The key with an empty value.
@@ -117,40 +107,82 @@ impl Record {
         EntryRef { key: self.key(), value: &[], state: self.state(), lease: self.lease() }
     }
 
-    /// Whether the value must be loaded.
+    /// Whether the value must be loaded. That needs no I/O while it is [cached](Self::cached).
     #[must_use]
     #[inline]
     pub fn is_stored(&self) -> bool {
-        self.word(3) & STORED != 0
+        self.stored().is_some()
     }
 
     #[inline]
-    pub(super) fn stored_id(&self) -> Option<ValueId> {
-        let id = self.is_stored().then(|| self.value_place().first_chunk())??;
-        Some(ValueId(u64::from_le_bytes(*id)))
+    pub(super) fn stored(&self) -> Option<&Arc<StoredValue>> {
+        match &self.0 {
+            Form::Inline(_) => None,
+            Form::Stored(value) => Some(value),
+        }
+    }
+
+    /// Whether [`load`](Self::load) would wait for the disk now.
+    #[inline]
+    pub(super) fn is_on_disk(&self) -> bool {
+        self.stored().is_some_and(|value| !value.is_in_memory())
+    }
+
+    /// The record with its value inline, if that is in memory.
+    #[must_use]
+    #[inline]
+    pub fn cached(&self) -> Option<Cow<'_, Record>> {
+        let Some(value) = self.stored() else { return Some(Cow::Borrowed(self)) };
+        Some(Cow::Owned(Record(Form::Inline(value.cached()?))))
+    }
+
+    /// The record with its value inline. It may wait for the disk, and does not affect the cache.
+    ///
+    /// # Errors
+    /// The value cannot be read.
+    #[inline]
+    pub fn load(&self) -> Result<Cow<'_, Record>, LoadError> {
+        let Some(value) = self.stored() else { return Ok(Cow::Borrowed(self)) };
+        Ok(Cow::Owned(Record(Form::Inline(value.load().map_err(LoadError::of)?))))
+    }
+
+    /// Like [`load`](Self::load), for a read that is likely to be repeated.
+    pub(super) fn load_and_cache(&self) -> Result<Record, LoadError> {
+        let Some(value) = self.stored() else { return Ok(self.clone()) };
+        Ok(Record(Form::Inline(value.load_and_cache().map_err(LoadError::of)?)))
     }
 
     /// The length of the value, wherever it is.
     #[must_use]
     #[inline]
     pub fn value_len(&self) -> usize {
-        match self.value_place().last_chunk() {
-            Some(length) if self.is_stored() => u64::from_le_bytes(*length) as usize,
-            _ => self.value_place().len(),
-        }
+        self.stored().map_or_else(|| self.inline_value().len(), |value| value.length() as usize)
+    }
+
+    /// The length of the value if it is stored, and otherwise 0.
+    #[inline]
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.stored().map_or(0, |value| value.length().into())
+    }
+
+    /// The CRC-32 of the value, which is not loaded for this.
+    pub(super) fn value_checksum(&self) -> u32 {
+        self.stored().map_or_else(|| crc32fast::hash(self.inline_value()), |it| it.checksum())
     }
 
     #[inline]
-    fn value_place(&self) -> &[u8] {
-        let rest = self.piece.split_at(HEADER_BYTES + self.key_length()).1;
-        rest.split_at(rest.len() - self.lease_length()).0
+    fn inline_value(&self) -> &[u8] {
+        self.bytes().split_at(HEADER_BYTES + self.key_length() + self.lease_length()).1
     }
 
     /// The lease of the key.
     #[must_use]
     #[inline]
     pub fn lease(&self) -> Option<LeaseId> {
-        let id = self.piece.last_chunk().filter(|_| self.lease_length() > 0)?;
+        if self.lease_length() == 0 {
+            return None;
+        }
+        let id = self.bytes().split_at(HEADER_BYTES + self.key_length()).1.first_chunk()?;
         LeaseId::new(u64::from_le_bytes(*id))
     }
 
@@ -174,19 +206,28 @@ impl Record {
 
     /// Reads something of the first places in memory that a change of the key reads.
     pub(super) fn touch(&self) -> u8 {
-        let every_line = self.piece.iter().step_by(LINE_BYTES).take(TOUCHED_LINES);
+        let every_line = self.bytes().iter().step_by(LINE_BYTES).take(TOUCHED_LINES);
         every_line.fold(0, |sum, byte| sum ^ byte)
     }
 
     /// The same for a read of the value too, if that is short.
     pub(super) fn touch_value(&self) -> u8 {
-        let every_line = self.piece.iter().step_by(LINE_BYTES).take(2 * TOUCHED_LINES);
-        every_line.chain(self.piece.last()).fold(0, |sum, byte| sum ^ byte)
+        let every_line = self.bytes().iter().step_by(LINE_BYTES).take(2 * TOUCHED_LINES);
+        every_line.chain(self.bytes().last()).fold(0, |sum, byte| sum ^ byte)
     }
 
     /// The number of the change in the history that wrote this version; 0 if there is none.
     pub(super) fn change(&self) -> u64 {
         self.word(4)
+    }
+
+    /// The piece, or only its head.
+    #[inline]
+    fn bytes(&self) -> &[u8] {
+        match &self.0 {
+            Form::Inline(piece) => piece,
+            Form::Stored(value) => value.head(),
+        }
     }
 
     #[inline]
@@ -201,9 +242,26 @@ impl Record {
 
     #[inline]
     fn word(&self, at: usize) -> u64 {
-        let (words, _) = self.piece.as_chunks();
+        let (words, _) = self.bytes().as_chunks();
         words.get(at).map_or(0, |word| u64::from_le_bytes(*word))
     }
+}
+
+#[inline]
+fn piece(EntryRef { key, value, state, lease }: EntryRef<'_>, change: u64) -> Arc<[u8]> {
+    let lease_bytes = lease.map_or(0, |_| size_of::<LeaseId>());
+    let mut piece: Arc<[u8]> =
+        std::iter::repeat_n(0, HEADER_BYTES + key.len() + lease_bytes + value.len()).collect();
+    let (header, rest) = Arc::make_mut(&mut piece).split_at_mut(HEADER_BYTES);
+    write_header(header, state, (lease_bytes as u64) << 32 | key.len() as u64, change);
+    let (key_place, rest) = rest.split_at_mut(key.len());
+    let (lease_place, value_place) = rest.split_at_mut(lease_bytes);
+    key_place.copy_from_slice(key);
+    if let Some(lease) = lease {
+        lease_place.copy_from_slice(&lease.get().to_le_bytes());
+    }
+    value_place.copy_from_slice(value);
+    piece
 }
 
 fn write_header(header: &mut [u8], state: KeyState, lengths: u64, change: u64) {
@@ -228,20 +286,19 @@ mod tests {
 
     #[test]
     fn a_record_holds_what_it_was_given() {
+        let files = crate::value_files::tests::Directory::new(1000, 0).files();
         let state =
             KeyState { create_revision: Revision(1), mod_revision: Revision(3), version: 2 };
         for (value, lease) in [(&b"4"[..], None), (b"", None), (b"4", LeaseId::new(9))] {
             let entry = EntryRef { key: b"ana", value, state, lease };
-            let record = Record::new(entry, 7);
-            assert_eq!((record.entry(), record.stored_id()), (entry, None));
-            let stored = Record::stored(entry, ValueId(5), 7);
-            assert_eq!(stored.stored_id(), Some(ValueId(5)));
+            let (record, stored) = (Record::new(entry, 7), Record::new_in(Some(&files), entry, 7));
+            assert_eq!((record.is_stored(), stored.is_stored()), (false, !value.is_empty()));
             for record in [&record, &stored] {
+                assert_eq!(record.load().unwrap().entry(), entry);
                 assert_eq!(record.without_value(), EntryRef { value: &[], ..entry });
                 assert_eq!((record.live_bytes() as usize, record.change()), (3 + value.len(), 7));
+                assert_eq!(record.value_checksum(), crc32fast::hash(value));
             }
-            let read = |place: &mut [u8]| std::io::Read::read_exact(&mut &*value, place);
-            assert_eq!(stored.with_inline_value(read).unwrap().piece, record.piece);
         }
         assert!(Record::tombstone(b"ana", Revision(4), 8).live().is_none());
     }

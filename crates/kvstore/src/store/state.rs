@@ -2,7 +2,7 @@
 
 use super::alarm::Alarms;
 use super::auth::{Auth, AuthError, Caller, Need, Principal, authorize};
-use super::digest::Digest;
+use super::digest::{Coverage, Digest};
 use super::history::{History, HistorySize, HistoryStart};
 use super::keyspace::Keyspace;
 use super::member_attributes::MemberTable;
@@ -10,8 +10,7 @@ use super::session::Sessions;
 use super::upload::Uploads;
 use super::value::in_memory;
 use super::{
-    EntryRef, FeatureLevel, Leases, LoadError, Record, Revision, SessionTag, StoreLimits,
-    ValueStore, Values, View,
+    EntryRef, FeatureLevel, Leases, LoadError, Record, Revision, SessionTag, StoreLimits, View,
 };
 use std::sync::Arc;
 
@@ -64,15 +63,6 @@ impl Store {
             alarms: Alarms::default(),
             large_value_bytes_max: 0,
         }
-    }
-
-    /// Offers the values of later writes to `values`. From then on, read this store only through
-    /// the methods that return a [`Record`] or can fail.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_values(mut self, values: Option<Arc<dyn ValueStore>>) -> Store {
-        self.keyspace.values = Values(values);
-        self
     }
 
     /// The users and roles.
@@ -271,11 +261,16 @@ impl Store {
     /// Like [`hash`](Self::hash), and waits for stored values.
     #[doc(hidden)]
     pub fn try_hash(&self) -> Result<u64, LoadError> {
+        self.digest(Coverage::Values)
+    }
+
+    pub(super) fn digest(&self, coverage: Coverage) -> Result<u64, LoadError> {
         let mut digest = self.digest_before_keys(self.keyspace.len());
         for record in self.keyspace.records().iter() {
-            self.keyspace.values.load(record)?.entry().digest(&mut digest);
+            digest.bytes(record.key());
+            record.digest_without_key(&mut digest, coverage)?;
         }
-        self.digest_after_keys(digest)
+        self.digest_after_keys(digest, coverage)
     }
 
     /// Begins the [`hash`](Self::hash) of this store with `count` keys.
@@ -292,8 +287,12 @@ impl Store {
     }
 
     /// Completes the [`hash`](Self::hash), after all keys were fed in ascending order.
-    pub(super) fn digest_after_keys(&self, mut digest: Digest) -> Result<u64, LoadError> {
-        self.keyspace.digest_without_keys(&mut digest)?;
+    pub(super) fn digest_after_keys(
+        &self,
+        mut digest: Digest,
+        coverage: Coverage,
+    ) -> Result<u64, LoadError> {
+        self.keyspace.digest_without_keys(&mut digest, coverage)?;
         self.sessions.digest(&mut digest);
         self.members.digest(&mut digest);
         self.auth.digest(&mut digest);

@@ -1,14 +1,13 @@
-//! The seam between records and the bytes of their values.
+//! Loads the values of selected records.
 //!
-//! A [`Record`] has its value inline, or names one in a [`ValueStore`]. Everything else about it,
-//! including the length of the value, is always in memory. A read therefore has two steps. It
-//! selects records, which cannot fail and does no I/O. It then loads the values that its response
-//! contains, which can fail and must not run on the thread of the event loop.
+//! A [`Record`] has its value inline, or a [stored](crate::value_files) one. Everything else about
+//! it, including the length of the value, is always in memory. A read therefore has two steps. It
+//! selects records and takes the values that are in memory, which cannot fail and does no I/O. It
+//! then loads the other values, which can fail and must not run on the thread of the event loop.
 //!
-//! The released methods that return an [`EntryRef`] cannot fail. They serve a
-//! store without a `ValueStore`, whose values are all inline.
+//! The released methods that return an [`EntryRef`] cannot fail. They serve a store without value
+//! files, whose values are all inline.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -17,33 +16,16 @@ use bytes::Bytes;
 
 use super::{EntryRef, KeyVersion, Record};
 
-/// Names a value in a [`ValueStore`]. It is not replicated state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ValueId(pub u64);
-
-/// Keeps values outside their records. Members may differ in which values they keep there.
-pub trait ValueStore: fmt::Debug + Send + Sync + std::panic::RefUnwindSafe {
-    /// Takes a value that is being written, or returns `None` to leave it inline. It must not
-    /// wait, because the event loop may call it. The write may still be undone.
-    fn insert(&self, value: &[u8]) -> Option<ValueId>;
-
-    /// Fills `value`, which has the length of the value that was inserted. It may wait.
-    ///
-    /// # Errors
-    /// The value cannot be read, or is corrupt.
-    fn read(&self, id: ValueId, value: &mut [u8]) -> io::Result<()>;
-}
+/// The values of a larger result do not enter the cache, unless it has only one. A list therefore
+/// evicts nothing.
+const CACHED_RESULT_BYTES_MAX: u64 = 64 << 10;
 
 /// A stored value cannot be read. It is never reported as missing or empty instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot read a stored value: {0}")]
 pub struct LoadError(Box<str>);
 
-/// Loads the values of a store's records. It keeps no record in memory.
-#[derive(Clone, Debug, Default)]
-pub struct Values(pub(super) Option<Arc<dyn ValueStore>>);
-
-/// A result that is selected, and whose stored values are not loaded yet.
+/// A result that is selected, and may lack values that are only on disk.
 #[derive(Debug)]
 #[must_use]
 pub struct Unloaded<T> {
@@ -54,7 +36,6 @@ pub struct Unloaded<T> {
 /// The stored values that a result lacks.
 #[derive(Debug, Default)]
 pub struct WantedValues {
-    values: Values,
     /// Each record, after its position among the versions of the result.
     records: Vec<(usize, Record)>,
     next_position: usize,
@@ -63,8 +44,9 @@ pub struct WantedValues {
 /// Loaded values, for a reader that selects its records a second time.
 #[derive(Debug, Default)]
 pub(crate) struct LoadedValues {
-    /// The position of each value in `records`.
-    positions: BTreeMap<ValueId, usize>,
+    /// The position in `records` for the address of each stored value. The record next to it keeps
+    /// the address from being reused.
+    positions: BTreeMap<usize, (usize, Record)>,
     records: Vec<Record>,
 }
 
@@ -74,82 +56,64 @@ pub trait HasValues {
     fn set_values(&mut self, loaded: Vec<(usize, Record)>);
 }
 
-impl Values {
-    #[inline]
-    pub(super) fn insert(&self, value: &[u8]) -> Option<ValueId> {
-        self.0.as_ref().filter(|_| !value.is_empty())?.insert(value)
+impl LoadError {
+    pub(super) fn of(cause: impl fmt::Display) -> LoadError {
+        LoadError(cause.to_string().into())
     }
+}
 
-    /// Returns the record with its value inline, and waits if that is stored.
-    ///
-    /// # Errors
-    /// The value cannot be read.
-    #[inline]
-    pub fn load<'a>(&self, record: &'a Record) -> Result<Cow<'a, Record>, LoadError> {
-        match record.stored_id() {
-            None => Ok(Cow::Borrowed(record)),
-            Some(id) => self.read(record, id).map(Cow::Owned),
-        }
-    }
-
-    #[cold]
-    fn read(&self, record: &Record, id: ValueId) -> Result<Record, LoadError> {
-        let read = |value: &mut [u8]| match &self.0 {
-            Some(store) => store.read(id, value),
-            None => Err(io::Error::other("its record belongs to another store")),
-        };
-        record.with_inline_value(read).map_err(|error| LoadError(error.to_string().into()))
-    }
-
-    /// Starts to collect the stored values of a result.
-    #[must_use]
-    pub fn wanted(&self) -> WantedValues {
-        WantedValues { values: self.clone(), ..WantedValues::default() }
-    }
-
-    /// Prepares to load the values of these records.
-    pub fn of_all(&self, records: Vec<Record>) -> Unloaded<Vec<Record>> {
-        let mut wanted = self.wanted();
-        records.iter().for_each(|record| wanted.add(record));
-        wanted.of(records)
-    }
-
-    /// The same, for lookups by record.
-    pub(super) fn by_id<'a>(
-        &self,
-        records: impl Iterator<Item = &'a Record>,
-    ) -> Unloaded<LoadedValues> {
-        let records: Vec<Record> = records.filter(|it| it.is_stored()).cloned().collect();
-        let positions = records.iter().filter_map(Record::stored_id).zip(0..).collect();
-        self.of_all(records).map(|records| LoadedValues { positions, records })
-    }
-
+impl Unloaded<KeyVersion> {
     /// Prepares to load the value of one record.
-    pub fn of(&self, record: &Record) -> Unloaded<KeyVersion> {
-        let mut wanted = self.wanted();
+    pub fn version(record: &Record) -> Self {
+        let mut wanted = WantedValues::default();
         let version = wanted.version(record);
         wanted.of(version)
     }
 }
 
+impl Unloaded<Vec<Record>> {
+    /// Prepares to load the values of these records.
+    pub fn records(mut records: Vec<Record>) -> Self {
+        let mut wanted = WantedValues { next_position: records.len(), records: Vec::new() };
+        for (position, record) in records.iter_mut().enumerate().filter(|(_, it)| it.is_stored()) {
+            match record.cached() {
+                Some(cached) => *record = cached.into_owned(),
+                None => wanted.records.push((position, record.clone())),
+            }
+        }
+        wanted.of(records)
+    }
+}
+
+impl Unloaded<LoadedValues> {
+    /// Prepares to load the values of these records, for lookups by record.
+    pub(super) fn by_record<'a>(records: impl Iterator<Item = &'a Record>) -> Self {
+        let records: Vec<Record> = records.filter(|it| it.is_stored()).cloned().collect();
+        let position = |(position, it): (_, &Record)| Some((address(it)?, (position, it.clone())));
+        let positions = records.iter().enumerate().filter_map(position).collect();
+        Unloaded::records(records).map(|records| LoadedValues { positions, records })
+    }
+}
+
+fn address(record: &Record) -> Option<usize> {
+    record.stored().map(|value| Arc::as_ptr(value).addr())
+}
+
 impl WantedValues {
-    /// Returns the next version of the result. A stored value is empty until it is loaded.
+    /// Returns the next version of the result. A value on disk is empty until it is loaded.
     pub fn version(&mut self, record: &Record) -> KeyVersion {
-        self.add(record);
-        KeyVersion::from(if record.is_stored() { record.without_value() } else { record.entry() })
+        let Some(cached) = record.cached() else {
+            self.records.push((self.next_position, record.clone()));
+            return self.version_without_value(record);
+        };
+        self.next_position += 1;
+        cached.entry().into()
     }
 
     /// Returns the next version of the result, which is to have no value.
     pub fn version_without_value(&mut self, record: &Record) -> KeyVersion {
         self.next_position += 1;
         record.without_value().into()
-    }
-
-    fn add(&mut self, record: &Record) {
-        if record.is_stored() {
-            self.records.push((self.next_position, record.clone()));
-        }
-        self.next_position += 1;
     }
 
     /// Joins them with the result, which must have its versions in the order of their creation.
@@ -164,7 +128,7 @@ impl<T> Unloaded<T> {
         WantedValues::default().of(selected)
     }
 
-    /// The result without its stored values.
+    /// The result without the values that it lacks.
     pub fn selected(&self) -> &T {
         &self.selected
     }
@@ -187,26 +151,39 @@ impl<T> Unloaded<T> {
         if self.wanted.records.is_empty() { Ok(self.selected) } else { Err(self) }
     }
 
-    /// The result of a store whose values are all inline.
-    pub(super) fn in_memory(self) -> T {
-        assert!(self.wanted.records.is_empty(), "{IN_MEMORY}");
-        self.selected
-    }
-
-    /// Waits for the stored values, and returns the complete result.
-    ///
-    /// # Errors
-    /// A value cannot be read.
-    pub fn load(self) -> Result<T, LoadError>
+    /// The result of a released method, which cannot report that a value is unreadable.
+    pub(super) fn wait(mut self) -> T
     where
         T: HasValues,
     {
-        let Unloaded { mut selected, wanted: WantedValues { values, mut records, .. } } = self;
+        in_memory(self.fill());
+        self.selected
+    }
+
+    /// Waits for the values that it lacks, and returns the complete result.
+    ///
+    /// # Errors
+    /// A value cannot be read.
+    pub fn load(mut self) -> Result<T, LoadError>
+    where
+        T: HasValues,
+    {
+        self.fill().map(|()| self.selected)
+    }
+
+    fn fill(&mut self) -> Result<(), LoadError>
+    where
+        T: HasValues,
+    {
+        let may_cache =
+            self.wanted.next_position <= 1 || self.stored_bytes() <= CACHED_RESULT_BYTES_MAX;
+        let mut records = std::mem::take(&mut self.wanted.records);
         for (_, record) in &mut records {
-            *record = values.load(record)?.into_owned();
+            *record =
+                if may_cache { record.load_and_cache()? } else { record.load()?.into_owned() };
         }
-        selected.set_values(records);
-        Ok(selected)
+        self.selected.set_values(records);
+        Ok(())
     }
 }
 
@@ -224,8 +201,8 @@ impl LoadedValues {
     /// The record with its value, unless that is stored and not among these.
     #[inline]
     pub(super) fn entry<'a>(&'a self, record: &'a Record) -> Option<EntryRef<'a>> {
-        let Some(id) = record.stored_id() else { return Some(record.entry()) };
-        self.records.get(*self.positions.get(&id)?).map(Record::entry)
+        let Some(address) = address(record) else { return Some(record.entry()) };
+        self.records.get(self.positions.get(&address)?.0).map(Record::entry)
     }
 }
 
@@ -265,8 +242,8 @@ impl From<LoadError> for io::Error {
 
 pub(super) const IN_MEMORY: &str = "this method requires that all values are inline";
 
-/// Unwraps the result of a released method. Only a store with a [`ValueStore`] can have an error.
+/// Unwraps the result of a released method. Only a store with value files can have an error.
 pub(super) fn in_memory<T: Default, E>(result: Result<T, E>) -> T {
-    assert!(result.is_ok(), "{IN_MEMORY}");
+    assert!(result.is_ok(), "this method requires that all values can be read");
     result.unwrap_or_default()
 }

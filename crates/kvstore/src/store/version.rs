@@ -25,6 +25,24 @@ impl From<EntryRef<'_>> for KeyVersion {
     }
 }
 
+/// Identifies the value of one version of a key, on every member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValueName {
+    /// The key, or its first [`KEY_BYTES_MAX`](Self::KEY_BYTES_MAX) bytes.
+    pub key: Bytes,
+    /// The revision that wrote it.
+    pub revision: Revision,
+    /// The length of the value.
+    pub length: u32,
+    /// The CRC-32 of the value.
+    pub checksum: u32,
+}
+
+impl ValueName {
+    /// A key can be larger than a frame.
+    pub const KEY_BYTES_MAX: usize = 64 << 10;
+}
+
 /// A key that a scan has looked at.
 #[derive(Clone, Copy, Debug)]
 pub struct ScanStep<'a> {

@@ -9,7 +9,7 @@ use super::keyspace::Keyspace;
 use super::range::{KeyRange, Keys};
 use super::reply::{EntryRef, Revision};
 use super::version::{HistoryPage, HistoryPosition, PageBudget, ScanStep};
-use crate::store::{Leases, LoadError, Order, Record, Unloaded, Values};
+use crate::store::{Leases, LoadError, Order, Record, Unloaded};
 
 /// The keys of a store as they were at one revision. Later writes and compactions do not show in
 /// it.
@@ -34,12 +34,6 @@ pub struct ScannedKey<'a> {
 }
 
 impl View {
-    /// Loads the values of this view's records.
-    #[doc(hidden)]
-    pub fn values(&self) -> &Values {
-        &self.keyspace.values
-    }
-
     /// The users and roles. While the pointer is the same, nothing about them has changed.
     #[doc(hidden)]
     pub fn auth(&self) -> &Arc<Auth> {
@@ -138,7 +132,7 @@ impl View {
         let mut digest = Digest::new();
         for scanned in self.scan_records(&KeyRange::all(), Order::Ascending) {
             let Some(record) = scanned.record else { continue };
-            self.values().load(record)?.entry().digest(&mut digest);
+            record.load()?.entry().digest(&mut digest);
         }
         Ok(digest.finish())
     }
@@ -153,7 +147,7 @@ impl View {
         from: Option<HistoryPosition>,
         budget: PageBudget,
     ) -> Result<HistoryPage, Rejection> {
-        self.select_changes(keys, from, budget).map(Unloaded::in_memory)
+        self.select_changes(keys, from, budget).map(Unloaded::wait)
     }
 
     /// Like [`changes`](Self::changes), without loading values.

@@ -31,6 +31,9 @@ pub mod peer;
 pub mod query;
 #[doc(hidden)]
 pub mod read_txn;
+#[cfg(feature = "service")]
+#[doc(hidden)]
+pub mod repair;
 pub mod request;
 pub mod response;
 #[cfg(feature = "service")]

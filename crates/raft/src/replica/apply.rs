@@ -4,7 +4,7 @@
 use super::job::JobKind;
 use super::proposals::take_proposed;
 use super::{Completion, Fatal, Replica};
-use crate::node::{Entries, Entry, EntryKind};
+use crate::node::{Config, Entries, Entry, EntryKind};
 use crate::state_machine::{SlowCommand, StateMachine};
 
 /// The portion of committed entries that the node has handed out.
@@ -20,6 +20,8 @@ pub(super) struct Unapplied<M: StateMachine> {
 
 enum Slow<M: StateMachine> {
     Running,
+    /// It runs again after this many ticks.
+    Paused(Box<dyn SlowCommand<M>>, u32),
     Done(Box<dyn SlowCommand<M>>),
 }
 
@@ -34,11 +36,30 @@ impl<M: StateMachine> Unapplied<M> {
 
     /// Whether there are entries that do not wait for a job.
     pub(super) fn is_ready(&self) -> bool {
-        !self.is_empty() && !matches!(self.slow, Some(Slow::Running))
+        !self.is_empty() && !matches!(self.slow, Some(Slow::Running | Slow::Paused(..)))
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        matches!(self.slow, Some(Slow::Paused(..)))
     }
 
     pub(super) fn on_slow_command_done(&mut self, command: Box<dyn SlowCommand<M>>) {
-        self.slow = Some(Slow::Done(command));
+        self.slow = Some(match command.must_run_again() {
+            true => Slow::Paused(command, Config::TICKS_PER_HEARTBEAT),
+            false => Slow::Done(command),
+        });
+    }
+
+    /// Returns a paused command when it is to run again.
+    pub(super) fn tick(&mut self) -> Option<Box<dyn SlowCommand<M>>> {
+        let Some(Slow::Paused(_, ticks)) = &mut self.slow else { return None };
+        *ticks -= 1;
+        if *ticks == 0
+            && let Some(Slow::Paused(command, _)) = self.slow.replace(Slow::Running)
+        {
+            return Some(command);
+        }
+        None
     }
 }
 

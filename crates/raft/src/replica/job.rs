@@ -6,8 +6,8 @@ use std::io;
 use bytes::Bytes;
 
 use crate::node::{Configuration, Member, SnapshotId, SnapshotPoint};
-use crate::state_machine::{SlowCommand, StateMachine};
-use crate::storage::{SnapshotError, SnapshotStore};
+use crate::state_machine::{BackgroundWork, SlowCommand, StateMachine};
+use crate::storage::{Lacking, SnapshotError, SnapshotStore};
 
 /// Work to be run by the owner of a replica, on any thread, and brought back with
 /// [`Replica::finish_job`](super::Replica::finish_job). Until it is run or dropped, the data
@@ -37,12 +37,20 @@ pub(super) enum JobKind<M: StateMachine> {
     Check(SnapshotId),
     /// Reads a part of a snapshot, to be sent.
     ReadChunk { to: Member, snapshot: SnapshotId, offset: u64, bytes: u64 },
+    /// Reads an attachment of a snapshot again, which could not be sent or arrived damaged.
+    CheckAttachment { snapshot: SnapshotId, file: SnapshotId },
+    /// Reads a part of an attachment, to be sent.
+    ReadAttachmentChunk { to: Member, file: SnapshotId, offset: u64, bytes: u64 },
     /// Finds out how much of a snapshot is here already.
     BeginReceiving(SnapshotId),
     /// Writes a part of a snapshot that is being received.
     WritePiece { snapshot: SnapshotId, offset: u64, pieces: Vec<Bytes> },
-    /// Makes a state machine of a snapshot that was received.
+    /// Makes a state machine of a snapshot that was received, unless it lacks an attachment.
     FinishReceiving(SnapshotId),
+    /// Verifies an attachment that was received, and gives it its name.
+    FinishAttachment(SnapshotId),
+    /// Writes attachments between snapshots.
+    Background(BackgroundWork),
     /// Lets go of a state machine, which takes time in proportion to its size.
     Drop(M),
     /// Does the slow part of a command.
@@ -56,6 +64,15 @@ pub(super) enum JobResult<M: StateMachine> {
     SpaceReserved(io::Result<()>),
     Checked(SnapshotId, Result<(), SnapshotError>),
     ChunkRead(Member, SnapshotId, u64, Result<Vec<u8>, SnapshotError>),
+    AttachmentChecked {
+        snapshot: SnapshotId,
+        file: SnapshotId,
+        result: Result<(), SnapshotError>,
+    },
+    AttachmentChunkRead(Member, SnapshotId, u64, Option<Vec<u8>>),
+    Lacks(SnapshotId, Lacking),
+    AttachmentFinished(SnapshotId, Result<(), SnapshotError>),
+    BackgroundDone(io::Result<()>),
     Begun(SnapshotId, Result<u64, SnapshotError>),
     PieceWritten(SnapshotId, u64, Result<(), SnapshotError>),
     Restored(SnapshotId, Result<(Configuration, M), SnapshotError>),
@@ -106,9 +123,23 @@ impl<M: StateMachine> Job<M> {
                 let written = store.write_piece(snapshot, offset, &pieces);
                 JobResult::PieceWritten(snapshot, end, written)
             }
-            JobKind::FinishReceiving(snapshot) => {
-                JobResult::Restored(snapshot, store.finish_receiving(snapshot))
+            JobKind::FinishReceiving(snapshot) => match store.begin_attachment(snapshot) {
+                Ok(None) => JobResult::Restored(snapshot, store.finish_receiving(snapshot)),
+                Ok(Some(lacking)) => JobResult::Lacks(snapshot, lacking),
+                Err(error) => JobResult::Restored(snapshot, Err(error)),
+            },
+            JobKind::FinishAttachment(file) => {
+                JobResult::AttachmentFinished(file, store.finish_attachment(file))
             }
+            JobKind::CheckAttachment { snapshot, file } => {
+                let result = store.check_attachment(snapshot, file);
+                JobResult::AttachmentChecked { snapshot, file, result }
+            }
+            JobKind::ReadAttachmentChunk { to, file, offset, bytes } => {
+                let read = store.read_attachment_chunk(file, offset, bytes);
+                JobResult::AttachmentChunkRead(to, file, offset, read.ok())
+            }
+            JobKind::Background(work) => JobResult::BackgroundDone(work()),
             JobKind::RunCommand(mut command) => {
                 command.run();
                 JobResult::CommandRun(command)

@@ -4,6 +4,7 @@
 //! are removed only then. A server whose state has shrunk, and that receives few writes, would keep
 //! its largest snapshot and the log around it indefinitely. A periodic check therefore writes a
 //! snapshot of a state that has shrunk, and removes the files that followers no longer need.
+//! It also writes the snapshots with which a state machine frees or replaces attachments.
 
 use super::Replica;
 use super::job::JobKind;
@@ -36,6 +37,41 @@ pub(super) struct Reclaim {
     shrinkage: Shrinkage,
     /// The snapshots that were needed when the others were last removed.
     kept_snapshots: Vec<SnapshotId>,
+    requests: Requests,
+}
+
+impl Reclaim {
+    pub(super) fn on_written(&mut self) {
+        self.requests.is_open = false;
+    }
+}
+
+/// Paces the snapshots that the state machine [wants](StateMachine::wants_snapshot).
+#[derive(Debug, Default)]
+struct Requests {
+    /// No snapshot was written since the last request.
+    is_open: bool,
+    /// The size of the attachments at the last attempt.
+    attached_bytes: u64,
+    waited_checks: u32,
+    backoff_checks: u32,
+}
+
+impl Requests {
+    /// Whether to write a snapshot now. Attempts that change nothing become ever rarer.
+    fn is_snapshot_due(&mut self, is_wanted: bool, attached_bytes: u64) -> bool {
+        self.is_open |= is_wanted;
+        if !self.is_open || self.attached_bytes != attached_bytes {
+            self.backoff_checks = 0;
+        }
+        self.waited_checks = self.waited_checks.saturating_add(1);
+        if !self.is_open || self.waited_checks <= self.backoff_checks {
+            return false;
+        }
+        (self.attached_bytes, self.waited_checks) = (attached_bytes, 0);
+        self.backoff_checks = (2 * self.backoff_checks).clamp(1, BACKOFF_CHECKS_MAX);
+        true
+    }
 }
 
 /// The sizes that one check compares, in bytes.
@@ -114,6 +150,7 @@ impl<M: StateMachine> Replica<M> {
             check_in_ticks: options.interval_ticks,
             shrinkage: Shrinkage::new(options, self.state_bytes().unwrap_or(0)),
             kept_snapshots: Vec::new(),
+            requests: Requests::default(),
         });
     }
 
@@ -136,6 +173,7 @@ impl<M: StateMachine> Replica<M> {
         }
         reclaim.check_in_ticks = reclaim.shrinkage.options.interval_ticks;
         self.snapshot_if_shrunk();
+        self.snapshot_if_wanted();
         self.release_log();
         self.remove_unneeded_snapshots();
     }
@@ -149,6 +187,16 @@ impl<M: StateMachine> Replica<M> {
             self.node.want_snapshot();
             // Cached entries lie scattered in the freed memory, where each keeps a page in use.
             self.node.evict_applied_entries();
+        }
+    }
+
+    fn snapshot_if_wanted(&mut self) {
+        let Some((machine, reclaim)) = self.machine.as_ref().zip(self.snapshots.reclaim.as_mut())
+        else {
+            return;
+        };
+        if reclaim.requests.is_snapshot_due(machine.wants_snapshot(), machine.attached_bytes()) {
+            self.node.want_snapshot_even_if_unchanged();
         }
     }
 
@@ -170,7 +218,8 @@ impl<M: StateMachine> Replica<M> {
         self.node.replace_oversized_offers();
         let needed = self.node.needed_snapshots();
         let Some(reclaim) = &mut self.snapshots.reclaim else { return };
-        if reclaim.kept_snapshots != needed {
+        if reclaim.kept_snapshots != needed || self.snapshots.store.attachments().may_have_unused()
+        {
             reclaim.kept_snapshots.clone_from(&needed);
             self.snapshots.jobs.push_back(JobKind::RemoveUnneeded(needed));
         }

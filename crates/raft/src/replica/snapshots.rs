@@ -2,10 +2,12 @@
 //! other replicas, so that neither appends nor heartbeats nor elections ever wait for a snapshot.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::io;
 use std::time::Duration;
 
 use super::job::{Job, JobDone, JobKind, JobResult};
 use super::reclaim::Reclaim;
+use super::snapshot_event::SnapshotEvent;
 use super::snapshot_transfer::{
     ChunkToRead, Receiver, ReceiverAction, SendRate, Sender, SendingStatus, SnapshotEnvelope,
     SnapshotMessage,
@@ -13,82 +15,10 @@ use super::snapshot_transfer::{
 use super::space::SpaceMonitor;
 use super::{Carried, Completion, Replica, Transport};
 use crate::node::{
-    Configuration, Index, Member, NodeId, SnapshotDecision, SnapshotId, SnapshotOffer,
-    SnapshotPoint,
+    Configuration, Member, Node, SnapshotDecision, SnapshotId, SnapshotOffer, SnapshotPoint,
 };
 use crate::state_machine::StateMachine;
 use crate::storage::{SnapshotError, SnapshotStore};
-
-/// Something that happened to a snapshot, for the people who watch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SnapshotEvent {
-    /// One was written, and the log that it covers was discarded.
-    Written {
-        /// The last entry that it covers.
-        index: Index,
-        /// The size of its file.
-        bytes: u64,
-        /// How long it took.
-        took: Duration,
-        /// The first entry that the log still has.
-        log_from: Index,
-    },
-    /// One could not be written. It is tried again later.
-    NotWritten {
-        /// Why.
-        reason: String,
-    },
-    /// Another server fetches one from here, from a certain byte on.
-    Sending {
-        /// The other server.
-        to: NodeId,
-        /// The last entry that it covers.
-        index: Index,
-        /// Where it begins or goes on.
-        offset: u64,
-        /// The size of its file.
-        bytes: u64,
-    },
-    /// The last byte of it has left.
-    Sent {
-        /// The other server.
-        to: NodeId,
-        /// The last entry that it covers.
-        index: Index,
-        /// The size of its file.
-        bytes: u64,
-    },
-    /// This server fetches one from another, from a certain byte on.
-    Receiving {
-        /// The other server.
-        from: NodeId,
-        /// The last entry that it covers.
-        index: Index,
-        /// Where it begins or goes on.
-        offset: u64,
-        /// The size of its file.
-        bytes: u64,
-    },
-    /// All of it is here, whole, and was made into a state machine.
-    Received {
-        /// The last entry that it covers.
-        index: Index,
-        /// The size of its file.
-        bytes: u64,
-        /// How long checking and restoring it took.
-        took: Duration,
-    },
-    /// One could not be received. It is tried again.
-    NotReceived {
-        /// Why.
-        reason: String,
-    },
-    /// One on this server's disk is damaged.
-    Damaged {
-        /// What is wrong with it.
-        reason: String,
-    },
-}
 
 /// A snapshot that was received and waits for its install.
 struct Received<M> {
@@ -115,6 +45,8 @@ pub(super) struct Snapshots<M: StateMachine> {
     pub(super) space: SpaceMonitor,
     /// `None` unless the owner has enabled it.
     pub(super) reclaim: Option<Reclaim>,
+    /// The ticks until the state machine may start background work; `None` while that runs.
+    background_in_ticks: Option<u32>,
 }
 
 impl<M: StateMachine> Snapshots<M> {
@@ -137,6 +69,7 @@ impl<M: StateMachine> Snapshots<M> {
             events: Vec::new(),
             space: SpaceMonitor::default(),
             reclaim: None,
+            background_in_ticks: Some(0),
         }
     }
 
@@ -164,6 +97,13 @@ impl<M: StateMachine> Snapshots<M> {
     fn check(&mut self, snapshot: SnapshotId) {
         if self.checking.insert(snapshot) {
             self.jobs.push_back(JobKind::Check(snapshot));
+        }
+    }
+
+    /// The same for an attachment of that snapshot.
+    fn check_attachment(&mut self, snapshot: SnapshotId, file: SnapshotId) {
+        if self.checking.insert(file) {
+            self.jobs.push_back(JobKind::CheckAttachment { snapshot, file });
         }
     }
 
@@ -203,6 +143,12 @@ impl<M: StateMachine> Drop for Snapshots<M> {
 impl<M: StateMachine> Replica<M> {
     /// Work that takes long, to be run anywhere and brought back. Several may be out at once.
     pub fn take_job(&mut self) -> Option<Job<M>> {
+        if self.snapshots.background_in_ticks == Some(0)
+            && let Some(work) = self.machine.as_ref().and_then(M::background_work)
+        {
+            self.snapshots.background_in_ticks = None;
+            self.snapshots.jobs.push_back(JobKind::Background(work));
+        }
         self.failure.is_none().then(|| self.snapshots.take_job())?
     }
 
@@ -212,18 +158,23 @@ impl<M: StateMachine> Replica<M> {
         if to != self.node.me() {
             return;
         }
-        let is_offered = self.node.offer_to(from) == Some(snapshot);
+        let offer = offer_with(&self.node, from, snapshot);
+        let (is_offered, is_attachment) = (offer.is_some(), offer != Some(snapshot));
         match message {
             SnapshotMessage::Fetch { offset, until } if is_offered => {
                 let begins = self.snapshots.sender.on_fetch(from, snapshot, offset, until);
                 let (to, index, bytes) = (from.id, snapshot.position.index, snapshot.bytes);
                 let sending = SnapshotEvent::Sending { to, index, offset, bytes };
-                self.snapshots.events.extend(begins.then_some(sending));
+                self.snapshots.events.extend((begins && !is_attachment).then_some(sending));
             }
             SnapshotMessage::WindowUpdate { until } if is_offered => {
                 self.snapshots.sender.on_window_update(from, snapshot, until);
             }
-            SnapshotMessage::Corrupt if is_offered => self.snapshots.check(snapshot),
+            SnapshotMessage::Corrupt => match offer {
+                Some(offer) if is_attachment => self.snapshots.check_attachment(offer, snapshot),
+                Some(offer) => self.snapshots.check(offer),
+                None => {}
+            },
             SnapshotMessage::Chunk { offset, content } => {
                 let actions = self.snapshots.receiver.on_chunk(snapshot, offset, content);
                 self.execute_receiver_actions(actions.into_iter().collect());
@@ -247,6 +198,10 @@ impl<M: StateMachine> Replica<M> {
         // until it timed out this server would report that it is far behind.
         self.snapshots.receiver.abandon_unless(|snapshot| self.node.is_of_use(snapshot.position));
         self.node.postpone_snapshot(self.machine.as_ref().map_or(0, M::history_bytes));
+        self.node.set_attached_bytes(self.machine.as_ref().map_or(0, M::attached_bytes));
+        if let Some(ticks) = &mut self.snapshots.background_in_ticks {
+            *ticks = ticks.saturating_sub(1);
+        }
         self.monitor_space();
         self.tick_reclaim();
     }
@@ -296,6 +251,9 @@ impl<M: StateMachine> Replica<M> {
                 ReceiverAction::Restore(snapshot) => {
                     snapshots.jobs.push_back(JobKind::FinishReceiving(snapshot));
                 }
+                ReceiverAction::FinishAttachment(file) => {
+                    snapshots.jobs.push_back(JobKind::FinishAttachment(file));
+                }
             }
         }
     }
@@ -317,6 +275,30 @@ impl<M: StateMachine> Replica<M> {
                 }
                 self.snapshots.sender.on_read(to, snapshot, offset, result.ok());
             }
+            JobResult::AttachmentChecked { snapshot, file, result } => {
+                self.snapshots.checking.remove(&file);
+                if let Err(error @ SnapshotError::Damaged { .. }) = &result {
+                    self.on_damaged(snapshot, error);
+                }
+            }
+            JobResult::AttachmentChunkRead(to, file, offset, bytes) => {
+                if let (None, Some(offer)) = (&bytes, offer_with(&self.node, to, file)) {
+                    self.snapshots.check_attachment(offer, file);
+                }
+                self.snapshots.sender.on_read(to, file, offset, bytes);
+            }
+            JobResult::Lacks(snapshot, lacking) => {
+                let actions = self.snapshots.receiver.on_lacking(snapshot, lacking);
+                self.execute_receiver_actions(actions);
+            }
+            JobResult::AttachmentFinished(file, Ok(())) => {
+                let action = self.snapshots.receiver.on_attachment_finished(file);
+                self.execute_receiver_actions(action.into_iter().collect());
+            }
+            JobResult::AttachmentFinished(file, Err(error)) => {
+                self.on_restored(file, Err(error), took)
+            }
+            JobResult::BackgroundDone(result) => self.on_background_done(result),
             JobResult::Begun(snapshot, Ok(have)) => {
                 let actions = self.snapshots.receiver.on_begun(snapshot, have);
                 self.execute_receiver_actions(actions);
@@ -337,10 +319,18 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
+    fn on_background_done(&mut self, result: io::Result<()>) {
+        self.snapshots.background_in_ticks = Some(if result.is_ok() { 0 } else { RETRY_TICKS });
+        let failed =
+            result.err().map(|error| SnapshotEvent::NotWritten { reason: error.to_string() });
+        self.snapshots.events.extend(failed);
+    }
+
     fn on_written(&mut self, result: Result<SnapshotId, SnapshotError>, took: Duration) {
         match result {
             Ok(snapshot) => {
                 self.node.on_snapshot_written(snapshot);
+                self.snapshots.reclaim.iter_mut().for_each(Reclaim::on_written);
                 let log_from = self.node.status().compacted.next();
                 let (index, bytes) = (snapshot.position.index, snapshot.bytes);
                 let event = SnapshotEvent::Written { index, bytes, took, log_from };
@@ -458,15 +448,19 @@ impl<M: StateMachine> Replica<M> {
         if snapshots.sender.is_idle() {
             return;
         }
-        snapshots.sender.retain(|to, snapshot| node.offer_to(to) == Some(snapshot));
+        snapshots.sender.retain(|to, file| offer_with(node, to, file).is_some());
         let ended = snapshots.sender.send(node.me(), |envelope| transport.send_snapshot(envelope));
         for SendingStatus { to, snapshot, .. } in ended {
             let (index, bytes) = (snapshot.position.index, snapshot.bytes);
-            snapshots.events.push(SnapshotEvent::Sent { to: to.id, index, bytes });
+            let sent = SnapshotEvent::Sent { to: to.id, index, bytes };
+            snapshots.events.extend((node.offer_to(to) == Some(snapshot)).then_some(sent));
         }
         while let Some(read) = snapshots.sender.take_read() {
             let ChunkToRead { to, snapshot, offset, bytes } = read;
-            snapshots.jobs.push_back(JobKind::ReadChunk { to, snapshot, offset, bytes });
+            snapshots.jobs.push_back(match node.offer_to(to) == Some(snapshot) {
+                true => JobKind::ReadChunk { to, snapshot, offset, bytes },
+                false => JobKind::ReadAttachmentChunk { to, file: snapshot, offset, bytes },
+            });
         }
     }
 
@@ -493,16 +487,23 @@ impl<M: StateMachine> Replica<M> {
     }
 }
 
+/// The snapshot that is offered to `member`, if `file` is that snapshot or may be an attachment.
+fn offer_with(node: &Node, member: Member, file: SnapshotId) -> Option<SnapshotId> {
+    node.offer_to(member).filter(|offer| offer.position == file.position)
+}
+
+/// The pause after background work has failed.
+const RETRY_TICKS: u32 = 1000;
+
 /// Messages that wait for the way to be free.
 const MESSAGES_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::{Position, Term};
+    use crate::node::{Index, Position, Term};
     use crate::state_machine::Undecodable;
     use crate::storage::SnapshotOptions;
-    use std::io;
     use std::sync::Arc;
     use wal::sim_disk::SimDisk;
 

@@ -15,7 +15,7 @@
 //! lost-history    only after a lossy repair: the server must not start with what is left
 //! stale-address   only after the cluster has changed this server's address: the configured one
 //! restoring   only while a snapshot is restored: no server starts; it becomes the identity
-//! snapshots/  the state machine at some indexes, each a file of its own
+//! snapshots/  the state machine at some indexes, each a file of its own, and their attachments
 //! ```
 //!
 //! After a recovery ([`QuorumLossRecovery`]) all but lock and identity lies in `recovered-N/`.
@@ -23,6 +23,7 @@
 //! [`DataDirReport`] looks at all of it without touching anything.
 
 mod atomic_file;
+mod attachments;
 mod compaction;
 mod damaged;
 mod data_dir;
@@ -52,6 +53,8 @@ mod unreadable_segments;
 pub use crate::compat::Home;
 #[doc(hidden)]
 pub use crate::compat::storage::*;
+#[doc(hidden)]
+pub use attachments::{Attachment, AttachmentId, AttachmentSettings, Attachments};
 pub use damaged::ReadBack;
 pub use data_dir::{DataDir, DataDirError, check_data_loss_marker};
 pub use data_loss_marker::{
@@ -75,6 +78,7 @@ pub use snapshot_export::{
     CORRUPT_RANGES_MAX, CorruptRange, SnapshotFile, SnapshotMetadata, SnapshotWriter,
 };
 pub use snapshot_file::{SnapshotError, StateHasher, StopFlag};
+pub(crate) use snapshot_store::Lacking;
 pub use snapshot_store::{SnapshotOptions, SnapshotStore};
 pub use startup::{SnapshotFindings, StartupState};
 pub use wal::{Disk, RealDisk};

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use wal::File;
+use wal::{Disk, File};
 
 use super::snapshot_store::SnapshotStore;
 
@@ -36,6 +36,17 @@ impl ReservedSpace {
 
     pub(super) fn set_bytes(&self, bytes: u64) {
         self.bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Gives up to `bytes` of the space back to the disk.
+    pub(super) fn shrink(&self, disk: &dyn Disk, bytes: u64) -> io::Result<()> {
+        let _turn = self.lock();
+        let file = disk.open(NEXT)?;
+        let left = file.len()?.saturating_sub(bytes);
+        self.set_bytes(left);
+        file.set_len(left)?;
+        // A journaling file system reuses the blocks only after it has committed their release.
+        file.sync_all()
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use wal::disk::{read_exact_at, uninterrupted};
 use wal::{Disk, File};
 
+use super::attachments::Attachments;
 use super::snapshot_file::{
     HeaderStatus, PieceSizes, SECTOR, SnapshotError, SnapshotHeader, StateHasher, StateWriter,
     StopFlag, check_block, to_size,
@@ -15,6 +16,7 @@ use super::snapshot_reader::StateReader;
 use super::snapshot_store::SnapshotOptions;
 use super::snapshot_trailer::{bytes_before_trailer, check_trailer};
 use crate::node::{Configuration, Position, SnapshotId, SnapshotPoint};
+use crate::state_machine::StateMachine;
 
 /// A snapshot that is being saved to a file. The file has its name once it is whole and durable;
 /// dropped before that, nothing is left of it.
@@ -59,7 +61,7 @@ impl SnapshotWriter {
         Ok(Self { disk, name: name.to_string(), temporary, writer: Some(writer) })
     }
 
-    /// Names the [version of the state](crate::StateMachine::state_version) in the header.
+    /// Names the [version of the state](StateMachine::state_version) in the header.
     pub fn set_state_version(&mut self, version: u16) {
         self.writer.iter_mut().for_each(|writer| writer.set_state_version(version));
     }
@@ -159,6 +161,8 @@ pub struct SnapshotFile {
     /// Whether the file ends with the trailer that etcd's clients expect.
     has_trailer: bool,
     file_bytes: u64,
+    /// The directory in which its attachments are expected.
+    attachments: Option<Attachments>,
 }
 
 impl SnapshotFile {
@@ -186,7 +190,46 @@ impl SnapshotFile {
         let before_trailer = bytes_before_trailer(file.as_ref(), file_bytes);
         let bytes = before_trailer.unwrap_or(file_bytes);
         let header = SnapshotHeader::read_within(file.as_ref(), &path, bytes)?;
-        Ok(Self { file, path, header, has_trailer: before_trailer.is_some(), file_bytes })
+        let has_trailer = before_trailer.is_some();
+        Ok(Self { file, path, header, has_trailer, file_bytes, attachments: None })
+    }
+
+    /// Whether it is a server's own snapshot that needs other files of its directory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_attachments(&self) -> bool {
+        self.header.has_attachments
+    }
+
+    /// Names the directory in which [`restore`](Self::restore) finds those files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_attachments(self, directory: Arc<dyn Disk>) -> Self {
+        Self { attachments: Some(Attachments::new(directory, None)), ..self }
+    }
+
+    /// Makes a state machine of the state, which may have attachments.
+    ///
+    /// # Errors
+    /// It is damaged, an attachment is missing, or what is read is no state.
+    #[doc(hidden)]
+    pub fn restore<M: StateMachine>(&self) -> Result<M, SnapshotError> {
+        let Some(attachments) = self.attachments.as_ref().filter(|_| self.has_attachments()) else {
+            return self.read_state(M::restore);
+        };
+        let stop = StopFlag::default();
+        let reader = StateReader::with_header(self.file.as_ref(), self.header.clone(), &stop);
+        reader
+            .restore(attachments)
+            .map(|(_, machine)| machine)
+            .map_err(|error| self.damaged(&error))
+    }
+
+    /// The error for a state that cannot be read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn damaged(&self, error: &io::Error) -> SnapshotError {
+        SnapshotError::Damaged { path: self.path.clone(), what: error.to_string() }
     }
 
     /// What it says that it is.
@@ -199,7 +242,7 @@ impl SnapshotFile {
     ///
     /// # Errors
     /// [`SnapshotError::Version`].
-    pub fn readable_by<M: crate::StateMachine>(self) -> Result<Self, SnapshotError> {
+    pub fn readable_by<M: StateMachine>(self) -> Result<Self, SnapshotError> {
         match self.header.state_version {
             version if version > M::STATE_VERSION_MAX => {
                 Err(SnapshotError::Version { path: self.path, version })
@@ -217,10 +260,11 @@ impl SnapshotFile {
         read: impl FnOnce(&mut dyn Read) -> io::Result<T>,
     ) -> Result<T, SnapshotError> {
         let stop = StopFlag::default();
-        let damaged = |error: io::Error| SnapshotError::Damaged {
-            path: self.path.clone(),
-            what: error.to_string(),
-        };
+        let damaged = |error: io::Error| self.damaged(&error);
+        if self.has_attachments() {
+            let what = "it is incomplete without the other files of its data directory";
+            return Err(damaged(io::Error::other(what)));
+        }
         // Nothing is lost if the cache stays.
         let _ = self.file.drop_cache();
         let reader = StateReader::with_header(self.file.as_ref(), self.header.clone(), &stop);

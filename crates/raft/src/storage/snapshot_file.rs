@@ -14,6 +14,9 @@
 //! the configuration again, the header again
 //! ```
 //!
+//! In version 4, the state begins with the list of its attachments: their number as a u64, and for
+//! each its hash `[u8; 16]` and its size u64.
+//!
 //! The hash is the first half of the BLAKE3 over index, term, the configuration with its length,
 //! and the state. Equal states make equal files. The header comes last, when all else is synced; a
 //! file is a snapshot once it has its name.
@@ -27,11 +30,14 @@ use blake3::Hasher;
 use wal::File;
 use wal::disk::{read_exact_at, uninterrupted, write_all_at};
 
+use super::attachments::{Attachment, write_list};
 use crate::node::{Configuration, Index, Position, SnapshotId, Term};
 
 const MAGIC: &[u8; 8] = b"KVCTLSNP";
 /// Raised when the layout or the hash changes.
 const VERSION: u16 = 3;
+/// The same layout, for a state that has attachments.
+const WITH_ATTACHMENTS: u16 = 4;
 /// The same layout with state version 0. Such states are written in it: the first release reads it.
 const UNVERSIONED_STATE: u16 = 2;
 pub(super) const SECTOR: u64 = 512;
@@ -112,6 +118,7 @@ pub(crate) struct SnapshotHeader {
     pub(super) state_bytes: u64,
     pub(super) block_bytes: u32,
     pub(super) state_version: u16,
+    pub(super) has_attachments: bool,
 }
 
 impl SnapshotHeader {
@@ -126,7 +133,11 @@ impl SnapshotHeader {
         let SnapshotId { position, bytes, hash } = self.id;
         let mut header = Vec::with_capacity(to_size(SECTOR));
         header.extend_from_slice(MAGIC);
-        let version = if self.state_version == 0 { UNVERSIONED_STATE } else { VERSION };
+        let version = match self.state_version {
+            _ if self.has_attachments => WITH_ATTACHMENTS,
+            0 => UNVERSIONED_STATE,
+            _ => VERSION,
+        };
         header.extend_from_slice(&version.to_le_bytes());
         header.extend_from_slice(&self.state_version.to_le_bytes());
         header.extend_from_slice(&configuration_bytes.to_le_bytes());
@@ -201,7 +212,7 @@ impl SnapshotHeader {
         let mut header = [0; 512];
         read_exact_at(file, &mut header, place).map_err(|error| error.to_string())?;
         let raw = decode_header(&header).ok_or("its header is damaged")?;
-        if ![UNVERSIONED_STATE, VERSION].contains(&raw.version) {
+        if ![UNVERSIONED_STATE, VERSION, WITH_ATTACHMENTS].contains(&raw.version) {
             return Ok(HeaderStatus::Version(raw.version));
         }
         if raw.id.bytes != bytes {
@@ -226,7 +237,9 @@ impl SnapshotHeader {
         let encoded = body.get(..to_size(raw.configuration_bytes.into())).unwrap_or_default();
         let configuration = Configuration::decode(encoded).map_err(|error| error.to_string())?;
         let RawHeader { id, state_bytes, block_bytes, state_version, .. } = raw;
-        let header = Self { id, configuration, state_bytes, block_bytes, state_version };
+        let has_attachments = raw.version == WITH_ATTACHMENTS;
+        let header =
+            Self { id, configuration, state_bytes, block_bytes, state_version, has_attachments };
         match header.file_bytes() == Some(bytes) {
             true => Ok(HeaderStatus::Whole(header)),
             false => Err("its length fields are inconsistent".into()),
@@ -350,6 +363,12 @@ impl StateWriter {
         self.header.state_version = version;
     }
 
+    /// Lists the attachments of the state, before any of it is written.
+    pub(super) fn list(&mut self, attachments: &[Attachment]) -> io::Result<()> {
+        self.header.has_attachments = !attachments.is_empty();
+        if attachments.is_empty() { Ok(()) } else { write_list(self, attachments) }
+    }
+
     pub(super) fn new(
         file: Box<dyn File>,
         position: Position,
@@ -359,8 +378,14 @@ impl StateWriter {
     ) -> Self {
         let id = SnapshotId { position, bytes: 0, hash: [0; 16] };
         let block_bytes = sizes.block_bytes.clamp(*BLOCK_BYTES.start(), *BLOCK_BYTES.end());
-        let header =
-            SnapshotHeader { id, configuration, state_bytes: 0, block_bytes, state_version: 0 };
+        let header = SnapshotHeader {
+            id,
+            configuration,
+            state_bytes: 0,
+            block_bytes,
+            state_version: 0,
+            has_attachments: false,
+        };
         Self {
             file,
             stop,

@@ -8,9 +8,11 @@ use std::thread;
 use wal::File;
 use wal::disk::read_exact_at;
 
+use super::attachments::{AttachmentId, Attachments, read_list};
 use super::snapshot_file::{
     SnapshotError, SnapshotHeader, StateHasher, StopFlag, check_block, to_size,
 };
+use crate::state_machine::StateMachine;
 
 /// Smaller states load faster without additional threads.
 pub(super) const PARALLEL_BYTES_MIN: u64 = 4 << 20;
@@ -69,6 +71,29 @@ impl<'a> StateReader<'a> {
             self.read_run(&mut run)?;
         }
         self.finish()
+    }
+
+    /// Reads only the list of its attachments.
+    pub(super) fn attachments(mut self) -> io::Result<Vec<AttachmentId>> {
+        match self.header.has_attachments {
+            true => read_list(&mut Stream::new(|run| self.read_run(run))),
+            false => Ok(Vec::new()),
+        }
+    }
+
+    /// Makes a state machine of the state, whose attachments must be among `attachments`.
+    pub(super) fn restore<M: StateMachine>(
+        self,
+        attachments: &Attachments,
+    ) -> io::Result<(SnapshotHeader, M)> {
+        let has_attachments = self.header.has_attachments;
+        self.decode(|input| {
+            let listed = match has_attachments {
+                true => attachments.open(&read_list(input)?)?,
+                false => Vec::new(),
+            };
+            M::restore_attached(input, attachments, listed)
+        })
     }
 
     /// Passes the state to `decode`, which runs on this thread and must consume all of it.

@@ -8,6 +8,8 @@
 //! {index}-{term}-{bytes}-{hash}.part   being received; says in its name what it will be
 //! next.writing                         space held for the next own one, which is written there
 //! ```
+//!
+//! The [attachments](super::attachments) of the snapshots are in the same directory.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -15,6 +17,9 @@ use std::sync::Arc;
 use wal::disk::{is_exhaustion, is_no_space, uninterrupted, write_all_at};
 use wal::{Disk, File};
 
+use super::attachments::{
+    Attachment, AttachmentSettings, Attachments, Writing, is_attachment_name,
+};
 use super::reserved_space::{NEXT, ReservedSpace};
 use super::snapshot_file::{
     PieceSizes, SnapshotError, SnapshotHeader, StateWriter, StopFlag, whole_prefix,
@@ -23,8 +28,11 @@ use super::snapshot_reader::StateReader;
 use crate::node::{Configuration, Index, Position, SnapshotId, SnapshotPoint, Term};
 use crate::state_machine::StateMachine;
 
+mod attached;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use attached::Lacking;
 
 /// Where a snapshot comes from. Only an own one proves that the log once reached its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,9 +92,12 @@ fn part_index(name: &str) -> Option<Index> {
     u64::from_str_radix(index, 16).ok().map(Index)
 }
 
-/// Whether this is the name of a snapshot, or of one that is being written or received.
+/// Whether this is the name of a snapshot or an attachment, complete or not.
 pub(super) fn is_snapshot_name(name: &str) -> bool {
-    Stored::parse(name).is_some() || part_index(name).is_some() || name == NEXT
+    Stored::parse(name).is_some()
+        || part_index(name).is_some()
+        || name.ends_with(".writing")
+        || is_attachment_name(name)
 }
 
 /// Checks that a restored state machine is at the last entry of its snapshot.
@@ -128,6 +139,9 @@ impl Default for SnapshotOptions {
     }
 }
 
+/// The version of a state, and its attachments.
+type Head<'a> = (u16, &'a [Attachment]);
+
 /// A directory of snapshots. Clones share it, and keep it locked.
 #[derive(Clone, Debug)]
 pub struct SnapshotStore {
@@ -137,11 +151,23 @@ pub struct SnapshotStore {
     pub(super) options: SnapshotOptions,
     stop: StopFlag,
     pub(super) reserved: Arc<ReservedSpace>,
+    attachments: Attachments,
 }
 
 impl SnapshotStore {
     pub(crate) fn new(disk: Arc<dyn Disk>, lock: Arc<wal::Lock>, options: SnapshotOptions) -> Self {
-        Self { disk, _lock: lock, options, stop: StopFlag::default(), reserved: Arc::default() }
+        let attachments = Attachments::new(Arc::clone(&disk), None);
+        let (stop, reserved) = Default::default();
+        Self { disk, _lock: lock, options, stop, reserved, attachments }
+    }
+
+    /// Allows attachments to be added. Otherwise they are only read.
+    pub(super) fn writable(mut self, settings: Option<AttachmentSettings>) -> Self {
+        let (stop, reserved) = (self.stop.clone(), Arc::clone(&self.reserved));
+        let piece_bytes_max = self.options.piece_bytes_max;
+        let writing = Writing { settings, piece_bytes_max, stop, reserved };
+        self.attachments = Attachments::new(Arc::clone(&self.disk), Some(writing));
+        self
     }
 
     /// Ends all long work soon: its server stops.
@@ -185,7 +211,9 @@ impl SnapshotStore {
         image: M::Image,
     ) -> Result<SnapshotId, SnapshotError> {
         let version = M::state_version(&image);
-        self.write_tested(point, version, |out| M::write(image, out), || self.test_next::<M>())
+        let listed = M::prepare_snapshot(&image);
+        let state = |out: &mut dyn Write| M::write_attached(image, &listed, out);
+        self.write_tested(point, (version, &listed), state, || self.test_next::<M>())
     }
 
     /// Restores the new snapshot before it gets its name, so that no start finds an unusable one.
@@ -200,7 +228,7 @@ impl SnapshotStore {
             if reader.state_version() > M::STATE_VERSION_MAX {
                 return Err(io::Error::other("its state version exceeds STATE_VERSION_MAX"));
             }
-            let (header, machine) = reader.decode(M::restore)?;
+            let (header, machine) = reader.restore::<M>(&self.attachments)?;
             check_applied(&machine, header.id.position.index)
         };
         restore().map_err(|error| {
@@ -217,18 +245,18 @@ impl SnapshotStore {
         version: u16,
         state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<SnapshotId, SnapshotError> {
-        self.write_tested(point, version, state, || Ok(()))
+        self.write_tested(point, (version, &[]), state, || Ok(()))
     }
 
     fn write_tested(
         &self,
         point: &SnapshotPoint,
-        version: u16,
+        head: Head<'_>,
         state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
         test: impl FnOnce() -> io::Result<()>,
     ) -> Result<SnapshotId, SnapshotError> {
         let stored = Stored { position: point.position, origin: Origin::Own };
-        let id = self.write_next(point, version, state, test, stored);
+        let id = self.write_next(point, head, state, test, stored);
         let id = id.map_err(|source| self.write_error(NEXT, source))?;
         let found = self.verify(stored)?;
         match found == id {
@@ -244,14 +272,14 @@ impl SnapshotStore {
     fn write_next(
         &self,
         point: &SnapshotPoint,
-        version: u16,
+        head: Head<'_>,
         state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
         test: impl FnOnce() -> io::Result<()>,
         stored: Stored,
     ) -> io::Result<SnapshotId> {
         let _turn = self.reserved.lock();
         let (file, reserved) = self.open_reserved()?;
-        let written = self.write_file(file, point, version, state).and_then(|id| {
+        let written = self.write_file(file, point, head, state).and_then(|id| {
             test()?;
             self.publish(NEXT, stored)?;
             Ok(id)
@@ -270,7 +298,7 @@ impl SnapshotStore {
         &self,
         file: Box<dyn File>,
         point: &SnapshotPoint,
-        version: u16,
+        (version, listed): Head<'_>,
         state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<SnapshotId> {
         let SnapshotPoint { position, configuration } = point.clone();
@@ -279,6 +307,7 @@ impl SnapshotStore {
         let stop = self.stop.clone();
         let mut out = StateWriter::new(file, position, configuration, sizes, stop);
         out.set_state_version(version);
+        out.list(listed)?;
         state(&mut out)?;
         out.finish()
     }
@@ -316,7 +345,7 @@ impl SnapshotStore {
                 let path = self.disk.path(&stored.name());
                 return Ok(Err(SnapshotError::Version { path, version }));
             }
-            let (header, machine) = reader.decode(M::restore)?;
+            let (header, machine) = reader.restore::<M>(&self.attachments)?;
             check_applied(&machine, header.id.position.index)?;
             Ok(Ok((header, machine)))
         })??;
@@ -334,16 +363,19 @@ impl SnapshotStore {
         read: impl FnOnce(StateReader<'_>) -> io::Result<T>,
     ) -> Result<T, SnapshotError> {
         let name = stored.name();
-        let unreadable = |error: io::Error| self.damaged(stored, error.to_string());
-        let file = self.disk.open(&name).map_err(|source| match is_exhaustion(&source) {
-            true => SnapshotError::Exhausted { path: self.disk.path(&name), source },
-            false => unreadable(source),
-        })?;
+        let file = self.disk.open(&name).map_err(|error| self.read_error(stored, error))?;
         let reader = StateReader::open(file.as_ref(), &self.disk.path(&name), &self.stop)?;
-        read(reader).map_err(|error| match self.stop.is_raised() {
-            true => SnapshotError::Stopped,
-            false => unreadable(error),
-        })
+        read(reader).map_err(|error| self.read_error(stored, error))
+    }
+
+    fn read_error(&self, stored: Stored, source: io::Error) -> SnapshotError {
+        if is_exhaustion(&source) {
+            SnapshotError::Exhausted { path: self.disk.path(&stored.name()), source }
+        } else if self.stop.is_raised() {
+            SnapshotError::Stopped
+        } else {
+            self.damaged(stored, source.to_string())
+        }
     }
 
     /// What a snapshot's header says, as far as that can be read of a damaged one.
@@ -355,13 +387,20 @@ impl SnapshotStore {
     }
 
     /// Removes all snapshots that are older than the newest of `needed` and not among them, and
-    /// what abandoned transfers have left of older ones.
+    /// what abandoned transfers have left of older ones, and then the unused attachments.
     pub(crate) fn prune(&self, needed: &[SnapshotId]) -> io::Result<u64> {
         let newest = needed.iter().map(|id| id.position.index).max().unwrap_or_default();
         let is_needed = |stored: &Stored| needed.iter().any(|id| id.position == stored.position);
+        // A received snapshot would keep the attachments that its replacement has freed.
+        let is_replaced = |stored: Stored| {
+            let has_needed_id = |it| self.header(it).is_ok_and(|it| needed.contains(&it.id));
+            stored.origin == Origin::Received
+                && has_needed_id(Stored { origin: Origin::Own, ..stored })
+                && self.header(stored).is_ok_and(|it| !needed.contains(&it.id))
+        };
         let mut removed = 0;
         for stored in self.list()? {
-            if stored.position.index < newest && !is_needed(&stored) {
+            if stored.position.index < newest && !is_needed(&stored) || is_replaced(stored) {
                 self.remove_if_there(&stored.name())?;
                 removed += 1;
             }
@@ -371,6 +410,7 @@ impl SnapshotStore {
                 self.remove_if_there(&name)?;
             }
         }
+        self.remove_unused_attachments()?;
         Ok(removed)
     }
 
@@ -489,7 +529,7 @@ impl SnapshotStore {
         let file = self.disk.open(name).map_err(unreadable)?;
         uninterrupted(|| file.sync_all()).map_err(|source| self.write_error(name, source))?;
         let reader = StateReader::open(file.as_ref(), &path, &self.stop)?;
-        let (header, machine) = reader.decode(M::restore).map_err(unreadable)?;
+        let (header, machine) = reader.restore::<M>(&self.attachments).map_err(unreadable)?;
         if header.id != id {
             return Err(damaged("it is not the snapshot that was offered".into()));
         }

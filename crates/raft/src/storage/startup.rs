@@ -12,6 +12,7 @@
 use std::sync::Arc;
 use std::thread;
 
+use super::attachments::AttachmentSettings;
 use super::data_dir::{DataDir, DataDirError};
 use super::identity::{Identity, Stage};
 use super::log_store::{LogError, LogFindings, LogOptions, LogStore, Preallocation, SnapshotBasis};
@@ -79,7 +80,21 @@ impl DataDir {
         options: &LogOptions,
         empty: impl FnOnce() -> M,
     ) -> Result<StartupState<M>, DataDirError> {
-        let snapshots = self.snapshots(options)?;
+        self.load_with_attachments(options, None, empty)
+    }
+
+    /// Like [`load`](Self::load), and passes `settings` on to a state machine that has attachments.
+    ///
+    /// # Errors
+    /// As for `load`.
+    #[doc(hidden)]
+    pub fn load_with_attachments<M: StateMachine>(
+        &self,
+        options: &LogOptions,
+        settings: Option<AttachmentSettings>,
+        empty: impl FnOnce() -> M,
+    ) -> Result<StartupState<M>, DataDirError> {
+        let snapshots = self.snapshots(options)?.writable(settings);
         let mut snapshot_findings = SnapshotFindings::default();
         let mut listed = self.list_snapshots(&snapshots)?;
         let (chosen, OpenedLog { mut log, findings: log_findings, state }) = loop {
@@ -125,7 +140,7 @@ impl DataDir {
                 // The log begins with the same; should that entry be damaged, whom to ask for it
                 // is still known.
                 state.configuration = self.founders();
-                Some(empty())
+                Some(empty().attach(snapshots.attachments()))
             }
             None => {
                 state.state_machine = StateMachineStatus::Missing;

@@ -6,6 +6,7 @@
 
 use std::ops::ControlFlow;
 
+use kvstore::store::Store;
 use raft::node::{Index, Position, Term};
 use raft::storage::SnapshotFile;
 use wal::sim_disk::{Fate, SimDisk};
@@ -63,11 +64,11 @@ fn holds(disk: &SimDisk, index: Index, known: Known) -> bool {
     dumped.is_ok() && found
 }
 
-/// Whether a file is a finished snapshot at this index or above, every byte of it as it was
-/// written. Its name begins with the index.
+/// Whether a file is a finished snapshot at this index or above, every byte of it and of its values
+/// as it was written. Its name begins with the index.
 fn stands_for(disk: &SimDisk, file: &str, index: Index) -> bool {
     let Some(name) = file.strip_prefix("snapshots/") else { return false };
-    let is_finished = !name.ends_with(".part") && !name.ends_with(".writing");
+    let is_finished = name.ends_with(".own") || name.ends_with(".received");
     let at = name.get(..16).and_then(|digits| u64::from_str_radix(digits, 16).ok());
     is_finished && at.is_some_and(|at| at >= index.0) && is_whole(disk, name)
 }
@@ -75,7 +76,10 @@ fn stands_for(disk: &SimDisk, file: &str, index: Index) -> bool {
 fn is_whole(disk: &SimDisk, snapshot: &str) -> bool {
     let Ok(directory) = disk.disk().subdirectory("snapshots") else { return false };
     let opened = SnapshotFile::open(directory.as_ref(), snapshot);
-    opened.is_ok_and(|snapshot| snapshot.corrupt_ranges().is_empty())
+    opened.map(|it| it.with_attachments(directory)).is_ok_and(|snapshot| {
+        let has_values = || snapshot.restore::<Store>().is_ok_and(|it| it.try_hash().is_ok());
+        snapshot.corrupt_ranges().is_empty() && (!snapshot.has_attachments() || has_values())
+    })
 }
 
 impl Durability {

@@ -36,7 +36,7 @@ use std::fmt;
 use model::Mismatch;
 
 /// The names of all invariants.
-pub const INVARIANTS: [&str; 92] = [
+pub const INVARIANTS: [&str; 93] = [
     "a checkpoint keeps the TTL",
     "a command has the model's verdict",
     "a contender gets its lock",
@@ -52,6 +52,7 @@ pub const INVARIANTS: [&str; 92] = [
     "a leader counts entries of its own term",
     "a leader counts what it was told",
     "a leader has a quorum's votes",
+    "a damaged value is not served",
     "a leader votes",
     "a lease ends in one revision",
     "a lease outlasts its validity",

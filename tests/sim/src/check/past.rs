@@ -14,6 +14,7 @@ use kvstore::wire::request::{Content, Order};
 use raft::node::Index;
 
 use super::Broken;
+use crate::stored_values::loaded;
 use model::{ALL_KEYS, Bounds, Change, StoreModel};
 
 const UNCHANGED: &str = "the past does not change";
@@ -79,7 +80,7 @@ impl Query {
         let pinned = || view.clone().at(self.revision);
         match &mut self.subject {
             Subject::Range { keys: Keys::Key(key), read, .. } => {
-                read.extend(pinned()?.get(key).map(KeyVersion::from));
+                read.extend(pinned()?.record(key).map(loaded));
                 Ok(true)
             }
             Subject::Range { keys, order, after, read } => {
@@ -87,9 +88,9 @@ impl Query {
                 if let Some(key) = after.take() {
                     range = range.after(key, *order);
                 }
-                let mut steps = view.scan(&range, *order);
+                let mut steps = view.scan_records(&range, *order);
                 for step in steps.by_ref().take(budget.steps as usize) {
-                    read.extend(step.entry.map(KeyVersion::from));
+                    read.extend(step.record.map(loaded));
                     *after = Some(Bytes::copy_from_slice(step.key));
                 }
                 Ok(steps.next().is_none())

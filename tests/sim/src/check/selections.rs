@@ -9,6 +9,7 @@ use kvstore::store::{
 use raft::node::Index;
 
 use super::Broken;
+use crate::stored_values::loaded;
 use model::{Bounds, Expected, StoreModel};
 
 const SELECTS: &str = "a selection follows the model";
@@ -154,7 +155,7 @@ impl Selections {
             return Err(format!("the count of {} is {counted:?}, not {count}", selector.keys));
         }
         if let Keys::Key(key) = &selector.keys {
-            let got = reading.get(key).map(|entry| KeyVersion::from(entry.entry()));
+            let got = reading.get(key).map(loaded);
             if got.as_ref() != found.first().copied() {
                 return Err(format!("{} is {got:?}, not {found:?}", selector.keys));
             }
@@ -169,9 +170,8 @@ impl Selections {
         };
         let (entries, has_more) = select(found, selector);
         self.truncated += u64::from(has_more);
-        let got = selection.records.iter().map(|it| it.entry());
-        let got = got.map(|it| (it.key, it.value, it.state, it.lease));
-        let expected = entries.iter().map(|it| (&*it.key, &*it.value, it.state, it.lease));
+        let got = selection.records.iter().map(loaded);
+        let expected = entries.iter().map(|it| (*it).clone());
         if got.eq(expected) && (selection.has_more, selection.count) == (has_more, count) {
             return Ok(());
         }

@@ -6,9 +6,7 @@ use kvstore::service::{
 };
 use kvstore::store::command::{Body, CommandLimits, Decoded};
 use kvstore::store::txn::{OperationResult, ResultsPosition};
-use kvstore::store::{
-    Action, Applied, FeatureLevel, KeyRange, KeyVersion, Order, PageBudget, SessionTag, Ttl, View,
-};
+use kvstore::store::{Action, Applied, FeatureLevel, KeyRange, PageBudget, SessionTag, Ttl, View};
 use kvstore::wire::lease::LeaseSubject;
 use kvstore::wire::request::Consistency;
 
@@ -17,6 +15,7 @@ use crate::check::Broken;
 use crate::check::leases::{Case, MARGIN};
 use crate::check::past::Query;
 use crate::host::{REDIRECT, Waiter, redirect_of};
+use crate::stored_values::loaded_range;
 use crate::world::World;
 
 use super::{ATTEMPT_MICROS, Answer, HolderRequest, LOCK, Request};
@@ -99,7 +98,7 @@ impl World {
             },
             (Ok(ResponseBody::View(view)), _) => {
                 let range = KeyRange::prefix(lock_prefix(LOCK));
-                let queue = view.range(&range, Order::Ascending).map(KeyVersion::from).collect();
+                let queue = loaded_range(&view, &range);
                 Answer::Queue(view.revision(), queue)
             }
             (Ok(other), request) => unreachable!("{other:?} is no response to {request:?}"),

@@ -52,11 +52,10 @@ async fn range(call: Call, range: RangeRequest) -> Result<KvReply, Status> {
     let scope = request::keys(&range.key, &range.range_end).into();
     let (view, header) = call.read(consistency(range.serializable), scope).await?;
     let revision = u64::try_from(range.revision).ok().filter(|it| *it > 0).map(Revision);
-    let values = view.values().clone();
     let read = evaluate(&call, Output::entry_count, move |work| {
         Output::range(header, &range, view.reading(revision)?, work)
     });
-    KvReply::load(&call, read.await?, values).await
+    KvReply::load(&call, read.await?).await
 }
 
 async fn range_stream(
@@ -123,13 +122,12 @@ async fn txn(call: Call, request: TxnRequest) -> Result<KvReply, Status> {
     }
     let scope = request::read_scope(&txn);
     let (view, header) = call.read(consistency(request::is_serializable(&request)), scope).await?;
-    let values = view.values().clone();
     let read = evaluate(&call, Output::entry_count, move |work| {
         spend_on_items(&txn, work)?;
         let outcome = view.read_only_outcome(&txn, work)?;
         Output::txn(header, &request, view.nested_results(&txn, outcome, work)?, work)
     });
-    KvReply::load(&call, read.await?, values).await
+    KvReply::load(&call, read.await?).await
 }
 
 async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<KvReply, Status> {
@@ -153,13 +151,12 @@ async fn write_txn(call: &Call, request: TxnRequest, txn: NestedTxn) -> Result<K
     let ResponseBody::Txn(_, results) = response.body else { return Err(not_applied(&response)) };
     let (outcome, view) = (results.outcome, results.view);
     let header = call.header(response.term, outcome.revision);
-    let values = view.values().clone();
     let read = evaluate(call, Output::entry_count, move |work| {
         spend_on_items(&txn, work)?;
         Output::txn(header, &request, view.nested_results(&txn, outcome, work)?, work)
     });
     // The transaction was applied, which any other error would deny.
-    async { KvReply::load(call, read.await?, values).await }.await.map_err(|_| errors::timed_out())
+    async { KvReply::load(call, read.await?).await }.await.map_err(|_| errors::timed_out())
 }
 
 async fn compact(call: Call, request: CompactionRequest) -> Result<CompactionResponse, Status> {

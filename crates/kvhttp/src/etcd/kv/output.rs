@@ -8,7 +8,7 @@ use kvstore::frontend::Handle;
 use kvstore::service::ServiceError;
 use kvstore::store::nested::{BlockResult, StepResult};
 use kvstore::store::txn::Branch;
-use kvstore::store::{EntryRef, ReadError, Reading, Record, Selector, Values, Work};
+use kvstore::store::{EntryRef, ReadError, Reading, Record, Selector, Unloaded, Work};
 
 use super::encode::protobuf_entry_bytes;
 use super::request::{keys, selector};
@@ -58,10 +58,6 @@ pub(super) struct Entries {
     /// Their size in protobuf, with tags and lengths.
     pub(super) protobuf_bytes: usize,
 }
-
-/// What loads the values of the view from which a response was selected.
-#[derive(Clone)]
-pub(super) struct Loader(pub(super) Handle, pub(super) Values);
 
 /// What a response includes of each key.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -149,7 +145,7 @@ impl Output {
     /// Loads the stored values of the first entries, until it has passed `bytes` of entries.
     pub(super) async fn load_front(
         &mut self,
-        loader: &Loader,
+        loader: &Handle,
         bytes: &mut usize,
     ) -> Result<(), ServiceError> {
         match self {
@@ -216,7 +212,7 @@ impl Entries {
     /// Loads the stored values of the first entries, and deducts their size from `bytes`.
     pub(super) async fn load_front(
         &mut self,
-        Loader(handle, values): &Loader,
+        handle: &Handle,
         bytes: &mut usize,
     ) -> Result<(), ServiceError> {
         if self.stored_count == 0 {
@@ -224,7 +220,7 @@ impl Entries {
         }
         let front: Vec<Record> = self.list.range(..self.count_within(bytes)).cloned().collect();
         let stored_count = front.iter().filter(|record| record.is_stored()).count();
-        let loaded = handle.load(values.of_all(front)).await?;
+        let loaded = handle.load(Unloaded::records(front)).await?;
         self.list.iter_mut().zip(loaded).for_each(|(place, record)| *place = record);
         self.stored_count -= stored_count;
         Ok(())

@@ -14,7 +14,7 @@ use kvstore::store::SetLease;
 use kvstore::store::auth::Need;
 use kvstore::store::nested::{Block, Condition, NestedTxn, SignedOperand, Step};
 use kvstore::store::txn::{Relation, TxnOutcome};
-use kvstore::store::{KeyVersion, Keys, Order, Record, Selector, SortKey, View, Work};
+use kvstore::store::{KeyVersion, Keys, Order, Record, Selector, SortKey, Unloaded, View, Work};
 use tonic::{Code, Status};
 
 pub(super) use self::place::Place;
@@ -119,9 +119,8 @@ pub(super) async fn first(
     view: Arc<View>,
     prefix: &Bytes,
 ) -> Result<Option<KeyVersion>, Status> {
-    let values = view.values().clone();
     match select(call, view, Selector::new(Keys::Prefix(prefix.clone()))).await? {
-        Some(record) => call.load(values.of(&record)).await.map(Some),
+        Some(record) => call.load(Unloaded::version(&record)).await.map(Some),
         None => Ok(None),
     }
 }

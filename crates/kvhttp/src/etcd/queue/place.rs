@@ -61,7 +61,7 @@ impl Place {
             let revision = created.or(earlier.map(|record| record.state().create_revision));
             Ok(Place {
                 revision: revision.map_or(0, |revision| revision.0.cast_signed()),
-                earlier: earlier.map(|record| view.values().of(record)),
+                earlier: earlier.map(Unloaded::version),
                 leave: outcome.wrote.then(|| (call.handle().clone(), call.caller())),
                 view: Some(view),
                 key,

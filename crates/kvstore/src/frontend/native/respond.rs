@@ -158,7 +158,10 @@ impl Native {
         let Some(stored) = found.filter(|record| record.is_stored()) else {
             return self.clients.send_entry(client, id, revision, found.map(Record::entry));
         };
-        let unloaded = (view.values().of_all(vec![stored.clone()]), 0);
+        if let Some(cached) = stored.cached() {
+            return self.clients.send_entry(client, id, revision, Some(cached.entry()));
+        }
+        let unloaded = (Unloaded::records(vec![stored.clone()]), 0);
         self.load_and_respond(
             client,
             (id, Effect::NotApplied),

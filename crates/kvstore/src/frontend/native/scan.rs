@@ -12,7 +12,7 @@ use super::state::Native;
 use crate::frontend::handle::Handle;
 use crate::frontend::views::release;
 use crate::service::{ErrorKind, ServiceError};
-use crate::store::{KeyRange, PageBudget, Record, ScannedKey, View};
+use crate::store::{KeyRange, PageBudget, Record, ScannedKey, Unloaded, View};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::query::{PinnedRevision, StoreAnswer};
 use crate::wire::request::{Content, Order, Scan};
@@ -157,7 +157,7 @@ async fn send_chunks(
         let has_values = scan.content != Content::KeysOnly;
         let loaded;
         if has_values && records.iter().any(|record| record.is_stored()) {
-            let unloaded = view.values().of_all(records.into_iter().cloned().collect());
+            let unloaded = Unloaded::records(records.into_iter().cloned().collect());
             loaded = handle.load(unloaded).await?;
             records = loaded.iter().collect();
         }

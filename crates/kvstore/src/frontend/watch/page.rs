@@ -153,11 +153,13 @@ impl PageValues {
         &'a mut self,
         selected: SelectedPage<'a>,
     ) -> Result<LoadedPage<'a>, PageError> {
-        let loaded = self.loaded.as_ref().map_err(|error| PageError::Failed(error.clone()))?;
-        selected.load(loaded).map_err(|wanted| {
-            self.wanted = Some(wanted);
-            PageError::Loading
-        })
+        let loaded = self.loaded.as_mut().map_err(|error| PageError::Failed(error.clone()))?;
+        match selected.wanted(loaded).map(Unloaded::ready) {
+            Some(Ok(cached)) => *loaded = cached,
+            Some(Err(wanted)) => self.wanted = Some(wanted),
+            None => {}
+        }
+        selected.join(loaded).ok_or(PageError::Loading)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Takes the steps of the bootstrap, and starts the replica of a server that is a member.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft::bootstrap::{self, BootstrapRunner, InitialCluster, NextStep, Progress};
@@ -121,11 +122,9 @@ impl Server {
         self.bootstrap.cluster_created_at = data_dir.founded_at();
         self.warnings.warn_of_repaired_identity(&data_dir);
         let start = Instant::now();
-        let empty = || {
-            let store = Store::new(StoreLimits::default());
-            Machine::new(store.with_values(self.settings.values.clone()))
-        };
-        let recovered = data_dir.load(&self.settings.log, empty)?;
+        let empty = || Machine::new(Store::new(StoreLimits::default()));
+        let values = Arc::new(self.settings.values);
+        let recovered = data_dir.load_with_attachments(&self.settings.log, Some(values), empty)?;
         self.events.emit(&Event::Recovered {
             term: recovered.state.hard_state.term.0,
             entries: recovered.log_findings.entries,

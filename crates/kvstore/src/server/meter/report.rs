@@ -33,6 +33,7 @@ impl Server {
             free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
             size_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
         });
+        let files = self.local.store().and_then(|store| store.value_files());
         let expiries = self.tls.iter().flat_map(|tls| tls.credentials().expiries.clone());
         let sending = self.local.replica().map(|it| it.sending()).unwrap_or_default();
         let receiving = self.local.replica().and_then(|it| it.receiving());
@@ -46,6 +47,7 @@ impl Server {
                 .map(|node| self.meter.raft_metrics(&self.local, &self.peers, node))
                 .unwrap_or_default(),
             store: store.unwrap_or_default(),
+            values: files.map(|files| files.usage()).unwrap_or_default(),
             changes: self.local.store().map(|it| it.change_counts().clone()).unwrap_or_default(),
             log_bytes_written: self.local.replica().map_or(0, |it| it.log_bytes_written()),
             round_trips: self.peers.connections.round_trips(),

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use raft::bootstrap::{BootstrapStatus, Presence, ServerAddr};
 use raft::node::{Boot, Envelope, Member, Message, NodeId, Term};
 use raft::replica::{Carried, SnapshotEnvelope, Transport};
@@ -21,6 +22,8 @@ use super::snapshot_channel::SnapshotChannel;
 use crate::metrics::{Histogram, PeerTraffic};
 use crate::server::meter::round_trips::RoundTrips;
 use crate::service::{ForwardMessage, SendError};
+use crate::wire::frame::FrameError;
+use crate::wire::repair::{self, RepairMessage};
 use crate::wire::server_report::{self, ReportMessage};
 use crate::wire::{forward, peer};
 
@@ -281,16 +284,30 @@ impl PeerConnections {
 
     /// Sends a report or a request for one, unless the member cannot receive it now.
     pub(super) fn send_report_message(&self, to: Member, message: &ReportMessage) {
-        if self.accepts_reports(to) == Some(true)
-            && let Some(connection) = self.to_member(to)
-            && let Some(open) = connection.open.borrow().as_ref()
-            && open.socket.queued_bytes() <= QUEUED_BYTES_MAX
-        {
-            let recipient = open.session.recipient();
-            let bytes = open.queue(|out| server_report::encode(out, recipient, message));
-            connection.sent_bytes.update(|sent| sent + bytes);
-            open.flush();
+        if self.accepts_reports(to) == Some(true) {
+            self.send_now(to, |out, recipient| server_report::encode(out, recipient, message));
         }
+    }
+
+    /// Returns false if the member cannot receive the message now. Value files exist only at a
+    /// feature level at which all members know these messages.
+    pub(super) fn send_repair_message(&self, to: Member, message: &RepairMessage) -> bool {
+        self.send_now(to, |out, recipient| repair::encode(out, recipient, message))
+    }
+
+    fn send_now(
+        &self,
+        to: Member,
+        encode: impl FnOnce(&mut BytesMut, peer::Recipient) -> Result<(), FrameError>,
+    ) -> bool {
+        let Some(connection) = self.to_member(to) else { return false };
+        let open = connection.open.borrow();
+        let open = open.as_ref().filter(|open| open.socket.queued_bytes() <= QUEUED_BYTES_MAX);
+        let Some(open) = open else { return false };
+        let bytes = open.queue(|out| encode(out, open.session.recipient()));
+        connection.sent_bytes.update(|sent| sent + bytes);
+        open.flush();
+        true
     }
 
     /// Tells every connected server what this one says of itself.

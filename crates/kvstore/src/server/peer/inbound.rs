@@ -27,7 +27,7 @@ use crate::transport::buffered_socket::{BufferedSocket, Reading};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::handshake::{PeerHello, Refused, RefusedReason};
 use crate::wire::peer::{self, PeerMessage, Recipient};
-use crate::wire::{DecodeError, forward, server_report};
+use crate::wire::{DecodeError, forward, repair, server_report};
 
 /// Reads the messages of a server that has connected, until it hangs up. If it led, it may have
 /// crashed.
@@ -119,6 +119,15 @@ async fn read_each(
                 let (to, message) = server_report::decode(&frame).map_err(unreadable)?;
                 let handle = |it: &mut Server, from| it.on_report_message(from, message);
                 accept_addressed(server, connection, to, handle).await
+            } else if frame.kind == repair::REPAIR {
+                let (to, message) = repair::decode(&frame).map_err(unreadable)?;
+                let mut sender = None;
+                let handle = |_: &mut Server, from| sender = Some(from);
+                let stays_open = accept_addressed(server, connection, to, handle).await;
+                if let Some(from) = sender {
+                    super::repair::on_message(server, from, message);
+                }
+                stays_open
             } else {
                 let message =
                     peer::decode_for_replica(&frame, &mut { keep }).map_err(unreadable)?;

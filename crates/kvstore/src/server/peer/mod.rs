@@ -14,6 +14,7 @@
 //!   copy.
 //! - `relocate.rs` lets a server come back whose address has changed.
 //! - `overview.rs` exchanges the reports of the cluster overview (`report_cache.rs`).
+//! - `repair.rs` fetches and serves copies of damaged values.
 //! - `snapshots.rs` has the connections for snapshots (`snapshot_channel.rs`).
 
 pub(super) mod authorize;
@@ -33,6 +34,7 @@ mod overview;
 mod own_address;
 pub(super) mod relocate;
 mod relocation;
+pub(super) mod repair;
 mod report_cache;
 mod rollback;
 mod snapshot_channel;
@@ -80,6 +82,7 @@ pub(super) struct Peers {
     /// Connections for snapshots that others have made.
     snapshot_connection_count: u32,
     reports: ReportCache,
+    repairs: repair::Repairs,
     /// The sockets that are read, whichever side has connected.
     sockets: Vec<Weak<BufferedSocket>>,
     /// Forwarded messages are queued and have not been written.

@@ -7,7 +7,7 @@ use super::History;
 use crate::store::action::Rejection;
 use crate::store::keyspace::Keyspace;
 use crate::store::record::Record;
-use crate::store::value::{LoadedValues, Unloaded, Values};
+use crate::store::value::{LoadedValues, Unloaded, WantedValues};
 use crate::store::watch::{WatchFilter, WatchItem, WatchPage};
 use crate::store::{EntryRef, HistoryPosition, KeyVersion, PageBudget, Revision};
 
@@ -32,7 +32,6 @@ pub(super) enum Paging {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor<'a> {
     history: &'a History,
-    values: &'a Values,
     from: HistoryPosition,
     /// The first revision that is not read.
     end: Revision,
@@ -50,7 +49,6 @@ enum Item<V> {
 #[derive(Debug)]
 pub(crate) struct SelectedPage<'a> {
     history: &'a History,
-    values: &'a Values,
     items: Vec<Item<&'a Record>>,
     /// Where the next page begins.
     pub(crate) next: HistoryPosition,
@@ -89,7 +87,7 @@ impl Keyspace {
         let history = self.history().ok_or(Rejection::LevelTooLow)?;
         self.check_changes_kept(from.revision)?;
         let end = self.next_revision().min(Revision(through.0.saturating_add(1)));
-        Ok(Cursor { history, values: &self.values, from, end, paging })
+        Ok(Cursor { history, from, end, paging })
     }
 }
 
@@ -98,8 +96,7 @@ impl<'a> Cursor<'a> {
     /// position may come from a server that is ahead of this one.
     pub(super) fn skip_to_end(self) -> SelectedPage<'a> {
         let next = HistoryPosition::start_of(self.end).max(self.from);
-        let Cursor { history, values, .. } = self;
-        SelectedPage { history, values, items: Vec::new(), next, is_full: false }
+        SelectedPage { history: self.history, items: Vec::new(), next, is_full: false }
     }
 
     /// Selects the versions of one page. It reads no value.
@@ -145,30 +142,27 @@ impl<'a> SelectedPage<'a> {
         self.items.is_empty()
     }
 
-    /// Joins the page with its current and previous values.
-    ///
-    /// # Errors
-    /// `loaded` lacks some stored values. The error loads all stored values of the page.
-    pub(crate) fn load(
-        self,
-        loaded: &'a LoadedValues,
-    ) -> Result<LoadedPage<'a>, Unloaded<LoadedValues>> {
+    /// Prepares to load the stored values of the page, unless `loaded` has them all.
+    pub(crate) fn wanted(&self, loaded: &LoadedValues) -> Option<Unloaded<LoadedValues>> {
+        let records = || self.items.iter().map(|(Item::Previous(it) | Item::Change(it))| *it);
+        let is_lacking = |record: &Record| record.is_stored() && loaded.entry(record).is_none();
+        records().any(is_lacking).then(|| Unloaded::by_record(records()))
+    }
+
+    /// Joins the page with its current and previous values. Returns `None` if some are
+    /// [wanted](Self::wanted).
+    pub(crate) fn join(self, loaded: &'a LoadedValues) -> Option<LoadedPage<'a>> {
         let items = self.items.iter().map(|item| match item {
             Item::Previous(record) => loaded.entry(record).map(Item::Previous),
             Item::Change(record) => loaded.entry(record).map(Item::Change),
         });
-        match items.collect() {
-            Some(items) => Ok(LoadedPage { history: self.history, items, next: self.next }),
-            None => {
-                let records = self.items.iter().map(|(Item::Previous(it) | Item::Change(it))| *it);
-                Err(self.values.by_id(records))
-            }
-        }
+        let items = items.collect::<Option<_>>()?;
+        Some(LoadedPage { history: self.history, items, next: self.next })
     }
 
     /// Copies the changes of a page without previous versions, each with its minute.
     pub(super) fn to_changes(&self) -> Unloaded<Vec<(KeyVersion, Option<u32>)>> {
-        let mut wanted = self.values.wanted();
+        let mut wanted = WantedValues::default();
         let changes = self.items.iter().map(|(Item::Previous(record) | Item::Change(record))| {
             (wanted.version(record), self.history.minute_of(record.state().mod_revision))
         });

@@ -13,6 +13,9 @@ const CHUNK_CHANGES: u64 = 512;
 /// What a record takes in memory beside key and value: counts, numbers, and the allocator's share.
 const RECORD_OVERHEAD_BYTES: u64 = 72;
 
+/// What a change counts for in addition to its records. All members must agree on it.
+const CHANGE_BYTES: u64 = 48;
+
 /// What a key takes in the nodes of a tree.
 const TREE_BYTES: u64 = 48;
 
@@ -20,8 +23,7 @@ const TREE_BYTES: u64 = 48;
 pub(in crate::store) const KEY_OVERHEAD_BYTES: u64 = RECORD_OVERHEAD_BYTES + TREE_BYTES;
 
 /// What a delete adds to the history in addition to keys and the value.
-pub(super) const DELETE_OVERHEAD_BYTES: u64 =
-    size_of::<Change>() as u64 + 2 * RECORD_OVERHEAD_BYTES + TREE_BYTES;
+pub(super) const DELETE_OVERHEAD_BYTES: u64 = CHANGE_BYTES + 2 * RECORD_OVERHEAD_BYTES + TREE_BYTES;
 
 /// One write or delete of one key. Changes are numbered from 1; 0 stands for none.
 #[derive(Clone, Debug)]
@@ -54,11 +56,17 @@ pub(super) struct ChangeLog {
     end: u64,
     /// What all changes have taken in memory, removed ones too.
     total_bytes: u64,
+    /// The length of the stored values that the changes `start..end` have replaced.
+    stored_bytes: u64,
 }
 
 impl Change {
     pub(in crate::store) fn revision(&self) -> Revision {
         self.after.state().mod_revision
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        self.before.as_ref().map_or(0, Record::stored_bytes)
     }
 
     /// The memory that is freed when the change is compacted.
@@ -69,14 +77,15 @@ impl Change {
             true => RECORD_OVERHEAD_BYTES + TREE_BYTES + self.after.live_bytes(),
             false => 0,
         };
-        size_of::<Change>() as u64 + replaced + tombstone
+        CHANGE_BYTES + replaced + tombstone
     }
 }
 
 impl ChangeLog {
     /// An empty log whose first change gets this number.
     pub(super) fn starting_at(start: u64) -> ChangeLog {
-        ChangeLog { full: Arc::default(), open: Arc::default(), start, end: start, total_bytes: 0 }
+        let (full, open) = Default::default();
+        ChangeLog { full, open, start, end: start, total_bytes: 0, stored_bytes: 0 }
     }
 
     /// The number of the oldest change.
@@ -91,6 +100,10 @@ impl ChangeLog {
 
     pub(super) fn total_bytes(&self) -> u64 {
         self.total_bytes
+    }
+
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.stored_bytes
     }
 
     pub(super) fn get(&self, number: u64) -> Option<&Change> {
@@ -137,6 +150,7 @@ impl ChangeLog {
         let change = Change { after, before, skip_to, bytes_before: self.total_bytes };
         let bytes = change.bytes();
         self.total_bytes += bytes;
+        self.stored_bytes += change.stored_bytes();
         let used = self.end % CHUNK_CHANGES;
         let chunk = &mut Arc::make_mut(&mut self.open).changes;
         // A new chunk has no spare capacity, and neither has the copy of a shared one.
@@ -158,7 +172,10 @@ impl ChangeLog {
             let is_open = full.is_empty();
             let chunk = full.front_mut().unwrap_or(&mut self.open);
             let count = chunk.changes.len().min((number - self.start) as usize);
-            chunk.changes.iter().take(count).for_each(&mut removed);
+            for change in chunk.changes.iter().take(count) {
+                self.stored_bytes -= change.stored_bytes();
+                removed(change);
+            }
             match count == chunk.changes.len() && !is_open {
                 true => drop(full.pop_front()),
                 false => drop(Arc::make_mut(chunk).changes.drain(..count)),

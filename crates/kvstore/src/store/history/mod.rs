@@ -24,11 +24,11 @@ pub(crate) use self::version_log::VersionLog;
 pub use self::watch::WatchReader;
 
 use self::log::{Change, ChangeLog, DELETE_OVERHEAD_BYTES};
-use super::digest::Digest;
+use super::digest::{Coverage, Digest};
 use super::record::Record;
 use super::reply::Revision;
 use super::tree::{PREFETCHED_MAX, Tree};
-use super::value::{LoadError, Values};
+use super::value::LoadError;
 use arrayvec::ArrayVec;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -226,6 +226,25 @@ impl History {
         self.log.total_bytes() - self.log.bytes_before(self.log.start())
     }
 
+    /// The part of [`memory_bytes`](Self::memory_bytes) that consists of stored values.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.log.stored_bytes()
+    }
+
+    /// A lower bound of the same for the kept changes.
+    pub(super) fn kept_stored_bytes_min(&self) -> u64 {
+        self.stored_bytes().saturating_sub(self.memory_bytes() - self.size().bytes)
+    }
+
+    fn kept_changes(&self) -> impl Iterator<Item = &Change> {
+        (self.first_kept..).map_while(|number| self.log.get(number))
+    }
+
+    /// The versions that the kept changes have replaced.
+    pub(super) fn replaced_versions(&self) -> impl Iterator<Item = &Record> {
+        self.kept_changes().filter_map(|change| change.before.as_ref())
+    }
+
     /// The memory of the changes of the oldest readable revision, if they are kept.
     pub(super) fn oldest_revision_bytes(&self) -> u64 {
         let HistoryStart { compacted, changes_from } = self.start;
@@ -309,7 +328,7 @@ impl History {
     }
 
     /// Feeds all that is replicated. A value is fed where it is replaced, or with the live keys.
-    pub(super) fn digest(&self, digest: &mut Digest, values: &Values) -> Result<(), LoadError> {
+    pub(super) fn digest(&self, digest: &mut Digest, coverage: Coverage) -> Result<(), LoadError> {
         digest.word(self.start.compacted.0);
         digest.word(self.start.changes_from.0);
         digest.word(self.size().changes);
@@ -323,7 +342,7 @@ impl History {
             digest.bytes(change.after.key());
             change.after.state().digest(digest);
             if let Some(before) = change.before.as_ref().and_then(Record::live) {
-                values.load(before)?.entry().digest_without_key(digest);
+                before.digest_without_key(digest, coverage)?;
             }
         }
         for (from, minute) in self.minutes() {

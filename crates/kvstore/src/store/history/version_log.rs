@@ -2,7 +2,7 @@
 
 use super::{FIRST_REVISION, History};
 use crate::store::record::Record;
-use crate::store::{Revision, Store, Values};
+use crate::store::{Revision, Store};
 
 /// The versions that reads and watches from the oldest revision on can see.
 #[derive(Debug)]
@@ -11,7 +11,6 @@ pub(crate) struct VersionLog<'a> {
     base: Vec<&'a Record>,
     history: Option<&'a History>,
     compacted: Option<Revision>,
-    pub(crate) values: &'a Values,
 }
 
 impl Store {
@@ -32,13 +31,7 @@ impl Store {
             Vec::from_iter(self.keyspace.records().iter().chain(replaced).filter(is_base));
         base.sort_unstable_by_key(|version| (version.state().mod_revision, version.key()));
         let compacted = compacted.or(self.keyspace.last_compaction());
-        VersionLog { base, history, compacted, values: &self.keyspace.values }
-    }
-}
-
-impl History {
-    fn kept_changes(&self) -> impl Iterator<Item = &super::Change> {
-        (self.first_kept..).map_while(|number| self.log.get(number))
+        VersionLog { base, history, compacted }
     }
 }
 

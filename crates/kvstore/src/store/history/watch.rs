@@ -2,7 +2,7 @@
 
 use super::cursor::{Paging, SelectedPage};
 use crate::store::action::Rejection;
-use crate::store::value::{LoadedValues, in_memory};
+use crate::store::value::{LoadedValues, Unloaded, in_memory};
 use crate::store::view::View;
 use crate::store::watch::{WatchFilter, WatchPage};
 use crate::store::{HistoryPosition, PageBudget, Revision};
@@ -70,10 +70,10 @@ impl<'a> WatchReader<'a> {
         from: HistoryPosition,
         budget: PageBudget,
     ) -> Result<WatchPage, Rejection> {
-        let none = LoadedValues::default();
-        let page = self.select(filter, from, budget)?;
-        let (next, loaded) = (page.next, page.load(&none));
-        Ok(WatchPage { next, items: in_memory(loaded.map(|page| page.to_watch_page().items)) })
+        let (page, none) = (self.select(filter, from, budget)?, LoadedValues::default());
+        let (next, loaded) = (page.next, page.wanted(&none).map_or(none, Unloaded::wait));
+        let items = page.join(&loaded).map(|page| page.to_watch_page().items);
+        Ok(WatchPage { next, items: in_memory(items.ok_or(())) })
     }
 
     /// Selects the versions of that page, without their values.

@@ -147,7 +147,7 @@ impl Keyspace {
             SetLease::New(ttl) => new_leases.get(ttl).copied(),
         };
         let kept = match value.is_none().then(|| self.get(key)).flatten() {
-            Some(record) => Some(self.values.load(record)?.into_owned()),
+            Some(record) => Some(record.load()?.into_owned()),
             None => None,
         };
         let value = value.as_deref().or(kept.as_ref().map(|it| it.entry().value));

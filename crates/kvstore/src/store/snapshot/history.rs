@@ -1,6 +1,7 @@
 //! Puts a history together again. A snapshot has the versions of each key side by side, so that no
 //! key is written twice or looked up; each version says which change wrote it.
 
+use super::versions::VersionLoader;
 use super::{Older, RestoreError};
 use crate::store::LeaseId;
 use crate::store::history::{History, HistoryStart};
@@ -42,6 +43,7 @@ impl HistoryLoader {
         Older { value, state, change }: Older<'_>,
         lease: Option<LeaseId>,
         start: HistoryStart,
+        versions: &mut VersionLoader,
     ) -> Result<(), RestoreError> {
         let last = self.changes.last_mut().filter(|(_, newer, _)| {
             // One revision can put a key and delete it.
@@ -51,7 +53,7 @@ impl HistoryLoader {
         let Some((_, newer, before)) = last else {
             return Err(RestoreError::Contradiction("the versions of a key are out of order"));
         };
-        let older = Record::new(EntryRef { key: newer.key(), value, state, lease }, change);
+        let older = versions.record(EntryRef { key: newer.key(), value, state, lease }, change)?;
         *before = Some(older.clone());
         self.take(&older, start)
     }

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 
 use super::{AUTH, END, End, HEAD, KEY, Key, LARGE_VERSION, LEASE, ROLE, RecordWriter, USER};
 use crate::store::auth::{Auth, Password, Permission};
+use crate::store::digest::Coverage;
 use crate::store::history::{FIRST_REVISION, HistoryStart, KEY_OVERHEAD_BYTES};
 use crate::store::value::in_memory;
 use crate::store::{
@@ -145,7 +146,7 @@ impl ImportedState {
         store.auth.head().iter().try_for_each(|head| out.write(AUTH, head))?;
         store.auth.roles().try_for_each(|role| out.write(ROLE, &role))?;
         store.auth.users().try_for_each(|user| out.write(USER, user))?;
-        let digest = in_memory(store.digest_after_keys(digest));
+        let digest = in_memory(store.digest_after_keys(digest, Coverage::Values));
         out.write(END, &End { keys: count, sessions: 0, digest })
     }
 }

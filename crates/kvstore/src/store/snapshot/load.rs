@@ -6,17 +6,18 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::history::HistoryLoader;
+use super::versions::VersionLoader;
 use super::{
     ALARM, ATTRIBUTES, AUTH, BASE_VERSION, CHECKPOINT, CHECKPOINTS_VERSION, CLIENT_URLS,
-    EMPTY_COMPACTION, END, End, HEAD, HISTORY_VERSION, Head, KEY, Key, LARGE_VERSION, LEASE,
-    LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, OWNED_SESSION, Older, ROLE, RestoreError, SESSION,
-    Session, TOMBSTONE, UPLOAD, USER,
+    EMPTY_COMPACTION, END, End, FILES, FILES_VERSION, HEAD, HISTORY_VERSION, Head, KEY, Key,
+    LARGE_VERSION, LEASE, LEASE_CLOCK, LEASES_VERSION, MINUTE, OLDER, OWNED_SESSION, Older,
+    REFERENCE, ROLE, RestoreError, SESSION, Session, TOMBSTONE, UPLOAD, USER,
 };
 use crate::store::auth::{AuthError, Permission, User};
 use crate::store::codec::{self, DecodeError};
+use crate::store::digest::Coverage;
 use crate::store::history::{History, HistoryStart};
 use crate::store::keyspace::Keyspace;
-use crate::store::record::Record;
 use crate::store::session::SessionRecord;
 use crate::store::tree::Records;
 use crate::store::upload::UploadRecord;
@@ -24,6 +25,7 @@ use crate::store::{
     Alarm, Applied, EntryRef, FeatureLevel, Grant, KeyState, LeaseId, LeaseRecord,
     MemberAttributes, MemberKey, Revision, SessionLimits, Store, StoreLimits, UrlList,
 };
+use crate::value_files::{Reference, RestoredFiles};
 
 /// What a snapshot of a store has in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +45,8 @@ pub struct SnapshotSummary {
 /// A record that stands where it may.
 enum Parsed<'a> {
     Head(Store),
+    Files(Vec<u32>),
+    Reference(Reference),
     /// A live key or a tombstone, and the change that wrote it.
     Key(EntryRef<'a>, u64),
     Older(Older<'a>, Option<LeaseId>),
@@ -73,6 +77,8 @@ pub struct SnapshotCounter {
     /// The kind of the last key, live or tombstone, and the key.
     last_key: (u8, Vec<u8>),
     is_complete: bool,
+    /// The records must be those of a checkpoint. Otherwise they must not be.
+    has_files: bool,
 }
 
 fn contradiction<T>(what: &'static str) -> Result<T, RestoreError> {
@@ -105,7 +111,7 @@ impl SnapshotCounter {
         let has_history = level >= FeatureLevel::HISTORY;
         match (kind, &mut self.summary) {
             (HEAD, summary @ None) => {
-                let store = from_head(body)?;
+                let store = from_head(body, self.has_files)?;
                 let (applied, revision, level) = (store.applied, store.revision(), store.level);
                 *summary = Some(SnapshotSummary { applied, revision, keys: 0, sessions: 0, level });
                 Ok(Parsed::Head(store))
@@ -159,6 +165,7 @@ impl SnapshotCounter {
                 self.is_complete = true;
                 Ok(Parsed::End(end))
             }
+            (_, Some(_)) if self.has_files => read_version_6_record(kind, body),
             (_, Some(_)) if level >= FeatureLevel::LARGE => read_version_5_record(kind, body),
             (_, Some(_)) if level >= FeatureLevel::ETCD => read_version_4_record(kind, body),
             _ => contradiction("unexpected record kind"),
@@ -174,6 +181,15 @@ impl SnapshotCounter {
     pub fn finish(self) -> Result<SnapshotSummary, RestoreError> {
         let summary = self.summary.filter(|_| self.is_complete);
         summary.ok_or(RestoreError::Contradiction("the end record is missing"))
+    }
+}
+
+/// Reads one of the records that versions 4 to 6 add.
+fn read_version_6_record(kind: u8, body: &[u8]) -> Result<Parsed<'static>, RestoreError> {
+    match kind {
+        REFERENCE => Ok(Parsed::Reference(codec::exact("a reference", body)?)),
+        FILES => Ok(Parsed::Files(codec::exact("the list of files", body)?)),
+        _ => read_version_5_record(kind, body),
     }
 }
 
@@ -290,21 +306,33 @@ pub struct SnapshotLoader {
     /// Keys that the store has not got yet. It takes as many at a time as one of its leaves holds.
     keys: Records,
     history: HistoryLoader,
+    versions: VersionLoader,
 }
 
 impl SnapshotLoader {
+    /// Makes a store that keeps its large values in these files.
+    pub(crate) fn with_files(files: RestoredFiles) -> SnapshotLoader {
+        SnapshotLoader {
+            counter: SnapshotCounter { has_files: !files.is_empty(), ..SnapshotCounter::default() },
+            versions: VersionLoader { files: Some(files), reference: None },
+            ..SnapshotLoader::default()
+        }
+    }
+
     /// Takes the next record. After one that was refused there is no store to be had.
     pub fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
         let taken = self.counter.read(record).and_then(|parsed| {
             self.note_value_size(&parsed);
             self.add(parsed)
         });
+        self.versions.flush_if_due(self.counter.level());
         taken.inspect_err(|_| self.store = None)
     }
 
     fn note_value_size(&mut self, parsed: &Parsed<'_>) {
         let bytes = match parsed {
             Parsed::Key(entry, _) => entry.value.len() as u64,
+            Parsed::Reference(reference) => reference.length().into(),
             Parsed::Upload(record) => record.part.value_bytes_max(),
             _ => return,
         };
@@ -315,9 +343,10 @@ impl SnapshotLoader {
 
     fn add(&mut self, parsed: Parsed<'_>) -> Result<(), RestoreError> {
         let Some(store) = &mut self.store else {
-            let Parsed::Head(store) = parsed else {
+            let Parsed::Head(mut store) = parsed else {
                 return contradiction("an earlier record was rejected");
             };
+            store.keyspace.files = self.versions.files.as_ref().map(|it| Arc::clone(it.values()));
             self.store = Some(store);
             return Ok(());
         };
@@ -334,28 +363,15 @@ impl SnapshotLoader {
                     return contradiction("a checkpoint belongs to no lease");
                 }
             }
-            (Parsed::Key(entry @ EntryRef { key, lease, .. }, change), start) => {
-                if let Some(id) = lease {
-                    if keyspace.leases().get(id).is_none() || key.is_empty() {
-                        return contradiction("a key is attached to an invalid lease");
-                    }
-                    keyspace.leases_mut().move_key(key, None, lease);
-                }
-                let record = Record::new(entry, change);
-                start.map_or(Ok(()), |start| self.history.take(&record, start))?;
-                if self.keys.is_full() || record.is_tombstone() {
-                    keyspace.restore(std::mem::take(&mut self.keys));
-                }
-                if !record.is_tombstone() {
-                    self.keys.push(record);
-                } else if keyspace.get(key).is_some() {
-                    return contradiction("a key is both present and deleted");
-                } else if let Some(history) = keyspace.history_mut() {
-                    history.restore_tombstone(record);
-                }
-            }
+            (Parsed::Key(entry, change), _) => return self.add_key(entry, change),
             (Parsed::Older(older, lease), Some(start)) => {
-                self.history.take_older(older, lease, start)?;
+                self.history.take_older(older, lease, start, &mut self.versions)?;
+            }
+            (Parsed::Reference(reference), _) => self.versions.reference = Some(reference),
+            (Parsed::Files(header_sizes), _) => {
+                if !self.versions.files.as_mut().is_some_and(|files| files.open(&header_sizes)) {
+                    return contradiction("the value files differ from the attachments");
+                }
             }
             (Parsed::Minute(from, minute), _) => keyspace.mark_minute(from, minute),
             (Parsed::EmptyCompaction(revision), _) => {
@@ -377,11 +393,39 @@ impl SnapshotLoader {
                 if let Some(history) = keyspace.history_mut() {
                     std::mem::take(&mut self.history).finish(history)?;
                 }
-                if end.digest != store.hash() {
+                let coverage =
+                    if self.counter.has_files { Coverage::Checksums } else { Coverage::Values };
+                let digest =
+                    store.digest(coverage).map_err(|it| DecodeError::malformed("a value", it))?;
+                if end.digest != digest {
                     return contradiction("digest mismatch");
                 }
             }
             (Parsed::Head(_) | Parsed::Older(..), _) => contradiction("unexpected record kind")?,
+        }
+        Ok(())
+    }
+
+    fn add_key(&mut self, entry: EntryRef<'_>, change: u64) -> Result<(), RestoreError> {
+        let Some(Store { keyspace, .. }) = &mut self.store else { return Ok(()) };
+        let (EntryRef { key, lease, .. }, start) = (entry, keyspace.history().map(History::start));
+        if let Some(id) = lease {
+            if keyspace.leases().get(id).is_none() || key.is_empty() {
+                return contradiction("a key is attached to an invalid lease");
+            }
+            keyspace.leases_mut().move_key(key, None, lease);
+        }
+        let record = self.versions.record(entry, change)?;
+        start.map_or(Ok(()), |start| self.history.take(&record, start))?;
+        if self.keys.is_full() || record.is_tombstone() {
+            keyspace.restore(std::mem::take(&mut self.keys));
+        }
+        if !record.is_tombstone() {
+            self.keys.push(record);
+        } else if keyspace.get(key).is_some() {
+            return contradiction("a key is both present and deleted");
+        } else if let Some(history) = keyspace.history_mut() {
+            history.restore_tombstone(record);
         }
         Ok(())
     }
@@ -393,13 +437,14 @@ impl SnapshotLoader {
     }
 }
 
-fn from_head(body: &[u8]) -> Result<Store, RestoreError> {
-    let (head, start): (Head, Option<HistoryStart>) = match codec::take("the header", body)?.0 {
-        BASE_VERSION => (codec::exact("the header", body)?, None),
-        HISTORY_VERSION | LEASES_VERSION | CHECKPOINTS_VERSION | LARGE_VERSION => {
+fn from_head(body: &[u8], has_files: bool) -> Result<Store, RestoreError> {
+    let version = codec::take("the header", body)?.0;
+    let (head, start): (Head, Option<HistoryStart>) = match (version, has_files) {
+        (BASE_VERSION, false) => (codec::exact("the header", body)?, None),
+        (HISTORY_VERSION..=LARGE_VERSION, false) | (FILES_VERSION, true) => {
             codec::exact("the header", body).map(|(head, it)| (head, Some(it)))?
         }
-        version => return Err(RestoreError::Version(version)),
+        _ => return Err(RestoreError::Version(version)),
     };
     // An entry raises the revision by one at most, and a session starts below its first entry.
     if head.revision.0 > head.applied || head.evicted_start_max > Some(head.applied) {

@@ -48,12 +48,23 @@
 //!  18 alarm        kind, member                                       after all uploads, ascending
 //! ```
 //!
+//! Version 6 is a checkpoint. It occurs only in a data directory, depends on where its server keeps
+//! values, and has a digest that covers their checksums instead of their bytes. It adds:
+//!
+//! ```text
+//!  19 files        the size of the header of each value file                       after the head
+//!  20 reference    file, offset, size, length, checksum    before a 1 or 5 whose value it replaces
+//! ```
+//!
 //! Versions 1 to 4 are released. A new kind of record needs a new version and a new feature level,
 //! because released servers reject a snapshot with an unknown kind.
 
 mod history;
 mod import;
 mod load;
+mod versions;
+
+use std::borrow::Cow;
 
 use arrayvec::ArrayVec;
 use bytes::BytesMut;
@@ -61,14 +72,16 @@ use serde::{Deserialize, Serialize};
 
 pub use self::import::ImportedState;
 pub use self::load::{SnapshotCounter, SnapshotLoader, SnapshotSummary};
+use super::digest::Coverage;
 use super::history::History;
 use super::record::Record;
 use super::reply::{EntryRef, KeyState, Revision};
 use super::session::SessionRecord;
-use super::value::{LoadError, Values, in_memory};
+use super::value::{LoadError, in_memory};
 use super::{Applied, FeatureLevel, LeaseId, PREFETCHED_MAX, SessionLimits, Store, StoreLimits};
 use crate::store::codec::{self, DecodeError};
 use crate::store::command::SessionId;
+use crate::value_files::CheckpointFiles;
 
 // The version of the records follows from the feature level.
 const BASE_VERSION: u16 = 1;
@@ -76,6 +89,7 @@ const HISTORY_VERSION: u16 = 2;
 const LEASES_VERSION: u16 = 3;
 const CHECKPOINTS_VERSION: u16 = 4;
 const LARGE_VERSION: u16 = 5;
+const FILES_VERSION: u16 = 6;
 
 /// No record is longer: the largest value there may be, or a session with all its replies.
 pub const RECORD_BYTES_MAX: u32 = 48 << 20;
@@ -99,6 +113,8 @@ const OWNED_SESSION: u8 = 15;
 const ATTRIBUTES: u8 = 16;
 const UPLOAD: u8 = 17;
 const ALARM: u8 = 18;
+const FILES: u8 = 19;
+const REFERENCE: u8 = 20;
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -162,30 +178,33 @@ pub enum RestoreError {
 impl Store {
     /// Hands over every record, in order, each in one piece.
     pub fn records<E>(&self, mut sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        match self.load_records(|record| sink(record).map_err(Some), |_| None) {
+        match self.load_records(None, |record| sink(record).map_err(Some), |_| None) {
             Err(Some(error)) => return Err(error),
             other => in_memory(other),
         }
         Ok(())
     }
 
-    /// Like [`records`](Self::records), and waits for stored values.
+    /// Like [`records`](Self::records), and waits for stored values, except those in `files`.
     pub(crate) fn load_records<E>(
         &self,
+        files: Option<&CheckpointFiles>,
         sink: impl FnMut(&[u8]) -> Result<(), E>,
         not_loaded: fn(LoadError) -> E,
     ) -> Result<(), E> {
         let mut out = RecordWriter { record: BytesMut::new(), sink };
-        let values = (&self.keyspace.values, not_loaded);
+        let values = (files, not_loaded);
         let history = self.keyspace.history();
         if let Some(history) = history {
             let version = match self.level {
                 FeatureLevel::HISTORY => HISTORY_VERSION,
                 FeatureLevel::LEASES => LEASES_VERSION,
                 FeatureLevel::ETCD => CHECKPOINTS_VERSION,
+                _ if files.is_some() => FILES_VERSION,
                 _ => LARGE_VERSION,
             };
             out.write(HEAD, &(self.head(version), history.start()))?;
+            files.iter().try_for_each(|files| out.write(FILES, &files.header_sizes()))?;
             self.leases().granted_after(None).try_for_each(|lease| out.write(LEASE, &lease))?;
             if self.leases().clock_ms() > 0 {
                 out.write(LEASE_CLOCK, &self.leases().clock_ms())?;
@@ -207,14 +226,15 @@ impl Store {
         } else {
             out.write(HEAD, &self.head(BASE_VERSION))?;
             for record in self.keyspace.records().iter() {
-                let record = self.keyspace.values.load(record).map_err(not_loaded)?;
+                let record = record.load().map_err(not_loaded)?;
                 let EntryRef { key, value, state, .. } = record.entry();
                 out.write(KEY, &Key { key, value, state })?;
             }
         }
         self.sessions.records().try_for_each(|session| out.session(session, history.is_some()))?;
         let (keys, sessions) = (self.keyspace.len(), self.sessions.len());
-        out.write(END, &End { keys, sessions, digest: self.try_hash().map_err(not_loaded)? })
+        let coverage = if files.is_some() { Coverage::Checksums } else { Coverage::Values };
+        out.write(END, &End { keys, sessions, digest: self.digest(coverage).map_err(not_loaded)? })
     }
 
     fn head(&self, version: u16) -> Head {
@@ -231,6 +251,14 @@ impl Store {
             evicted_start_max: self.sessions.evicted_start_max(),
         }
     }
+}
+
+/// The files that a checkpoint refers to, and the error for a value that cannot be loaded.
+type Values<'a, E> = (Option<&'a CheckpointFiles>, fn(LoadError) -> E);
+
+/// A record whose value is still stored was preceded by a reference.
+fn shown(record: &Record) -> EntryRef<'_> {
+    if record.is_stored() { record.without_value() } else { record.entry() }
 }
 
 /// Encodes records, and hands them to a sink.
@@ -279,7 +307,7 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
         kind: u8,
         mut keys: impl Iterator<Item = &'a Record>,
         history: &'a History,
-        values: (&Values, fn(LoadError) -> E),
+        values: Values<'_, E>,
     ) -> Result<(), E> {
         loop {
             let portion: ArrayVec<_, PREFETCHED_MAX> = keys.by_ref().take(PREFETCHED_MAX).collect();
@@ -293,21 +321,33 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
         }
     }
 
+    /// Writes a reference to the value of a record, or else returns the record with its value.
+    fn refer_or_load<'r>(
+        &mut self,
+        record: &'r Record,
+        (files, not_loaded): Values<'_, E>,
+    ) -> Result<Cow<'r, Record>, E> {
+        match record.stored().zip(files).and_then(|(value, files)| files.reference(value)) {
+            Some(reference) => self.write(REFERENCE, &reference).map(|()| Cow::Borrowed(record)),
+            None => record.load().map_err(not_loaded),
+        }
+    }
+
     /// Writes all versions of a key, the newest first.
     fn versions(
         &mut self,
         kind: u8,
         newest: &Record,
         history: &History,
-        (values, not_loaded): (&Values, fn(LoadError) -> E),
+        values: Values<'_, E>,
     ) -> Result<(), E> {
-        let loaded = values.load(newest).map_err(not_loaded)?;
-        let EntryRef { key, value, state, lease } = loaded.entry();
+        let loaded = self.refer_or_load(newest, values)?;
+        let EntryRef { key, value, state, lease } = shown(&loaded);
         self.version(kind, (Key { key, value, state }, history.kept_ordinal(newest)), lease)?;
         let mut version = newest;
         while let Some(older) = history.version_before(version) {
-            let loaded = values.load(older).map_err(not_loaded)?;
-            let EntryRef { value, state, lease, .. } = loaded.entry();
+            let loaded = self.refer_or_load(older, values)?;
+            let EntryRef { value, state, lease, .. } = shown(&loaded);
             let change = history.kept_ordinal(older);
             self.version(OLDER, Older { value, state, change }, lease)?;
             version = older;

@@ -1,8 +1,6 @@
-//! A store whose values are all stored elsewhere, compared with one that has them inline.
+//! A store whose values are all in files, compared with one that has them inline.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 use raft::StateMachine;
 use raft::node::Index;
@@ -11,29 +9,10 @@ use super::*;
 use crate::machine::observed::Machine;
 use crate::store::nested::{self, Block, NestedTxn, SignedOperand, Step};
 use crate::store::txn::{Comparison, Operand, Relation, Transaction, TxnOperation};
+use crate::value_files::tests::Directory;
 
-#[derive(Debug, Default)]
-struct CountingValues {
-    values: Mutex<Vec<Vec<u8>>>,
-    reads: AtomicU64,
-    fails: AtomicBool,
-}
-
-impl ValueStore for CountingValues {
-    fn insert(&self, value: &[u8]) -> Option<ValueId> {
-        let mut values = self.values.lock().unwrap();
-        values.push(value.to_vec());
-        Some(ValueId(values.len() as u64 - 1))
-    }
-
-    fn read(&self, id: ValueId, value: &mut [u8]) -> io::Result<()> {
-        self.reads.fetch_add(1, Relaxed);
-        if self.fails.load(Relaxed) {
-            return Err(io::Error::other("the disk is broken"));
-        }
-        value.copy_from_slice(&self.values.lock().unwrap()[id.0 as usize]);
-        Ok(())
-    }
+fn reads(store: &Store) -> u64 {
+    store.value_files().unwrap().usage().file_reads
 }
 
 fn plain(operation: Operation<'_>) -> Bytes {
@@ -77,11 +56,12 @@ fn reading_commands() -> Vec<Bytes> {
 }
 
 /// Applies a command as a replica does. Returns its result, and whether it ran in the background.
-fn apply(machine: &mut Machine, values: &CountingValues, command: &Bytes) -> (WriteResult, bool) {
-    let (index, reads) = (Index(machine.store().applied() + 1), values.reads.load(Relaxed));
+fn apply(machine: &mut Machine, command: &Bytes) -> (WriteResult, bool) {
+    machine.store().value_files().unwrap().flush().unwrap();
+    let (index, before) = (Index(machine.store().applied() + 1), reads(machine.store()));
     let mut result = None;
     let slow = machine.apply_until_slow([(index, command)].into_iter(), |it| result = Some(it));
-    assert_eq!(values.reads.load(Relaxed), reads, "the event loop has waited for a value");
+    assert_eq!(reads(machine.store()), before, "the event loop has waited for a value");
     let Some(mut slow) = slow.unwrap() else { return (result.unwrap(), false) };
     slow.run();
     assert!(slow.failure().is_none());
@@ -89,16 +69,16 @@ fn apply(machine: &mut Machine, values: &CountingValues, command: &Bytes) -> (Wr
 }
 
 /// A machine with stored values, and a store with the same state and inline values.
-fn filled() -> (Machine, Arc<CountingValues>, Store) {
-    let (values, mut inline) =
-        (Arc::<CountingValues>::default(), Store::new(StoreLimits::default()));
-    let mut machine = Machine::new(inline.clone().with_values(Some(values.clone())));
+fn filled() -> (Machine, Directory, Store) {
+    let (directory, mut inline) = (Directory::new(1000, 0), Store::new(StoreLimits::default()));
+    let mut machine = Machine::new(inline.clone().with_value_files(directory.files()));
     let raise = Action::RaiseLevel(FeatureLevel::SUPPORTED).to_bytes(None);
     for command in [raise, plain(set("a", "old")), plain(set("a", "2")), plain(set("b", "1"))] {
         inline.execute(inline.applied() + 1, &command).unwrap().unwrap();
-        assert!(!apply(&mut machine, &values, &command).1);
+        assert!(!apply(&mut machine, &command).1);
     }
-    (machine, values, inline)
+    machine.store().value_files().unwrap().flush().unwrap();
+    (machine, directory, inline)
 }
 
 fn snapshot(store: &Store) -> io::Result<Vec<u8>> {
@@ -108,10 +88,10 @@ fn snapshot(store: &Store) -> io::Result<Vec<u8>> {
 
 #[test]
 fn commands_that_read_stored_values_run_in_the_background_with_the_same_results() {
-    let (mut machine, values, mut inline) = filled();
+    let (mut machine, _, mut inline) = filled();
     for command in reading_commands() {
         let expected = inline.execute(inline.applied() + 1, &command).unwrap();
-        assert_eq!(apply(&mut machine, &values, &command), (expected, true));
+        assert_eq!(apply(&mut machine, &command), (expected, true));
     }
     assert_eq!(machine.store().try_hash(), Ok(inline.hash()));
     assert_eq!(snapshot(machine.store()).unwrap(), snapshot(&inline).unwrap());
@@ -119,22 +99,23 @@ fn commands_that_read_stored_values_run_in_the_background_with_the_same_results(
 
 #[test]
 fn a_command_whose_value_cannot_be_read_has_no_result() {
-    let (mut machine, values, inline) = filled();
-    values.fails.store(true, Relaxed);
+    let (mut machine, directory, inline) = filled();
+    directory.flip_last_bits();
     for command in reading_commands() {
         let next = [(Index(inline.applied() + 1), &command)].into_iter();
         let mut slow = machine.apply_until_slow(next, |it| panic!("{it:?}")).unwrap().unwrap();
         slow.run();
-        assert!(slow.failure().unwrap().to_string().contains("the disk is broken"));
+        assert!(slow.must_run_again());
+        assert!(slow.failure().unwrap().to_string().contains("checksum mismatch"));
     }
     assert!(machine.store().try_hash().is_err() && snapshot(machine.store()).is_err());
-    values.fails.store(false, Relaxed);
+    directory.flip_last_bits();
     assert_eq!(machine.store().try_hash(), Ok(inline.hash()));
 }
 
 #[test]
 fn metadata_never_needs_a_value() {
-    let (mut machine, values, mut inline) = filled();
+    let (mut machine, _, mut inline) = filled();
     let is_new = SignedOperand::Version(0);
     let is_new = nested::Condition { keys: all(), relation: Relation::Greater, operand: is_new };
     for command in [
@@ -147,7 +128,7 @@ fn metadata_never_needs_a_value() {
         let decoded = LogCommand::from_bytes(&command).unwrap();
         assert_eq!(machine.store().would_grow(&decoded), inline.would_grow(&decoded));
         let expected = inline.execute(inline.applied() + 1, &command).unwrap();
-        assert_eq!(apply(&mut machine, &values, &command), (expected, false));
+        assert_eq!(apply(&mut machine, &command), (expected, false));
     }
     let (store, view) = (machine.store(), machine.store().view());
     assert_eq!((store.size(), store.history_size()), (inline.size(), inline.history_size()));
@@ -157,13 +138,13 @@ fn metadata_never_needs_a_value() {
     let found = past.select(&newest_first, work).unwrap().records;
     assert_eq!(Vec::from_iter(found.iter().map(Record::value_len)), [1, 1]);
     let page = view.select_changes(&all(), None, PageBudget::default()).unwrap();
-    assert_eq!(values.reads.load(Relaxed), 0);
+    assert_eq!(reads(machine.store()), 0);
     assert_eq!(page.load().ok(), inline.view().changes(&all(), None, PageBudget::default()).ok());
 }
 
 #[test]
 fn only_a_read_that_may_wait_sorts_by_stored_values() {
-    let (machine, values, _) = filled();
+    let (machine, directory, _) = filled();
     let view = machine.store().view();
     let select = |mut work| {
         let by_value = Selector { sort_by: SortKey::Value, ..Selector::new(all()) };
@@ -171,8 +152,43 @@ fn only_a_read_that_may_wait_sorts_by_stored_values() {
         Ok(Vec::from_iter(found.records.iter().map(|record| record.key()[0])))
     };
     assert_eq!(select(Work::inline(100)), Err(ReadError::TooMuchWork));
-    assert_eq!(values.reads.load(Relaxed), 0);
+    assert_eq!(reads(machine.store()), 0);
     assert_eq!(select(Work::blocking(100)), Ok(b"ba".to_vec()));
-    values.fails.store(true, Relaxed);
+    directory.flip_last_bits();
     assert!(matches!(select(Work::blocking(100)), Err(ReadError::Load(_))));
+}
+
+#[test]
+fn a_command_runs_in_the_background_and_writes_a_file_while_too_much_is_pending() {
+    let (mut machine, ..) = filled();
+    let (value, mut slow_count) = ("x".repeat(400), 0);
+    for _ in 0..100 {
+        let (index, command) = (Index(machine.store().applied() + 1), plain(set("a", &value)));
+        if let Some(mut slow) =
+            machine.apply_until_slow([(index, &command)].into_iter(), drop).unwrap()
+        {
+            slow.run();
+            slow.finish(&mut machine).unwrap();
+            slow_count += 1;
+        }
+        assert!(machine.store().value_files().unwrap().pending_bytes() < 4000);
+    }
+    assert!((10..50).contains(&slow_count), "{slow_count}");
+}
+
+#[test]
+fn a_large_result_does_not_enter_the_cache() {
+    let mut store = Store::new(StoreLimits::default());
+    let files = Directory::new(1 << 20, 50_000).files();
+    store = store.with_value_files(files.clone());
+    for (index, key) in (1..).zip(["a", "b", "c", "d"]) {
+        store.execute(index, &plain(set(key, &key.repeat(40_000)))).unwrap().unwrap();
+    }
+    files.flush().unwrap();
+    let (view, read_twice) = (store.view(), |view: &View, keys: &[&str]| {
+        let records = || keys.iter().map(|key| view.record(key.as_bytes()).unwrap().clone());
+        (0..2).for_each(|_| drop(Unloaded::records(records().collect()).load().unwrap()));
+        keys.iter().any(|key| !view.record(key.as_bytes()).unwrap().is_on_disk())
+    });
+    assert!(!read_twice(&view, &["a", "b"]) && read_twice(&view, &["a"]));
 }

@@ -32,7 +32,7 @@ impl View {
         position: ResultsPosition,
         budget: PageBudget,
     ) -> Result<ResultsPage, Rejection> {
-        self.select_txn_results(txn, outcome, position, budget).map(Unloaded::in_memory)
+        self.select_txn_results(txn, outcome, position, budget).map(Unloaded::wait)
     }
 
     /// Like [`txn_results`](Self::txn_results), without loading values.
@@ -47,7 +47,7 @@ impl View {
         let keyspace = &self.keyspace;
         self.check_txn_results(outcome)?;
         let before = Revision(revision.0.saturating_sub(wrote.into()));
-        let (mut results, mut wanted) = (Vec::new(), self.values().wanted());
+        let (mut results, mut wanted) = (Vec::new(), WantedValues::default());
         while let Some((earlier, [operation, ..])) =
             txn.operations(branch).split_at_checked(position.operation as usize)
         {

@@ -43,6 +43,8 @@ pub(in crate::node) struct Snapshots {
     /// The next one is postponed by so many bytes beyond `due_at_bytes`. `None` for the retry of a
     /// failed one, which is never postponed.
     pub(super) postponed_bytes: Option<u64>,
+    /// The size of the attachments, which a follower must receive together with a snapshot.
+    pub(super) attached_bytes: u64,
     /// Draws the distances between them.
     random: Random,
     /// One is wanted now, due or not.
@@ -75,6 +77,7 @@ impl Snapshots {
             begun_bytes: 0,
             due_at_bytes: 0,
             postponed_bytes: None,
+            attached_bytes: 0,
             random: Random::new(seed),
             wanted: false,
             installing: None,

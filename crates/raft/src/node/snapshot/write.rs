@@ -50,6 +50,21 @@ impl Node {
         self.snapshots.wanted = true;
     }
 
+    /// Like [`want_snapshot`](Self::want_snapshot). If nothing was applied since the newest one,
+    /// that is replaced as if it were damaged.
+    pub(crate) fn want_snapshot_even_if_unchanged(&mut self) {
+        match self.snapshots.newest.filter(|newest| newest.position.index == self.applied) {
+            Some(newest) => self.on_snapshot_damaged(newest),
+            None => self.want_snapshot(),
+        }
+    }
+
+    /// Snapshots with attachments are small and frequent, but take long to send. The log therefore
+    /// keeps more entries for followers, in proportion to the size of the attachments.
+    pub(crate) fn set_attached_bytes(&mut self, bytes: u64) {
+        self.snapshots.attached_bytes = bytes;
+    }
+
     /// Lets the log grow by `bytes` more before the next snapshot. The largest value since the last
     /// one counts: if a shrinking value made a snapshot due, all servers would write at once.
     pub(crate) fn postpone_snapshot(&mut self, bytes: u64) {
@@ -122,13 +137,13 @@ impl Node {
         }
         let start = self.log.start().index;
         let byte_offsets = &self.snapshots.byte_offsets;
-        let tail = match self.config.tail_bytes {
+        let tail = match self.tail_bytes() {
             0 => snapshot,
             tail => byte_offsets.index_before(bytes_at_snapshot, tail).unwrap_or(start),
         };
         let pinned = self.pinned().unwrap_or(snapshot);
         // A follower that is too slow to ever catch up must not fill the disk.
-        let limit = match self.config.pinned_bytes_max {
+        let limit = match self.config.pinned_bytes_max.max(self.snapshots.attached_bytes) {
             0 => Some(snapshot),
             pinned => byte_offsets.index_before(byte_offsets.total_bytes(), pinned),
         };
@@ -137,7 +152,7 @@ impl Node {
 
     /// The bytes of log that are kept before a snapshot.
     pub(crate) fn tail_bytes(&self) -> u64 {
-        self.config.tail_bytes
+        self.config.tail_bytes.max(self.snapshots.attached_bytes / 8)
     }
 
     /// Compacts the log up to `index`, as far as an intact snapshot covers it and no follower needs

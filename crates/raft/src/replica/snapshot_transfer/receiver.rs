@@ -1,11 +1,14 @@
 //! The receiving half of a snapshot's way: says what is wanted, gathers what comes into pieces, and
 //! has each piece on the disk before it makes room for more. What is on the disk need not be sent
 //! again, whatever happens to either side.
+//!
+//! The attachments of a snapshot follow its own file, one at a time and in the same way.
 
 use bytes::Bytes;
 
 use super::SnapshotMessage;
 use crate::node::{Member, Payload, SnapshotId};
+use crate::storage::Lacking;
 
 /// After so many offers without a chunk the sender is asked again: what was on its way is lost.
 const OFFERS_MAX: u32 = 20;
@@ -27,8 +30,11 @@ pub(crate) enum ReceiverAction {
     ReportStart { from: Member, snapshot: SnapshotId, offset: u64 },
     /// Write this, and answer with [`Receiver::on_piece_written`].
     Write { snapshot: SnapshotId, offset: u64, pieces: Vec<Bytes> },
-    /// All is here: check it and make a state machine of it. Ends with [`Receiver::end`].
+    /// All is here: check it and make a state machine of it. Ends with [`Receiver::end`], or
+    /// continues with [`Receiver::on_lacking`].
     Restore(SnapshotId),
+    /// An attachment is complete: verify it, and answer with [`Receiver::on_attachment_finished`].
+    FinishAttachment(SnapshotId),
 }
 
 /// At most one snapshot is received at a time.
@@ -46,7 +52,12 @@ pub(crate) struct Receiver {
 #[derive(Debug)]
 struct Transfer {
     from: Member,
+    offered: SnapshotId,
+    /// The file that is being received: `offered`, or one of its attachments.
     snapshot: SnapshotId,
+    /// The size of the files that have arrived before it, and of all that are known to be needed.
+    earlier_bytes: u64,
+    total_bytes: u64,
     phase: Phase,
     /// Offers since something came.
     offers: u32,
@@ -78,7 +89,8 @@ impl Receiver {
         Self { piece_bytes, window_bytes, transfer: None, pause_ticks: 0 }
     }
 
-    /// How far it has come, in bytes on the disk or on the way there.
+    /// How far it has come, in bytes on the disk or on the way there. The size of the snapshot
+    /// includes the attachments that must be fetched, once those are known.
     pub(crate) fn progress(&self) -> Option<(Member, SnapshotId, u64)> {
         let transfer = self.transfer.as_ref()?;
         let received = match transfer.phase {
@@ -86,7 +98,8 @@ impl Receiver {
             Phase::Fetching { received, .. } => received,
             Phase::Finishing => transfer.snapshot.bytes,
         };
-        Some((transfer.from, transfer.snapshot, received))
+        let snapshot = SnapshotId { bytes: transfer.total_bytes, ..transfer.offered };
+        Some((transfer.from, snapshot, transfer.earlier_bytes.saturating_add(received)))
     }
 
     pub(crate) fn tick(&mut self) {
@@ -106,7 +119,7 @@ impl Receiver {
             return Vec::new();
         }
         match &mut self.transfer {
-            Some(transfer) if transfer.snapshot == snapshot => {
+            Some(transfer) if transfer.offered == snapshot => {
                 let same_sender = std::mem::replace(&mut transfer.from, from) == from;
                 transfer.offers += 1;
                 transfer.idle_ticks = 0;
@@ -118,8 +131,16 @@ impl Receiver {
             // What is being finished ends first; it may make this one needless.
             Some(Transfer { phase: Phase::Finishing, .. }) => Vec::new(),
             _ => {
-                let phase = Phase::Beginning;
-                self.transfer = Some(Transfer { from, snapshot, phase, offers: 0, idle_ticks: 0 });
+                self.transfer = Some(Transfer {
+                    from,
+                    offered: snapshot,
+                    snapshot,
+                    earlier_bytes: 0,
+                    total_bytes: snapshot.bytes,
+                    phase: Phase::Beginning,
+                    offers: 0,
+                    idle_ticks: 0,
+                });
                 vec![ReceiverAction::CheckPartial(snapshot)]
             }
         }
@@ -134,6 +155,34 @@ impl Receiver {
         let (gathered, writing) = (Vec::new(), None);
         transfer.phase = Phase::Fetching { written, received, allowed, gathered, writing };
         self.fetch()
+    }
+
+    /// The snapshot cannot be restored before these attachments have arrived.
+    pub(crate) fn on_lacking(
+        &mut self,
+        snapshot: SnapshotId,
+        lacking: Lacking,
+    ) -> Vec<ReceiverAction> {
+        let Some(transfer) = self.finishing(snapshot) else { return Vec::new() };
+        transfer.earlier_bytes = transfer.earlier_bytes.saturating_add(snapshot.bytes);
+        transfer.total_bytes = transfer.earlier_bytes.saturating_add(lacking.bytes);
+        (transfer.snapshot, transfer.phase) = (lacking.next, Phase::Beginning);
+        self.on_begun(lacking.next, 0)
+    }
+
+    /// An attachment has its name. The snapshot may lack another one.
+    pub(crate) fn on_attachment_finished(&mut self, file: SnapshotId) -> Option<ReceiverAction> {
+        let transfer = self.finishing(file)?;
+        transfer.snapshot = transfer.offered;
+        // `progress` adds the size of the current file.
+        transfer.earlier_bytes = transfer.earlier_bytes - transfer.offered.bytes + file.bytes;
+        Some(ReceiverAction::Restore(transfer.offered))
+    }
+
+    fn finishing(&mut self, file: SnapshotId) -> Option<&mut Transfer> {
+        self.transfer
+            .as_mut()
+            .filter(|it| it.snapshot == file && matches!(it.phase, Phase::Finishing))
     }
 
     /// The connection over which it came is gone, with whatever was on its way.
@@ -160,7 +209,10 @@ impl Receiver {
             return Vec::new();
         }
         let fetch = ReceiverAction::Send(from, snapshot, SnapshotMessage::Fetch { offset, until });
-        vec![ReceiverAction::ReportStart { from, snapshot, offset }, fetch]
+        match snapshot == transfer.offered {
+            true => vec![ReceiverAction::ReportStart { from, snapshot, offset }, fetch],
+            false => vec![fetch],
+        }
     }
 
     /// A chunk came. Only the one that follows what came before counts.
@@ -220,7 +272,10 @@ impl Receiver {
         (*written, *writing) = (end, None);
         if end == snapshot.bytes {
             transfer.phase = Phase::Finishing;
-            return vec![ReceiverAction::Restore(snapshot)];
+            return vec![match snapshot == transfer.offered {
+                true => ReceiverAction::Restore(snapshot),
+                false => ReceiverAction::FinishAttachment(snapshot),
+            }];
         }
         *allowed = (end + window).min(snapshot.bytes);
         let message = SnapshotMessage::WindowUpdate { until: *allowed };

@@ -200,15 +200,11 @@ fn read_state<M: StateMachine>(
     gap: Gap<M>,
 ) -> Result<InitialState<M>, QuorumLossError> {
     let mut position = snapshot.metadata().position;
-    let machine = snapshot.read_state(|input| {
-        let machine = M::restore(input)?;
-        match machine.applied() == position.index {
-            true => Ok(machine),
-            false => Err(io::Error::other(
-                "the applied index of the state does not match the snapshot header",
-            )),
-        }
-    })?;
+    let machine: M = snapshot.restore()?;
+    if machine.applied() != position.index {
+        let what = "the applied index of the state does not match the snapshot header";
+        return Err(snapshot.damaged(&io::Error::other(what)).into());
+    }
     // A stale snapshot may be older than the first entry, and only index 0 has term 0.
     position.term = position.term.max(Term(1));
     Ok(InitialState { machine, position, term: position.term, gap })

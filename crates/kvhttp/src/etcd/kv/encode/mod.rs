@@ -10,12 +10,13 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use kvstore::store::{EntryRef, Values};
+use kvstore::frontend::Handle;
+use kvstore::store::EntryRef;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 pub(in crate::etcd) use self::protobuf::entry_bytes as protobuf_entry_bytes;
-use super::output::{Entries, Loader, Output};
+use super::output::{Entries, Output};
 use crate::etcd::errors;
 use crate::etcd::work::Held;
 use crate::rpc::{Call, Encoded, Encoding, Reply, ResponseAborted};
@@ -41,7 +42,7 @@ pub(super) struct KvReply {
     /// Its share of the limit on held entries.
     held: Option<OwnedSemaphorePermit>,
     /// Present if it has stored values.
-    loader: Option<Loader>,
+    loader: Option<Handle>,
 }
 
 /// A message as encoded text, interrupted by lists of entries that are yet to be encoded.
@@ -64,7 +65,7 @@ struct Chunks {
     encoding: Encoding,
     /// How much of the current entry's value is written, once the fields before it are.
     value_written: Option<usize>,
-    loader: Option<Loader>,
+    loader: Option<Handle>,
     _held: Option<OwnedSemaphorePermit>,
 }
 
@@ -80,9 +81,8 @@ impl KvReply {
     pub(super) async fn load(
         call: &Call,
         (mut output, held): Held<Output>,
-        values: Values,
     ) -> Result<KvReply, Status> {
-        let loader = output.has_stored_values().then(|| Loader(call.handle().clone(), values));
+        let loader = output.has_stored_values().then(|| call.handle().clone());
         if let Some(loader) = &loader {
             let mut bytes = LOADED_BYTES;
             Box::pin(output.load_front(loader, &mut bytes)).await.map_err(errors::service)?;

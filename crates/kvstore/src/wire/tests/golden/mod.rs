@@ -15,6 +15,7 @@ mod handshakes;
 mod history;
 mod nested;
 mod peers;
+mod repair;
 mod requests;
 mod responses;
 mod server_reports;
@@ -132,5 +133,6 @@ fn every_message_has_the_bytes_that_were_released() {
     certificates::add(&mut golden);
     details::add(&mut golden);
     server_reports::add(&mut golden);
+    repair::add(&mut golden);
     golden.check();
 }

@@ -1,0 +1,73 @@
+//! The snapshots of a store that has value files.
+
+use std::io::{self, BufWriter, Read, Write};
+
+use raft::StateMachine;
+use raft::storage::{Attachment, Attachments, SnapshotError, SnapshotFile};
+
+use super::{BUFFER_BYTES, load, write_record};
+use crate::store::{SnapshotLoader, Store};
+use crate::value_files::{RestoredFiles, ValueFiles};
+
+pub(super) fn prepare(image: &Store) -> Vec<Attachment> {
+    let files = image.writable_files();
+    files.map(|files| files.prepare_checkpoint(|| image.stored_values())).unwrap_or_default()
+}
+
+/// Without files it writes a self-contained snapshot.
+pub(super) fn write(image: Store, listed: &[Attachment], out: &mut dyn Write) -> io::Result<()> {
+    if listed.is_empty() {
+        return Store::write(image, out);
+    }
+    let files = image.value_files().and_then(|files| files.checkpoint_files(listed));
+    let files =
+        files.ok_or_else(|| io::Error::other("another checkpoint has changed the files"))?;
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
+    image.load_records(Some(&files), |record| write_record(&mut out, record), io::Error::from)?;
+    out.flush()
+}
+
+/// The large values that the snapshot itself contains go to new files as it loads.
+pub(super) fn restore(
+    input: &mut dyn Read,
+    attachments: &Attachments,
+    listed: Vec<Attachment>,
+) -> io::Result<Store> {
+    load(
+        input,
+        SnapshotLoader::with_files(RestoredFiles::new(ValueFiles::new(attachments), listed)),
+    )
+}
+
+/// Like [`SnapshotFile::read_state`]. For a checkpoint in a data directory, `read` gets the state
+/// that a self-contained snapshot would have.
+///
+/// # Errors
+/// The file or one of its value files is damaged, or `read` has failed.
+pub fn read_saved_state<T>(
+    file: &SnapshotFile,
+    read: impl FnOnce(&mut dyn Read) -> io::Result<T>,
+) -> Result<T, SnapshotError> {
+    if !file.has_attachments() {
+        return file.read_state(read);
+    }
+    convert(file.restore()?, read).map_err(|error| file.damaged(&error))
+}
+
+/// Passes the self-contained snapshot of a store to `read`, as a stream.
+pub(super) fn convert<T>(
+    store: Store,
+    read: impl FnOnce(&mut dyn Read) -> io::Result<T>,
+) -> io::Result<T> {
+    std::thread::scope(|scope| {
+        let (mut reader, mut writer) = io::pipe()?;
+        let writing = scope.spawn(move || Store::write(store, &mut writer));
+        let result = read(&mut reader);
+        drop(reader);
+        // The error of one side makes the other one fail too.
+        match writing.join() {
+            Ok(Err(error)) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+            _ => result,
+        }
+    })
+}

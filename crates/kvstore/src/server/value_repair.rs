@@ -1,0 +1,93 @@
+//! Finds damage in the value files, and replaces damaged values with the copies of other members.
+//! The next checkpoint then replaces their file.
+
+use std::time::Duration;
+
+use raft::node::Member;
+use raft::storage::Attachment;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::peer::repair::fetch;
+use super::state::SharedServer;
+use crate::store::{Record, Store};
+
+/// The least time between two files.
+const SCRUB_PAUSE_MIN: Duration = Duration::from_secs(5);
+
+/// A command that needs a damaged value waits for about this long.
+const REPAIR_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The pause doubles up to this length while no value can be repaired.
+const REPAIR_INTERVAL_MAX: Duration = Duration::from_secs(4);
+
+/// Verifies one file after the other, so that damage is found while other members are intact.
+pub(super) async fn scrub(server: SharedServer) {
+    let (rate, mut previous) = (server.borrow().settings.values.scrub_bytes_per_second, None);
+    if rate == 0 {
+        return;
+    }
+    loop {
+        let files = server.borrow().local.store().and_then(Store::value_files).cloned();
+        let next = files.and_then(|files| files.file_after(previous));
+        previous = next.as_ref().map(Attachment::id);
+        let seconds = next.as_ref().map_or(0, Attachment::bytes) / rate;
+        if let Some(file) = next
+            && let Ok(Err(error)) = spawn_blocking(move || file.verify()).await
+        {
+            let text = format!("a value file is damaged, and will be replaced: {error}");
+            server.borrow().events.warn("value-damaged", text);
+        }
+        sleep(SCRUB_PAUSE_MIN.max(Duration::from_secs(seconds))).await;
+    }
+}
+
+/// Repairs the values that a read, a command or the garbage collection could not load.
+pub(super) async fn repair(server: SharedServer) {
+    let (mut pause, mut reported_count) = (REPAIR_INTERVAL, 0);
+    loop {
+        sleep(pause).await;
+        let damaged = server.borrow().local.store().map(Store::damaged_versions);
+        let (damaged, mut failed_count) = (damaged.unwrap_or_default(), 0);
+        let mut members = other_members(&server);
+        for version in &damaged {
+            failed_count += usize::from(!repair_one(&server, version, &mut members).await);
+        }
+        let warn = |text| server.borrow().events.warn("value-damaged", text);
+        if failed_count < damaged.len() {
+            warn(format!("damaged values that were repaired: {}", damaged.len() - failed_count));
+        }
+        if failed_count > 0 && failed_count != reported_count {
+            warn(format!(
+                "damaged values of which no reachable member has a copy: {failed_count}; start the \
+                 other members, or overwrite the keys that cannot be read and compact the history"
+            ));
+        }
+        reported_count = failed_count;
+        pause = if failed_count > 0 { REPAIR_INTERVAL_MAX.min(2 * pause) } else { REPAIR_INTERVAL };
+    }
+}
+
+fn other_members(server: &SharedServer) -> Vec<Member> {
+    let local = &server.borrow().local;
+    let members = local.node().into_iter().flat_map(|node| node.configuration().members());
+    members.filter(|member| *member != local.me).collect()
+}
+
+/// The member that has the value moves to the front, so a silent one delays only the first repair.
+async fn repair_one(server: &SharedServer, version: &Record, members: &mut [Member]) -> bool {
+    // The error may have been temporary.
+    let own = version.clone();
+    if spawn_blocking(move || own.load().is_ok()).await.unwrap_or(false) {
+        return true;
+    }
+    let name = version.value_name();
+    for _ in 0..members.len() {
+        let Some(member) = members.first().copied() else { break };
+        if fetch(server, member, &name).await.is_some_and(|value| version.repair(&value)) {
+            return true;
+        }
+        members.rotate_left(1);
+    }
+    false
+}

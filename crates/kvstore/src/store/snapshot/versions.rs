@@ -1,0 +1,42 @@
+//! Makes the records of the versions in a snapshot. Their values are inline, or in value files.
+
+use super::{RECORD_BYTES_MAX, RestoreError};
+use crate::store::record::Record;
+use crate::store::{EntryRef, FeatureLevel};
+use crate::value_files::{Reference, RestoredFiles};
+
+#[derive(Debug, Default)]
+pub(super) struct VersionLoader {
+    /// `None` if all values are to be inline.
+    pub(super) files: Option<RestoredFiles>,
+    /// The value of the next version.
+    pub(super) reference: Option<Reference>,
+}
+
+impl VersionLoader {
+    pub(super) fn record(
+        &mut self,
+        entry: EntryRef<'_>,
+        change: u64,
+    ) -> Result<Record, RestoreError> {
+        let files = self.files.as_ref();
+        let Some(reference) = self.reference.take() else {
+            return Ok(Record::new_in(files.map(RestoredFiles::values), entry, change));
+        };
+        let files = files.filter(|_| entry.value.is_empty() && entry.state.version > 0);
+        let value = files
+            .and_then(|it| it.resolve(Record::head(entry, change), reference, RECORD_BYTES_MAX));
+        value.map(Record::of_stored).ok_or(RestoreError::Contradiction("a reference is invalid"))
+    }
+
+    /// Bounds the memory of the values that the snapshot itself contains.
+    pub(super) fn flush_if_due(&self, level: FeatureLevel) {
+        if let Some(values) = self.files.as_ref().map(RestoredFiles::values)
+            && level >= FeatureLevel::LARGE
+            && values.must_flush()
+        {
+            // The snapshot is intact even if the disk is full. The values then stay in memory.
+            let _ = values.flush();
+        }
+    }
+}

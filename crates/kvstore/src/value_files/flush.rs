@@ -1,0 +1,129 @@
+//! Writes pending values to files, and slows commands down if that falls behind.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::file::{Content, ValueFile};
+use super::value::{Place, StoredValue};
+use super::{ValueFiles, locked};
+
+/// Commands wait when the values of this many files are pending.
+const PENDING_FILES_MAX: u64 = 3;
+
+/// A checkpoint contains the pending values itself if they are less than this part of a file. A
+/// small store therefore has no value files.
+const SMALL_FILE_DIVISOR: u64 = 8;
+
+/// Values with their pieces.
+pub(super) type Batch = Vec<(Arc<StoredValue>, Arc<[u8]>)>;
+
+impl ValueFiles {
+    pub(crate) fn pending_bytes(&self) -> u64 {
+        self.counters.pending_bytes.load(Relaxed)
+    }
+
+    /// Whether the pending values fill a file.
+    pub(crate) fn can_flush(&self) -> bool {
+        self.pending_bytes() >= self.options.file_bytes
+    }
+
+    /// Whether no further value should be inserted before a [`flush`](Self::flush).
+    pub(crate) fn must_flush(&self) -> bool {
+        self.pending_bytes() > self.pending_bytes_max.load(Relaxed)
+    }
+
+    /// If far more than the limit is pending, such as after an upgrade, commands do not wait for
+    /// all of it. Each flush admits half of what it has written.
+    pub(super) fn renew_pending_limit(&self) {
+        let file_bytes = self.options.file_bytes;
+        let limit = (PENDING_FILES_MAX * file_bytes).max(self.pending_bytes() + file_bytes / 2);
+        self.pending_bytes_max.store(limit, Relaxed);
+    }
+
+    /// Like [`flush`](Self::flush), unless a checkpoint has written the values meanwhile.
+    pub(crate) fn flush_in_background(&self) -> io::Result<()> {
+        let _turn = locked(&self.flushing);
+        let flushed = if self.can_flush() { self.flush() } else { Ok(()) };
+        flushed.map_err(|error| io::Error::other(format!("cannot write a value file: {error}")))
+    }
+
+    /// Writes the values that a checkpoint should not contain. If that fails, it contains them.
+    pub(super) fn flush_for_checkpoint(&self) {
+        let _turn = locked(&self.flushing);
+        let file_bytes = self.options.file_bytes;
+        // Commands add further values meanwhile.
+        for _ in 0..=self.pending_bytes() / file_bytes {
+            if self.pending_bytes() <= file_bytes / SMALL_FILE_DIVISOR || self.flush().is_err() {
+                break;
+            }
+        }
+        let mut backlog = locked(&self.backlog);
+        let incoming = std::mem::take(&mut *locked(&self.incoming));
+        backlog.extend(incoming);
+        backlog.retain(|value| value.strong_count() > 0);
+    }
+
+    /// Writes the oldest pending values to one file. Several threads may do so at the same time.
+    ///
+    /// # Errors
+    /// The disk is full or has failed. The values are then still pending.
+    pub fn flush(&self) -> io::Result<()> {
+        let batch = self.take_batch();
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let written = encode(&batch).and_then(|content| self.write(&content, &batch));
+        let values = batch.into_iter().map(|(value, _)| Arc::downgrade(&value));
+        match &written {
+            Ok(bytes) => {
+                self.counters.flushed_bytes.fetch_add(*bytes, Relaxed);
+                self.cache_all(values);
+            }
+            Err(_) => {
+                let mut backlog = locked(&self.backlog);
+                values.rev().for_each(|value| backlog.push_front(value));
+            }
+        }
+        self.renew_pending_limit();
+        written.map(drop)
+    }
+
+    /// Leaves out the values that have died, which are therefore never written.
+    fn take_batch(&self) -> Batch {
+        let mut backlog = locked(&self.backlog);
+        let incoming = std::mem::take(&mut *locked(&self.incoming));
+        backlog.extend(incoming);
+        let (mut batch, mut bytes) = (Batch::new(), 0);
+        while bytes < self.options.file_bytes
+            && let Some(next) = backlog.pop_front()
+        {
+            let Some(value) = next.upgrade() else { continue };
+            match value.pending() {
+                Some(piece) => {
+                    bytes += piece.len() as u64;
+                    batch.push((value, piece));
+                }
+                // The collection has moved it just after its repair.
+                None => self.cache_all([next].into_iter()),
+            }
+        }
+        batch
+    }
+
+    /// Writes the file of a batch, and moves the values there. Returns the size of the file.
+    pub(super) fn write(&self, content: &Content, batch: &Batch) -> io::Result<u64> {
+        let attachment = self.attachments.add(&content.bytes)?;
+        let file = Arc::new(ValueFile::new(attachment, content.header_bytes));
+        for ((value, _), &(offset, bytes)) in batch.iter().zip(&content.places) {
+            value.move_to(Place { file: Arc::clone(&file), offset, bytes });
+        }
+        self.update_files(|files| files.push(file));
+        Ok(content.bytes.len() as u64)
+    }
+}
+
+pub(super) fn encode(batch: &Batch) -> io::Result<Content> {
+    let values = batch.iter().map(|(value, piece)| piece.split_at(value.head().len()).1);
+    Content::of(&Vec::from_iter(values))
+}

@@ -1,0 +1,413 @@
+//! Attachments: immutable files in which a state machine keeps a part of its state. A snapshot
+//! lists the attachments that it needs, so that the next one does not write their content again.
+//!
+//! ```text
+//! {hash}.data       an attachment, next to the snapshots; the name is the hash of its content
+//! {hash}.damaged    one that was set aside, so that the next start treats it as missing
+//! {number}.writing  one that is being written or removed
+//! ```
+//!
+//! An attachment is removed when no snapshot file lists it and no [`Attachment`] refers to it.
+
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read, Write};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use wal::Disk;
+use wal::disk::{is_exhaustion, read_exact_at, uninterrupted, write_all_at};
+
+use super::reserved_space::ReservedSpace;
+use super::snapshot_file::{StopFlag, to_size};
+
+const EXTENSION: &str = ".data";
+const SET_ASIDE_EXTENSION: &str = ".damaged";
+
+/// An attachment is verified in reads of this size.
+const READ_BYTES: u64 = 512 << 10;
+
+/// What the state machine needs in order to use attachments, such as the size of its cache.
+pub type AttachmentSettings = Arc<dyn Any + Send + Sync>;
+
+/// Identifies an attachment by its content, on every server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AttachmentId {
+    /// The first half of the BLAKE3 of the file.
+    pub(super) hash: [u8; 16],
+    pub(super) bytes: u64,
+}
+
+/// The attachments of one server. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Attachments(Arc<Directory>);
+
+#[derive(Debug)]
+struct Directory {
+    disk: Arc<dyn Disk>,
+    writing: Option<Writing>,
+    /// The attachments that are in use. The lock is also held while a name is added or removed.
+    handles: Mutex<BTreeMap<String, Weak<Handle>>>,
+    /// A file may have become unused since the last removal.
+    may_have_unused: AtomicBool,
+    temporary_count: AtomicU64,
+}
+
+/// What a running server has, and a program that only reads attachments does not.
+#[derive(Debug)]
+pub(super) struct Writing {
+    pub(super) settings: Option<AttachmentSettings>,
+    pub(super) piece_bytes_max: u64,
+    pub(super) stop: StopFlag,
+    pub(super) reserved: Arc<ReservedSpace>,
+}
+
+/// A durable attachment. Its file is kept for as long as a clone exists.
+#[derive(Clone, Debug)]
+pub struct Attachment(Arc<Handle>);
+
+#[derive(Debug)]
+struct Handle {
+    id: AttachmentId,
+    name: String,
+    is_damaged: AtomicBool,
+    directory: Arc<Directory>,
+}
+
+impl AttachmentId {
+    fn of(content: &[u8]) -> AttachmentId {
+        let mut hash = [0; 16];
+        blake3::Hasher::new().update(content).finalize_xof().fill(&mut hash);
+        AttachmentId { hash, bytes: content.len() as u64 }
+    }
+
+    fn name(self, extension: &str) -> String {
+        format!("{:032x}{extension}", u128::from_be_bytes(self.hash))
+    }
+}
+
+/// Whether a file of this name is an attachment, or one that was set aside.
+pub(super) fn is_attachment_name(name: &str) -> bool {
+    let hash = name.strip_suffix(EXTENSION).or_else(|| name.strip_suffix(SET_ASIDE_EXTENSION));
+    hash.is_some_and(|hash| hash.len() == 32 && u128::from_str_radix(hash, 16).is_ok())
+}
+
+/// Writes the list that precedes the state in a snapshot.
+pub(super) fn write_list(out: &mut dyn Write, listed: &[Attachment]) -> io::Result<()> {
+    out.write_all(&(listed.len() as u64).to_le_bytes())?;
+    listed.iter().try_for_each(|attachment| {
+        out.write_all(&attachment.0.id.hash)?;
+        out.write_all(&attachment.0.id.bytes.to_le_bytes())
+    })
+}
+
+/// Reads what [`write_list`] has written.
+pub(super) fn read_list(input: &mut dyn Read) -> io::Result<Vec<AttachmentId>> {
+    let (mut hash, mut number) = ([0; 16], [0; 8]);
+    input.read_exact(&mut number)?;
+    let mut list = Vec::new();
+    for _ in 0..u64::from_le_bytes(number) {
+        input.read_exact(&mut hash)?;
+        input.read_exact(&mut number)?;
+        list.push(AttachmentId { hash, bytes: u64::from_le_bytes(number) });
+    }
+    Ok(list)
+}
+
+impl Attachments {
+    pub(super) fn new(disk: Arc<dyn Disk>, writing: Option<Writing>) -> Attachments {
+        Attachments(Arc::new(Directory {
+            disk,
+            writing,
+            handles: Mutex::default(),
+            // A crash may have left files that no snapshot lists.
+            may_have_unused: AtomicBool::new(true),
+            temporary_count: AtomicU64::new(0),
+        }))
+    }
+
+    /// The attachments in a directory that has no snapshots, for the tests of a state machine.
+    #[must_use]
+    pub fn standalone(disk: Arc<dyn Disk>, settings: AttachmentSettings) -> Attachments {
+        let (stop, reserved) = Default::default();
+        let settings = Some(settings);
+        Attachments::new(disk, Some(Writing { settings, piece_bytes_max: 1 << 20, stop, reserved }))
+    }
+
+    /// The settings that the server was [loaded with](super::DataDir::load_with_attachments). If
+    /// there are none, the state machine must not add attachments.
+    #[must_use]
+    pub fn settings<T: Any>(&self) -> Option<&T> {
+        self.0.writing.as_ref()?.settings.as_ref()?.downcast_ref()
+    }
+
+    /// Whether a tool has opened them, which reads the state and does not run a replica.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.0.writing.is_none()
+    }
+
+    /// The free space of the disk.
+    #[must_use]
+    pub fn free_bytes(&self) -> u64 {
+        self.0.disk.room().unwrap_or(0)
+    }
+
+    /// Gives up this much of the space that is reserved for the next snapshot. A state machine
+    /// that counts it in [`state_bytes_max`](crate::StateMachine::state_bytes_max) can then rewrite
+    /// an attachment on a full disk.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn release_reserved(&self, bytes: u64) -> io::Result<()> {
+        self.0.writing()?.reserved.shrink(self.0.disk.as_ref(), bytes)
+    }
+
+    /// Writes an attachment. It is durable, and was read back from the medium, when this returns.
+    ///
+    /// # Errors
+    /// The disk is full or has failed, or the server is stopping.
+    pub fn add(&self, content: &[u8]) -> io::Result<Attachment> {
+        let (disk, id) = (&self.0.disk, AttachmentId::of(content));
+        let Writing { piece_bytes_max, stop, .. } = self.0.writing()?;
+        // An attempt that cannot succeed would take the space that the log needs meanwhile.
+        if disk.room()? < id.bytes {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let temporary = self.0.temporary_name();
+        let write = || {
+            let (file, mut offset) = (disk.create(&temporary)?, 0);
+            // A sync of the log may have to wait for one piece.
+            for piece in content.chunks(to_size(*piece_bytes_max).max(1)) {
+                stop.check()?;
+                write_all_at(file.as_ref(), piece, offset)?;
+                uninterrupted(|| file.sync_data())?;
+                offset += piece.len() as u64;
+            }
+            self.publish(&temporary, id)
+        };
+        // If this removal fails too, the next start removes the file.
+        write().inspect_err(|_| drop(disk.remove(&temporary)))
+    }
+
+    /// Verifies a synced file, and gives it the name of its content. It replaces a damaged copy.
+    pub(super) fn publish(&self, temporary: &str, id: AttachmentId) -> io::Result<Attachment> {
+        self.0.verify(temporary, id)?;
+        let mut handles = self.0.lock();
+        let attachment = self.handle(&mut handles, id);
+        self.0.disk.rename(temporary, &attachment.0.name)?;
+        attachment.0.is_damaged.store(false, Relaxed);
+        drop(handles);
+        uninterrupted(|| self.0.disk.sync())?;
+        Ok(attachment)
+    }
+
+    /// Opens the attachments of a snapshot. It checks that they exist, and does not read them.
+    pub(super) fn open(&self, listed: &[AttachmentId]) -> io::Result<Vec<Attachment>> {
+        let mut handles = self.0.lock();
+        let names = BTreeSet::from_iter(self.0.disk.list()?);
+        let open = |id: &AttachmentId| {
+            let attachment = self.handle(&mut handles, *id);
+            let (name, set_aside) = (&attachment.0.name, id.name(SET_ASIDE_EXTENSION));
+            if names.contains(name) {
+                return Ok(attachment);
+            }
+            if !names.contains(&set_aside) {
+                let what = format!("its file {} is missing", self.0.disk.path(name));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            }
+            // The errors for which it was set aside may have been temporary.
+            self.0.verify(&set_aside, *id)?;
+            self.0.writing()?;
+            self.0.disk.rename(&set_aside, name)?;
+            uninterrupted(|| self.0.disk.sync())?;
+            Ok(attachment)
+        };
+        listed.iter().map(open).collect()
+    }
+
+    /// Reads all of an attachment, and marks it if it is damaged.
+    pub(super) fn verify(&self, id: AttachmentId) -> io::Result<()> {
+        let attachment = self.handle(&mut self.0.lock(), id);
+        attachment.verify()
+    }
+
+    /// Reads a part of an attachment for another server, which verifies it.
+    pub(super) fn read_chunk(
+        &self,
+        id: AttachmentId,
+        offset: u64,
+        chunk: &mut [u8],
+    ) -> io::Result<()> {
+        read_exact_at(self.0.disk.open(&id.name(EXTENSION))?.as_ref(), chunk, offset)
+    }
+
+    /// Those of `listed` that are missing, or known to be damaged.
+    pub(super) fn lacking(&self, mut listed: Vec<AttachmentId>) -> io::Result<Vec<AttachmentId>> {
+        let handles = self.0.lock();
+        let names = BTreeSet::from_iter(self.0.disk.list()?);
+        listed.retain(|id| {
+            let name = id.name(EXTENSION);
+            let handle = handles.get(&name).and_then(Weak::upgrade);
+            !names.contains(&name) || handle.is_some_and(|it| it.is_damaged.load(Relaxed))
+        });
+        Ok(listed)
+    }
+
+    /// Whether [`remove_unused`](Self::remove_unused) may find a file since it last ran.
+    pub(crate) fn may_have_unused(&self) -> bool {
+        self.0.may_have_unused.load(Relaxed)
+    }
+
+    /// Removes the attachments that are not in use, and that `listed` does not return.
+    pub(super) fn remove_unused(
+        &self,
+        listed: impl FnOnce() -> io::Result<Vec<AttachmentId>>,
+    ) -> io::Result<()> {
+        self.0.may_have_unused.store(false, Relaxed);
+        let removed = self.rename_unused(listed).and_then(|renamed| {
+            renamed.iter().try_for_each(|name| self.0.disk.remove_gradually(name))
+        });
+        removed.inspect_err(|_| self.0.may_have_unused.store(true, Relaxed))
+    }
+
+    /// Gives unused files temporary names, so that the lock is not held while they are removed.
+    fn rename_unused(
+        &self,
+        listed: impl FnOnce() -> io::Result<Vec<AttachmentId>>,
+    ) -> io::Result<Vec<String>> {
+        let (disk, mut handles) = (&self.0.disk, self.0.lock());
+        // The writer of a snapshot has handles until the snapshot has its name. The handles are
+        // therefore examined before the snapshots, and the lock keeps new ones from being made.
+        handles.retain(|_, handle| handle.strong_count() > 0);
+        let mut unused = BTreeSet::from_iter(disk.list()?);
+        unused.retain(|name| is_attachment_name(name) && !handles.contains_key(name));
+        if !unused.is_empty() {
+            for id in listed()? {
+                unused.remove(&id.name(EXTENSION));
+                unused.remove(&id.name(SET_ASIDE_EXTENSION));
+            }
+        }
+        if !unused.is_empty() {
+            // A power failure must not bring back a replaced snapshot without its attachments.
+            uninterrupted(|| disk.sync())?;
+        }
+        let rename = |name: &String| {
+            let temporary = self.0.temporary_name();
+            disk.rename(name, &temporary).map(|()| temporary)
+        };
+        unused.iter().map(rename).collect()
+    }
+
+    fn handle(&self, handles: &mut BTreeMap<String, Weak<Handle>>, id: AttachmentId) -> Attachment {
+        let name = id.name(EXTENSION);
+        if let Some(handle) = handles.get(&name).and_then(Weak::upgrade) {
+            return Attachment(handle);
+        }
+        let (is_damaged, directory) = (AtomicBool::new(false), Arc::clone(&self.0));
+        let handle = Arc::new(Handle { id, name: name.clone(), is_damaged, directory });
+        handles.insert(name, Arc::downgrade(&handle));
+        Attachment(handle)
+    }
+}
+
+impl Directory {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Weak<Handle>>> {
+        self.handles.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn writing(&self) -> io::Result<&Writing> {
+        let writing = self.writing.as_ref().ok_or(io::ErrorKind::ReadOnlyFilesystem)?;
+        writing.stop.check().map(|()| writing)
+    }
+
+    fn temporary_name(&self) -> String {
+        format!("{}.writing", self.temporary_count.fetch_add(1, Relaxed))
+    }
+
+    /// Checks that a file has this content, on the medium and not only in the page cache.
+    fn verify(&self, name: &str, id: AttachmentId) -> io::Result<()> {
+        let file = self.disk.open(name)?;
+        // Nothing is lost if the cache stays.
+        let _ = file.drop_cache();
+        let (bytes, mut hash) = (file.len()?, [0; 16]);
+        let (mut hasher, mut buffer) = (blake3::Hasher::new(), Vec::new());
+        for offset in (0..bytes).step_by(to_size(READ_BYTES)) {
+            buffer.resize(to_size(READ_BYTES.min(bytes - offset)), 0);
+            read_exact_at(file.as_ref(), &mut buffer, offset)?;
+            hasher.update(&buffer);
+        }
+        hasher.finalize_xof().fill(&mut hash);
+        if (AttachmentId { hash, bytes }) == id {
+            return Ok(());
+        }
+        let what = format!("{}: hash mismatch", self.disk.path(name));
+        Err(io::Error::new(io::ErrorKind::InvalidData, what))
+    }
+}
+
+impl Attachment {
+    /// What identifies it, without keeping its file.
+    #[must_use]
+    pub fn id(&self) -> AttachmentId {
+        self.0.id
+    }
+
+    /// The size of its file.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.0.id.bytes
+    }
+
+    /// The path of its file, for messages.
+    #[must_use]
+    pub fn path(&self) -> String {
+        self.0.directory.disk.path(&self.0.name)
+    }
+
+    /// Fills `buffer` from `offset` on. The caller must verify the bytes. The file is opened for
+    /// each read, because a large state has more files than a process may keep open.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        read_exact_at(self.0.directory.disk.open(&self.0.name)?.as_ref(), buffer, offset)
+    }
+
+    /// Reads all of the file from the medium.
+    ///
+    /// # Errors
+    /// It cannot be read, or its content has changed. The error is [reported](Self::report).
+    pub fn verify(&self) -> io::Result<()> {
+        self.0.directory.verify(&self.0.name, self.0.id).inspect_err(|error| self.report(error))
+    }
+
+    /// Marks the file as damaged, unless `error` only shows a lack of memory or file descriptors.
+    pub fn report(&self, error: &io::Error) {
+        self.0.is_damaged.fetch_or(!is_exhaustion(error), Relaxed);
+    }
+
+    /// Whether the state machine should move the content to another attachment.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        self.0.is_damaged.load(Relaxed)
+    }
+
+    /// Renames a damaged file whose content cannot be replaced. Unless it is intact at the next
+    /// start, that start rejects the snapshots that list it, and requests one from the leader.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn set_aside(&self) -> io::Result<()> {
+        let Handle { id, name, directory, .. } = &*self.0;
+        directory.writing()?;
+        directory.disk.rename(name, &id.name(SET_ASIDE_EXTENSION))?;
+        uninterrupted(|| directory.disk.sync())
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.directory.may_have_unused.store(true, Relaxed);
+    }
+}

@@ -1,0 +1,130 @@
+//! Snapshots that list [attachments](super::super::attachments): which files they keep, and how
+//! those reach another server.
+//!
+//! The receiver first gets the snapshot file, and then each listed attachment that it lacks. An
+//! attachment travels like a snapshot, under the position of the snapshot and its own size and
+//! hash. Attachments that have arrived are not sent again, even for a later snapshot.
+
+use std::io;
+
+use wal::disk::uninterrupted;
+
+use super::super::attachments::{AttachmentId, Attachments};
+use super::super::snapshot_file::{SnapshotError, SnapshotHeader};
+use super::super::snapshot_reader::StateReader;
+use super::{SnapshotStore, Stored, part_index, part_name};
+use crate::node::SnapshotId;
+
+/// The attachments that a received snapshot file still needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Lacking {
+    /// The one to fetch now. Its empty file has been created.
+    pub(crate) next: SnapshotId,
+    /// The size of all of them.
+    pub(crate) bytes: u64,
+}
+
+fn attachment_id(file: SnapshotId) -> AttachmentId {
+    AttachmentId { hash: file.hash, bytes: file.bytes }
+}
+
+impl SnapshotStore {
+    pub(crate) fn attachments(&self) -> &Attachments {
+        &self.attachments
+    }
+
+    /// The attachments that the snapshot file of this name lists.
+    fn listed_by(&self, name: &str) -> io::Result<Vec<AttachmentId>> {
+        let file = self.disk.open(name)?;
+        let header = SnapshotHeader::read(file.as_ref(), name).map_err(io::Error::other)?;
+        StateReader::with_header(file.as_ref(), header, &self.stop).attachments()
+    }
+
+    /// Removes the attachments that nothing needs. It removes none while the list of a snapshot
+    /// cannot be read.
+    pub(super) fn remove_unused_attachments(&self) -> io::Result<()> {
+        self.attachments.remove_unused(|| {
+            let mut listed = Vec::new();
+            for name in self.disk.list()? {
+                if Stored::parse(&name).is_some() {
+                    listed.extend(self.listed_by(&name)?);
+                } else if part_index(&name).is_some() {
+                    // An incomplete file has no list yet. Its attachments can be fetched again.
+                    listed.extend(self.listed_by(&name).unwrap_or_default());
+                }
+            }
+            Ok(listed)
+        })
+    }
+
+    /// Reads a part of an attachment, to be sent.
+    pub(crate) fn read_attachment_chunk(
+        &self,
+        file: SnapshotId,
+        offset: u64,
+        bytes: u64,
+    ) -> io::Result<Vec<u8>> {
+        let mut chunk = vec![0; usize::try_from(bytes).unwrap_or(0)];
+        self.attachments.read_chunk(attachment_id(file), offset, &mut chunk).map(|()| chunk)
+    }
+
+    /// Verifies `file`, if it is an attachment of this snapshot.
+    pub(crate) fn check_attachment(
+        &self,
+        snapshot: SnapshotId,
+        file: SnapshotId,
+    ) -> Result<(), SnapshotError> {
+        let (stored, id) = (self.find(snapshot)?, attachment_id(file));
+        let checked =
+            self.listed_by(&stored.name()).and_then(|listed| match listed.contains(&id) {
+                true => self.attachments.verify(id),
+                false => Ok(()),
+            });
+        checked.map_err(|error| self.read_error(stored, error))
+    }
+
+    /// Prepares to receive the next attachment of a snapshot whose own file is complete. Returns
+    /// `None` if it lacks none.
+    pub(crate) fn begin_attachment(
+        &self,
+        snapshot: SnapshotId,
+    ) -> Result<Option<Lacking>, SnapshotError> {
+        let name = part_name(snapshot);
+        // `finish_receiving` rejects a file whose list is damaged.
+        let listed = self.listed_by(&name).unwrap_or_default();
+        if listed.is_empty() {
+            return Ok(None);
+        }
+        let begin = || -> io::Result<Option<Lacking>> {
+            let lacking = self.attachments.lacking(listed)?;
+            let Some(&AttachmentId { hash, bytes }) = lacking.first() else { return Ok(None) };
+            let next = SnapshotId { hash, bytes, ..snapshot };
+            let bytes = lacking.iter().fold(0, |sum: u64, id| sum.saturating_add(id.bytes));
+            if let Err(error) = self.release_for(bytes) {
+                // The attachments that have arrived would keep the disk full.
+                self.remove_if_there(&name)?;
+                self.remove_unused_attachments()?;
+                return Err(error);
+            }
+            self.remove_if_there(&part_name(next))?;
+            drop(self.disk.create(&part_name(next))?);
+            Ok(Some(Lacking { next, bytes }))
+        };
+        begin().map_err(|source| self.write_error(&name, source))
+    }
+
+    /// Verifies an attachment that has arrived, and gives it its name.
+    pub(crate) fn finish_attachment(&self, file: SnapshotId) -> Result<(), SnapshotError> {
+        let name = part_name(file);
+        let published = self.disk.open(&name).and_then(|part| {
+            uninterrupted(|| part.sync_all())?;
+            self.attachments.publish(&name, attachment_id(file))
+        });
+        published.map(drop).map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => {
+                SnapshotError::Damaged { path: self.disk.path(&name), what: "hash mismatch".into() }
+            }
+            _ => self.write_error(&name, error),
+        })
+    }
+}
