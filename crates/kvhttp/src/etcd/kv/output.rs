@@ -13,7 +13,6 @@ use kvstore::store::{EntryRef, ReadError, Reading, Record, Selector, Unloaded, W
 use super::encode::protobuf_entry_bytes;
 use super::request::{keys, selector};
 use crate::etcd::work::drop_off_thread;
-use crate::pb::etcdserverpb::range_request::SortTarget;
 use crate::pb::etcdserverpb::request_op::Request as Op;
 use crate::pb::etcdserverpb::{RangeRequest, ResponseHeader, TxnRequest};
 
@@ -65,7 +64,6 @@ pub(super) enum Fields {
     #[default]
     All,
     NoValue,
-    NoValueOrLease,
 }
 
 impl Output {
@@ -85,12 +83,8 @@ impl Output {
                 count,
             });
         }
-        // etcd serves `keys_only` from its index, which has no leases, unless it sorts by value.
-        let fields = match (range.keys_only, range.sort_target()) {
-            (false, _) => Fields::All,
-            (true, SortTarget::Value) => Fields::NoValue,
-            (true, _) => Fields::NoValueOrLease,
-        };
+        // etcd 3.7 omits the lease with `keys_only`, but the locks of Vitess need it.
+        let fields = if range.keys_only { Fields::NoValue } else { Fields::All };
         let found = reading.select(&selector, work)?;
         let entries = Entries::new(found.records, fields);
         Ok(Output::Range { header, entries, has_more: found.has_more, count: found.count })
@@ -202,7 +196,7 @@ impl Entries {
     /// The first of the remaining entries, unless its value must be loaded first.
     pub(super) fn first(&self) -> Option<EntryRef<'_>> {
         let record = self.list.front().filter(|record| !self.fields.must_load(record))?;
-        Some(if self.fields == Fields::All { record.entry() } else { self.fields.metadata(record) })
+        Some(if self.fields == Fields::All { record.entry() } else { record.without_value() })
     }
 
     pub(super) fn remove_first(&mut self) {
@@ -258,13 +252,8 @@ impl Fields {
         self == Fields::All && record.is_stored()
     }
 
-    fn metadata(self, record: &Record) -> EntryRef<'_> {
-        let entry = record.without_value();
-        if self == Fields::NoValueOrLease { EntryRef { lease: None, ..entry } } else { entry }
-    }
-
     fn protobuf_bytes(self, record: &Record) -> usize {
         let value_len = if self == Fields::All { record.value_len() } else { 0 };
-        protobuf_entry_bytes(self.metadata(record), value_len)
+        protobuf_entry_bytes(record.without_value(), value_len)
     }
 }

@@ -84,6 +84,7 @@ func (s *system) normalize(op *operation, replies []any) []any {
 	}
 	switch op.wire[reference].method {
 	case methods["Range"], methods["Txn"], methods["RangeStream"]:
+		omitLeasesWithoutValues(response)
 		if !op.malformed {
 			normalizeTies(op.requests[reference][0], response)
 		}
@@ -122,6 +123,18 @@ func (s *system) normalize(op *operation, replies []any) []any {
 		delete(response, "hash")
 	}
 	return replies
+}
+
+// omitLeasesWithoutValues hides that etcd 3.7 returns no leases for keys_only, unlike earlier
+// releases and kvctl.
+func omitLeasesWithoutValues(response doc) {
+	walk(response, func(object doc) {
+		for _, entry := range listAt(object, "kvs") {
+			if textAt(entry, "value") == "" {
+				delete(docAt(entry), "lease")
+			}
+		}
+	})
 }
 
 func sortByText(items []any) {
