@@ -229,6 +229,25 @@ impl World {
             let Some(old) = byte_at(&disk, file, at) else { continue };
             has_changed |= self.harm(server, file, at, &[old ^ (1 << bit)], of);
         }
+        self.flip_a_value(server) || has_changed
+    }
+
+    /// Value files are replaced quickly, so few other flips hit a value that is still needed.
+    fn flip_a_value(&mut self, server: usize) -> bool {
+        let (disk, life) = (self.servers[server].disk.clone(), self.servers[server].life);
+        let mut has_changed = false;
+        for file in disk.files().iter().filter(|file| file.ends_with(".data")) {
+            let contents = disk.contents(file).unwrap_or_default();
+            let rng = self.rng.fault(FaultKind::BitFlip);
+            if let Some(last) = contents.last().filter(|_| rng.permille(300)) {
+                let at = contents.len() as u64 - 1;
+                has_changed |= self.change_bytes(server, file, at, &[last ^ 1], Part::Payload);
+            }
+        }
+        if has_changed {
+            let micros = self.rng.fault(FaultKind::BitFlip).below(SCRUB_EVERY / 4);
+            self.plan_in(micros, Happening::Scrub { server, life });
+        }
         has_changed
     }
 
@@ -269,17 +288,31 @@ impl World {
             && self.budget.allows(member)
     }
 
-    /// Changes durable bytes. False if they are as before.
+    /// Changes durable bytes, and has the server look for damage. False if they are as before.
     fn harm(&mut self, server: usize, file: &str, offset: u64, bytes: &[u8], of: Part) -> bool {
+        let has_changed = self.change_bytes(server, file, offset, bytes, of);
+        if has_changed {
+            self.plan_in(SCRUB_EVERY, Happening::Scrub { server, life: self.servers[server].life });
+        }
+        has_changed
+    }
+
+    fn change_bytes(
+        &mut self,
+        server: usize,
+        file: &str,
+        offset: u64,
+        bytes: &[u8],
+        of: Part,
+    ) -> bool {
         let it = &self.servers[server];
         it.value_reads.preserve(&it.disk, file);
         let has_changed = it.disk.damage(file, offset, bytes);
         if has_changed {
-            let (member, life) = (it.member(), it.life);
+            let member = it.member();
             let range = offset..offset + bytes.len() as u64;
             let scar = Scar { file: file.to_string(), range, of };
             self.budget.damage(member, vec![scar]);
-            self.plan_in(SCRUB_EVERY, Happening::Scrub { server, life });
             let now = self.now();
             let count = bytes.len();
             self.trace.tell(now, || format!("s{} {file} at {offset}: {count}", server + 1));

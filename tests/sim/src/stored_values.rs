@@ -125,7 +125,7 @@ fn usage(store: &Store) -> ValueUsage {
 }
 
 impl World {
-    /// A server that may be damaged reads its values, and sometimes gets copies of the damaged ones.
+    /// A server that may be damaged reads its values, and may get copies of the damaged ones.
     pub(super) fn scrub_values(&mut self, server: usize) -> Result<(), Broken> {
         let it = &self.servers[server];
         let Some(store) = it.process.as_ref().and_then(|process| process.store()).cloned() else {
