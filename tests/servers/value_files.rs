@@ -159,7 +159,7 @@ fn the_tools_read_a_checkpoint_next_to_its_files_and_refuse_a_lone_copy() {
 fn a_recovery_keeps_the_values_in_files() {
     let mut cluster = filled(3);
     cluster.kill_all();
-    cluster.sh("kvctl recover --data s1 --yes").expect_code(0);
+    cluster.sh("kvctl recover --data s1 --cluster test --yes").expect_code(0);
     cluster.start("s1");
     wait_for_all_values(&cluster, "s1");
 }

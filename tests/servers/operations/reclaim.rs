@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use verify::cluster::{Cluster, Settings, eventually};
+use verify::http::base64;
+use wal::sim_disk::Random;
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(120);
@@ -34,11 +36,14 @@ fn started(servers: u16) -> Cluster {
     cluster
 }
 
-/// Writes values of 32 KiB, which glibc allocates on its heap.
+/// Writes values of 32 KiB, which glibc allocates on its heap, and which hardly compress.
 fn write(cluster: &Cluster, keys: impl Iterator<Item = String>) {
-    let value = "x".repeat(32 << 10);
-    let lines: String =
-        keys.map(|key| format!("{{\"key\":{key:?},\"value\":{value:?}}}\n")).collect();
+    let mut rng = Random::new(1);
+    let line = |key| {
+        let bytes = Vec::from_iter((0..3 << 10).flat_map(|_| rng.below(u64::MAX).to_le_bytes()));
+        format!("{{\"key\":{key:?},\"value\":\"{}\"}}\n", base64(bytes))
+    };
+    let lines: String = keys.map(line).collect();
     fs::write(cluster.directory().join("keys.jsonl"), lines).unwrap();
     cluster.sh("kvctl import keys.jsonl --yes").expect_code(0);
 }

@@ -14,7 +14,7 @@ const MAY_USE: [(&str, &[&str]); 12] = [
     ("benches/", &["kvctl", "kvstore", "raft", "verify", "wal"]),
     ("tests/", &["kvctl", "kvhttp", "kvstore", "model", "raft", "tidy", "wal"]),
     // These build quickly because they do without the CLI and the HTTP front end.
-    ("tests/model/", &["kvstore", "raft"]),
+    ("tests/model/", &["kvstore", "raft", "wal"]),
     ("tests/sim/", &["kvstore", "model", "raft", "wal"]),
     ("tests/model_checker/", &["raft"]),
     ("tests/bugs/", &[]),

@@ -10,6 +10,7 @@ use crate::store::{SnapshotLoader, Store};
 use crate::value_files::{RestoredFiles, ValueFiles};
 
 pub(super) fn prepare(image: &Store) -> Vec<Attachment> {
+    image.value_files().into_iter().for_each(|files| files.trim_queues());
     let files = image.writable_files();
     files.map(|files| files.prepare_checkpoint(|| image.stored_values())).unwrap_or_default()
 }

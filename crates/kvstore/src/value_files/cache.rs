@@ -29,11 +29,6 @@ impl ValueFiles {
         }
     }
 
-    /// Drops the entries of dead values, which eviction does not reach while the cache has room.
-    pub(super) fn trim_cache_queue(&self) {
-        locked(&self.cached).retain(|value| value.strong_count() > 0);
-    }
-
     fn evict(&self, queue: &mut VecDeque<Weak<StoredValue>>) {
         // Readers could mark every value again before its next turn.
         for _ in 0..2 * queue.len() {

@@ -1,6 +1,7 @@
 //! How a checkpoint refers to the values in its files.
 
 use std::collections::BTreeMap;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -14,7 +15,7 @@ use super::{ValueFiles, locked};
 /// The largest record of a [`Reference`], with its kind and its length.
 pub(crate) const REFERENCE_BYTES_MAX: u64 = 30;
 
-/// A value in one of the attachments of a checkpoint. The order of the fields is part of the format.
+/// A value in an attachment of a checkpoint. The order of the fields is part of the format.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Reference {
     /// The position of the file in the list of attachments.
@@ -114,6 +115,10 @@ impl RestoredFiles {
         Some(value)
     }
 }
+
+// `SnapshotLoader` was released with these traits.
+impl UnwindSafe for RestoredFiles {}
+impl RefUnwindSafe for RestoredFiles {}
 
 impl std::fmt::Debug for RestoredFiles {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

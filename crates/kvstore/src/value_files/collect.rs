@@ -64,7 +64,7 @@ impl ValueFiles {
         for file in &files {
             if file.live_bytes.load(Relaxed) == 0 {
                 dead += file.attachment().bytes();
-            } else {
+            } else if !file.attachment().is_damaged() {
                 garbage += file.garbage_bytes();
                 total += file.value_bytes();
             }
@@ -83,7 +83,6 @@ impl ValueFiles {
         I: Iterator<Item = &'a Arc<StoredValue>>,
     {
         self.flush_for_checkpoint();
-        self.trim_cache_queue();
         let mut needed = survey(values());
         let victims = self.choose_victims(&needed);
         if !victims.is_empty() {
@@ -157,11 +156,17 @@ impl ValueFiles {
                 self.rewrite(&std::mem::take(&mut batch), &mut may_use_reserve)?;
                 bytes = 0;
             }
-            bytes += length;
             content.sort_by_key(|(offset, _)| *offset);
-            // An unreadable value stays until it is repaired.
-            let load = |(_, it): (_, &Arc<StoredValue>)| Some((Arc::clone(it), it.load().ok()?));
-            batch.extend(content.into_iter().filter_map(load));
+            for (_, value) in content {
+                // Equal files are one victim, which can therefore have any number of values.
+                if bytes >= 2 * self.options.file_bytes {
+                    self.rewrite(&std::mem::take(&mut batch), &mut may_use_reserve)?;
+                    bytes = 0;
+                }
+                bytes += u64::from(value.length());
+                // An unreadable value stays until it is repaired.
+                batch.extend(value.load().ok().map(|piece| (Arc::clone(value), piece)));
+            }
         }
         self.rewrite(&batch, &mut may_use_reserve)
     }

@@ -1,8 +1,9 @@
 //! Writes pending values to files, and slows commands down if that falls behind.
 
+use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, MutexGuard, Weak};
 
 use super::file::{Content, ValueFile};
 use super::value::{Place, StoredValue};
@@ -58,10 +59,20 @@ impl ValueFiles {
                 break;
             }
         }
+    }
+
+    /// Drops the entries of dead values. Neither a flush nor an eviction may ever reach them.
+    pub(crate) fn trim_queues(&self) {
+        self.backlog().retain(|value| value.strong_count() > 0);
+        locked(&self.cached).retain(|value| value.strong_count() > 0);
+    }
+
+    /// All pending values.
+    fn backlog(&self) -> MutexGuard<'_, VecDeque<Weak<StoredValue>>> {
         let mut backlog = locked(&self.backlog);
         let incoming = std::mem::take(&mut *locked(&self.incoming));
         backlog.extend(incoming);
-        backlog.retain(|value| value.strong_count() > 0);
+        backlog
     }
 
     /// Writes the oldest pending values to one file. Several threads may do so at the same time.
@@ -91,10 +102,7 @@ impl ValueFiles {
 
     /// Leaves out the values that have died, which are therefore never written.
     fn take_batch(&self) -> Batch {
-        let mut backlog = locked(&self.backlog);
-        let incoming = std::mem::take(&mut *locked(&self.incoming));
-        backlog.extend(incoming);
-        let (mut batch, mut bytes) = (Batch::new(), 0);
+        let (mut backlog, mut batch, mut bytes) = (self.backlog(), Batch::new(), 0);
         while bytes < self.options.file_bytes
             && let Some(next) = backlog.pop_front()
         {
@@ -114,11 +122,15 @@ impl ValueFiles {
     /// Writes the file of a batch, and moves the values there. Returns the size of the file.
     pub(super) fn write(&self, content: &Content, batch: &Batch) -> io::Result<u64> {
         let attachment = self.attachments.add(&content.bytes)?;
-        let file = Arc::new(ValueFile::new(attachment, content.header_bytes));
+        let mut file = Arc::new(ValueFile::new(attachment, content.header_bytes));
+        // Equal content is the same attachment, whose live bytes must be counted in one place.
+        self.update_files(|files| match files.iter().find(|it| it.id() == file.id()) {
+            Some(existing) => file = Arc::clone(existing),
+            None => files.push(Arc::clone(&file)),
+        });
         for ((value, _), &(offset, bytes)) in batch.iter().zip(&content.places) {
             value.move_to(Place { file: Arc::clone(&file), offset, bytes });
         }
-        self.update_files(|files| files.push(file));
         Ok(content.bytes.len() as u64)
     }
 }

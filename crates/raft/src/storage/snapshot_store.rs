@@ -455,6 +455,7 @@ impl SnapshotStore {
             for other in self.disk.list()?.iter().filter(|name| name.ends_with(".part")) {
                 match *other == name {
                     true => here = Some(self.disk.open(other)?),
+                    false if self.keeps_attachments(other, id) => {}
                     false => self.disk.remove_gradually(other)?,
                 }
             }

@@ -192,3 +192,11 @@ fn a_large_result_does_not_enter_the_cache() {
     });
     assert!(!read_twice(&view, &["a", "b"]) && read_twice(&view, &["a"]));
 }
+
+#[test]
+fn the_released_types_keep_their_auto_traits() {
+    fn check<T: Send + Sync + std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    check::<Store>();
+    check::<View>();
+    check::<SnapshotLoader>();
+}

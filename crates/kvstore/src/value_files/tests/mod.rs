@@ -188,6 +188,18 @@ fn a_damaged_file_is_replaced_once_its_values_are_repaired() {
     assert!(values.iter().zip(0..).all(|(value, seed)| read(value) == Some(random(seed, 96))));
 }
 
+#[test]
+fn files_with_equal_content_are_counted_once_and_moved_in_portions() {
+    let directory = Directory::new(1000, 0);
+    let files = directory.files();
+    let copies = Vec::from_iter((0..10).map(|_| fill(&files, 0..10)));
+    let live = copies.into_iter().skip(1).flatten().collect::<Vec<_>>();
+    assert_eq!((checkpoint(&files, &live).len(), files.wants_checkpoint(0)), (1, false));
+    files.file_after(None).unwrap().report(&std::io::Error::other("a read error"));
+    assert!(checkpoint(&files, &live).iter().all(|file| file.bytes() < 2200));
+    assert!(live.iter().zip((0..10).cycle()).all(|(it, seed)| read(it) == Some(random(seed, 96))));
+}
+
 proptest! {
     #[test]
     fn a_changed_file_gives_the_right_value_or_an_error(

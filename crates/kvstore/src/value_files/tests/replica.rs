@@ -105,6 +105,8 @@ impl Server {
     fn pass(&mut self, ticks: u32) -> Outcome {
         for _ in 0..ticks {
             self.replica.tick();
+            // The observations keep views, and with them compacted values.
+            drop(self.replica.machine_mut().map(Machine::take_observations));
             while self.replica.run_once(&mut Nowhere)? {}
             while let Some(job) = self.replica.take_job() {
                 self.replica.finish_job(job.run(), Duration::ZERO);
@@ -258,6 +260,14 @@ fn files_appear_only_at_the_feature_level_and_then_take_the_earlier_values() {
         server.store().memory_bytes() < 30_000 && server.replica.status().snapshot_bytes < 10_000
     );
     server.restart(&disk);
+}
+
+#[test]
+fn dead_values_leave_nothing_in_memory_below_the_feature_level() {
+    let mut server = Server::create(&SimDisk::new(), FeatureLevel::ETCD);
+    (0..200).for_each(|seed| server.set(0, seed).and_then(|()| server.compact()).unwrap());
+    let files = server.store().value_files().unwrap();
+    assert!(files.incoming.lock().unwrap().len() + files.backlog.lock().unwrap().len() < 40);
 }
 
 #[test]

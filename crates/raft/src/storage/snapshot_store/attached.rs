@@ -40,6 +40,12 @@ impl SnapshotStore {
         StateReader::with_header(file.as_ref(), header, &self.stop).attachments()
     }
 
+    /// Whether the file of an abandoned transfer should stay while `next` is received. Its list
+    /// keeps the attachments that have arrived, most of which `next` lists too.
+    pub(super) fn keeps_attachments(&self, part: &str, next: SnapshotId) -> bool {
+        self.free_bytes() >= next.bytes && self.listed_by(part).is_ok_and(|list| !list.is_empty())
+    }
+
     /// Removes the attachments that nothing needs. It removes none while the list of a snapshot
     /// cannot be read.
     pub(super) fn remove_unused_attachments(&self) -> io::Result<()> {
@@ -96,6 +102,11 @@ impl SnapshotStore {
             return Ok(None);
         }
         let begin = || -> io::Result<Option<Lacking>> {
+            for other in self.disk.list()?.iter().filter(|it| part_index(it).is_some()) {
+                if *other != name {
+                    self.remove_if_there(other)?;
+                }
+            }
             let lacking = self.attachments.lacking(listed)?;
             let Some(&AttachmentId { hash, bytes }) = lacking.first() else { return Ok(None) };
             let next = SnapshotId { hash, bytes, ..snapshot };
@@ -104,9 +115,12 @@ impl SnapshotStore {
                 // The attachments that have arrived would keep the disk full.
                 self.remove_if_there(&name)?;
                 self.remove_unused_attachments()?;
-                return Err(error);
+                let what = format!(
+                    "its attachments need {bytes} more bytes ({error}); enlarge the disk, or \
+                     replace this member"
+                );
+                return Err(io::Error::new(error.kind(), what));
             }
-            self.remove_if_there(&part_name(next))?;
             drop(self.disk.create(&part_name(next))?);
             Ok(Some(Lacking { next, bytes }))
         };

@@ -13,8 +13,9 @@ use crate::wire::repair::{self, REPAIR, RepairMessage};
 pub(super) fn add(golden: &mut Golden) {
     let to = Recipient { incarnation: Incarnation(9), boot: Boot(3) };
     let value = ValueName { key: "ana".into(), revision: Revision(7), length: 300, checksum: 5 };
+    let request = RepairMessage::Request { id: 1, name: value, offset: 2 };
     for (name, message) in every!(RepairMessage {
-        "request" RepairMessage::Request { .. } => RepairMessage::Request { id: 1, name: value, offset: 2 },
+        "request" RepairMessage::Request { .. } => request,
         "part" RepairMessage::Part { .. } => RepairMessage::Part { id: 1, bytes: "4".into() },
     }) {
         let mut bytes = BytesMut::new();
