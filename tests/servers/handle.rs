@@ -263,7 +263,7 @@ async fn many_large_writes_at_once_are_all_forwarded() {
         writes.spawn(async move { handle.write(CALLER, command, TIMEOUT).await.map(drop) });
     }
     assert_eq!(writes.join_all().await, vec![Ok(()); 40]);
-    assert_eq!(stale_view(&handle).await.get(b"k39").unwrap().state.version, 1);
+    assert_eq!(stale_view(&handle).await.record(b"k39").unwrap().state().version, 1);
 }
 
 #[tokio::test]

@@ -27,7 +27,8 @@ const LIMIT: Duration = Duration::from_secs(300);
 /// How often the connection is cut, and once more the receiver is killed.
 const CUTS: u64 = 5;
 
-const VALUE_BYTES: usize = 64 << 10;
+/// The state consists of long keys, which unlike values are stored in the snapshot file itself.
+const KEY_BYTES: usize = 64 << 10;
 
 /// Events of this name that a server told in its present run.
 fn told(cluster: &Cluster, id: &str, name: &str) -> Vec<Value> {
@@ -53,7 +54,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     runtime.expect("a runtime can be built").block_on(future)
 }
 
-/// Fills the state with `count` values, under keys that begin with `prefix`.
+/// Fills the state with `count` keys that begin with `prefix`.
 fn fill(addresses: &[SocketAddrV4], prefix: &str, count: u64) {
     let options = ClientOptions {
         endpoints: endpoints(addresses),
@@ -64,10 +65,9 @@ fn fill(addresses: &[SocketAddrV4], prefix: &str, count: u64) {
         let client = Client::new(options).expect("the options make sense");
         let mut writes = tokio::task::JoinSet::new();
         for at in 0..count {
-            let (client, key) = (client.clone(), format!("{prefix}/{at:06}"));
-            let mut value = vec![b'v'; VALUE_BYTES];
-            value[..8].copy_from_slice(&at.to_le_bytes());
-            writes.spawn(async move { client.set(key, value).await });
+            let (client, mut key) = (client.clone(), format!("{prefix}/{at:06}").into_bytes());
+            key.resize(KEY_BYTES, b'k');
+            writes.spawn(async move { client.set(key, at.to_string()).await });
             if writes.len() >= 16 {
                 let written = writes.join_next().await.expect("there are some");
                 written.expect("a write does not panic").expect("a majority is there");
@@ -186,10 +186,10 @@ fn a_snapshot_arrives_though_its_connection_is_cut_and_its_receiver_killed() {
     let leader = { others }.find(|id| *id != first && *id != receiver).expect("a third");
     let addresses = [cluster.server(&first).address()];
     cluster.server_mut(&receiver).stop();
-    let values = (mib << 20) / VALUE_BYTES as u64;
-    fill(&addresses, "state/first", values);
+    let keys = (mib << 20) / KEY_BYTES as u64;
+    fill(&addresses, "state/first", keys);
     // Once more, so that all that the receiver lacks is compacted away.
-    fill(&addresses, "state/first", values);
+    fill(&addresses, "state/first", keys);
     let snapshot = |cluster: &Cluster| {
         let written = told(cluster, &leader, "snapshot").pop()?;
         (written["log_from"].as_u64()? > 100).then(|| written["bytes"].as_u64())?

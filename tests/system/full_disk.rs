@@ -8,8 +8,10 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use verify::cluster::{Cluster, Run, Settings, eventually};
+use verify::http::base64;
 use verify::mount::{Mount, cannot_mount};
 use verify::trials::{Trial, trial};
+use wal::sim_disk::Random;
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl-under-test");
 const LIMIT: Duration = Duration::from_secs(60);
@@ -48,9 +50,11 @@ fn with_small_disks(size: &str) -> (Cluster, Vec<Mount>) {
 
 const VALUE_BYTES: usize = 200 << 10;
 
+/// Text that hardly compresses, and differs for each number.
 fn value(number: usize) -> Vec<u8> {
-    let digit = b'a' + u8::try_from(number % 26).unwrap_or(0);
-    vec![digit; VALUE_BYTES]
+    let mut rng = Random::new(number as u64);
+    let words = (0..VALUE_BYTES * 3 / 4 / 8).map(|_| rng.below(u64::MAX).to_le_bytes());
+    base64(Vec::from_iter(words.flatten())).into_bytes()
 }
 
 /// Writes keys until a majority says that its disks are full, and says how many were acknowledged.
@@ -98,6 +102,11 @@ fn unfinished(cluster: &Cluster) -> BTreeMap<String, u64> {
         .collect()
 }
 
+/// A server may be writing a file at any moment, but does not leave one behind.
+fn expect_no_unfinished_files(cluster: &Cluster) {
+    eventually("no unfinished files", LIMIT, || unfinished(cluster).is_empty().then_some(()));
+}
+
 fn set_works(cluster: &Cluster) -> Option<()> {
     let run = cluster.kvctl_with_input(&["set", "after", "-"], &value(0));
     (run.code == Some(0)).then_some(())
@@ -108,7 +117,7 @@ fn full_of_keys() {
     let (written, refusal) = fill_with_keys(&cluster, "key-");
     println!("{written} keys of {VALUE_BYTES} bytes; then: {}", refusal.stderr);
     assert!(refusal.stderr.contains("kvctl del"), "{}", refusal.stderr);
-    assert_eq!(unfinished(&cluster), BTreeMap::new());
+    expect_no_unfinished_files(&cluster);
     cluster.kvctl(&["txn", "--text", "if version(key-0000) = 1 then get key-0000"]).expect_code(0);
 
     // They start as full as they were, and still take deletes.
@@ -120,7 +129,7 @@ fn full_of_keys() {
     }
     eventually("the deleted keys' space to be used again", LIMIT, || set_works(&cluster));
     check_keys(&cluster, "key-", written / 2..written);
-    assert_eq!(unfinished(&cluster), BTreeMap::new());
+    expect_no_unfinished_files(&cluster);
     cluster.wait_until_level(LIMIT);
     cluster.kill_all();
 }
@@ -145,7 +154,7 @@ fn full_of_other_files() {
     mounts.iter().for_each(Mount::clear);
     eventually("writes to work again", LIMIT, || set_works(&cluster));
     cluster.wait_until_level(LIMIT);
-    assert_eq!(unfinished(&cluster), BTreeMap::new());
+    expect_no_unfinished_files(&cluster);
     cluster.kill_all();
 }
 
@@ -154,9 +163,13 @@ fn follow_the_runbook() {
     let data = |host| site.machine(host).join("var/lib/kvctl");
     let _mounts = [1, 2, 3].map(|host| Mount::of_size(&data(host), "32m"));
     site.deploy("");
-    fs::write(site.workstation().join("value"), value(0)).expect("a file can be written");
-    let fill = "n=0; while kvctl -q set old/$((n += 1)) - < value; do :; done";
+    // More values than fit on the disks.
+    for number in 0..300 {
+        let file = site.workstation().join(format!("value{number}"));
+        fs::write(file, value(number)).expect("a file can be written");
+    }
+    let fill = "n=1; while kvctl -q set old/$n - < value$n; do n=$((n + 1)); done";
     site.sh(fill).expect_text(0, "no space");
     site.follow("Full disk");
-    site.ok("kvctl set new - < value; kvctl get app/port");
+    site.ok("kvctl set new - < value0; kvctl get app/port");
 }
