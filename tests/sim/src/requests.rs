@@ -280,7 +280,7 @@ impl World {
                 self.go_on_scanning(server, id);
             }
             Sent::Query(query) => {
-                let txn = self.draw_read_txn(self.values);
+                let txn = self.draw_read_txn(self.now().0);
                 let compared = self.checks.model.check_read_txn(view, &txn);
                 self.checks.switches.judge(compared)?;
                 self.answer_page(server, asked, query, view)?;
