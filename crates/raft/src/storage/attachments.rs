@@ -411,3 +411,26 @@ impl Drop for Handle {
         self.directory.may_have_unused.store(true, Relaxed);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use wal::sim_disk::SimDisk;
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_kept_while_it_is_in_use_or_a_snapshot_lists_it() {
+        let disk = SimDisk::default().disk();
+        let attachments = Attachments::standalone(Arc::clone(&disk), Arc::new(()));
+        let in_use = attachments.add(b"in use").unwrap();
+        let listed = attachments.add(b"listed").unwrap().id();
+        attachments.add(b"unused").unwrap();
+        let names = || BTreeSet::from_iter(disk.list().unwrap());
+
+        attachments.remove_unused(|| Ok(vec![listed])).unwrap();
+        assert_eq!(names(), [in_use.id().name(EXTENSION), listed.name(EXTENSION)].into());
+
+        attachments.remove_unused(|| Ok(Vec::new())).unwrap();
+        assert_eq!(names(), [in_use.id().name(EXTENSION)].into());
+    }
+}
