@@ -86,7 +86,7 @@ fn the_documented_limits_are_the_limits() {
         ("Key size", command.key_bytes_max.into()),
         ("Value size", command.value_bytes_max.into()),
         ("Request size", command.command_bytes_max.into()),
-        ("Current data", limits.live_bytes_max),
+        ("Current data", limits.live_bytes_max_at(store::FeatureLevel::SUPPORTED)),
         ("History size", config.history().bytes_max),
         ("History age", config.history().age_max.as_secs()),
         ("Transaction list length", store::txn::TXN_LIST_MAX as u64),

@@ -61,7 +61,7 @@ impl Quota {
 impl StorageUsage {
     /// The usage of a store, apart from the state of the disk.
     pub(crate) fn of(store: &Store, quota: Option<Quota>) -> StorageUsage {
-        let (key_bytes, live_bytes_max) = (store.key_bytes(), store.limits().live_bytes_max);
+        let (key_bytes, live_bytes_max) = (store.key_bytes(), store.live_bytes_max());
         StorageUsage {
             quota_bytes: quota.map_or(live_bytes_max, |quota| quota.0),
             used_bytes: key_bytes + store.history_size().map_or(0, |size| size.bytes),

@@ -157,6 +157,7 @@ impl Store {
     #[inline]
     pub(super) fn executor(&mut self, seed: LeaseSeed) -> (Executor<'_>, &mut Sessions) {
         let executor = Executor {
+            live_bytes_max: self.live_bytes_max(),
             keyspace: &mut self.keyspace,
             level: &mut self.level,
             members: &mut self.members,
@@ -164,7 +165,6 @@ impl Store {
             uploads: &mut self.uploads,
             alarms: &mut self.alarms,
             large_value_bytes_max: &mut self.large_value_bytes_max,
-            live_bytes_max: self.limits.live_bytes_max,
             seed,
         };
         (executor, &mut self.sessions)

@@ -17,7 +17,7 @@ impl FeatureLevel {
     pub const LEASES: FeatureLevel = FeatureLevel(2);
     /// Lease checkpoints, and what etcd's API needs.
     pub const ETCD: FeatureLevel = FeatureLevel(3);
-    /// Long keys, large transactions, alarms, and updates of a member's address.
+    /// Long keys, large transactions and stores, alarms, and updates of a member's address.
     pub const LARGE: FeatureLevel = FeatureLevel(4);
     /// The highest level that this program can apply.
     pub const SUPPORTED: FeatureLevel = FeatureLevel::LARGE;

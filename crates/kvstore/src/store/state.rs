@@ -156,6 +156,12 @@ impl Store {
         self.limits
     }
 
+    /// The limit on its keys and values.
+    #[inline]
+    pub(crate) fn live_bytes_max(&self) -> u64 {
+        self.limits.live_bytes_max_at(self.level)
+    }
+
     /// Its leases.
     pub fn leases(&self) -> &Leases {
         self.keyspace.leases()

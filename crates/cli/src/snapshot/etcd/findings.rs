@@ -7,7 +7,7 @@ use kvstore::store::auth::{
 };
 use kvstore::store::command::{KEY_BYTES_MAX, SHORT_KEY_BYTES_MAX};
 use kvstore::store::upload::REQUEST_BYTES_MAX;
-use kvstore::store::{LEASES_MAX, StoreLimits};
+use kvstore::store::{FeatureLevel, LEASES_MAX, StoreLimits};
 use serde_json::{Value, json};
 
 use crate::output::{size, visible_short};
@@ -51,7 +51,7 @@ impl Kind {
         let [key_max, short_key_max, value_max, role_max] =
             [KEY_BYTES_MAX, SHORT_KEY_BYTES_MAX, REQUEST_BYTES_MAX, ROLE_BYTES_MAX]
                 .map(|bytes| size(bytes.into()));
-        let data_max = size(StoreLimits::default().live_bytes_max);
+        let data_max = size(StoreLimits::default().live_bytes_max_at(FeatureLevel::LARGE));
         let fixed = |name, text: &str| (name, text.to_owned());
         match self {
             Kind::KeySize => ("key_size", format!("keys longer than {key_max}")),

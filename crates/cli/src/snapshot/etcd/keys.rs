@@ -7,7 +7,9 @@ use std::ops::Bound;
 
 use kvstore::store::command::KEY_BYTES_MAX;
 use kvstore::store::upload::REQUEST_BYTES_MAX;
-use kvstore::store::{ImportedState, KeyState, KeyVersion, LeaseId, Revision, StoreLimits};
+use kvstore::store::{
+    FeatureLevel, ImportedState, KeyState, KeyVersion, LeaseId, Revision, StoreLimits,
+};
 
 use super::bolt::{BucketEntry, Error, Source, corrupt};
 use super::findings::{Findings, Kind};
@@ -148,7 +150,7 @@ impl KeyIndex {
             checks.iter().filter(|it| it.1).for_each(|(kind, _)| findings.add(*kind, key));
         }
         let live_bytes = self.live_bytes();
-        if live_bytes > StoreLimits::default().live_bytes_max {
+        if live_bytes > StoreLimits::default().live_bytes_max_at(FeatureLevel::LARGE) {
             findings.set(Kind::DataSize, Some(size(live_bytes)));
         }
     }
