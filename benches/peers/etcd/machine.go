@@ -3,6 +3,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -78,9 +79,13 @@ func memory(pid int) (resident, anonymous float64) {
 	return resident * 1024, anonymous * 1024
 }
 
-// allocatedBytes adds up the blocks below dir. It skips files that are deleted meanwhile.
-func allocatedBytes(dir string) (total float64) {
+// allocatedBytes adds up the blocks below dir, without those in the directory except. It skips
+// files that are deleted meanwhile.
+func allocatedBytes(dir, except string) (total float64) {
 	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
+		if path == except {
+			return fs.SkipDir
+		}
 		var stat syscall.Stat_t
 		if syscall.Lstat(path, &stat) == nil {
 			total += float64(stat.Blocks) * 512
@@ -88,6 +93,21 @@ func allocatedBytes(dir string) (total float64) {
 		return nil
 	})
 	return total
+}
+
+// evict removes the files below dir from the page cache. It skips files that are deleted meanwhile.
+func evict(dir string) error {
+	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
+		file, err := os.Open(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		defer file.Close()
+		// The kernel evicts only clean pages.
+		return errors.Join(file.Sync(), unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED))
+	})
 }
 
 // device returns MAJOR:MINOR of the file system that contains path.

@@ -26,6 +26,9 @@ Compares three kvctl servers with three etcd servers, and prints Markdown tables
 about 35 minutes and needs an idle machine with 16 GiB of memory, 25 GB of disk space and strace.
 Exits with code 1 if a measurement or a request failed.
 
+The rows of the section capacity fill kvctl alone with a large store. They run only if --only
+selects them, and the options that start with --capacity apply only to them.
+
 Options:
 `
 
@@ -51,7 +54,7 @@ func main() {
 		fmt.Fprint(os.Stderr, usage)
 		flag.PrintDefaults()
 	}
-	if flag.Parse(); flag.NArg() > 0 || *rounds < 0 || *seconds < 0 {
+	if flag.Parse(); flag.NArg() > 0 || *rounds < 0 || *seconds < 0 || *footprintRate < 1 {
 		flag.Usage()
 		os.Exit(2)
 	}
@@ -63,7 +66,15 @@ func main() {
 
 func run() error {
 	sizes := chooseSizes()
-	sections, err := selectRows(plan(sizes), *only)
+	large, err := chooseCapacity(sizes)
+	if err != nil {
+		return err
+	}
+	sections := plan(sizes)
+	if *only != "" || *list {
+		sections = append(sections, large.section())
+	}
+	sections, err = selectRows(sections, *only)
 	if err != nil {
 		return err
 	}
@@ -73,7 +84,7 @@ func run() error {
 		}
 		return nil
 	}
-	systems, err := findSystems()
+	systems, err := findSystems(allRows(sections))
 	if err != nil {
 		return err
 	}
@@ -131,7 +142,10 @@ func visit(g group, sys system, repeats int, all *results) {
 				}
 			}
 			all.add(r, sys, measured, err)
-			if err != nil {
+			if g.keepsCluster && running == nil {
+				return
+			}
+			if err != nil && !g.keepsCluster {
 				running.stop()
 				running = nil
 				break

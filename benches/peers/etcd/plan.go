@@ -6,6 +6,8 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+
+	"kvctl/interop/peers/objects"
 )
 
 // sizes has every parameter that --quick changes.
@@ -51,7 +53,9 @@ type group struct {
 	setup setup
 	// startsOnce is for clusters that take too long to fill in every round.
 	startsOnce bool
-	rows       []*row
+	// keepsCluster continues with the same cluster after a row has failed.
+	keepsCluster bool
+	rows         []*row
 }
 
 // figures has the results of one measurement. Each name ends with its unit.
@@ -77,7 +81,7 @@ func (r *row) includes(sys system) bool {
 func plan(z sizes) []*section {
 	return []*section{
 		ownClients(z), slowDisk(z), etcdAPI(z), watchers(z), fullList(z), cpuTime(z), ownTLS(z),
-		stores(z),
+		stores(z), footprints(z),
 	}
 }
 
@@ -297,6 +301,33 @@ func stores(z sizes) *section {
 			linearizable read on that server, without load; the page cache is not dropped.`,
 			z.HistoryMiB, thousands(2*small.cycle()), thousands(small.cycle())),
 		groups: []group{of("store.small", small, writes), of("store.large", large)},
+	}
+}
+
+func footprints(z sizes) *section {
+	of := func(name string, data dataset) group {
+		f := newFootprint(z, data)
+		title := fmt.Sprintf("%.1g GB of %s", f.liveBytes()/1e9, data.title)
+		return group{setup: f.setup(), startsOnce: true, rows: []*row{{
+			Name: name + ".load", Title: title, measure: f.measureLoad,
+		}, {
+			Name: name + ".restart", Title: title + ", restart of a follower",
+			measure: f.measureRestart, repeats: true,
+		}}}
+	}
+	return &section{
+		Name: "footprint", Title: "Memory and disk use with random values and with Pods",
+		Notes: fmt.Sprintf(`Both systems get the same requests through etcd's API. Random values
+			have 4 KiB. Pods have 4 to 20 kB and come from %d templates; each is created and then
+			updated five times. The store is filled, and as many bytes again are overwritten, so
+			that both systems reuse freed space. It then gets %s transactions per second, of which
+			a tenth renew node leases, while a watcher with prev_kv verifies every change. The
+			client compacts both systems to between half of %d MiB of history and all of it.
+			Memory and allocated disk space are the peaks of the largest server. The data directory
+			excludes the Raft log. Disk writes are the device's count per server, and include the
+			log. A restart is measured as for the store of 4 KiB values.`,
+			objects.Templates, thousands(*footprintRate), z.HistoryMiB),
+		groups: []group{of("footprint.random", randomValues), of("footprint.pods", pods())},
 	}
 }
 

@@ -30,6 +30,9 @@ LABELS = {
     "directory_mib": "data directory, MiB",
     "directory_since_start_mib": "data directory since the start, MiB",
     "disk_bytes_per_byte": "bytes written per byte of value",
+    "anonymous_since_start_mib": "anonymous memory since the start, MiB",
+    "state_mib": "data directory without the Raft log, MiB",
+    "log_mib": "Raft log, MiB",
 }
 SPEED = ("ops_per_s", "p99_ms")
 CPU = ("server_cpu_us", "client_cpu_us")
@@ -52,6 +55,15 @@ LONG = {
         "anonymous_mib",
         "directory_mib",
         "directory_since_start_mib",
+        "disk_bytes_per_byte",
+        "duration_s",
+    ),
+    "footprint": (
+        "p99_ms",
+        "anonymous_mib",
+        "anonymous_since_start_mib",
+        "state_mib",
+        "log_mib",
         "disk_bytes_per_byte",
         "duration_s",
     ),
@@ -150,6 +162,19 @@ def long_table(results: Results, rows: Sequence[str], figures: Sequence[str]) ->
     return table(["work", "figure", *systems, "ratio"], lines)
 
 
+def capacity_table(results: Results, rows: Sequence[str]) -> str:
+    """Shows every figure under its name, because each step has figures of its own."""
+    systems = [name for name in ("before", "kvctl") if name in results.versions]
+    lines = []
+    for row in rows:
+        title, rounds = results.rows[row]["title"], results.rows[row].get("rounds", {})
+        for figure in sorted({name for found in rounds.values() for name in found[0]}):
+            values = [number(results.median(row, system, figure)) for system in systems]
+            lines.append([title, figure, *values])
+            title = ""
+    return table(["step", "figure", *systems], lines)
+
+
 def baseline_table(results: Results, rows: Sequence[str]) -> str:
     systems = [system for system in results.systems(rows, "ops_per_s") if system != "etcd"]
     lines = [
@@ -192,14 +217,17 @@ def remarks(results: Results, rows: Sequence[str]) -> Iterator[str]:
 
 def introduction(results: Results) -> str:
     machine, sizes = results.document["machine"], results.document["sizes"]
+    servers = f"The servers of {results.versions['kvctl']}"
+    if "etcd" in results.versions:
+        servers = f"{results.versions['kvctl']} and {results.versions['etcd']}, three servers each,"
+        servers += " which"
     return paragraph(
-        f"{results.versions['kvctl']} and {results.versions['etcd']}, three servers each, which "
-        f"share one machine with the load: {machine['cores']} cores of {machine['cpu']}, "
+        f"{servers} share one machine with the load: {machine['cores']} cores of {machine['cpu']}, "
         f"{machine['memory_gib']:.0f} GiB of memory, Linux {machine['kernel']}, "
         f"{machine['file_system']}. Figures are medians (rounds: {sizes['rounds']}), except those "
         f"of a store under load. A closed loop runs for {sizes['seconds']} s after a warm-up of "
-        f"{sizes['warm_up_seconds']} s. Values are random bytes. Ratios are kvctl divided by etcd. "
-        f"{results.caveat()}"
+        f"{sizes['warm_up_seconds']} s. Values are random bytes, except for Pods. "
+        f"Ratios are kvctl divided by etcd. {results.caveat()}"
     )
 
 
@@ -210,6 +238,7 @@ def tables(results: Results) -> str:
         blocks += [f"### {section['title']}", paragraph(section["notes"])]
         blocks += [wide_table(results, rows, figures) for figures in WIDE.get(name, ())]
         blocks += [long_table(results, rows, LONG.get(name, ()))]
+        blocks += [capacity_table(results, rows)] * (name == "capacity")
         blocks += [baseline_table(results, rows), window_table(results, rows)]
         blocks += ["\n".join(paragraph(remark, "  ") for remark in remarks(results, rows))]
     return "\n\n".join(filter(None, blocks))
@@ -217,17 +246,19 @@ def tables(results: Results) -> str:
 
 # The chart
 
+STORES = ("store.", "footprint.")
 # Each group has a heading, a figure, its unit, and the prefixes of its rows.
 CHART = (
     ("Throughput, each system through its own client", "ops_per_s", "/s", ("own.",)),
     ("Throughput when every sync takes 5 ms longer", "ops_per_s", "/s", ("slow.",)),
     ("Throughput through etcd's Go client", "ops_per_s", "/s", ("api.",)),
     ("p99 latency at a fixed rate", "p99_ms", " ms", ("watch", "store.small.l", "store.large.l")),
-    ("Time", "duration_s", " s", ("list", "store.")),
+    ("Time", "duration_s", " s", ("list", *STORES)),
     ("Resident memory", "resident_mib", " MiB", ("store.",)),
-    ("Anonymous memory, which the kernel cannot evict", "anonymous_mib", " MiB", ("store.",)),
+    ("Anonymous memory, which the kernel cannot evict", "anonymous_mib", " MiB", STORES),
     ("Data directory, peak since the start", "directory_since_start_mib", " MiB", ("store.",)),
-    ("Bytes written to disk per byte of value", "disk_bytes_per_byte", "", ("store.",)),
+    ("Data directory without the Raft log", "state_mib", " MiB", STORES),
+    ("Bytes written to disk per byte of value", "disk_bytes_per_byte", "", STORES),
 )
 PAIR = ("kvctl", "etcd")
 WIDTH, LINE, MARGIN = 880, 20, 20
@@ -275,7 +306,7 @@ def text(x: float, y: float, content: str, classes: str = "") -> str:
 
 
 def chart(results: Results) -> str:
-    groups = [(title, found) for title, *spec in CHART if (found := list(bars(results, *spec)))]
+    groups = [(spec[0], found) for spec in CHART if (found := list(bars(results, *spec[1:])))]
     if not groups:
         sys.exit("error: no row has results of both kvctl and etcd")
     advantages = [bar.advantage for _, group in groups for bar in group]

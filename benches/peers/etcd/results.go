@@ -72,7 +72,7 @@ func (all *results) add(r *row, sys system, measured figures, err error) {
 		r.Rounds[sys.Name] = append(r.Rounds[sys.Name], measured)
 	}
 	for _, name := range slices.Sorted(maps.Keys(measured)) {
-		if measured[name] != 0 {
+		if measured[name] != 0 || name == "failed_writes" || name == "elections" {
 			line += fmt.Sprintf(" %s=%.2f", name, measured[name])
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -41,16 +42,18 @@ type system struct {
 	binary string
 }
 
-func findSystems() (systems []system, err error) {
-	if *kvctlBinary == "" || *etcdBinary == "" {
-		return nil, errors.New("a binary is missing; run benches/peers/run etcd --kvctl FILE")
-	}
+// findSystems returns the systems that the rows measure.
+func findSystems(rows []*row) (systems []system, err error) {
 	for _, sys := range []system{
 		{Name: kvctl, binary: *kvctlBinary}, {Name: etcd, binary: *etcdBinary},
 		{Name: before, binary: *beforeBinary}, {Name: baseline, binary: sibling("floor")},
 	} {
-		if sys.binary == "" {
+		isMeasured := slices.ContainsFunc(rows, func(r *row) bool { return r.includes(sys) })
+		if !isMeasured || sys.Name == before && sys.binary == "" {
 			continue
+		}
+		if sys.binary == "" {
+			return nil, errors.New("a binary is missing; run benches/peers/run etcd --kvctl FILE")
 		}
 		if err := sys.identify(); err != nil {
 			return nil, fmt.Errorf("%s: %w", sys.Name, err)
@@ -63,6 +66,8 @@ func findSystems() (systems []system, err error) {
 // setup describes how a cluster differs from the default.
 type setup struct {
 	secure, slowDisk bool
+	// members is the number of servers. The default is 3.
+	members int
 	// kvctl has configuration lines by table, and etcd has flags.
 	kvctl map[string][]string
 	etcd  []string
@@ -89,6 +94,7 @@ type servers struct {
 	compactions atomic.Int64
 	fillPeaks   peaks
 	restarts    int
+	workload    *workload
 }
 
 func start(sys system, config setup) (s *servers, err error) {
@@ -114,6 +120,7 @@ func start(sys system, config setup) (s *servers, err error) {
 func (s *servers) startCluster() (err error) {
 	options := cluster.Options{
 		System: cluster.Kvctl, Binary: s.binary, KvctlConfig: s.setup.kvctl,
+		Members: s.setup.members,
 		// By default etcd logs every slow request, which would cost it CPU time.
 		EtcdFlags: append([]string{"--log-level=error"}, s.setup.etcd...),
 	}

@@ -6,10 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log"
-	"net/http"
-	"path/filepath"
 	"syscall"
 	"time"
 
@@ -65,7 +62,7 @@ func (st store) prepare(s *servers) error {
 	if s.Name == etcd {
 		ctx, cancel := context.WithCancel(context.Background())
 		s.cleanUp = append(s.cleanUp, cancel)
-		go st.compact(ctx, s, filled)
+		go s.compactEvery(ctx, int64(st.cycle()), filled)
 	}
 	for written := 0; written < 3*st.cycle(); {
 		result, _, err := st.puts(0, st.Seconds/2).sample(s)
@@ -77,27 +74,30 @@ func (st store) prepare(s *servers) error {
 	return nil
 }
 
-// compact compacts etcd as Kubernetes does, to the revision at which the last cycle ended. etcd's
+// compactEvery compacts as Kubernetes does, to the revision at which the last cycle ended. etcd's
 // own compaction by revision runs only every five minutes, so it cannot keep to a size.
-func (st store) compact(ctx context.Context, s *servers, from position) {
+func (s *servers) compactEvery(ctx context.Context, cycle int64, from position) {
 	for last := from.revision; ctx.Err() == nil; time.Sleep(250 * time.Millisecond) {
 		status, err := s.cluster.Status(from.leader)
-		if err != nil || status.Header.Revision < last+int64(st.cycle()) {
+		if err != nil || status.Header.Revision < last+cycle {
 			continue
 		}
-		last += (status.Header.Revision - last) / int64(st.cycle()) * int64(st.cycle())
-		request := &pb.CompactionRequest{Revision: last - int64(st.cycle()), Physical: true}
-		err = s.cluster.AsRoot(from.leader, 5*time.Minute,
-			func(ctx context.Context, conn *grpc.ClientConn) error {
-				_, err := pb.NewKVClient(conn).Compact(ctx, request)
-				return err
-			})
-		if err == nil {
+		last += (status.Header.Revision - last) / cycle * cycle
+		if err := s.compact(from.leader, last-cycle); err == nil {
 			s.compactions.Add(1)
 		} else if ctx.Err() == nil {
-			log.Printf("etcd was not compacted: %v", err)
+			log.Printf("%s was not compacted: %v", s.Name, err)
 		}
 	}
+}
+
+func (s *servers) compact(member int, revision int64) error {
+	request := &pb.CompactionRequest{Revision: revision, Physical: true}
+	return s.cluster.AsRoot(member, 5*time.Minute,
+		func(ctx context.Context, conn *grpc.ClientConn) error {
+			_, err := pb.NewKVClient(conn).Compact(ctx, request)
+			return err
+		})
 }
 
 // window writes at a fixed rate, and counts kvctl's snapshots or etcd's compactions.
@@ -158,80 +158,50 @@ func (st store) measureWrites(s *servers) (figures, error) {
 	return measured, errors.Join(err, deviceErr)
 }
 
-// measureRestart restarts the followers in turn, because their last snapshots differ in age.
 func (st store) measureRestart(s *servers) (figures, error) {
-	leader, err := s.cluster.Leader()
-	if err != nil {
-		return nil, err
-	}
-	follower := (leader + 1 + s.restarts%2) % s.cluster.Size()
-	s.restarts++
-	read := func(ctx context.Context, conn *grpc.ClientConn) error {
+	return s.measureRestart(func(ctx context.Context, conn *grpc.ClientConn) error {
 		key := fmt.Appendf(nil, "bench/%010d", st.keys-1)
 		response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key})
 		if err == nil && (len(response.Kvs) != 1 || len(response.Kvs[0].Value) != storeValueBytes) {
 			err = fmt.Errorf("%s is missing or has a wrong value", key)
 		}
 		return err
+	})
+}
+
+// A probe is a linearizable read that verifies its result.
+type probe = func(context.Context, *grpc.ClientConn) error
+
+// measureRestart restarts the followers in turn, because their last snapshots differ in age.
+func (s *servers) measureRestart(read probe) (figures, error) {
+	leader, err := s.cluster.Leader()
+	if err != nil {
+		return nil, err
 	}
+	follower := (leader + 1 + s.restarts%2) % s.cluster.Size()
+	s.restarts++
 	killed := time.Now()
 	if err := s.cluster.Restart(follower); err != nil {
 		return nil, err
 	}
-	// Each attempt has a new connection, so that gRPC's backoff is not measured.
-	for ; ; time.Sleep(10 * time.Millisecond) {
-		err := s.cluster.AsRoot(follower, time.Minute, read)
-		if err == nil {
-			return figures{"duration_s": time.Since(killed).Seconds()}, s.cluster.WaitHealthy()
-		}
-		if time.Since(killed) > 3*time.Minute || !s.cluster.Running(follower) {
-			return nil, err
+	if err := s.awaitRead(follower, read); err != nil {
+		return nil, err
+	}
+	return figures{"duration_s": time.Since(killed).Seconds()}, s.cluster.WaitHealthy()
+}
+
+// awaitRead uses a new connection for each attempt, so that gRPC's backoff is not measured.
+func (s *servers) awaitRead(member int, read probe) error {
+	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		err := s.cluster.AsRoot(member, time.Minute, read)
+		if err == nil || time.Since(start) > 10*time.Minute || !s.cluster.Running(member) {
+			return err
 		}
 	}
 }
 
 // snapshots returns the number of snapshots that the kvctl servers have written.
-func (s *servers) snapshots() (total float64, err error) {
-	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true}}
-	for _, url := range s.cluster.URLs() {
-		response, err := client.Get(url + "/metrics")
-		if err != nil {
-			return 0, err
-		}
-		text, err := io.ReadAll(response.Body)
-		response.Body.Close()
-		count, found := numberAfter(string(text), "kvctl_snapshot_duration_seconds_count")
-		if err != nil || !found {
-			return 0, errors.Join(errors.New("the metrics do not count snapshots"), err)
-		}
-		total += count
-	}
-	return total, nil
-}
-
-// peaks has the highest values of any one server, in bytes.
-type peaks struct{ resident, anonymous, directory float64 }
-
-// samplePeaks samples the servers until the returned function is called.
-func samplePeaks(s *servers) (stop func() peaks) {
-	result := make(chan peaks)
-	go func() {
-		var peak peaks
-		for {
-			for i, pid := range s.pids() {
-				resident, anonymous := memory(pid)
-				directory := allocatedBytes(filepath.Join(s.cluster.Dir(), fmt.Sprint("s", i+1)))
-				peak = peaks{
-					max(peak.resident, resident), max(peak.anonymous, anonymous),
-					max(peak.directory, directory),
-				}
-			}
-			select {
-			case result <- peak:
-				return
-			case <-time.After(200 * time.Millisecond):
-			}
-		}
-	}()
-	return func() peaks { return <-result }
+func (s *servers) snapshots() (float64, error) {
+	sums, err := s.metrics("kvctl_snapshot_duration_seconds_count")
+	return sums[0], err
 }

@@ -204,7 +204,8 @@ func newOptions(w words, port int) (fields []field) {
 
 // pod returns the encoded Pod at a stage, with placeholders.
 func (d deployment) pod(stage int) []byte {
-	metadata := d.metadata.with(managedFields("kube-controller-manager", "v1", 0, d.metadata, d.spec))
+	creator := managedFields("kube-controller-manager", "v1", 0, d.metadata, d.spec)
+	metadata := d.metadata.with(creator)
 	spec, status := d.spec, d.status(stage)
 	if stage >= scheduled {
 		spec = spec.with(text(10, "", nodeName))

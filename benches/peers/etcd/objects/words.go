@@ -21,7 +21,8 @@ var vocabulary = strings.Fields(`
 	query queue ranking rate reader redis region registry relay render replica report request retry
 	review risk router rule runner sample scheduler schema search secret server service session
 	shard shipping size socket source storage store stream sync target task telemetry tenant thread
-	timeout tls token topic trace tracking ttl upload upstream url user vault video web worker zone`)
+	timeout tls token topic trace tracking ttl upload upstream url user vault video web worker
+	zone`)
 
 type words struct{ *rand.Rand }
 
