@@ -67,8 +67,12 @@ func (c *capacity) during(s *servers, operation func() error) (figures, error) {
 	return c.latencies(r, r.start, r.end), err
 }
 
-func (c *capacity) measureIdle(s *servers) (_ figures, err error) {
-	s.settle()
+// measureIdle first waits for the work that the fill has left, which would lower all ratios.
+func (c *capacity) measureIdle(s *servers) (figures, error) {
+	_, err := c.awaitQuiet(s, func(last, now fileUsage) bool { return now != last })
+	if err != nil {
+		return nil, err
+	}
 	c.idle, err = c.during(s, func() error {
 		time.Sleep(c.periods(30))
 		return nil
@@ -171,13 +175,21 @@ func (s *servers) fileUsage() (fileUsage, error) {
 	return fileUsage{sums[0] / count, sums[1] / count, sums[2] / count, sums[3] / count}, err
 }
 
-// awaitQuiet returns the time of the last poll that showed activity, once none has for a while.
+// isCollectionDue has a margin above the five twelfths at which kvctl starts a collection.
+func (u fileUsage) isCollectionDue() bool { return u.garbage > 0.45*u.files+4*mebibyte }
+
+// awaitQuiet returns the time of the last poll that showed activity, once none has for a while and
+// no collection is due.
 func (c *capacity) awaitQuiet(s *servers, isActive func(last, now fileUsage) bool,
 ) (time.Time, error) {
 	start := time.Now()
 	last, err := s.fileUsage()
 	active := start
-	for err == nil && time.Since(active) < c.periods(15) {
+	for err == nil && (time.Since(active) < c.periods(15) || last.isCollectionDue()) {
+		if time.Since(active) > c.periods(150) {
+			return active, fmt.Errorf("no collection for %v, with %.0f MiB of garbage in %.0f MiB",
+				c.periods(150), last.garbage/mebibyte, last.files/mebibyte)
+		}
 		if time.Since(start) > operationLimit {
 			return active, fmt.Errorf("the servers are still busy after %v", operationLimit)
 		}
@@ -200,7 +212,7 @@ func (c *capacity) measureCompaction(s *servers) (figures, error) {
 	if err = errors.Join(err, usageErr); err != nil {
 		return nil, err
 	}
-	var responded, compacted, collected time.Time
+	var responded, compacted, progressed, collected time.Time
 	r, err := c.record(s, func() (err error) {
 		if err := s.compact(at.leader, at.revision); err != nil {
 			return err
@@ -211,8 +223,11 @@ func (c *capacity) measureCompaction(s *servers) (figures, error) {
 			if now.history < last.history {
 				compacted = time.Now()
 			}
-			return now.history < last.history || now.files < last.files ||
-				now.collected > last.collected
+			isCollecting := now.files < last.files || now.collected > last.collected
+			if isCollecting && progressed.IsZero() {
+				progressed = time.Now()
+			}
+			return isCollecting || now.history < last.history
 		})
 		time.Sleep(time.Until(compacted.Add(c.periods(1))))
 		return err
@@ -229,6 +244,7 @@ func (c *capacity) measureCompaction(s *servers) (figures, error) {
 		return measured
 	}
 	c.collection = phase(compacted, collected)
+	c.collection["first_progress_s"] = max(0, progressed.Sub(responded)).Seconds()
 	c.collection["files_before_mib"] = from.files / mebibyte
 	c.collection["files_after_mib"] = until.files / mebibyte
 	c.collection["garbage_after_mib"] = until.garbage / mebibyte
