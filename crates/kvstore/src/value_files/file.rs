@@ -18,6 +18,7 @@ use raft::storage::{Attachment, AttachmentId};
 use zstd::bulk::Compressor;
 use zstd::zstd_safe::{DCtx, DDict};
 
+use super::dictionary::{self, samples, train};
 use super::value::Place;
 
 /// The magic and version 1.
@@ -29,15 +30,6 @@ const LEVEL: i32 = 1;
 
 /// A file is compressed only if one of this many values shrinks, judged by its first bytes.
 const PROBES: usize = 32;
-const SAMPLE_BYTES_MAX: usize = 32 << 10;
-
-/// The dictionary of every file that was read stays in memory, so it is a small part of the values.
-const VALUE_BYTES_PER_DICTIONARY_BYTE: usize = 256;
-const DICTIONARY_BYTES_MIN: usize = 1 << 10;
-const DICTIONARY_BYTES_MAX: usize = 128 << 10;
-
-/// The time of the training is proportional to the size of its samples.
-const SAMPLE_BYTES_PER_DICTIONARY_BYTE: usize = 12;
 
 thread_local! {
     static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
@@ -68,7 +60,7 @@ impl Content {
         let (mut compressor, mut frame) = (Compressor::new(LEVEL)?, Vec::new());
         let is_compressible = samples(values, PROBES)
             .any(|sample| compress(&mut compressor, sample, &mut frame).is_some());
-        let dictionary = if is_compressible { train(values) } else { Vec::new() };
+        let dictionary = if is_compressible { train(values, LEVEL) } else { Vec::new() };
         compressor.set_dictionary(LEVEL, &dictionary)?;
 
         let checksum = crc32fast::hash(&dictionary).to_le_bytes();
@@ -98,24 +90,6 @@ fn compress<'a>(
     frame.reserve(zstd::zstd_safe::compress_bound(value.len()));
     let bytes = compressor.compress_to_buffer(value, frame).ok()?;
     (bytes < value.len() - value.len() / 8).then_some(frame.as_slice())
-}
-
-/// The first bytes of at most `count` evenly spaced values.
-fn samples<'a>(values: &'a [&[u8]], count: usize) -> impl Iterator<Item = &'a [u8]> {
-    let spaced = values.iter().step_by(values.len().div_ceil(count.max(1)).max(1));
-    spaced.map(|value| value.get(..SAMPLE_BYTES_MAX).unwrap_or(value))
-}
-
-/// The dictionary contains parts of values. It is in their file, so it is deleted with them.
-fn train(values: &[&[u8]]) -> Vec<u8> {
-    let sampled_bytes: usize = samples(values, values.len()).map(<[u8]>::len).sum();
-    let bytes = (sampled_bytes / VALUE_BYTES_PER_DICTIONARY_BYTE).min(DICTIONARY_BYTES_MAX);
-    if bytes < DICTIONARY_BYTES_MIN {
-        return Vec::new();
-    }
-    let count = values.len() * bytes * SAMPLE_BYTES_PER_DICTIONARY_BYTE / sampled_bytes;
-    // The training fails if the samples are too few.
-    zstd::dict::from_samples(&Vec::from_iter(samples(values, count)), bytes).unwrap_or_default()
 }
 
 impl ValueFile {
@@ -174,7 +148,7 @@ impl ValueFile {
         if let Some(dictionary) = self.dictionary.get() {
             return Ok(dictionary);
         }
-        let bytes = (self.header_bytes as usize).min(FIXED_HEADER_BYTES + DICTIONARY_BYTES_MAX);
+        let bytes = (self.header_bytes as usize).min(FIXED_HEADER_BYTES + dictionary::BYTES_MAX);
         let mut header = vec![0; bytes];
         self.attachment.read_at(&mut header, 0)?;
         let parts = header.strip_prefix(PREFIX).and_then(<[u8]>::split_first_chunk);

@@ -22,6 +22,7 @@
 mod cache;
 mod checkpoint;
 mod collect;
+mod dictionary;
 mod file;
 mod flush;
 #[cfg(test)]
