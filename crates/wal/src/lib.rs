@@ -162,6 +162,8 @@ pub use options::{Fsync, LogId, Options, OptionsError, SEGMENT_BYTES_MAX, SEGMEN
 pub use preallocate::{Job, JobDone};
 pub use read_only::ReadOnlyDisk;
 pub use real_disk::RealDisk;
+#[doc(hidden)]
+pub use real_disk::free_gradually;
 pub use repair::LostPayload;
 pub use salvage::{Plan, Salvage};
 pub use scrub::{Scrub, Scrubbed};

@@ -87,7 +87,7 @@ fn new_file_options() -> fs::OpenOptions {
 
 /// Cuts a file down to nothing, unless it has a name still: then it is somebody's copy. Each sync
 /// ends what the file system would else gather.
-fn free_gradually(file: &fs::File) -> io::Result<()> {
+pub fn free_gradually(file: &fs::File) -> io::Result<()> {
     let about = file.metadata()?;
     let mut left = if about.nlink() == 0 { about.len() } else { 0 };
     while left > 0 {

@@ -20,6 +20,9 @@ use crate::context::CommandContext;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
+/// A file is synced after this many bytes. A burst of writes would stall a server on the same disk.
+const SYNC_BYTES: u64 = 1 << 20;
+
 /// `kvctl snapshot save`.
 pub(super) async fn save(context: &CommandContext, args: SaveArgs) -> Result<(), Failure> {
     let path = args.file;
@@ -140,6 +143,9 @@ async fn receive_for_etcd(
     let (mut stream, mut bytes) = (context.client().cluster().etcd_snapshot(consistency).await?, 0);
     while let Some(chunk) = stream.next().await? {
         file.write_all_at(&chunk, bytes).map_err(failed)?;
+        if bytes % SYNC_BYTES + chunk.len() as u64 >= SYNC_BYTES {
+            file.sync_data().map_err(failed)?;
+        }
         bytes = count_received(context, &stream, bytes, &chunk);
     }
     let check = HashCheckArgs { skip_hash_check: false };

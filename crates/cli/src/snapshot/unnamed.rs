@@ -39,7 +39,7 @@ impl Unnamed {
         Arc::new(Unnamed { file: Arc::new(file) })
     }
 
-    /// Copies all of it to standard output. Fails if any byte cannot be written.
+    /// Copies all of it to standard output, and empties it. Fails if any byte cannot be written.
     pub(super) async fn print(&self) -> Result<(), Failure> {
         let file = Arc::clone(&self.file);
         // On another thread, so that Ctrl-C works meanwhile.
@@ -47,7 +47,10 @@ impl Unnamed {
             let mut stdout = io::stdout().lock();
             // `write_at` has not moved the file's position, so this begins at the start.
             io::copy(&mut &*file, &mut stdout)?;
-            stdout.flush()
+            stdout.flush()?;
+            // Freeing gigabytes at once would stall a server on the same disk.
+            let _ = wal::free_gradually(&file);
+            Ok(())
         });
         let copied = copying.await.map_err(io::Error::other).and_then(|copied| copied);
         copied.map_err(|error| {
@@ -114,7 +117,8 @@ impl Disk for Unnamed {
     }
 }
 
-/// The bytes of the file. Nothing of it outlives the process, so nothing is synced.
+/// The bytes of the file. They need not be durable, but they are synced as they are written:
+/// otherwise the kernel writes them in bursts, which stall a server on the same disk.
 #[derive(Debug)]
 struct Content(Arc<fs::File>);
 
@@ -128,7 +132,7 @@ impl File for Content {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        Ok(())
+        self.0.sync_data()
     }
 
     fn sync_all(&self) -> io::Result<()> {

@@ -175,6 +175,12 @@ impl Reply {
 }
 
 impl Record {
+    /// Feeds the key with all that is kept with it.
+    pub(super) fn digest(&self, digest: &mut Digest, coverage: Coverage) -> Result<(), LoadError> {
+        digest.bytes(self.key());
+        self.digest_without_key(digest, coverage)
+    }
+
     /// Feeds value, numbers and lease.
     pub(super) fn digest_without_key(
         &self,

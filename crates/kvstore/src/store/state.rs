@@ -273,8 +273,7 @@ impl Store {
     pub(super) fn digest(&self, coverage: Coverage) -> Result<u64, LoadError> {
         let mut digest = self.digest_before_keys(self.keyspace.len());
         for record in self.keyspace.records().iter() {
-            digest.bytes(record.key());
-            record.digest_without_key(&mut digest, coverage)?;
+            record.digest(&mut digest, coverage)?;
         }
         self.digest_after_keys(digest, coverage)
     }

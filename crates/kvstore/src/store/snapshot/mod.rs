@@ -195,6 +195,11 @@ impl Store {
         let mut out = RecordWriter { record: BytesMut::new(), sink };
         let values = (files, not_loaded);
         let history = self.keyspace.history();
+        let coverage = if files.is_some() { Coverage::Checksums } else { Coverage::Values };
+        // The keys are digested as they are written, so that their values are loaded only once.
+        let mut digest = self.digest_before_keys(self.keyspace.len());
+        let mut digest_key =
+            |record: &Record| record.digest(&mut digest, coverage).map_err(not_loaded);
         if let Some(history) = history {
             let version = match self.level {
                 FeatureLevel::HISTORY => HISTORY_VERSION,
@@ -210,8 +215,8 @@ impl Store {
                 out.write(LEASE_CLOCK, &self.leases().clock_ms())?;
             }
             self.leases().checkpoints().try_for_each(|it| out.write(CHECKPOINT, &it))?;
-            out.keys(KEY, self.keyspace.records().iter(), history, values)?;
-            out.keys(TOMBSTONE, history.tombstones(), history, values)?;
+            out.keys(KEY, self.keyspace.records().iter(), (history, values), digest_key)?;
+            out.keys(TOMBSTONE, history.tombstones(), (history, values), |_| Ok(()))?;
             history.minutes().try_for_each(|minute| out.write(MINUTE, &minute))?;
             history.empty_compaction().iter().try_for_each(|it| out.write(EMPTY_COMPACTION, it))?;
             self.members.iter().try_for_each(|(member, it)| match it.short_form() {
@@ -227,14 +232,15 @@ impl Store {
             out.write(HEAD, &self.head(BASE_VERSION))?;
             for record in self.keyspace.records().iter() {
                 let record = record.load().map_err(not_loaded)?;
+                digest_key(&record)?;
                 let EntryRef { key, value, state, .. } = record.entry();
                 out.write(KEY, &Key { key, value, state })?;
             }
         }
         self.sessions.records().try_for_each(|session| out.session(session, history.is_some()))?;
         let (keys, sessions) = (self.keyspace.len(), self.sessions.len());
-        let coverage = if files.is_some() { Coverage::Checksums } else { Coverage::Values };
-        out.write(END, &End { keys, sessions, digest: self.digest(coverage).map_err(not_loaded)? })
+        let digest = self.digest_after_keys(digest, coverage).map_err(not_loaded)?;
+        out.write(END, &End { keys, sessions, digest })
     }
 
     fn head(&self, version: u16) -> Head {
@@ -301,13 +307,13 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
         }
     }
 
-    /// Writes keys with all their versions.
+    /// Writes keys with all their versions, and passes the newest of each to `on_newest`.
     fn keys<'a>(
         &mut self,
         kind: u8,
         mut keys: impl Iterator<Item = &'a Record>,
-        history: &'a History,
-        values: Values<'_, E>,
+        (history, values): (&'a History, Values<'_, E>),
+        mut on_newest: impl FnMut(&Record) -> Result<(), E>,
     ) -> Result<(), E> {
         loop {
             let portion: ArrayVec<_, PREFETCHED_MAX> = keys.by_ref().take(PREFETCHED_MAX).collect();
@@ -315,9 +321,11 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
                 return Ok(());
             }
             history.prefetch_versions(portion.clone());
-            portion
-                .into_iter()
-                .try_for_each(|newest| self.versions(kind, newest, history, values))?;
+            for newest in portion {
+                let loaded = self.refer_or_load(newest, values)?;
+                on_newest(&loaded)?;
+                self.versions(kind, &loaded, history, values)?;
+            }
         }
     }
 
@@ -333,7 +341,7 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
         }
     }
 
-    /// Writes all versions of a key, the newest first.
+    /// Writes all versions of a key, the newest first. That one is loaded, or has its reference.
     fn versions(
         &mut self,
         kind: u8,
@@ -341,8 +349,7 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> RecordWriter<S> {
         history: &History,
         values: Values<'_, E>,
     ) -> Result<(), E> {
-        let loaded = self.refer_or_load(newest, values)?;
-        let EntryRef { key, value, state, lease } = shown(&loaded);
+        let EntryRef { key, value, state, lease } = shown(newest);
         self.version(kind, (Key { key, value, state }, history.kept_ordinal(newest)), lease)?;
         let mut version = newest;
         while let Some(older) = history.version_before(version) {
