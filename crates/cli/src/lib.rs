@@ -54,6 +54,7 @@ mod quote;
 mod quoting_mistakes;
 mod requests;
 mod runtime;
+mod scratch;
 mod shell;
 mod signals;
 mod snapshot;

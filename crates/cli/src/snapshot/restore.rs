@@ -25,6 +25,7 @@ use crate::failure::Failure;
 use crate::output::Format;
 use crate::quote::quoted;
 use crate::runtime::block_on;
+use crate::scratch::scratch_for;
 use crate::signals::Signals;
 
 const UNCHANGED: &str = "nothing was restored";
@@ -180,12 +181,13 @@ fn write(
     let config = &target.config;
     let restored = match snapshot {
         Snapshot::Kvctl(file) => {
-            server::restore(state, config, file, kvstore::Revision(saved.revision), &plan)
+            let source = (&**file, kvstore::Revision(saved.revision));
+            server::restore(state, config, source, scratch_for(&target.data)?, &plan)
         }
         Snapshot::Etcd(etcd)
             if plan.revision == FirstRevision::Bump(0)
                 && args.etcd.mark_compacted != Some(true)
-                && let Some(store) = etcd.with_history(console)? =>
+                && let Some(store) = etcd.with_history(scratch_for(&target.data)?, console)? =>
         {
             server::restore_with_history(state, config, store, &plan)
         }

@@ -55,6 +55,19 @@ pub fn read_saved_state<T>(
     convert(file.restore()?, read).map_err(|error| file.damaged(&error))
 }
 
+/// Loads a backup or a checkpoint. The large values of a backup go to `scratch`.
+#[cfg(feature = "server")]
+pub(crate) fn load_saved_store(
+    file: &SnapshotFile,
+    scratch: std::sync::Arc<ValueFiles>,
+) -> Result<Store, SnapshotError> {
+    if file.has_attachments() {
+        return file.restore();
+    }
+    let loader = SnapshotLoader::with_files(RestoredFiles::new(scratch, Vec::new()));
+    file.read_state(|input| load(input, loader))
+}
+
 /// Passes the self-contained snapshot of a store to `read`, as a stream.
 pub(super) fn convert<T>(
     store: Store,

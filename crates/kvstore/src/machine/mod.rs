@@ -15,6 +15,8 @@ use raft::node::Index;
 use raft::storage::{Attachment, Attachments};
 use raft::{StateMachine, Undecodable};
 
+#[cfg(feature = "server")]
+pub(crate) use self::checkpoint::load_saved_store;
 pub use self::checkpoint::read_saved_state;
 use crate::store::{
     Applied, FeatureLevel, ImportedState, KeyVersion, LoadError, LogCommand, PREFETCHED_MAX,

@@ -1,6 +1,8 @@
 //! Builds a store from everything that etcd has on disk: first the versions in its database, then
 //! the requests in its log. No request is authorized here.
 
+use std::sync::Arc;
+
 use super::auth::{AuthChange, AuthError};
 use super::command::{CommandLimits, KEY_BYTES_MAX};
 use super::execute::Failure;
@@ -9,9 +11,10 @@ use super::nested::NestedTxn;
 use super::tree::TreePath;
 use super::upload::REQUEST_BYTES_MAX;
 use super::{
-    Compaction, EntryRef, ImportedState, LeaseId, LeaseSeed, MemberAttributes, MemberKey, Mutation,
-    Rejection, Revision, Store, Ttl, WriteError,
+    Compaction, EntryRef, ImportedState, LeaseId, LeaseSeed, LoadError, MemberAttributes,
+    MemberKey, Mutation, Rejection, Revision, Store, Ttl, WriteError,
 };
+use crate::value_files::ValueFiles;
 
 /// Why the result would differ from etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,6 +25,9 @@ pub enum ConversionError {
     /// etcd has accepted something that the store does not.
     #[error("it exceeds a limit of kvctl: {0}")]
     Limit(String),
+    /// The temporary file of values is damaged.
+    #[error(transparent)]
+    Load(#[from] LoadError),
 }
 
 /// A store that is receiving the versions of its keys.
@@ -50,6 +56,12 @@ impl HistoryImport {
         HistoryImport { store, compacted }
     }
 
+    /// Keeps the large values in `files` instead of in memory.
+    #[must_use]
+    pub fn with_value_files(self, files: Arc<ValueFiles>) -> HistoryImport {
+        HistoryImport { store: self.store.with_value_files(files), ..self }
+    }
+
     /// Adds the next version in the order of changes. A delete has the version 0.
     ///
     /// # Errors
@@ -65,6 +77,7 @@ impl HistoryImport {
             self.begin_history();
         }
         let existed = self.store.keyspace.import(version);
+        self.store.keyspace.flush_if_due();
         // Up to the compacted revision, earlier versions may be gone.
         let is_continuous = state.mod_revision <= oldest || existed == (state.version != 1);
         let is_valid = state.version == 0 || state.is_possible();
@@ -75,15 +88,17 @@ impl HistoryImport {
     }
 
     /// Ends the history. A key whose lease is missing stays without one.
-    #[must_use]
-    pub fn finish(mut self) -> Conversion {
+    ///
+    /// # Errors
+    /// The value of such a key cannot be loaded.
+    pub fn finish(mut self) -> Result<Conversion, ConversionError> {
         self.begin_history();
-        self.store.keyspace.finish_import();
+        self.store.keyspace.finish_import()?;
         let empty_compaction = self.compacted.filter(|it| *it <= FIRST_REVISION);
         if let Some((history, revision)) = self.store.keyspace.history_mut().zip(empty_compaction) {
             history.note_empty_compaction(revision);
         }
-        Conversion { store: self.store }
+        Ok(Conversion { store: self.store })
     }
 
     fn oldest(&self) -> Revision {
@@ -161,6 +176,7 @@ impl Conversion {
 
     fn apply_next(&mut self, mutation: &Mutation<'_>) -> Result<(), ConversionError> {
         self.store.applied += 1;
+        self.store.keyspace.flush_if_due();
         self.execute(mutation)
     }
 
@@ -169,13 +185,13 @@ impl Conversion {
         use Rejection::{TooManyKeysCompared, TooManyLeases};
         let seed = LeaseSeed { index: self.store.applied, nonce: 0 };
         match self.store.executor(seed).0.run(mutation, &TreePath::default()) {
+            Err(Failure::Load(error)) => Err(error.into()),
             Err(
-                failure @ (Failure::Load(_)
-                | Failure::Write(
+                failure @ Failure::Write(
                     WriteError::Refused(..)
                     | WriteError::Rejected(TooManyLeases | TooManyKeysCompared)
                     | WriteError::Auth(AuthError::LimitReached(_)),
-                )),
+                ),
             ) => Err(limit(failure)),
             _ => Ok(()),
         }

@@ -289,13 +289,16 @@ impl Keyspace {
     pub(super) fn import(&mut self, version: EntryRef<'_>) -> bool {
         let replaced = self.records.remove(version.key);
         self.live_bytes -= replaced.as_ref().map_or(0, Record::live_bytes);
+        self.stored_bytes -= replaced.as_ref().map_or(0, Record::stored_bytes);
         let leases = [replaced.as_ref().and_then(Record::lease), version.lease];
         let [from, to] = leases.map(|lease| lease.filter(|id| self.leases.get(*id).is_some()));
         if from != to {
             self.leases_mut().move_key(version.key, from, to);
         }
-        let record = Record::new(version, self.history().map_or(0, History::next_change));
+        let change = self.history().map_or(0, History::next_change);
+        let record = Record::new_in(self.files.as_ref(), version, change);
         if !record.is_tombstone() {
+            self.stored_bytes += record.stored_bytes();
             self.live_bytes += record.live_bytes();
             self.records.insert(record.clone());
         }
@@ -307,14 +310,22 @@ impl Keyspace {
     }
 
     /// Takes the keys off the leases that do not exist.
-    pub(super) fn finish_import(&mut self) {
+    pub(super) fn finish_import(&mut self) -> Result<(), LoadError> {
         let lacks_lease = |it: &&Record| it.lease().is_some_and(|id| self.leases.get(id).is_none());
         for record in Vec::from_iter(self.records.iter().filter(lacks_lease).cloned()) {
             self.records.remove(record.key());
-            let entry = EntryRef { lease: None, ..record.entry() };
-            self.records.insert(Record::new(entry, record.change()));
+            let loaded = record.load()?;
+            let entry = EntryRef { lease: None, ..loaded.entry() };
+            self.records.insert(Record::new_in(self.files.as_ref(), entry, record.change()));
+            self.flush_if_due();
         }
         self.leases_mut().remove_unused();
+        Ok(())
+    }
+
+    /// Bounds the memory of imported values.
+    pub(super) fn flush_if_due(&self) {
+        self.files.iter().for_each(|files| files.flush_if_due());
     }
 
     /// The records of a range, by ascending keys.

@@ -270,6 +270,13 @@ impl Store {
         self.digest(Coverage::Values)
     }
 
+    /// Like [`hash`](Self::hash), with the checksum of each value in place of its bytes. It does no
+    /// I/O, and does not depend on where the values are.
+    #[doc(hidden)]
+    pub fn checksum_digest(&self) -> u64 {
+        in_memory(self.digest(Coverage::Checksums))
+    }
+
     pub(super) fn digest(&self, coverage: Coverage) -> Result<u64, LoadError> {
         let mut digest = self.digest_before_keys(self.keyspace.len());
         for record in self.keyspace.records().iter() {

@@ -49,6 +49,14 @@ impl ValueFiles {
         flushed.map_err(|error| io::Error::other(format!("cannot write a value file: {error}")))
     }
 
+    /// Bounds the memory of a store that is being built. The store is intact even if the disk is
+    /// full, because its values then stay in memory.
+    pub(crate) fn flush_if_due(&self) {
+        if self.must_flush() {
+            let _ = self.flush();
+        }
+    }
+
     /// Writes the values that a checkpoint should not contain. If that fails, it contains them.
     pub(super) fn flush_for_checkpoint(&self) {
         let _turn = locked(&self.flushing);

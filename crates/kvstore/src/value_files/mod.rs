@@ -18,6 +18,7 @@
 //!
 //! Reading order: `value` is one value, `file` the format, `flush` writes files, `cache` evicts,
 //! `collect` reclaims the space of dead values, and `checkpoint` encodes references to files.
+//! `scratch` serves the tools that have no data directory yet.
 
 mod cache;
 mod checkpoint;
@@ -25,6 +26,7 @@ mod collect;
 mod dictionary;
 mod file;
 mod flush;
+mod scratch;
 #[cfg(test)]
 pub(crate) mod tests;
 mod value;

@@ -72,7 +72,7 @@ pub use quorum_loss::{
     check_restore_target, restore_snapshot, restore_snapshot_reserving,
 };
 #[doc(hidden)]
-pub use quorum_loss::{StreamedState, restore_edited, restore_member, restore_streamed};
+pub use quorum_loss::{StreamedState, restore_loaded, restore_member, restore_streamed};
 pub use rollback_reports::{RollbackReport, RollbackReports};
 pub use snapshot_export::{
     CORRUPT_RANGES_MAX, CorruptRange, SnapshotFile, SnapshotMetadata, SnapshotWriter,

@@ -16,6 +16,7 @@ use super::members::{CONF_CHANGE, Membership};
 use super::wal::{self, ConfState, Log};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::scratch::scratch_for;
 use crate::snapshot::etcd::bolt::{self, Database};
 use crate::snapshot::etcd::contents::{self, Buckets, Contents, HistoryError, Member, Tables};
 
@@ -136,12 +137,18 @@ impl Source {
 
     /// Reads the history, and applies every later request. One that was not committed may be
     /// applied too, as by any new leader. The inner error is a problem like those in `problems`.
-    pub(super) fn convert(&mut self, ttl_min: Ttl) -> Result<Result<Conversion, String>, Failure> {
-        let read =
-            with_tables(&self.database, false, |tables| match self.contents.read_history(tables) {
+    pub(super) fn convert(
+        &mut self,
+        directory: &Directory,
+        ttl_min: Ttl,
+    ) -> Result<Result<Conversion, String>, Failure> {
+        let scratch = scratch_for(&directory.member)?;
+        let read = with_tables(&self.database, false, |tables| {
+            match self.contents.read_history(tables, scratch) {
                 Err(HistoryError::Database(error)) => Err(error),
                 other => Ok(other),
-            });
+            }
+        });
         let mut conversion = match read? {
             Ok(conversion) => conversion,
             Err(error) => {

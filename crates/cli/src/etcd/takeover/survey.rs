@@ -78,10 +78,11 @@ impl Survey {
         survey.check_flags(settings)?;
         survey.check_machine(directory, lock);
         if survey.source.problems.is_empty() && !lock.is_etcd_running {
-            match survey.source.convert(ttl_min(settings))? {
+            match survey.source.convert(directory, ttl_min(settings))? {
                 Ok(conversion) => {
                     if let Some(digest) = &mut survey.record.origin.restored {
-                        *digest = conversion.store().hash();
+                        let hash = conversion.store().try_hash();
+                        *digest = hash.map_err(|it| Failure::new(Exit::Damaged, it.to_string()))?;
                     }
                     survey.conversion = Some(conversion);
                 }

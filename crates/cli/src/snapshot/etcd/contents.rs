@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 use kvstore::store::auth::{ROLES_MAX, ROOT, USERS_MAX};
 use kvstore::store::{
     Conversion, ConversionError, EntryRef, HistoryImport, ImportedState, LEASES_MAX, LeaseId,
     Revision, Ttl,
 };
+use kvstore::value_files::ValueFiles;
 use serde::Deserialize;
 
 use super::bolt::{Bucket, BucketEntry, Database, Error, corrupt};
@@ -28,6 +30,9 @@ const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 /// The memory or disk space of a server with an empty store, for its buffers or its log.
 pub(crate) const SERVER_BYTES: u64 = 128 << 20;
+
+/// The default cache of a server, and the values that wait to be written to a file.
+const LARGE_VALUES_IN_MEMORY_BYTES: u64 = 256 << 20;
 
 /// What a version of a key takes in memory, besides its record.
 const VERSION_OVERHEAD_BYTES: u64 = 160;
@@ -159,13 +164,15 @@ impl Contents {
         Ok(Some(contents))
     }
 
-    /// Reads the bucket `key` again, into a store with the history.
+    /// Reads the bucket `key` again, into a store with the history. `scratch` keeps its large
+    /// values.
     pub(crate) fn read_history(
         &self,
         buckets: &mut dyn Tables,
+        scratch: Arc<ValueFiles>,
     ) -> Result<Conversion, HistoryError> {
-        let (mut import, mut result) =
-            (HistoryImport::new(self.state.clone(), self.compacted), Ok(()));
+        let import = HistoryImport::new(self.state.clone(), self.compacted);
+        let (mut import, mut result) = (import.with_value_files(scratch), Ok(()));
         buckets.read("key", &mut |entry| {
             if result.is_ok()
                 && let Some(record) = decode_version(&entry, self.state.revision())?
@@ -176,18 +183,23 @@ impl Contents {
             }
             Ok(())
         })?;
-        Ok(result.map(|()| import.finish())?)
+        Ok(result.and_then(|()| import.finish())?)
     }
 
     /// About how much memory a server needs for all versions.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        SERVER_BYTES + self.keys.version_bytes + self.keys.versions * VERSION_OVERHEAD_BYTES
+        let on_disk = self.keys.large_value_bytes.saturating_sub(LARGE_VALUES_IN_MEMORY_BYTES);
+        SERVER_BYTES + self.data_bytes() - on_disk
+    }
+
+    fn data_bytes(&self) -> u64 {
+        self.keys.version_bytes + self.keys.versions * VERSION_OVERHEAD_BYTES
     }
 
     /// Returns the configured or the default quota, if all versions together may exceed it.
     pub(crate) fn quota_exceeded_by_history(&self, configured: Option<u64>) -> Option<u64> {
         let quota = configured.unwrap_or(DEFAULT_QUOTA_BYTES);
-        (self.memory_bytes() - SERVER_BYTES >= quota).then_some(quota)
+        (self.data_bytes() >= quota).then_some(quota)
     }
 
     /// Adds a warning and returns `false` if the keys fill the configured or the default quota.

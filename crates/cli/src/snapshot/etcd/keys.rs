@@ -10,6 +10,7 @@ use kvstore::store::upload::REQUEST_BYTES_MAX;
 use kvstore::store::{
     FeatureLevel, ImportedState, KeyState, KeyVersion, LeaseId, Revision, StoreLimits,
 };
+use kvstore::value_files::ValueOptions;
 
 use super::bolt::{BucketEntry, Error, Source, corrupt};
 use super::findings::{Findings, Kind};
@@ -53,6 +54,8 @@ pub(crate) struct KeyIndex {
     /// The number of all versions, and the size of their records.
     pub(crate) versions: u64,
     pub(crate) version_bytes: u64,
+    /// The part of that size that a server keeps in value files.
+    pub(super) large_value_bytes: u64,
 }
 
 /// Decodes an entry of the bucket `key`. A tombstone gets its revision, and has the version 0.
@@ -113,6 +116,9 @@ impl KeyIndex {
         let Some(record) = decode_version(entry, state.revision())? else { return Ok(()) };
         self.versions += 1;
         self.version_bytes += entry.value.len() as u64;
+        if record.value.len() as u64 > ValueOptions::default().inline_bytes_max {
+            self.large_value_bytes += record.value.len() as u64;
+        }
         if record.version == 0 {
             self.keys.remove(record.key.as_slice());
             return Ok(());

@@ -26,9 +26,11 @@ use std::fs::{File, TryLockError};
 use std::io;
 use std::iter;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use kvstore::store::{ImportedState, KeyVersion, Store};
+use kvstore::value_files::ValueFiles;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use serde_json::Value;
 
@@ -173,7 +175,11 @@ impl EtcdSnapshot {
     }
 
     /// Reads all versions of the keys into a store. Returns `None` if they do not fit.
-    pub(super) fn with_history(&self, console: &Console) -> Result<Option<Store>, Failure> {
+    pub(super) fn with_history(
+        &self,
+        scratch: Arc<ValueFiles>,
+        console: &Console,
+    ) -> Result<Option<Store>, Failure> {
         let without = |why: &dyn std::fmt::Display| {
             console.warn(&format!("only the current keys are restored, without history: {why}"));
             Ok(None)
@@ -185,7 +191,7 @@ impl EtcdSnapshot {
         let failed = |error| failure(&self.path, error);
         let mut buckets =
             Database::open(&self.file, self.bytes).and_then(Buckets::new).map_err(failed)?;
-        match self.contents.read_history(&mut buckets) {
+        match self.contents.read_history(&mut buckets, scratch) {
             Ok(conversion) => {
                 self.check_unmodified().map_err(|error| failed(error.into()))?;
                 Ok(Some(conversion.finish(0)))

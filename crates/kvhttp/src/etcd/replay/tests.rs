@@ -24,7 +24,7 @@ fn replay(
 
 /// A store in which `ana` may write `a`, and its auth revision.
 fn with_auth() -> (Conversion, u64) {
-    let mut store = HistoryImport::new(ImportedState::default(), None).finish();
+    let mut store = HistoryImport::new(ImportedState::default(), None).finish().unwrap();
     let permission = authpb::Permission { perm_type: 1, key: "a".into(), range_end: Bytes::new() };
     let permission = crate::etcd::auth::parse(permission).unwrap();
     for change in [

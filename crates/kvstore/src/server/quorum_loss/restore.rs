@@ -10,15 +10,16 @@ use raft::bootstrap::{ClusterId, InitialCluster};
 use raft::node::{Incarnation, Index, Member, Reservation, ReservedRole, SnapshotPoint};
 use raft::storage::{
     Disk, Gap, LogOptions, RestoreOptions, SnapshotFile, StreamedState, check_restore_target,
-    restore_edited, restore_streamed,
+    restore_loaded, restore_streamed,
 };
 
 use super::first_revision::FirstRevision;
 use super::new_cluster::{NewClusterError, offline_log_options};
 use crate::config::{FullConfig, check_directory};
-use crate::machine::write_imported;
+use crate::machine::{load_saved_store, write_imported};
 use crate::server::error::ServeError;
 use crate::store::{FeatureLevel, ImportedState, KeyVersion, Revision, Store};
+use crate::value_files::ValueFiles;
 
 /// More entries than a cluster writes between two backups.
 const INDEX_GAP_MIN: u64 = 1 << 36;
@@ -71,6 +72,7 @@ pub fn check_restore_directory(directory: &Path) -> Result<(), ServeError> {
 }
 
 /// Creates a cluster from a snapshot whose revision is `saved`, in an empty or missing directory.
+/// `scratch` keeps the large values meanwhile.
 ///
 /// # Errors
 /// The directory is in use or not empty, the snapshot is corrupt, the disk failed, or there is no
@@ -78,23 +80,25 @@ pub fn check_restore_directory(directory: &Path) -> Result<(), ServeError> {
 pub fn restore(
     directory: &Path,
     config: &FullConfig,
-    snapshot: &SnapshotFile,
-    saved: Revision,
+    (snapshot, saved): (&SnapshotFile, Revision),
+    scratch: Arc<ValueFiles>,
     plan: &RestorePlan,
 ) -> Result<Restored, NewClusterError> {
     let Prepared { disk, options, incarnation, reserved, gap, index_gap } =
         Prepared::new(directory, config, saved, plan)?;
-    let edit = |store: &mut Store| {
+    let load = |snapshot: &SnapshotFile| {
+        let mut store = load_saved_store(snapshot, scratch)?;
         store.skip_revisions(gap);
         // Reservations need feature level 3.
         if !plan.reserved.is_empty() {
             store.raise_to_etcd_level();
         }
+        Ok(store)
     };
     let skip = Gap { entries: index_gap, skip: Store::skip_entries };
-    let cluster_id = restore_edited(
+    let cluster_id = restore_loaded(
         &disk,
-        (snapshot, edit),
+        (snapshot, load),
         &plan.first,
         &options,
         incarnation,

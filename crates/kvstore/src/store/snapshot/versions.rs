@@ -33,10 +33,8 @@ impl VersionLoader {
     pub(super) fn flush_if_due(&self, level: FeatureLevel) {
         if let Some(values) = self.files.as_ref().map(RestoredFiles::values)
             && level >= FeatureLevel::LARGE
-            && values.must_flush()
         {
-            // The snapshot is intact even if the disk is full. The values then stay in memory.
-            let _ = values.flush();
+            values.flush_if_due();
         }
     }
 }

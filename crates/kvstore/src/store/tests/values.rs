@@ -1,6 +1,7 @@
 //! A store whose values are all in files, compared with one that has them inline.
 
 use std::io;
+use std::sync::Arc;
 
 use raft::StateMachine;
 use raft::node::Index;
@@ -10,6 +11,7 @@ use crate::machine::observed::Machine;
 use crate::store::nested::{self, Block, NestedTxn, SignedOperand, Step};
 use crate::store::txn::{Comparison, Operand, Relation, Transaction, TxnOperation};
 use crate::value_files::tests::Directory;
+use crate::value_files::{ValueFiles, ValueOptions};
 
 fn reads(store: &Store) -> u64 {
     store.value_files().unwrap().usage().file_reads
@@ -199,4 +201,32 @@ fn the_released_types_keep_their_auto_traits() {
     check::<Store>();
     check::<View>();
     check::<SnapshotLoader>();
+}
+
+#[test]
+fn an_import_through_a_scratch_file_has_the_same_state_in_bounded_memory() {
+    let options = ValueOptions { file_bytes: 4000, cache_bytes: 0, ..ValueOptions::default() };
+    let scratch = ValueFiles::scratch_with(tempfile::tempfile().unwrap(), options);
+    let import = |files: Option<&Arc<ValueFiles>>, last_byte| {
+        let mut state = ImportedState::default();
+        state.raise_revision(Revision(201));
+        let import = HistoryImport::new(state, Some(Revision(50)));
+        let mut import = files.into_iter().cloned().fold(import, HistoryImport::with_value_files);
+        for number in 0..200 {
+            let (key, version) = (number % 20, number / 20 + 1);
+            let (create_revision, mod_revision) = (Revision(key + 2), Revision(number + 2));
+            let state = KeyState { create_revision, mod_revision, version };
+            let value = &[&[number as u8; 999][..], &[last_byte]].concat();
+            // These leases do not exist, so the end of the import rewrites their keys.
+            let lease = LeaseId::new(key % 2);
+            import.add(EntryRef { key: &[key as u8], value, state, lease }).unwrap();
+            assert!(scratch.memory_bytes() < 20_000);
+        }
+        import.finish().unwrap().finish(0)
+    };
+    let (inline, stored) = (import(None, 0), import(Some(&scratch), 0));
+    assert_eq!(stored.hash(), inline.hash());
+    assert!(reads(&stored) > 100);
+    assert_eq!(stored.checksum_digest(), inline.checksum_digest());
+    assert_ne!(import(None, 1).checksum_digest(), inline.checksum_digest());
 }

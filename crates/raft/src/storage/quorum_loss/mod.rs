@@ -54,7 +54,7 @@ use target::{InitialState, RecoveryTarget, cluster_of_one, first_identity};
 
 pub use error::QuorumLossError;
 pub use restore::{
-    RestoreOptions, check_restore_target, restore_edited, restore_member, restore_snapshot,
+    RestoreOptions, check_restore_target, restore_loaded, restore_member, restore_snapshot,
     restore_snapshot_reserving, restore_streamed,
 };
 pub use target::{Gap, StreamedState};

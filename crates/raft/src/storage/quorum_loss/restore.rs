@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use wal::Disk;
 
+use super::super::SnapshotError;
 use super::super::atomic_file::lock_data_dir;
 use super::super::data_dir::{DataDirError, INITIAL_CLUSTER, LOCK, LOG, RESTORE_MARKER, SNAPSHOTS};
 use super::super::identity::{self, Identity, IdentityFile, Stage};
@@ -90,17 +91,19 @@ pub fn restore_snapshot_reserving<M: StateMachine>(
     gap: Gap<M>,
     reserved: Vec<Reservation>,
 ) -> Result<ClusterId, QuorumLossError> {
-    restore_edited(disk, (snapshot, |_: &mut M| {}), wanted, options, incarnation, gap, reserved)
+    let source = (snapshot, SnapshotFile::restore);
+    restore_loaded(disk, source, wanted, options, incarnation, gap, reserved)
 }
 
-/// Like [`restore_snapshot_reserving`]. `edit` first changes the state, except its applied index.
+/// Like [`restore_snapshot_reserving`]. `load` reads the state, and may change all of it except
+/// its applied index.
 ///
 /// # Errors
 /// As for `restore_snapshot_reserving`.
 #[doc(hidden)]
-pub fn restore_edited<M: StateMachine>(
+pub fn restore_loaded<M: StateMachine>(
     disk: &Arc<dyn Disk>,
-    (snapshot, edit): (&SnapshotFile, impl FnOnce(&mut M)),
+    (snapshot, load): (&SnapshotFile, impl FnOnce(&SnapshotFile) -> Result<M, SnapshotError>),
     wanted: &RestoreOptions,
     options: &LogOptions,
     incarnation: Incarnation,
@@ -108,8 +111,7 @@ pub fn restore_edited<M: StateMachine>(
     reserved: Vec<Reservation>,
 ) -> Result<ClusterId, QuorumLossError> {
     restore_with(disk, wanted, incarnation, reserved, |target, cluster, members, lock| {
-        let mut state = read_state(snapshot, gap)?;
-        edit(&mut state.machine);
+        let state = initial_state(snapshot, load(snapshot)?, gap)?;
         target.write(cluster, members, state, lock, options)
     })
 }
@@ -195,12 +197,12 @@ fn write_directory(
     Ok(commit(disk.as_ref(), &first_identity(server, stage, 0)).map_err(io)?)
 }
 
-fn read_state<M: StateMachine>(
+fn initial_state<M: StateMachine>(
     snapshot: &SnapshotFile,
+    machine: M,
     gap: Gap<M>,
 ) -> Result<InitialState<M>, QuorumLossError> {
     let mut position = snapshot.metadata().position;
-    let machine: M = snapshot.restore()?;
     if machine.applied() != position.index {
         let what = "the applied index of the state does not match the snapshot header";
         return Err(snapshot.damaged(&io::Error::other(what)).into());

@@ -158,7 +158,8 @@ fn what_is_changed_is_reported_and_allows_no_more_than_etcd_did() {
 /// The store with its history, as a takeover reads it.
 fn load_history(file: &[u8]) -> Store {
     let mut buckets = Database::open(&file, file.len() as u64).and_then(Buckets::new).unwrap();
-    read(file).unwrap().read_history(&mut buckets).ok().unwrap().finish(0)
+    let scratch = crate::scratch::scratch_for(&std::env::temp_dir()).unwrap();
+    read(file).unwrap().read_history(&mut buckets, scratch).ok().unwrap().finish(0)
 }
 
 /// The database in a backup of `store`, without its checksum.
