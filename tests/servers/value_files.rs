@@ -29,8 +29,10 @@ fn value(number: u64) -> String {
 }
 
 fn filled(servers: u16) -> Cluster {
-    let mut cluster =
-        Cluster::with(KVCTL, &Settings { servers, extra: SMALL.into(), parent: None });
+    fill(Cluster::with(KVCTL, &Settings { servers, extra: SMALL.into(), parent: None }))
+}
+
+fn fill(mut cluster: Cluster) -> Cluster {
     cluster.start_all();
     cluster.leader();
     let line = |number| format!("{{\"key\":\"k/{number:03}\",\"value\":\"{}\"}}\n", value(number));
@@ -100,6 +102,31 @@ fn a_new_member_receives_the_files_and_all_members_restart_from_their_checkpoint
     cluster.kill_all();
     cluster.start_all();
     ["s1", "s2", "s3", &joined].iter().for_each(|id| wait_for_all_values(&cluster, id));
+}
+
+#[test]
+fn a_transfer_keeps_its_files_when_the_connection_is_cut_or_the_receiver_is_killed() {
+    let extra = SMALL.replace("[wal]", "snapshot_rate = \"1MiB\"\n[wal]");
+    let settings = Settings { servers: 3, extra, parent: None };
+    let mut cluster = fill(Cluster::behind_proxies(KVCTL, &settings));
+    let receiver = cluster.follower();
+    cluster.server_mut(&receiver).kill();
+    files(&cluster, &receiver, "data").iter().for_each(|path| fs::remove_file(path).unwrap());
+    cluster.start(&receiver);
+    let wait_for_files = |cluster: &Cluster, count| {
+        eventually("further value files", LIMIT, || {
+            Some(files(cluster, &receiver, "data")).filter(|paths| paths.len() >= count)
+        })
+    };
+    let first = wait_for_files(&cluster, 2).remove(0);
+    let written_at = || fs::metadata(&first).and_then(|it| it.modified()).unwrap();
+    let before = written_at();
+    cluster.server(&receiver).proxy().cut_snapshots();
+    wait_for_files(&cluster, 5);
+    assert_eq!(written_at(), before, "a file was sent again");
+    cluster.server_mut(&receiver).kill();
+    cluster.start(&receiver);
+    wait_for_all_values(&cluster, &receiver);
 }
 
 #[test]
