@@ -98,6 +98,13 @@ groups:
           summary: "{{ $labels.instance }} refuses writes because its disk or the quota is full."
           runbook: docs/operating/OPERATIONS.md#full-disk-and-quota
 
+      - alert: KvctlDataMismatch
+        expr: kvctl_state_mismatch{job=~"kvctl.*"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The data of {{ $labels.instance }} differs from that of other members."
+          runbook: docs/operating/OPERATIONS.md#data-mismatch
+
       - alert: KvctlDiskAlmostFull
         expr: 1 - kvctl_disk_free_bytes{job=~"kvctl.*"} / kvctl_disk_size_bytes > 0.85
         for: 5m

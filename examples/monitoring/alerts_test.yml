@@ -141,6 +141,20 @@ tests:
               summary: slow is more than a minute behind the leader.
               runbook: docs/operating/OPERATIONS.md#lagging-follower
 
+  - name: the data of one server differs
+    interval: 1m
+    input_series:
+      - {series: 'kvctl_state_mismatch{job="kvctl", instance="a"}', values: 0 1}
+      - {series: 'kvctl_state_mismatch{job="kvctl", instance="b"}', values: 0 0}
+    alert_rule_test:
+      - alertname: KvctlDataMismatch
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvctl, instance: a}
+            exp_annotations:
+              summary: The data of a differs from that of other members.
+              runbook: docs/operating/OPERATIONS.md#data-mismatch
+
   - name: a disk fills up, and then its server refuses writes
     interval: 1m
     input_series:

@@ -5,11 +5,12 @@
 
 use bytes::{Bytes, BytesMut};
 use kvstore::wire::frame::{self, FRAME_BYTES_MAX};
-use kvstore::wire::{Frame, forward, repair, server_report};
+use kvstore::wire::{Frame, digest, forward, repair, server_report};
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let frame = Frame { kind: forward::FORWARD, request_id: 0, body: Bytes::copy_from_slice(data) };
     let _ = repair::decode(&frame);
+    let _ = digest::decode(&frame);
     if let Ok((to, message)) = server_report::decode(&frame) {
         let mut bytes = BytesMut::new();
         server_report::encode(&mut bytes, to, &message).unwrap();

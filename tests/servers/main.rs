@@ -27,6 +27,7 @@ mod manual;
 mod membership;
 mod memory;
 mod migration;
+mod mismatch;
 mod moved;
 mod new_cluster;
 mod operations;

@@ -57,6 +57,24 @@ fn the_flags_set_what_counts_as_slow() {
 }
 
 #[test]
+fn the_corruption_checks_become_the_comparison_of_members() {
+    let (machine, (_, flags)) = (Machine::new(), member("s1"));
+    let alarm = |interval| format!("compare_every = \"{interval}ms\"\nalarm_on_mismatch = true");
+    let initial = "exit_on_initial_mismatch = true".to_owned();
+    for (given, expected) in [
+        ("--corrupt-check-time=5m", Some(alarm(300_000))),
+        ("--corrupt-check-time=5m --feature-gates=CompactHashCheck=true", Some(alarm(60_000))),
+        ("--experimental-initial-corrupt-check", Some(initial.clone())),
+        ("--feature-gates=InitialCorruptCheck=true", Some(initial)),
+        ("--compact-hash-check-time=1s --corrupt-check-time=0s", None),
+    ] {
+        let printed = machine.etcd(&format!("{flags} {given} --print-config")).stdout;
+        assert_eq!(printed.contains("mismatch"), expected.is_some(), "{given}");
+        assert!(printed.contains(&expected.unwrap_or_default()), "{given}: {printed}");
+    }
+}
+
+#[test]
 fn a_member_connects_from_its_own_address_if_the_gate_is_set() {
     let (machine, (peer, flags), (other, address)) = (Machine::new(), member("s1"), listener());
     let list = format!("--initial-cluster=s1=http://{peer},s2=http://{address}");

@@ -168,8 +168,20 @@ pub(super) static HONORED: &[Group] = &[
         "`[node] slow_request` and `slow_apply`",
     ),
     honored(
+        &[
+            ("corrupt-check-time", Duration),
+            ("compact-hash-check-time", Duration),
+            ("experimental-compact-hash-check-enabled", Bool),
+        ],
+        "`[node] compare_every` and `alarm_on_mismatch`, as does the gate `CompactHashCheck`",
+    ),
+    honored(
+        &[("experimental-initial-corrupt-check", Bool)],
+        "`[node] exit_on_initial_mismatch`, as does the gate `InitialCorruptCheck`",
+    ),
+    honored(
         &[("feature-gates", Text), ("experimental-set-member-localaddr", Bool)],
-        "`SetMemberLocalAddr` is `[node] dial_from_addr`; other gates are ignored with a warning",
+        "`SetMemberLocalAddr` is `[node] dial_from_addr`; gates not named above are ignored",
     ),
     honored(&[("log-level", Text), ("log-format", Text)], "the same options of `kvctl serve`"),
     honored(&[("log-outputs", Text), ("log-output", Text)], "`stderr`, `stdout` or files"),
@@ -192,7 +204,7 @@ pub(super) static IGNORED: &[Group] = &[
             ("experimental-stop-grpc-service-on-defrag", Bool),
             ("experimental-txn-mode-write-with-shared-buffer", Bool),
         ],
-        "internal: kvctl keeps its data in memory and does not use bbolt",
+        "internal: kvctl does not use bbolt",
     ),
     ignored(
         &[
@@ -203,15 +215,6 @@ pub(super) static IGNORED: &[Group] = &[
             ("max-wals", Integer),
         ],
         "internal: etcd's log and snapshot files; kvctl removes its old files automatically",
-    ),
-    ignored(
-        &[
-            ("corrupt-check-time", Duration),
-            ("compact-hash-check-time", Duration),
-            ("experimental-compact-hash-check-enabled", Bool),
-            ("experimental-initial-corrupt-check", Bool),
-        ],
-        "missing: checksums are always verified, but members do not compare their data",
     ),
     ignored(
         &[

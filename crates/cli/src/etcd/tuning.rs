@@ -72,21 +72,44 @@ impl Tuning<'_> {
             }
         }
         let mut is_local = self.settings.is_set("experimental-set-member-localaddr");
+        let mut checks_initially = self.settings.is_set("experimental-initial-corrupt-check");
+        let mut checks_compactions =
+            self.settings.is_set("experimental-compact-hash-check-enabled");
         let mut ignored = Vec::new();
         for gate in self.settings.list(GATES) {
-            match gate.split_once('=').map(|(name, value)| (name.trim(), value.trim())) {
-                Some(("SetMemberLocalAddr", value)) => {
-                    is_local = Value::parse(Kind::Bool, value) == Ok(Value::Bool(true));
-                }
+            let (name, value) = gate.split_once('=').unwrap_or_default();
+            let is_on = Value::parse(Kind::Bool, value.trim()) == Ok(Value::Bool(true));
+            match name.trim() {
+                "SetMemberLocalAddr" => is_local = is_on,
+                "InitialCorruptCheck" => checks_initially = is_on,
+                "CompactHashCheck" => checks_compactions = is_on,
                 _ => ignored.push(gate),
             }
         }
-        if is_local {
-            self.document.set("dial_from_addr", true);
+        for (key, is_on) in
+            [("dial_from_addr", is_local), ("exit_on_initial_mismatch", checks_initially)]
+        {
+            if is_on {
+                self.document.set(key, true);
+            }
         }
+        self.periodic_comparison(checks_compactions);
         if !ignored.is_empty() {
             let text = format!("these gates have no effect in kvctl: {}", ignored.join(", "));
             self.warnings.push(self.settings.about(GATES, text));
+        }
+    }
+
+    /// One comparison serves both of etcd's periodic checks, at the shorter of their intervals.
+    fn periodic_comparison(&mut self, checks_compactions: bool) {
+        let interval = |flag| self.settings.number(flag).filter(|ns| *ns > 0);
+        let of_compactions = interval("compact-hash-check-time").unwrap_or(60 * SECOND_NS);
+        let intervals =
+            [interval("corrupt-check-time"), checks_compactions.then_some(of_compactions)];
+        if let Some(ns) = intervals.into_iter().flatten().min() {
+            let ms = (ns / MILLISECOND_NS).clamp(1, INTERVAL_SECONDS_MAX * 1000);
+            self.document.set("compare_every", format!("{ms}ms"));
+            self.document.set("alarm_on_mismatch", true);
         }
     }
 

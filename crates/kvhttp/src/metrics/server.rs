@@ -127,6 +127,10 @@ fn storage(out: &mut Families<'_>, metrics: &ServerMetrics) -> fmt::Result {
     gauges.into_iter().try_for_each(|(name, help, value)| out.one(name, help, Gauge(value)))?;
     let help = "Whether this server refuses writes that add data.";
     out.one("kvctl_writes_refused", help, Sample::flag(metrics.refuses_writes))?;
+    let help = "The log index of the last comparison with the data of other members.";
+    out.one("kvctl_state_compared_index", help, Gauge(metrics.compared_index))?;
+    let help = "Whether this server's data differed then, and did not have the majority.";
+    out.one("kvctl_state_mismatch", help, Sample::flag(metrics.has_mismatch))?;
     let help = "Whether the log is synced on a separate thread, and not on the event loop.";
     out.one("kvctl_wal_sync_on_thread", help, Sample::flag(metrics.syncs_on_thread))?;
     let Some(disk) = metrics.disk else { return Ok(()) };

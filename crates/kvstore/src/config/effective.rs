@@ -106,6 +106,9 @@ impl Settings<'_> {
         self.add("node.slow_apply", Time(node.slow_apply));
         self.add("node.dial_from_addr", node.dial_from_addr);
         self.add("node.prefer_listed_addr", node.prefer_listed_addr);
+        self.add("node.compare_every", Time(node.compare_every));
+        self.add("node.alarm_on_mismatch", node.alarm_on_mismatch);
+        self.add("node.exit_on_initial_mismatch", node.exit_on_initial_mismatch);
         self.add("raft.heartbeat", Time(raft.heartbeat));
         let (shortest, longest) = (Time(*election.start()), Time(*election.end()));
         self.add("raft.election", format!("{shortest}..{longest}"));

@@ -27,6 +27,12 @@ pub struct NodeOptions {
     pub dial_from_addr: bool,
     /// Whether a member ignores a changed `addr`, unless its listeners show that it has moved.
     pub prefer_listed_addr: bool,
+    /// The shortest pause between two comparisons of the members' data.
+    pub compare_every: Duration,
+    /// Whether the leader raises the alarm `CORRUPT` when the data of members differs.
+    pub alarm_on_mismatch: bool,
+    /// Whether a server exits if its data differs from the majority's at its first comparison.
+    pub exit_on_initial_mismatch: bool,
 }
 
 impl Default for NodeOptions {
@@ -41,6 +47,9 @@ impl Default for NodeOptions {
             slow_apply: Duration::from_millis(100),
             dial_from_addr: false,
             prefer_listed_addr: false,
+            compare_every: Duration::from_secs(60),
+            alarm_on_mismatch: false,
+            exit_on_initial_mismatch: false,
         }
     }
 }

@@ -33,7 +33,7 @@ const ROOT_KEYS: [&str; 10] =
     ["cluster", "server", "node", "raft", "wal", "limits", "history", "http", "tls", "auth"];
 const SERVER_KEYS: [&str; 8] =
     ["id", "name", "addr", "peer_urls", "listen", "http", "http_listen", "metrics_listen"];
-const NODE_KEYS: [&str; 9] = [
+const NODE_KEYS: [&str; 12] = [
     "data",
     "cluster_exists",
     "bootstrap_majority_after",
@@ -43,6 +43,9 @@ const NODE_KEYS: [&str; 9] = [
     "slow_apply",
     "dial_from_addr",
     "prefer_listed_addr",
+    "compare_every",
+    "alarm_on_mismatch",
+    "exit_on_initial_mismatch",
 ];
 const RAFT_KEYS: [&str; 5] = ["heartbeat", "election", "snapshot_every", "snapshot_rate", "fsync"];
 const WAL_KEYS: [&str; 3] = ["segment", "disk", "dir"];
@@ -201,6 +204,9 @@ fn node_options(node: &Table<'_>) -> Result<NodeOptions, ConfigError> {
         slow_apply: node.duration("slow_apply")?.unwrap_or(defaults.slow_apply),
         prefer_listed_addr: node.flag("prefer_listed_addr")?.unwrap_or(false),
         dial_from_addr: node.flag("dial_from_addr")?.unwrap_or(false),
+        compare_every: node.duration("compare_every")?.unwrap_or(defaults.compare_every),
+        alarm_on_mismatch: node.flag("alarm_on_mismatch")?.unwrap_or(false),
+        exit_on_initial_mismatch: node.flag("exit_on_initial_mismatch")?.unwrap_or(false),
     })
 }
 

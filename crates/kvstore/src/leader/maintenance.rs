@@ -18,7 +18,7 @@ use crate::leader::quota::Quota;
 use crate::peer_identity::KnownPeers;
 use crate::store::WriteResult;
 use crate::store::auth::{Caller, Envelope};
-use crate::store::{Action, Extension, FeatureLevel, Grant, HistorySize, Revision, Store};
+use crate::store::{Action, Alarm, Extension, FeatureLevel, Grant, HistorySize, Revision, Store};
 
 // No request has these tokens.
 const LEVEL: Token = Token(u64::MAX - 1);
@@ -26,6 +26,7 @@ const MINUTE: Token = Token(u64::MAX - 2);
 const COMPACTION: Token = Token(u64::MAX - 3);
 const EXPIRY: Token = Token(u64::MAX - 4);
 const CHECKPOINT: Token = Token(u64::MAX - 5);
+const ALARM: Token = Token(u64::MAX - 6);
 
 /// After a refusal, a level, a compaction or an expiry is not proposed again for so long.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -96,10 +97,9 @@ pub(crate) fn size_after_compaction(limit_bytes: u64) -> u64 {
     limit_bytes - 2 * (limit_bytes / SLACK_DIVISOR)
 }
 
-/// Clients can request a compaction too, so the leader's own needs a caller. If auth is enabled
-/// before an anonymous one is applied, it is denied and proposed again.
-fn as_server(store: &Store, action: &Action) -> Bytes {
-    let command = action.to_bytes(None);
+/// Clients can request a compaction or an alarm too, so the leader's own needs a caller. If auth is
+/// enabled before an anonymous one is applied, it is denied and proposed again.
+fn as_server(store: &Store, command: Bytes) -> Bytes {
     let envelope = Envelope { caller: Caller::Server, ..Envelope::default() };
     if store.auth().is_enabled() { envelope.wrap(&command) } else { command }
 }
@@ -110,6 +110,12 @@ impl Maintenance {
     pub fn new(config: HistoryConfig, heartbeat: Duration) -> Maintenance {
         let lease_timers = LeaseTimers::new(heartbeat);
         Maintenance { config, heartbeat, lease_timers, ..Maintenance::default() }
+    }
+
+    /// The proposal with which the leader itself raises an alarm.
+    #[must_use]
+    pub fn raise_alarm(store: &Store, alarm: Alarm) -> Input {
+        Input::propose(ALARM, as_server(store, Extension::RaiseAlarm(alarm).to_bytes(None)))
     }
 
     pub(crate) fn history_config(&self) -> HistoryConfig {
@@ -181,7 +187,8 @@ impl Maintenance {
             && let Some(action) = self.compaction(state).or_else(|| self.discard_oldest(state))
         {
             self.is_compacting = true;
-            proposals.push(Input::propose(COMPACTION, as_server(state.store, &action)));
+            proposals
+                .push(Input::propose(COMPACTION, as_server(state.store, action.to_bytes(None))));
         }
         if is_ready {
             proposals.extend(self.lease_checkpoint(state));
@@ -208,7 +215,7 @@ impl Maintenance {
             COMPACTION => self.is_compacting = false,
             EXPIRY => self.open_expiries = self.open_expiries.saturating_sub(1),
             CHECKPOINT => self.on_checkpoint_ended(completion),
-            MINUTE => {}
+            MINUTE | ALARM => {}
             _ => return false,
         }
         if has_failed {

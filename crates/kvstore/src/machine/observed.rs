@@ -33,6 +33,9 @@ struct Observer {
     /// The revision of the last pinned view.
     pinned_revision: Revision,
     observations: Observations,
+    /// A copy of the store is wanted as of this entry.
+    image_index: Option<u64>,
+    image: Option<Box<Store>>,
 }
 
 /// What happened since the observations were last taken.
@@ -67,6 +70,18 @@ impl Machine {
     pub(crate) fn take_observations(&mut self) -> Observations {
         self.observer.has_unpinned_txn = false;
         std::mem::take(&mut self.observer.observations)
+    }
+
+    /// Requests a copy of the store as of the entry `index`, in place of an earlier request. There
+    /// is none if a later entry has been applied, or if a snapshot is installed first.
+    pub fn keep_image_at(&mut self, index: Index) {
+        self.observer.image_index = Some(index.0);
+    }
+
+    /// That copy, once its entry has been applied.
+    pub fn take_image(&mut self) -> Option<Box<Store>> {
+        self.observer.before_entry(&self.store);
+        self.observer.image.take()
     }
 
     /// Applies commands until the next one would take their total work above `work_max`, and
@@ -144,12 +159,25 @@ impl Observer {
     }
 
     #[inline]
+    fn before_entry(&mut self, store: &Store) {
+        if self.image_index == Some(store.applied()) {
+            self.keep_image(store);
+        }
+    }
+
+    #[cold]
+    fn keep_image(&mut self, store: &Store) {
+        (self.image_index, self.image) = (None, Some(Box::new(store.clone())));
+    }
+
+    #[inline]
     fn before_command(&mut self, store: &Store, command: &LogCommand<'_>) {
         match command.mutation {
             Mutation::Txn(_) | Mutation::LargeTxn(_) => self.has_unpinned_txn = true,
             Mutation::Compact(..) => self.pin_view(store),
             _ => {}
         }
+        self.before_entry(store);
     }
 
     fn pin_view(&mut self, store: &Store) {
@@ -198,6 +226,7 @@ impl StateMachine for Machine {
     }
 
     fn advance(&mut self, index: Index) {
+        self.observer.before_entry(&self.store);
         self.store.advance(index.0);
     }
 
@@ -273,6 +302,19 @@ mod tests {
     use super::*;
     use crate::store::txn::{Transaction, TxnOperation};
     use crate::store::{Action, FeatureLevel, SetLease, StoreLimits, WriteOutcome};
+
+    #[test]
+    fn an_image_has_exactly_the_requested_entries() {
+        let command = Action::RaiseLevel(FeatureLevel::SUPPORTED).to_bytes(None);
+        for (wanted, kept) in [(0, None), (1, Some(1)), (2, Some(2)), (3, Some(3)), (4, None)] {
+            let mut machine = Machine::new(Store::new(StoreLimits::default()));
+            machine.advance(Index(1));
+            machine.keep_image_at(Index(wanted));
+            machine.apply(Index(2), &command).unwrap().unwrap();
+            machine.advance(Index(3));
+            assert_eq!(machine.take_image().map(|image| image.applied()), kept);
+        }
+    }
 
     #[test]
     fn the_results_of_a_transaction_outlive_a_compaction_in_the_same_turn() {

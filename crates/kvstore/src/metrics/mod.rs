@@ -49,6 +49,10 @@ pub struct ServerMetrics {
     pub syncs_on_thread: bool,
     /// Whether it refuses writes that add data.
     pub refuses_writes: bool,
+    /// The log index at which its data was last compared with that of other members.
+    pub compared_index: u64,
+    /// Whether its data differed then, and did not have the majority.
+    pub has_mismatch: bool,
     /// The alarms that clients have raised.
     pub alarms: crate::store::Alarms,
     /// The number of open client connections.

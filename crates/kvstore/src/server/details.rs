@@ -24,6 +24,7 @@ impl Server {
             settings: self.settings.shared.clone(),
             unconnected_voters: unconnected_voters(&self.local, &self.peers),
             name: self.settings.attributes().name().map(str::to_owned),
+            differs_from: self.comparison.differs_from(&self.local),
             etcd_files: etcd_files(&self.local),
         }
     }

@@ -116,6 +116,11 @@ pub enum ServeError {
     Runtime(io::Error),
 }
 
+/// The state of a server that has just started differs from that of the majority.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct InitialMismatch(pub(super) String);
+
 impl From<getrandom::Error> for ServeError {
     fn from(error: getrandom::Error) -> ServeError {
         ServeError::Random(error.to_string())
@@ -134,6 +139,9 @@ impl ServeError {
             }
             ServeError::Restore(RestoreError::Log(_) | RestoreError::TermLost { .. }) => true,
             ServeError::Fatal(Fatal::Log(error)) => error.is_damage(),
+            ServeError::Data { source, .. } => {
+                source.get_ref().is_some_and(|cause| cause.is::<InitialMismatch>())
+            }
             _ => false,
         }
     }

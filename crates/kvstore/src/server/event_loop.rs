@@ -27,7 +27,7 @@ use crate::store::Store;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The token of a leadership transfer that no client has requested.
-const UNAWAITED_TRANSFER: Token = Token(u64::MAX);
+pub(super) const UNAWAITED_TRANSFER: Token = Token(u64::MAX);
 
 /// The pause between two turns while the replica does not run.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);

@@ -32,6 +32,7 @@
 
 mod bootstrap;
 mod check;
+mod comparison;
 mod details;
 mod error;
 mod etcd_data;
@@ -365,6 +366,7 @@ fn spawn_tasks(
     spawn_local(free_memory::run(Rc::clone(server)));
     spawn_local(value_repair::scrub(Rc::clone(server)));
     spawn_local(value_repair::repair(Rc::clone(server)));
+    spawn_local(comparison::task::run(Rc::clone(server)));
     spawn_local(bootstrap::presence::run(Rc::clone(server)));
 }
 

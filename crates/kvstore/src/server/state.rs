@@ -13,6 +13,7 @@ use raft::storage::DataDir;
 use tokio::sync::Notify;
 
 use super::bootstrap::BootstrapState;
+use super::comparison::state::Comparison;
 use super::error::Failures;
 use super::events::event_log::EventLog;
 use super::failover::Failover;
@@ -48,6 +49,7 @@ pub(super) struct Server {
     pub(super) warnings: Warnings,
     pub(super) failover: Failover,
     pub(super) maintenance: Maintenance,
+    pub(super) comparison: Comparison,
     pub(super) inbox: Inbox,
     pub(super) meter: Meter,
     pub(super) sync_policy: SyncPolicy,
@@ -83,6 +85,7 @@ impl Server {
             warnings: Warnings::new(events.clone()),
             failover: Failover::default(),
             maintenance: Maintenance::new(config.history, settings.heartbeat()),
+            comparison: Comparison::default(),
             inbox: Inbox::new(wake),
             meter: Meter::new(&config.node),
             sync_policy: SyncPolicy::new(config.wal.mode),

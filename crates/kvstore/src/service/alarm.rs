@@ -101,7 +101,7 @@ fn admit_despite(alarm: Alarm, store: &Store, proposal: &Proposal) -> Result<(),
     match is_refused {
         true => Err(ServiceError::not_applied(
             kind,
-            format!("a client has raised the {alarm}\nclear it with `etcdctl alarm disarm`"),
+            format!("the {alarm} is active\nclear it with `etcdctl alarm disarm`"),
         )),
         false => Ok(()),
     }

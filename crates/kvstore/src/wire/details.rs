@@ -50,6 +50,10 @@ pub struct DetailReport {
     /// report may end before this field.
     #[serde(skip)]
     pub etcd_files: Option<String>,
+    /// The IDs of the members whose data differed from its own in the last comparison, unless its
+    /// own had the majority. A report may end before this field.
+    #[serde(skip)]
+    pub differs_from: Vec<String>,
 }
 
 /// Why a server refuses writes. It is a name, so that clients can show reasons that are newer than
@@ -87,11 +91,15 @@ impl Message for DetailReport {
 
     fn encode_body(&self, out: &mut BytesMut) {
         codec::append(out, self);
-        if self.name.is_some() || self.etcd_files.is_some() {
+        let has_mismatch = !self.differs_from.is_empty();
+        if self.name.is_some() || self.etcd_files.is_some() || has_mismatch {
             codec::append(out, &self.name);
         }
-        if self.etcd_files.is_some() {
+        if self.etcd_files.is_some() || has_mismatch {
             codec::append(out, &self.etcd_files);
+        }
+        if has_mismatch {
+            codec::append(out, &self.differs_from);
         }
     }
 
@@ -104,7 +112,14 @@ impl Message for DetailReport {
         if rest.is_empty() {
             return Ok(DetailReport { name, ..report });
         }
-        let (etcd_files, _later_fields) = codec::take("DetailReport", rest)?;
-        Ok(DetailReport { name, etcd_files, ..report })
+        let (etcd_files, rest) = codec::take("DetailReport", rest)?;
+        if rest.is_empty() {
+            return Ok(DetailReport { name, etcd_files, ..report });
+        }
+        let (ServerIds(differs_from), _later_fields) = codec::take("DetailReport", rest)?;
+        Ok(DetailReport { name, etcd_files, differs_from, ..report })
     }
 }
+
+#[derive(Deserialize)]
+struct ServerIds(#[serde(deserialize_with = "codec::at_most::<ITEMS_MAX, _, _>")] Vec<String>);

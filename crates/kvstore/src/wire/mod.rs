@@ -22,6 +22,9 @@ pub mod auth;
 pub mod details;
 #[cfg(feature = "service")]
 #[doc(hidden)]
+pub mod digest;
+#[cfg(feature = "service")]
+#[doc(hidden)]
 pub mod forward;
 pub mod frame;
 pub mod handshake;

@@ -25,6 +25,7 @@ pub(super) enum ProblemKind {
     WrongData,
     WritesRefused,
     Damaged,
+    Mismatch,
     Disconnected,
     Behind,
 }
@@ -48,6 +49,7 @@ impl ProblemKind {
             ProblemKind::WrongData => "wrong_data",
             ProblemKind::WritesRefused => "writes_refused",
             ProblemKind::Damaged => "damaged",
+            ProblemKind::Mismatch => "mismatch",
             ProblemKind::Disconnected => "disconnected",
             ProblemKind::Behind => "behind",
         }
@@ -138,6 +140,10 @@ fn member_problem(
     };
     if report.node != member.id || report.incarnation != member.incarnation {
         return problem(ProblemKind::WrongData, "runs with another data directory");
+    }
+    if let Some(others) = server.details().map(|it| &it.differs_from).filter(|it| !it.is_empty()) {
+        let text = format!("has data that differs from that of {}", others.join(", "));
+        return problem(ProblemKind::Mismatch, &text);
     }
     if let Some(refusal) = server.write_refusal() {
         let text = format!("refuses writes ({})", refusal_text(&refusal));

@@ -61,6 +61,8 @@ impl Server {
                 .replica()
                 .is_some_and(|it| it.write_mode() != WriteMode::Inline),
             refuses_writes: write_refusal(&self.local, self.maintenance.quota()).is_some(),
+            compared_index: self.comparison.compared_index(),
+            has_mismatch: !self.comparison.differs_from(&self.local).is_empty(),
             alarms: self.local.store().map(|it| it.alarms().clone()).unwrap_or_default(),
             client_connections: self.meter.clients.as_ref().map_or(0, Permits::taken),
             client_connections_max: self.meter.clients.as_ref().map_or(0, Permits::count_max),

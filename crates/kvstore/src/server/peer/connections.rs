@@ -22,6 +22,7 @@ use super::snapshot_channel::SnapshotChannel;
 use crate::metrics::{Histogram, PeerTraffic};
 use crate::server::meter::round_trips::RoundTrips;
 use crate::service::{ForwardMessage, SendError};
+use crate::wire::digest::{self, DigestMessage};
 use crate::wire::frame::FrameError;
 use crate::wire::repair::{self, RepairMessage};
 use crate::wire::server_report::{self, ReportMessage};
@@ -293,6 +294,15 @@ impl PeerConnections {
     /// feature level at which all members know these messages.
     pub(super) fn send_repair_message(&self, to: Member, message: &RepairMessage) -> bool {
         self.send_now(to, |out, recipient| repair::encode(out, recipient, message))
+    }
+
+    /// Sends a step of a comparison. Returns false if the member cannot receive it now.
+    pub(in crate::server) fn send_digest_message(
+        &self,
+        to: Member,
+        message: DigestMessage,
+    ) -> bool {
+        self.send_now(to, |out, recipient| digest::encode(out, recipient, message))
     }
 
     fn send_now(

@@ -27,7 +27,7 @@ use crate::transport::buffered_socket::{BufferedSocket, Reading};
 use crate::wire::frame::{self, FRAME_BYTES_MAX};
 use crate::wire::handshake::{PeerHello, Refused, RefusedReason};
 use crate::wire::peer::{self, PeerMessage, Recipient};
-use crate::wire::{DecodeError, forward, repair, server_report};
+use crate::wire::{DecodeError, digest, forward, repair, server_report};
 
 /// Reads the messages of a server that has connected, until it hangs up. If it led, it may have
 /// crashed.
@@ -128,6 +128,11 @@ async fn read_each(
                     super::repair::on_message(server, from, message);
                 }
                 stays_open
+            } else if frame.kind == digest::DIGEST {
+                let (to, message) = digest::decode(&frame).map_err(unreadable)?;
+                let handle =
+                    |it: &mut Server, from| it.comparison.on_message(&mut it.local, from, message);
+                accept_addressed(server, connection, to, handle).await
             } else {
                 let message =
                     peer::decode_for_replica(&frame, &mut { keep }).map_err(unreadable)?;

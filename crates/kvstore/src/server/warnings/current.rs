@@ -28,6 +28,7 @@ impl Server {
     pub(crate) fn current_warnings(&self) -> Vec<String> {
         let (local, mut texts) = (&self.local, self.warnings.findings.clone());
         texts.extend(self.own_problems());
+        texts.extend(self.comparison.warning(local));
         texts.extend(alarm_problem(local));
         texts.extend(security_warnings(local, self.tls.as_deref()));
         texts.extend(oversized_revision(local, self.maintenance.history_config()));

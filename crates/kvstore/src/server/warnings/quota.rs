@@ -32,13 +32,12 @@ pub(super) fn quota_problem(local: &LocalMember, quota: Option<Quota>) -> Option
     ))
 }
 
-/// The warning of a leader that refuses writes because a client has raised an alarm.
+/// The warning of a leader that refuses writes because of an alarm.
 pub(super) fn alarm_problem(local: &LocalMember) -> Option<String> {
     local.as_leader()?;
     let alarm = local.store()?.alarms().most_severe()?;
     Some(format!(
-        "a client has raised the {alarm}, so writes are refused; clear it with `etcdctl alarm \
-         disarm`"
+        "the {alarm} is active, so writes are refused; clear it with `etcdctl alarm disarm`"
     ))
 }
 

@@ -17,6 +17,7 @@ fn report(refusal: WriteRefusal) -> DetailReport {
         unconnected_voters: vec!["s3".to_owned()],
         name: None,
         etcd_files: None,
+        differs_from: Vec::new(),
     }
 }
 
@@ -28,11 +29,13 @@ pub(super) fn add(golden: &mut Golden) {
     let request = Details { timeout_ms: 1000 };
     let bytes = encoded(1, &request);
     golden.add_frame("details/request", &bytes, &request, |it| Details::decode_body(&it.body));
+    let differs_from = vec!["s2".to_owned()];
     for (name, report) in [
         ("details/report/empty", DetailReport::default()),
         ("details/report/disk-full", report(WriteRefusal::DISK_FULL)),
         ("details/report/quota", report(WriteRefusal::QUOTA)),
         ("details/report/named", named_report()),
+        ("details/report/mismatch", DetailReport { differs_from, ..DetailReport::default() }),
     ] {
         let bytes = encoded(1, &report);
         golden.add_frame(name, &bytes, &report, |it| DetailReport::decode_body(&it.body));
@@ -46,11 +49,11 @@ fn a_report_may_have_later_fields_but_must_not_be_truncated() {
     for length in 0..body.len() {
         assert!(DetailReport::decode_body(&body.clone().freeze().slice(..length)).is_err());
     }
-    body.extend_from_slice(b"\0\0later");
+    body.extend_from_slice(b"\0\0\0later");
     assert_eq!(DetailReport::decode_body(&body.split().freeze()), Ok(report));
     named_report().encode_body(&mut body);
     assert!(DetailReport::decode_body(&body.clone().freeze().slice(..body.len() - 1)).is_err());
-    body.extend_from_slice(b"\x01\x01dlater");
+    body.extend_from_slice(b"\x01\x01d\0later");
     let with_files = DetailReport { etcd_files: Some("d".to_owned()), ..named_report() };
     assert_eq!(DetailReport::decode_body(&body.freeze()), Ok(with_files));
 }

@@ -10,6 +10,7 @@
 mod auth;
 mod certificates;
 mod details;
+mod digest;
 mod forwarding;
 mod handshakes;
 mod history;
