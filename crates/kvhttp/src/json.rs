@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use kvstore::clock::utc_time;
+use kvstore::store::usage::{RowKind, Usage, UsageRow};
 use kvstore::store::{Content, EntryRef};
 use serde_json::{Map, Value, json};
 
@@ -62,6 +63,28 @@ pub fn change(after: EntryRef<'_>, minute: Option<u32>) -> Map<String, Value> {
     let mut object = Map::from_iter([("type".to_owned(), json!(kind))]);
     object.extend(entry(after, content));
     object.insert("time".to_owned(), json!(minute.map(|it| utc_time(i64::from(it) * 60))));
+    object
+}
+
+/// A row of `kvctl du`.
+#[must_use]
+pub fn usage_row(row: &UsageRow) -> Map<String, Value> {
+    let kind = match row.kind {
+        RowKind::Prefix => "prefix",
+        RowKind::Key => "key",
+        RowKind::Others => "others",
+    };
+    let mut object = Map::new();
+    json_bytes(&mut object, "name", &row.name);
+    object.insert("kind".to_owned(), kind.into());
+    let Usage { keys, live_bytes, history_bytes } = row.usage;
+    let numbers = [
+        ("depth", row.depth.into()),
+        ("keys", keys),
+        ("live_bytes", live_bytes),
+        ("history_bytes", history_bytes),
+    ];
+    object.extend(numbers.map(|(name, number)| (name.to_owned(), number.into())));
     object
 }
 

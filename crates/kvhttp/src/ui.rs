@@ -66,6 +66,8 @@ static FILES: &[(&str, &[u8])] = embed![
     "main.js",
     "pace.js",
     "theme.js",
+    "usage/usage.css",
+    "usage/view.js",
 ];
 
 /// The page runs only its own scripts, contacts only its own server, and cannot parse text as HTML.

@@ -7,6 +7,7 @@ import { setAttributes, setText } from "./dom.js";
 import * as keys from "./keys/view.js";
 import { mountAccount } from "./login.js";
 import { themeSwitch } from "./theme.js";
+import * as usage from "./usage/view.js";
 
 const RECONNECT_MS = 1000;
 
@@ -22,6 +23,8 @@ const RECONNECT_MS = 1000;
 const CLUSTER = { hash: "#/cluster", title: "Cluster", mount: cluster.mount };
 /** @type {View} */
 const KEYS = { hash: "#/keys", title: "Keys", mount: keys.mount };
+/** @type {View} */
+const USAGE = { hash: "#/usage", title: "Usage", mount: usage.mount };
 
 const root = byId("view");
 const page = new AbortController();
@@ -38,7 +41,7 @@ function byId(id) {
 
 /** A view follows the part of the hash after `?` by itself. */
 function route() {
-  const view = location.hash.split("?")[0] === KEYS.hash ? KEYS : CLUSTER;
+  const view = [KEYS, USAGE].find(({ hash }) => hash === location.hash.split("?")[0]) ?? CLUSTER;
   if (view === current?.view) return;
   current?.mounted.abort();
   current = { view, mounted: new AbortController() };

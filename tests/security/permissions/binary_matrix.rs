@@ -9,6 +9,7 @@ use kvstore::store::command::{Body, Command, Decoded};
 use kvstore::store::txn::{
     Branch, Comparison, Operand, Relation, Transaction, TxnOperation, TxnOutcome,
 };
+use kvstore::store::usage::UsageQuery;
 use kvstore::store::watch::WatchFilter;
 use kvstore::store::{
     Action, Condition, Content, FeatureLevel, Fence, Grant, HistoryPosition, Keys, LeaseId,
@@ -23,6 +24,7 @@ use kvstore::wire::read_txn::ReadTxn;
 use kvstore::wire::request::{Log, Scan, Selection, Status};
 use kvstore::wire::snapshot::{EtcdSnapshotRequest, SnapshotRequest};
 use kvstore::wire::tls::Certificates;
+use kvstore::wire::usage::UsageRequest;
 use kvstore::wire::{
     Consistency, ErrorCode, Frame, Kind, Message, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN,
     Request, Response, Route,
@@ -97,6 +99,10 @@ pub(crate) fn reading(keys: Keys) -> Transaction {
 fn reads() -> Vec<Case> {
     let (timeout_ms, consistency, route) = (TIMEOUT_MS, Consistency::Linearizable, Route::Any);
     let prefix = || scan(Selection::Prefix("k/".into()), None);
+    let usage = |prefix: &'static str| {
+        let query = UsageQuery { prefix: prefix.into(), delimiter: "/".into(), depth: 1, limit: 9 };
+        UsageRequest { timeout_ms, consistency, query }
+    };
     let (revision, txn) = (Revision(2), reading(all()));
     let at = PinnedRevision { revision, cluster: None };
     let outcome = TxnOutcome { revision, branch: Branch::Else, wrote: false };
@@ -119,6 +125,8 @@ fn reads() -> Vec<Case> {
         case(4, watch(all(), None), Read(Wide)),
         case(4, watch(all(), Some(2)), Read(Wide)),
         case(5, ReadTxn { timeout_ms, consistency, route, txn: txn.into() }, Read(Wide)),
+        case(6, usage("k/"), Read(Wide)),
+        case(6, usage(""), Root),
     ]
 }
 

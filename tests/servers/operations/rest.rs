@@ -8,6 +8,7 @@ mod faults;
 mod keys;
 mod pages;
 mod streams;
+mod usage;
 
 use serde_json::Value;
 use verify::cluster::Cluster;

@@ -15,6 +15,7 @@ mod lock;
 mod other_stores;
 mod recovery;
 mod target;
+mod usage;
 mod values;
 pub(crate) mod variables;
 mod wal;
@@ -54,6 +55,7 @@ pub(crate) use recovery::{
     SnapshotFileArgs, SnapshotFormat, SnapshotShowArgs,
 };
 pub(crate) use target::{Target, target_of};
+pub(crate) use usage::DuArgs;
 pub(crate) use values::{ValueSource, io_threads as parse_io_threads, ttl as parse_ttl};
 pub(crate) use wal::{DumpArgs, LogLocationArgs, RepairArgs, WalArgs, WalCommand};
 
@@ -192,6 +194,8 @@ pub(crate) enum Command {
     /// Discard the history before a revision
     #[command(visible_alias = "compaction")]
     Compact(CompactArgs),
+    /// Show what fills the store, as a tree of prefixes
+    Du(DuArgs),
     /// Manage leases, which make keys expire unless they are kept alive
     Lease(LeaseArgs),
     /// Acquire a distributed lock and run a command while holding it
@@ -295,7 +299,7 @@ impl Command {
 
 /// The groups of the overview, in the order in which a newcomer meets them.
 pub(crate) const GROUPS: [(&str, &[&str]); 7] = [
-    ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact"]),
+    ("Data", &["get", "set", "del", "cas", "txn", "show", "watch", "history", "compact", "du"]),
     ("Coordination", &["lease", "lock", "elect"]),
     ("Cluster", &["status", "health", "log", "serve", "etcd", "config", "member", "leader"]),
     ("Security", &["cert", "user", "role", "auth"]),

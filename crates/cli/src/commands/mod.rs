@@ -28,6 +28,7 @@ pub(crate) mod status;
 mod status_table;
 mod txn;
 mod typed_command;
+mod usage;
 mod watch;
 mod write;
 
@@ -120,6 +121,7 @@ async fn run(
         Command::History(args) => history::history(context, args).await,
         Command::Watch(args) => watch::run(context, args).await,
         Command::Compact(args) => history::compact(context, args).await,
+        Command::Du(args) => usage::run(context, args).await,
         Command::Lease(args) => lease::run(context, args.command).await,
         Command::Status => status::run(context).await,
         Command::Health(args) => health::run(context, args).await,

@@ -9,7 +9,7 @@
 //! | `routes.rs` | the methods, paths and parameters |
 //! | `url.rs`, `headers.rs`, `preconditions.rs`, `cursor.rs`, `delimiter.rs` | the parsers |
 //! | `context.rs` | a parsed request, and its caller |
-//! | `get.rs`, `write.rs`, `pages.rs` | the handlers for keys |
+//! | `get.rs`, `write.rs`, `pages.rs`, `usage.rs` | the handlers for keys |
 //! | `status.rs`, `cluster.rs`, `commands.rs`, `user.rs` | reports on the cluster and the caller |
 //! | `watch.rs`, `events.rs`, `sse.rs` | the handlers with server-sent events |
 //! | `response.rs`, `error.rs` | response bodies, and errors with their status codes |
@@ -31,6 +31,7 @@ mod routes;
 mod sse;
 mod status;
 mod url;
+mod usage;
 mod user;
 mod watch;
 mod write;
@@ -104,6 +105,7 @@ async fn route(
         Endpoint::Delete => write::delete(&context, key).await,
         Endpoint::List => pages::list(&context).await,
         Endpoint::History => pages::history(&context).await,
+        Endpoint::Usage => usage::usage(&context).await,
         Endpoint::Watch => watch::watch(context).await,
         Endpoint::Status => status::status(&context).await,
         Endpoint::Cluster => cluster::cluster(&context).await,

@@ -27,6 +27,7 @@ pub(super) enum Endpoint {
     Delete,
     List,
     History,
+    Usage,
     Watch,
     Status,
     Cluster,
@@ -34,7 +35,7 @@ pub(super) enum Endpoint {
     Events,
 }
 
-pub(crate) static ROUTES: [RestRoute; 10] = [
+pub(crate) static ROUTES: [RestRoute; 11] = [
     route("GET", "/v1/kv/", Endpoint::Get, &["rev", "stale"]),
     route("PUT", "/v1/kv/", Endpoint::Put, &["ttl", "fence"]),
     route("DELETE", "/v1/kv/", Endpoint::Delete, &["fence"]),
@@ -61,6 +62,7 @@ pub(crate) static ROUTES: [RestRoute; 10] = [
         Endpoint::History,
         &["key", "prefix", "limit", "cursor", "rev", "stale"],
     ),
+    route("GET", "/v1/usage", Endpoint::Usage, &["prefix", "delimiter", "depth", "limit", "stale"]),
     route("GET", "/v1/watch", Endpoint::Watch, &["key", "prefix", "rev", "after", "prev"]),
     route("GET", "/v1/status", Endpoint::Status, &[]),
     route("GET", "/v1/cluster", Endpoint::Cluster, &["local"]),
@@ -109,8 +111,8 @@ pub(super) fn allowed(path: &str) -> Result<HeaderValue, Error> {
     let methods = methods.collect::<Vec<_>>().join(", ");
     // The kind is not `not_found`, so that a script cannot take a typo for a missing key.
     HeaderValue::try_from(methods).ok().filter(|it| !it.is_empty()).ok_or_else(|| {
-        let known = "/v1/kv/KEY, /v1/kv, /v1/history, /v1/watch, /v1/status, /v1/cluster, \
-                     /v1/user or /v1/events";
+        let known = "/v1/kv/KEY, /v1/kv, /v1/history, /v1/usage, /v1/watch, /v1/status, \
+                     /v1/cluster, /v1/user or /v1/events";
         let error = Error::usage(format!("unknown path {}; use {known}", quoted(path)));
         error.with_status(StatusCode::NOT_FOUND)
     })

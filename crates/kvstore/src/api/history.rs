@@ -6,6 +6,7 @@ use super::read::KeyValue;
 use super::results::store_answer;
 use crate::client::{Transport, WriteOptions};
 use crate::store::command::CommandLimits;
+use crate::store::usage::{UsageQuery, UsageReport};
 use crate::store::{Action, HistoryPage, HistoryPosition, KeyVersion, Keys, Revision};
 use crate::wire::Consistency;
 use crate::wire::query::{QuerySubject, StoreAnswer};
@@ -22,6 +23,19 @@ impl Client {
     /// size. Compacting an already compacted revision succeeds.
     pub fn compact(&self, revision: Revision) -> Compact {
         Compact::new(self, revision)
+    }
+
+    /// Measures the current keys and the history by prefix, as `kvctl du` does.
+    ///
+    /// # Errors
+    /// The query is invalid, or no server could serve it.
+    #[doc(hidden)]
+    pub async fn usage(
+        &self,
+        query: &UsageQuery,
+        consistency: Consistency,
+    ) -> Result<UsageReport, Error> {
+        Ok(self.transport.usage(query, consistency).await?)
     }
 }
 

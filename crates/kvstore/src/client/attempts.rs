@@ -5,6 +5,7 @@ use super::server_pool::{HintResult, PooledConnection, ServerIndex, ServerPool};
 use super::session::{OpenRequest, RequestId};
 use super::stream_link::StreamLink;
 use crate::store::auth::AuthError;
+use crate::store::usage::UsageReport;
 use crate::wire::auth::AuthResponse;
 use crate::wire::{FrameError, LeaderHint, Response};
 
@@ -104,6 +105,8 @@ pub(super) enum CallResult {
     Answered(Response),
     /// With the response to a request about users and roles.
     Auth(Result<AuthResponse, AuthError>),
+    /// With what fills the store.
+    Usage(UsageReport),
     /// With an error of one attempt, to be joined with what the others have come to.
     Failed(ClientError),
     /// With an error that holds for all attempts.

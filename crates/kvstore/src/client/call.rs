@@ -9,7 +9,9 @@ use super::session::RequestId;
 use super::stream_link::StreamLink;
 use super::transport::Inner;
 use crate::store::txn::Transaction;
+use crate::store::usage::UsageQuery;
 use crate::store::{Action, Operation};
+use crate::wire::Consistency;
 use crate::wire::auth::AuthRequest;
 use crate::wire::request::Request;
 use crate::wire::snapshot::SnapshotRequest;
@@ -47,6 +49,8 @@ pub(super) enum CallKind<'a> {
     /// A snapshot in etcd's format.
     #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "only servers have snapshots"))]
     EtcdSnapshot(SnapshotRequest),
+    /// A measurement of what fills the store.
+    Usage(&'a UsageQuery, Consistency),
     /// A write, perhaps one that was tried before under this name.
     Write(WriteBody<'a>, Option<RequestId>),
     /// Something for the leader that no session makes safe to repeat.
@@ -66,7 +70,10 @@ impl CallKind<'_> {
     /// Whether the call changes nothing, so that it can always be retried.
     pub(super) fn is_read(&self) -> bool {
         match self {
-            CallKind::Read(_) | CallKind::ReadTxn(_) | CallKind::EtcdSnapshot(_) => true,
+            CallKind::Read(_)
+            | CallKind::ReadTxn(_)
+            | CallKind::EtcdSnapshot(_)
+            | CallKind::Usage(..) => true,
             CallKind::Write(..) | CallKind::Admin(_) => false,
             CallKind::Auth(request) => matches!(
                 request,
@@ -132,6 +139,8 @@ impl<'a> Call<'a> {
     pub(super) fn patience_ms(&self, pooled: &PooledConnection) -> u32 {
         let remaining = self.remaining_ms();
         match (&self.kind, self.inner.options.redirect) {
+            // Another server would take as long.
+            (CallKind::Usage(..), _) => remaining,
             (kind, Redirect::Follow) if kind.is_read() && pooled.others > 0 => {
                 remaining.min((remaining / READ_SHARE).max(READ_PATIENCE_MIN_MS))
             }

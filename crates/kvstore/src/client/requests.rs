@@ -7,6 +7,7 @@ use super::options::{Redirect, WriteOptions};
 use super::server_pool::refresh_members;
 use super::transport::Transport;
 use crate::store::txn::Transaction;
+use crate::store::usage::{UsageQuery, UsageReport};
 use crate::store::watch::WatchFilter;
 use crate::store::{Action, HistoryPosition, LeaseId, Operation, Reply};
 use crate::wire::lease::{LeaseRequest, LeaseSubject};
@@ -86,6 +87,16 @@ impl Transport {
         let (route, subject) = (self.inner.route(), Box::new(subject));
         let query = Request::Query(Query { timeout_ms: 0, consistency, route, subject });
         Call::new(&self.inner, CallKind::Read(query), self.inner.timeout(timeout)?).run().await
+    }
+
+    /// Measures what fills the store.
+    pub(crate) async fn usage(
+        &self,
+        query: &UsageQuery,
+        consistency: Consistency,
+    ) -> Result<UsageReport, ClientError> {
+        let kind = CallKind::Usage(query, consistency);
+        Call::new(&self.inner, kind, self.inner.options.timeout).run_usage().await
     }
 
     /// Asks the leader about leases, or has it renew one.

@@ -12,12 +12,14 @@ use super::session::{OpenRequest, RequestId};
 use crate::store::auth::AuthError;
 use crate::store::command::{Command, SessionTag};
 use crate::store::txn::Transaction;
+use crate::store::usage::UsageReport;
 use crate::wire::auth::{AuthCall, AuthRequest, AuthResponse};
 use crate::wire::frame::{self, FRAME_BYTES_MAX, Frame, FrameError};
 use crate::wire::read_txn::ReadTxn;
 use crate::wire::request::{self, Request};
 use crate::wire::snapshot::{EtcdSnapshotRequest, SnapshotRequest};
-use crate::wire::{Consistency, Response, Route};
+use crate::wire::usage::UsageRequest;
+use crate::wire::{Consistency, Kind, Message, Response, Route};
 use bytes::BytesMut;
 use std::pin::pin;
 use std::time::Duration;
@@ -45,6 +47,7 @@ enum FirstAttempt {
 enum Answer {
     Response(Response),
     Auth(Result<AuthResponse, AuthError>),
+    Usage(UsageReport),
 }
 
 /// What an attempt sends. A write stays a command until it is encoded into the connection's buffer.
@@ -52,6 +55,7 @@ pub(super) enum Draft<'a> {
     Request(Request),
     ReadTxn(ReadTxn),
     EtcdSnapshot(SnapshotRequest),
+    Usage(UsageRequest),
     Auth(&'a AuthRequest),
     Write(Route, SessionTag, WriteBody<'a>),
 }
@@ -75,6 +79,10 @@ impl Draft<'_> {
             Draft::EtcdSnapshot(request) => {
                 let request = EtcdSnapshotRequest(SnapshotRequest { timeout_ms, ..*request });
                 frame::encode(out, id, &request, FRAME_BYTES_MAX)
+            }
+            Draft::Usage(request) => {
+                request.timeout_ms = timeout_ms;
+                frame::encode(out, id, request, FRAME_BYTES_MAX)
             }
             Draft::Auth(request) => {
                 let call = AuthCall { timeout_ms, request: request.clone() };
@@ -116,7 +124,7 @@ impl<'a> Call<'a> {
             FirstAttempt::Answered(response) => Ok(response),
             begun => match Box::pin(self.unless_replaced(self.run_with_retries(begun))).await {
                 Ok(Answer::Response(response)) => Ok(response),
-                Ok(Answer::Auth(_)) => Err(mismatch()),
+                Ok(Answer::Auth(_) | Answer::Usage(_)) => Err(mismatch()),
                 Err(error) => Err(error),
             },
         };
@@ -129,7 +137,16 @@ impl<'a> Call<'a> {
         check_runtime()?;
         match self.unless_replaced(self.run_with_retries(FirstAttempt::Nothing)).await? {
             Answer::Auth(result) => Ok(result),
-            Answer::Response(_) => Err(mismatch()),
+            Answer::Response(_) | Answer::Usage(_) => Err(mismatch()),
+        }
+    }
+
+    /// Carries out a measurement of what fills the store.
+    pub(super) async fn run_usage(&self) -> Result<UsageReport, ClientError> {
+        check_runtime()?;
+        match self.unless_replaced(self.run_with_retries(FirstAttempt::Nothing)).await? {
+            Answer::Usage(report) => Ok(report),
+            Answer::Response(_) | Answer::Auth(_) => Err(mismatch()),
         }
     }
 
@@ -174,6 +191,7 @@ impl<'a> Call<'a> {
         match end {
             CallResult::Answered(response) => Ok(Answer::Response(response)),
             CallResult::Auth(result) => Ok(Answer::Auth(result)),
+            CallResult::Usage(report) => Ok(Answer::Usage(report)),
             CallResult::Settled(error) => Err(error),
             CallResult::Failed(error) => Err(self.join(error)),
             CallResult::Unreachable | CallResult::Deadline => match self.without_answer() {
@@ -201,6 +219,7 @@ impl<'a> Call<'a> {
                 CallKind::Read(_)
                 | CallKind::ReadTxn(_)
                 | CallKind::EtcdSnapshot(_)
+                | CallKind::Usage(..)
                 | CallKind::Auth(_),
             ) => ServerChoice::Any,
         }
@@ -280,7 +299,7 @@ impl<'a> Call<'a> {
         match &self.kind {
             _ if self.is_unverified(pooled) || !self.is_understood_by(pooled) => None,
             CallKind::Read(request) if is_streamed(request) => None,
-            CallKind::EtcdSnapshot(_) => None,
+            CallKind::EtcdSnapshot(_) | CallKind::Usage(..) => None,
             CallKind::Read(request) | CallKind::Admin(request) => {
                 Some(Draft::Request(request.clone()))
             }
@@ -304,6 +323,10 @@ impl<'a> Call<'a> {
             }
             CallKind::Auth(request) => Ok(Draft::Auth(request)),
             CallKind::EtcdSnapshot(request) => Ok(Draft::EtcdSnapshot(*request)),
+            CallKind::Usage(query, consistency) => {
+                let (query, consistency) = ((*query).clone(), *consistency);
+                Ok(Draft::Usage(UsageRequest { timeout_ms: 0, consistency, query }))
+            }
             CallKind::ReadTxn(txn) => Ok(self.read_txn(txn)),
             CallKind::Write(operation, Some(request)) => {
                 Ok(self.write(operation, self.named_tag(request)))
@@ -402,6 +425,14 @@ impl<'a> Call<'a> {
         match answer {
             Ok(frame) if let Some(result) = self.auth_result(&frame) => {
                 Retry::Stop(CallResult::Auth(result))
+            }
+            Ok(frame)
+                if matches!(
+                    (&self.kind, frame.kind),
+                    (CallKind::Usage(..), Kind::USAGE_REPORT)
+                ) && let Ok(report) = UsageReport::decode_body(&frame.body) =>
+            {
+                Retry::Stop(CallResult::Usage(report))
             }
             Ok(frame) => match decode_response(&frame) {
                 Ok(response) => self.classify(pooled, response),

@@ -34,6 +34,8 @@ pub(super) struct Shared {
     pub(super) snapshot_downloads: Permits,
     /// One permit for each byte of the large writes in flight.
     pub(super) uploading: Semaphore,
+    /// Held while the usage of keys is measured.
+    pub(super) measuring: Arc<Mutex<()>>,
     pub(super) loads: LoadThreads,
     pub(super) cluster_id: OnceLock<[u8; 16]>,
     pub(super) state: PublishedState,
@@ -201,6 +203,10 @@ impl Handle {
 
     pub(super) fn loads(&self) -> &LoadThreads {
         &self.shared.loads
+    }
+
+    pub(super) fn measuring(&self) -> Arc<Mutex<()>> {
+        Arc::clone(&self.shared.measuring)
     }
 
     pub(super) fn uploading(&self) -> &Semaphore {

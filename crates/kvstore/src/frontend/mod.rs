@@ -34,6 +34,7 @@ mod pool;
 mod queue;
 mod server_state;
 mod tokens;
+mod usage;
 mod views;
 mod watch;
 mod worker;

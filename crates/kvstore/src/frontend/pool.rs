@@ -81,6 +81,7 @@ impl WorkerPool {
             limits: options.limits,
             election_timeout: options.election_timeout,
             snapshot_downloads: Permits::new(SNAPSHOT_DOWNLOADS_MAX),
+            measuring: Arc::default(),
             uploading: Semaphore::new(UPLOADING_BYTES_MAX as usize),
             loads: LoadThreads::new()?,
             cluster_id: OnceLock::new(),

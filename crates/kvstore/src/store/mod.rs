@@ -30,6 +30,8 @@ mod reply;
 pub mod txn;
 #[doc(hidden)]
 pub mod upload;
+#[doc(hidden)]
+pub mod usage;
 mod version;
 pub mod watch;
 

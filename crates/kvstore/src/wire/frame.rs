@@ -92,6 +92,8 @@ impl Kind {
     pub const DETAILS: Kind = Kind(0x31);
     /// A request for the whole state in etcd's format. It needs version 6.
     pub const ETCD_SNAPSHOT: Kind = Kind(0x32);
+    /// Read what fills the store. From version 6 on.
+    pub const USAGE: Kind = Kind(0x33);
 
     /// Answer to `GET`.
     pub const VALUE: Kind = Kind(0x20);
@@ -121,6 +123,8 @@ impl Kind {
     pub const CERTIFICATE_REPORT: Kind = Kind(0x2c);
     /// The response to `DETAILS`.
     pub const DETAIL_REPORT: Kind = Kind(0x2d);
+    /// The response to `USAGE`.
+    pub const USAGE_REPORT: Kind = Kind(0x2e);
     /// Answer to any request that could not be served.
     pub const ERROR: Kind = Kind(0x2f);
 

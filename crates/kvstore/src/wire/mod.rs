@@ -48,6 +48,8 @@ pub mod snapshot;
 mod tests;
 #[doc(hidden)]
 pub mod tls;
+#[doc(hidden)]
+pub mod usage;
 
 pub use crate::store::codec::DecodeError;
 pub use frame::{Frame, FrameError, Kind, Message};

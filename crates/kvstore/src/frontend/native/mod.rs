@@ -17,6 +17,7 @@ mod respond;
 mod scan;
 mod snapshot;
 mod state;
+mod usage;
 mod watch;
 
 pub(crate) use reader::NewClient;

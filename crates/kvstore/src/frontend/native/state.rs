@@ -17,11 +17,11 @@ use crate::frontend::watch::hub::WatchHub;
 use crate::service::{Admin, Operation, Request, Routing, ServiceError, TIMEOUT_MAX};
 use crate::store::PageBudget;
 use crate::transport::command_buffer::CommandBuffer;
-use crate::wire::PROTOCOL_VERSION_AUTH;
 use crate::wire::frame::{Frame, Kind};
 use crate::wire::handshake::level_of_version;
 use crate::wire::lease::LeaseSubject;
 use crate::wire::request::Route;
+use crate::wire::{PROTOCOL_VERSION_AUTH, PROTOCOL_VERSION_LARGE};
 
 /// A request ends this long before its client gives up, so that the client learns why it was not
 /// served. A request with a short timeout ends after three quarters of it.
@@ -98,6 +98,9 @@ impl Native {
         let admitted = match frame.kind {
             Kind::LOGIN | Kind::AUTH if client.level >= level_of_version(PROTOCOL_VERSION_AUTH) => {
                 self.begin_auth(client, frame)
+            }
+            Kind::USAGE if client.level >= level_of_version(PROTOCOL_VERSION_LARGE) => {
+                self.begin_usage(client, frame)
             }
             _ => self.admit(client, frame, now),
         };

@@ -21,6 +21,7 @@ mod requests;
 mod responses;
 mod server_reports;
 mod state;
+mod usage;
 
 use super::*;
 use crate::wire::frame::FRAME_BYTES_MAX;
@@ -135,5 +136,7 @@ fn every_message_has_the_bytes_that_were_released() {
     details::add(&mut golden);
     server_reports::add(&mut golden);
     repair::add(&mut golden);
+    digest::add(&mut golden);
+    usage::add(&mut golden);
     golden.check();
 }
