@@ -16,8 +16,9 @@ use crate::http_cluster::PROGRAM as KVCTL;
 use writer::while_writing;
 
 /// Sections with numbered steps, which have no commands to extract, and the suites that cover them.
-const COVERED_ELSEWHERE: [(&str, &str); 3] = [
+const COVERED_ELSEWHERE: [(&str, &str); 4] = [
     ("Change a member's address", "tests/servers/moved.rs"),
+    ("Data mismatch", "tests/servers/mismatch.rs"),
     ("Downgrade", "tests/servers/backup/export_import.rs"),
     ("Inspect and repair a log", "tests/servers/wal_tools.rs"),
 ];
