@@ -25,8 +25,8 @@ segment = "5MiB"
 grace = "1s"
 "#;
 
-/// Three segments, and the snapshot of a small store.
-const SMALL_STORE_DISK_BYTES: u64 = 16 * MIB;
+/// Three segments, the snapshot of a small store, and the reserve for one value file.
+const SMALL_STORE_DISK_BYTES: u64 = 17 * MIB;
 
 fn started(servers: u16) -> Cluster {
     let mut cluster =
@@ -111,6 +111,32 @@ fn a_delete_and_a_compaction_at_its_revision_release_memory_and_disk_on_every_se
     });
     let count = cluster.sh(&format!("kvctl get --prefix '' --count --rev {revision}"));
     assert_eq!(count.expect_code(0).stdout, "6\n");
+}
+
+#[test]
+fn a_follower_that_is_down_keeps_no_old_checkpoint_on_the_leader() {
+    let mut cluster = started(3);
+    let (leader, absent) = (cluster.leader(), cluster.follower());
+    cluster.server_mut(&absent).kill();
+    let leader = cluster.server(&leader);
+    let overwrite = || write(&cluster, (0..100).map(|number| number.to_string()));
+    eventually("the offer of a snapshot", LIMIT, || {
+        overwrite();
+        leader.events().lines().iter().any(|it| it.contains("no longer in the log")).then_some(())
+    });
+    let checkpoints = || {
+        let mut paths = files(&leader.data().join("snapshots"));
+        paths.retain(|path| path.extension().is_some_and(|it| it == "own"));
+        paths
+    };
+    let old = checkpoints();
+    eventually("a newer checkpoint", LIMIT, || {
+        overwrite();
+        checkpoints().iter().any(|path| !old.contains(path)).then_some(())
+    });
+    eventually("the removal of the old checkpoints", LIMIT, || {
+        old.iter().all(|path| !path.exists()).then_some(())
+    });
 }
 
 #[test]

@@ -74,12 +74,16 @@ impl Node {
 
     /// Offers the newest snapshot to silent followers in place of one that is at least twice as
     /// large. Otherwise a server that is down would keep the larger file on the leader's disk.
+    /// An older snapshot with attachments can keep any amount of them, so it is always replaced.
     pub(crate) fn replace_oversized_offers(&mut self) {
         let Some(newest) = self.snapshots.offerable() else { return };
         let silent_max = self.silent_ticks_max();
+        let is_oversized = |offer: SnapshotId| {
+            offer.bytes / 2 >= newest.bytes || self.snapshots.has_had_attachments && offer != newest
+        };
         let Role::Leader(leader) = &mut self.role else { return };
         for other in leader.progress.values_mut().filter(|it| it.silent_ticks() >= silent_max) {
-            if other.offer().is_some_and(|offer| offer.bytes / 2 >= newest.bytes) {
+            if other.offer().is_some_and(is_oversized) {
                 other.set_offer(Some(newest));
             }
         }

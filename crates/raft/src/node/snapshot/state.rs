@@ -45,6 +45,8 @@ pub(in crate::node) struct Snapshots {
     pub(super) postponed_bytes: Option<u64>,
     /// The size of the attachments, which a follower must receive together with a snapshot.
     pub(super) attached_bytes: u64,
+    /// An older snapshot may have attachments, even if the state has none now.
+    pub(super) has_had_attachments: bool,
     /// Draws the distances between them.
     random: Random,
     /// One is wanted now, due or not.
@@ -78,6 +80,7 @@ impl Snapshots {
             due_at_bytes: 0,
             postponed_bytes: None,
             attached_bytes: 0,
+            has_had_attachments: false,
             random: Random::new(seed),
             wanted: false,
             installing: None,

@@ -63,6 +63,7 @@ impl Node {
     /// keeps more entries for followers, in proportion to the size of the attachments.
     pub(crate) fn set_attached_bytes(&mut self, bytes: u64) {
         self.snapshots.attached_bytes = bytes;
+        self.snapshots.has_had_attachments |= bytes > 0;
     }
 
     /// Lets the log grow by `bytes` more before the next snapshot. The largest value since the last
