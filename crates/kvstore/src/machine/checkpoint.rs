@@ -64,8 +64,30 @@ pub(crate) fn load_saved_store(
     if file.has_attachments() {
         return file.restore();
     }
-    let loader = SnapshotLoader::with_files(RestoredFiles::new(scratch, Vec::new()));
-    file.read_state(|input| load(input, loader))
+    let mut not_written = None;
+    let loaded = file.read_state(|input| {
+        load_into_scratch(input, &scratch).inspect_err(|error| {
+            not_written = Some(error.kind()).filter(|it| *it == io::ErrorKind::StorageFull);
+        })
+    });
+    let path = "the temporary file of values".to_owned();
+    not_written.map_or(loaded, |kind| Err(SnapshotError::Write { path, source: kind.into() }))
+}
+
+#[cfg(feature = "server")]
+pub(super) fn load_into_scratch(
+    input: &mut dyn Read,
+    scratch: &std::sync::Arc<ValueFiles>,
+) -> io::Result<Store> {
+    let mut loader = SnapshotLoader::with_files(RestoredFiles::new(scratch.clone(), Vec::new()));
+    let mut flushed = Ok(());
+    let loaded = super::each_record(input, |record| {
+        loader.take(record).map_err(|error| error.to_string())?;
+        flushed = scratch.flush_scratch();
+        flushed.as_ref().map_err(ToString::to_string).copied()
+    });
+    flushed.and(loaded)?;
+    loader.finish().map_err(super::malformed)
 }
 
 /// Passes the self-contained snapshot of a store to `read`, as a stream.

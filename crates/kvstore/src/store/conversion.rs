@@ -25,9 +25,15 @@ pub enum ConversionError {
     /// etcd has accepted something that the store does not.
     #[error("it exceeds a limit of kvctl: {0}")]
     Limit(String),
-    /// The temporary file of values is damaged.
-    #[error(transparent)]
-    Load(#[from] LoadError),
+    /// The temporary file of values cannot be written or read.
+    #[error("{0}")]
+    Scratch(String),
+}
+
+impl From<LoadError> for ConversionError {
+    fn from(error: LoadError) -> ConversionError {
+        ConversionError::Scratch(error.to_string())
+    }
 }
 
 /// A store that is receiving the versions of its keys.
@@ -77,7 +83,7 @@ impl HistoryImport {
             self.begin_history();
         }
         let existed = self.store.keyspace.import(version);
-        self.store.keyspace.flush_if_due();
+        self.store.keyspace.flush_imported()?;
         // Up to the compacted revision, earlier versions may be gone.
         let is_continuous = state.mod_revision <= oldest || existed == (state.version != 1);
         let is_valid = state.version == 0 || state.is_possible();
@@ -176,7 +182,7 @@ impl Conversion {
 
     fn apply_next(&mut self, mutation: &Mutation<'_>) -> Result<(), ConversionError> {
         self.store.applied += 1;
-        self.store.keyspace.flush_if_due();
+        self.store.keyspace.flush_imported()?;
         self.execute(mutation)
     }
 

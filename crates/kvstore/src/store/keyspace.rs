@@ -2,6 +2,7 @@
 //! so that a long scan reads one revision while writes go on.
 
 use super::command::Condition;
+use super::conversion::ConversionError;
 use super::counts::ChangeCounts;
 use super::digest::{Coverage, Digest};
 use super::execute::Failure;
@@ -310,22 +311,23 @@ impl Keyspace {
     }
 
     /// Takes the keys off the leases that do not exist.
-    pub(super) fn finish_import(&mut self) -> Result<(), LoadError> {
+    pub(super) fn finish_import(&mut self) -> Result<(), ConversionError> {
         let lacks_lease = |it: &&Record| it.lease().is_some_and(|id| self.leases.get(id).is_none());
         for record in Vec::from_iter(self.records.iter().filter(lacks_lease).cloned()) {
             self.records.remove(record.key());
             let loaded = record.load()?;
             let entry = EntryRef { lease: None, ..loaded.entry() };
             self.records.insert(Record::new_in(self.files.as_ref(), entry, record.change()));
-            self.flush_if_due();
+            self.flush_imported()?;
         }
         self.leases_mut().remove_unused();
         Ok(())
     }
 
     /// Bounds the memory of imported values.
-    pub(super) fn flush_if_due(&self) {
-        self.files.iter().for_each(|files| files.flush_if_due());
+    pub(super) fn flush_imported(&self) -> Result<(), ConversionError> {
+        let flushed = self.files.iter().try_for_each(|files| files.flush_scratch());
+        flushed.map_err(|error| ConversionError::Scratch(error.to_string()))
     }
 
     /// The records of a range, by ascending keys.

@@ -57,6 +57,17 @@ impl ValueFiles {
         }
     }
 
+    /// Like [`flush_if_due`](Self::flush_if_due), for a tool that must fail rather than keep all
+    /// further values in memory.
+    pub(crate) fn flush_scratch(&self) -> io::Result<()> {
+        if self.pending_bytes() <= PENDING_FILES_MAX * self.options.file_bytes {
+            return Ok(());
+        }
+        self.flush().map_err(|error| {
+            io::Error::new(error.kind(), format!("cannot write a temporary file: {error}"))
+        })
+    }
+
     /// Writes the values that a checkpoint should not contain. If that fails, it contains them.
     pub(super) fn flush_for_checkpoint(&self) {
         let _turn = locked(&self.flushing);

@@ -107,8 +107,9 @@ impl File for Part {
         Ok(written)
     }
 
+    // It need not be durable, but a later burst of writes would stall a server on the same disk.
     fn sync_data(&self) -> io::Result<()> {
-        Ok(())
+        self.file.sync_data()
     }
 
     fn sync_all(&self) -> io::Result<()> {

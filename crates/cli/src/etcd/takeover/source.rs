@@ -5,8 +5,8 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use kvhttp::replay::{Logged, Request, Rules};
-use kvstore::store::{Conversion, Ttl};
+use kvhttp::replay::{Logged, ReplayError, Request, Rules};
+use kvstore::store::{Conversion, ConversionError, Ttl};
 use prost::Message;
 use raft::takeover::Quorums;
 
@@ -16,7 +16,7 @@ use super::members::{CONF_CHANGE, Membership};
 use super::wal::{self, ConfState, Log};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::scratch::scratch_for;
+use crate::scratch::{self, scratch_for};
 use crate::snapshot::etcd::bolt::{self, Database};
 use crate::snapshot::etcd::contents::{self, Buckets, Contents, HistoryError, Member, Tables};
 
@@ -151,6 +151,9 @@ impl Source {
         });
         let mut conversion = match read? {
             Ok(conversion) => conversion,
+            Err(HistoryError::Conversion(ConversionError::Scratch(why))) => {
+                return Err(scratch::failure(why));
+            }
             Err(error) => {
                 return Ok(Err(format!(
                     "{error}; run `etcdctl compact` with the current revision"
@@ -160,8 +163,12 @@ impl Source {
         let version = self.contents.version.as_deref().and_then(contents::version_numbers);
         let rules = Rules { is_current: version >= Some((3, 7)), ttl_min };
         for (index, request) in self.requests.drain(..) {
-            if let Err(error) = request.apply(&mut conversion, rules) {
-                return Ok(Err(replay_problem(index, &error)));
+            match request.apply(&mut conversion, rules) {
+                Ok(()) => {}
+                Err(ReplayError::Conversion(ConversionError::Scratch(why))) => {
+                    return Err(scratch::failure(why));
+                }
+                Err(error) => return Ok(Err(replay_problem(index, &error))),
             }
         }
         Ok(Ok(conversion))

@@ -54,9 +54,12 @@ pub(crate) struct KeyIndex {
     /// The number of all versions, and the size of their records.
     pub(crate) versions: u64,
     pub(crate) version_bytes: u64,
-    /// The part of that size that a server keeps in value files.
+    /// The memory that a server saves by keeping large values in files.
     pub(super) large_value_bytes: u64,
 }
+
+/// The memory with which a server refers to a value in a file.
+const CELL_BYTES: u64 = 200;
 
 /// Decodes an entry of the bucket `key`. A tombstone gets its revision, and has the version 0.
 /// `known` is a revision that is at least that of the last compaction.
@@ -117,7 +120,7 @@ impl KeyIndex {
         self.versions += 1;
         self.version_bytes += entry.value.len() as u64;
         if record.value.len() as u64 > ValueOptions::default().inline_bytes_max {
-            self.large_value_bytes += record.value.len() as u64;
+            self.large_value_bytes += (record.value.len() as u64).saturating_sub(CELL_BYTES);
         }
         if record.version == 0 {
             self.keys.remove(record.key.as_slice());

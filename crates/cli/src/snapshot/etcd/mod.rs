@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use kvstore::store::{ImportedState, KeyVersion, Store};
+use kvstore::store::{ConversionError, ImportedState, KeyVersion, Store};
 use kvstore::value_files::ValueFiles;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use serde_json::Value;
@@ -197,6 +197,9 @@ impl EtcdSnapshot {
                 Ok(Some(conversion.finish(0)))
             }
             Err(HistoryError::Database(error)) => Err(failed(error)),
+            Err(HistoryError::Conversion(ConversionError::Scratch(why))) => {
+                Err(crate::scratch::failure(why))
+            }
             Err(HistoryError::Conversion(error)) => without(&error),
         }
     }
