@@ -53,7 +53,7 @@ pub struct ServerMetrics {
     pub compared_index: u64,
     /// Whether its data differed then, and did not have the majority.
     pub has_mismatch: bool,
-    /// The alarms that clients have raised.
+    /// The alarms that are raised.
     pub alarms: crate::store::Alarms,
     /// The number of open client connections.
     pub client_connections: u32,

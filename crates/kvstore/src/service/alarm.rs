@@ -1,4 +1,4 @@
-//! Refuses writes while a client has raised an alarm, and tells every member whether the leader
+//! Refuses writes while an alarm is raised, and tells every member whether the leader
 //! refuses writes for lack of space.
 //!
 //! Only the leader knows the latter, so it notifies the other members. A notification expires

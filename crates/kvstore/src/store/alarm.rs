@@ -1,4 +1,4 @@
-//! The alarms that clients have raised through etcd's API. The store only records them. The leader
+//! The alarms that clients or the leader have raised. The store only records them. The leader
 //! refuses writes because of them, before it proposes those writes.
 
 use std::collections::BTreeSet;

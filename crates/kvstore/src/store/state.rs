@@ -173,7 +173,7 @@ impl Store {
         &self.members
     }
 
-    /// The alarms that clients have raised.
+    /// The alarms that are raised.
     #[doc(hidden)]
     pub fn alarms(&self) -> &Alarms {
         &self.alarms

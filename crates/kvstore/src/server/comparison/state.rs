@@ -20,7 +20,10 @@ const PAUSE_FACTOR: u32 = 100;
 const WANTED_PAUSE_FACTOR: u32 = 10;
 const WANTED_PAUSE_MIN: Duration = Duration::from_secs(2);
 
-/// A member repeats that request after this time. A new comparison abandons the previous one, so a
+/// The pauses count a digest for no longer, so that a busy CPU does not suspend the comparisons.
+const DIGEST_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// A member repeats its request after this time. A new comparison abandons the previous one, so a
 /// member that lags needs the time to reach its index.
 const WANTED_RETRY: Duration = Duration::from_secs(15);
 
@@ -93,7 +96,7 @@ impl Comparison {
         let Some(node) = local.node().filter(|node| has_applied_own_term(node)) else { return };
         if local.as_leader().is_none() {
             if self.verdict.is_none()
-                && self.open.is_none()
+                && self.open.as_ref().is_none_or(|round| round.deadline <= Instant::now())
                 && self.requested_at.is_none_or(|at| at.elapsed() >= WANTED_RETRY)
                 && let Some(leader) = node.last_leading_member()
                 && peers.connections.send_digest_message(leader, DigestMessage::Wanted)
@@ -129,7 +132,7 @@ impl Comparison {
             early.map(|(member, it)| (member, it.1)).chain([(local.me, digest)]).collect();
         let deadline = Instant::now() + RESULTS_TIMEOUT + 4 * took;
         self.open = Some(Round { index, digests, deadline, judged_count: 0 });
-        self.digest_time = took;
+        self.digest_time = took.min(DIGEST_TIME_MAX);
         broadcast(local, peers, DigestMessage::Computed { index: index.0, digest });
     }
 
@@ -150,7 +153,8 @@ impl Comparison {
         let is_news = (is_final || tally.majority().is_some())
             && std::mem::replace(&mut round.judged_count, tally.digests.len())
                 != round.judged_count;
-        self.open = (!is_final).then_some(round);
+        // A digest that arrives after the deadline still counts, until the next comparison.
+        self.open = (tally.digests.len() < members.members().count()).then_some(round);
         let verdict = tally.verdict(local.me).filter(|_| is_news)?;
         self.has_agreed |= verdict == Verdict::Agreed;
         self.verdict = Some((index, verdict));
