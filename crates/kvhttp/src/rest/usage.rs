@@ -1,5 +1,7 @@
 //! `GET /v1/usage`: what fills the store, as `kvctl du` shows it.
 
+use std::time::Duration;
+
 use http::{Response, StatusCode};
 use kvstore::store::usage::UsageQuery;
 
@@ -8,6 +10,9 @@ use super::error::Error;
 use super::response::{self, JSON, Output};
 use crate::json;
 use crate::transport::ResponseBody;
+
+/// A large store takes longer than other requests may. The web UI waits for 15 seconds.
+const TIMEOUT: Duration = Duration::from_secs(14);
 
 pub(super) async fn usage(context: &Context) -> Result<Response<ResponseBody>, Error> {
     let Context { call, query, .. } = context;
@@ -21,7 +26,7 @@ pub(super) async fn usage(context: &Context) -> Result<Response<ResponseBody>, E
         limit: number("limit", UsageQuery::LIMIT_DEFAULT)?,
     };
     let request = (wanted, query.consistency()?);
-    let report = call.handle().usage(call.caller(), request, call.timeout()).await?;
+    let report = call.handle().usage(call.caller(), request, call.timeout().max(TIMEOUT)).await?;
     let mut output = Output::new(&context.worker);
     output.text(&format!("{{\"revision\":{},\"rows\":[", report.revision));
     for (index, row) in report.rows.iter().enumerate() {

@@ -81,6 +81,8 @@ function table(rows) {
 function label(row) {
   const name = fromJson(row, "name") ?? "";
   if (row.kind === "others") return el("span", { class: "muted" }, "Others");
+  const isCut = name.length > 512;
+  if (isCut) return el("span", { class: "mono" }, showKey(name));
   if (row.depth === 0) return name ? el("span", { class: "mono" }, showKey(name)) : "All keys";
   const target = row.kind === "key" ? href({ prefix: folderOf(name), key: name }) : usageHref(name);
   return el("a", { class: "mono", href: target }, showKey(name));

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
@@ -39,8 +40,12 @@ impl Handle {
             let turn = self.measuring().lock_owned().await;
             // Any later view is fresh enough, so none is held during the wait.
             let view = read(Consistency::Stale).await?;
-            let measured = spawn_blocking(move || (view.usage(&query), turn).0).await;
-            measured.map_err(|_| ServiceError::shutting_down())
+            let (sender, measured) = oneshot::channel();
+            spawn_blocking(move || {
+                let report = view.usage(&query, || !sender.is_closed());
+                drop((sender.send(report), turn));
+            });
+            measured.await.map_err(|_| ServiceError::shutting_down())
         };
         timeout_at(deadline, measure).await.unwrap_or_else(|_| {
             let message = "measuring the keys has timed out; use a longer prefix or timeout";

@@ -28,14 +28,16 @@ struct Largest<'a> {
 }
 
 impl View {
-    /// Takes time in proportion to the versions under the prefix. `query` must be valid.
+    /// Takes time in proportion to the versions under the prefix. `query` must be valid. Once
+    /// `is_wanted` returns false, it stops with an incomplete result.
     #[doc(hidden)]
-    pub fn usage(&self, query: &UsageQuery) -> UsageReport {
+    pub fn usage(&self, query: &UsageQuery, is_wanted: impl Fn() -> bool) -> UsageReport {
         let mut largest = Largest { ranked: BTreeMap::new(), limit: query.limit as usize };
         // The prefixes of the previous key, from the shortest to the longest.
         let (mut total, mut open) = (Usage::default(), Vec::<Node<'_>>::new());
         let range = KeyRange::prefix(query.prefix.clone());
-        for newest in self.keyspace.newest_versions(&range, Order::Ascending) {
+        let keys = self.keyspace.newest_versions(&range, Order::Ascending);
+        for newest in keys.take_while(|_| is_wanted()) {
             let (key, usage) = (newest.key(), self.usage_of(newest));
             while let Some(ended) = open.pop_if(|node| !key.starts_with(node.name)) {
                 largest.offer(ended);
@@ -115,7 +117,10 @@ impl<'a> Largest<'a> {
 impl Node<'_> {
     fn row(self) -> UsageRow {
         let Node { depth, kind, name, usage } = self;
-        let name = Bytes::copy_from_slice(name.get(..NAME_BYTES_MAX).unwrap_or(name));
+        let name = match name.split_at_checked(NAME_BYTES_MAX) {
+            Some((start, [_, ..])) => [start, b"..."].concat().into(),
+            _ => Bytes::copy_from_slice(name),
+        };
         UsageRow { depth, kind, name, usage }
     }
 }
@@ -170,7 +175,7 @@ mod tests {
             let Usage { keys, live_bytes, history_bytes } = usage;
             format!("{depth} {kind:?} {} {keys} {live_bytes} {history_bytes}", name.escape_ascii())
         };
-        store.view().usage(query).rows.into_iter().map(line).collect()
+        store.view().usage(query, || true).rows.into_iter().map(line).collect()
     }
 
     #[test]
@@ -206,7 +211,7 @@ mod tests {
             (depth, limit) in (0..5_u32, 1..20_u32),
         ) {
             let store = store_of(writes.iter().map(|(key, length)| (key.as_str(), *length)));
-            let rows = store.view().usage(&query(&prefix, &delimiter, depth, limit)).rows;
+            let rows = store.view().usage(&query(&prefix, &delimiter, depth, limit), || true).rows;
             let named = rows.iter().filter(|row| row.kind != RowKind::Others);
             prop_assert!(named.count() <= 1 + limit as usize);
             for (at, row) in rows.iter().enumerate().filter(|(_, it)| it.kind == RowKind::Prefix) {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::command::KEY_BYTES_MAX;
 use super::reply::Revision;
 
-/// A name in a report is cut after this many bytes.
+/// A name in a report is cut after this many bytes, and then ends with `...`.
 pub const NAME_BYTES_MAX: usize = 512;
 
 /// Which part of the tree is wanted.
